@@ -58,7 +58,7 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: impl Future<Out
         open_store(&settings, &gate, Arc::clone(&disk), open_files, identity.layout.epoch)?;
     let sharding = Sharding::new(identity.layout.partitioning, settings.node.shards as usize);
     let (transport, received) = bind_transport(&settings, &identity, &tls, epoch, sharding)?;
-    let (http, http_address) = listen(settings.node.http_address).await?;
+    let (http, http_address) = listen(settings.node.http_address)?;
 
     let me = own_identity(&settings, &identity, recovered.actor, http_address)?;
     let (stay, staying) = watch::channel(Stay::Member);
@@ -494,8 +494,8 @@ fn token_secret(path: &std::path::Path) -> Result<TokenSecret, ServeError> {
 }
 
 /// The clients' listener, and where it is.
-async fn listen(address: SocketAddr) -> Result<(TcpListener, SocketAddr), ServeError> {
-    let listener = TcpListener::bind(address).await.map_err(|error| cannot_listen("http_address", address, &error))?;
+fn listen(address: SocketAddr) -> Result<(TcpListener, SocketAddr), ServeError> {
+    let listener = http::listen(address).map_err(|error| cannot_listen("http_address", address, &error))?;
     let bound = listener.local_addr().map_err(|error| ServeError::Failed(error.to_string()))?;
     Ok((listener, bound))
 }

@@ -62,7 +62,7 @@ pub use list_parameters::{DEFAULT_LIMIT, MAX_LIMIT};
 pub use parameters::{MAX_TIMEOUT_MS, MAX_TTL_MS};
 pub use problem::Code;
 pub use route::permissions;
-pub use server::{Dealt, MAX_DEALT, serve, serve_dealt, serve_shared, serve_stream};
+pub use server::{Dealt, MAX_DEALT, listen, serve, serve_dealt, serve_shared, serve_stream};
 pub use siblings::{MAX_CONFLICT_BYTES, MAX_ENVELOPE_BYTES};
 pub use state::{
     BODY_TIMEOUT, HEADER_TIMEOUT, HttpAccess, HttpLimits, HttpState, MAX_BODY_BYTES_HELD, MAX_CONNECTIONS,

@@ -9,10 +9,11 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use std::convert::Infallible;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -23,8 +24,9 @@ const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
 /// Pause after a failed accept (out of descriptors, as a rule): connections close meanwhile.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// Connections that the system holds for a listener of tokio's: as many can have come before the end was decided.
-const BACKLOG: usize = 1024;
+/// Connections that the system holds until they are accepted: Linux's usual most (`net.core.somaxconn`). Whoever comes beyond
+/// them is not answered and tries again a second later; tokio's own 128 are one burst of clients.
+const BACKLOG: u32 = 4096;
 
 /// Read buffer of a connection, unless a head may be longer.
 const BUFFER_BYTES: usize = 64 << 10;
@@ -38,6 +40,15 @@ const REFUSAL: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\ncontent-type: appli
     retry-after: 1\r\nconnection: close\r\ncontent-length: 169\r\n\r\n\
     {\"type\":\"urn:dunlin:problem:overloaded\",\"title\":\"The node sheds load\",\"status\":503,\
     \"detail\":\"too many connections\",\"code\":\"overloaded\",\"in_doubt\":false,\"retryable\":true}";
+
+/// A listener with room for a burst of clients. Must be called within a tokio runtime.
+pub fn listen(address: SocketAddr) -> std::io::Result<TcpListener> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    // A node that starts again must not wait for the connections of its last life to be forgotten.
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
+}
 
 /// Serves clients on `listener` until `shutdown` resolves; then they are sent away, and open requests finished, for a
 /// while. Runs on the runtime that calls it, a current-thread one as a rule.
@@ -333,5 +344,16 @@ mod tests {
         let (head, body) = text.split_once("\r\n\r\n").unwrap();
         assert!(head.ends_with(&format!("content-length: {}", body.len())), "{}", body.len());
         assert_eq!(serde_json::from_str::<serde_json::Value>(body).unwrap()["code"], "overloaded");
+    }
+
+    #[tokio::test]
+    async fn a_burst_of_clients_is_connected_before_any_is_accepted() {
+        let allowed = std::fs::read_to_string("/proc/sys/net/core/somaxconn").unwrap();
+        let listener = listen(([127, 0, 0, 1], 0).into()).unwrap();
+        let address = listener.local_addr().unwrap();
+        for _ in 0..allowed.trim().parse::<u32>().unwrap().min(300) {
+            // It keeps its place in the queue when it is closed. Without a place it would never be connected.
+            std::net::TcpStream::connect_timeout(&address, Duration::from_secs(30)).unwrap();
+        }
     }
 }
