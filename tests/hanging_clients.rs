@@ -6,7 +6,7 @@
 mod dev_cluster;
 
 use dev_cluster::Cluster;
-use dunlin::client::{Client, Method, Request};
+use dunlin::client::{Lane, Lanes, Security};
 use dunlin::runtime::open_files::OpenFiles;
 use futures_util::future::join_all;
 use serde_json::Value;
@@ -145,17 +145,26 @@ fn address_of(cluster: &Cluster) -> SocketAddr {
     cluster.urls[0].strip_prefix("http://").unwrap().parse().unwrap()
 }
 
+/// One connection. A pool would not do: it dials whenever none of its own is idle, however many dials are under way, and
+/// would take places that the test has counted.
+async fn lane(cluster: &Cluster) -> Lane {
+    let lanes = Lanes::new(&cluster.urls, &Security::default()).unwrap();
+    lanes.open(&cluster.urls[0].parse().unwrap()).await.unwrap()
+}
+
 /// Writes and reads until it is over; every request must succeed.
-async fn work(client: &Client, number: usize, over: &Cell<bool>) {
+async fn work(cluster: &Cluster, number: usize, over: &Cell<bool>) {
     /// Long enough to need room that bodies have which do not come.
     const VALUE_BYTES: usize = 32 << 10;
-    let key = format!("key {number}");
+    let mut lane = lane(cluster).await;
+    let head = format!("/kv/{number}?timeout=60s HTTP/1.1\r\nHost: a\r\n");
+    let (put, get) = (format!("PUT {head}Content-Length: {VALUE_BYTES}\r\n\r\n"), format!("GET {head}\r\n"));
     for round in 0_u64.. {
         let value = vec![round as u8; VALUE_BYTES];
-        let put = client.send(Request::put(key.as_bytes(), value.clone()).query("timeout", "60s")).await.unwrap();
-        assert!(put.status.is_success(), "{put:?}");
-        let got = client.send(Request::get(key.as_bytes()).query("timeout", "60s")).await.unwrap();
-        assert!(got.status == 200 && got.body == value, "{} {:?}", got.status, got.headers);
+        let put = lane.exchange(&[put.as_bytes(), &value].concat()).await.unwrap();
+        assert!(matches!(put.status, 201 | 204), "{}", String::from_utf8_lossy(put.body));
+        let got = lane.exchange(get.as_bytes()).await.unwrap();
+        assert!(got.status == 200 && got.body == value, "{}", got.status);
         if over.get() {
             return;
         }
@@ -163,10 +172,11 @@ async fn work(client: &Client, number: usize, over: &Cell<bool>) {
 }
 
 /// Waits until the node has so many connections at once.
-async fn besieged(client: &Client, by: usize) {
-    let connections = async || {
-        let metrics = client.send(Request::raw(Method::GET, "/metrics")).await.unwrap();
-        let text = String::from_utf8(metrics.body.to_vec()).unwrap();
+async fn besieged(cluster: &Cluster, by: usize) {
+    let mut lane = lane(cluster).await;
+    let mut connections = async || {
+        let metrics = lane.exchange(b"GET /metrics HTTP/1.1\r\nHost: a\r\n\r\n").await.unwrap();
+        let text = String::from_utf8_lossy(metrics.body);
         let line = text.lines().find_map(|line| line.strip_prefix("dunlin_http_connections "));
         line.unwrap().parse::<usize>().unwrap()
     };
@@ -196,16 +206,16 @@ fn clients_that_hang_are_cut_off_and_all_others_served() {
             dev.env(format!("DUNLIN_LIMITS_{phase}_TIMEOUT"), DEADLINE.as_millis().to_string());
         }
         dev.env("DUNLIN_LIMITS_MAX_HELD_BODY_BYTES", "1MiB");
-        // Hardly any place is left: a client of the others' may have two for a moment.
+        // Hardly any place is left: the others have one each, and a few are still open from the start.
         dev.env("DUNLIN_LIMITS_MAX_CONNECTIONS", (HANGING + 2 * (OTHERS + 1)).to_string());
     });
     cluster.put(LARGE, &vec![b'x'; 64 << 10]);
     runtime().block_on(async {
-        let (client, over) = (Client::new([cluster.urls[0].clone()]).unwrap(), Cell::new(false));
-        let others = join_all((0..OTHERS).map(|number| work(&client, number, &over)));
+        let over = Cell::new(false);
+        let others = join_all((0..OTHERS).map(|number| work(&cluster, number, &over)));
         let siege = async {
             let mut siege = Siege::begin(address_of(&cluster), attacks).await;
-            besieged(&client, HANGING).await;
+            besieged(&cluster, HANGING).await;
             let mut hanging: BTreeSet<usize> = (0..HANGING).collect();
             while !hanging.is_empty() {
                 let cut = siege.cuts.recv().await.unwrap();
