@@ -8,11 +8,13 @@ mod id;
 mod key;
 pub mod limits;
 pub mod mutation;
+mod node_map;
 mod random;
 mod time;
 
 pub use id::{ClusterId, IdError, NodeId};
 pub use key::{Key, KeyError};
 pub use mutation::{Mutation, broken};
+pub use node_map::{NodeMap, Nodes};
 pub use random::Random;
 pub use time::{HybridTime, Now, Time, WallTime};

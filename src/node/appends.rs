@@ -184,13 +184,13 @@ impl Shard {
         if request != 0 {
             let refilled = self.refilled(turn.now.time);
             let reply = StoreReply::Durable { actor, refilled };
-            turn.send(vec![to], Message::Replicated { request, reply });
+            turn.send(&[to], Message::Replicated { request, reply });
         }
     }
 
     pub(super) fn reply_refused(&mut self, turn: &mut Turn<'_>, to: NodeId, request: u64, refusal: Refusal) {
         if request != 0 {
-            turn.send(vec![to], Message::Replicated { request, reply: StoreReply::Refused(refusal) });
+            turn.send(&[to], Message::Replicated { request, reply: StoreReply::Refused(refusal) });
         }
     }
 

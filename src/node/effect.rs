@@ -1,6 +1,6 @@
 //! Everything a node asks of its driver.
 
-use crate::base::NodeId;
+use crate::base::Nodes;
 use crate::causal::Actor;
 use crate::replication::{Message, Outcome};
 use crate::ring::PartitionId;
@@ -12,7 +12,7 @@ pub enum Effect {
     /// Send to each of these, best effort: encoded once, lost without a word if it must be.
     Send {
         /// To whom.
-        to: Vec<NodeId>,
+        to: Nodes,
         /// What.
         message: Message,
     },

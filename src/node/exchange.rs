@@ -230,7 +230,7 @@ impl Shard {
             self.exchange.rounds.pop_first();
         }
         self.peers.asked(peer, turn.now.time);
-        turn.send(vec![peer], Message::ClockQuery { session, clocks });
+        turn.send(&[peer], Message::ClockQuery { session, clocks });
     }
 
     pub(super) fn clocks_answered(
@@ -338,7 +338,7 @@ impl Shard {
         let pull = self.number();
         self.exchange.pulls.insert(pull, id);
         self.peers.asked(peer, turn.now.time);
-        turn.send(vec![peer], Message::Pull { session: pull, partition, dots, listing_from, filling });
+        turn.send(&[peer], Message::Pull { session: pull, partition, dots, listing_from, filling });
     }
 
     pub(super) fn pulled(&mut self, turn: &mut Turn<'_>, from: NodeId, pull: u64, source: (Actor, u64), batch: Batch) {

@@ -37,7 +37,8 @@ impl Shard {
     /// Passes a client's write on to a primary, or coordinates it as a fallback if none is up.
     pub(super) fn forward(&mut self, turn: &mut Turn<'_>, origin: Origin, command: Command, here: Here) {
         let partition = self.view.layout().partitioning.of(&command.key);
-        let mut untried = self.askable(self.view.layout().primaries(partition), Work::Forward, turn.now.time);
+        let mut untried =
+            self.askable(self.view.layout().primaries(partition), Work::Forward, turn.now.time).into_vec();
         untried.reverse();
         let Some(to) = untried.pop() else { return self.coordinate_without_primaries(turn, origin, command) };
         let deadline = turn.now.time + Duration::from_millis(command.options.timeout_ms);
@@ -54,7 +55,7 @@ impl Shard {
         let mut command = forward.command.clone();
         command.options.timeout_ms = forward.deadline.since(turn.now.time).as_millis() as u64;
         self.peers.asked_for(forward.to, Work::Forward, id, turn.now.time);
-        turn.send(vec![forward.to], Message::Forward { request: id, command, claim: forward.claim });
+        turn.send(&[forward.to], Message::Forward { request: id, command, claim: forward.claim });
         self.forwards.insert(id, forward);
     }
 

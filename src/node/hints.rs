@@ -349,7 +349,7 @@ impl Shard {
                     );
                 }
                 let layout = self.view.layouts.newest().version;
-                turn.send(vec![target], Message::Replicate { request, key, state, dots, hint_for: Vec::new(), layout });
+                turn.send(&[target], Message::Replicate { request, key, state, dots, hint_for: Vec::new(), layout });
                 if broken(Mutation::HintDropOnSend)
                     && let Some(hint) = self.hints.hints.get(&sequence)
                 {

@@ -230,7 +230,7 @@ impl Listings {
             if node == self.me {
                 self.list_here(turn, scope, Asker::Own { ask }, query.clone(), partitions);
             } else {
-                turn.send(vec![node], Message::List { request: ask, query: query.clone(), partitions });
+                turn.send(&[node], Message::List { request: ask, query: query.clone(), partitions });
             }
         }
     }
@@ -301,7 +301,7 @@ impl Listings {
     ) {
         match asker {
             Asker::Own { ask } => self.ask_answered(turn, scope, ask, page, &refused),
-            Asker::Peer { node, request } => turn.send(vec![node], Message::Listed { request, page, refused }),
+            Asker::Peer { node, request } => turn.send(&[node], Message::Listed { request, page, refused }),
         }
     }
 

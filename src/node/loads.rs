@@ -309,7 +309,7 @@ impl Shard {
             // Damage was found since the look began: the answer would count towards R.
             match look {
                 Look::Serve { to, request, .. } => {
-                    return turn.send(vec![to], Message::ReadAnswer { request, reply: ReadReply::Filling });
+                    return turn.send(&[to], Message::ReadAnswer { request, reply: ReadReply::Filling });
                 }
                 Look::Own { read } => return self.own_read(turn, read, None),
                 Look::Pull { .. } | Look::Absent { .. } | Look::HandOn => {}

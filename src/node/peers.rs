@@ -1,6 +1,6 @@
 //! How peers have been answering lately: who is silent, who is slow, and when to ask another.
 
-use crate::base::{NodeId, Time};
+use crate::base::{NodeId, Nodes, Time};
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -120,7 +120,10 @@ impl Peers {
 
     /// Those first that do this work soon, then the slow ones, then those that owe an answer for longer than `patience`; else
     /// in the order given.
-    pub(super) fn in_order(&self, mut nodes: Vec<NodeId>, work: Work, now: Time, patience: Duration) -> Vec<NodeId> {
+    pub(super) fn in_order(&self, mut nodes: Nodes, work: Work, now: Time, patience: Duration) -> Nodes {
+        if nodes.len() < 2 {
+            return nodes;
+        }
         let lively = nodes.iter().filter_map(|node| self.peers.get(node)).filter(|peer| !peer.is_silent(now, patience));
         let quickest = lively.filter_map(|peer| peer.service(work).usual).min().unwrap_or_default();
         let slow = (quickest * SLOW_TIMES).max(SLOW_FROM);
@@ -215,7 +218,7 @@ mod tests {
     }
 
     fn first(peers: &Peers, work: Work, now: Time) -> NodeId {
-        peers.in_order(BOTH.into(), work, now, PATIENCE)[0]
+        peers.in_order(Nodes::from_slice(&BOTH), work, now, PATIENCE)[0]
     }
 
     /// Asks at this time, and is answered after so long.

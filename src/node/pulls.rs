@@ -57,7 +57,7 @@ impl Shard {
             }
         }
         let source = (self.me.actor, self.me.epoch);
-        turn.send(vec![from], Message::ClockAnswer { session, source, clocks: reports, wall: turn.now.wall });
+        turn.send(&[from], Message::ClockAnswer { session, source, clocks: reports, wall: turn.now.wall });
     }
 
     pub(super) fn serve_pull(
@@ -171,6 +171,6 @@ impl Shard {
             voids,
             clients: self.presence.clients(turn.now.time),
         };
-        turn.send(vec![job.asker.node], message);
+        turn.send(&[job.asker.node], message);
     }
 }

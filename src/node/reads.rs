@@ -6,13 +6,12 @@ use super::loads::{Look, UpdateStep};
 use super::peers::Work;
 use super::shard::{Origin, Shard, Turn};
 use super::timers::Timer;
-use crate::base::{Key, NodeId, Time};
+use crate::base::{Key, NodeId, NodeMap, Nodes, Time};
 use crate::causal::{DotSet, Filled};
 use crate::replication::{
     Command, Failure, Message, Options, Outcome, ReadReply, ReadResult, ReadTally, Sloppiness, Want,
 };
 use crate::ring::{Layout, PartitionId};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,9 +24,9 @@ pub(super) struct Read {
     options: Options,
     tally: ReadTally,
     /// Nodes not asked yet, last first: primaries, then fallbacks.
-    unasked: Vec<NodeId>,
+    unasked: Nodes,
     /// When each was asked.
-    asked: BTreeMap<NodeId, Time>,
+    asked: NodeMap<Time>,
     hinted: usize,
     own: OwnState,
     /// The layout they are asked by.
@@ -63,7 +62,7 @@ impl Shard {
         }
         let id = self.number();
         self.timers.set(turn.now.time + Duration::from_millis(options.timeout_ms), Timer::ReadDeadline(id));
-        let (tally, asked) = (ReadTally::new(required), BTreeMap::new());
+        let (tally, asked) = (ReadTally::new(required), NodeMap::default());
         let (own, revision, layout) = (OwnState::NotWanted, self.view.layouts.revision, Arc::clone(self.view.layout()));
         let read = Read { origin, key, partition, options, tally, unasked, asked, hinted: 0, own, layout, revision };
         self.explain(turn, id, read.origin, &options);
@@ -88,11 +87,11 @@ impl Shard {
     }
 
     /// Whom a read may ask, in order: itself if it is a complete primary, primaries, fallbacks.
-    fn readable(&mut self, partition: PartitionId, sloppiness: Sloppiness, now: Time) -> Vec<NodeId> {
+    fn readable(&mut self, partition: PartitionId, sloppiness: Sloppiness, now: Time) -> Nodes {
         let layout = Arc::clone(&self.view);
         let layout = layout.layout();
         let me = self.me.node;
-        let mut nodes = Vec::new();
+        let mut nodes = Nodes::new();
         if self.is_primary(partition) && self.replica(partition).counts() {
             nodes.push(me);
         }
@@ -108,7 +107,7 @@ impl Shard {
     fn ask_replicas(&mut self, turn: &mut Turn<'_>, id: u64, count: usize) {
         let Some(read) = self.reads.get_mut(&id) else { return };
         let rest = read.unasked.len().saturating_sub(count);
-        let mut next = read.unasked.split_off(rest);
+        let mut next: Nodes = read.unasked.drain(rest..).collect();
         let own = next.iter().position(|node| *node == self.me.node).map(|at| next.remove(at));
         next.iter().for_each(|node| {
             read.asked.insert(*node, turn.now.time);
@@ -117,7 +116,7 @@ impl Shard {
         let (known, timeout_ms) = (read.tally.known(), read.options.timeout_ms);
         next.iter().for_each(|node| self.peers.asked_for(*node, Work::Read, id, turn.now.time));
         let layout = read.layout.version;
-        turn.send(next, Message::Read { request: id, key, known, want: Want::Values, layout });
+        turn.send(&next, Message::Read { request: id, key, known, want: Want::Values, layout });
         let hedge = self.hedge_after(first, timeout_ms);
         self.timers.set(turn.now.time + hedge, Timer::ReadHedge(id));
         if own.is_some() {
@@ -194,12 +193,13 @@ impl Shard {
             return;
         }
         let Some(read) = self.end_read(id) else { return };
-        let behind = read.tally.behind();
-        let state = read.tally.merged().clone();
+        let (state, behind) = (read.tally.merged(), read.tally.behind());
         let (answers, replicas) = (read.tally.answers(), read.layout.primaries(read.partition).len());
         let result = ReadResult { state: state.clone(), answers, replicas, hinted: read.hinted };
         turn.answer(read.origin, Outcome::Read(result));
-        self.repair(turn, &read, &state, &behind);
+        if !behind.is_empty() {
+            self.repair(turn, &read, state, &behind);
+        }
     }
 
     /// Nothing more is to come of it.
@@ -225,7 +225,7 @@ impl Shard {
             let apply = Apply { key: key.clone(), state: state.clone(), dots: dots.clone(), after: After::Nothing };
             self.update(turn, partition, &key, UpdateStep::Apply(apply));
         }
-        turn.send(others, Message::Replicate { request: 0, key, state, dots, hint_for: Vec::new(), layout });
+        turn.send(&others, Message::Replicate { request: 0, key, state, dots, hint_for: Vec::new(), layout });
     }
 
     pub(super) fn read_overdue(&mut self, turn: &mut Turn<'_>, id: u64) {

@@ -1,7 +1,7 @@
 //! Who must have a write, in every live version of the layout.
 
 use super::shard::Shard;
-use crate::base::{Mutation, NodeId, broken};
+use crate::base::{Mutation, NodeId, Nodes, broken};
 use crate::replication::{Failure, Options, Sloppiness, TallyRow};
 use crate::ring::{Layout, PartitionId};
 
@@ -18,7 +18,7 @@ impl Shard {
             if reachable < required {
                 return Err(Failure::TooFewReplicas { required, reachable });
             }
-            Ok(TallyRow { version: layout.version, required, replicas: owners.to_vec() })
+            Ok(TallyRow { version: layout.version, required, replicas: Nodes::from_slice(owners) })
         };
         self.view.layouts.versions.iter().map(|layout| row(layout)).collect()
     }
@@ -42,7 +42,7 @@ impl Shard {
     }
 
     /// The owners in any live version.
-    pub(super) fn replicas(&self, partition: PartitionId) -> Vec<NodeId> {
+    pub(super) fn replicas(&self, partition: PartitionId) -> Nodes {
         self.view.layouts.replicas(partition)
     }
 

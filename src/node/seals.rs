@@ -195,7 +195,7 @@ impl Shard {
         for (peer, clocks) in asks {
             let session = self.number();
             self.seals.looks.insert(session);
-            turn.send(vec![peer], Message::ClockQuery { session, clocks });
+            turn.send(&[peer], Message::ClockQuery { session, clocks });
         }
     }
 
@@ -262,10 +262,10 @@ impl Shard {
         let request = self.number();
         let subject = (partition, key.clone());
         let Some(handover) = self.seals.handovers.get(&subject) else { return };
-        let to = handover.missing.iter().copied().collect();
+        let to: Vec<NodeId> = handover.missing.iter().copied().collect();
         self.seals.handing.insert(request, subject);
         let (dots, layout) = (DotSet::EMPTY, self.view.layouts.newest().version);
-        turn.send(to, Message::Replicate { request, key, state, dots, hint_for: Vec::new(), layout });
+        turn.send(&to, Message::Replicate { request, key, state, dots, hint_for: Vec::new(), layout });
     }
 
     /// Another owner has a key that was handed on, durably.

@@ -36,14 +36,14 @@ impl Shard {
         let Question { from, request, key, known, want, layout } = question;
         let (key, partition) = (&key, self.view.layout().partitioning.of(&key));
         if self.is_history(from, layout) || self.is_behind(from, layout) {
-            return turn.send(vec![from], Message::ReadAnswer { request, reply: ReadReply::Filling });
+            return turn.send(&[from], Message::ReadAnswer { request, reply: ReadReply::Filling });
         }
         let look = Look::Serve { to: from, request, known, want };
         if !self.is_replica(partition) {
             return self.look_hints(turn, partition, key, look);
         }
         if !self.replica(partition).counts() {
-            return turn.send(vec![from], Message::ReadAnswer { request, reply: ReadReply::Filling });
+            return turn.send(&[from], Message::ReadAnswer { request, reply: ReadReply::Filling });
         }
         self.look(turn, partition, key, look);
     }
@@ -61,7 +61,7 @@ impl Shard {
             Some(state) => reply_to(known, want, state),
             None => ReadReply::Failed,
         };
-        turn.send(vec![to], Message::ReadAnswer { request, reply });
+        turn.send(&[to], Message::ReadAnswer { request, reply });
     }
 
     /// A state to merge, or to hold for primaries that cannot be reached.

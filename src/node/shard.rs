@@ -21,7 +21,7 @@ use super::timers::{Timer, Timers};
 use super::writes::Write;
 use super::{Effect, Input, Notice, Presence, Space, StoreAnswer, Timings, View};
 use crate::base::limits::{MAX_OPEN_COMMANDS, MAX_TIMEOUT_MS};
-use crate::base::{HybridTime, Key, Mutation, NodeId, Now, Random, Time, broken};
+use crate::base::{HybridTime, Key, Mutation, NodeId, Nodes, Now, Random, Time, broken};
 use crate::causal::Actor;
 use crate::replication::{Claim, Command, Failure, Message, Operation, Outcome};
 use crate::ring::PartitionId;
@@ -118,9 +118,9 @@ pub(super) enum Origin {
 }
 
 impl Turn<'_> {
-    pub(super) fn send(&mut self, to: Vec<NodeId>, message: Message) {
+    pub(super) fn send(&mut self, to: &[NodeId], message: Message) {
         if !to.is_empty() {
-            self.effects.push(Effect::Send { to, message });
+            self.effects.push(Effect::Send { to: Nodes::from_slice(to), message });
         }
     }
 
@@ -131,7 +131,7 @@ impl Turn<'_> {
     pub(super) fn answer(&mut self, origin: Origin, outcome: Outcome) {
         match origin {
             Origin::Client { request } => self.effects.push(Effect::Answer { request, outcome }),
-            Origin::Peer { node, request } => self.send(vec![node], Message::Forwarded { request, outcome }),
+            Origin::Peer { node, request } => self.send(&[node], Message::Forwarded { request, outcome }),
             Origin::Own => {}
         }
     }
@@ -368,7 +368,7 @@ impl Shard {
     }
 
     /// Up nodes, those that answer soon before the slow and the silent, else in the order given.
-    pub(super) fn askable(&self, nodes: &[NodeId], work: Work, now: Time) -> Vec<NodeId> {
+    pub(super) fn askable(&self, nodes: &[NodeId], work: Work, now: Time) -> Nodes {
         let up = nodes.iter().copied().filter(|node| *node != self.me.node && self.view.is_up(*node));
         self.peers.in_order(up.collect(), work, now, self.timings.silence)
     }

@@ -16,7 +16,7 @@ use super::shard::{Minting, Origin, Shard, Turn};
 use super::timers::Timer;
 use super::{Notice, Space};
 use crate::base::limits::{MAX_OBJECT_BYTES, MAX_SIBLINGS};
-use crate::base::{Key, Mutation, NodeId, Time, WallTime, broken};
+use crate::base::{Key, Mutation, NodeId, NodeMap, Nodes, Time, WallTime, broken};
 use crate::causal::{Content, Dot, DotSet, Filled, Object, bytes_of_all};
 use crate::replication::{
     Claim, Command, Condition, Copy, Failure, Message, NewContent, Operation, Options, Outcome, ReadTally, Refusal,
@@ -24,7 +24,7 @@ use crate::replication::{
 };
 use crate::ring::PartitionId;
 use crate::store::{Body, HintBody, Published};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -43,11 +43,11 @@ pub(super) struct Write {
     /// Other replicas' contexts of the key (PROTOCOL R13).
     contexts: ReadTally,
     /// Replicas not asked for their context yet.
-    unasked: Vec<NodeId>,
+    unasked: Nodes,
     /// The layout version they are asked by.
     layout: u64,
     /// Replicas asked for their context that have not answered.
-    awaited: BTreeSet<NodeId>,
+    awaited: Nodes,
     gathering: Gathering,
     tally: WriteTally,
     /// The coordinator's own, as of when it began.
@@ -56,11 +56,11 @@ pub(super) struct Write {
     pub(super) revision: u64,
     minted: Option<Minted>,
     /// Primaries without the write, and who stands in for them.
-    missing: BTreeMap<NodeId, StandIn>,
+    missing: NodeMap<StandIn>,
     /// Of these, who has refused it without knowing the layout.
     unaware: BTreeSet<NodeId>,
     /// Fallbacks not asked yet, last first.
-    fallbacks: Vec<NodeId>,
+    fallbacks: Nodes,
 }
 
 /// What the coordinator is to the key.
@@ -161,7 +161,7 @@ impl Shard {
         let now = turn.now.time;
         let deadline = now + Duration::from_millis(options.timeout_ms);
         let replicas = self.replicas(partition);
-        let others: Vec<NodeId> = replicas.iter().copied().filter(|node| *node != self.me.node).collect();
+        let others: Nodes = replicas.iter().copied().filter(|node| *node != self.me.node).collect();
         let mut fallbacks = self.askable(self.view.layout().fallbacks(partition), Work::Read, now);
         fallbacks.retain(|node| !replicas.contains(node) && self.may_stand_in(*node));
         fallbacks.reverse();
@@ -186,7 +186,7 @@ impl Shard {
             options,
             deadline,
             unasked,
-            awaited: BTreeSet::new(),
+            awaited: Nodes::new(),
             unaware: BTreeSet::new(),
             fallbacks,
         };
@@ -359,13 +359,13 @@ impl Shard {
         let Some(write) = self.writes.get(&id) else { return };
         let Some(minted) = &write.minted else { return };
         let view = &self.view;
-        let (up, down): (Vec<NodeId>, Vec<NodeId>) = write.missing.keys().copied().partition(|node| view.is_up(*node));
+        let (up, down): (Nodes, Nodes) = write.missing.keys().copied().partition(|node| view.is_up(*node));
         let (dots, state, key) = (DotSet::from(minted.dot), minted.state.clone(), write.key.clone());
         let layout = self.view.layouts.newest().version;
         let message = Message::Replicate { request: id, key, state, dots, hint_for: Vec::new(), layout };
         if write.seat == Seat::Replica {
             up.iter().for_each(|node| self.peers.asked(*node, turn.now.time));
-            turn.send(up, message);
+            turn.send(&up, message);
             for node in down {
                 self.stand_in_for(turn, id, node);
             }
@@ -381,12 +381,12 @@ impl Shard {
         let Some(minted) = &write.minted else { return };
         let wanted = write.tally.required().saturating_sub(write.tally.acks().max(1));
         let rest = write.fallbacks.len().saturating_sub(wanted);
-        let to = write.fallbacks.split_off(rest);
+        let to: Nodes = write.fallbacks.drain(rest..).collect();
         let hint_for: Vec<NodeId> = write.missing.keys().copied().collect();
         to.iter().for_each(|fallback| write.tally.stands_in(*fallback, hint_for.iter().copied()));
         let (dots, state, key) = (DotSet::from(minted.dot), minted.state.clone(), write.key.clone());
         let layout = self.view.layouts.newest().version;
-        turn.send(to, Message::Replicate { request: id, key, state, dots, hint_for, layout });
+        turn.send(&to, Message::Replicate { request: id, key, state, dots, hint_for, layout });
     }
 
     /// Asks the next fallback to hold a hint for a primary that does not have the write.
@@ -403,7 +403,7 @@ impl Shard {
             write.tally.stands_in(fallback, [primary]);
             let layout = self.view.layouts.newest().version;
             let message = Message::Replicate { request: id, key, state, dots, hint_for: vec![primary], layout };
-            return turn.send(vec![fallback], message);
+            return turn.send(&[fallback], message);
         }
         // No other node is left: the coordinator keeps the hint. Its copy counts already, and once.
         *slot = StandIn::Holds;
@@ -486,7 +486,7 @@ impl Shard {
         let layouts = Arc::clone(&self.view.layouts);
         for write in self.writes.values_mut() {
             write.tally.forget_before(layouts.oldest().version);
-            write.missing.retain(|node, _| layouts.is_replica(write.partition, *node));
+            write.missing.retain(|node| layouts.is_replica(write.partition, node));
         }
         let open: Vec<u64> = self.writes.keys().copied().collect();
         open.into_iter().for_each(|id| self.settle_write(turn, id));

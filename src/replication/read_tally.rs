@@ -1,10 +1,9 @@
 //! What do the answers to a read add up to, and who was behind?
 
 use super::{Known, ReadReply};
-use crate::base::{HybridTime, NodeId};
+use crate::base::{HybridTime, NodeId, NodeMap};
 use crate::causal::{Content, DotSet, Filled, Outline, Version};
 use bytes::Bytes;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Merges the answers to one read. Pure: replies in, state out.
@@ -15,13 +14,13 @@ pub struct ReadTally {
     own: Option<Filled>,
     merged: Filled,
     /// Live hash of each counted answer.
-    answers: BTreeMap<NodeId, u64>,
+    answers: NodeMap<u64>,
 }
 
 impl ReadTally {
     /// A tally that needs `required` answers.
     pub fn new(required: usize) -> Self {
-        Self { required, own: None, merged: Filled::default(), answers: BTreeMap::new() }
+        Self { required, own: None, merged: Filled::default(), answers: NodeMap::default() }
     }
 
     /// The asker's own state, which counts as an answer.

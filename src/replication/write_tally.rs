@@ -1,6 +1,6 @@
 //! Is this write durable on enough distinct nodes?
 
-use crate::base::{Mutation, NodeId, broken};
+use crate::base::{Mutation, NodeId, NodeMap, Nodes, broken};
 use crate::causal::Actor;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +15,7 @@ pub struct WriteTally {
     rows: Vec<TallyRow>,
     sloppiness: Sloppiness,
     /// Which disk of each node has it, and as what.
-    copies: BTreeMap<NodeId, (Actor, Copy)>,
+    copies: NodeMap<(Actor, Copy)>,
     /// For whom each holder of a hint was asked to stand in.
     stand_ins: BTreeMap<NodeId, BTreeSet<NodeId>>,
     /// The newest disk of each node that any acknowledger has helped to fill.
@@ -32,7 +32,7 @@ pub struct TallyRow {
     /// Durable copies it needs.
     pub required: usize,
     /// Its owners.
-    pub replicas: Vec<NodeId>,
+    pub replicas: Nodes,
 }
 
 /// What an acknowledged copy is.
@@ -161,7 +161,8 @@ mod tests {
 
     /// One version, whose owners are A, C and D; B is asked for hints for C.
     fn tally(required: usize, sloppiness: Sloppiness) -> WriteTally {
-        let mut tally = WriteTally::new(vec![TallyRow { version: 1, required, replicas: vec![A, C, D] }], sloppiness);
+        let mut tally =
+            WriteTally::new(vec![TallyRow { version: 1, required, replicas: vec![A, C, D].into() }], sloppiness);
         tally.stands_in(B, [C]);
         tally
     }
@@ -187,7 +188,11 @@ mod tests {
     /// Rule: invariant 9. A, B and C own the key until now, A, B and D from now on.
     #[test]
     fn a_write_needs_its_quorum_in_every_live_version() {
-        let row = |version, replicas: [NodeId; 3]| TallyRow { version, required: 2, replicas: replicas.to_vec() };
+        let row = |version, replicas: [NodeId; 3]| TallyRow {
+            version,
+            required: 2,
+            replicas: replicas.into_iter().collect(),
+        };
         let mut tally = WriteTally::new(vec![row(1, [A, B, C]), row(2, [A, B, D])], Sloppiness::Sloppy);
         tally.acknowledge(A, Actor(1), Copy::Primary, &[]);
         tally.acknowledge(C, Actor(3), Copy::Primary, &[]);
@@ -205,7 +210,7 @@ mod tests {
 
     #[test]
     fn while_n_changes_copies_are_told_of_one_version() {
-        let row = |version, required, replicas: &[NodeId]| TallyRow { version, required, replicas: replicas.to_vec() };
+        let row = |version, required, replicas: &[NodeId]| TallyRow { version, required, replicas: replicas.into() };
         let mut tally = WriteTally::new(vec![row(1, 2, &[A, B, C]), row(2, 3, &[A, B, C, D])], Sloppiness::Sloppy);
         for (node, actor) in [(A, 1), (B, 2)] {
             tally.acknowledge(node, Actor(actor), Copy::Primary, &[]);

@@ -234,7 +234,7 @@ impl Toy {
         let (key, to) = (job.command.key.clone(), self.others(&job.command.key));
         self.jobs.insert(number, job);
         effects.push(Effect::Send {
-            to,
+            to: to.into(),
             message: Message::Read { request: number, key, known: None, want: Want::Values, layout: 1 },
         });
         self.gathered(number, effects);
@@ -252,7 +252,7 @@ impl Toy {
             }
             Message::Read { request, key, .. } => {
                 let reply = ReadReply::State(self.durable.get(&key).cloned().unwrap_or_default());
-                effects.push(Effect::Send { to: vec![from], message: Message::ReadAnswer { request, reply } });
+                effects.push(Effect::Send { to: vec![from].into(), message: Message::ReadAnswer { request, reply } });
             }
             Message::ReadAnswer { request, reply: ReadReply::State(state) } => {
                 if let Some(job) = self.jobs.get_mut(&request).filter(|job| matches!(job.stage, Stage::Gather)) {
@@ -395,7 +395,7 @@ impl Toy {
             }
             Then::Replica(to, request, _) if request != 0 => {
                 let reply = StoreReply::Durable { actor: self.actor, refilled: Vec::new() };
-                effects.push(Effect::Send { to: vec![to], message: Message::Replicated { request, reply } });
+                effects.push(Effect::Send { to: vec![to].into(), message: Message::Replicated { request, reply } });
             }
             Then::Replica(..) => {}
         }
@@ -411,7 +411,7 @@ impl Toy {
             hint_for: Vec::new(),
             layout: 1,
         };
-        effects.push(Effect::Send { to: self.others(key), message });
+        effects.push(Effect::Send { to: self.others(key).into(), message });
     }
 
     fn replicated(&mut self, number: u64, effects: &mut Vec<Effect>) {
@@ -454,7 +454,9 @@ impl Toy {
 fn finish(origin: Origin, outcome: Outcome, effects: &mut Vec<Effect>) {
     effects.push(match origin {
         Origin::Client(request) => Effect::Answer { request, outcome },
-        Origin::Peer(to, request) => Effect::Send { to: vec![to], message: Message::Forwarded { request, outcome } },
+        Origin::Peer(to, request) => {
+            Effect::Send { to: vec![to].into(), message: Message::Forwarded { request, outcome } }
+        }
     });
 }
 

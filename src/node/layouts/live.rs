@@ -1,7 +1,7 @@
 //! The live versions as the shards see them.
 
 use super::state::Bearings;
-use crate::base::NodeId;
+use crate::base::{NodeId, Nodes};
 use crate::ring::{Layout, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -118,8 +118,8 @@ impl LiveLayouts {
     }
 
     /// The owners of a partition in any live version: those of the version to read by first, each once.
-    pub fn replicas(&self, partition: PartitionId) -> Vec<NodeId> {
-        let mut replicas = self.reading().primaries(partition).to_vec();
+    pub fn replicas(&self, partition: PartitionId) -> Nodes {
+        let mut replicas = Nodes::from_slice(self.reading().primaries(partition));
         for node in self.versions.iter().flat_map(|layout| layout.primaries(partition)) {
             if !replicas.contains(node) {
                 replicas.push(*node);

@@ -1,7 +1,7 @@
 //! What a write has to know before it mints: the contexts of enough replicas (PROTOCOL R13).
 
 use super::{Gathering, Seat};
-use crate::base::NodeId;
+use crate::base::{NodeId, Nodes};
 use crate::causal::Object;
 use crate::node::Notice;
 use crate::node::loads::UpdateStep;
@@ -24,21 +24,21 @@ impl Shard {
     pub(super) fn ask_contexts(&mut self, turn: &mut Turn<'_>, id: u64, count: usize) {
         let Some(write) = self.writes.get_mut(&id) else { return };
         let rest = write.unasked.len().saturating_sub(count);
-        let asked = write.unasked.split_off(rest);
+        let asked: Nodes = write.unasked.drain(rest..).collect();
         if asked.is_empty() && write.awaited.is_empty() {
             return self.contexts_gathered(turn, id);
         }
         if asked.is_empty() {
             return;
         }
-        write.awaited.extend(&asked);
+        write.awaited.extend(asked.iter().copied());
         let (key, layout) = (write.key.clone(), write.layout);
         let message = Message::Read { request: id, key, known: None, want: Want::Outline, layout };
         let timeout_ms = write.options.timeout_ms;
         let half_time = write.deadline - Duration::from_millis(timeout_ms / 2);
         let hedge = self.hedge_after(asked.first().copied(), timeout_ms);
         asked.iter().for_each(|node| self.peers.asked_for(*node, Work::Read, id, turn.now.time));
-        turn.send(asked, message);
+        turn.send(&asked, message);
         self.timers.set((turn.now.time + hedge).min(half_time), Timer::WriteContexts(id));
     }
 
@@ -54,9 +54,8 @@ impl Shard {
         let Some(write) = self.writes.get_mut(&id).filter(|write| write.gathering == Gathering::Contexts) else {
             return;
         };
-        if !write.awaited.remove(&from) {
-            return;
-        }
+        let Some(at) = write.awaited.iter().position(|node| *node == from) else { return };
+        write.awaited.swap_remove(at);
         let counted = write.contexts.answer(from, reply);
         if write.contexts.is_enough() {
             return self.contexts_gathered(turn, id);

@@ -34,6 +34,6 @@ impl Shard {
         let (dots, state, key) = (DotSet::from(minted.dot), minted.state.clone(), write.key.clone());
         let layout = self.view.layouts.newest().version;
         let message = Message::Replicate { request: id, key, state, dots, hint_for: Vec::new(), layout };
-        turn.send(owners.into_iter().collect(), message);
+        turn.send(&Vec::from_iter(owners), message);
     }
 }
