@@ -24,7 +24,7 @@ pub struct DotSet {
 }
 
 /// Room for three actors with two ranges each, when a set is hashed.
-const USUAL_BYTES: usize = 3 * 48;
+const USUAL_WORDS: usize = 3 * 6;
 
 /// So many actors are added one by one: each moves all those behind it. More are sorted in.
 const FEW_ACTORS: usize = 64;
@@ -184,6 +184,9 @@ impl DotSet {
         if self.entries.are_shared_with(&other.entries) {
             return DotSet::EMPTY;
         }
+        if other.is_empty() {
+            return self.clone();
+        }
         let left =
             self.entries.iter().filter(|(actor, _)| !other.is_below_floor(*actor)).filter_map(|(actor, counters)| {
                 let left = other.of(*actor).map_or_else(|| counters.clone(), |theirs| counters.difference(theirs));
@@ -253,16 +256,16 @@ impl DotSet {
     /// A hash of the set, the same on every node.
     pub fn hash64(&self) -> u64 {
         // The state for a stream is much larger than what most sets come to.
-        let mut bytes: SmallVec<[u8; USUAL_BYTES]> = SmallVec::new();
+        let mut words: SmallVec<[[u8; 8]; USUAL_WORDS]> = SmallVec::new();
         for (actor, counters) in self.iter() {
-            bytes.extend_from_slice(&actor.0.to_le_bytes());
+            words.push(actor.0.to_le_bytes());
             for (start, end) in counters.ranges() {
-                bytes.extend_from_slice(&start.to_le_bytes());
-                bytes.extend_from_slice(&end.to_le_bytes());
+                words.push(start.to_le_bytes());
+                words.push(end.to_le_bytes());
             }
-            bytes.extend_from_slice(&[0; 8]);
+            words.push([0; 8]);
         }
-        xxhash_rust::xxh3::xxh3_64(&bytes)
+        xxhash_rust::xxh3::xxh3_64(words.as_flattened())
     }
 
     fn entry(&mut self, actor: Actor) -> &mut Intervals {
@@ -288,7 +291,9 @@ impl FromIterator<Dot> for DotSet {
 
 impl From<Dot> for DotSet {
     fn from(dot: Dot) -> Self {
-        [dot].into_iter().collect()
+        let mut counters = Intervals::default();
+        counters.insert(dot.counter);
+        DotSet { entries: Entries::One((!counters.is_empty()).then_some((dot.actor, counters))) }
     }
 }
 

@@ -80,17 +80,22 @@ impl Intervals {
 
     /// Adds one counter; 0 is no counter.
     pub fn insert(&mut self, counter: u64) {
-        if self.base.checked_add(1) == Some(counter) && self.above.is_empty() {
-            self.base = counter;
-        } else {
-            self.insert_range(counter, counter);
-        }
+        self.insert_range(counter, counter);
     }
 
     /// Adds `start..=end`; an empty range adds nothing, and 0 is no counter.
     pub fn insert_range(&mut self, start: u64, end: u64) {
         let start = start.max(1);
         if end < start || end <= self.base {
+            return;
+        }
+        // Nearly always: dots come in their order, or a set is of one write.
+        if self.above.is_empty() {
+            if start - 1 <= self.base {
+                self.base = end;
+            } else {
+                self.above.push((start, end));
+            }
             return;
         }
         let (mut low, mut high) = (start, end);
@@ -123,7 +128,7 @@ impl Intervals {
 
     /// Every counter of `self` is in `other`.
     pub fn is_subset(&self, other: &Intervals) -> bool {
-        self.ranges().all(|(start, end)| other.contains_range(start, end))
+        self.base <= other.base && self.above.iter().all(|(start, end)| other.contains_range(*start, *end))
     }
 
     /// The counters of `self` that are not in `other`.

@@ -15,6 +15,9 @@ const FORMAT: u8 = 1;
 /// A forged counter would silently erase later writes: 16 bytes make forging hopeless.
 const TAG_BYTES: usize = 16;
 
+/// Room for the clock of three replicas with a few gaps, and the tag.
+const USUAL_BYTES: usize = 96;
+
 /// The context a client has seen, with the hash of the live dots it was shown.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Token {
@@ -113,7 +116,8 @@ impl Token {
     }
 
     fn encode(&self, secret: &TokenSecret, key: &Key) -> String {
-        let mut body = vec![FORMAT];
+        let mut body = Vec::with_capacity(USUAL_BYTES);
+        body.push(FORMAT);
         body.extend(self.live_hash.to_le_bytes());
         put_varint(&mut body, self.context.iter().count() as u64);
         for (Actor(actor), counters) in self.context.iter() {
@@ -185,8 +189,7 @@ fn take_u64(from: &mut &[u8]) -> Option<u64> {
 impl Token {
     /// The token of a state a client was shown.
     pub fn of(context: DotSet, live: &DotSet) -> Token {
-        let dots: Vec<Dot> = live.dots().collect();
-        Token { context, live_hash: super::live_hash(dots.into_iter()) }
+        Token { context, live_hash: super::live_hash(live.dots()) }
     }
 }
 
