@@ -4,6 +4,7 @@ use crate::base::{HybridTime, Key};
 use crate::causal::{Content, Dot, Object, Version};
 use crate::store::Place;
 use bytes::Bytes;
+use smallvec::SmallVec;
 use std::sync::Arc;
 
 /// Most keys of one partition: 64 bytes each, so 8 MiB for a node with 1,024 partitions. Beyond it the one that came first
@@ -16,8 +17,9 @@ const MAX_HEADS: usize = 128;
 /// never changes. So nothing has to be forgotten when a key changes.
 #[derive(Debug, Default)]
 pub(super) struct Heads {
-    /// The low half of each key's hash, apart: a search passes over all of them.
-    tags: Vec<u32>,
+    /// The low bits of each key's hash, apart and in place: a search passes over all of them, and seldom finds them in the
+    /// processor's cache.
+    tags: SmallVec<[u16; MAX_HEADS]>,
     heads: Vec<Head>,
     /// The next to make room.
     oldest: usize,
@@ -43,7 +45,7 @@ impl Heads {
     pub(super) fn remember(&mut self, hash: u64, head: Head) {
         let known = self.find(&head.key, hash);
         if known.is_none() && self.heads.len() < MAX_HEADS {
-            self.tags.push(hash as u32);
+            self.tags.push(hash as u16);
             return self.heads.push(head);
         }
         let at = known.unwrap_or_else(|| {
@@ -51,7 +53,7 @@ impl Heads {
             self.oldest
         });
         if let (Some(tag), Some(place)) = (self.tags.get_mut(at), self.heads.get_mut(at)) {
-            (*tag, *place) = (hash as u32, head);
+            (*tag, *place) = (hash as u16, head);
         }
     }
 
@@ -62,7 +64,7 @@ impl Heads {
     }
 
     fn find(&self, key: &Key, hash: u64) -> Option<usize> {
-        let same = |(tag, head): (&u32, &Head)| *tag == hash as u32 && head.key == *key;
+        let same = |(tag, head): (&u16, &Head)| *tag == hash as u16 && head.key == *key;
         self.tags.iter().zip(&self.heads).position(same)
     }
 }

@@ -16,7 +16,7 @@ use crate::store::{Body, Place, Published, Record, Sequence};
 
 use super::appends::After;
 use super::heads::Head;
-use super::replica::{Candidates, Loaded};
+use super::replica::{Candidates, Loaded, Replica};
 use std::sync::Arc;
 
 /// One read under way.
@@ -99,12 +99,14 @@ pub(super) enum HintUse {
 }
 
 impl Look {
-    /// Does it need the value of a key with this one live version? Not for an outline, nor where the asker has the same.
-    fn needs_values(&self, head: &Head) -> bool {
+    /// The key's head, if no value is needed beside it: for an outline, or where the asker has the same.
+    fn head_in<'a>(&self, replica: &'a Replica, key: &Key) -> Option<&'a Head> {
         match self {
-            Look::Serve { want: Want::Outline, .. } => false,
-            Look::Serve { known: Some(known), .. } => known.live_hash != live_hash([head.dot].into_iter()),
-            _ => true,
+            Look::Serve { want: Want::Outline, .. } => replica.head(key),
+            Look::Serve { known: Some(known), .. } => {
+                replica.head(key).filter(|head| known.live_hash == live_hash([head.dot].into_iter()))
+            }
+            _ => None,
         }
     }
 }
@@ -180,7 +182,7 @@ impl Shard {
     /// Shows a key's durable state to `look`, now or when it has been read.
     pub(super) fn look(&mut self, turn: &mut Turn<'_>, partition: PartitionId, key: &Key, look: Look) {
         let replica = self.replica(partition);
-        if let Some(head) = replica.head(key).filter(|head| !look.needs_values(head)) {
+        if let Some(head) = look.head_in(replica, key) {
             let object = replica.outlined(head);
             return self.looked(turn, partition, Some(key.clone()), object, look);
         }

@@ -329,6 +329,10 @@ impl Replica {
                 self.keys.remove(key);
             }
         }
+        if self.keys.is_empty() {
+            // An emptied map keeps a node of two kilobytes, which is cold by the partition's next write.
+            self.keys = BTreeMap::new();
+        }
     }
 
     /// Compaction has copied a key's durable record.
