@@ -143,10 +143,9 @@ impl Driver {
         let mut alarm = Alarm::new();
         let mut inputs = Vec::new();
         self.take_members(&mut inputs);
-        self.turn(inputs);
+        self.turn(&mut inputs);
         loop {
             let deadline = self.deadline();
-            let mut inputs = Vec::new();
             tokio::select! {
                 () = &mut shutdown => return Ended::Cleanly,
                 Some(request) = self.commands.recv() => self.take_command(request, self.now().time, &mut inputs),
@@ -194,7 +193,7 @@ impl Driver {
             if let Err(why) = self.take_waiting(&mut inputs) {
                 return Ended::Poisoned(why);
             }
-            self.turn(inputs);
+            self.turn(&mut inputs);
         }
     }
 
@@ -321,9 +320,9 @@ impl Driver {
 
     /// Feeds the node, and carries out its effects, until it wants nothing more at once. All of it happens at one
     /// instant: reading two clocks for each input would cost as much as handling some.
-    fn turn(&mut self, inputs: Vec<Input>) {
+    fn turn(&mut self, taken: &mut Vec<Input>) {
         let now = self.now();
-        let mut inputs: VecDeque<Input> = inputs.into();
+        let mut inputs: VecDeque<Input> = std::mem::take(taken).into();
         let mut effects = Vec::new();
         while let Some(input) = inputs.pop_front() {
             self.holdings_stale |= changes_holdings(&input);
@@ -333,6 +332,9 @@ impl Driver {
             }
         }
         self.appends.hand_over();
+        // Its room serves the next turn, but for what a burst has left.
+        inputs.shrink_to(MAX_TURN_INPUTS);
+        *taken = inputs.into();
     }
 
     fn carry_out(&mut self, effect: Effect, now: Time, inputs: &mut VecDeque<Input>) {
@@ -378,7 +380,7 @@ impl Driver {
         while let Ok(flushed) = self.flushed.try_recv() {
             self.take_flushed(flushed, &mut inputs)?;
         }
-        self.turn(inputs);
+        self.turn(&mut inputs);
         // Whoever asked may have ended meanwhile.
         match asked {
             Asked::Current(questions, answer) => {
@@ -386,7 +388,7 @@ impl Driver {
                 let _ = answer.send(current.collect());
             }
             Asked::Tell(input, answer) => {
-                self.turn(vec![*input]);
+                self.turn(&mut vec![*input]);
                 let _ = answer.send(());
             }
         }

@@ -184,8 +184,9 @@ impl Transport {
         };
         let urgency = Urgency::of(&frame, usual_urgency(message));
         let peers = lock(&self.peers);
-        for node in to {
-            self.push(peers.get(node), frame.clone(), urgency);
+        // The last is given the frame itself: the first copy of one costs an allocation.
+        for (node, frame) in to.iter().zip(std::iter::repeat_n(frame, to.len())) {
+            self.push(peers.get(node), frame, urgency);
         }
     }
 
