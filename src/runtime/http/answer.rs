@@ -43,10 +43,18 @@ pub(super) const META_PREFIX: &str = "dunlin-meta-";
 /// What a value without a usable type is.
 pub(super) const OCTET_STREAM: &str = "application/octet-stream";
 
+/// As many as the answer to a get has: a map that grows moves all of them.
+const USUAL_HEADERS: usize = 10;
+
 /// An answer without a body.
 pub(super) fn empty(status: StatusCode) -> Response {
-    let mut response = Response::new(Either::Left(Full::default()));
+    with_status(status, Either::Left(Full::default()))
+}
+
+fn with_status(status: StatusCode, body: Body) -> Response {
+    let mut response = Response::new(body);
     *response.status_mut() = status;
+    response.headers_mut().reserve(USUAL_HEADERS);
     response
 }
 
@@ -61,8 +69,7 @@ pub(super) fn streamed(content_type: &str, pieces: Channel<Bytes, CutShort>) -> 
 }
 
 fn with_type(status: StatusCode, content_type: &str, body: Body) -> Response {
-    let mut response = Response::new(body);
-    *response.status_mut() = status;
+    let mut response = with_status(status, body);
     let content_type = HeaderValue::from_str(content_type).unwrap_or(HeaderValue::from_static(OCTET_STREAM));
     response.headers_mut().insert(CONTENT_TYPE, content_type);
     response
@@ -81,10 +88,18 @@ pub(super) fn set(response: &mut Response, name: HeaderName, value: &str) {
     }
 }
 
+/// The same without a copy.
+fn set_owned(response: &mut Response, name: HeaderName, value: String) {
+    if let Ok(value) = HeaderValue::try_from(value) {
+        response.headers_mut().insert(name, value);
+    }
+}
+
 /// The token, as context and as entity tag.
-pub(super) fn set_token(response: &mut Response, token: &str) {
-    set(response, CONTEXT, token);
-    set(response, ETAG, &format!("\"{token}\""));
+pub(super) fn set_token(response: &mut Response, token: String) {
+    let tag = ["\"", &token, "\""].concat();
+    set_owned(response, CONTEXT, token);
+    set_owned(response, ETAG, tag);
 }
 
 /// How many took part.
@@ -102,7 +117,7 @@ pub(super) struct WrittenAt(pub(super) WallTime);
 /// When a version was written and when it expires.
 pub(super) fn set_times(response: &mut Response, written_at: WallTime, expires_at: Option<WallTime>) {
     response.extensions_mut().insert(WrittenAt(written_at));
-    set(response, hyper::header::LAST_MODIFIED, &timestamp::http_date(written_at));
+    set_owned(response, hyper::header::LAST_MODIFIED, timestamp::http_date(written_at));
     if let Some(expires_at) = expires_at {
         set(response, EXPIRES_AT, &timestamp::rfc3339(expires_at));
     }

@@ -101,7 +101,7 @@ impl<'a> KeyRequest<'a> {
         let mut response = match outcome {
             Outcome::Written(result) => write::written(kind, secret, key, result),
             Outcome::PreconditionFailed { live_hash } => write::precondition_failed(secret, key, live_hash),
-            other => self.refused(self.unsuccessful(other)).await,
+            other => Box::pin(self.refused(self.unsuccessful(other))).await,
         };
         write::set_condition(&mut response, condition);
         if explanation.is_some() {
@@ -120,7 +120,7 @@ impl<'a> KeyRequest<'a> {
             let command = Command { key: key.clone(), operation: Operation::Get, options: parameters.options };
             if let (Outcome::Read(result), _) = ask(&state.core, command).await {
                 let view = View::of(result.state, (state.wall_clock)());
-                answer::set_token(&mut response, &view.token(state.secrets.sealing(), key, std::iter::empty()));
+                answer::set_token(&mut response, view.token(state.secrets.sealing(), key, std::iter::empty()));
             }
         }
         response

@@ -6,6 +6,9 @@ use crate::base::{Key, KeyError};
 
 /// The key in a raw path: percent-decoded once, to bytes; every other character stands for itself.
 pub(super) fn decode_key(raw: &str) -> Result<Key, Problem> {
+    if !raw.contains('%') {
+        return checked(raw);
+    }
     let bytes = percent_decoded(raw).ok_or_else(|| {
         Problem::new(Code::KeyEncoding, "a % in the path is not followed by two hexadecimal digits")
             .with("allowed", "every byte of a key may be written as %XX; a percent sign itself is %25")
@@ -14,7 +17,7 @@ pub(super) fn decode_key(raw: &str) -> Result<Key, Problem> {
 }
 
 /// Bytes as a key, if they are one.
-pub(super) fn checked(bytes: Vec<u8>) -> Result<Key, Problem> {
+pub(super) fn checked(bytes: impl AsRef<[u8]>) -> Result<Key, Problem> {
     Key::new(bytes).map_err(|error| match error {
         KeyError::Empty => Problem::new(Code::KeyEmpty, error.to_string()).with("limit", MAX_KEY_BYTES),
         KeyError::TooLong(_) => Problem::new(Code::KeyTooLong, error.to_string()).with("limit", MAX_KEY_BYTES),

@@ -11,7 +11,7 @@ use crate::base::{Key, WallTime};
 use crate::causal::{Actor, TokenSecret};
 use crate::replication::ReadResult;
 use hyper::StatusCode;
-use hyper::header::{CACHE_CONTROL, HeaderName, VARY};
+use hyper::header::{CACHE_CONTROL, HeaderName, HeaderValue, VARY};
 use serde_json::json;
 use std::collections::BTreeMap;
 
@@ -42,9 +42,9 @@ impl Reader<'_> {
         let mut response = self.conditional(&view).unwrap_or_else(|| self.representation(&view));
         answer::set_acks(&mut response, answers, replicas, hinted);
         answer::set_untrusted(&mut response);
-        answer::set(&mut response, VARY, "accept");
+        response.headers_mut().insert(VARY, HeaderValue::from_static("accept"));
         // Without this a cache may guess a lifetime from Last-Modified; with the ETag it can ask instead.
-        answer::set(&mut response, CACHE_CONTROL, "no-cache");
+        response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
         response
     }
 
@@ -134,7 +134,7 @@ impl Reader<'_> {
         let problem = members.into_iter().fold(problem, |problem, (name, value)| problem.with(&name, value));
         let mut response = problem.answer();
         self.set_last_modified(&mut response, values);
-        answer::set_token(&mut response, &token);
+        answer::set_token(&mut response, token);
         response
     }
 
@@ -145,7 +145,7 @@ impl Reader<'_> {
         let body = serde_json::Value::Object(members).to_string();
         let mut response = answer::with_body(StatusCode::OK, SIBLINGS_JSON, body);
         self.set_last_modified(&mut response, values);
-        answer::set_token(&mut response, &token);
+        answer::set_token(&mut response, token);
         response
     }
 
@@ -166,7 +166,7 @@ impl Reader<'_> {
     }
 
     fn set_token<'a>(&self, response: &mut Response, view: &View, values: impl Iterator<Item = &'a Shown>) {
-        answer::set_token(response, &view.token(self.secret, self.key, values));
+        answer::set_token(response, view.token(self.secret, self.key, values));
     }
 
     fn set_last_modified(&self, response: &mut Response, values: &[Shown]) {

@@ -130,11 +130,12 @@ impl<'a> Exchange<'a> {
         }
         match self.route.action {
             Action::GetValue | Action::PutValue | Action::DeleteValue => self.value(body).await,
-            Action::PostValue => self.post(body).await,
-            Action::Batch => self.batch(body).await,
+            // Apart, as are the others that wait: every request's future is as long as the longest, and is moved several times.
+            Action::PostValue => Box::pin(self.post(body)).await,
+            Action::Batch => Box::pin(self.batch(body)).await,
             Action::ListKeys => {
                 let Exchange { state, caller, route, method, query, headers, .. } = self;
-                Listing { state, caller, method, route, query, headers }.answer().await
+                Box::pin(Listing { state, caller, method, route, query, headers }.answer()).await
             }
             Action::Live
             | Action::Ready
@@ -151,7 +152,7 @@ impl<'a> Exchange<'a> {
             | Action::LayoutPlan
             | Action::LayoutApply
             | Action::LayoutPause
-            | Action::LayoutResume => self.layout(body).await,
+            | Action::LayoutResume => Box::pin(self.layout(body)).await,
             Action::Namespaces => self.shown(access::namespaces),
             Action::Users => self.shown(access::users),
             Action::Tokens => self.shown(access::tokens),
@@ -160,7 +161,7 @@ impl<'a> Exchange<'a> {
             | Action::UserSet
             | Action::UserRemove
             | Action::TokenCreate
-            | Action::TokenRevoke => self.access(body).await,
+            | Action::TokenRevoke => Box::pin(self.access(body)).await,
         }
     }
 

@@ -1,8 +1,8 @@
 //! What of a key's state a client is shown, and the token that covers just that.
 
 use crate::base::{HybridTime, Key, WallTime};
-use crate::causal::{Content, Dot, DotSet, Filled, Token, TokenSecret};
-use std::collections::BTreeMap;
+use crate::causal::{Content, Dot, DotSet, Filled, Token, TokenSecret, Version};
+use smallvec::SmallVec;
 use std::sync::Arc;
 
 /// One value as a client sees it: a version, or several that are equal in value, type and metadata
@@ -12,9 +12,9 @@ pub(super) struct Shown {
     /// The version that stands for all.
     pub(super) dot: Dot,
     /// What was written; it expires when the last of the equal ones does.
-    pub(super) content: Content,
+    pub(super) content: Arc<Content>,
     /// Every version this value stands for.
-    pub(super) dots: Vec<Dot>,
+    pub(super) dots: SmallVec<[Dot; 1]>,
 }
 
 /// A key's state in the eyes of a client.
@@ -35,24 +35,19 @@ impl View {
     pub(super) fn of(state: Filled, now: WallTime) -> View {
         let (live, live_hash) = (state.live_dots(), state.live_hash());
         let all = state.versions.len();
-        let mut equal: BTreeMap<_, Shown> = BTreeMap::new();
-        let mut visible = 0;
-        for version in state.versions {
-            if version.content.expires_at.is_some_and(|expires_at| expires_at <= now) {
-                continue;
+        let unexpired =
+            state.versions.into_iter().filter(|version| version.content.expires_at.is_none_or(|at| at > now));
+        let mut values: Vec<Shown> =
+            unexpired.map(|Version { dot, content }| Shown { dot, content, dots: [dot].into() }).collect();
+        let visible = values.len();
+        values.sort_by(|one, other| one.looks().cmp(&other.looks()));
+        values.dedup_by(|next, kept| {
+            let same = next.looks() == kept.looks();
+            if same {
+                *kept = kept.clone().join(next.clone());
             }
-            visible += 1;
-            let Content { value, content_type, metadata, .. } = &*version.content;
-            let same = (value.clone(), content_type.clone(), metadata.clone());
-            let one =
-                Shown { dot: version.dot, content: Arc::unwrap_or_clone(version.content), dots: vec![version.dot] };
-            let joined = match equal.remove(&same) {
-                Some(other) => one.join(other),
-                None => one,
-            };
-            equal.insert(same, joined);
-        }
-        let mut values: Vec<Shown> = equal.into_values().collect();
+            same
+        });
         values.sort_by_key(|shown| std::cmp::Reverse(shown.age()));
         View { values, live_hash, hides_expired: visible < all, context: state.context, live }
     }
@@ -73,13 +68,19 @@ impl View {
 }
 
 impl Shown {
+    /// What a client can tell two values apart by.
+    fn looks(&self) -> (&[u8], &str, &[(String, String)]) {
+        (&self.content.value, &self.content.content_type, &self.content.metadata)
+    }
+
     fn age(&self) -> (HybridTime, Dot) {
         (self.content.written_at, self.dot)
     }
 
     fn join(self, other: Shown) -> Shown {
         let (mut newer, older) = if self.age() >= other.age() { (self, other) } else { (other, self) };
-        newer.content.expires_at = newer.content.expires_at.zip(older.content.expires_at).map(|(a, b)| a.max(b));
+        let expires_at = newer.content.expires_at.zip(older.content.expires_at).map(|(a, b)| a.max(b));
+        Arc::make_mut(&mut newer.content).expires_at = expires_at;
         newer.dots.extend(older.dots);
         newer
     }

@@ -158,7 +158,7 @@ mod tests {
             written_at: HybridTime::from_wall(WallTime(0)),
             expires_at: Some(WallTime(1000)),
         };
-        Shown { dot, content, dots: vec![dot] }
+        Shown { dot, content: content.into(), dots: [dot].into() }
     }
 
     #[test]

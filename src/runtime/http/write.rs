@@ -109,7 +109,7 @@ pub(super) fn written(kind: WriteKind, secret: &TokenSecret, key: &Key, result: 
     };
     let mut response = answer::empty(status);
     let WriteResult { context, live, acks, replicas, hinted, written_at, expires_at, .. } = result;
-    answer::set_token(&mut response, &Token::of(context, &live).seal(secret, key, &live));
+    answer::set_token(&mut response, Token::of(context, &live).seal(secret, key, &live));
     answer::set_acks(&mut response, acks, replicas, hinted);
     answer::set_times(&mut response, written_at.wall(), expires_at);
     response
