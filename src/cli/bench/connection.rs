@@ -20,7 +20,8 @@ const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
 pub(super) struct Connection {
     index: usize,
     random: Random,
-    lanes: Vec<Option<Lane>>,
+    /// Boxed: one has room for TLS, and is taken out for each request.
+    lanes: Vec<Option<Box<Lane>>>,
     request: Vec<u8>,
     key: Vec<u8>,
 }
@@ -129,7 +130,7 @@ impl Connection {
         context: Option<&str>,
     ) -> Result<Answer, Failed> {
         self.key.clear();
-        self.key.extend(key_text(key).as_bytes());
+        put_key(&mut self.key, key);
         let node = shared.target.node_for(self.index, &self.key);
         self.request.clear();
         let verb = match method {
@@ -137,9 +138,11 @@ impl Connection {
             Method::Put { .. } => "PUT",
             Method::Delete => "DELETE",
         };
-        // Writing to memory cannot fail.
-        let _ = write!(self.request, "{verb} /kv/{}{} HTTP/1.1\r\n", key_text(key), shared.load.knobs);
+        for piece in [verb.as_bytes(), b" /kv/", &self.key, shared.load.knobs.as_bytes(), b" HTTP/1.1\r\n"] {
+            self.request.extend_from_slice(piece);
+        }
         self.address_to(shared, node);
+        // Writing to memory cannot fail.
         if let Some(context) = context {
             let _ = write!(self.request, "Dunlin-Context: {context}\r\n");
         }
@@ -169,12 +172,12 @@ impl Connection {
         let Some((slot, target)) = self.lanes.get_mut(node).zip(shared.target.nodes.get(node)) else {
             return Err(Failed::NotSent("no such node".into()));
         };
-        let mut lane = match slot.take().filter(Lane::is_open) {
+        let mut lane = match slot.take().filter(|lane| lane.is_open()) {
             Some(lane) => lane,
             None => {
                 let connecting = tokio::time::timeout(shared.load.timeout, shared.target.lanes.open(&target.url));
                 let connected = connecting.await.map_err(|_| Failed::NotSent("timeout of connecting".into()))?;
-                connected.map_err(|error| Failed::NotSent(format!("connecting: {}", cause(&error))))?
+                Box::new(connected.map_err(|error| Failed::NotSent(format!("connecting: {}", cause(&error))))?)
             }
         };
         let answered = tokio::time::timeout(shared.load.timeout, lane.exchange(&self.request)).await;
@@ -198,7 +201,14 @@ fn cause(error: &io::Error) -> String {
 
 /// The key of a number: sixteen bytes.
 pub(super) fn key_text(key: u64) -> String {
-    format!("key{key:013}")
+    let mut bytes = Vec::new();
+    put_key(&mut bytes, key);
+    String::from_utf8_lossy(&bytes).into_owned()
+}
+
+fn put_key(out: &mut Vec<u8>, key: u64) {
+    // Writing to memory cannot fail.
+    let _ = write!(out, "key{key:013}");
 }
 
 fn read_outcome(answer: Result<Answer, Failed>) -> Outcome {
