@@ -49,12 +49,13 @@ mod table;
 mod tail;
 mod tail_run;
 mod tracker;
+mod varint;
 mod verdict;
 
 pub use audit::Contradiction;
 pub use backup::{BackedUp, BackupError, Linked, back_up};
 pub use cipher::{Encryption, SecretKey};
-pub use codec::{CodecOptions, Compression, CompressionChoice, CompressionRules};
+pub use codec::{CodecOptions, Compression, CompressionChoice, CompressionRules, PackedRecord};
 pub use compaction::{
     Compaction, CompactionError, CompactionOptions, DEFAULT_LIVE_SHARE, MAX_COMPACTION_KEY_FILES, Progress, Question,
 };

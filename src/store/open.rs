@@ -246,7 +246,7 @@ mod tests {
         let disk = Arc::new(MemoryDisk::default());
         let small = OpenOptions { segment_bytes: 4096, ..options(7) };
         let mut store = open(disk.clone(), small).unwrap();
-        for counter in 1..200 {
+        for counter in 1..300 {
             store.log.append(&[put(&format!("key {}", counter % 70), counter, counter)]).unwrap();
             store.log.do_jobs().unwrap();
         }

@@ -1,11 +1,12 @@
 //! Floor 2: how a record's payload is stored.
 //!
 //! Owns: the way from a record to a frame's payload and back, which compression a key's records get, and that what
-//! is compressed is encrypted after it. Must not know: files, what a record means. Invariant: what is decoded is what was encoded, whatever
+//! is compressed is encrypted after it. Must not know: files, what a record does to a replica. Invariant: what is decoded is what was encoded, whatever
 //! the rules say by now; a payload that lies about its length costs no more memory than the longest frame.
 
 mod block;
 mod compression;
+mod packed;
 mod rules;
 #[cfg(test)]
 mod tests;
@@ -14,6 +15,7 @@ mod zstd;
 
 pub use compression::Compression;
 pub(super) use compression::Encoding;
+pub use packed::PackedRecord;
 pub use rules::{CompressionChoice, CompressionRules};
 
 use super::Record;
@@ -100,7 +102,8 @@ impl Codec {
 
     /// A record's payload.
     pub(super) fn encode(&self, record: &Record) -> Stored {
-        let plain = rmp_serde::to_vec(record).expect("records hold nothing MessagePack cannot say");
+        let general = || rmp_serde::to_vec(record).expect("records hold nothing MessagePack cannot say");
+        let plain = packed::pack(record).unwrap_or_else(general);
         self.stored(self.compression.of(record.body.key()), plain)
     }
 
@@ -167,6 +170,9 @@ fn decompressed(compression: Compression, payload: &[u8]) -> Result<Vec<u8>, Und
 }
 
 fn record_in(plain: &[u8]) -> Result<Record, Undecodable> {
+    if packed::is_packed(plain) {
+        return packed::unpack(plain).ok_or(Undecodable::NotARecord);
+    }
     let mut decoder = rmp_serde::Deserializer::from_read_ref(plain);
     decoder.set_max_depth(MAX_DEPTH);
     Record::deserialize(&mut decoder).map_err(|_| Undecodable::NotARecord)

@@ -2,10 +2,10 @@
 
 use super::EntryKind;
 use super::entry::Facts;
-use super::varint::{put_varint, take_bytes, take_varint};
 use crate::base::limits::MAX_KEY_BYTES;
 use crate::ring::PartitionId;
 use crate::store::Sequence;
+use crate::store::varint::{put_varint, take_bytes, take_varint};
 
 /// A block is ended once it has this many bytes: one read, and small enough to look through for one key.
 pub(super) const BLOCK_BYTES: usize = 16 << 10;

@@ -1,8 +1,8 @@
 //! Where a key file's blocks lie, and which keys are in which: its index, in memory.
 
 use super::layout::HEADER_BYTES;
-use super::varint::{take_bytes, take_varint};
 use crate::store::frame::u32_at;
+use crate::store::varint::{take_bytes, take_varint};
 
 /// The blocks of a key file in order: their separators in one arena, 32 bytes for each.
 #[derive(Debug)]

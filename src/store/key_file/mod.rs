@@ -21,7 +21,6 @@ mod shared_run;
 mod summary;
 #[cfg(test)]
 mod tests;
-mod varint;
 mod writer;
 
 pub(crate) use cursor::KeyCursor;

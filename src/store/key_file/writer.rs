@@ -4,8 +4,8 @@ use super::block::{BLOCK_BYTES, BlockBuilder, shared_bytes};
 use super::filter::{Filter, key_hash};
 use super::key_file_name;
 use super::layout::{Footer, Seat, encode_header};
-use super::varint::put_varint;
 use super::{KeyFileSummary, KeyRun};
+use crate::store::varint::put_varint;
 use crate::store::{Disk, DiskError, DiskErrorKind, FileName, Sequence};
 
 /// Bytes gathered before they are written: few calls, and little memory.

@@ -226,7 +226,7 @@ fn a_snapshot_shows_its_instant() {
 #[test]
 fn a_snapshot_whose_segments_were_compacted_away_is_stale_and_never_short() {
     let mut scene = Scene::new(4096);
-    (0..200).for_each(|number| scene.put(&format!("key {:02}", number % 70)));
+    (0..300).for_each(|number| scene.put(&format!("key {:02}", number % 70)));
     let before = scene.store.log.key_snapshot();
     scene.compact();
     assert_eq!(names(&scene.page(&before, &query("", b"", 99))).len(), 70, "the files stay until the next one");
