@@ -1,40 +1,44 @@
-//! Hot records in memory, decoded: a hit costs no system call, no checksum and no decoding.
+//! Hot records in memory: a hit costs no system call and no checksum.
 //!
 //! A record is kept under its place. What lies at a place never changes, and no segment number is used twice in the
 //! life of a process, so that nothing here can be out of date: a record that was superseded, or that compaction has
 //! moved, is not asked for at that place any more, and soon goes.
 
 use super::metrics::{Lookup, Metrics};
+use crate::causal::bytes_of_all;
 use crate::node::Timings;
-use crate::store::{Place, Record};
+use crate::store::{Body, PackedRecord, Place, Record};
 use quick_cache::Weighter;
 use quick_cache::unsync::{Cache, DefaultLifecycle};
 use std::sync::Arc;
 use xxhash_rust::xxh3::Xxh3DefaultBuilder;
 
-/// What a record takes in memory besides the bytes of its frame: structures, counters, the cache's own slots. A
+/// What a decoded record takes in memory besides the bytes of its frame: structures, counters, the cache's own slots. A
 /// generous estimate, measured with values of 100 bytes.
-const RECORD_OVERHEAD_BYTES: u64 = 400;
+const DECODED_OVERHEAD_BYTES: u64 = 450;
+
+/// The same of a packed one: the cache's slot, and a share of those for records that it remembers to have had.
+const PACKED_OVERHEAD_BYTES: u64 = 80;
+
+/// Records up to this are kept packed: beyond, copying the value at each hit costs more than the room is worth.
+const MAX_PACKED_BYTES: u32 = 1 << 10;
 
 /// Of so many bytes of a frame one more is gone: an allocator rounds lengths up, and leaves gaps where records of all lengths
 /// come and go. Without it the values of 32 to 2,048 bytes of `chaos` took a fourteenth more than the cache may.
-const BYTES_PER_LOST_BYTE: u32 = 8;
+const BYTES_PER_LOST_BYTE: u64 = 8;
 
 /// Longer records are not kept: one would push out hundreds of others, and to read it again is cheap by the byte.
 const MAX_RECORD_BYTES: u32 = 256 << 10;
 
 /// Of so many bytes of `storage.cache_bytes` one is for heads: what a node remembers of keys written lately is a cache as well. Of the
-/// usual 64 MiB that is enough for all heads of 1,024 partitions.
-const BYTES_PER_BYTE_OF_HEADS: u64 = 8;
+/// usual 32 MiB that is enough for all heads of 1,024 partitions.
+const BYTES_PER_BYTE_OF_HEADS: u64 = 4;
 
 /// What a head takes (`node::Timings::heads`).
 const HEAD_BYTES: u64 = 64;
 
 /// Segment and offset: the length that an index has of a record is rounded.
 type Address = (u32, u32);
-
-/// A record, and the bytes of its frame.
-type Held = (u32, Arc<Record>);
 
 /// Records by the frequency of their reads, within a number of bytes.
 pub(super) struct HotCache {
@@ -63,12 +67,37 @@ impl CacheShares {
     }
 }
 
+/// A record as it is kept.
+enum Held {
+    Packed(PackedRecord),
+    /// With its length.
+    Decoded(u32, Arc<Record>),
+}
+
+impl Held {
+    fn of(bytes: u32, record: &Arc<Record>) -> Held {
+        let packed = (bytes <= MAX_PACKED_BYTES).then(|| PackedRecord::of(record)).flatten();
+        packed.map_or_else(|| Held::Decoded(bytes, Arc::clone(record)), Held::Packed)
+    }
+
+    fn record(&self) -> Arc<Record> {
+        match self {
+            Held::Packed(packed) => Arc::new(packed.record()),
+            Held::Decoded(_, record) => Arc::clone(record),
+        }
+    }
+}
+
 /// A record weighs what it takes in memory.
 struct ByBytes;
 
 impl Weighter<Address, Held> for ByBytes {
-    fn weight(&self, _: &Address, &(frame_bytes, _): &Held) -> u64 {
-        u64::from(frame_bytes + frame_bytes / BYTES_PER_LOST_BYTE) + RECORD_OVERHEAD_BYTES
+    fn weight(&self, _: &Address, held: &Held) -> u64 {
+        let (bytes, overhead) = match held {
+            Held::Packed(packed) => (packed.bytes() as u64, PACKED_OVERHEAD_BYTES),
+            Held::Decoded(bytes, _) => (u64::from(*bytes), DECODED_OVERHEAD_BYTES),
+        };
+        bytes + bytes / BYTES_PER_LOST_BYTE + overhead
     }
 }
 
@@ -76,7 +105,7 @@ impl HotCache {
     /// Holds at most so many bytes; nothing with 0.
     pub(super) fn new(bytes: u64, metrics: Arc<Metrics>) -> HotCache {
         let records = (bytes > 0).then(|| {
-            let records = usize::try_from(bytes / (2 * RECORD_OVERHEAD_BYTES)).unwrap_or(usize::MAX);
+            let records = usize::try_from(bytes / DECODED_OVERHEAD_BYTES).unwrap_or(usize::MAX);
             Cache::with(records, bytes, ByBytes, Xxh3DefaultBuilder::new(), DefaultLifecycle::default())
         });
         HotCache { records, told_bytes: 0, metrics }
@@ -84,25 +113,36 @@ impl HotCache {
 
     /// The record at a place, if it is here.
     pub(super) fn get(&self, place: Place) -> Option<Arc<Record>> {
-        let found = self.records.as_ref()?.get(&(place.segment, place.offset)).map(|(_, record)| Arc::clone(record));
+        let found = self.records.as_ref()?.get(&(place.segment, place.offset)).map(Held::record);
         self.metrics.looked_up_in_cache(if found.is_some() { Lookup::Hit } else { Lookup::Miss });
         found
     }
 
     /// A record was read: it stays for as long as it is read more often than others.
     pub(super) fn admit(&mut self, place: Place, record: &Arc<Record>) {
-        let Some(records) = self.records.as_mut().filter(|_| place.length <= MAX_RECORD_BYTES) else { return };
-        records.insert((place.segment, place.offset), (place.length, Arc::clone(record)));
+        // A compressed frame is shorter than what it holds.
+        let bytes = place.length.max(content_bytes(record).try_into().unwrap_or(u32::MAX));
+        let Some(records) = self.records.as_mut().filter(|_| bytes <= MAX_RECORD_BYTES) else { return };
+        records.insert((place.segment, place.offset), Held::of(bytes, record));
         let before = std::mem::replace(&mut self.told_bytes, records.weight());
         self.metrics.cached(before, self.told_bytes);
+    }
+}
+
+/// Key, values, types and metadata of an object; nothing else is read again and again.
+fn content_bytes(record: &Record) -> usize {
+    match &record.body {
+        Body::Object { key, object, .. } => key.as_bytes().len() + bytes_of_all(&object.versions),
+        _ => 0,
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::{HybridTime, Key};
+    use crate::causal::{Actor, Content, Dot, Object, Version};
     use crate::ring::PartitionId;
-    use crate::store::Body;
 
     fn place(number: u32) -> Place {
         Place { segment: 1 + number / 1000, offset: 8 * (number % 1000), length: 200 }
@@ -113,12 +153,12 @@ mod tests {
     }
 
     #[test]
-    fn heads_have_an_eighth_of_the_cache_and_never_more_than_they_use() {
+    fn heads_have_a_quarter_of_the_cache_and_never_more_than_they_use() {
         let shares = |mebibytes: u64| {
             let CacheShares { records_bytes, heads } = CacheShares::of(mebibytes << 20, 1024);
             (records_bytes >> 20, heads)
         };
-        assert_eq!([shares(0), shares(16), shares(64), shares(1024)], [(0, 0), (14, 32), (56, 128), (1016, 128)]);
+        assert_eq!([shares(0), shares(16), shares(32), shares(1024)], [(0, 0), (12, 64), (24, 128), (1016, 128)]);
     }
 
     #[test]
@@ -164,5 +204,22 @@ mod tests {
         }
         let kept = (0..20).filter(|number| cache.get(place(*number)).is_some()).count();
         assert!(kept >= 18, "{kept} of the 20 hot records are left");
+    }
+
+    #[test]
+    fn a_record_weighs_what_it_holds_whatever_its_frame() {
+        for (length, weights) in [(100, 100..250), (100_000, 100_000..120_000)] {
+            let (value, content_type) = (vec![0; length].into(), String::new());
+            let content =
+                Content { value, content_type, metadata: vec![], written_at: HybridTime(1), expires_at: None };
+            let dot = Dot { actor: Actor(1), counter: 1 };
+            let object = Object { versions: [Version { dot, content: content.into() }].into(), ..Object::default() };
+            let body = Body::Object { key: Key::new("k").unwrap(), object, dots: dot.into(), minted: None };
+            let record = Arc::new(Record { partition: PartitionId(0), body });
+            let mut cache = HotCache::new(1 << 20, Arc::default());
+            cache.admit(place(0), &record);
+            assert_eq!(cache.get(place(0)), Some(record));
+            assert!(weights.contains(&cache.told_bytes), "{length}: {}", cache.told_bytes);
+        }
     }
 }
