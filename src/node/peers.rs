@@ -135,6 +135,15 @@ impl Peers {
         nodes
     }
 
+    /// Those first that were asked to read at this very instant: what a driver sends to one peer in one turn shares datagrams,
+    /// and so do the answers. Else in the order given.
+    pub(super) fn just_asked_first(&self, nodes: &[NodeId], now: Time) -> Nodes {
+        let just_asked = |peer: &Peer| peer.reads.timed.back().is_some_and(|(_, asked_at)| *asked_at == now);
+        let mut nodes = Nodes::from_slice(nodes);
+        nodes.sort_by_key(|node| !self.peers.get(node).is_some_and(just_asked));
+        nodes
+    }
+
     /// When to ask another besides `node`: the 95th percentile of its recent answers.
     pub(super) fn hedge_delay(&self, node: NodeId) -> Option<Duration> {
         self.peers.get(&node)?.hedge_delay
@@ -291,5 +300,13 @@ mod tests {
         assert_eq!(peers.hedge_delay(node), Some(Duration::from_millis(19)));
         (0..64).for_each(|_| peers.in_time(node, Duration::from_millis(3)));
         assert_eq!(peers.hedge_delay(node), Some(Duration::from_millis(3)), "it follows a change");
+    }
+
+    #[test]
+    fn reads_of_one_instant_go_to_one_peer() {
+        let mut peers = Peers::default();
+        peers.asked_for(NodeId(2), Work::Read, 1, at(5));
+        assert_eq!(peers.just_asked_first(&BOTH, at(5))[..], [NodeId(2), NodeId(1)]);
+        assert_eq!(peers.just_asked_first(&BOTH, at(6))[..], BOTH);
     }
 }

@@ -95,7 +95,7 @@ impl Shard {
         if self.is_primary(partition) && self.replica(partition).counts() {
             nodes.push(me);
         }
-        nodes.extend(self.askable(layout.primaries(partition), Work::Read, now));
+        nodes.extend(self.primaries_to_read(partition, now));
         if sloppiness == Sloppiness::Sloppy {
             let fallbacks = layout.fallbacks(partition);
             nodes.extend(fallbacks.contains(&me).then_some(me));

@@ -373,6 +373,11 @@ impl Shard {
         self.peers.in_order(up.collect(), work, now, self.timings.silence)
     }
 
+    /// The other primaries that are up, in the order in which they are asked about a key.
+    pub(super) fn primaries_to_read(&self, partition: PartitionId, now: Time) -> Nodes {
+        self.askable(&self.peers.just_asked_first(self.view.layout().primaries(partition), now), Work::Read, now)
+    }
+
     /// A number for a request, a session or a load: unique for ever, and it leads back to this shard.
     pub(super) fn number(&mut self) -> u64 {
         self.next_number += 1;

@@ -166,7 +166,7 @@ impl Shard {
         fallbacks.retain(|node| !replicas.contains(node) && self.may_stand_in(*node));
         fallbacks.reverse();
         // Contexts are read like everything else: by the version whose data is complete.
-        let mut unasked = self.askable(self.view.layout().primaries(partition), Work::Read, now);
+        let mut unasked = self.primaries_to_read(partition, now);
         unasked.reverse();
         let write = Write {
             origin: Some(origin),
