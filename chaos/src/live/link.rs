@@ -7,6 +7,9 @@ use std::time::{Duration, Instant};
 /// How much a link with a limit holds back before it drops what comes, in time: a router's usual buffer.
 const MAX_WAIT: Duration = Duration::from_millis(200);
 
+/// What Ethernet carries of UDP. Nodes probe for more, and find it on loopback in the scenarios without links.
+const MAX_DATAGRAM_BYTES: usize = 1_472;
+
 /// What a link does to datagrams.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Link {
@@ -66,7 +69,7 @@ impl Road {
     /// What becomes of a datagram of so many bytes that is sent now.
     pub(super) fn send(&mut self, bytes: usize, now: Instant, random: &mut Random) -> Arrivals {
         let Link { lost, doubled, late, scattered, bytes_per_second } = self.link;
-        if random.chance(lost) {
+        if bytes > MAX_DATAGRAM_BYTES || random.chance(lost) {
             return [None; 2];
         }
         let waits = match bytes_per_second {
@@ -134,5 +137,11 @@ mod tests {
         assert_eq!((Link::SOUND.to_string(), Link::CUT.to_string()), ("sound".into(), "100 % lost".into()));
         let bad = Link { doubled: 0.02, bytes_per_second: Some(1 << 20), ..Link::SOUND };
         assert_eq!(bad.to_string(), "2 % twice, 1024 KiB a second");
+    }
+
+    #[test]
+    fn a_link_carries_no_more_at_once_than_ethernet() {
+        let sent = |bytes| Road::new(Link::SOUND).send(bytes, Instant::now(), &mut Random::from_seed(1))[0];
+        assert_eq!((sent(1_472), sent(1_473)), (Some(Duration::ZERO), None));
     }
 }

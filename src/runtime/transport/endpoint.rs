@@ -2,11 +2,14 @@
 
 use super::limits::{
     CONNECTION_WINDOW_BYTES, DETECTOR_IDLE_TIMEOUT, HANDSHAKE_TIMEOUT, IDLE_TIMEOUT, INITIAL_ROUND_TRIP, KEEP_ALIVE,
-    MAX_ADDRESSES_PER_DIAL, SOCKET_BUFFER_BYTES, STREAM_WINDOW_BYTES,
+    MAX_ADDRESSES_PER_DIAL, MAX_UDP_PAYLOAD_BYTES, SOCKET_BUFFER_BYTES, STREAM_WINDOW_BYTES,
 };
 use crate::runtime::certificates::{CertificateError, TlsFiles};
 use quinn::crypto::{CryptoError, HmacKey};
-use quinn::{ClientConfig, Connection, Endpoint, EndpointConfig, ServerConfig, TokioRuntime, TransportConfig, VarInt};
+use quinn::{
+    ClientConfig, Connection, Endpoint, EndpointConfig, MtuDiscoveryConfig, ServerConfig, TokioRuntime,
+    TransportConfig, VarInt,
+};
 use quinn_proto::HashedConnectionIdGenerator;
 use socket2::{Domain, Protocol, Socket, Type};
 use std::io;
@@ -210,6 +213,11 @@ fn quic_settings(purpose: Purpose) -> TransportConfig {
         .send_window(u64::from(CONNECTION_WINDOW_BYTES))
         .datagram_receive_buffer_size(purpose.datagram_buffer_bytes())
         .datagram_send_buffer_size(purpose.datagram_buffer_bytes().unwrap_or(0));
+    if purpose == Purpose::Data {
+        let mut discovery = MtuDiscoveryConfig::default();
+        discovery.upper_bound(MAX_UDP_PAYLOAD_BYTES);
+        settings.mtu_discovery_config(Some(discovery));
+    }
     settings
 }
 
@@ -217,6 +225,9 @@ fn endpoint_config(keys: &EndpointKeys, purpose: Purpose) -> EndpointConfig {
     let connection_key = keys.connection_key;
     let mut config =
         EndpointConfig::new(Arc::new(ResetKey(blake3::derive_key(purpose.key_context(), &keys.reset_key))));
+    if purpose == Purpose::Data {
+        config.max_udp_payload_size(MAX_UDP_PAYLOAD_BYTES).expect("QUIC allows 1,200 to 65,527 bytes");
+    }
     config.cid_generator(move || Box::new(HashedConnectionIdGenerator::from_key(connection_key)));
     config
 }
@@ -239,5 +250,51 @@ impl HmacKey for ResetKey {
     fn verify(&self, data: &[u8], signature: &[u8]) -> Result<(), CryptoError> {
         let given = <[u8; blake3::OUT_LEN]>::try_from(signature).map_err(|_| CryptoError)?;
         if blake3::keyed_hash(&self.0, data) == given { Ok(()) } else { Err(CryptoError) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::{ClusterId, NodeId};
+    use crate::runtime::certificates::{Authority, node_name};
+    use quinn::udp::{Transmit, UdpSocketState};
+
+    /// What quinn hands to the system at once (its `MAX_TRANSMIT_SEGMENTS`).
+    const DATAGRAMS_AT_ONCE: usize = 10;
+
+    fn loopback() -> SocketAddr {
+        ([127, 0, 0, 1], 0).into()
+    }
+
+    #[test]
+    fn the_system_takes_a_full_batch_of_the_longest_datagrams() {
+        let socket = socket(loopback()).unwrap();
+        let state = UdpSocketState::new((&socket).into()).unwrap();
+        let longest = usize::from(MAX_UDP_PAYLOAD_BYTES);
+        let contents = &vec![0; longest * state.max_gso_segments().min(DATAGRAMS_AT_ONCE)];
+        let destination = socket.local_addr().unwrap();
+        let batch = Transmit { destination, ecn: None, contents, segment_size: Some(longest), src_ip: None };
+        state.try_send((&socket).into(), &batch).unwrap();
+    }
+
+    #[tokio::test]
+    async fn data_endpoints_find_that_loopback_carries_long_datagrams() {
+        let (cluster, node) = (ClusterId(1), NodeId(1));
+        let authority = Authority::generate(cluster).unwrap();
+        let issued = authority.issue(node).unwrap();
+        let tls = TlsFiles::from_pem(authority.certificate_pem(), &issued.certificate_pem, &issued.key_pem).unwrap();
+        let keys = EndpointKeys { reset_key: [1; 64], connection_key: 1 };
+        let [near, far] = [(); 2].map(|()| open(loopback(), &tls, &keys, Purpose::Data).unwrap());
+        let dialled =
+            near.endpoint.connect_with(near.client, far.endpoint.local_addr().unwrap(), &node_name(node, cluster));
+        let _accepted = far.endpoint.accept().await.unwrap().await.unwrap();
+        let connection = dialled.unwrap().await.unwrap();
+        let found = async {
+            while connection.stats().path.current_mtu < 6_000 {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        timeout(Duration::from_secs(30), found).await.unwrap();
     }
 }

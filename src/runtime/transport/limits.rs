@@ -55,6 +55,10 @@ pub const CONNECTION_WINDOW_BYTES: u32 = 2 * STREAM_WINDOW_BYTES;
 /// The UDP socket's buffers, each direction: what a burst of 64 peers needs. The kernel may cap it.
 pub const SOCKET_BUFFER_BYTES: usize = 4 << 20;
 
+/// Longest datagram that is tried on the data endpoint's paths. Never above 6,550: quinn hands ten at once to the system, which
+/// takes 64 KiB, and loses all of them without a word. quinn sets 2,048 times this aside to receive, and touches 2 MiB of it.
+pub const MAX_UDP_PAYLOAD_BYTES: u16 = 6_500;
+
 /// Connections shaken hands with at a time; further ones are refused. A handshake costs a millisecond of CPU.
 pub const MAX_HANDSHAKES: usize = 128;
 
