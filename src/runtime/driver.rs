@@ -30,6 +30,9 @@ use tokio::sync::{mpsc, oneshot, watch};
 /// and a bound keeps every source alive.
 const MAX_TURN_INPUTS: usize = 256;
 
+/// A turn with so many inputs is of several requests: those of a lone one come one or two at a time.
+const BUSY_FROM_INPUTS: usize = 3;
+
 /// How old the status that HTTP shows may be.
 const STATUS_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -144,6 +147,7 @@ impl Driver {
         let mut inputs = Vec::new();
         self.take_members(&mut inputs);
         self.turn(&mut inputs);
+        let mut is_busy = false;
         loop {
             let deadline = self.deadline();
             tokio::select! {
@@ -190,9 +194,14 @@ impl Driver {
             if let Some(why) = self.halted.clone() {
                 return Ended::Halted(why);
             }
+            if is_busy {
+                // What has reached the sockets meanwhile joins this turn. A lone client would only wait for the look.
+                tokio::task::yield_now().await;
+            }
             if let Err(why) = self.take_waiting(&mut inputs) {
                 return Ended::Poisoned(why);
             }
+            is_busy = inputs.len() >= BUSY_FROM_INPUTS;
             self.turn(&mut inputs);
         }
     }
