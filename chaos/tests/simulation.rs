@@ -42,8 +42,9 @@ const ONCE_BROKEN_WHOLE: &[u64] = &[
     8000020, // Sealing with stores that forget; equal clocks over different data; a backup from before a seal.
     548, 1023, 1697, // The judge: healed disks looked at too late; power that came back to a process cut off.
     1790, 4597, 2458,
-    2631, // The judge: a disk lost at an opening, by damage that had not counted when it was found.
-    1002004,
+    2631,    // The judge: a disk lost at an opening, by damage that had not counted when it was found.
+    1002004, // A delete that vanished between the clock that its replica showed and the listing (R7).
+    3012238,
 ];
 
 #[test]

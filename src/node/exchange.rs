@@ -11,6 +11,7 @@ use super::Notice;
 use super::appends::{After, Apply};
 use super::comparison::{Compared, Suspects};
 use super::fill::{Filling, SourceState};
+use super::hash_range::HashRange;
 use super::loads::{Look, UpdateStep};
 use super::pace::Pace;
 use super::seals::Brought;
@@ -66,6 +67,8 @@ struct Session {
     source: (Actor, u64),
     /// How often its clock had become void: the session dies when it does.
     voids: u32,
+    /// Keys had seen more than the clock that is to be joined: a listing names the clock, and the source these keys.
+    leftovers: bool,
     source_state: SourceState,
     partition: PartitionId,
     /// The peer's durable clock before the first object was read: what is joined at the end.
@@ -80,9 +83,9 @@ struct Session {
     /// Where named keys were found: such a slot holds no other key.
     found: BTreeSet<Place>,
     /// What the current batch, a listing's, covers: set until its objects are applied.
-    unchecked: Option<Range>,
+    unchecked: Option<HashRange>,
     /// What it covers, once the own keys in it are looked at.
-    checked: Option<Range>,
+    checked: Option<HashRange>,
     progress_at: Time,
 }
 
@@ -304,6 +307,7 @@ impl Shard {
             peer,
             source,
             voids,
+            leftovers: report.leftovers && need != Need::Data,
             source_state: if complete { SourceState::Complete } else { SourceState::Filling },
             partition,
             clock,
@@ -331,11 +335,12 @@ impl Shard {
             Mode::Dots(dots) => (dots.clone(), None),
             Mode::Listing(from) => (DotSet::EMPTY, Some(*from)),
         };
+        let shown = (listing_from.is_some() && session.leftovers).then(|| session.clock.clone());
         let filling = (!self.replica(partition).table.complete).then_some(actor);
         if filling.is_none() {
             self.repair_asked(turn.now.time, &dots);
         }
-        let pull = self.number();
+        let (pull, dots) = (self.number(), shown.unwrap_or(dots));
         self.exchange.pulls.insert(pull, id);
         self.peers.asked(peer, turn.now.time);
         turn.send(&[peer], Message::Pull { session: pull, partition, dots, listing_from, filling });
@@ -399,7 +404,7 @@ impl Shard {
 
     fn listing_pulled(&mut self, turn: &mut Turn<'_>, id: u64, from: u64, batch: Batch) {
         let Some(session) = self.exchange.sessions.get_mut(&id) else { return };
-        let range = Range { from, next: batch.next };
+        let range = HashRange { from, next: batch.next };
         if batch.next.is_some_and(|next| next <= from) {
             return self.fail_session(turn, id, TransferError::NoHeadway);
         }
@@ -414,7 +419,7 @@ impl Shard {
     }
 
     /// Applies the objects of a batch; then, of a listing, whatever it says by not naming it.
-    fn take_batch(&mut self, turn: &mut Turn<'_>, id: u64, objects: Vec<PulledObject>, listed: Option<Range>) {
+    fn take_batch(&mut self, turn: &mut Turn<'_>, id: u64, objects: Vec<PulledObject>, listed: Option<HashRange>) {
         let Some(session) = self.exchange.sessions.get_mut(&id) else { return };
         let partition = session.partition;
         session.named = objects.iter().map(|object| object.key.clone()).collect();
@@ -439,7 +444,7 @@ impl Shard {
     /// Looks at every own key of a listing's range that the listing may not have named (PROTOCOL R7). An
     /// index does not tell all keys apart, so a slot is left out only if a named key was found in it, and
     /// a slot at either end of the range may hold a key beyond it.
-    fn check_absent(&mut self, turn: &mut Turn<'_>, id: u64, range: Range) {
+    fn check_absent(&mut self, turn: &mut Turn<'_>, id: u64, range: HashRange) {
         let Some(session) = self.exchange.sessions.get(&id) else { return };
         let (partition, found) = (session.partition, session.found.clone());
         let replica = self.replica(partition);
@@ -454,12 +459,12 @@ impl Shard {
                 slots.push((hash, place));
             }
         }
-        let checked = Range { from: range.from, next: rest.or(range.next) };
+        let checked = HashRange { from: range.from, next: rest.or(range.next) };
         let last = checked.next.map_or(u64::MAX, |next| next - 1);
         let pending: Vec<Key> = replica.pending_keys(range.from, last).cloned().collect();
         if let Some(session) = self.exchange.sessions.get_mut(&id) {
             session.checked = Some(checked);
-            session.unchecked = rest.map(|from| Range { from, next: range.next });
+            session.unchecked = rest.map(|from| HashRange { from, next: range.next });
             // One for the check itself.
             session.applying += slots.len() + pending.len() + 1;
         }
@@ -577,23 +582,5 @@ impl Shard {
     pub(super) fn abort_all_sessions(&mut self, turn: &mut Turn<'_>) {
         let all: Vec<u64> = self.exchange.sessions.keys().copied().collect();
         all.into_iter().for_each(|id| self.abort_session(turn, id));
-    }
-}
-
-/// The hashes one batch of a listing covers, without a gap.
-#[derive(Debug, Clone, Copy)]
-struct Range {
-    from: u64,
-    /// The first hash beyond; none at the end.
-    next: Option<u64>,
-}
-
-impl Range {
-    fn covers(self, hash: u64) -> bool {
-        hash >= self.from && self.ends_behind(hash)
-    }
-
-    fn ends_behind(self, hash: u64) -> bool {
-        self.next.is_none_or(|next| hash < next)
     }
 }

@@ -1,9 +1,10 @@
-//! The source's side of an exchange: answers from its durable state at once, and keeps nothing.
+//! The source's side of an exchange: answers from its durable state at once, and keeps no session.
 
+use super::hash_range::HashRange;
 use super::loads::Look;
 use super::shard::{Shard, Turn};
-use crate::base::{Key, NodeId};
-use crate::causal::{Actor, DotSet, Filled};
+use crate::base::{Key, Mutation, NodeId, Time, broken};
+use crate::causal::{Actor, DotSet, Filled, Object};
 use crate::replication::{ClockEntry, ClockNeed, ClockReport, Message, PulledObject};
 use crate::ring::PartitionId;
 use crate::store::Place;
@@ -12,6 +13,10 @@ use std::collections::BTreeMap;
 /// Bytes of records after which an answer ends, by lengths as the index rounds them. One record more may
 /// go over it.
 const MAX_PULLED_BYTES: u64 = 1 << 20;
+
+/// Most keys that one answer names for having vanished, a mebibyte at worst. With more the session fails, and the next begins
+/// with a clock that needs none of them.
+const MAX_VANISHED: usize = 1024;
 
 /// Who pulls.
 #[derive(Debug, Clone, Copy)]
@@ -29,6 +34,8 @@ pub(super) struct PullJob {
     partition: PartitionId,
     waiting: usize,
     objects: Vec<PulledObject>,
+    /// Keys that a listing has to name, as they were when its slots were taken if none of these holds them.
+    vanished: BTreeMap<Key, Filled>,
     /// Dots asked for, by key; empty in a listing.
     asked: BTreeMap<Key, DotSet>,
     unplaced: DotSet,
@@ -45,6 +52,7 @@ impl Shard {
                 continue;
             }
             let replica = self.replica(entry.partition);
+            replica.shown_clocks.forget_unused(turn.now.time);
             let clock = replica.shown_clock().clone();
             let (table, complete, voids) = (&replica.table, replica.is_whole(), replica.voids());
             let equal = clock.hash64() == entry.clock_hash;
@@ -52,6 +60,10 @@ impl Shard {
             // Reported though the clocks may be equal: the asker lists, and what one of the two has superseded goes.
             let unequal = complete && entry.data_hash.is_some_and(|hash| hash != table.hash);
             if !equal || unequal || entry.need == ClockNeed::Listing {
+                // Of a replica that fills most keys have leftovers, and nobody lists it who is whole.
+                if leftovers && (complete || entry.data_hash.is_none()) {
+                    replica.shown_clocks.show(clock.hash64(), table.leftovers.keys(), turn.now.time);
+                }
                 let partition = entry.partition;
                 reports.push(ClockReport { partition, clock, complete, leftovers, voids });
             }
@@ -79,6 +91,7 @@ impl Shard {
             // One for the job itself, so that it cannot end while its reads are being issued.
             waiting: 1,
             objects: Vec::new(),
+            vanished: BTreeMap::new(),
             asked: BTreeMap::new(),
             unplaced: DotSet::default(),
             next: None,
@@ -86,7 +99,7 @@ impl Shard {
         };
         self.pull_jobs.insert(id, job);
         match listing_from {
-            Some(from) => self.pull_listing(turn, id, partition, from),
+            Some(from) => self.pull_listing(turn, id, partition, from, dots),
             None => self.pull_dots(turn, id, partition, dots),
         }
         self.pull_step(turn, id);
@@ -119,7 +132,7 @@ impl Shard {
 
     /// Whole groups of slots only, for an index does not tell the keys of a group apart: every key from
     /// `from` up to the next group is in the answer, and perhaps some before `from`.
-    fn pull_listing(&mut self, turn: &mut Turn<'_>, id: u64, partition: PartitionId, from: u64) {
+    fn pull_listing(&mut self, turn: &mut Turn<'_>, id: u64, partition: PartitionId, from: u64, clock: &DotSet) {
         let mut slots: Vec<(u64, Place)> = Vec::new();
         let (mut next, mut bytes, page_objects) = (None, 0, self.timings.page_objects);
         for (hash, place) in self.replica(partition).table.index.from(from) {
@@ -134,9 +147,25 @@ impl Shard {
         let Some(job) = self.pull_jobs.get_mut(&id) else { return };
         job.waiting += slots.len();
         job.next = next;
+        if !clock.is_empty() && !broken(Mutation::VanishedUnnamed) {
+            self.name_vanished(id, HashRange { from, next }, clock, turn.now.time);
+        }
         for slot in slots {
             self.look_slot(turn, partition, slot, Look::Pull { job: id });
         }
+    }
+
+    /// Keys of this range that had a leftover beside `clock` are named, whatever has become of them (PROTOCOL R7).
+    fn name_vanished(&mut self, id: u64, range: HashRange, clock: &DotSet, now: Time) {
+        let Some(job) = self.pull_jobs.get_mut(&id) else { return };
+        let Some(replica) = self.replicas.get_mut(job.partition) else { return };
+        let nothing = replica.fill_durable(Object::default());
+        let Some(keys) = replica.shown_clocks.keys_of(clock.hash64(), now) else {
+            job.failed = true;
+            return;
+        };
+        job.vanished =
+            keys.filter(|key| range.covers(key.hash64())).map(|key| (key.clone(), nothing.clone())).collect();
     }
 
     /// One object of a job was read, or could not be.
@@ -145,6 +174,7 @@ impl Shard {
         match found {
             Some((key, state)) => {
                 let dots = job.asked.get(&key).cloned().unwrap_or_default();
+                job.vanished.remove(&key);
                 job.objects.push(PulledObject { key, state, dots });
             }
             None => job.failed = true,
@@ -158,7 +188,15 @@ impl Shard {
         if job.waiting > 0 {
             return;
         }
-        let Some(job) = self.pull_jobs.remove(&id) else { return };
+        let Some(mut job) = self.pull_jobs.remove(&id) else { return };
+        job.failed |= job.vanished.len() > MAX_VANISHED;
+        if !job.failed {
+            job.objects.extend(job.vanished.into_iter().map(|(key, state)| PulledObject {
+                key,
+                state,
+                dots: DotSet::EMPTY,
+            }));
+        }
         let voids = self.replica(job.partition).voids();
         let message = Message::Pulled {
             session: job.asker.session,

@@ -2,6 +2,7 @@
 
 use super::counting::{Counts, Mark};
 use super::heads::{Head, Heads};
+use super::shown_clocks::ShownClocks;
 use crate::base::{Key, Mutation, broken};
 use crate::causal::{Actor, Dot, DotSet, Filled, Intervals, Object};
 use crate::store::{Body, PartitionTable, Place, Published, Record};
@@ -21,6 +22,7 @@ pub(super) struct Replica {
     burnt: DotSet,
     keys: BTreeMap<Key, PendingKey>,
     heads: Heads,
+    pub(super) shown_clocks: ShownClocks,
     /// Records appended and not yet answered.
     appended: usize,
     damage: Damage,

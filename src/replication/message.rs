@@ -94,7 +94,7 @@ pub enum Message {
         session: u64,
         /// The partition.
         partition: PartitionId,
-        /// Dots the asker lacks.
+        /// Dots the asker lacks. In a listing: the clock that it is going to join, if that was reported with leftovers.
         dots: DotSet,
         /// A full listing, from this hash on.
         listing_from: Option<u64>,

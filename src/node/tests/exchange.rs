@@ -467,6 +467,62 @@ pub(super) fn a_write_that_comes_late_into_a_listing_stays_deleted() {
     assert_eq!((left.clock, left.data_hash, left.keys), (right.clock, right.data_hash, right.keys));
 }
 
+fn strictly(command: Command, seen: &DotSet) -> Command {
+    command.having_seen(seen).with(|options| options.sloppiness = Sloppiness::Strict)
+}
+
+/// `a` deletes a version of `k` that it has not got yet, `c` misses the delete, and is shown `a`'s clock. The version's letters to `a`.
+fn shown_beside_a_leftover(scene: &mut Scene) -> Vec<Letter> {
+    let [a, b, c] = scene.primaries();
+    let request = scene.command(b, strictly(put("k", "1"), &DotSet::EMPTY));
+    scene.flush(b);
+    let late = scene.lose(b, a);
+    scene.settle_without(&[a]);
+    let seen = written(scene.answer(request).unwrap()).context;
+    scene.command(a, strictly(delete("k"), &seen));
+    scene.settle_without(&[c]);
+    // More dots than a remembers: c lists.
+    for _ in 0..200 {
+        scene.command(a, strictly(delete("busy"), &DotSet::EMPTY));
+        scene.settle_without(&[c]);
+    }
+    scene.down(c, b);
+    scene.wait(5_000_000);
+    scene.isolate(b);
+    scene.lose(a, c);
+    scene.deliver(c, a);
+    assert_eq!(scene.report(a).leftovers, 1);
+    late
+}
+
+/// The key has vanished at `a`: so it must at `c`, by the listing under the clock of before.
+fn assert_listed_away(scene: &mut Scene) {
+    let [a, _, c] = scene.primaries();
+    scene.flush(a);
+    assert_eq!((scene.report(a).keys, scene.report(c).keys), (0, 1));
+    scene.talk(c, a);
+    assert_eq!((scene.report(c).clock, scene.report(c).keys), (scene.report(a).clock, 0));
+}
+
+#[test]
+pub(super) fn a_delete_that_vanishes_behind_the_shown_clock_is_listed() {
+    let mut scene = Scene::of(3);
+    shown_beside_a_leftover(&mut scene).into_iter().for_each(|letter| scene.hand_over(letter));
+    assert_listed_away(&mut scene);
+}
+
+#[test]
+pub(super) fn a_key_whose_last_sibling_goes_behind_the_shown_clock_is_listed() {
+    let mut scene = Scene::of(3);
+    let [a, _, c] = scene.primaries();
+    let sibling = written(scene.ask(a, strictly(put("k", "2"), &DotSet::EMPTY))).context;
+    shown_beside_a_leftover(&mut scene);
+    scene.command(c, strictly(delete("k"), &sibling));
+    scene.flush(c);
+    scene.deliver(c, a);
+    assert_listed_away(&mut scene);
+}
+
 #[test]
 fn what_a_listing_did_not_name_is_read_in_bounded_pieces() {
     let mut scene = Scene::of(3);

@@ -50,6 +50,12 @@ fn a_listing_forgotten_before_its_join_is_noticed() {
 }
 
 #[test]
+fn a_vanished_delete_that_no_listing_names_is_noticed() {
+    caught(Mutation::VanishedUnnamed, exchange::a_delete_that_vanishes_behind_the_shown_clock_is_listed);
+    caught(Mutation::VanishedUnnamed, exchange::a_key_whose_last_sibling_goes_behind_the_shown_clock_is_listed);
+}
+
+#[test]
 fn a_clock_kept_after_a_repair_is_noticed() {
     caught(Mutation::RepairKeepsClock, damage::a_lost_record_comes_back_from_the_others);
 }
