@@ -81,22 +81,25 @@ impl Connection {
     }
 
     async fn perform(&mut self, shared: &Shared, operation: Operation, key: u64) -> Outcome {
+        let began = Instant::now();
         match operation {
             Operation::Read => read_outcome(self.exchange(shared, key, Method::Get, None).await),
-            Operation::Update | Operation::Insert => self.put(shared, key, None).await,
+            Operation::Update | Operation::Insert => self.put(shared, key, None, began).await,
             Operation::Delete => self.delete(shared, key).await,
             Operation::Scan => self.scan(shared, key).await,
             Operation::ReadModifyWrite => match self.exchange(shared, key, Method::Get, None).await {
-                Ok(Answer { status: 200 | 404 | 409, context, .. }) => self.put(shared, key, context).await,
+                Ok(Answer { status: 200 | 404 | 409, context, .. }) => self.put(shared, key, context, began).await,
                 other => read_outcome(other),
             },
         }
     }
 
-    async fn put(&mut self, shared: &Shared, key: u64, context: Option<String>) -> Outcome {
+    /// It supersedes what was acknowledged before `began`: with a context that is when the read began, and what came between the
+    /// two stays as a sibling.
+    async fn put(&mut self, shared: &Shared, key: u64, context: Option<String>, began: Instant) -> Outcome {
         let write = shared.begin(key, Kind::Value);
         let bytes = shared.values.draw_bytes(&mut self.random);
-        let (began, method) = (Instant::now(), Method::Put { bytes, mark: Mark { write, key } });
+        let method = Method::Put { bytes, mark: Mark { write, key } };
         let answer = self.exchange(shared, key, method, context.as_deref()).await;
         write_outcome(shared, key, (write, began), answer)
     }
