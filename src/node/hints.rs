@@ -233,10 +233,11 @@ impl Hints {
 
     /// A target has its hint durably, and the log says so.
     pub(super) fn done(&mut self, sequence: Sequence, target: NodeId) {
-        if let Some(queue) = self.queues.get_mut(&target) {
+        let Some(hint) = self.hints.get_mut(&sequence) else { return };
+        // It may have become an heir since it answered: then its next answer is waited for.
+        if let Some(queue) = self.queues.get_mut(&target).filter(|_| !hint.heirs.contains(&target)) {
             queue.remove(&sequence);
         }
-        let Some(hint) = self.hints.get_mut(&sequence) else { return };
         self.held.discount(hint);
         hint.targets.remove(&target);
         if !hint.targets.is_empty() {

@@ -186,3 +186,27 @@ pub(super) fn who_is_not_in_the_layout_holds_no_hint() {
     assert!(replies.iter().any(refused), "{replies:?}");
     assert_eq!(scene.hints(f, c), 0);
 }
+
+/// Seed 3077214.
+#[test]
+fn a_hint_goes_whose_target_becomes_an_heir_between_its_answer_and_the_log() {
+    let mut scene = Scene::of(4);
+    let ([a, b, c], [f]) = (scene.primaries(), scene.fallbacks());
+    let dots = DotSet::from(Dot { actor: Actor(7), counter: 1 });
+    let (key, state) = (Key::new("k").unwrap(), Filled { versions: Default::default(), context: dots.clone() });
+    let message = Message::Replicate { request: 9, key, state, dots, hint_for: vec![b, c], layout: 1 };
+    scene.down(f, c);
+    scene.hand_over(Letter { from: a, to: f, message });
+    scene.flush(f);
+    scene.wait(250);
+    scene.deliver(f, b);
+    scene.flush(b);
+    scene.deliver(b, f);
+    let without = Arc::new(scene.next_layout(&scene.first_layout(), &[a, b, f]));
+    [a, b, f].into_iter().for_each(|node| scene.goes_by(node, LiveLayouts::only(Arc::clone(&without))));
+    scene.flush(f);
+    assert_eq!(scene.hints(f, c), 1);
+    scene.wait(250);
+    scene.settle_without(&[c]);
+    assert_eq!([a, b, c].map(|target| scene.hints(f, target)), [0; 3]);
+}
