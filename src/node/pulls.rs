@@ -160,12 +160,11 @@ impl Shard {
         let Some(job) = self.pull_jobs.get_mut(&id) else { return };
         let Some(replica) = self.replicas.get_mut(job.partition) else { return };
         let nothing = replica.fill_durable(Object::default());
-        let Some(keys) = replica.shown_clocks.keys_of(clock.hash64(), now) else {
+        let Some(keys) = replica.shown_clocks.keys_of(clock.hash64(), range, now) else {
             job.failed = true;
             return;
         };
-        job.vanished =
-            keys.filter(|key| range.covers(key.hash64())).map(|key| (key.clone(), nothing.clone())).collect();
+        job.vanished = keys.map(|key| (key.clone(), nothing.clone())).collect();
     }
 
     /// One object of a job was read, or could not be.

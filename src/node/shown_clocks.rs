@@ -1,5 +1,6 @@
 //! What a clock that was shown does not tell: the keys that had seen more than it (PROTOCOL R7, decision 0066).
 
+use super::hash_range::HashRange;
 use crate::base::{Key, Time};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -19,8 +20,8 @@ const MAX_CLOCKS: usize = 256;
 pub(super) struct ShownClocks {
     /// By number, in the order in which they were shown.
     clocks: BTreeMap<u64, Shown>,
-    /// From the first to the last clock beside which each had a leftover.
-    keys: BTreeMap<Key, RangeInclusive<u64>>,
+    /// From the first to the last clock beside which each had a leftover. By hash, as listings go: where a replica fills it is most keys.
+    keys: BTreeMap<(u64, Option<Key>), RangeInclusive<u64>>,
     numbered: u64,
 }
 
@@ -39,16 +40,17 @@ impl ShownClocks {
         let number = self.numbered;
         self.clocks.insert(number, Shown { hash, used_at: now });
         for key in keys {
-            let span = self.keys.entry(key.clone()).or_insert(number..=number);
+            let span = self.keys.entry((key.hash64(), Some(key.clone()))).or_insert(number..=number);
             *span = *span.start()..=number;
         }
     }
 
-    /// The keys that a listing under the clock of this hash has to name; none if that is forgotten.
-    pub(super) fn keys_of(&mut self, hash: u64, now: Time) -> Option<impl Iterator<Item = &Key>> {
+    /// The keys that a page of a listing under the clock of this hash has to name; none if that is forgotten.
+    pub(super) fn keys_of(&mut self, hash: u64, page: HashRange, now: Time) -> Option<impl Iterator<Item = &Key>> {
         let (number, shown) = self.clocks.iter_mut().rev().find(|(_, shown)| shown.hash == hash)?;
         shown.used_at = now;
-        Some(self.keys.iter().filter(move |(_, span)| span.contains(number)).map(|(key, _)| key))
+        let of_page = self.keys.range((page.from, None)..).take_while(move |((hash, _), _)| page.ends_behind(*hash));
+        Some(of_page.filter(move |(_, span)| span.contains(number)).filter_map(|((_, key), _)| key.as_ref()))
     }
 
     /// Forgets what no listing has asked for lately, and makes room for one more clock.
@@ -70,6 +72,8 @@ impl ShownClocks {
 mod tests {
     use super::*;
 
+    const ALL: HashRange = HashRange { from: 0, next: None };
+
     #[test]
     fn a_listing_keeps_its_own_keys_however_many_clocks_are_shown_meanwhile() {
         let key = |number: u64| Key::new(number.to_string()).unwrap();
@@ -78,11 +82,21 @@ mod tests {
             now = now + Duration::from_millis(100);
             shown.forget_unused(now);
             shown.show(number, [key(number)].iter(), now);
-            assert!(shown.keys_of(0, now).unwrap().eq([&key(0)]));
+            assert!(shown.keys_of(0, ALL, now).unwrap().eq([&key(0)]));
             assert!(shown.clocks.len() <= MAX_CLOCKS && shown.keys.len() <= MAX_CLOCKS);
         }
-        assert!(shown.keys_of(1, now).is_none());
+        assert!(shown.keys_of(1, ALL, now).is_none());
         shown.forget_unused(now + 2 * PATIENCE);
-        assert!(shown.keys_of(0, now).is_none() && shown.keys.is_empty());
+        assert!(shown.keys_of(0, ALL, now).is_none() && shown.keys.is_empty());
+    }
+
+    #[test]
+    fn a_page_has_the_key_at_its_beginning_and_not_the_one_at_its_end() {
+        let mut keys = ["a", "b", "c"].map(|key| Key::new(key).unwrap());
+        keys.sort_by_key(Key::hash64);
+        let (mut shown, now) = (ShownClocks::default(), Time::default());
+        shown.show(0, keys.iter(), now);
+        let page = HashRange { from: keys[1].hash64(), next: Some(keys[2].hash64()) };
+        assert!(shown.keys_of(0, page, now).unwrap().eq([&keys[1]]));
     }
 }
