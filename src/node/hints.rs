@@ -319,7 +319,8 @@ impl Shard {
     }
 
     fn drain_hint(&mut self, turn: &mut Turn<'_>, sequence: Sequence, target: NodeId) {
-        let Some(hint) = self.hints.hints.get(&sequence) else { return };
+        // An heir by one layout may be none by the next.
+        let Some(hint) = self.hints.hints.get(&sequence).filter(|hint| hint.is_for(target)) else { return };
         let (partition, place) = (hint.partition, hint.place);
         if broken(Mutation::DropHintEarly) {
             return self.hint_done(turn, partition, sequence, target);
