@@ -81,6 +81,7 @@ class World:
         return dict(D), (st.clock if clock is None else clock) | X | dots(D)
     def keep(s, st, k, D, C):
         X = s.strip(C, st.clock)
+        if X and not D and "delete-forgets-dot" not in s.br: X |= C & ~s.low(s.floor(C))   # decision 0067
         if D or X: st.store[k] = (D, X)
         else: st.store.pop(k, None)
     def learn(s, st, m):
@@ -318,7 +319,9 @@ class World:
         if all(len(got & set(v)) >= s.W for v in s.need[w]): s.done.add(w)
     def apply(s, n, msg, cb=None):
         k, D2, C2, ds, hist, w = msg
-        D1, C1 = s.filled(n.pend, k); D, C = merge(D1, C1, D2, C2)
+        D1, C1 = s.filled(n.pend, k); X = n.pend.store.get(k, ({}, 0))[1]
+        if not n.complete and not D1 and s.floor(X) < s.floor(C2) and not X & ~s.low(s.floor(C2)): C1 = n.pend.clock   # decision 0067
+        D, C = merge(D1, C1, D2, C2)
         s.append(n, ("obj", k, D, C, ds | dots(D2) | dots(D1), hist, None), lambda: (s.ack(w, n), cb and cb()))
     def work(s, n=None):
         n = n or s.nodes[s.r.choice(s.prim)]
@@ -480,6 +483,7 @@ class World:
         if P.complete and Q.complete and P.dur.clock == qc and not P.log and "no-data-check" not in s.br:
             a, b = [{k: frozenset(D) for k, (D, X) in n.dur.store.items()} for n in (P, Q)]
             if a != b and not any(X for n in (P, Q) for _, X in n.dur.store.values()): data = full = True; s.alarms += 1; s.t("data differ", p, q)
+            elif a != b and "list-leftovers" in s.br: data = full = True   # as the program does at the second comparison
         todo = {}
         if full: todo = {k: 0 for k in Q.dur.store}
         else:

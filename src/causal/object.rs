@@ -1,7 +1,7 @@
 //! What is stored under a key: its live versions, and what it has seen.
 
-use super::{Dot, DotSet};
-use crate::base::{HybridTime, Key, WallTime};
+use super::{Actor, Dot, DotSet};
+use crate::base::{HybridTime, Key, Mutation, WallTime, broken};
 use bytes::Bytes;
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
@@ -149,9 +149,14 @@ impl<C> Default for Filled<C> {
 }
 
 impl Filled {
-    /// The state to store beside `clock`.
+    /// The state to store beside `clock`. A leftover that is all that stays has the whole context but its floor: it may outlive the
+    /// clock, and a delete that no other replica has must not then work without its dot (decision 0067).
     pub fn strip(self, clock: &DotSet) -> Object {
-        let leftover = self.context.beyond(clock);
+        let mut leftover = self.context.beyond(clock);
+        if self.versions.is_empty() && !leftover.is_empty() && !broken(Mutation::DeleteForgetsDot) {
+            let minted = self.context.iter().filter(|(actor, _)| *actor != Actor::SEAL);
+            minted.for_each(|(actor, counters)| leftover.insert_all(actor, counters));
+        }
         Object { versions: self.versions, leftover }
     }
 

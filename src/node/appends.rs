@@ -249,11 +249,14 @@ impl Shard {
 
 /// A replica that fills may hold a version of before a seal that no owner had then. The floor takes it for superseded; what
 /// it alone is known to have superseded must not go with it (PROTOCOL R8). With that goes what a newer delete has
-/// superseded: nobody can tell the two apart.
+/// superseded: nobody can tell the two apart. Likewise a delete that knows only what is sealed: the owners have had it, or it never was.
 fn yielding_to_floor(object: Object, state: &Filled) -> Object {
     let floor = state.context.floor();
     let is_taken = |version: &Version| version.dot.actor.epoch() < floor && !state.has(version.dot);
-    if !object.versions.iter().any(is_taken) || broken(Mutation::SealKeepsLeftover) {
+    let is_sealed = |seen: &DotSet| seen.floor() < floor && seen.iter().all(|(actor, _)| actor.epoch() < floor);
+    let yields =
+        if object.versions.is_empty() { is_sealed(&object.leftover) } else { object.versions.iter().any(is_taken) };
+    if !yields || broken(Mutation::SealKeepsLeftover) {
         return object;
     }
     Object { leftover: DotSet::EMPTY, ..object }

@@ -59,6 +59,36 @@ fn a_write_that_only_the_damaged_node_has_reaches_the_others() {
     assert_eq!(scene.report(c).keys, 2);
 }
 
+/// Seed 3031803.
+#[test]
+pub(super) fn a_delete_that_only_the_damaged_node_has_reaches_the_others() {
+    assert_lone_delete_survives(Scene::damage);
+}
+
+#[test]
+pub(super) fn a_delete_keeps_its_dot_through_damage_met_while_running() {
+    assert_lone_delete_survives(|scene, at| {
+        damaged(scene, at);
+        scene.give_actor(at, NEW);
+        scene.flush(at);
+    });
+}
+
+/// It has overtaken what it deletes, so it has a leftover, and that outlives the clock.
+fn assert_lone_delete_survives(damage: impl Fn(&mut Scene, NodeId)) {
+    let mut scene = Scene::of(3);
+    let [a, b, c] = scene.primaries();
+    let request = scene.command(b, put("k", "1").having_seen(&DotSet::EMPTY));
+    scene.settle_without(&[a]);
+    let seen = written(scene.answer(request).unwrap()).context;
+    scene.command(a, delete("k").having_seen(&seen));
+    scene.settle_without(&[b, c]);
+    damage(&mut scene, a);
+    (0..2).for_each(|_| scene.exchange());
+    assert!(scene.is_complete(a));
+    assert_eq!([a, b, c].map(|node| scene.report(node).data_hash), [0; 3]);
+}
+
 #[test]
 fn a_damaged_partition_neither_mints_nor_counts() {
     let mut scene = Scene::of(3);

@@ -160,6 +160,7 @@ fn a_clock_a_century_ahead_that_is_followed_is_noticed() {
 #[test]
 fn a_leftover_that_outlives_its_version_is_noticed() {
     caught(Mutation::SealKeepsLeftover, seals::a_leftover_goes_with_the_version_that_a_floor_takes);
+    caught(Mutation::SealKeepsLeftover, seals::a_delete_that_only_a_backup_has_yields_to_a_floor);
 }
 
 #[test]
@@ -180,4 +181,10 @@ fn a_version_dropped_by_one_replica_alone_is_noticed() {
 #[test]
 fn an_expiry_that_takes_what_lives_beside_it_is_noticed() {
     caught(Mutation::ExpiryTakesAll, expiry::an_expired_version_goes_by_a_delete_that_has_seen_it_alone);
+}
+
+#[test]
+fn a_delete_that_outlives_its_dot_is_noticed() {
+    caught(Mutation::DeleteForgetsDot, damage::a_delete_that_only_the_damaged_node_has_reaches_the_others);
+    caught(Mutation::DeleteForgetsDot, damage::a_delete_keeps_its_dot_through_damage_met_while_running);
 }

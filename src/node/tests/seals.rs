@@ -1,11 +1,11 @@
 //! Dead actors are sealed, and what must keep a node from it.
 
-use super::scene::{Letter, PARTITION, Scene, Wish, failure, get, put, values, written};
+use super::scene::{Letter, PARTITION, Scene, Wish, delete, failure, get, put, values, written};
 use crate::base::limits::MAX_EPOCH;
 use crate::base::{Key, NodeId};
 use crate::causal::{Actor, Dot, DotSet, Filled};
 use crate::node::{LiveLayouts, Notice};
-use crate::replication::{Failure, Message, Outcome, Quorum, StoreReply};
+use crate::replication::{Command, Failure, Message, Outcome, Quorum, StoreReply};
 use crate::ring::Layout;
 use std::sync::Arc;
 
@@ -329,12 +329,22 @@ pub(super) fn a_backup_of_before_a_seal_takes_nothing_away() {
 /// The same with a record that has seen what its clock has not: voiding the clock is not enough.
 #[test]
 pub(super) fn a_leftover_goes_with_the_version_that_a_floor_takes() {
+    assert_lost_to_a_seal(put("k", "2"));
+}
+
+#[test]
+pub(super) fn a_delete_that_only_a_backup_has_yields_to_a_floor() {
+    assert_lost_to_a_seal(delete("k"));
+}
+
+/// The write overtakes what it supersedes, and is in a backup alone when its epoch is sealed.
+fn assert_lost_to_a_seal(write: Command) {
     let mut scene = Scene::of(3);
     let [a, b, c] = scene.primaries();
     let first = scene.command(a, put("k", "1").having_seen(&DotSet::EMPTY));
     scene.settle_without(&[c]);
     let first = written(scene.answer(first).unwrap());
-    scene.command(c, put("k", "2").having_seen(&first.context));
+    scene.command(c, write.having_seen(&first.context));
     scene.settle_without(&[a, b]);
     assert_eq!(scene.report(c).leftovers, 1);
     let backup = scene.log(c);
