@@ -37,14 +37,22 @@ const ONCE_BROKEN: &[u64] = &[
 ];
 
 /// The same, drawn as runs are now.
-const ONCE_BROKEN_WHOLE: &[u64] = &[
-    // The judge: power that went in the storm, and that the process met in the calm.
-    8000020, // Sealing with stores that forget; equal clocks over different data; a backup from before a seal.
-    548, 1023, 1697, // The judge: healed disks looked at too late; power that came back to a process cut off.
-    1790, 4597, 2458,
-    2631,    // The judge: a disk lost at an opening, by damage that had not counted when it was found.
-    1002004, // A delete that vanished between the clock that its replica showed and the listing (R7).
-    3012238,
+const ONCE_BROKEN_WHOLE: &[(u64, &str)] = &[
+    (548, "sealing with stores that forget"),
+    (1023, "equal clocks over different data"),
+    (1697, "a backup from before a seal"),
+    (1790, "the judge: healed disks looked at too late, or power that came back to a process cut off"),
+    (2458, "the judge, as in 1790"),
+    (2631, "the judge, as in 1790"),
+    (4597, "the judge, as in 1790"),
+    (1002004, "the judge: a disk lost at an opening, by damage that had not counted when it was found"),
+    (3012238, "a delete that vanished between the clock that its replica showed and the listing (R7)"),
+    (3031803, "a delete that outlived its dot (R8)"),
+    (3036111, "the judge: a node declared dead that had never heard of being let in"),
+    (3037338, "the judge: rot in a segment that had its key file and was not sealed"),
+    (3039650, "the judge, as in 3036111"),
+    (3077214, "a hint whose target became an heir between its answer and the log"),
+    (8000020, "the judge: power that went in the storm, and that the process met in the calm"),
 ];
 
 #[test]
@@ -64,9 +72,9 @@ fn every_seed_that_failed_once_holds_now() {
         let report = run_reduced(*seed, &reduction, &DunlinMachine::build, Voice::Quiet);
         assert!(report.held(), "{report}");
     }
-    for seed in ONCE_BROKEN_WHOLE {
+    for (seed, found) in ONCE_BROKEN_WHOLE {
         let report = report(*seed);
-        assert!(report.held(), "{report}");
+        assert!(report.held(), "{found}: {report}");
     }
 }
 

@@ -26,6 +26,9 @@ pub(super) enum Grave {
     Unlocked,
     /// It is back, and does not know yet that the cluster goes on without it.
     Open,
+    /// It is back, and has never heard of a layout with it. If there was one, it is told so while that is live anywhere; else it is
+    /// a member without data again.
+    Unaware,
     /// It has not come back from the storm, and nobody declares it dead.
     Missing,
 }
@@ -39,6 +42,7 @@ impl World {
         }
         let living = self.living();
         let Some(node) = self.layout_random.pick(&living).copied() else { return };
+        self.declared_dead.remove(&self.layout.nodes[node].id);
         self.lose();
         self.kill(node);
         let grave = if self.layout_random.chance(0.5) { Grave::Closed } else { Grave::Unlocked };
@@ -73,13 +77,14 @@ impl World {
                 } else if self.layout_random.chance(DECLARATIONS) {
                     self.declare_dead(node, &layouts, id);
                 }
+            } else if self.stations[dead].grave == Some(Grave::Unaware) && self.is_past_its_death(dead) {
+                self.stations[dead].grave = None;
             } else if self.stations[dead].grave == Some(Grave::Unlocked) && self.phase == Phase::Storm {
                 let layouts = &self.stations[dead].layouts;
                 let owned = |layout: &&Arc<Layout>| layout.node(id).is_some();
                 let newest = layouts.versions().iter().rfind(owned).map(|layout| layout.version);
                 self.stations[dead].grave = match newest {
-                    // One that was let into a layout as it died has never heard of it, and is a member without data again.
-                    None => None,
+                    None => Some(Grave::Unaware),
                     Some(version) if version >= layouts.reading() => Some(Grave::Open),
                     // It had left, and need not be told that nobody has heard its last word. It may be, so it stays away.
                     Some(_) => Some(Grave::Closed),
@@ -91,6 +96,13 @@ impl World {
                 self.after(delay, Happening::Restart { node: dead });
             }
         }
+    }
+
+    /// Has it kept the newest layout, and do neither it nor the living keep one that has it?
+    fn is_past_its_death(&self, dead: usize) -> bool {
+        let (id, newest) = (self.layout.nodes[dead].id, self.stations[dead].layouts.newest().version);
+        let mut kept = self.living().into_iter().chain([dead]).flat_map(|node| self.stations[node].layouts.versions());
+        kept.all(|layout| layout.version <= newest && layout.node(id).is_none())
     }
 
     /// No change is possible any more that could declare it dead: an operator brings it back with an empty disk and the same
@@ -106,9 +118,9 @@ impl World {
     /// A node was told that it was declared dead: it ends, and what it alone acknowledged meanwhile is gone. So is one told whose disk
     /// is that of a time before it left: its operator sets that aside.
     pub(super) fn told_to_be_dead(&mut self, node: usize) {
-        let station = &mut self.stations[node];
+        let (station, id) = (&self.stations[node], self.layout.nodes[node].id);
         match station.grave {
-            Some(Grave::Open) => {
+            Some(grave) if grave == Grave::Open || (grave == Grave::Unaware && self.declared_dead.contains(&id)) => {
                 self.tally.count("layout: a dead node came back and was told");
                 self.workload.oracle.lose_disk(self.now);
             }
@@ -127,7 +139,7 @@ impl World {
 
     /// Is it dead, and not to be started?
     pub(super) fn is_buried(&self, node: usize) -> bool {
-        self.stations[node].grave.is_some_and(|grave| grave != Grave::Open)
+        self.stations[node].grave.is_some_and(|grave| !matches!(grave, Grave::Open | Grave::Unaware))
     }
 
     /// Those that have not died for good.

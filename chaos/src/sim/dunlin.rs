@@ -248,20 +248,23 @@ impl Machine for DunlinMachine {
         rotten
     }
 
-    fn rot_sealed(&mut self, random: &mut Random) -> bool {
+    fn rot_sealed(&mut self, random: &mut Random) -> Vec<u32> {
         let is_sealed = |name: &&String| {
             let number = name.strip_prefix("segment-").and_then(|rest| rest.strip_suffix(".log"));
             let key_file = number.map(|number| format!("keys-{number}.idx"));
             name.ends_with(".idx") || key_file.is_some_and(|name| self.disk.contents(&name).is_some())
         };
         let names: Vec<String> = self.disk.file_names().iter().filter(is_sealed).cloned().collect();
-        let mut rotten = false;
+        let mut rotten = Vec::new();
         for _ in 0..random.between(1, 4) {
             let Some(name) = random.pick(&names) else { break };
             // A key file is mended from its segment; what that has lost, only others have.
             let segment = name.replace("keys-", "segment-").replace(".idx", ".log");
             let name = if random.chance(0.8) { &segment } else { name };
-            rotten |= self.damage(name, random);
+            if self.damage(name, random) {
+                let number = segment.trim_start_matches("segment-").trim_end_matches(".log");
+                rotten.push(u32::from_str_radix(number, 16).expect("the store numbers its segments"));
+            }
         }
         rotten
     }
@@ -344,6 +347,10 @@ impl Process for DunlinProcess {
 
     fn scrub(&mut self) -> Maintenance {
         self.scrub.step(&mut self.log, &self.reader, &self.node)
+    }
+
+    fn is_sealed(&self, segment: u32) -> bool {
+        self.log.sealed_behind(segment.saturating_sub(1)) == Some(segment)
     }
 
     fn scrub_rounds(&self) -> u64 {

@@ -116,6 +116,7 @@ impl World {
             for layout in state.versions() {
                 let other = self.known_layouts.check(node, layout.version, layout.hash());
                 self.broken.extend(other);
+                self.declared_dead.extend(&layout.dead);
             }
             self.stations[node].layouts = state;
             self.control(node, ControlInput::Persisted);

@@ -37,9 +37,9 @@ pub trait Machine {
     }
     /// Some bytes of a stopped machine's disk rot; false if there are none.
     fn rot(&mut self, random: &mut Random) -> bool;
-    /// Some bytes of sealed files rot, whether the machine runs or not; false if there are none.
-    fn rot_sealed(&mut self, _random: &mut Random) -> bool {
-        false
+    /// Some bytes rot in segments that have a key file, or in that, whether the machine runs or not. Returns their numbers.
+    fn rot_sealed(&mut self, _random: &mut Random) -> Vec<u32> {
+        Vec::new()
     }
     /// The next opening is told to verify every record.
     fn doubt(&mut self) {}
@@ -139,6 +139,10 @@ pub trait Process {
     /// One step of the scrub, of bounded length.
     fn scrub(&mut self) -> Maintenance {
         Maintenance::Idle
+    }
+    /// Is this segment among those that the scrub goes round?
+    fn is_sealed(&self, _segment: u32) -> bool {
+        false
     }
     /// How often the scrub has gone round.
     fn scrub_rounds(&self) -> u64 {

@@ -185,7 +185,9 @@ impl World {
         broken.extend(self.unfinished_changes());
         broken.extend(self.judge_seals(&partitions));
         broken.extend(self.unequal_policies());
-        for node in self.living().into_iter().filter(|node| self.stations[*node].running.is_none()) {
+        for node in
+            (0..self.swarm.nodes).filter(|node| !self.is_buried(*node) && self.stations[*node].running.is_none())
+        {
             let what = format!("node {node} does not run; it was booted {} times", self.stations[node].boot);
             broken.push(Broken { promise: "P4 converges", what });
         }

@@ -216,7 +216,14 @@ impl World {
         station.rotten = Some(Rotten { boot: station.boot, rounds: rounds + 2 });
         station.has_rotted = true;
         self.losses += 1;
-        self.stations[node].machine.rot_sealed(&mut self.scrub_random)
+        let segments = station.machine.rot_sealed(&mut self.scrub_random);
+        // A key file is there before the manifest has its segment: until then no round comes by.
+        let is_sealed =
+            |segment: &u32| station.running.as_ref().is_some_and(|running| running.process.is_sealed(*segment));
+        if !segments.iter().all(is_sealed) {
+            self.rotten_tails.insert(node);
+        }
+        !segments.is_empty()
     }
 
     /// Whatever readers have found on these disks is to be dealt with before anything is judged.

@@ -64,6 +64,8 @@ pub(super) struct World {
     pub(super) sealing: Sealing,
     pub(super) next_change: u64,
     pub(super) known_layouts: KnownLayouts,
+    /// Nodes that a layout on some disk has declared dead since they died.
+    pub(super) declared_dead: BTreeSet<NodeId>,
     pub(super) trace: Trace,
     pub(super) tally: Tally,
     pub(super) broken: Vec<Broken>,
@@ -116,6 +118,7 @@ impl World {
             sealing: Sealing::OnRequest,
             next_change: 0,
             known_layouts: KnownLayouts::default(),
+            declared_dead: BTreeSet::new(),
             random,
             trace: Trace::new(voice),
             tally: Tally::default(),
