@@ -83,6 +83,9 @@ fn assert_lone_delete_survives(damage: impl Fn(&mut Scene, NodeId)) {
     let seen = written(scene.answer(request).unwrap()).context;
     scene.command(a, delete("k").having_seen(&seen));
     scene.settle_without(&[b, c]);
+    // Else it would keep hints of the delete.
+    scene.renew(a);
+    scene.isolate(a);
     damage(&mut scene, a);
     (0..2).for_each(|_| scene.exchange());
     assert!(scene.is_complete(a));

@@ -202,10 +202,13 @@ fn a_hint_goes_whose_target_becomes_an_heir_between_its_answer_and_the_log() {
     scene.deliver(f, b);
     scene.flush(b);
     scene.deliver(b, f);
+    // So that the hint is not on its way again before the log has the answer.
+    scene.down(f, b);
     let without = Arc::new(scene.next_layout(&scene.first_layout(), &[a, b, f]));
     [a, b, f].into_iter().for_each(|node| scene.goes_by(node, LiveLayouts::only(Arc::clone(&without))));
     scene.flush(f);
     assert_eq!(scene.hints(f, c), 1);
+    scene.up(f, b);
     scene.wait(250);
     scene.settle_without(&[c]);
     assert_eq!([a, b, c].map(|target| scene.hints(f, target)), [0; 3]);
