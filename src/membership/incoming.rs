@@ -64,7 +64,10 @@ impl Detector {
         let (own_before, known_before) = (self.roster.own().incarnation, self.roster.members().len());
         if let Body::Records(records) = &message.body {
             turn.source = Some(sender);
-            records.iter().for_each(|record| self.hear(record, turn));
+            for record in records {
+                let suspected = (channel == Channel::Stream).then(|| self.mere_suspicion(record, turn.now)).flatten();
+                self.hear(suspected.as_ref().unwrap_or(record), turn);
+            }
             turn.source = None;
         }
         // A message under this node's own id is an echo through a seed, or of a process with a copied

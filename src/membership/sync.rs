@@ -4,12 +4,16 @@
 use super::detector::{Detector, Turn};
 use super::event::DetectorEffect;
 use super::fingerprints::{Fingerprints, bucket_of};
-use super::member::Member;
+use super::member::{Member, MemberState};
 use super::message::{MAX_FULL_SYNC_BYTES, MessageKind, MessageWriter};
 use super::record::Record;
 use super::roster::Lacks;
 use super::suspicion::Suspicion;
-use crate::base::NodeId;
+use crate::base::{NodeId, Time};
+use std::time::Duration;
+
+/// So long after a member came back, answers may tell of the time before: one needs a handshake, and refutations have to spread.
+const REUNION_DOUBT: Duration = Duration::from_secs(5);
 
 impl Detector {
     /// Asks a member for what it holds otherwise.
@@ -20,6 +24,14 @@ impl Detector {
         let mut writer = MessageWriter::new(&header, MAX_FULL_SYNC_BYTES);
         writer.push_encoded(&self.roster.members().fingerprints().to_bytes());
         turn.effects.push(DetectorEffect::SendFullSync { to, bytes: writer.finish() });
+    }
+
+    /// What is taken in place of a record of an answer, if anything. The other side of a partition holds all of this side for down:
+    /// they get the time to refute it, and are asked meanwhile (as in memberlist's `mergeState`).
+    pub(super) fn mere_suspicion(&self, record: &Record, now: Time) -> Option<Record> {
+        let is_reunion = self.reunion.is_some_and(|at| now < at + REUNION_DOUBT);
+        let is_doubted = is_reunion && record.state == MemberState::Down && self.roster.is_reachable(record.node());
+        is_doubted.then(|| Record { state: MemberState::Suspect, ..record.clone() })
     }
 
     fn holds(&self, node: NodeId) -> Option<u64> {

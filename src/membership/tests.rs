@@ -366,6 +366,21 @@ fn a_partition_of_any_length_heals() {
     }
 }
 
+/// Rule: what the other side has believed meanwhile costs this side no request.
+#[test]
+fn nobody_is_given_up_when_a_partition_heals() {
+    for (seed, count) in (0..20).zip([5, 12].into_iter().cycle()) {
+        let mut world = World::settled(seed, count);
+        world.partition(&[0, 3]);
+        world.run(seconds(60));
+        world.hosts.values_mut().for_each(|host| host.events.clear());
+        world.cut.clear();
+        world.run(seconds(15));
+        world.assert_agreed();
+        assert_eq!(world.events().find(|(_, event)| matches!(event, MemberEvent::Down(_))), None, "seed {seed}");
+    }
+}
+
 /// Rule: that needs no seed: members are retried at the addresses they said themselves.
 #[test]
 fn a_partition_heals_when_all_seeds_are_dead() {
