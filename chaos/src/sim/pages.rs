@@ -14,7 +14,8 @@ use std::collections::BTreeMap;
 pub(super) struct AskedPage {
     pub client: usize,
     pub query: KeyQuery,
-    pub options: Options,
+    /// Replicas whose answers it is made of.
+    pub reads: usize,
     pub begun: Time,
 }
 
@@ -30,15 +31,27 @@ impl Pages {
     }
 
     /// A page from anywhere, mostly a short one.
-    pub(super) fn next(&mut self, client: usize, request: u64, begun: Time, options: Options) -> ListCommand {
+    pub(super) fn next(
+        &mut self,
+        client: usize,
+        request: u64,
+        begun: Time,
+        options: Options,
+        reads: usize,
+    ) -> ListCommand {
         let text = |text: &'static str| Bytes::from_static(text.as_bytes());
         let query = KeyQuery {
             prefix: text(["", "", "key-", "key-1", "none"][self.random.below(5) as usize]),
             from: text(["", "", "key-1", "key-2", "key-5", "zz"][self.random.below(6) as usize]),
             limit: [1, 2, 3, 5, 100][self.random.below(5) as usize],
         };
-        self.open.insert(request, AskedPage { client, query: query.clone(), options, begun });
+        self.open.insert(request, AskedPage { client, query: query.clone(), reads, begun });
         ListCommand { query, options }
+    }
+
+    /// The page, while it is waited for.
+    pub(super) fn asked(&mut self, request: u64) -> Option<&mut AskedPage> {
+        self.open.get_mut(&request)
     }
 
     /// Is the answer to a page? Then nobody waits for it any more.
