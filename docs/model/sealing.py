@@ -320,7 +320,7 @@ class World:
     def apply(s, n, msg, cb=None):
         k, D2, C2, ds, hist, w = msg
         D1, C1 = s.filled(n.pend, k); X = n.pend.store.get(k, ({}, 0))[1]
-        if not n.complete and not D1 and s.floor(X) < s.floor(C2) and not X & ~s.low(s.floor(C2)): C1 = n.pend.clock   # decision 0067
+        if not n.complete and not D1 and s.floor(X) < s.floor(C2) and not X & ~C2 and dots(D2) & s.low(s.floor(C2)): C1 = n.pend.clock   # decision 0067
         D, C = merge(D1, C1, D2, C2)
         s.append(n, ("obj", k, D, C, ds | dots(D2) | dots(D1), hist, None), lambda: (s.ack(w, n), cb and cb()))
     def work(s, n=None):

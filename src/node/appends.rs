@@ -249,11 +249,14 @@ impl Shard {
 
 /// A replica that fills may hold a version of before a seal that no owner had then. The floor takes it for superseded; what
 /// it alone is known to have superseded must not go with it (PROTOCOL R8). With that goes what a newer delete has
-/// superseded: nobody can tell the two apart. Likewise a delete that knows only what is sealed: the owners have had it, or it never was.
+/// superseded: nobody can tell the two apart. Likewise a delete of which `state` has seen all, by its floor, and has a
+/// sealed version all the same: no owner had that delete.
 fn yielding_to_floor(object: Object, state: &Filled) -> Object {
     let floor = state.context.floor();
-    let is_taken = |version: &Version| version.dot.actor.epoch() < floor && !state.has(version.dot);
-    let is_sealed = |seen: &DotSet| seen.floor() < floor && seen.iter().all(|(actor, _)| actor.epoch() < floor);
+    let is_old = |version: &Version| version.dot.actor.epoch() < floor;
+    let is_taken = |version: &Version| is_old(version) && !state.has(version.dot);
+    let is_sealed =
+        |seen: &DotSet| seen.floor() < floor && seen.is_subset(&state.context) && state.versions.iter().any(is_old);
     let yields =
         if object.versions.is_empty() { is_sealed(&object.leftover) } else { object.versions.iter().any(is_taken) };
     if !yields || broken(Mutation::SealKeepsLeftover) {
