@@ -201,9 +201,9 @@ impl Node {
                 let (listings, scope) = &mut self.listings();
                 listings.listed(turn, scope, id, page);
             }
-            Input::Message { from, message: Message::List { request, query, partitions } } => {
+            Input::Message { from, message: Message::List { request, query, partitions, layout } } => {
                 let (listings, scope) = &mut self.listings();
-                listings.serve(turn, scope, (from, request), query, partitions);
+                listings.serve(turn, scope, (from, request), query, partitions, layout);
             }
             Input::Message { from, message: Message::Listed { request, page, refused } } => {
                 let (listings, scope) = &mut self.listings();

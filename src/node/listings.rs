@@ -138,7 +138,7 @@ impl Listings {
         self.ask_missing(turn, scope, id);
     }
 
-    /// A peer asks for this node's keys.
+    /// A peer asks for this node's keys, by this layout version. As with reads, one is refused whose quorums need not meet those of now.
     pub(super) fn serve(
         &mut self,
         turn: &mut Turn<'_>,
@@ -146,8 +146,13 @@ impl Listings {
         (node, request): (NodeId, u64),
         query: KeyQuery,
         partitions: Vec<PartitionId>,
+        layout: u64,
     ) {
-        self.list_here(turn, scope, Asker::Peer { node, request }, query, partitions);
+        let (asker, layouts) = (Asker::Peer { node, request }, &scope.view.layouts);
+        if layouts.declared_dead(node) || layouts.is_behind(node, layout) {
+            return self.hand_over(turn, scope, asker, None, partitions);
+        }
+        self.list_here(turn, scope, asker, query, partitions);
     }
 
     /// A peer's answer; no page if it could not list, and none of the partitions it refused is on it.
@@ -218,6 +223,7 @@ impl Listings {
         for (node, partitions) in &asks {
             listing.cover.asked(*node, partitions);
         }
+        let layout = listing.layout.version;
         let (query, late_at) = (listing.query.clone(), turn.now.time + listing.patience);
         for (node, partitions) in asks {
             // This node's own answer may have ended the listing already.
@@ -230,7 +236,7 @@ impl Listings {
             if node == self.me {
                 self.list_here(turn, scope, Asker::Own { ask }, query.clone(), partitions);
             } else {
-                turn.send(&[node], Message::List { request: ask, query: query.clone(), partitions });
+                turn.send(&[node], Message::List { request: ask, query: query.clone(), partitions, layout });
             }
         }
     }

@@ -35,7 +35,7 @@ impl Shard {
     pub(super) fn serve_read(&mut self, turn: &mut Turn<'_>, question: Question) {
         let Question { from, request, key, known, want, layout } = question;
         let (key, partition) = (&key, self.view.layout().partitioning.of(&key));
-        if self.is_history(from, layout) || self.is_behind(from, layout) {
+        if self.is_history(from, layout) || self.view.layouts.is_behind(from, layout) {
             return turn.send(&[from], Message::ReadAnswer { request, reply: ReadReply::Filling });
         }
         let look = Look::Serve { to: from, request, known, want };
@@ -111,13 +111,6 @@ impl Shard {
     fn is_fenced(&self, peer: NodeId) -> bool {
         let only_the_dead = broken(Mutation::SealFencesOne);
         !broken(Mutation::SealNoFence) && (!only_the_dead || self.view.layouts.declared_dead(peer))
-    }
-
-    /// Does a peer that nobody waits for, since it is in no live version, still read by a version that this node no longer
-    /// reads by? Others may have ended it already, and write past its owners.
-    fn is_behind(&self, peer: NodeId, layout: u64) -> bool {
-        let layouts = &self.view.layouts;
-        layout < layouts.reading && layouts.versions.iter().all(|version| version.node(peer).is_none())
     }
 
     /// A peer reports on a state it was sent: a write's, or a hint's.

@@ -130,6 +130,8 @@ pub enum Message {
         query: KeyQuery,
         /// Of which partitions.
         partitions: Vec<PartitionId>,
+        /// The layout version that the asker reads by.
+        layout: u64,
     },
     /// Answers a list.
     Listed {

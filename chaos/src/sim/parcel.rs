@@ -61,7 +61,7 @@ pub(super) fn fingerprint(message: &Message) -> u64 {
             let states = objects.iter().fold(0, |sum, object| sum ^ object.state.live_hash());
             [*session, objects.len() as u64, states, next.unwrap_or(1)]
         }
-        Message::List { request, query, partitions } => {
+        Message::List { request, query, partitions, .. } => {
             [*request, query.limit as u64, xxh3_64(&query.from), partitions.len() as u64]
         }
         Message::Listed { request, page, refused } => {

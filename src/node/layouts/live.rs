@@ -152,6 +152,12 @@ impl LiveLayouts {
         declared_dead(&self.versions, node)
     }
 
+    /// Does a peer that nobody waits for, since it is in no live version, still read by a version that this node no longer
+    /// reads by? Others may have ended it already, and write past its owners.
+    pub fn is_behind(&self, peer: NodeId, layout: u64) -> bool {
+        layout < self.reading && self.versions.iter().all(|version| version.node(peer).is_none())
+    }
+
     /// The nodes of all live versions, the dead included.
     pub fn members(&self) -> BTreeSet<NodeId> {
         members(&self.versions)

@@ -1,7 +1,9 @@
 use super::scene::{Scene, delete, put};
 use crate::base::NodeId;
+use crate::node::LiveLayouts;
 use crate::replication::{Failure, ListCommand, Options, Outcome, Quorum};
 use crate::store::{KeyQuery, Reach};
+use std::sync::Arc;
 
 fn list(limit: usize) -> ListCommand {
     let query = KeyQuery { prefix: "".into(), from: "".into(), limit };
@@ -113,4 +115,16 @@ fn a_listing_that_nobody_answers_ends_with_its_time() {
     scene.wait(200);
     let failed = Failure::ReadTimeout { required: 2, answers: 1 };
     assert_eq!(scene.answer(request), Some(Outcome::Failed(failed)));
+}
+
+/// Its own copy and that of one member need not meet the quorum of a later write.
+#[test]
+fn a_node_that_the_others_went_on_without_gets_no_page() {
+    let mut scene = Scene::of(4);
+    let ([gone, b, c], [new]) = (scene.primaries(), scene.fallbacks());
+    assert!(matches!(ask(&mut scene, gone, list(9)), Some(Outcome::Listed(_))));
+    let without = Arc::new(scene.next_layout(&scene.first_layout(), &[b, c, new]));
+    [b, c, new].into_iter().for_each(|node| scene.goes_by(node, LiveLayouts::only(Arc::clone(&without))));
+    assert!(matches!(ask(&mut scene, gone, list(9)), Some(Outcome::Failed(Failure::TooFewReplicas { .. }))));
+    assert!(matches!(ask(&mut scene, b, list(9)), Some(Outcome::Listed(_))));
 }

@@ -42,7 +42,7 @@ fn tell(part: &mut Node, input: Input) -> Vec<Effect> {
 fn asked_for(partitions: &[u32]) -> Input {
     let query = KeyQuery { prefix: Default::default(), from: Default::default(), limit: 10 };
     let partitions = partitions.iter().copied().map(PartitionId).collect();
-    Input::Message { from: NodeId(2), message: Message::List { request: 5, query, partitions } }
+    Input::Message { from: NodeId(2), message: Message::List { request: 5, query, partitions, layout: 1 } }
 }
 
 fn listed(effects: &[Effect]) -> Vec<(u64, Vec<u32>)> {

@@ -212,7 +212,7 @@ fn about_exchanges() -> Vec<Message> {
             voids: 0,
             clients: Clients::Absent,
         },
-        Message::List { request: 4, query, partitions: vec![partition] },
+        Message::List { request: 4, query, partitions: vec![partition], layout: 1 },
         Message::Listed { request: 4, page: Some(page), refused: vec![PartitionId(2)] },
     ]
 }
