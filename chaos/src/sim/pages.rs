@@ -14,8 +14,7 @@ use std::collections::BTreeMap;
 pub(super) struct AskedPage {
     pub client: usize,
     pub query: KeyQuery,
-    /// Replicas whose answers it is made of.
-    pub reads: usize,
+    pub options: Options,
     pub begun: Time,
 }
 
@@ -31,27 +30,15 @@ impl Pages {
     }
 
     /// A page from anywhere, mostly a short one.
-    pub(super) fn next(
-        &mut self,
-        client: usize,
-        request: u64,
-        begun: Time,
-        options: Options,
-        reads: usize,
-    ) -> ListCommand {
+    pub(super) fn next(&mut self, client: usize, request: u64, begun: Time, options: Options) -> ListCommand {
         let text = |text: &'static str| Bytes::from_static(text.as_bytes());
         let query = KeyQuery {
             prefix: text(["", "", "key-", "key-1", "none"][self.random.below(5) as usize]),
             from: text(["", "", "key-1", "key-2", "key-5", "zz"][self.random.below(6) as usize]),
             limit: [1, 2, 3, 5, 100][self.random.below(5) as usize],
         };
-        self.open.insert(request, AskedPage { client, query: query.clone(), reads, begun });
+        self.open.insert(request, AskedPage { client, query: query.clone(), options, begun });
         ListCommand { query, options }
-    }
-
-    /// The page, while it is waited for.
-    pub(super) fn asked(&mut self, request: u64) -> Option<&mut AskedPage> {
-        self.open.get_mut(&request)
     }
 
     /// Is the answer to a page? Then nobody waits for it any more.

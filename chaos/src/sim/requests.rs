@@ -70,9 +70,6 @@ impl World {
         if self.phase == Phase::Calm || self.workload.remaining == 0 {
             self.last_answers.insert(request, outcome.clone());
         }
-        if self.stations[node].grave.is_some() && self.declared_dead.contains(&self.layout.nodes[node].id) {
-            self.workload.answered_by_the_dead(request);
-        }
         let (client, broken) = self.workload.answered(request, outcome, self.now);
         self.broken.extend(broken);
         if let Some(client) = client.filter(|client| *client != HARNESS) {

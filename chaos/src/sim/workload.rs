@@ -123,7 +123,7 @@ impl Workload {
         self.remaining = self.remaining.saturating_sub(1);
         if self.swarm.listings > 0.0 && self.random.chance(self.swarm.listings) {
             let options = self.draw_options();
-            return Wish::List(self.pages.next(client, request, now, options, self.count(options.r)));
+            return Wish::List(self.pages.next(client, request, now, options));
         }
         let key = self.draw_key();
         let explain = if request.is_multiple_of(EXPLAINED) { Explain::Yes } else { Explain::No };
@@ -329,14 +329,6 @@ impl Workload {
         (Some(asked.client), broken)
     }
 
-    /// A node that was declared dead answers this request. If it needs no other for that, no replica was read (decision 0068).
-    pub(super) fn answered_by_the_dead(&mut self, request: u64) {
-        let of_page = self.pages.asked(request).map(|page| &mut page.reads);
-        if let Some(reads @ 1) = of_page.or(self.open.get_mut(&request).map(|asked| &mut asked.reads)) {
-            *reads = 0;
-        }
-    }
-
     /// The node of a request died: nobody will answer. Returns the client that goes on.
     pub(super) fn abandoned(&mut self, request: u64, now: Time) -> Option<usize> {
         if let Some(asked) = self.pages.answered(request) {
@@ -411,7 +403,7 @@ impl Workload {
             _ => return Vec::new(),
         };
         self.succeeded += 1;
-        let reads = asked.reads;
+        let reads = self.count(asked.options.r);
         check_listed(
             &self.oracle,
             &self.keys,
