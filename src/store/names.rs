@@ -11,13 +11,16 @@ use super::segment::{is_quarantine, is_unfinished, segment_of};
 
 /// Is this the name of a file that a store makes or heeds? Others are left alone.
 pub fn is_store_file(name: &FileName) -> bool {
-    let markers = [marker_name(), doubt_name(), genesis_name(), unfinished_backup_name()];
+    let markers = [genesis_name(), unfinished_backup_name()];
     let own = [identity_name(), new_identity_name(), keys_name(), new_keys_name()];
-    own.contains(name)
-        || markers.contains(name)
+    own.contains(name) || markers.contains(name) || is_unfinished(name) || tells_of_a_log(name)
+}
+
+/// Is this a file that exists only once a log was begun? A directory with one is not new, whatever else it has lost.
+pub(super) fn tells_of_a_log(name: &FileName) -> bool {
+    [marker_name(), doubt_name()].contains(name)
         || segment_of(name).is_some()
         || segment_of_key_file(name).is_some()
-        || is_unfinished(name)
         || is_quarantine(name)
         || is_checkpoint(name)
 }

@@ -188,6 +188,23 @@ mod tests {
         assert_eq!(store.reader.read(places[0]).unwrap(), put("a", 2, 1));
     }
 
+    /// Taken for new it would be complete, and its "not found" would count towards quorums.
+    #[test]
+    fn a_directory_of_which_only_key_files_or_a_checkpoint_are_left_is_not_new() {
+        for left in [".idx", "checkpoint-"] {
+            let disk = Arc::new(MemoryDisk::default());
+            let mut log = open(disk.clone(), OpenOptions { segment_bytes: 4096, ..options(7) }).unwrap().log;
+            (1..200).for_each(|counter| drop(log.append(&[put("a", counter, counter)]).unwrap()));
+            log.do_jobs().unwrap();
+            log.close().unwrap();
+            let lost = disk.list().unwrap().into_iter().filter(|name| !name.0.contains(left));
+            lost.for_each(|name| disk.remove(&name).unwrap());
+            let recovered = open(disk, options(8)).unwrap().recovered;
+            assert_eq!(recovered.opening, Opening::Renewed { reason: RenewalReason::IdentityLost }, "{left}");
+            assert!(!recovered.complete_by_default, "{left}");
+        }
+    }
+
     #[test]
     fn the_highest_sequence_of_a_key_wins_wherever_it_lies() {
         older_record_found_last();

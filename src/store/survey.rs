@@ -2,6 +2,7 @@
 
 use super::checkpoint::Checkpoint;
 use super::identity::{FoundIdentity, Identity, doubt_name, genesis_name, marker_name, unfinished_backup_name};
+use super::names::tells_of_a_log;
 use super::scan::Scan;
 use super::sealed::{SealedLog, SealedSegment};
 use super::segment::{HeaderError, Origin, SEGMENT_HEADER_BYTES, SegmentHeader, segment_name, segment_of};
@@ -11,6 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The directory as it was found.
 pub(super) struct Survey {
     pub(super) identity: FoundIdentity,
+    /// Some file shows that there was a log.
+    pub(super) had_log: bool,
     /// The last process could not vouch for the disk.
     pub(super) poisoned: bool,
     /// The last process could not verify a record.
@@ -66,6 +69,7 @@ impl Survey {
         let mut survey = Survey {
             sealed: read_sealed(disk, &identity)?,
             identity,
+            had_log: names.iter().any(tells_of_a_log),
             poisoned: names.contains(&marker_name()),
             doubted: names.contains(&doubt_name()),
             genesis: names.contains(&genesis_name()),

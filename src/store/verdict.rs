@@ -249,8 +249,7 @@ pub(super) fn lost_of(identity: &Identity) -> Intervals {
 
 fn opening(survey: &Survey, identity: Option<&Identity>, now: (u64, u64), state: State) -> Opening {
     let renewed = |reason| Opening::Renewed { reason };
-    let empty = survey.segments.is_empty() && survey.headless.is_empty();
-    if matches!(survey.identity, FoundIdentity::Absent) && empty && !survey.poisoned {
+    if matches!(survey.identity, FoundIdentity::Absent) && !survey.had_log {
         return Opening::New;
     }
     let (directory, boot) = now;
