@@ -52,6 +52,7 @@ const ONCE_BROKEN_WHOLE: &[(u64, &str)] = &[
     (3037338, "the judge: rot in a segment that had its key file and was not sealed"),
     (3039650, "the judge, as in 3036111"),
     (3077214, "a hint whose target became an heir between its answer and the log"),
+    (4030947, "a strict read of one copy at a node that was declared dead while it was down"),
     (8000020, "the judge: power that went in the storm, and that the process met in the calm"),
 ];
 

@@ -191,7 +191,7 @@ pub enum ControlEffect {
 impl Control {
     /// Knows nobody yet. `detector` and the keepers must be this node's; it has so many shards.
     pub fn new(me: NodeId, keeper: LayoutKeeper, policies: PolicyKeeper, detector: Detector, shards: usize) -> Self {
-        let view = Arc::new(View { me, layouts: Arc::clone(keeper.live()), peers: BTreeMap::new() });
+        let view = Arc::new(View::at_start(me, &keeper));
         let progress = vec![ShardProgress::default(); shards.max(1)];
         Self {
             detector,
@@ -277,6 +277,10 @@ impl Control {
             }
         }
         self.from_keeper = from_keeper;
+        let confirmation = self.keeper.confirmation();
+        if confirmation != self.view.confirmation {
+            self.show(View { confirmation, ..(*self.view).clone() }, effects);
+        }
     }
 
     fn agree(&mut self, now: Now, input: PolicyInput, effects: &mut Vec<ControlEffect>) {

@@ -1,9 +1,9 @@
 //! Everything that can happen to a node.
 
-use super::{Bearings, LiveLayouts};
+use super::{Bearings, Confirmation, LayoutKeeper, LiveLayouts};
 use crate::base::{Mutation, NodeId, broken};
 use crate::causal::Actor;
-use crate::replication::{Command, ListCommand, Message};
+use crate::replication::{Command, ListCommand, Message, Sloppiness};
 use crate::ring::{Layout, PartitionId};
 use crate::store::{KeyPage, LostRecord, Moved, Place, Record, Sequence};
 use std::collections::{BTreeMap, BTreeSet};
@@ -111,6 +111,8 @@ pub struct View {
     pub layouts: Arc<LiveLayouts>,
     /// The other members.
     pub peers: BTreeMap<NodeId, PeerState>,
+    /// Whether this node is known not to have been declared dead before it started.
+    pub confirmation: Confirmation,
 }
 
 /// What routing needs to know of a peer.
@@ -132,6 +134,11 @@ pub enum PeerState {
 }
 
 impl View {
+    /// What a process begins with: the layouts of its keeper, and no peers.
+    pub fn at_start(me: NodeId, keeper: &LayoutKeeper) -> Self {
+        View { me, layouts: Arc::clone(keeper.live()), peers: BTreeMap::new(), confirmation: keeper.confirmation() }
+    }
+
     /// The layout that reads go by.
     pub fn layout(&self) -> &Arc<Layout> {
         if broken(Mutation::ReadUnsynced) {
@@ -144,6 +151,11 @@ impl View {
     pub fn is_up(&self, node: NodeId) -> bool {
         let is_up = || matches!(self.peers.get(&node), Some(PeerState::Up { .. }));
         node == self.me || (self.layouts.bearings == Bearings::Known && is_up())
+    }
+
+    /// May this node's copy be among the `required` of a read? With more than one a peer is asked, which refuses a node declared dead.
+    pub(super) fn trusts_own_copy(&self, required: usize, sloppiness: Sloppiness) -> bool {
+        self.confirmation == Confirmation::Given || required > 1 || sloppiness == Sloppiness::Sloppy
     }
 
     /// The process of a peer that may still answer.

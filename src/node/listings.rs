@@ -130,7 +130,10 @@ impl Listings {
         }
         query.limit = query.limit.clamp(1, MAX_PAGE_KEYS);
         let timeout = Duration::from_millis(options.timeout_ms);
-        let (cover, layout) = (Cover::new(required), Arc::clone(scope.view.layout()));
+        let (mut cover, layout) = (Cover::new(required), Arc::clone(scope.view.layout()));
+        if !scope.view.trusts_own_copy(required, options.sloppiness) {
+            cover.unfit(self.me, &layout.partitioning.all().collect::<Vec<_>>());
+        }
         let listing = Listing { request, query, patience: timeout / PATIENCE_SHARE, cover, layout };
         let id = self.number();
         self.open.insert(id, listing);

@@ -67,8 +67,8 @@ pub use self::core::{Node, NodeOptions, NodeStatus, PartitionReport, Route, Shar
 pub use effect::{Effect, Notice, Reuse};
 pub use input::{Input, PeerState, Space, StoreAnswer, View};
 pub use layouts::{
-    ApplyError, Bearings, LayoutEffect, LayoutInput, LayoutKeeper, LayoutNotice, LayoutState, LayoutStateError,
-    LayoutTimings, LiveLayouts, Loss, MAX_LIVE_LAYOUTS, Transfers,
+    ApplyError, Bearings, Confirmation, LayoutEffect, LayoutInput, LayoutKeeper, LayoutNotice, LayoutState,
+    LayoutStateError, LayoutTimings, LiveLayouts, Loss, MAX_LIVE_LAYOUTS, Transfers,
 };
 pub use pace::transfer_cost;
 pub use policies::{PolicyEffect, PolicyInput, PolicyKeeper};

@@ -52,6 +52,9 @@ impl Shard {
             return turn.fail(origin, Failure::QuorumTooLarge { replicas });
         };
         let mut unasked = self.readable(partition, options.sloppiness, turn.now.time);
+        if !self.view.trusts_own_copy(required, options.sloppiness) {
+            unasked.retain(|node| *node != self.me.node);
+        }
         if unasked.len() < required {
             return turn.fail(origin, Failure::TooFewReplicas { required, reachable: unasked.len() });
         }

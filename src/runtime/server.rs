@@ -64,7 +64,7 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: impl Future<Out
     let (stay, staying) = watch::channel(Stay::Member);
     let layouts = remembered(&settings.node.data_dir, &identity, &recovered)?;
     let keeper = LayoutKeeper::new(identity.node, LayoutTimings::default(), layouts, entropy());
-    let view = Arc::new(View { me: identity.node, layouts: Arc::clone(keeper.live()), peers: Default::default() });
+    let view = Arc::new(View::at_start(identity.node, &keeper));
     let (members_sender, members) = watch::channel(Arc::new(Members::none(Arc::clone(&view))));
     let transport = Arc::new(transport);
     let (control, inbox) = control_channel();

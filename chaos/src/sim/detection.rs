@@ -34,10 +34,7 @@ impl World {
     pub(super) fn first_view(&mut self, node: usize) -> Arc<View> {
         match self.swarm.detection {
             Detection::Told => view_of(&self.layout, node, &self.stations[node].told),
-            Detection::Real => {
-                let (me, layouts) = (self.layout.nodes[node].id, self.first_layouts(node));
-                Arc::new(View { me, layouts, peers: BTreeMap::new() })
-            }
+            Detection::Real => Arc::new(View::at_start(self.layout.nodes[node].id, &self.keeper(node))),
         }
     }
 

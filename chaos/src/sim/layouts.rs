@@ -4,7 +4,7 @@ use super::checkers::{Broken, Member, Removal, check_settled};
 use super::deaths::Grave;
 use super::world::{Happening, Phase, World};
 use dunlin::node::{
-    ApplyError, ControlInput, LayoutKeeper, LayoutNotice, LayoutState, LayoutTimings, LiveLayouts, Transfers,
+    ApplyError, ControlInput, LayoutKeeper, LayoutNotice, LayoutState, LayoutTimings, Transfers,
 };
 use dunlin::ring::Layout;
 use std::sync::Arc;
@@ -18,11 +18,6 @@ impl World {
     pub(super) fn keeper(&mut self, node: usize) -> LayoutKeeper {
         let (me, state) = (self.layout.nodes[node].id, self.stations[node].layouts.clone());
         LayoutKeeper::new(me, LayoutTimings::default(), state, self.layout_random.fork())
-    }
-
-    /// What a process routes by at first.
-    pub(super) fn first_layouts(&mut self, node: usize) -> Arc<LiveLayouts> {
-        Arc::clone(self.keeper(node).live())
     }
 
     /// One operator's change, then the next some time later.

@@ -29,7 +29,7 @@ impl LayoutKeeper {
         if self.state.bearings() == Bearings::Known || !is_level || !news.trackers.contains_key(&from) {
             return;
         }
-        if news.digest.trackers == hash(&news.trackers) {
+        if has_bearings(news) {
             return self.state.find_bearings();
         }
         self.fellow_lost.members.insert(from);
@@ -49,4 +49,9 @@ impl LayoutKeeper {
         let everyone = self.state.members().iter().all(|member| *member == self.me || members.contains(member));
         if everyone { since } else { since + self.timings.resolve_after }
     }
+}
+
+/// Does the sender know which versions others go by? See [`LayoutKeeper::trackers_hash`].
+pub(super) fn has_bearings(news: &LayoutNews) -> bool {
+    news.digest.trackers == hash(&news.trackers)
 }

@@ -35,7 +35,7 @@ impl LayoutKeeper {
         self.next_digest = Some(turn.now + Duration::from_micros(pause));
         let peers: Vec<NodeId> = self.peers.iter().copied().collect();
         if let Some(peer) = self.random.pick(&peers) {
-            turn.send(vec![*peer], LayoutMessage::Digest(self.digest()));
+            turn.send(vec![*peer], LayoutMessage::Digest(self.asking_digest()));
         }
     }
 
@@ -46,7 +46,7 @@ impl LayoutKeeper {
         self.corrected.retain(|node, _| peers.contains(node));
         self.peers = peers;
         let some = self.some_of(new);
-        turn.send(some, LayoutMessage::Digest(self.digest()));
+        turn.send(some, LayoutMessage::Digest(self.asking_digest()));
     }
 
     /// Tells what is new here without being asked. Layouts are not sent along: who lacks them asks.
@@ -118,6 +118,7 @@ impl LayoutKeeper {
         let confirmed = news.trackers.get(&self.me).map_or(0, |tracker| tracker.sync_acknowledged);
         self.take_over_reading(news.reading.max(confirmed));
         self.take_bearings(from, news, turn);
+        self.take_confirmation(from, news);
         let newest = self.state.newest().version;
         let begins = news.versions.first().map_or(u64::MAX, |layout| layout.version);
         if news.digest.newest > newest && begins > newest + 1 && begins != news.digest.oldest {

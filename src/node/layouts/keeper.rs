@@ -1,6 +1,7 @@
 //! The keeper of a node's layouts as one machine: inputs in, effects out.
 
 use super::bearings::FellowLost;
+use super::confirmation::Confirmation;
 use super::effect::{LayoutEffect, LayoutNotice};
 use super::input::{LayoutInput, LayoutTimings};
 use super::live::LiveLayouts;
@@ -50,6 +51,7 @@ pub struct LayoutKeeper {
     /// What peers remember of this node that it has forgotten, as it was told last.
     pub(super) remembered: Option<LayoutTracker>,
     pub(super) fellow_lost: FellowLost,
+    pub(super) confirmation: Confirmation,
 }
 
 /// The news that a node does not wait to be asked for.
@@ -96,7 +98,7 @@ impl LayoutKeeper {
     /// shards begin with it, and the driver says `Drained` of it once they have given up what it names.
     pub fn new(me: NodeId, timings: LayoutTimings, state: LayoutState, random: Random) -> Self {
         let live = Arc::new(live_of(me, &state, 1));
-        Self {
+        let mut keeper = Self {
             me,
             timings,
             random,
@@ -116,7 +118,10 @@ impl LayoutKeeper {
             corrected: BTreeMap::new(),
             remembered: None,
             fellow_lost: FellowLost::default(),
-        }
+            confirmation: Confirmation::Awaited,
+        };
+        keeper.confirm_if_indispensable();
+        keeper
     }
 
     /// Takes one input, and whatever is due by now.
@@ -236,6 +241,7 @@ impl LayoutKeeper {
     fn persisted(&mut self, turn: &mut Turn<'_>) {
         let Some(saved) = self.saving.take() else { return };
         self.saved = saved;
+        self.confirm_if_indispensable();
         self.rehash();
         self.publish(turn);
         self.announce(turn);

@@ -15,6 +15,7 @@
 mod acceptor;
 mod agreement;
 mod bearings;
+mod confirmation;
 mod effect;
 mod gossip;
 mod input;
@@ -29,6 +30,7 @@ mod trackers;
 #[cfg(test)]
 mod tests;
 
+pub use confirmation::Confirmation;
 pub use effect::{ApplyError, LayoutEffect, LayoutNotice};
 pub use input::{LayoutInput, LayoutTimings};
 pub use keeper::LayoutKeeper;

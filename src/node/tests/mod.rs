@@ -4,6 +4,7 @@
 //! tells them to.
 
 mod appends;
+mod confirmation;
 mod control;
 mod damage;
 mod exchange;

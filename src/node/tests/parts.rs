@@ -2,7 +2,7 @@
 
 use crate::base::{ClusterId, NodeId, Now, Time, WallTime};
 use crate::causal::Actor;
-use crate::node::{Effect, Input, LiveLayouts, Node, NodeOptions, Timings, View};
+use crate::node::{Confirmation, Effect, Input, LiveLayouts, Node, NodeOptions, Timings, View};
 use crate::replication::Message;
 use crate::ring::{Layout, LayoutNode, PartitionId, Partitioning};
 use crate::store::{KeyQuery, Recovered};
@@ -23,6 +23,7 @@ fn parts() -> Vec<Node> {
     let layout = Layout::first(ClusterId(1), Partitioning::new(4).unwrap(), 1, vec![node]).unwrap();
     let view = Arc::new(View {
         me: NodeId(1),
+        confirmation: Confirmation::Given,
         layouts: Arc::new(LiveLayouts::only(Arc::new(layout))),
         peers: BTreeMap::new(),
     });

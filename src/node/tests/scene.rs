@@ -4,8 +4,8 @@
 use crate::base::{ClusterId, Key, NodeId, Now, Time, WallTime};
 use crate::causal::{Actor, DotSet, entry_hash};
 use crate::node::{
-    Effect, Input, LiveLayouts, Node, NodeOptions, NodeStatus, Notice, PartitionReport, PeerState, Sealing,
-    StoreAnswer, Timings, View,
+    Confirmation, Effect, Input, LiveLayouts, Node, NodeOptions, NodeStatus, Notice, PartitionReport, PeerState,
+    Sealing, StoreAnswer, Timings, View,
 };
 use crate::replication::{
     Command, Condition, Failure, ListCommand, Message, NewContent, Operation, Options, Outcome, WriteResult,
@@ -226,7 +226,7 @@ impl Scene {
         self.open_with(id, false, log);
     }
 
-    fn view(&self, me: NodeId, down: &[NodeId]) -> Arc<View> {
+    pub(super) fn view(&self, me: NodeId, down: &[NodeId]) -> Arc<View> {
         let state = |id: &NodeId| if down.contains(id) { PeerState::Down } else { PeerState::Up { epoch: 0 } };
         let peers = self.layout.nodes.iter().map(|node| node.id).filter(|id| *id != me);
         let layouts = self.stations.get(&me).and_then(|station| station.layouts.clone());
@@ -234,6 +234,7 @@ impl Scene {
             me,
             layouts: layouts.unwrap_or_else(|| Arc::new(LiveLayouts::only(Arc::clone(&self.layout)))),
             peers: peers.map(|id| (id, state(&id))).collect(),
+            confirmation: Confirmation::Given,
         })
     }
 

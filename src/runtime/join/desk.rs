@@ -255,7 +255,7 @@ fn read(path: &Path) -> Result<String, ServeError> {
 mod tests {
     use super::*;
     use crate::base::WallTime;
-    use crate::node::{LiveLayouts, View};
+    use crate::node::{Confirmation, LiveLayouts, View};
     use crate::policy::Policies;
     use crate::ring::{LayoutNode, Partitioning};
     use crate::runtime::join::ticket::Invitation;
@@ -278,7 +278,7 @@ mod tests {
 
     fn desk(directory: &Path) -> Desk {
         let layouts = Arc::new(LiveLayouts::only(Arc::new(layout())));
-        let view = Arc::new(View { me: ISSUER, layouts, peers: Default::default() });
+        let view = Arc::new(View { me: ISSUER, confirmation: Confirmation::Given, layouts, peers: Default::default() });
         let secret = directory.join("secret");
         fs::write(&secret, [5; 32]).unwrap();
         let authority = Authority::generate(CLUSTER).unwrap();

@@ -7,7 +7,9 @@ use super::messages::{key, layouts, messages};
 use super::pieces::{joined, pieces};
 use dunlin::base::{NodeId, Now, Time, WallTime};
 use dunlin::causal::Actor;
-use dunlin::node::{Effect, Input, LiveLayouts, Node, NodeOptions, PeerState, StoreAnswer, Timings, View};
+use dunlin::node::{
+    Confirmation, Effect, Input, LiveLayouts, Node, NodeOptions, PeerState, StoreAnswer, Timings, View,
+};
 use dunlin::replication::{Command, Condition, Message, NewContent, Operation, Options, Quorum};
 use dunlin::store::{Place, Record, Recovered, Sequence};
 use std::collections::{BTreeMap, VecDeque};
@@ -65,7 +67,8 @@ impl Station {
         let peers = [2, 3].map(|id| (NodeId(id), PeerState::Up { epoch: id })).into();
         let recovered = Recovered::empty(Actor(1));
         let options = NodeOptions { node: ME, epoch: 1, shards: 1, seed: 1, timings: Timings::default() };
-        let node = Node::new(options, Arc::new(View { me: ME, layouts, peers }), recovered);
+        let node =
+            Node::new(options, Arc::new(View { me: ME, confirmation: Confirmation::Given, layouts, peers }), recovered);
         let now = Now { time: Time(1), wall: WallTime(1 << 40) };
         Station { node, now, log: Vec::new(), asked: 0, answers: BTreeMap::new() }
     }

@@ -2,7 +2,9 @@
 
 use super::placement::layout;
 use dunlin::base::{NodeId, Now, Time, WallTime};
-use dunlin::node::{Effect, Input, LiveLayouts, Node, NodeOptions, PeerState, StoreAnswer, Timings, View};
+use dunlin::node::{
+    Confirmation, Effect, Input, LiveLayouts, Node, NodeOptions, PeerState, StoreAnswer, Timings, View,
+};
 use dunlin::replication::{Command, Outcome};
 use dunlin::store::{Place, Record, Recovered, Sequence};
 use std::collections::{BTreeMap, VecDeque};
@@ -47,6 +49,7 @@ impl Cluster {
                 id,
                 Station::new(Arc::new(View {
                     me: id,
+                    confirmation: Confirmation::Given,
                     layouts: Arc::new(LiveLayouts::only(Arc::clone(&layout))),
                     peers,
                 })),

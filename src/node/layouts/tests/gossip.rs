@@ -111,9 +111,9 @@ fn a_report_counts_however_often_transfers_were_paused_meanwhile() {
 fn who_comes_up_is_asked() {
     let mut scene = Scene::of(1, &first(&[1, 2, 3]));
     let effects = scene.settle(LayoutInput::Peers([NodeId(1), NodeId(2)].into()));
-    assert_eq!(effects, [digest_to(2, &scene)]);
+    assert_eq!(effects, [send(&[2], LayoutMessage::Digest(scene.keeper.asking_digest()))]);
     assert_eq!(scene.settle(LayoutInput::Peers([NodeId(2)].into())), []);
-    assert_eq!(scene.wait(), [digest_to(2, &scene)]);
+    assert_eq!(scene.wait(), [send(&[2], LayoutMessage::Digest(scene.keeper.asking_digest()))]);
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! The keeper of layouts: single steps, and whole clusters of them on a bad network.
 
 mod agreement;
+mod confirmation;
 mod gossip;
 mod recall;
 mod simulation;

@@ -1,0 +1,54 @@
+//! Whether a process has learnt that its node was not declared dead while it was down (decision 0068).
+
+use super::bearings::has_bearings;
+use super::keeper::LayoutKeeper;
+use crate::base::NodeId;
+use crate::replication::{LayoutDigest, LayoutNews};
+
+/// Among so many nodes no majority does without one of them.
+const MAX_UNANIMOUS_NODES: usize = 2;
+
+/// What a process knows of the time before its start. It is never saved: each process asks anew.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Confirmation {
+    /// The cluster may have gone on without this node: its copy alone answers no strict read.
+    Awaited,
+    /// A member knew of no newer layout, or none can have been decided.
+    Given,
+}
+
+impl LayoutKeeper {
+    /// Whether this process is known to belong to the cluster still.
+    pub fn confirmation(&self) -> Confirmation {
+        self.confirmation
+    }
+
+    /// The digest that is sent unasked. Equal ones get no answer, so while one is awaited it is unlike anybody's.
+    pub(super) fn asking_digest(&self) -> LayoutDigest {
+        let digest = self.digest();
+        match self.confirmation {
+            Confirmation::Awaited => LayoutDigest { trackers: digest.trackers.wrapping_add(1), ..digest },
+            Confirmation::Given => digest,
+        }
+    }
+
+    /// One member's word is enough, if it has its bearings: no version ends before all who count know the next.
+    pub(super) fn take_confirmation(&mut self, from: NodeId, news: &LayoutNews) {
+        if self.confirmation == Confirmation::Awaited
+            && news.digest.newest == self.saved.newest().version
+            && has_bearings(news)
+            && self.live().counted().contains(&from)
+        {
+            self.confirmation = Confirmation::Given;
+        }
+    }
+
+    /// Nobody need be asked if the next version takes this node's vote, and it knows that it has given none.
+    pub(super) fn confirm_if_indispensable(&mut self) {
+        let newest = self.saved.newest();
+        let is_needed = newest.nodes.len() <= MAX_UNANIMOUS_NODES && newest.node(self.me).is_some();
+        if is_needed && self.saved.acceptor.accepted.is_none() && !self.saved.has_forgotten() {
+            self.confirmation = Confirmation::Given;
+        }
+    }
+}
