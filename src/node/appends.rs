@@ -283,3 +283,34 @@ pub(super) struct Apply {
     pub(super) dots: DotSet,
     pub(super) after: After,
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::HybridTime;
+    use crate::causal::{Actor, Content, Dot};
+
+    /// Decision 0067: the delete's context may name actors of any epoch.
+    #[test]
+    fn a_delete_yields_only_to_a_sealed_version_that_has_seen_all_of_it() {
+        let [old, new, unseen] =
+            [(1, 1), (2, 1), (2, 2)].map(|(epoch, counter)| Dot { actor: Actor::drawn(epoch, 7), counter });
+        let yields = |leftover: [Dot; 2], live: Dot| {
+            let content = Content {
+                value: "v".into(),
+                content_type: String::new(),
+                metadata: Vec::new(),
+                written_at: HybridTime(0),
+                expires_at: None,
+            };
+            let mut context = DotSet::sealed(2);
+            context.insert(new);
+            let state = Filled { versions: [Version { dot: live, content: content.into() }].into(), context };
+            let delete = Object { versions: Default::default(), leftover: leftover.into_iter().collect() };
+            yielding_to_floor(delete, &state).leftover == DotSet::EMPTY
+        };
+        assert!(yields([old, new], old));
+        assert!(!yields([old, unseen], old));
+        assert!(!yields([old, new], new));
+    }
+}

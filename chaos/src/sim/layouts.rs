@@ -3,9 +3,7 @@
 use super::checkers::{Broken, Member, Removal, check_settled};
 use super::deaths::Grave;
 use super::world::{Happening, Phase, World};
-use dunlin::node::{
-    ApplyError, ControlInput, LayoutKeeper, LayoutNotice, LayoutState, LayoutTimings, Transfers,
-};
+use dunlin::node::{ApplyError, ControlInput, LayoutKeeper, LayoutNotice, LayoutState, LayoutTimings, Transfers};
 use dunlin::ring::Layout;
 use std::sync::Arc;
 use std::time::Duration;
