@@ -38,6 +38,7 @@ const ONCE_BROKEN: &[u64] = &[
 
 /// The same, drawn as runs are now.
 const ONCE_BROKEN_WHOLE: &[(u64, &str)] = &[
+    (87, "the only copy waited to be confirmed, and nobody else came back"),
     (548, "sealing with stores that forget"),
     (1023, "equal clocks over different data"),
     (1697, "a backup from before a seal"),

@@ -154,8 +154,10 @@ impl View {
     }
 
     /// May this node's copy be among the `required` of a read? With more than one a peer is asked, which refuses a node declared dead.
+    /// The only copy always may: nobody else can answer, and who declares it dead gives its data up.
     pub(super) fn trusts_own_copy(&self, required: usize, sloppiness: Sloppiness) -> bool {
-        self.confirmation == Confirmation::Given || required > 1 || sloppiness == Sloppiness::Sloppy
+        let is_the_only = || self.layout().copies() == 1;
+        self.confirmation == Confirmation::Given || required > 1 || is_the_only() || sloppiness == Sloppiness::Sloppy
     }
 
     /// The process of a peer that may still answer.
