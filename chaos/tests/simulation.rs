@@ -54,6 +54,7 @@ const ONCE_BROKEN_WHOLE: &[(u64, &str)] = &[
     (3039650, "the judge, as in 3036111"),
     (3077214, "a hint whose target became an heir between its answer and the log"),
     (4030947, "a strict read of one copy at a node that was declared dead while it was down"),
+    (7016969, "an original that was never synced stood in for its damaged copy (R17)"),
     (8000020, "the judge: power that went in the storm, and that the process met in the calm"),
 ];
 

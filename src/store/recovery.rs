@@ -169,8 +169,24 @@ impl<D: Disk> Recovery<D> {
         // By place: a compacted segment is in no order of sequences.
         let mut proven = proven.to_vec();
         proven.sort_by_key(|framed| framed.place);
+        self.sync_originals(&proven)?;
         self.note_all(&proven)?;
         self.copy_tail(unproven)?;
+        Ok(())
+    }
+
+    /// Where the copy that an earlier opening made is damaged, its original counts again. Markers call that sequence durable, but
+    /// the original may be in the page cache alone (PROTOCOL R17).
+    fn sync_originals(&mut self, frames: &[Framed]) -> Result<(), OpenError> {
+        for run in frames.chunk_by(|a, b| a.place.segment == b.place.segment) {
+            let Some(Framed { sequence, place }) = run.last() else { continue };
+            if place.segment != self.log.identity.newest
+                && *sequence > self.survey.synced_through(place.segment)
+                && let Some(OpenSegment { file, .. }) = self.log.reader.file(place.segment)?
+            {
+                self.log.disk.sync(&file).map_err(|error| append_failed(self.log.poison(error)))?;
+            }
+        }
         Ok(())
     }
 

@@ -201,6 +201,12 @@ impl Survey {
         compacted.map(|found| found.header.durable_before).max().unwrap_or_default()
     }
 
+    /// Up to where a tail segment's own file was synced, as its first successor says; 0 without one.
+    pub(super) fn synced_through(&self, segment: u32) -> Sequence {
+        let successor = self.segments.values().find(|found| found.header.predecessor == segment);
+        successor.map(|found| found.header.durable_before).unwrap_or_default()
+    }
+
     /// The highest sequence that counts in each tail segment up to `newest`: newer ones say what was cut.
     pub(super) fn cuts(&self, newest: u32) -> BTreeMap<u32, Sequence> {
         let mut lowest = Sequence(u64::MAX);

@@ -6,7 +6,10 @@ use chaos::sim::disk::Fate;
 use dunlin::base::Key;
 use dunlin::causal::{Actor, Object};
 use dunlin::ring::PartitionId;
-use dunlin::store::{AppendError, Body, FindingKind, OpenError, Opened, Opening, Place, Record, RenewalReason, open};
+use dunlin::store::{
+    AppendError, Body, Durability, FindingKind, OpenError, OpenOptions, Opened, Opening, Place, Record, RenewalReason,
+    open,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -432,5 +435,26 @@ fn a_record_is_read_though_the_bytes_behind_it_cannot_be() {
         let short = Place { length: place.length - 8, ..place };
         assert!(store.reader.read(short).is_err());
         disk.heal_reads();
+    }
+}
+
+/// Seed 7016969: what an opening has handed out must not go with the next power failure.
+#[test]
+fn an_original_that_stands_in_for_its_damaged_copy_is_made_durable() {
+    let damages: [fn(&SimDisk, &str); 2] = [|disk, name| assert!(disk.flip_bit(name, 100, 0)), SimDisk::lose_file];
+    for damage in damages {
+        let disk = Arc::new(SimDisk::new(1));
+        let unsynced = OpenOptions { durability: Durability::Os, ..options(ACTOR) };
+        let records = [put(0, "a", dot(ACTOR, 1), 50), put(0, "b", dot(ACTOR, 2), 50)];
+        open(disk.clone(), unsynced).unwrap().log.append(&records).unwrap();
+        disk.end_process();
+        drop(open(disk.clone(), options(8)).unwrap());
+        disk.end_process();
+        damage(&disk, "segment-00000002.log");
+        let before = Model::read(&open(disk.clone(), options(9)).unwrap());
+        assert_eq!(before.partitions[&PartitionId(0)].objects.len(), 2);
+        disk.crash_with(|_| Fate::Dropped);
+        let after = open(disk, options(10)).unwrap();
+        assert_eq!((after.recovered.opening, Model::read(&after)), (Opening::Kept, before));
     }
 }
