@@ -56,6 +56,7 @@ const ONCE_BROKEN_WHOLE: &[(u64, &str)] = &[
     (4030947, "a strict read of one copy at a node that was declared dead while it was down"),
     (7016969, "an original that was never synced stood in for its damaged copy (R17)"),
     (8000020, "the judge: power that went in the storm, and that the process met in the calm"),
+    (9011034, "the judge: a chain of plain puts through one that no client was shown"),
 ];
 
 #[test]

@@ -17,6 +17,8 @@ pub(super) struct Claims {
     contexts: BTreeMap<usize, Vec<(WriteId, DotSet)>>,
     /// Per key: what writes with a token had been shown, and what that covers.
     sent: BTreeMap<usize, Vec<(WriteId, Superseded)>>,
+    /// Per key: plain puts as they first went to a replica, with their dots.
+    replicated: BTreeMap<usize, BTreeMap<WriteId, (Dot, Replicated)>>,
 }
 
 impl Claims {
@@ -43,6 +45,20 @@ impl Claims {
         claimed
     }
 
+    /// A plain put goes to a replica. Only the first state counts: later ones may have met other writes.
+    pub(super) fn replicated(&mut self, key: usize, write: WriteId, dot: Dot, state: Replicated) {
+        self.replicated.entry(key).or_default().entry(write).or_insert((dot, state));
+    }
+
+    /// What was superseded by puts that this context covers and that no client was shown. A context usually covers that, too; one
+    /// made after damage need not (PROTOCOL R8).
+    pub(super) fn superseded_by_unshown(&self, key: usize, context: &DotSet) -> Vec<WriteId> {
+        let Some((dots, replicated)) = self.dots.get(&key).zip(self.replicated.get(&key)) else { return Vec::new() };
+        let links = replicated.iter().filter(|(write, (dot, _))| !dots.contains_key(write) && covers(context, *dot));
+        let victims = links.flat_map(|(_, (_, state))| dots.iter().filter(|(_, dot)| state.supersedes(**dot)));
+        victims.map(|(write, _)| *write).collect()
+    }
+
     /// A write goes out with a token.
     pub(super) fn sent(&mut self, key: usize, write: WriteId, superseded: Superseded) {
         self.sent.entry(key).or_default().push((write, superseded));
@@ -58,6 +74,19 @@ impl Claims {
             (*write, Superseded { live, context })
         }));
         Lineage { dots, superseded }
+    }
+}
+
+/// A key as a coordinator has sent it.
+#[derive(Debug)]
+pub(super) struct Replicated {
+    pub(super) live: DotSet,
+    pub(super) context: DotSet,
+}
+
+impl Replicated {
+    fn supersedes(&self, dot: Dot) -> bool {
+        covers(&self.context, dot) && !covers(&self.live, dot)
     }
 }
 
@@ -90,5 +119,20 @@ mod tests {
         assert_eq!(claims.learn(0, b, dot(2)), Learned::ClaimedBy(vec![plain]));
         assert_eq!(claims.learn(0, b, dot(2)), Learned::Nothing);
         assert_eq!(claims.learn(0, b, dot(9)), Learned::SecondDot);
+    }
+
+    #[test]
+    fn an_unshown_put_links_only_what_it_superseded_to_a_context_that_covers_it() {
+        let dots = |counters: &[u64]| counters.iter().copied().map(dot).collect::<DotSet>();
+        let mut claims = Claims::default();
+        let [superseded, sibling, unseen, unshown] = [1, 2, 3, 4].map(WriteId);
+        for write in [superseded, sibling, unseen] {
+            claims.learn(0, write, dot(write.0.into()));
+        }
+        assert_eq!(claims.superseded_by_unshown(0, &dots(&[4])), []);
+        claims.replicated(0, unshown, dot(4), Replicated { live: dots(&[2, 4]), context: dots(&[1, 2, 4]) });
+        claims.replicated(0, unshown, dot(4), Replicated { live: dots(&[4]), context: dots(&[1, 2, 3, 4]) });
+        assert_eq!(claims.superseded_by_unshown(0, &dots(&[4])), [superseded]);
+        assert_eq!(claims.superseded_by_unshown(0, &dots(&[5])), []);
     }
 }

@@ -2,15 +2,15 @@
 
 use super::checkers::{
     Broken, Listed, Shown, Superseded, check_available, check_exact, check_honest, check_listed, check_quorum,
-    check_resurrected, check_siblings, check_stale, check_torn,
+    check_resurrected, check_siblings, check_stale, check_torn, covers,
 };
-use super::claims::{Claims, Learned};
+use super::claims::{Claims, Learned, Replicated};
 use super::oracle::{Fate, Kind, Oracle, Seen, Write};
 use super::pages::{AskedPage, Pages};
 use super::swarm::{Fault, Swarm};
 use super::{WriteId, WriteSet, value_of};
 use dunlin::base::{Key, Random, Time};
-use dunlin::causal::DotSet;
+use dunlin::causal::{DotSet, Filled};
 use dunlin::replication::{
     Command, Condition, Explain, ListCommand, NewContent, Operation, Options, Outcome, Quorum, ReadResult, Sloppiness,
     WriteResult,
@@ -359,6 +359,17 @@ impl Workload {
         (writes, broken)
     }
 
+    /// A node sends the state that these dots have made. Of a plain put that is never answered, that is the only account.
+    pub(super) fn replicated(&mut self, state: &Filled, dots: &DotSet) {
+        for version in state.versions.iter().filter(|version| covers(dots, version.dot)) {
+            let write = super::write_of(&version.content.value).filter(|write| self.oracle.knows(*write));
+            if let Some(write) = write.filter(|write| self.oracle.past(*write).is_none()) {
+                let sent = Replicated { live: state.live_dots(), context: state.context.clone() };
+                self.claims.replicated(self.oracle.write(write).key, write, version.dot, sent);
+            }
+        }
+    }
+
     /// Judges in dots what is live at the end.
     pub(super) fn judge_exactly(&self, key: usize, live: &WriteSet, context: &DotSet) -> Vec<Broken> {
         check_exact(&self.oracle, key, &self.claims.lineage(key), live, context)
@@ -421,7 +432,9 @@ impl Workload {
         let dot = result.live.dots().next();
         let broken = dot.and_then(|dot| self.learn(asked.key, id, dot));
         if plain {
-            for victim in self.claims.claim(asked.key, id, result.context.clone()) {
+            let linked = self.claims.superseded_by_unshown(asked.key, &result.context);
+            let linked = linked.into_iter().filter(|victim| *victim != id);
+            for victim in self.claims.claim(asked.key, id, result.context.clone()).into_iter().chain(linked) {
                 self.oracle.claim(id, victim);
             }
         }

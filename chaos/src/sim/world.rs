@@ -359,8 +359,11 @@ impl World {
     fn perform(&mut self, node: usize, effect: Effect, inputs: &mut VecDeque<Input>) {
         match effect {
             Effect::Send { to, message } => {
-                if to.len() > 1 && matches!(message, Message::Replicate { request: 0, .. }) {
-                    self.tally.count("read repair: several others");
+                if let Message::Replicate { request, state, dots, .. } = &message {
+                    self.workload.replicated(state, dots);
+                    if to.len() > 1 && *request == 0 {
+                        self.tally.count("read repair: several others");
+                    }
                 }
                 self.send(node, &to, message)
             }
