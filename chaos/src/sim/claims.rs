@@ -8,7 +8,7 @@ use super::checkers::{Lineage, Superseded, covers};
 use dunlin::causal::{Dot, DotSet};
 use std::collections::BTreeMap;
 
-/// Dots of values and contexts of plain writes, as clients were shown them.
+/// Dots of values and contexts of plain writes, as clients were shown them or, failing that, replicas.
 #[derive(Debug, Default)]
 pub(super) struct Claims {
     /// Per key: the dots known so far.

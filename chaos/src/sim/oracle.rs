@@ -1,4 +1,4 @@
-//! What must be true, from what clients were told alone.
+//! What must be true, from what clients were told (and, of puts that none was shown, from `claims.rs`).
 //!
 //! Every write remembers the explicit set of writes its author had seen. Nothing here knows of dots,
 //! clocks or contexts: if the protocol's own idea of causality is wrong, the oracle does not share it.
