@@ -50,11 +50,13 @@ impl Claims {
         self.replicated.entry(key).or_default().entry(write).or_insert((dot, state));
     }
 
-    /// What was superseded by puts that this context covers and that no client was shown. A context usually covers that, too; one
+    /// What was superseded by puts that this context names and that no client was shown. A context usually covers that, too; one
     /// made after damage need not (PROTOCOL R8).
     pub(super) fn superseded_by_unshown(&self, key: usize, context: &DotSet) -> Vec<WriteId> {
         let Some((dots, replicated)) = self.dots.get(&key).zip(self.replicated.get(&key)) else { return Vec::new() };
-        let links = replicated.iter().filter(|(write, (dot, _))| !dots.contains_key(write) && covers(context, *dot));
+        // A floor covers also the puts that have survived nowhere.
+        let names = |dot: Dot| dot.actor.epoch() >= context.floor() && covers(context, dot);
+        let links = replicated.iter().filter(|(write, (dot, _))| !dots.contains_key(write) && names(*dot));
         let victims = links.flat_map(|(_, (_, state))| dots.iter().filter(|(_, dot)| state.supersedes(**dot)));
         victims.map(|(write, _)| *write).collect()
     }
@@ -134,5 +136,6 @@ mod tests {
         claims.replicated(0, unshown, dot(4), Replicated { live: dots(&[4]), context: dots(&[1, 2, 3, 4]) });
         assert_eq!(claims.superseded_by_unshown(0, &dots(&[4])), [superseded]);
         assert_eq!(claims.superseded_by_unshown(0, &dots(&[5])), []);
+        assert_eq!(claims.superseded_by_unshown(0, &DotSet::sealed(1)), []);
     }
 }
