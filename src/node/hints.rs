@@ -1,12 +1,13 @@
 //! Writes held for primaries that could not be reached. A hint is a copy: it goes only when its target
 //! says that it is durable there (PROTOCOL R5).
 
+use super::Notice;
 use super::appends::{After, Apply};
+use super::hint::Hint;
 use super::loads::{HintUse, Look, UpdateStep};
 use super::pace::{Pace, transfer_cost};
 use super::shard::{Shard, Turn};
 use super::timers::Timer;
-use super::{Notice, Timings};
 use crate::base::{Key, Mutation, NodeId, Time, broken};
 use crate::causal::{Filled, Outline};
 use crate::replication::{Message, Refusal, StoreReply};
@@ -21,11 +22,17 @@ const MAX_DRAINING_PER_TARGET: usize = 64;
 /// As much is handed over together as is paid for in this time: a wake-up for each would cost as much as the hint.
 const HAND_OFF_BURST: Duration = Duration::from_millis(30);
 
+/// What a hint counts besides its record: its memory, which for a small value is more than that. 160 bytes for [`Hint`], as
+/// many for a context of three actors, 80 in the three trees that find it.
+const HINT_MEMORY_BYTES: u64 = 400;
+
 /// The hints of one shard. Values stay on disk.
 #[derive(Debug)]
 pub(super) struct Hints {
-    hints: BTreeMap<Sequence, Hint>,
-    by_key: BTreeMap<Key, BTreeSet<Sequence>>,
+    /// Boxed: a tree that grows at its end leaves half of its room empty.
+    hints: BTreeMap<Sequence, Box<Hint>>,
+    /// By the hash of the key.
+    by_key: BTreeSet<(u64, Sequence)>,
     /// Appended and not durable yet, by append: a fallback's next write of the key builds on them.
     appended: BTreeMap<u64, (Key, Outline)>,
     /// Hints each target still needs and that are not on their way to it.
@@ -34,6 +41,8 @@ pub(super) struct Hints {
     draining: BTreeMap<u64, (Sequence, NodeId, Time)>,
     jobs: BTreeMap<u64, HintJob>,
     held: Held,
+    /// This shard's share of [`super::Timings::hint_bytes`].
+    limit_bytes: u64,
     pace: Pace,
     /// Some hint is to be inherited anew.
     disinherited: bool,
@@ -45,21 +54,6 @@ struct Held {
     bytes: u64,
     /// By who needs them.
     targets: BTreeMap<NodeId, (u64, u64)>,
-}
-
-#[derive(Debug)]
-struct Hint {
-    partition: PartitionId,
-    key: Key,
-    targets: BTreeSet<NodeId>,
-    /// Owners that must have it in place of targets that are none any more, and do not yet.
-    heirs: BTreeSet<NodeId>,
-    /// Targets that own nothing by the newest version.
-    orphans: BTreeSet<NodeId>,
-    /// The layout version under which this was decided.
-    inherited: u64,
-    outline: Outline,
-    place: Place,
 }
 
 /// A reader is shown the merge of all hints of a key.
@@ -96,21 +90,11 @@ impl Held {
     }
 }
 
-impl Hint {
-    fn needed_by(&self) -> impl Iterator<Item = NodeId> {
-        self.targets.union(&self.heirs).copied()
-    }
-
-    fn is_for(&self, node: NodeId) -> bool {
-        self.heirs.contains(&node) || (self.targets.contains(&node) && !self.orphans.contains(&node))
-    }
-}
-
 impl Hints {
-    /// None is held. They will be handed over at this pace.
-    pub(super) fn new(pace: Pace) -> Self {
+    /// None is held. They will be taken up to so many bytes, and handed over at this pace.
+    pub(super) fn new(limit_bytes: u64, pace: Pace) -> Self {
         let (hints, by_key, appended, queues, draining, jobs, held) = Default::default();
-        Self { hints, by_key, appended, queues, draining, jobs, held, pace, disinherited: false }
+        Self { hints, by_key, appended, queues, draining, jobs, held, limit_bytes, pace, disinherited: false }
     }
 
     /// When more may be handed over.
@@ -119,8 +103,8 @@ impl Hints {
     }
 
     /// Below the cap. At the cap new hints are refused; none is ever dropped for room.
-    pub(super) fn has_room(&self, timings: &Timings) -> bool {
-        self.held.bytes < timings.hint_bytes
+    pub(super) fn has_room(&self) -> bool {
+        self.held.bytes + self.hints.len() as u64 * HINT_MEMORY_BYTES < self.limit_bytes
     }
 
     /// None is held, and none is on its way to the disk.
@@ -168,48 +152,22 @@ impl Hints {
         place: Place,
     ) {
         self.appended.remove(&append);
-        let targets = hint.targets.iter().copied().collect();
-        let outline = hint.state.outline();
-        self.hold(
-            sequence,
-            Hint {
-                partition,
-                key: hint.key.clone(),
-                targets,
-                heirs: BTreeSet::new(),
-                orphans: BTreeSet::new(),
-                inherited: 0,
-                outline,
-                place,
-            },
-        );
+        self.hold(sequence, Hint::new(partition, hint.key.clone(), &hint.targets, hint.state.outline(), place));
     }
 
     /// A hint that the store had when it opened.
     pub(super) fn recover(&mut self, sequence: Sequence, hint: RecoveredHint) {
         let RecoveredHint { partition, targets, key, outline, place, .. } = hint;
-        self.hold(
-            sequence,
-            Hint {
-                partition,
-                key,
-                targets: targets.into_iter().collect(),
-                heirs: BTreeSet::new(),
-                orphans: BTreeSet::new(),
-                inherited: 0,
-                outline,
-                place,
-            },
-        );
+        self.hold(sequence, Hint::new(partition, key, &targets, outline, place));
     }
 
     fn hold(&mut self, sequence: Sequence, hint: Hint) {
         self.held.count(&hint);
-        self.by_key.entry(hint.key.clone()).or_default().insert(sequence);
+        self.by_key.insert((hint.key.hash64(), sequence));
         for target in &hint.targets {
             self.queues.entry(*target).or_default().insert(sequence);
         }
-        self.hints.insert(sequence, hint);
+        self.hints.insert(sequence, Box::new(hint));
     }
 
     /// Where an open hint's record lies.
@@ -219,7 +177,7 @@ impl Hints {
 
     /// Who has not got a hint yet.
     pub(super) fn targets_of(&self, sequence: Sequence) -> Vec<NodeId> {
-        self.hints.get(&sequence).map(|hint| hint.targets.iter().copied().collect()).unwrap_or_default()
+        self.hints.get(&sequence).map(|hint| hint.targets.to_vec()).unwrap_or_default()
     }
 
     /// Compaction has copied a hint's record.
@@ -235,28 +193,29 @@ impl Hints {
     pub(super) fn done(&mut self, sequence: Sequence, target: NodeId) {
         let Some(hint) = self.hints.get_mut(&sequence) else { return };
         // It may have become an heir since it answered: then its next answer is waited for.
-        if let Some(queue) = self.queues.get_mut(&target).filter(|_| !hint.heirs.contains(&target)) {
+        if let Some(queue) = self.queues.get_mut(&target).filter(|_| !hint.has_heir(target)) {
             queue.remove(&sequence);
         }
         self.held.discount(hint);
-        hint.targets.remove(&target);
+        hint.targets.retain(|node| *node != target);
         if !hint.targets.is_empty() {
             return self.held.count(hint);
         }
-        if let Some(hint) = self.hints.remove(&sequence)
-            && let Some(of_key) = self.by_key.get_mut(&hint.key)
-        {
-            of_key.remove(&sequence);
-            if of_key.is_empty() {
-                self.by_key.remove(&hint.key);
-            }
-        }
+        self.by_key.remove(&(hint.key.hash64(), sequence));
+        self.hints.remove(&sequence);
+    }
+
+    /// The hints of a key, the oldest first.
+    fn of_key(&self, key: &Key) -> impl Iterator<Item = (Sequence, &Hint)> {
+        let hash = key.hash64();
+        let alike = self.by_key.range((hash, Sequence(0))..=(hash, Sequence(u64::MAX)));
+        let alike = alike.filter_map(|(_, sequence)| Some((*sequence, self.hints.get(sequence)?.as_ref())));
+        alike.filter(move |(_, hint)| hint.key == *key)
     }
 
     /// What the hints of a key hold and have seen, durable or on their way.
     pub(super) fn outline_of(&self, key: &Key) -> Outline {
-        let durable = self.by_key.get(key).into_iter().flatten();
-        let durable = durable.filter_map(|sequence| self.hints.get(sequence)).map(|hint| &hint.outline);
+        let durable = self.of_key(key).map(|(_, hint)| &hint.outline);
         let appended = self.appended.values().filter(|(of, _)| of == key).map(|(_, outline)| outline);
         durable.chain(appended).fold(Outline::default(), Outline::merge)
     }
@@ -266,7 +225,7 @@ impl Hints {
         let Some(hint) = self.hints.get_mut(&sequence) else { return };
         if hint.is_for(target) {
             self.queues.entry(target).or_default().insert(sequence);
-        } else if hint.orphans.contains(&target) {
+        } else if hint.has_orphan(target) {
             // That its heirs have it is not in the log: they are asked again.
             hint.inherited = 0;
             self.disinherited = true;
@@ -374,7 +333,7 @@ impl Shard {
         self.hints.draining.remove(&request);
         let Some(hint) = self.hints.hints.get(&sequence) else { return };
         let partition = hint.partition;
-        if hint.heirs.contains(&target) {
+        if hint.has_heir(target) {
             self.heir_has(turn, sequence, target);
         } else if self.view.layouts.newest().is_primary(partition, target) {
             self.hint_done(turn, partition, sequence, target);
@@ -393,24 +352,20 @@ impl Shard {
         for (sequence, hint) in hints.iter_mut().filter(|(_, hint)| hint.inherited != newest.version) {
             hint.inherited = newest.version;
             held.discount(hint);
-            let (owners, orphans): (Vec<NodeId>, Vec<NodeId>) =
-                hint.targets.iter().partition(|target| newest.is_primary(hint.partition, **target));
-            hint.heirs.clear();
-            if !orphans.is_empty() {
-                turn.notice(Notice::HintInherited);
-                hint.heirs.extend(newest.primaries(hint.partition));
-            }
+            hint.inherit(newest.primaries(hint.partition));
             held.count(hint);
-            for orphan in &orphans {
-                if let Some(queue) = queues.get_mut(orphan) {
+            if hint.orphans().next().is_some() {
+                turn.notice(Notice::HintInherited);
+            }
+            for orphan in hint.orphans() {
+                if let Some(queue) = queues.get_mut(&orphan) {
                     queue.remove(sequence);
                 }
             }
-            hint.orphans = orphans.into_iter().collect();
-            for node in owners.iter().chain(&hint.heirs) {
-                let on_its_way = draining.values().any(|(of, to, _)| (of, to) == (sequence, node));
+            for node in hint.needed_by().filter(|node| hint.is_for(*node)) {
+                let on_its_way = draining.values().any(|(of, to, _)| (of, *to) == (sequence, node));
                 if !on_its_way {
-                    queues.entry(*node).or_default().insert(*sequence);
+                    queues.entry(node).or_default().insert(*sequence);
                 }
             }
         }
@@ -422,9 +377,9 @@ impl Shard {
         let Hints { hints, held, .. } = &mut self.hints;
         let Some(hint) = hints.get_mut(&sequence) else { return };
         held.discount(hint);
-        hint.heirs.remove(&heir);
+        hint.remove_heir(heir);
         held.count(hint);
-        let (partition, last) = (hint.partition, hint.heirs.is_empty());
+        let (partition, last) = (hint.partition, hint.heirs().next().is_none());
         let done = |target: &NodeId| *target == heir || (last && !newest.is_primary(partition, *target));
         let done: Vec<NodeId> = hint.targets.iter().copied().filter(done).collect();
         for target in done {
@@ -460,9 +415,7 @@ impl Shard {
 
     /// Shows a reader what the hints of a key hold: a fallback stands in with its hints.
     pub(super) fn look_hints(&mut self, turn: &mut Turn<'_>, partition: PartitionId, key: &Key, look: Look) {
-        let sequences = self.hints.by_key.get(key).cloned().unwrap_or_default();
-        let places: Vec<(Sequence, Place)> =
-            sequences.into_iter().filter_map(|s| self.hints.hints.get(&s).map(|hint| (s, hint.place))).collect();
+        let places: Vec<_> = self.hints.of_key(key).map(|(sequence, hint)| (sequence, hint.place)).collect();
         if places.is_empty() {
             return self.show(turn, partition, Some(key.clone()), Some(Filled::default()), look);
         }

@@ -34,6 +34,7 @@ mod fill;
 mod forwards;
 mod hash_range;
 mod heads;
+mod hint;
 mod hints;
 mod input;
 mod layouts;

@@ -85,7 +85,7 @@ impl Shard {
         if hint_for.is_empty() || !self.may_stand_in(self.me.node) {
             return self.reply_refused(turn, from, request, Refusal::NotMine);
         }
-        if !self.hints.has_room(&self.timings) {
+        if !self.hints.has_room() {
             turn.notice(Notice::HintRefused);
             return self.reply_refused(turn, from, request, Refusal::HintsFull);
         }

@@ -151,7 +151,8 @@ impl Shard {
         // Each by itself: what fills must not wait for repair, nor either for hints.
         let pace = |times| Pace::new(times * timings.fill_bytes_per_second / me.shards as u64, presence.clone());
         // Of a change of the layout everybody takes a part at once; few repair or come back at the same time.
-        let (hints, exchange) = (Hints::new(pace(2)), Exchange::new(pace(1), pace(2)));
+        let (hints, exchange) =
+            (Hints::new(timings.hint_bytes.div_ceil(me.shards as u64), pace(2)), Exchange::new(pace(1), pace(2)));
         // Numbers are unique across processes, or a late answer to a dead process' request would be
         // taken for an answer to this one's.
         let next_number = random.u64() >> 16;

@@ -35,7 +35,7 @@ pub struct Timings {
     pub fill_bytes_per_second: u64,
     /// Whether dead actors are sealed.
     pub sealing: Sealing,
-    /// How many bytes of hints this node holds; beyond, it refuses, and the coordinator asks another.
+    /// How many bytes of hints this node holds, on disk and in memory together; beyond, it refuses, and the coordinator asks another.
     pub hint_bytes: u64,
 }
 

@@ -216,7 +216,7 @@ impl Shard {
         if write.content.is_some() && self.space == Space::Reserve {
             return self.write_failed(turn, id, Failure::DiskFull);
         }
-        if !primary && !self.hints.has_room(&self.timings) {
+        if !primary && !self.hints.has_room() {
             turn.notice(Notice::HintRefused);
             return self.write_failed(turn, id, Failure::Overloaded);
         }
@@ -408,7 +408,7 @@ impl Shard {
         // No other node is left: the coordinator keeps the hint. Its copy counts already, and once.
         *slot = StandIn::Holds;
         let partition = write.partition;
-        if self.hints.has_room(&self.timings) {
+        if self.hints.has_room() {
             let body = Body::Hint(HintBody { targets: vec![primary], key, state, dots, minted: None });
             self.append(turn, partition, body, Published::default(), After::Nothing);
         }

@@ -353,7 +353,7 @@ impl Swarm {
     /// In a tenth of the runs nodes hold so few hints that they refuse some.
     fn draw_hint_bytes(&mut self, random: &mut Random) {
         if random.chance(0.1) {
-            self.hint_bytes = pick(random, &[300, 1_000, 5_000]);
+            self.hint_bytes = pick(random, &[1_000, 4_000, 20_000]);
         }
     }
 

@@ -3,7 +3,7 @@ use crate::base::{Key, NodeId};
 use crate::causal::{Actor, Dot, DotSet, Filled};
 use crate::node::hints::Hints;
 use crate::node::pace::Pace;
-use crate::node::{LiveLayouts, Notice, Presence, Timings};
+use crate::node::{LiveLayouts, Notice, Presence};
 use crate::replication::{Message, Quorum, StoreReply};
 use crate::store::{HintBody, Place, Sequence};
 use std::sync::Arc;
@@ -160,13 +160,16 @@ fn hints_go_gently_while_clients_are_served() {
 
 #[test]
 fn there_is_room_for_a_hint_until_as_much_is_held_as_may_be() {
-    let mut hints = Hints::new(Pace::new(1, Presence::default()));
-    let has_room = |hints: &Hints, hint_bytes: u64| hints.has_room(&Timings { hint_bytes, ..Timings::default() });
-    assert_eq!([0, 1].map(|limit| has_room(&hints, limit)), [false, true]);
     let (key, state, dots) = (Key::new("k").unwrap(), Filled::default(), DotSet::EMPTY);
     let hint = HintBody { targets: vec![NodeId(1)], key, state, dots, minted: None };
-    hints.durable(1, Sequence(1), PARTITION, &hint, Place { segment: 1, offset: 0, length: 100 });
-    assert_eq!([99, 100, 101].map(|limit| has_room(&hints, limit)), [false, false, true]);
+    let has_room = |held: u64, limit_bytes: u64| {
+        let mut hints = Hints::new(limit_bytes, Pace::new(1, Presence::default()));
+        let place = Place { segment: 1, offset: 0, length: 100 };
+        (0..held).for_each(|number| hints.durable(number, Sequence(number), PARTITION, &hint, place));
+        hints.has_room()
+    };
+    assert_eq!([0, 1].map(|limit| has_room(0, limit)), [false, true]);
+    assert_eq!([999, 1_000, 1_001].map(|limit| has_room(2, limit)), [false, false, true], "disk and memory");
 }
 
 /// It leaves, or was never asked to come: nobody would wait for its hints.
@@ -212,4 +215,23 @@ fn a_hint_goes_whose_target_becomes_an_heir_between_its_answer_and_the_log() {
     scene.wait(250);
     scene.settle_without(&[c]);
     assert_eq!([a, b, c].map(|target| scene.hints(f, target)), [0; 3]);
+}
+
+#[test]
+fn the_shards_of_a_node_share_its_room_for_hints() {
+    let held = |shards: usize| {
+        let mut scene = Scene::with_shards(&[shards; 4]);
+        let ([a, _, c], [f]) = (scene.primaries(), scene.fallbacks());
+        scene.timings.hint_bytes = 8_000;
+        scene.restart(f);
+        scene.down(a, c);
+        scene.down(f, c);
+        for _ in 0..30 {
+            scene.command(a, put("k", "1"));
+            scene.settle_without(&[c]);
+        }
+        scene.hints(f, c)
+    };
+    assert!(held(2) > 1);
+    assert_eq!(held(2), held(1).div_ceil(2));
 }

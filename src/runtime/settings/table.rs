@@ -168,7 +168,7 @@ settings! {
         /// Bytes that new, moved and damaged replicas take in a second while clients come; sixteen times as much without them. Twice as much is taken to repair the others, and given to nodes that come back, of what was held for them.
         fill_rate: Size = "8MiB", Bounds::between(1 << 10, 1 << 40);
         "Larger to be done sooner when a change of the layout may be felt; smaller when it must not. A key counts 24 KiB besides its bytes."
-        /// Bytes of writes held for other nodes. At the limit this node refuses to hold more, and another is asked.
+        /// Bytes of writes held for other nodes, each with 400 for its memory. At the limit another node is asked.
         hint_bytes: Size = "256MiB", Bounds::between(0, 1 << 40);
         "Larger to bridge longer failures under heavy load; they are on disk and in memory by their keys."
     }
