@@ -109,14 +109,22 @@ impl Write {
         self.condition == Condition::Always && self.seen.as_ref().is_none_or(|seen| seen.contains(version))
     }
 
-    /// For another node, with what is left of its time, if nothing was minted. Late, a client that can be told that nothing was
-    /// written would only be left in doubt.
+    /// For another node, with what is left of its time, unless its content has gone into a version. Late, a client that can be
+    /// told that nothing was written would only be left in doubt.
     fn into_command(self, now: Time) -> Option<Command> {
         let timeout_ms = self.deadline.since(now).as_millis() as u64;
-        let in_time = self.minted.is_none() && timeout_ms >= self.options.timeout_ms / 2;
+        let can_be_repeated = self.minted.as_ref().is_none_or(Minted::is_unwritten_delete);
+        let in_time = timeout_ms >= self.options.timeout_ms / 2;
         let Write { key, content, seen, condition, options, .. } = self;
         let operation = Operation::Write { content, seen, condition };
-        in_time.then_some(Command { key, operation, options: Options { timeout_ms, ..options } })
+        (can_be_repeated && in_time).then_some(Command { key, operation, options: Options { timeout_ms, ..options } })
+    }
+}
+
+impl Minted {
+    /// Of a write that has failed. A put always leaves its own dot live; repeated without its content it would delete.
+    fn is_unwritten_delete(&self) -> bool {
+        self.durable == Durability::OnItsWay && self.result.as_ref().is_some_and(|result| result.live.is_empty())
     }
 }
 
@@ -500,13 +508,14 @@ impl Shard {
         self.writes.remove(&id)
     }
 
-    /// Nothing was written. If only this node cannot do it, because a record cannot be read or its clock is void, another one is
-    /// asked, if there is one: nothing begins here anew, in the middle of whatever has made the write fail.
+    /// Nothing was written. If only this node cannot do it, because a record cannot be read, its clock is void or its disk full,
+    /// another one is asked, if there is one: nothing begins here anew, in the middle of whatever has made the write fail.
     pub(super) fn write_failed(&mut self, turn: &mut Turn<'_>, id: u64, failure: Failure) {
         let Some(mut write) = self.end_write(id) else { return };
         let Some(origin) = write.origin.take() else { return };
         let others = self.askable(self.view.layout().primaries(write.partition), Work::Forward, turn.now.time);
-        let elsewhere = failure == Failure::NotReady && matches!(origin, Origin::Client { .. }) && !others.is_empty();
+        let is_local = matches!(failure, Failure::NotReady | Failure::DiskFull);
+        let elsewhere = is_local && matches!(origin, Origin::Client { .. }) && !others.is_empty();
         match elsewhere.then(|| write.into_command(turn.now.time)).flatten() {
             Some(command) => {
                 self.accounts.forget(id);

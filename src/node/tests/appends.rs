@@ -1,4 +1,4 @@
-use super::scene::{Scene, Wish, failure, get, put, values, written};
+use super::scene::{Scene, Wish, delete, failure, get, put, values, written};
 use crate::causal::DotSet;
 use crate::replication::{Failure, Message, Refusal, StoreReply};
 use crate::store::Body;
@@ -14,6 +14,19 @@ fn a_failed_append_fails_everything_behind_it_once() {
     }
     assert_eq!((scene.resumed(a), scene.recipients(a)), (1, vec![]));
     scene.assert_idle();
+}
+
+#[test]
+fn a_delete_for_which_not_even_the_reserve_is_left_is_passed_on() {
+    let mut scene = Scene::of(3);
+    let [a, ..] = scene.primaries();
+    let seen = written(scene.ask(a, put("k", "1"))).context;
+    scene.ask(a, put("k", "2").having_seen(&DotSet::EMPTY));
+    let request = scene.command(a, delete("k").having_seen(&seen));
+    scene.fail_appends(a);
+    scene.settle();
+    written(scene.answer(request).unwrap());
+    assert_eq!(values(&scene.ask(a, get("k"))), ["2"]);
 }
 
 #[test]

@@ -157,10 +157,10 @@ impl Scenario {
             Scenario::Partition | Scenario::OneWay | Scenario::Flapping => Strictness::Share,
             Scenario::Lossy | Scenario::BadNetwork => Strictness::Share,
             Scenario::LayoutChanges | Scenario::LayoutFaults | Scenario::TwoOperators => Strictness::Share,
-            Scenario::HotKey | Scenario::Soak => Strictness::Share,
+            Scenario::HotKey | Scenario::Soak | Scenario::DiskFull => Strictness::Share,
             Scenario::SlowLink | Scenario::Clogged => Strictness::Steady,
             Scenario::SlowCpu | Scenario::SlowDisk | Scenario::IdleConnections => Strictness::Steady,
-            Scenario::Overload | Scenario::DiskFull => Strictness::Refusals,
+            Scenario::Overload => Strictness::Refusals,
             // Nor about two that both see a third.
             Scenario::Bridge | Scenario::Ring => Strictness::Nothing,
             Scenario::KillMajority | Scenario::Everything => Strictness::Nothing,
