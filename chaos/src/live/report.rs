@@ -172,13 +172,13 @@ pub(super) struct RotReport {
 /// Changes of the layout under load.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(super) struct LayoutReport {
-    /// Puts while nothing changed, before, between and after.
+    /// Puts while nothing changed: before each change, and after the last.
     pub(super) quiet: Vec<Latencies>,
     pub(super) changes: Vec<ChangeReport>,
 }
 
 /// One change.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Default, Serialize)]
 pub(super) struct ChangeReport {
     pub(super) what: String,
     /// From the operator's command until every node went by the new version alone.

@@ -2,7 +2,7 @@
 
 use super::convergence::CONVERGENCE_LIMIT;
 use super::memory::Usage;
-use super::report::{Latencies, Report};
+use super::report::{ChangeReport, Latencies, Report};
 
 /// The share of requests that may fail at living nodes (promise P6).
 const MAX_FAILED_SHARE: f64 = 0.001;
@@ -12,6 +12,9 @@ const MAX_WINDOW_MS: u64 = 2_000;
 
 /// How many times as long as before puts may take, at the 99th percentile, while one node is slow (promise P6).
 const MAX_SLOWDOWN: f64 = 3.0;
+
+/// The same while the layout changes, against the mean of the quiet times before and after (issue 5).
+const MAX_SLOWDOWN_BY_CHANGE: f64 = 1.5;
 
 /// The share of the writes of quiet times that must go on under overload, and after it (promise P12).
 const MIN_GOODPUT: f64 = 0.8;
@@ -48,6 +51,7 @@ pub(super) fn judge(report: &Report, strictness: Strictness) -> Vec<String> {
     broken.extend(hints(report));
     broken.extend(rot(report));
     broken.extend(overload(report));
+    broken.extend(changes(report));
     broken.extend(memory(report));
     broken.extend(reads(report));
     broken
@@ -95,6 +99,19 @@ fn overload(report: &Report) -> Vec<String> {
         }
     }
     broken
+}
+
+fn changes(report: &Report) -> Vec<String> {
+    let Some(layout) = &report.layout else { return Vec::new() };
+    let felt = |(number, ChangeReport { what, puts, .. }): (usize, &ChangeReport)| {
+        let quiet = match layout.quiet.get(number..number + 2) {
+            Some([before, after]) if puts.count > 0 => before.p99_ms.midpoint(after.p99_ms),
+            _ => return Some(format!("{what}: nobody measured the puts before, during and after it")),
+        };
+        (puts.p99_ms > MAX_SLOWDOWN_BY_CHANGE * quiet)
+            .then(|| format!("{what}: 99 % of the puts took up to {:.1} ms, {quiet:.1} ms around it", puts.p99_ms))
+    };
+    layout.changes.iter().enumerate().filter_map(felt).collect()
 }
 
 fn memory(report: &Report) -> Vec<String> {
@@ -203,8 +220,8 @@ mod tests {
     use super::*;
     use crate::live::memory::MemoryReport;
     use crate::live::report::{
-        ConvergenceReport, DisturbanceReport, FailureReport, HintReport, InputReport, OverloadReport, PutReport,
-        ReadReport,
+        ConvergenceReport, DisturbanceReport, FailureReport, HintReport, InputReport, LayoutReport, OverloadReport,
+        PutReport, ReadReport,
     };
 
     fn good() -> Report {
@@ -324,5 +341,18 @@ mod tests {
         assert_eq!(judged(1, 30, 80.0, 80.0), 0);
         assert_eq!((judged(0, 0, 80.0, 80.0), judged(1, 0, 79.0, 80.0), judged(1, 0, 80.0, 79.0)), (1, 1, 1));
         assert_eq!(judged(1, 31, 80.0, 80.0), 1, "of 3,030 requests");
+    }
+
+    #[test]
+    fn a_change_of_the_layout_that_clients_feel_is_noticed() {
+        let puts = |p99_ms| Latencies { count: 9, p99_ms, ..Latencies::default() };
+        let judged = |quiet: &[f64], during: [f64; 2]| {
+            let changes = during.map(|p99_ms| ChangeReport { puts: puts(p99_ms), ..ChangeReport::default() }).into();
+            let layout = LayoutReport { quiet: quiet.iter().copied().map(puts).collect(), changes };
+            judge(&Report { layout: Some(layout), ..good() }, Strictness::Share).len()
+        };
+        let quiet = [10.0, 30.0, 50.0];
+        assert_eq!([[30.0, 60.0], [30.1, 60.0], [30.0, 60.1]].map(|during| judged(&quiet, during)), [0, 1, 1]);
+        assert_eq!(judged(&quiet[..2], [1.0, 1.0]), 1, "not measured");
     }
 }

@@ -7,19 +7,23 @@ use tokio::time::sleep;
 /// How long something is broken while the layout changes: shorter and longer than the change takes by itself.
 const BROKEN_MS: (u64, u64) = (500, 6_000);
 
-/// How long the load runs undisturbed, to compare with: some ten thousand writes.
-const QUIET: Duration = Duration::from_secs(10);
+/// How long the load runs undisturbed, to compare with. Slow puts come in waves some 25 s apart, which a shorter time hits or misses.
+const QUIET: Duration = Duration::from_secs(40);
 
 pub(super) async fn layout_changes(stage: &mut Stage) -> Result<(), String> {
     stage.begin_rounds(Part::WHOLE).await;
-    stage.rest(QUIET).await;
     let joining: Vec<String> = (1..=3).map(|more| format!("node{}", stage.cluster.nodes.len() + more)).collect();
     let [fourth, fifth, sixth] = [0, 1, 2].map(|at| joining[at].as_str());
+    // Clients ask a node as soon as it is there, which costs a hop whether or not anything moves.
     stage.join(&[fourth, fifth]).await?;
+    stage.rest(QUIET).await;
     stage.change(&[&["join", fourth], &["join", fifth]]).await?;
     stage.rest(QUIET).await;
     stage.change(&[&["leave", "node2"]]).await?;
+    stage.rest(QUIET).await;
     stage.change(&[&["leave", fourth]]).await?;
+    // The quiet time after that change is not to be slowed by a further process; the next change is charged with it.
+    stage.rest(QUIET).await;
     stage.join(&[sixth]).await?;
     stage.change(&[&["replace", "node1", sixth]]).await?;
     stage.rest(QUIET).await;
