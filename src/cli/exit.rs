@@ -46,7 +46,7 @@ impl From<ServeError> for Failure {
             ServeError::Refused(_) => ExitStatus::USAGE,
             ServeError::StorePoisoned(_) => ExitStatus::STORE_POISONED,
             ServeError::IdentityTaken(_) => ExitStatus::IDENTITY_TAKEN,
-            ServeError::Failed(_) => ExitStatus::FAILED,
+            ServeError::Exhausted(_) | ServeError::Failed(_) => ExitStatus::FAILED,
         };
         Self { status, message: error.to_string() }
     }

@@ -142,8 +142,8 @@ pub enum ControlEffect {
         /// What.
         message: LayoutMessage,
     },
-    /// Make this durable in place of what was before. Answered once by [`ControlInput::Persisted`]; if it cannot be
-    /// made durable the process must end.
+    /// Make this durable in place of what was before. Answered once by [`ControlInput::Persisted`], however late; if
+    /// it never can be made durable the process must end.
     Persist(Box<LayoutState>),
     /// Send to each of these peers, best effort, as [`crate::replication::Message::Policy`].
     SendPolicy {

@@ -7,7 +7,9 @@ use crate::store::{Opening, Recovered};
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::io::ErrorKind;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tokio::sync::watch;
 
 /// Written when the first layout changes. From then on `layout.json` is of history.
 pub(super) const LAYOUTS_FILE: &str = "layouts.json";
@@ -20,6 +22,12 @@ const FORMAT_WITHOUT_EPOCHS: u32 = 1;
 
 /// It says what is forgotten with a lost disk: without that a node would vote as if it knew.
 const FORMAT_OF_LOST_DISK: u32 = 3;
+
+/// Between two tries on a full disk. They end when there is room, or with the process.
+const PAUSE_WHILE_FULL: Duration = Duration::from_secs(1);
+
+/// Why the layouts cannot be kept for now, if they cannot.
+pub(super) type Shortage = watch::Sender<Option<String>>;
 
 /// The file, as it is written.
 #[derive(Serialize)]
@@ -73,8 +81,41 @@ pub(super) fn remembered(
     Ok(layouts)
 }
 
+/// Makes the layouts durable, as soon as the disk has room. Until then the node serves by those before (decision 0069).
+/// Meanwhile `shortage` says what is lacking.
+pub(super) async fn keep_layouts_patiently(
+    directory: PathBuf,
+    layouts: LayoutState,
+    shortage: Shortage,
+) -> Result<(), String> {
+    until_there_is_room(move || keep_layouts(&directory, &layouts), &shortage).await
+}
+
+/// Each try writes a whole new file, so that none rests on a sync that has failed.
+async fn until_there_is_room(
+    keep: impl Fn() -> Result<(), ServeError> + Clone + Send + 'static,
+    shortage: &Shortage,
+) -> Result<(), String> {
+    loop {
+        match tokio::task::spawn_blocking(keep.clone()).await.map_err(|error| error.to_string())? {
+            Ok(()) => break,
+            Err(ServeError::Exhausted(_)) if shortage.borrow().is_some() => {}
+            Err(ServeError::Exhausted(why)) => {
+                tracing::error!(why, "the layouts cannot be kept: changes of the layout wait for this node");
+                shortage.send_replace(Some(why));
+            }
+            Err(error) => return Err(error.to_string()),
+        }
+        tokio::time::sleep(PAUSE_WHILE_FULL).await;
+    }
+    if shortage.send_if_modified(|why| why.take().is_some()) {
+        tracing::info!("the layouts are kept again");
+    }
+    Ok(())
+}
+
 /// Makes the layouts durable in place of those before.
-pub(super) fn keep_layouts(directory: &Path, layouts: &LayoutState) -> Result<(), ServeError> {
+fn keep_layouts(directory: &Path, layouts: &LayoutState) -> Result<(), ServeError> {
     let text = text_of(layouts).map_err(|error| ServeError::Failed(error.to_string()))?;
     write_durably(directory, LAYOUTS_FILE, text.as_bytes())
 }
@@ -130,5 +171,20 @@ mod tests {
         let later = GOLDEN.replacen("\"format\":2", "\"format\":4", 1);
         assert!(understood(&later).unwrap_err().contains("format 4; this program knows format 3"));
         assert!(understood("{}").unwrap_err().contains("not the layouts of a node"));
+    }
+
+    #[tokio::test]
+    async fn a_full_disk_is_waited_for_and_a_failed_one_is_not() {
+        use rustix::io::Errno;
+        use std::sync::{Arc, Mutex};
+        for (errno, is_kept) in [(Errno::NOSPC, true), (Errno::IO, false)] {
+            let failure = ServeError::of_file(Path::new(LAYOUTS_FILE), &errno.into());
+            let tries = Arc::new(Mutex::new(vec![Ok(()), Err(failure)]));
+            let left = Arc::clone(&tries);
+            let (shortage, told) = watch::channel(None);
+            let kept = until_there_is_room(move || tries.lock().unwrap().pop().unwrap(), &shortage).await;
+            assert_eq!((told.has_changed().unwrap(), told.borrow().is_none()), (is_kept, true), "{errno}");
+            assert_eq!((kept.is_ok(), left.lock().unwrap().is_empty()), (is_kept, is_kept), "{errno}");
+        }
     }
 }

@@ -134,6 +134,12 @@ pub enum DeskError {
     /// It is not in force.
     #[error(transparent)]
     Apply(#[from] ApplyError),
+    /// The node has no room for its layouts; nothing was done.
+    #[error("this node cannot keep the layouts ({0}); nothing was done, ask another")]
+    NoRoom(String),
+    /// It has run out of room in the middle.
+    #[error("this node has no room for the layouts; what was asked may take effect when it has. Look at another node")]
+    Stalled,
     /// The node is ending.
     #[error("this node is ending; ask another")]
     Ending,
@@ -211,14 +217,14 @@ impl LayoutDesk {
     pub async fn apply(&self) -> Result<u64, DeskError> {
         let (layout, next) = self.planned()?;
         let version = next.version;
-        self.control.apply(layout.version, next).await.ok_or(DeskError::Ending)??;
+        unless_short(self.members.clone(), self.control.apply(layout.version, next)).await?;
         self.abort();
         Ok(version)
     }
 
     /// Stops the transfers of changes in the whole cluster, or lets them go on.
     pub async fn order(&self, transfers: Transfers) -> Result<(), DeskError> {
-        Ok(self.control.order(transfers).await.ok_or(DeskError::Ending)??)
+        unless_short(self.members.clone(), self.control.order(transfers)).await
     }
 
     fn planned(&self) -> Result<(Arc<Layout>, Layout), DeskError> {
@@ -235,6 +241,21 @@ impl LayoutDesk {
     /// Whoever panicked with the desk in hand has left it as it was: every change of it is one assignment.
     fn staged(&self) -> std::sync::MutexGuard<'_, Option<Staged>> {
         self.staged.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The control answers when its layouts are durable, and no operator is to wait for a full disk.
+async fn unless_short(
+    mut members: watch::Receiver<Arc<Members>>,
+    asking: impl Future<Output = Option<Result<(), ApplyError>>>,
+) -> Result<(), DeskError> {
+    if let Some(why) = members.borrow().shortage.clone() {
+        return Err(DeskError::NoRoom(why));
+    }
+    tokio::select! {
+        biased;
+        answer = asking => Ok(answer.ok_or(DeskError::Ending)??),
+        Ok(_) = members.wait_for(|members| members.shortage.is_some()) => Err(DeskError::Stalled),
     }
 }
 
@@ -317,4 +338,26 @@ fn newcomer(members: &Members, layout: &Layout, name: &str) -> Result<LayoutNode
         address: identity.peer_address.clone(),
         membership_address: identity.membership_address.clone(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::Random;
+    use crate::node::{LayoutKeeper, LayoutTimings, View};
+
+    #[tokio::test]
+    async fn no_operator_waits_for_a_full_disk() {
+        let state = serde_json::from_str(include_str!("../../tests/golden/layouts-2.json")).unwrap();
+        let keeper = LayoutKeeper::new(NodeId(1), LayoutTimings::default(), state, Random::from_seed(1));
+        let (tell, members) = watch::channel(Arc::new(Members::none(Arc::new(View::at_start(NodeId(1), &keeper)))));
+        let done = || async { Some(Ok(())) };
+        assert!(unless_short(members.clone(), done()).await.is_ok());
+        let fills_the_disk = async {
+            tell.send_modify(|members| Arc::make_mut(members).shortage = Some("full".into()));
+            std::future::pending().await
+        };
+        assert!(matches!(unless_short(members.clone(), fills_the_disk).await, Err(DeskError::Stalled)));
+        assert!(matches!(unless_short(members, done()).await, Err(DeskError::NoRoom(_))));
+    }
 }

@@ -4,7 +4,7 @@ use super::access::Gate;
 use super::alarm::Alarm;
 use super::control_handle::{ControlInbox, ToControl};
 use super::detector::{DetectorEndpoint, Heard};
-use super::kept_layouts::keep_layouts;
+use super::kept_layouts::{Shortage, keep_layouts_patiently};
 use super::kept_policies::keep_policies;
 use super::member_log::MemberLog;
 use super::metrics::Metrics;
@@ -46,6 +46,8 @@ pub(super) struct Members {
     pub(super) trackers: BTreeMap<NodeId, LayoutTracker>,
     /// Why this node must stop, if it must.
     pub(super) halted: Option<ServeError>,
+    /// Why it cannot keep the layouts for now, if it cannot.
+    pub(super) shortage: Option<String>,
     /// Whom the cluster lets in, as far as this node knows.
     pub(super) policies: Arc<Policies>,
     /// Does it know anybody, or for certain that the cluster does not?
@@ -61,6 +63,7 @@ impl Members {
             view,
             trackers: BTreeMap::new(),
             halted: None,
+            shortage: None,
             policies: Arc::default(),
             knows_clients,
         }
@@ -87,6 +90,7 @@ pub(super) struct MembershipTask {
     pub(super) directory: PathBuf,
     /// The layouts on their way to the disk, on a thread that may wait for it.
     pub(super) saving: Saving,
+    pub(super) shortage: Shortage,
     /// The policies on theirs.
     pub(super) saving_policies: Saving,
     /// Operators who wait, by the number of their change or order.
@@ -104,7 +108,7 @@ impl MembershipTask {
     /// Runs as long as the node stays.
     pub(super) async fn run(mut self) {
         let started = Instant::now();
-        let (mut alarm, mut effects) = (Alarm::new(), Vec::new());
+        let (mut alarm, mut effects, mut shortage) = (Alarm::new(), Vec::new(), self.shortage.subscribe());
         let links = self.links.borrow_and_update().clone();
         self.handle(started, ControlInput::Links(links), &mut effects);
         // Of a node that is alone there is never any other news.
@@ -127,14 +131,9 @@ impl MembershipTask {
                     Some(asked) => Next::Asked(asked),
                     None => break,
                 },
-                saved = saved(&mut self.saving) => match saved {
-                    Ok(()) => Next::Input(ControlInput::Persisted),
-                    Err(why) => Next::Failed(why),
-                },
-                saved = saved(&mut self.saving_policies) => match saved {
-                    Ok(()) => Next::Input(ControlInput::Policies(PolicyInput::Persisted)),
-                    Err(why) => Next::Failed(why),
-                },
+                next = saved(&mut self.saving, ControlInput::Persisted) => next,
+                next = saved(&mut self.saving_policies, ControlInput::Policies(PolicyInput::Persisted)) => next,
+                Ok(()) = shortage.changed() => Next::Publish,
                 () = alarm.rings(started + Duration::from_micros(due)) => {
                     // It may have rung early.
                     if let Some(late) = Instant::now().checked_duration_since(started + Duration::from_micros(due)) {
@@ -146,6 +145,10 @@ impl MembershipTask {
             let input = match next {
                 Next::Input(input) => input,
                 Next::Asked(asked) => self.take(asked),
+                Next::Publish => {
+                    self.publish();
+                    continue;
+                }
                 Next::Failed(why) => {
                     // Nothing more may be said that rests on what was not kept.
                     self.halted = Some(ServeError::Failed(why));
@@ -207,12 +210,10 @@ impl MembershipTask {
 
     /// Off this thread: a disk that takes its time must not make the node look dead.
     fn persist(&mut self, state: LayoutState) {
-        let directory = self.directory.clone();
-        self.saving = Some(tokio::task::spawn_blocking(move || {
-            keep_layouts(&directory, &state).map_err(|error| error.to_string())
-        }));
+        self.saving = Some(tokio::spawn(keep_layouts_patiently(self.directory.clone(), state, self.shortage.clone())));
     }
 
+    /// A full disk is not waited for: meanwhile the node would let in whom the cluster has shut out.
     fn persist_policies(&mut self, policies: Arc<Policies>) {
         let directory = self.directory.clone();
         self.saving_policies = Some(tokio::task::spawn_blocking(move || {
@@ -276,6 +277,7 @@ impl MembershipTask {
             view,
             trackers: self.control.trackers(),
             halted: self.halted.clone(),
+            shortage: self.shortage.borrow().clone(),
             policies: Arc::clone(self.control.policies()),
             knows_clients: self.control.has_compared_policies() || self.gate.rules().guarded,
         }));
@@ -295,17 +297,19 @@ impl From<Heard> for ControlInput {
 enum Next {
     Input(ControlInput),
     Asked(ToControl),
+    /// A shortage has begun or ended.
+    Publish,
     /// Layouts or policies could not be kept.
     Failed(String),
 }
 
-/// How a file on its way to the disk came there; never while none is.
-async fn saved(saving: &mut Saving) -> Result<(), String> {
+/// `persisted` when a file on its way to the disk has come there; never while none is on its way.
+async fn saved(saving: &mut Saving, persisted: ControlInput) -> Next {
     let Some(task) = saving else { return std::future::pending().await };
     let saved =
         task.await.unwrap_or_else(|error| Err(format!("what the cluster has agreed on cannot be kept: {error}")));
     *saving = None;
-    saved
+    saved.map_or_else(Next::Failed, |()| Next::Input(persisted))
 }
 
 fn log_layout(notice: LayoutNotice) {

@@ -17,6 +17,9 @@ pub enum ServeError {
     /// Another process has this node's identity: the two must not go on side by side.
     #[error("the node's identity is taken: {0}")]
     IdentityTaken(String),
+    /// No space or no descriptor for a file: that passes.
+    #[error("{0}")]
+    Exhausted(String),
     /// Anything else.
     #[error("{0}")]
     Failed(String),
@@ -32,7 +35,12 @@ impl ServeError {
             error.kind(),
             ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::IsADirectory | ErrorKind::InvalidData
         );
-        if wrong_name || kind == DiskErrorKind::Refused { ServeError::Refused(said) } else { ServeError::Failed(said) }
+        match kind {
+            DiskErrorKind::Full | DiskErrorKind::TooManyOpenFiles => ServeError::Exhausted(said),
+            DiskErrorKind::Refused => ServeError::Refused(said),
+            _ if wrong_name => ServeError::Refused(said),
+            _ => ServeError::Failed(said),
+        }
     }
 
     /// The store cannot be opened.
@@ -58,7 +66,7 @@ fn advice(kind: DiskErrorKind) -> &'static str {
             "; the node's user has to own the data directory and its files, on a file system that is not read-only"
         }
         DiskErrorKind::TooManyOpenFiles => "; raise the limit on open files (ulimit -Hn, LimitNOFILE=)",
-        DiskErrorKind::Full => "; an opening needs space for a segment",
+        DiskErrorKind::Full => "; make room there, for a segment at least",
         DiskErrorKind::NotFound | DiskErrorKind::Locked | DiskErrorKind::Failed => "",
     }
 }

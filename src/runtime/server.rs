@@ -437,6 +437,7 @@ fn start_membership(
         transport,
         directory: settings.node.data_dir.clone(),
         saving: None,
+        shortage: watch::Sender::new(None),
         saving_policies: None,
         operators: BTreeMap::new(),
         policy_writers: BTreeMap::new(),

@@ -300,6 +300,7 @@ impl StatusSource {
         if !self.members.knows_clients {
             reasons.push("no other node has told yet whom the cluster lets in".into());
         }
+        reasons.extend(self.members.shortage.iter().map(|why| format!("the layouts cannot be kept: {why}")));
         // What a later layout brings is asked of nobody yet.
         let filling = node.filling.iter().filter(|partition| view.layout().is_primary(**partition, view.me)).count();
         if filling > 0 {

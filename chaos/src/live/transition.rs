@@ -75,6 +75,15 @@ impl Stage {
         Ok(version)
     }
 
+    /// Transfers are paused and resumed at a node: news of the layouts that moves nothing, and that every node has to keep.
+    pub(super) async fn pause_and_resume(&mut self, at: usize) -> Result<(), String> {
+        let (operator, url) = (self.operator(), self.cluster.nodes[at].url());
+        operator.tell(&url, &["pause"]).await?;
+        operator.tell(&url, &["resume"]).await?;
+        self.tell("transfers are paused and resumed");
+        Ok(())
+    }
+
     /// Two operators let different nodes leave at the same time. One must win, and the other be told; the node that leaves.
     pub(super) async fn race(&mut self) -> Result<String, String> {
         let mut nodes: Vec<usize> = (0..self.cluster.nodes.len()).collect();

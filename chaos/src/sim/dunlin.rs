@@ -274,6 +274,10 @@ impl Machine for DunlinMachine {
         let _ = self.disk.create(&FileName("doubted".into())).and_then(|_| self.disk.sync_dir());
     }
 
+    fn faults(&self) -> DiskFaults {
+        self.faults
+    }
+
     fn set_faults(&mut self, faults: DiskFaults) {
         if faults.full != self.faults.full {
             self.disk.set_capacity(if faults.full { self.disk.used() } else { u64::MAX });

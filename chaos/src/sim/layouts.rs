@@ -11,6 +11,9 @@ use std::time::Duration;
 /// Share of the changes with which an operator pauses transfers, or lets them go on.
 const PAUSES: f64 = 0.1;
 
+/// A driver asks a full disk again to keep the layouts.
+const KEPT_AGAIN: Duration = Duration::from_secs(1);
+
 impl World {
     /// A keeper that goes on from what the node's disk has.
     pub(super) fn keeper(&mut self, node: usize) -> LayoutKeeper {
@@ -105,6 +108,10 @@ impl World {
 
     pub(super) fn layouts_durable(&mut self, node: usize, boot: u64, state: LayoutState) {
         if self.is_current(node, boot) {
+            if self.stations[node].machine.faults().full {
+                self.tally.count("layout: waits for a full disk");
+                return self.after(KEPT_AGAIN, Happening::LayoutsDurable { node, boot, state: Box::new(state) });
+            }
             self.note(node, "layouts durable", state.newest().version, 0);
             for layout in state.versions() {
                 let other = self.known_layouts.check(node, layout.version, layout.hash());

@@ -43,6 +43,9 @@ pub trait Machine {
     }
     /// The next opening is told to verify every record.
     fn doubt(&mut self) {}
+    /// The disk's faults now.
+    fn faults(&self) -> DiskFaults;
+
     /// Sets the disk's faults from now on.
     fn set_faults(&mut self, faults: DiskFaults);
     /// Will a call fail that was asked to and has not yet?

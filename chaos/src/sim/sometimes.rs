@@ -73,6 +73,7 @@ const SOMETIMES: &[(u64, &[&str])] = &[
         2_500,
         &[
             "HintRefused",
+            "layout: waits for a full disk",
             "HintInherited",
             "backup: restored",
             "compaction: copied, then the process ends",

@@ -127,6 +127,10 @@ impl Machine for ToyMachine {
     fn wipe(&mut self) {
         self.log.borrow_mut().clear();
     }
+    fn faults(&self) -> DiskFaults {
+        DiskFaults::default()
+    }
+
     fn set_faults(&mut self, _: DiskFaults) {}
 }
 

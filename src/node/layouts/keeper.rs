@@ -17,6 +17,10 @@ use std::sync::Arc;
 /// version, of reading and of settled is one, and no version is adopted while another is given up.
 const MAX_PUBLISHED: usize = 32;
 
+/// Most votes and attempts that wait for the disk, which may be full for days. Beyond it they are forgotten, as if the network had
+/// lost them: nearly all are of attempts that have timed out.
+pub(super) const MAX_HELD: usize = 256;
+
 /// One node's layouts: how they are agreed on, how they spread, when they end. The same inputs at the same times give
 /// the same effects.
 #[derive(Debug)]
@@ -72,6 +76,12 @@ pub(super) enum Held {
     Prepare(Ballot),
     /// This node's own acceptance in its own attempt.
     OwnAccept { version: u64, ballot: Ballot, reading: u64 },
+}
+
+impl Held {
+    fn is_for_operator(&self) -> bool {
+        matches!(self, Held::Effect(LayoutEffect::Applied { .. } | LayoutEffect::Ordered { .. }))
+    }
 }
 
 /// One call of [`LayoutKeeper::handle`].
@@ -230,6 +240,9 @@ impl LayoutKeeper {
 
     /// Hands the state to the disk if it has changed, or if something waits for it.
     fn save(&mut self, turn: &mut Turn<'_>) {
+        if self.held.len() > MAX_HELD {
+            self.held.retain(Held::is_for_operator);
+        }
         if self.saving.is_some() || (self.state == self.saved && self.held.is_empty()) {
             return;
         }

@@ -56,6 +56,8 @@ fn problem_of(error: DeskError) -> Problem {
     let code = match &error {
         DeskError::Change(ChangeError::Outdated { .. }) => Code::PreconditionFailed,
         DeskError::Unknown { .. } | DeskError::Alive(_) | DeskError::Change(_) => Code::ParameterInvalid,
+        DeskError::NoRoom(_) => Code::DiskFull,
+        DeskError::Stalled => Code::OutcomeUnknown,
         DeskError::Ending => Code::NotReady,
         DeskError::Apply(error) => match error {
             ApplyError::Stale { .. } | ApplyError::Lost { .. } | ApplyError::Unrelated { .. } => {

@@ -237,7 +237,7 @@ pub(super) static ROUTES: &[Route] = &[
         body: None,
         answers: &[answer(200, JSON, "Applied", "The new version")],
         headers: &[],
-        errors: &[CHANGE, &[Code::OutcomeUnknown]],
+        errors: &[CHANGE, KEPT],
     },
     Route {
         path: "/admin/layout/pause",
@@ -249,7 +249,7 @@ pub(super) static ROUTES: &[Route] = &[
         body: None,
         answers: &[answer(200, JSON, "Transfers", "They are paused")],
         headers: &[],
-        errors: &[CHANGE, &[Code::OutcomeUnknown]],
+        errors: &[CHANGE, KEPT],
     },
     Route {
         path: "/admin/layout/resume",
@@ -261,7 +261,7 @@ pub(super) static ROUTES: &[Route] = &[
         body: None,
         answers: &[answer(200, JSON, "Transfers", "They run")],
         headers: &[],
-        errors: &[CHANGE, &[Code::OutcomeUnknown]],
+        errors: &[CHANGE, KEPT],
     },
     Route {
         path: "/openapi.json",
@@ -412,6 +412,9 @@ const COORDINATED: &[Code] = &[Code::TooFewReplicas, Code::Overloaded, Code::Not
 
 /// Why a policy may not be changed.
 const POLICY: &[Code] = &[Code::ParameterUnknown, Code::ParameterInvalid, Code::DiskFull, Code::NotReady];
+
+/// What may come of making the layouts durable.
+const KEPT: &[Code] = &[Code::DiskFull, Code::OutcomeUnknown];
 
 /// Why the layout may not be changed.
 const CHANGE: &[Code] = &[Code::ParameterInvalid, Code::PreconditionFailed, Code::NotReady];

@@ -1,7 +1,7 @@
 //! Disks that rot, are lost, or are full.
 
 use crate::live::rot::Decay;
-use crate::live::stage::{Part, Stage};
+use crate::live::stage::{Part, SMALL_DISK_NODE, Stage};
 use std::collections::BTreeSet;
 use tokio::time::sleep;
 
@@ -42,7 +42,9 @@ pub(super) async fn wipe(stage: &mut Stage) -> Result<(), String> {
 pub(super) async fn disk_full(stage: &mut Stage) -> Result<(), String> {
     stage.begin().await;
     stage.fill_disk().await?;
-    sleep(stage.cut_length()).await;
+    sleep(stage.cut_length() / 2).await;
+    stage.pause_and_resume((SMALL_DISK_NODE + 1) % stage.cluster.nodes.len()).await?;
+    sleep(stage.cut_length() / 2).await;
     let freed_ms = stage.free_disk()?;
     stage.settle(freed_ms).await
 }

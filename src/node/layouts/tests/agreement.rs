@@ -2,7 +2,8 @@
 
 use super::{Scene, first, is_persist, message_of, next, send};
 use crate::base::NodeId;
-use crate::node::layouts::{ApplyError, LayoutEffect, LayoutInput, LayoutNotice};
+use crate::node::layouts::keeper::MAX_HELD;
+use crate::node::layouts::{ApplyError, LayoutEffect, LayoutInput, LayoutNotice, Transfers};
 use crate::replication::{Ballot, Hearing, LayoutMessage};
 use crate::ring::Layout;
 use std::sync::Arc;
@@ -245,4 +246,18 @@ fn the_last_place_is_kept_for_a_change_that_declares_a_death() {
     assert_eq!(answer(&scene.settle(apply(&three))), Some(Err(ApplyError::TooManyLive)));
     let mending = Arc::new(Layout::clone(&three).declaring_dead([NodeId(4)]).unwrap());
     assert_eq!(answer(&scene.settle(apply(&mending))), None);
+}
+
+#[test]
+fn votes_do_not_pile_up_behind_a_full_disk_and_no_operator_is_forgotten() {
+    let mut scene = Scene::of(2, &first(&[1, 2, 3]));
+    assert!(is_persist(&scene.feed(message_of(1, prepare(ballot(1, 1))))));
+    scene.feed(LayoutInput::Transfers { request: 9, order: Transfers::Paused });
+    for round in 2..=1_000 {
+        assert_eq!(scene.feed(message_of(1, prepare(ballot(round, 1)))), []);
+        assert!(scene.keeper.held.len() <= MAX_HELD);
+    }
+    let effects = scene.settle(LayoutInput::Persisted);
+    assert!(effects.contains(&LayoutEffect::Ordered { request: 9 }));
+    assert!(effects.contains(&send(&[1], promise(ballot(1_000, 1), None))));
 }
