@@ -295,6 +295,11 @@ impl Node {
         shards.chain([self.listings.deadline()]).min().unwrap_or(Time::NEVER)
     }
 
+    /// About how much memory the hints held here take.
+    pub fn hint_memory_bytes(&self) -> u64 {
+        self.shards.iter().map(|shard| shard.hints.memory_bytes()).sum()
+    }
+
     /// What operators ask.
     pub fn status(&mut self) -> NodeStatus {
         let mut status = NodeStatus::default();

@@ -104,7 +104,12 @@ impl Hints {
 
     /// Below the cap. At the cap new hints are refused; none is ever dropped for room.
     pub(super) fn has_room(&self) -> bool {
-        self.held.bytes + self.hints.len() as u64 * HINT_MEMORY_BYTES < self.limit_bytes
+        self.held.bytes + self.memory_bytes() < self.limit_bytes
+    }
+
+    /// An estimate, for short keys.
+    pub(super) fn memory_bytes(&self) -> u64 {
+        self.hints.len() as u64 * HINT_MEMORY_BYTES
     }
 
     /// None is held, and none is on its way to the disk.

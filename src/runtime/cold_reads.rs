@@ -55,6 +55,11 @@ impl ColdReads {
         Ok(ColdReads { reader, hot, requests, answers, under_way: 0 })
     }
 
+    /// As [`HotCache::lend`].
+    pub(super) fn lend(&mut self, bytes: u64) {
+        self.hot.lend(bytes);
+    }
+
     /// Begins a read. The answer, if the record is in memory; else it comes by [`Self::answered`].
     pub(super) fn begin(&mut self, (shard, id): (usize, u64), place: Place, reuse: Reuse) -> Option<StoreAnswer> {
         if let Some(record) = self.hot.get(place) {

@@ -37,6 +37,12 @@ const BYTES_PER_BYTE_OF_HEADS: u64 = 4;
 /// What a head takes (`node::Timings::heads`).
 const HEAD_BYTES: u64 = 64;
 
+/// The cache lends its room in so many parts: it is not resized for every hint.
+const PARTS: u64 = 16;
+
+/// So many of them it never lends: the hottest records are few, and the others cost a system call.
+const KEPT_PARTS: u64 = 4;
+
 /// Segment and offset: the length that an index has of a record is rounded.
 type Address = (u32, u32);
 
@@ -44,6 +50,8 @@ type Address = (u32, u32);
 pub(super) struct HotCache {
     /// None: there is to be no cache.
     records: Option<Cache<Address, Held, ByBytes, Xxh3DefaultBuilder>>,
+    /// Its room while it lends none.
+    bytes: u64,
     /// What the metrics have been told of its size: they show the sum of all caches.
     told_bytes: u64,
     metrics: Arc<Metrics>,
@@ -108,7 +116,18 @@ impl HotCache {
             let records = usize::try_from(bytes / DECODED_OVERHEAD_BYTES).unwrap_or(usize::MAX);
             Cache::with(records, bytes, ByBytes, Xxh3DefaultBuilder::new(), DefaultLifecycle::default())
         });
-        HotCache { records, told_bytes: 0, metrics }
+        HotCache { records, bytes, told_bytes: 0, metrics }
+    }
+
+    /// So much memory is needed for something else now: the cache is smaller by that, as far as it can be.
+    pub(super) fn lend(&mut self, bytes: u64) {
+        let part_bytes = self.bytes / PARTS;
+        let lent_parts = bytes.checked_div(part_bytes).unwrap_or(0).min(PARTS - KEPT_PARTS);
+        let left_bytes = self.bytes - lent_parts * part_bytes;
+        if let Some(records) = self.records.as_mut().filter(|records| records.capacity() != left_bytes) {
+            records.set_capacity(left_bytes);
+            self.tell_size();
+        }
     }
 
     /// The record at a place, if it is here.
@@ -124,7 +143,11 @@ impl HotCache {
         let bytes = place.length.max(content_bytes(record).try_into().unwrap_or(u32::MAX));
         let Some(records) = self.records.as_mut().filter(|_| bytes <= MAX_RECORD_BYTES) else { return };
         records.insert((place.segment, place.offset), Held::of(bytes, record));
-        let before = std::mem::replace(&mut self.told_bytes, records.weight());
+        self.tell_size();
+    }
+
+    fn tell_size(&mut self) {
+        let before = std::mem::replace(&mut self.told_bytes, self.records.as_ref().map_or(0, Cache::weight));
         self.metrics.cached(before, self.told_bytes);
     }
 }
@@ -220,6 +243,17 @@ mod tests {
             cache.admit(place(0), &record);
             assert_eq!(cache.get(place(0)), Some(record));
             assert!(weights.contains(&cache.told_bytes), "{length}: {}", cache.told_bytes);
+        }
+    }
+
+    #[test]
+    fn it_lends_up_to_three_quarters_of_its_room_and_takes_them_back() {
+        let mut cache = HotCache::new(160_000, Arc::default());
+        for (lent, left) in [(0, 160_000), (50_000, 110_000), (u64::MAX, 40_000), (0, 160_000)] {
+            cache.lend(lent);
+            assert!(cache.told_bytes <= left, "at once");
+            (0..1000).for_each(|number| cache.admit(place(number), &record(number)));
+            assert!((left - 1_000..=left).contains(&cache.told_bytes), "{lent}: {}", cache.told_bytes);
         }
     }
 }
