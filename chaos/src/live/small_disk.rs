@@ -37,10 +37,10 @@ impl SmallDisk {
         &self.0
     }
 
-    /// The other program takes so many bytes, or as many as there are; how many.
+    /// The other program takes so many bytes more, or as many as there are; how many.
     pub(super) fn take(&self, most: usize) -> Result<usize, String> {
         let told = |error: std::io::Error| format!("{}: {error}", self.ballast().display());
-        let mut file = std::fs::File::create(self.ballast()).map_err(told)?;
+        let mut file = std::fs::File::options().create(true).append(true).open(self.ballast()).map_err(told)?;
         let (block, mut written) = (vec![b'b'; BLOCK_BYTES], 0);
         while written < most {
             match file.write(&block) {
