@@ -151,47 +151,35 @@ impl Driver {
         loop {
             let deadline = self.deadline();
             tokio::select! {
-                           () = &mut shutdown => return Ended::Cleanly,
-                           Some(request) = self.commands.recv() => self.take_command(request, self.now().time, &mut inputs),
-                           Some(batch) = self.received.recv() => self.take_received(batch, &mut inputs),
-                           flushed = self.flushed.recv() => match flushed {
-                               Some(flushed) => if let Err(why) = self.take_flushed(flushed, &mut inputs) {
-                                   return Ended::Poisoned(why);
-                               },
-                               None => return Ended::Failed("the storage thread ended".into()),
-                           },
-                           answer = self.reads.answered() => take_read(answer, &mut inputs),
-                           answer = page_made(&mut self.lead) => take_page(answer, &mut inputs),
-                           changed = self.members.changed() => match changed {
-                               Ok(()) => {
-                                   self.take_members(&mut inputs);
-                                   // Whoever has just lost its peers must not be called ready until the next tick.
-                                   self.publish_status();
-                               }
-                               Err(_) => return Ended::Failed("the membership thread ended".into()),
-                           },
-                           Some(asked) = self.asked.recv() => {
-                               if let Err(why) = self.answer_upkeep(asked) {
-                                   break Ended::Poisoned(why);
-                               }
-                           }
-                           due = status_due.tick() => {
-                               self.metrics.lagged("shard", due.elapsed());
-                               self.backlog.forget_gone();
-            self.reads.lend(self.node.hint_memory_bytes());
-                               self.metrics.observe_commands(self.shard, self.backlog.counts());
-                               self.publish_status();
-                               if let Some(actor) = self.lead.as_mut().and_then(Lead::look_around) {
-                                   self.ask_renewal(actor);
-                               }
-                               if self.space.has_changed().unwrap_or(false) {
-                                   inputs.push(Input::Space(*self.space.borrow_and_update()));
-                               }
-                           }
-                           () = alarm.rings(deadline) => inputs.push(Input::Tick),
-                           // The last turn has made room; whatever else is ready goes first.
-                           () = tokio::task::yield_now(), if self.backlog.is_ready() => {}
-                       }
+                () = &mut shutdown => return Ended::Cleanly,
+                Some(request) = self.commands.recv() => self.take_command(request, self.now().time, &mut inputs),
+                Some(batch) = self.received.recv() => self.take_received(batch, &mut inputs),
+                flushed = self.flushed.recv() => match flushed {
+                    Some(flushed) => if let Err(why) = self.take_flushed(flushed, &mut inputs) {
+                        return Ended::Poisoned(why);
+                    },
+                    None => return Ended::Failed("the storage thread ended".into()),
+                },
+                answer = self.reads.answered() => take_read(answer, &mut inputs),
+                answer = page_made(&mut self.lead) => take_page(answer, &mut inputs),
+                changed = self.members.changed() => match changed {
+                    Ok(()) => {
+                        self.take_members(&mut inputs);
+                        // Whoever has just lost its peers must not be called ready until the next tick.
+                        self.publish_status();
+                    }
+                    Err(_) => return Ended::Failed("the membership thread ended".into()),
+                },
+                Some(asked) = self.asked.recv() => {
+                    if let Err(why) = self.answer_upkeep(asked) {
+                        break Ended::Poisoned(why);
+                    }
+                }
+                due = status_due.tick() => self.look_around(due.elapsed(), &mut inputs),
+                () = alarm.rings(deadline) => inputs.push(Input::Tick),
+                // The last turn has made room; whatever else is ready goes first.
+                () = tokio::task::yield_now(), if self.backlog.is_ready() => {}
+            }
             if let Some(why) = self.halted.clone() {
                 return Ended::Halted(why);
             }
@@ -204,6 +192,21 @@ impl Driver {
             }
             is_busy = inputs.len() >= BUSY_FROM_INPUTS;
             self.turn(&mut inputs);
+        }
+    }
+
+    /// What is done every [`STATUS_INTERVAL`], this time so much too late.
+    fn look_around(&mut self, lag: Duration, inputs: &mut Vec<Input>) {
+        self.metrics.lagged("shard", lag);
+        self.backlog.forget_gone();
+        self.reads.lend(self.node.hint_memory_bytes());
+        self.metrics.observe_commands(self.shard, self.backlog.counts());
+        self.publish_status();
+        if let Some(actor) = self.lead.as_mut().and_then(Lead::look_around) {
+            self.ask_renewal(actor);
+        }
+        if self.space.has_changed().unwrap_or(false) {
+            inputs.push(Input::Space(*self.space.borrow_and_update()));
         }
     }
 

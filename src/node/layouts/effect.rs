@@ -18,7 +18,7 @@ pub enum LayoutEffect {
         message: LayoutMessage,
     },
     /// Make this durable in place of the state before: exactly one [`super::LayoutInput::Persisted`] answers. There
-    /// is never more than one unanswered. If it fails the process ends.
+    /// is never more than one unanswered. A full disk delays it; if it fails otherwise the process ends.
     Persist(LayoutState),
     /// Hand this to the shards, and say [`super::LayoutInput::Drained`] of it in time. Only the newest counts.
     Live(Arc<LiveLayouts>),
