@@ -15,10 +15,15 @@ use chaos::sim::{Part, Tally, sentences};
 use clap::{Parser, Subcommand};
 use dunlin::base::Mutation;
 use dunlin::ring::Partitioning;
+use mimalloc::MiMalloc;
 use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use total::{Harness, Stretch, Total};
+
+/// As in `dunlin`, whose part this program plays in the scenario `clocks`. Simulations allocate all the time, too.
+#[global_allocator]
+static ALLOCATOR: MiMalloc = MiMalloc;
 
 #[derive(Parser)]
 #[command(name = "chaos", about = "Breaks Dunlin on purpose", version)]

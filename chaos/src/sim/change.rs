@@ -36,6 +36,7 @@ impl DataChange {
     pub(super) fn apply(&self, bytes: &mut Vec<u8>) {
         match self {
             DataChange::Length(length) => bytes.resize((*length).max(bytes.len()), 0),
+            DataChange::Bytes(offset, new) if *offset == bytes.len() => bytes.extend_from_slice(new),
             DataChange::Bytes(offset, new) => {
                 let end = offset + new.len();
                 bytes.resize(end.max(bytes.len()), 0);

@@ -358,7 +358,10 @@ impl State {
                 change.settle(&mut inode.durable, fate(number));
                 number += 1;
             }
-            inode.seen = inode.durable.clone();
+            // Most files are as they were, and comparing is cheaper than copying.
+            if inode.seen != inode.durable {
+                inode.seen.clone_from(&inode.durable);
+            }
         }
     }
 
@@ -407,8 +410,8 @@ impl State {
         if file.epoch != self.epoch {
             return Err(failure(DiskErrorKind::Failed, operation, &file.name, "opened by a process that has ended"));
         }
-        let missing = failure(DiskErrorKind::Failed, operation, &file.name, "no such inode");
-        self.inodes.get_mut(&file.inode).ok_or(missing)
+        let missing = || failure(DiskErrorKind::Failed, operation, &file.name, "no such inode");
+        self.inodes.get_mut(&file.inode).ok_or_else(missing)
     }
 
     /// Is there room for a file to be `length` bytes long?
