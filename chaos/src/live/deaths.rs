@@ -12,6 +12,12 @@ use tokio::time::sleep;
 /// Between two looks at a node.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
+/// For news of the layouts to reach a node, and its status.
+const NEWS_TIME: Duration = Duration::from_secs(1);
+
+/// Among the reasons why a node is not ready.
+const NO_ROOM_FOR_LAYOUTS: &str = "the layouts cannot be kept";
+
 /// Counted by a node that was to hold a write for another, and had no room.
 const REFUSED_HINTS: &str = "dunlin_notices_total{notice=\"hint_refused\"}";
 
@@ -102,6 +108,22 @@ impl Stage {
         let at_ms = self.tell(&format!("no space left for {name}: another program has taken {} MiB", taken >> 20));
         self.report.faults.begin(FaultKind::DiskFull, at_ms, vec![name]);
         Ok(())
+    }
+
+    /// News of the layouts comes while the small disk has no room for them; returns when its node says so (decision 0069).
+    pub(super) async fn crowd_out_layouts(&mut self) -> Result<(), String> {
+        let begun = Instant::now();
+        while begun.elapsed() < CONVERGENCE_LIMIT {
+            // The node gives up files that it had begun, and the layouts would fit there.
+            self.cluster.small_disk.as_ref().ok_or("this scenario has no small disk")?.take(usize::MAX)?;
+            self.pause_and_resume((SMALL_DISK_NODE + 1) % self.cluster.nodes.len()).await?;
+            sleep(NEWS_TIME).await;
+            if self.probe().ready(SMALL_DISK_NODE).await.is_err_and(|why| why.contains(NO_ROOM_FOR_LAYOUTS)) {
+                self.tell("the layouts wait for room");
+                return Ok(());
+            }
+        }
+        Err("the layouts never met the full disk".into())
     }
 
     /// It gives everything back. Returns when, in the run's time.

@@ -1,7 +1,7 @@
 //! Disks that rot, are lost, or are full.
 
 use crate::live::rot::Decay;
-use crate::live::stage::{Part, SMALL_DISK_NODE, Stage};
+use crate::live::stage::{Part, Stage};
 use std::collections::BTreeSet;
 use tokio::time::sleep;
 
@@ -43,9 +43,7 @@ pub(super) async fn disk_full(stage: &mut Stage) -> Result<(), String> {
     stage.begin().await;
     stage.fill_disk().await?;
     sleep(stage.cut_length() / 2).await;
-    // The node has given up files that it had begun, and the layouts would fit there.
-    stage.cluster.small_disk.as_ref().ok_or("this scenario has no small disk")?.take(usize::MAX)?;
-    stage.pause_and_resume((SMALL_DISK_NODE + 1) % stage.cluster.nodes.len()).await?;
+    stage.crowd_out_layouts().await?;
     sleep(stage.cut_length() / 2).await;
     let freed_ms = stage.free_disk()?;
     stage.settle(freed_ms).await
