@@ -13,6 +13,12 @@ const GENERATED_BYTES: (u64, u64) = (32, 2048);
 /// Hex digits of the hash that a generated value begins with.
 const HASH_DIGITS: usize = 16;
 
+/// What a node stores with a value that comes without a type, as these do.
+const CONTENT_TYPE: &str = "application/octet-stream";
+
+/// Most records that a mean is taken of: right within a hundredth, and the clients of this thread hardly wait for it.
+const SAMPLE_RECORDS: usize = 10_000;
+
 /// One record: written once, under a key of its own.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Record {
@@ -81,6 +87,14 @@ impl Records {
             Records::Listed { records, .. } => records.get(number).cloned(),
             Records::Generated { prefix, seed, count } => (number < *count).then(|| generated(prefix, *seed, number)),
         }
+    }
+
+    /// How long a record is on average, as transfers count it: key, value and the type that a node gives it.
+    pub(super) fn mean_bytes(&self) -> f64 {
+        let bytes = |record: Record| record.key.len() + record.value.len() + CONTENT_TYPE.len();
+        let sample = (0..self.count()).step_by(self.count().div_ceil(SAMPLE_RECORDS).max(1));
+        let lengths: Vec<usize> = sample.filter_map(|number| self.get(number)).map(bytes).collect();
+        lengths.iter().sum::<usize>() as f64 / lengths.len().max(1) as f64
     }
 
     /// What was left out of the file.

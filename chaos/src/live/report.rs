@@ -191,6 +191,8 @@ pub(super) struct ChangeReport {
     pub(super) transferred: Transferred,
     /// Objects sent, by those that the moved copies hold: 1 is ideal.
     pub(super) objects_to_ideal: f64,
+    /// The same of their bytes.
+    pub(super) bytes_to_ideal: f64,
     /// Puts meanwhile.
     pub(super) puts: Latencies,
 }

@@ -53,15 +53,17 @@ impl Stage {
         let ms = begun.elapsed().as_millis() as u64;
         let puts = self.load.with_book(|book| Latencies::of(&book.latencies_us[first..], begun.elapsed()));
         let after = self.transferred().await?;
-        let (objects, bytes) = (after.objects - before.objects, after.bytes - before.bytes);
+        let transferred = Transferred { objects: after.objects - before.objects, bytes: after.bytes - before.bytes };
+        let (moves, copies) = (planned.moves, planned.copies());
         let keys = self.load.with_book(|book| book.acknowledged);
-        let ideal = planned.moves as f64 * keys as f64 / planned.partitions as f64;
-        let objects_to_ideal = objects as f64 / ideal.max(1.0);
-        let sent = format!("{objects} objects sent, {objects_to_ideal:.2} times those that moved");
+        let ideal = (moves as f64 * keys as f64 / planned.partitions as f64).max(1.0);
+        let objects_to_ideal = transferred.objects as f64 / ideal;
+        let bytes_to_ideal = transferred.bytes as f64 / (ideal * self.load.records.mean_bytes());
+        let sent =
+            format!("sent {objects_to_ideal:.2} times the objects that moved, {bytes_to_ideal:.2} times their bytes");
         self.tell(&format!("layout {} alone after {ms} ms; {puts}; {sent}", planned.version()));
-        let (moves, copies, transferred) = (planned.moves, planned.copies(), Transferred { objects, bytes });
-        let report = self.report.layout.get_or_insert_default();
-        report.changes.push(ChangeReport { what, ms, moves, copies, transferred, objects_to_ideal, puts });
+        let change = ChangeReport { what, ms, moves, copies, transferred, objects_to_ideal, bytes_to_ideal, puts };
+        self.report.layout.get_or_insert_default().changes.push(change);
         Ok(())
     }
 
