@@ -253,8 +253,9 @@ impl Shard {
             return;
         }
         let unequal = self.exchange.suspects.unequal(turn, from, &round.asked, &clocks);
-        // In any order: under load all clocks differ, and the first partitions would take every session.
+        // In any order, but for those partly filled: under load all clocks differ, and the first would take every session.
         self.random.shuffle(&mut clocks);
+        clocks.sort_by_cached_key(|report| !self.is_further_source(from, report.partition));
         for report in clocks {
             self.take_floor(turn, &report);
             self.date(turn, from, source.0, &report);

@@ -5,6 +5,7 @@ use super::Transfers;
 use super::appends::After;
 use super::exchange::Need;
 use super::pace::Pace;
+use super::replica::Replica;
 use super::shard::{Shard, Turn};
 use super::timers::Timer;
 use super::transfer::TransferProgress;
@@ -193,8 +194,12 @@ impl Shard {
         let mut filling = self.own_partitions();
         filling.retain(|partition| !self.exchange.pulls(*partition) && !self.replica(*partition).table.complete);
         self.random.shuffle(&mut filling);
+        // Not all of the room: a source that is up and shows no clocks would be the only one asked.
+        let goes_first = |partition| self.is_partly_filled(partition) && self.next_source(partition).is_some();
+        let first: Vec<_> = filling.extract_if(.., |partition| goes_first(*partition)).take(room.div_ceil(2)).collect();
         let mut asks: BTreeMap<NodeId, Vec<PartitionId>> = BTreeMap::new();
-        let sources = filling.into_iter().filter_map(|partition| Some((self.next_source(partition)?, partition)));
+        let sources =
+            first.into_iter().chain(filling).filter_map(|partition| Some((self.next_source(partition)?, partition)));
         sources.take(room).for_each(|(peer, partition)| asks.entry(peer).or_default().push(partition));
         for (peer, partitions) in asks {
             self.query_clocks(turn, peer, &partitions);
@@ -232,6 +237,18 @@ impl Shard {
     /// Is the replica still to be filled?
     pub(super) fn fills(&self, partition: PartitionId) -> bool {
         self.replicas.get(partition).is_some_and(|replica| !replica.table.complete)
+    }
+
+    /// Has the replica had a source, and needs another? Such ones go first, for a restart forgets what they have had
+    /// (docs/decisions/0070).
+    fn is_partly_filled(&self, partition: PartitionId) -> bool {
+        let is_open = |replica: &Replica| !replica.table.complete && !replica.becomes_complete();
+        self.exchange.filling.pulled.contains_key(&partition) && self.replicas.get(partition).is_some_and(is_open)
+    }
+
+    /// Is this peer a further source for a replica that is partly filled?
+    pub(super) fn is_further_source(&self, peer: NodeId, partition: PartitionId) -> bool {
+        self.is_partly_filled(partition) && self.exchange.filling.listed_as(partition, peer).is_none()
     }
 
     /// How many sessions that fill may be begun.

@@ -4,6 +4,7 @@ use crate::causal::DotSet;
 use crate::node::Notice;
 use crate::replication::{Command, Message, Options, Quorum, Sloppiness};
 use crate::store::Body;
+use std::time::Duration;
 
 /// `keys` written while `c` hears nothing.
 fn behind(scene: &mut Scene, keys: &[&'static str]) -> [NodeId; 3] {
@@ -575,4 +576,23 @@ fn repair_waits_until_what_it_took_is_paid_for() {
     miss(&mut scene, "n");
     assert_eq!(round(&mut scene), 3, "three objects are not paid for yet");
     assert_eq!(round(&mut scene), 4);
+}
+
+/// Rule: decision 0070. A restart forgets which sources a replica that fills has had, so few may be left half done.
+#[test]
+fn who_fills_finishes_partitions_before_it_begins_more() {
+    const PARTITIONS: usize = 256;
+    let mut scene = Scene::new(PARTITIONS as u32, &[1, 1, 1]);
+    let [.., c] = scene.primaries();
+    scene.timings.exchange_interval = Duration::from_millis(200);
+    scene.wipe(c);
+    let mut most_half_done = 0;
+    for _ in 0..1_000 {
+        scene.wait(5);
+        scene.settle();
+        let complete = PARTITIONS - scene.status(c).filling.len();
+        most_half_done = most_half_done.max(scene.noticed(c, Notice::ExchangeJoined) - 2 * complete);
+    }
+    assert_eq!(scene.status(c).filling, []);
+    assert!((1..=24).contains(&most_half_done), "{most_half_done}");
 }
