@@ -98,9 +98,10 @@ fn moved(plan: &ChangePlan) -> String {
         return "nothing is copied".into();
     }
     let mut text = format!("{} copied", counted(plan.moves, "partition"));
-    if let Some(bytes) = plan.bytes {
-        let _ = write!(text, ", {}", size(bytes));
-    }
+    let Some(bytes) = plan.bytes else {
+        return text + "; this node holds none, so for bytes and time stage the change at one that does";
+    };
+    let _ = write!(text, ", {}", size(bytes));
     if let Some(seconds) = plan.seconds {
         let _ = write!(text, ", about {} for the busiest node", time(seconds));
     }
@@ -317,6 +318,8 @@ mod tests {
         assert_eq!(again, plan);
         let plan = ChangePlan::of(&layout, &next, &Estimates { down: &[NodeId(3)], ..estimates });
         assert_names(&plan_table(&plan), &["WARNING: not reached now: c; "]);
+        let plan = ChangePlan::of(&layout, &next, &Estimates::default());
+        assert_names(&plan_table(&plan), &["partitions copied; this node holds none"]);
     }
 
     #[test]
