@@ -8,6 +8,7 @@ mod join_cluster;
 use dunlin::client::{Client, Method, Request};
 use join_cluster::{Cluster, Node, dunlin, free_pair, until};
 use serde_json::Value;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
@@ -36,7 +37,7 @@ fn apply(at: &Node, version: u64, nodes: &[&Node]) {
 fn alone(version: u64, nodes: &[&Node]) {
     for node in nodes {
         until(&format!("layout {version} alone"), || {
-            let report: Value = node.send(Request::raw(Method::GET, "/admin/layout")).json().unwrap();
+            let report = told(node, "/admin/layout");
             let alone = report["live"] == serde_json::json!([version]) && report["reading"] == version;
             alone.then_some(())
         });
@@ -50,8 +51,15 @@ fn key(number: usize) -> Vec<u8> {
 /// A cluster of three, whose nodes see each other and are ready.
 #[track_caller]
 fn three_nodes() -> (Cluster, [Node; 3]) {
-    let ports = [free_pair(), free_pair(), free_pair()];
-    let cluster = Cluster::init(&[("a", ports[0]), ("b", ports[1]), ("c", ports[2])]);
+    serve_three(Cluster::init(&three_names()))
+}
+
+fn three_names() -> [(&'static str, u16); 3] {
+    ["a", "b", "c"].map(|name| (name, free_pair()))
+}
+
+#[track_caller]
+fn serve_three(cluster: Cluster) -> (Cluster, [Node; 3]) {
     let nodes = ["a", "b", "c"].map(|name| cluster.serve(name, &[]));
     for node in &nodes {
         node.sees(&["a", "b", "c"]);
@@ -62,8 +70,36 @@ fn three_nodes() -> (Cluster, [Node; 3]) {
 
 /// A further node, which owns nothing yet.
 fn join(cluster: &Cluster, name: &str) -> Node {
+    join_with(cluster, name, &[])
+}
+
+/// The same with further flags.
+fn join_with(cluster: &Cluster, name: &str, more: &[&str]) -> Node {
     let ticket = cluster.invite(&["--name", name]);
-    cluster.serve_in(&cluster.place(name), free_pair(), &["--join", &ticket, "--node-name", name])
+    cluster.serve_in(&cluster.place(name), free_pair(), &[&["--join", &ticket, "--node-name", name], more].concat())
+}
+
+/// A node that has joined is started again, with nothing but its directory.
+fn again(cluster: &Cluster, name: &str) -> Node {
+    let mut command = dunlin();
+    command.args(["serve", "--node-data-dir"]).arg(cluster.place(name));
+    Node::start(command, cluster.place(&format!("{name}-again.log")))
+}
+
+/// What a node says at this path.
+fn told(node: &Node, path: &str) -> Value {
+    node.send(Request::raw(Method::GET, path)).json().unwrap()
+}
+
+/// Objects that transfers have brought to this process.
+fn objects_transferred(node: &Node) -> usize {
+    let objects = |of: &Value| of["objects"].as_u64().unwrap() as usize;
+    told(node, "/cluster")["transfers"].as_array().unwrap().iter().map(objects).sum()
+}
+
+/// The partitions that a node is still to get.
+fn filling(node: &Node) -> BTreeSet<u64> {
+    serde_json::from_value(told(node, "/cluster")["partitions_filling"].clone()).unwrap()
 }
 
 /// Every record, to all its replicas.
@@ -149,10 +185,8 @@ fn a_flock_changes_while_it_flies_and_loses_nothing() {
     assert!(operate(&a, &["layout"]).contains("writes go to 1 and 2, reads go by 1"));
     operate(&e, &["resume"]);
     alone(2, &[&a, &b, &c, &d, &e]);
-    let cluster_of_d: Value = d.send(Request::raw(Method::GET, "/cluster")).json().unwrap();
-    let objects = |of: &Value| of["objects"].as_u64().unwrap();
-    let came: u64 = cluster_of_d["transfers"].as_array().unwrap().iter().map(objects).sum();
-    assert!((1..2 * RECORDS as u64).contains(&came), "once and not twice: {cluster_of_d}");
+    let came = objects_transferred(&d);
+    assert!((1..2 * RECORDS).contains(&came), "once and not twice: {came}");
     read_everything(&[&a, &d, &e]);
     operate(&d, &["leave", "a"]);
     operate(&d, &["replace", "c", "e"]);
@@ -166,12 +200,83 @@ fn a_flock_changes_while_it_flies_and_loses_nothing() {
     read_everything(&[&b, &d, &e]);
     // What it goes by is kept.
     e.stop();
-    let mut again = dunlin();
-    again.args(["serve", "--node-data-dir"]).arg(cluster.place("e"));
-    let e = Node::start(again, cluster.place("e-again.log"));
+    let e = again(&cluster, "e");
     e.sees(&["b", "d", "e"]);
     e.ready();
     read_everything(&[&e]);
+}
+
+#[test]
+fn a_transfer_goes_on_where_it_was_when_either_side_is_killed() {
+    const PARTITIONS: usize = 256;
+    let (cluster, [a, b, c]) = serve_three(Cluster::init_partitions(&three_names(), PARTITIONS));
+    write_everything(&a);
+    let partition = |number| told(&a, &format!("/cluster/ring/record/{number}"))["partition"].as_u64().unwrap();
+    let partitions: Vec<u64> = (0..RECORDS).map(partition).collect();
+    let lacking = |filling: &BTreeSet<u64>| partitions.iter().filter(|partition| filling.contains(partition)).count();
+
+    // At this pace all of it takes longer than a test waits for anything.
+    let d = join_with(&cluster, "d", &["--repair-fill-rate", "16KiB"]);
+    [&a, &b, &c, &d].iter().for_each(|node| node.sees(&["a", "b", "c", "d"]));
+    operate(&a, &["replace", "c", "d"]);
+    operate(&a, &["apply"]);
+    let lacks_fewer = |than: usize| Some(filling(&d)).filter(|filling| (1..than).contains(&lacking(filling)));
+    until("the first partitions are whole", || lacks_fewer(RECORDS - 3));
+
+    drop((a, b, c));
+    let [a, b, c] = ["a", "b", "c"].map(|name| cluster.serve(name, &[]));
+    [&a, &b, &c].iter().for_each(|node| node.sees(&["a", "b", "c", "d"]));
+    let lacked = lacking(&filling(&d));
+    let after = until("it goes on with the sources' new processes", || lacks_fewer(lacked - 3));
+
+    operate(&d, &["pause"]);
+    drop(d);
+    let d = again(&cluster, "d");
+    let resumed = until("it knows what it lacks", || Some(filling(&d)).filter(|filling| !filling.is_empty()));
+    assert!(resumed.is_subset(&after), "{after:?}, then {resumed:?}");
+    for node in [&a, &b, &c, &d] {
+        node.ready();
+    }
+    operate(&d, &["resume"]);
+    alone(2, &[&a, &b, &c, &d]);
+    drop(c);
+    read_everything(&[&a, &b, &d]);
+}
+
+#[test]
+fn zones_come_from_tickets_and_operators_and_keep_copies_apart() {
+    let (cluster, [a, b, c]) = three_nodes();
+    write_everything(&a);
+    let ticket = cluster.invite(&["--name", "d", "--zone", "attic"]);
+    let d = cluster.serve_in(&cluster.place("d"), free_pair(), &["--join", &ticket]);
+    let e = join(&cluster, "e");
+    let all = [&a, &b, &c, &d, &e];
+    all.iter().for_each(|node| node.sees(&["a", "b", "c", "d", "e"]));
+    operate(&a, &["join", "d"]);
+    operate(&a, &["join", "e", "--zone", "cellar", "--capacity", "2"]);
+    for (name, zone) in [("a", "attic"), ("b", "barn"), ("c", "cellar")] {
+        operate(&a, &["zone", name, zone]);
+    }
+    apply(&a, 2, &all);
+    read_everything(&[&e]);
+
+    let layout = told(&b, "/admin/layout");
+    let of =
+        |name: &str| layout["layout"]["nodes"].as_array().unwrap().iter().find(|node| node["name"] == name).unwrap();
+    assert_eq!(of("e")["capacity"], 2);
+    let zones = |names: &[&str]| names.iter().map(|name| of(name)["zone"].as_str().unwrap()).collect::<BTreeSet<_>>();
+    until("the ring shows the new layout", || (told(&b, "/cluster")["layout_version"] == 2).then_some(()));
+    let ring = operate(&b, &["ring"]);
+    let rows: Vec<Vec<&str>> = ring.lines().skip(1).map(|row| row.split_whitespace().skip(1).collect()).collect();
+    assert_eq!(rows.len(), 8, "{ring}");
+    assert!(rows.iter().all(|row| zones(row) == BTreeSet::from(["attic", "barn", "cellar"])), "{ring}");
+
+    let of_key = operate(&b, &["ring", "record/7"]);
+    let second_words =
+        |first| of_key.lines().filter_map(move |line| line.strip_prefix(first)?.split_whitespace().next());
+    let partition: usize = second_words("partition").next().unwrap().parse().unwrap();
+    assert_eq!(second_words("primary").collect::<Vec<_>>(), rows[partition], "{of_key}");
+    assert_eq!(second_words("fallback").count(), 2, "{of_key}");
 }
 
 #[test]
@@ -234,7 +339,7 @@ fn the_number_of_copies_changes_while_they_are_written() {
         operate(a, &["replicas", &replicas.to_string()]);
         apply(a, version, &[a, b, c]);
         read_everything(&[a, b, c]);
-        let ring: Value = c.send(Request::raw(Method::GET, "/cluster/ring")).json().unwrap();
+        let ring = told(c, "/cluster/ring");
         let rows = ring["partitions"].as_array().unwrap();
         assert!(rows.iter().all(|row| row["primaries"].as_array().unwrap().len() == replicas), "{ring}");
     }

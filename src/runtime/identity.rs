@@ -300,3 +300,15 @@ pub(super) fn write_durably(directory: &Path, name: &str, bytes: &[u8]) -> Resul
     };
     written().map_err(|error| ServeError::of_file(&path, &error))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_start_has_a_higher_incarnation_whatever_the_wall_clock_says() {
+        let directory = tempfile::tempdir().unwrap();
+        let start = |wall| next_incarnation(directory.path(), WallTime(wall)).unwrap();
+        assert_eq!([1_000, 1_000, 7, 5_000].map(start), [1_000, 1_001, 1_002, 5_000]);
+    }
+}

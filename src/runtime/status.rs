@@ -393,6 +393,8 @@ fn as_text<S: Serializer>(id: &NodeId, serializer: S) -> Result<S::Ok, S::Error>
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::Random;
+    use crate::node::{LayoutKeeper, LayoutTimings};
 
     fn status(partitions: usize) -> ClusterStatus {
         ClusterStatus { rows: Arc::new(vec![PartitionRow::default(); partitions]), ..ClusterStatus::default() }
@@ -412,6 +414,19 @@ mod tests {
         let told = stalled(Duration::from_secs(75), &[TransferStatus::default(), failed]);
         assert_eq!(told, "nothing has been copied from other replicas for 75 s (b: it is down)");
         assert!(stalled(Duration::from_secs(60), &[]).contains("no other replica"));
+    }
+
+    #[test]
+    fn a_transfer_without_progress_for_a_minute_is_a_reason_not_to_be_ready() {
+        let state = serde_json::from_str(include_str!("../../tests/golden/layouts-2.json")).unwrap();
+        let keeper = LayoutKeeper::new(NodeId(1), LayoutTimings::default(), state, Random::from_seed(1));
+        let view = Arc::new(View::at_start(NodeId(1), &keeper));
+        let alarms = |seconds| {
+            let node = crate::node::NodeStatus { transfer_idle: Duration::from_secs(seconds), ..Default::default() };
+            let status = StatusSource::new(&view, "a").status(&view, &node, Arc::default());
+            status.reasons.iter().any(|reason| reason.starts_with("nothing has been copied"))
+        };
+        assert_eq!([0, 59, 60].map(alarms), [false, false, true]);
     }
 
     #[test]

@@ -62,10 +62,15 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Nodes at these peer ports, by name.
     pub(crate) fn init(nodes: &[(&str, u16)]) -> Cluster {
+        Cluster::init_partitions(nodes, 8)
+    }
+
+    /// The same with so many partitions.
+    pub(crate) fn init_partitions(nodes: &[(&str, u16)], partitions: usize) -> Cluster {
         let directory = tempfile::tempdir().unwrap();
         let named: Vec<String> = nodes.iter().map(|(name, port)| format!("{name}=localhost:{port}")).collect();
         let mut init = dunlin();
-        init.args(["cluster", "init", "--partitions", "8", "--nodes", &named.join(",")]);
+        init.args(["cluster", "init", "--partitions", &partitions.to_string(), "--nodes", &named.join(",")]);
         init.args(["--replicas", &nodes.len().min(3).to_string(), "--dir"]).arg(directory.path().join("cluster"));
         let output = init.output().unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
