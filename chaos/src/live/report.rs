@@ -172,7 +172,7 @@ pub(super) struct RotReport {
 /// Changes of the layout under load.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(super) struct LayoutReport {
-    /// Puts while nothing changed: before and after each change.
+    /// Puts while nothing changed: before each change, and after the last.
     pub(super) quiet: Vec<Latencies>,
     pub(super) changes: Vec<ChangeReport>,
 }
@@ -195,8 +195,6 @@ pub(super) struct ChangeReport {
     pub(super) bytes_to_ideal: f64,
     /// Puts meanwhile.
     pub(super) puts: Latencies,
-    /// So many quiet times came before it.
-    pub(super) quiet_times: usize,
 }
 
 /// More clients than the nodes can carry.

@@ -3,7 +3,7 @@
 
 use super::operator::Operator;
 use super::probe::Probe;
-use super::report::{ChangeReport, Latencies, LayoutReport, Transferred};
+use super::report::{ChangeReport, Latencies, Transferred};
 use super::stage::Stage;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -62,19 +62,8 @@ impl Stage {
         let sent =
             format!("sent {objects_to_ideal:.2} times the objects that moved, {bytes_to_ideal:.2} times their bytes");
         self.tell(&format!("layout {} alone after {ms} ms; {puts}; {sent}", planned.version()));
-        let LayoutReport { quiet, changes } = self.report.layout.get_or_insert_default();
-        let quiet_times = quiet.len();
-        changes.push(ChangeReport {
-            what,
-            ms,
-            moves,
-            copies,
-            transferred,
-            objects_to_ideal,
-            bytes_to_ideal,
-            puts,
-            quiet_times,
-        });
+        let change = ChangeReport { what, ms, moves, copies, transferred, objects_to_ideal, bytes_to_ideal, puts };
+        self.report.layout.get_or_insert_default().changes.push(change);
         Ok(())
     }
 

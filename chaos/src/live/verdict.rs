@@ -103,15 +103,15 @@ fn overload(report: &Report) -> Vec<String> {
 
 fn changes(report: &Report) -> Vec<String> {
     let Some(layout) = &report.layout else { return Vec::new() };
-    let felt = |ChangeReport { what, puts, quiet_times, .. }: &ChangeReport| {
-        let quiet = match layout.quiet.split_at_checked(*quiet_times) {
-            Some(([.., before], [after, ..])) if puts.count > 0 => before.p99_ms.midpoint(after.p99_ms),
+    let felt = |(number, ChangeReport { what, puts, .. }): (usize, &ChangeReport)| {
+        let quiet = match layout.quiet.get(number..number + 2) {
+            Some([before, after]) if puts.count > 0 => before.p99_ms.midpoint(after.p99_ms),
             _ => return Some(format!("{what}: nobody measured the puts before, during and after it")),
         };
         (puts.p99_ms > MAX_SLOWDOWN_BY_CHANGE * quiet)
             .then(|| format!("{what}: 99 % of the puts took up to {:.1} ms, {quiet:.1} ms around it", puts.p99_ms))
     };
-    layout.changes.iter().filter_map(felt).collect()
+    layout.changes.iter().enumerate().filter_map(felt).collect()
 }
 
 fn memory(report: &Report) -> Vec<String> {
@@ -347,13 +347,12 @@ mod tests {
     fn a_change_of_the_layout_that_clients_feel_is_noticed() {
         let puts = |p99_ms| Latencies { count: 9, p99_ms, ..Latencies::default() };
         let judged = |quiet: &[f64], during: [f64; 2]| {
-            let change = |(p99_ms, quiet_times)| ChangeReport { puts: puts(p99_ms), quiet_times, ..Default::default() };
-            let changes = during.into_iter().zip([1, 3]).map(change).collect();
+            let changes = during.map(|p99_ms| ChangeReport { puts: puts(p99_ms), ..ChangeReport::default() }).into();
             let layout = LayoutReport { quiet: quiet.iter().copied().map(puts).collect(), changes };
             judge(&Report { layout: Some(layout), ..good() }, Strictness::Share).len()
         };
-        let quiet = [10.0, 30.0, 35.0, 45.0];
+        let quiet = [10.0, 30.0, 50.0];
         assert_eq!([[30.0, 60.0], [30.1, 60.0], [30.0, 60.1]].map(|during| judged(&quiet, during)), [0, 1, 1]);
-        assert_eq!(judged(&quiet[..3], [1.0, 1.0]), 1, "not measured");
+        assert_eq!(judged(&quiet[..2], [1.0, 1.0]), 1, "not measured");
     }
 }

@@ -22,10 +22,9 @@ pub(super) async fn layout_changes(stage: &mut Stage) -> Result<(), String> {
     stage.change(&[&["leave", "node2"]]).await?;
     stage.rest(QUIET).await;
     stage.change(&[&["leave", fourth]]).await?;
-    // Two quiet times: each change is compared with times in which the same processes ran.
+    // The quiet time after that change is not to be slowed by a further process; the next change is charged with it.
     stage.rest(QUIET).await;
     stage.join(&[sixth]).await?;
-    stage.rest(QUIET).await;
     stage.change(&[&["replace", "node1", sixth]]).await?;
     stage.rest(QUIET).await;
     stage.end_rounds().await
