@@ -234,6 +234,8 @@ pub(super) struct ConvergenceReport {
     pub(super) ms: Option<u64>,
     /// From the time when all was mended until they were equal; the load may have gone on for a part of it.
     pub(super) since_mended_ms: Option<u64>,
+    /// The same from when clients were silent, too: what promise P4 limits.
+    pub(super) since_rest_ms: Option<u64>,
     pub(super) partitions: usize,
     pub(super) keys: u64,
 }
@@ -290,12 +292,13 @@ impl Report {
         (self.input.repeated, self.input.unusable) = (skipped.repeated, skipped.unusable);
     }
 
-    /// Replicas were compared, so long after all was mended.
-    pub(super) fn add_convergence(&mut self, mended_for_ms: u64, found: Result<Converged, String>) {
+    /// Replicas were compared, so long after all was mended and after clients had fallen silent.
+    pub(super) fn add_convergence(&mut self, mended_for_ms: u64, silent_for_ms: u64, found: Result<Converged, String>) {
         let converged = found.as_ref().ok();
         self.convergence.push(ConvergenceReport {
             ms: converged.map(|found| found.ms),
             since_mended_ms: converged.map(|found| mended_for_ms + found.ms),
+            since_rest_ms: converged.map(|found| mended_for_ms.min(silent_for_ms) + found.ms),
             partitions: converged.map_or(0, |found| found.partitions),
             keys: converged.map_or(0, |found| found.keys),
         });
@@ -421,6 +424,15 @@ mod tests {
         assert_eq!((failures.other_share, failures.window_ms), (0.1, 800));
         let json = serde_json::to_value(&report).unwrap();
         assert_eq!(json["failures"]["told"][0]["class"], "at_killed");
+    }
+
+    #[test]
+    fn rest_begins_when_all_is_mended_and_clients_are_silent() {
+        let mut report = Report::default();
+        for (mended_for_ms, silent_for_ms) in [(900, 50), (50, 900)] {
+            report.add_convergence(mended_for_ms, silent_for_ms, Ok(Converged { ms: 7, partitions: 1, keys: 1 }));
+        }
+        assert!(report.convergence.iter().all(|found| found.since_rest_ms == Some(57)));
     }
 
     #[test]

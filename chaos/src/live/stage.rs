@@ -55,6 +55,8 @@ pub(super) struct Stage {
     register_clients: JoinSet<()>,
     load_began: Option<Instant>,
     load_seconds: f64,
+    /// When clients last ended, in the run's time. Beside them nodes repair at a pace that no promise is about.
+    silent_since_ms: u64,
     /// Once something was broken.
     quiet_until: Option<Quiet>,
     /// Why the cluster is no more: a node has ended by itself, or it does not come back.
@@ -116,6 +118,7 @@ impl Stage {
             register_clients: JoinSet::new(),
             load_began: None,
             load_seconds: 0.0,
+            silent_since_ms: 0,
             quiet_until: None,
             collapse: None,
         };
@@ -257,7 +260,10 @@ impl Stage {
         while self.clients.join_next().await.is_some() {}
         self.registers.halt();
         while self.register_clients.join_next().await.is_some() {}
-        self.load_seconds += self.load_began.take().map_or(0.0, |began| began.elapsed().as_secs_f64());
+        if let Some(began) = self.load_began.take() {
+            self.load_seconds += began.elapsed().as_secs_f64();
+            self.silent_since_ms = self.load.fleet.now_ms();
+        }
         let seconds = self.load_seconds;
         self.load.with_book(|book| self.report.set_load(book, seconds));
     }
@@ -319,14 +325,14 @@ impl Stage {
 
     /// Waits until replicas are equal, for a report of how long after `mended_ms` that is.
     pub(super) async fn until_converged(&mut self, mended_ms: u64) {
-        let mended_for_ms = self.load.fleet.now_ms().saturating_sub(mended_ms);
+        let now_ms = self.load.fleet.now_ms();
         let names: Vec<String> = self.cluster.nodes.iter().map(|node| node.name.clone()).collect();
         let found = until_converged(&self.probe, &names).await;
         match &found {
             Ok(found) => self.tell(&format!("replicas equal after {} ms, {} keys", found.ms, found.keys)),
             Err(difference) => self.tell(difference),
         };
-        self.report.add_convergence(mended_for_ms, found);
+        self.report.add_convergence(now_ms.saturating_sub(mended_ms), now_ms - self.silent_since_ms, found);
     }
 
     /// Reads everything that was tried through every node from all replicas, except these records.
@@ -361,7 +367,8 @@ impl Stage {
         let (fleet, records) = (Arc::clone(&self.load.fleet), Arc::clone(&self.load.records));
         let clients = self.options.connections as usize;
         let reading = read_back(self.cluster.client()?, fleet, records, tried, of, clients).await;
-        self.tell(&format!("{} reads in {:.1} s, {} wrong", reading.reads, reading.seconds, reading.violations));
+        self.silent_since_ms =
+            self.tell(&format!("{} reads in {:.1} s, {} wrong", reading.reads, reading.seconds, reading.violations));
         self.report.add_reading(reading, expected);
         Ok(())
     }

@@ -49,6 +49,7 @@ pub(super) fn judge(report: &Report, strictness: Strictness) -> Vec<String> {
     }
     broken.extend(records(report));
     broken.extend(hints(report));
+    broken.extend(convergence(report));
     broken.extend(rot(report));
     broken.extend(overload(report));
     broken.extend(changes(report));
@@ -203,6 +204,14 @@ fn records(report: &Report) -> Vec<String> {
     broken
 }
 
+/// Hints are awaited first, so this one limit is for both.
+fn convergence(report: &Report) -> Option<String> {
+    let longest_ms = report.convergence.iter().filter_map(|found| found.since_rest_ms).max()?;
+    let limit_ms = CONVERGENCE_LIMIT.as_millis() as u64;
+    (longest_ms > limit_ms)
+        .then(|| format!("replicas were equal after {longest_ms} ms of rest, {limit_ms} are allowed"))
+}
+
 fn hints(report: &Report) -> Vec<String> {
     let mut broken = Vec::new();
     if report.hints.max_while_away == Some(0) {
@@ -225,7 +234,13 @@ mod tests {
     };
 
     fn good() -> Report {
-        let keys = ConvergenceReport { ms: Some(1), since_mended_ms: Some(1), partitions: 1_024, keys: 3_000 };
+        let keys = ConvergenceReport {
+            ms: Some(1),
+            since_mended_ms: Some(1),
+            since_rest_ms: Some(60_000),
+            partitions: 1_024,
+            keys: 3_000,
+        };
         Report {
             input: InputReport { records: Some(3_000), ..InputReport::default() },
             puts: PutReport { acknowledged: 3_000, requests: 3_030, ..PutReport::default() },
@@ -250,7 +265,7 @@ mod tests {
 
     #[test]
     fn every_bad_number_is_noticed() {
-        let spoilers: [fn(&mut Report); 13] = [
+        let spoilers: [fn(&mut Report); 14] = [
             |report| report.failures.rejected = 1,
             |report| report.registers.failed = 4,
             |report| report.failures.other = 4,
@@ -260,6 +275,7 @@ mod tests {
             |report| report.puts.in_doubt = 1,
             |report| report.input.records = Some(3_001),
             |report| report.convergence[0].keys = 2_999,
+            |report| report.convergence[0].since_rest_ms = Some(60_001),
             |report| report.hints.max_while_away = Some(0),
             |report| report.hints.none_after_ms = None,
             |report| report.reads.reads -= 1,

@@ -158,7 +158,7 @@ impl Visit<'_> {
                 Ok(found) => self.tell(&format!("all nodes say the same after {} ms, {} keys", found.ms, found.keys)),
                 Err(difference) => self.tell(difference),
             }
-            self.report.add_convergence(0, found);
+            self.report.add_convergence(0, 0, found);
             return Ok(());
         }
     }
