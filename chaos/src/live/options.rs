@@ -223,7 +223,8 @@ impl Live {
 
     /// What the scenario promises, or more.
     pub(super) fn strictness(&self, scenario: Scenario) -> Strictness {
-        if self.strict { Strictness::NoneFails } else { scenario.strictness(self.nodes) }
+        let promised = scenario.strictness(self.nodes);
+        if self.strict { promised.without_failures() } else { promised }
     }
 
     /// The command that does the same again.

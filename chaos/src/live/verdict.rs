@@ -34,17 +34,30 @@ pub(super) enum Strictness {
     Share,
     /// The same, and those at the nodes that are not slow take little longer than before.
     Steady,
+    /// None fails, and those at the nodes that are not slow take little longer than before.
+    Unnoticed,
     /// A small share, and any may be refused (503, 429, 507): there is more to do than can be done.
     Refusals,
     /// Any may fail: there are not always enough replicas.
     Nothing,
 }
 
+impl Strictness {
+    /// All that this expects, and that no request fails.
+    pub(super) fn without_failures(self) -> Strictness {
+        if self.limits_slowdown() { Strictness::Unnoticed } else { Strictness::NoneFails }
+    }
+
+    fn limits_slowdown(self) -> bool {
+        matches!(self, Strictness::Steady | Strictness::Unnoticed)
+    }
+}
+
 /// The promises these numbers break.
 pub(super) fn judge(report: &Report, strictness: Strictness) -> Vec<String> {
     let mut broken = Vec::new();
     broken.extend(failures(report, strictness));
-    if strictness == Strictness::Steady {
+    if strictness.limits_slowdown() {
         broken.extend(slowdown(report));
     }
     broken.extend(records(report));
@@ -141,15 +154,16 @@ fn failures(report: &Report, strictness: Strictness) -> Vec<String> {
         Strictness::Nothing => (0, puts),
         // Of registers nobody notes which failures were refusals.
         Strictness::Refusals => (failures.other.saturating_sub(failures.not_written), puts),
-        Strictness::Budget | Strictness::NoneFails | Strictness::Share | Strictness::Steady => {
+        Strictness::Budget | Strictness::NoneFails | Strictness::Share | Strictness::Steady | Strictness::Unnoticed => {
             (failures.other + registers.failed, puts + registers.sloppy)
         }
     };
     let share = counted as f64 / requests.max(1) as f64;
     let in_time = failures.window_ms <= MAX_WINDOW_MS || strictness != Strictness::Budget;
-    if counted > 0 && (strictness == Strictness::NoneFails || share > MAX_FAILED_SHARE || !in_time) {
+    let none_may = matches!(strictness, Strictness::NoneFails | Strictness::Unnoticed);
+    if counted > 0 && (none_may || share > MAX_FAILED_SHARE || !in_time) {
         let allowed = match strictness {
-            Strictness::NoneFails => "none may".into(),
+            Strictness::NoneFails | Strictness::Unnoticed => "none may".into(),
             Strictness::Share | Strictness::Steady | Strictness::Refusals | Strictness::Nothing => {
                 format!("{:.1} % may", MAX_FAILED_SHARE * 100.0)
             }
@@ -334,6 +348,14 @@ mod tests {
         };
         assert_eq!((judged(30.0, 3.0), judged(30.1, 3.0), judged(30.0, 3.1)), (0, 1, 1));
         assert_eq!(judge(&good(), Strictness::Steady).len(), 1, "not measured");
+    }
+
+    #[test]
+    fn who_allows_no_failure_still_allows_no_slowdown() {
+        let mut report = good();
+        report.failures.other = 1;
+        let broken = |strictness: Strictness| judge(&report, strictness.without_failures()).len();
+        assert_eq!((broken(Strictness::Share), broken(Strictness::Steady)), (1, 2));
     }
 
     #[test]
