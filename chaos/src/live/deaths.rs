@@ -99,7 +99,7 @@ impl Stage {
         let begun = Instant::now();
         while self.probe().metric(SMALL_DISK_NODE, "dunlin_disk_free_bytes").await? >= SMALL_DISK_RESERVE_BYTES {
             if begun.elapsed() >= CONVERGENCE_LIMIT {
-                return Err("the node does not notice that its disk is full".into());
+                return Err(self.collapsed("the node does not notice that its disk is full".into()));
             }
             sleep(LOOK_INTERVAL).await;
         }

@@ -59,7 +59,7 @@ pub(super) struct Stage {
     silent_since_ms: u64,
     /// Once something was broken.
     quiet_until: Option<Quiet>,
-    /// Why the cluster is no more: a node has ended by itself, or it does not come back.
+    /// Why the cluster lets the run go no further: a node has ended by itself, does not come back, or a change never ends.
     collapse: Option<String>,
 }
 
@@ -386,7 +386,12 @@ impl Stage {
         }
     }
 
-    /// A cluster that is no more ends the run, and that is a violation. What went wrong otherwise is the harness's own.
+    /// The error with which a scenario ends when the cluster is at fault, and not the harness.
+    pub(super) fn collapsed(&mut self, why: String) -> String {
+        self.collapse.insert(why).clone()
+    }
+
+    /// A cluster that has collapsed ends the run, and that is a violation. What went wrong otherwise is the harness's own.
     pub(super) async fn break_off(&mut self, why: String) -> Result<(), NoRun> {
         if self.collapse.is_none() {
             // Whoever wants to know why needs the logs.

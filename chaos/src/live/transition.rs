@@ -49,7 +49,9 @@ impl Stage {
         let before = self.transferred().await?;
         let (begun, first) = (Instant::now(), self.load.with_book(|book| book.latencies_us.len()));
         operator.tell(&url, &["apply"]).await?;
-        until_alone(self.probe(), self.cluster.nodes.len(), planned.version()).await?;
+        until_alone(self.probe(), self.cluster.nodes.len(), planned.version())
+            .await
+            .map_err(|why| self.collapsed(why))?;
         let ms = begun.elapsed().as_millis() as u64;
         let puts = self.load.with_book(|book| Latencies::of(&book.latencies_us[first..], begun.elapsed()));
         let after = self.transferred().await?;
@@ -105,10 +107,10 @@ impl Stage {
                 self.report.violations.push(format!("two operators were told that theirs is layout {version}"));
                 return Ok(leaving[0].clone());
             }
-            (Err(one), Err(other)) => return Err(format!("no operator won: {one}; {other}")),
+            (Err(one), Err(other)) => return Err(self.collapsed(format!("no operator won: {one}; {other}"))),
         };
         if !LOST.iter().any(|answer| told.contains(answer)) {
-            return Err(format!("one operator won, and the other was not told so: {told}"));
+            return Err(self.collapsed(format!("one operator won, and the other was not told so: {told}")));
         }
         self.tell(&format!("{} leaves with layout {version}; the other operator: {told}", leaving[winner]));
         // What the other one has staged would come with the next change.
@@ -124,7 +126,7 @@ impl Stage {
     /// Waits until all nodes go by this version alone.
     pub(super) async fn until_alone(&mut self, version: u64) -> Result<(), String> {
         let begun = Instant::now();
-        until_alone(self.probe(), self.cluster.nodes.len(), version).await?;
+        until_alone(self.probe(), self.cluster.nodes.len(), version).await.map_err(|why| self.collapsed(why))?;
         self.tell(&format!("layout {version} alone after {} ms", begun.elapsed().as_millis()));
         Ok(())
     }
@@ -136,7 +138,7 @@ impl Stage {
         self.operator().renew(&name).await?;
         while self.probe().metric(node, CERTIFICATE_EXPIRY).await? <= before {
             if begun.elapsed() >= RENEWAL_LIMIT {
-                return Err(format!("{name} has not taken its new certificate"));
+                return Err(self.collapsed(format!("{name} has not taken its new certificate")));
             }
             sleep(LOOK_INTERVAL).await;
         }

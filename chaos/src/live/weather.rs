@@ -119,7 +119,8 @@ impl Stage {
                 }
                 if begun.elapsed() >= APART_LIMIT {
                     let name = &self.cluster.nodes[node].name;
-                    return Err(format!("{name} sees {alive} nodes alive behind a cut, not {expected}"));
+                    let why = format!("{name} sees {alive} nodes alive behind a cut, not {expected}");
+                    return Err(self.collapsed(why));
                 }
                 sleep(LOOK_INTERVAL).await;
             }
