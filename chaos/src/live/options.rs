@@ -16,8 +16,8 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// Records that are made unless told otherwise.
-const DEFAULT_RECORDS: usize = 10_000;
+/// Records that are made unless told otherwise. Beside so many, registers are deleted twice as often as a run needs to count.
+const DEFAULT_RECORDS: usize = 40_000;
 
 /// Records of a run that ends by time: more than any machine writes in its longest run.
 const ENDLESS_RECORDS: usize = 100_000_000;
@@ -62,7 +62,7 @@ pub struct Live {
     /// Records to write: Debian control stanzas (apt-cache dumpavail), or lines of key TAB value
     #[arg(long, value_name = "FILE")]
     pub(super) input: Option<PathBuf>,
-    /// How many records to make up if there is no file [default: 10000]
+    /// How many records to make up if there is no file [default: 40000]
     #[arg(long, conflicts_with = "input", value_parser = clap::value_parser!(u64).range(1..=10_000_000))]
     pub(super) records: Option<u64>,
     /// How long something is broken, where a scenario says so [default: a third of the duration, or 30s]
@@ -166,7 +166,10 @@ impl Live {
         }
         eprintln!("chaos: {}", report.summary());
         if report.held() && report.void {
-            return NoRun::Skipped("too few operations: this run proves nothing".into()).tell();
+            return NoRun::Skipped(
+                "too few operations of a kind: this run proves nothing; more records, time or register clients".into(),
+            )
+            .tell();
         }
         if report.held() {
             return ExitCode::SUCCESS;

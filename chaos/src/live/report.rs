@@ -356,7 +356,7 @@ impl Report {
     /// To be called last.
     pub(super) fn conclude(&mut self) {
         let few = [self.puts.acknowledged, self.reads.reads].into_iter().any(|count| count < MIN_OPERATIONS);
-        self.void = few || (self.register_clients > 0 && self.registers.requests() < MIN_OPERATIONS);
+        self.void = few || (self.register_clients > 0 && self.registers.fewest() < MIN_OPERATIONS);
         self.verdict = match self.held() {
             false => "broken",
             true if self.void => "void",
@@ -440,12 +440,16 @@ mod tests {
         let mut report = Report::default();
         report.conclude();
         assert_eq!((report.held(), report.verdict), (true, "void"));
-        (report.puts.acknowledged, report.reads.reads, report.registers.puts) = (1_000, 1_000, 999);
+        (report.puts.acknowledged, report.reads.reads) = (1_000, 1_000);
+        report.registers = RegisterReport { puts: 1_000, deletes: 999, reads: 1_000, ..RegisterReport::default() };
         report.conclude();
         assert_eq!(report.verdict, "held", "nobody was to write registers");
         report.register_clients = 1;
         report.conclude();
         assert_eq!(report.verdict, "void");
+        report.registers.deletes += 1;
+        report.conclude();
+        assert_eq!(report.verdict, "held");
         report.violations.push("lost".into());
         report.conclude();
         assert_eq!((report.held(), report.verdict), (false, "broken"));

@@ -30,8 +30,8 @@ pub(in crate::live) struct RegisterReport {
 }
 
 impl RegisterReport {
-    /// Answered as asked for, while the load ran.
-    pub(in crate::live) fn requests(&self) -> u64 {
-        self.puts + self.deletes + self.reads
+    /// Of the rarest kind of request, how many were answered as asked for while the load ran.
+    pub(in crate::live) fn fewest(&self) -> u64 {
+        self.puts.min(self.deletes).min(self.reads)
     }
 }
