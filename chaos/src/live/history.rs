@@ -1,54 +1,64 @@
 //! What was asked and answered, on disk, in order.
 
 use super::outcome::Seen;
+use std::fmt::{Arguments, Display};
 use std::fs::File;
-use std::io::{BufWriter, Write};
+use std::io::Write;
 use std::path::Path;
 
 /// The history of a run: a line of JSON for each request, written before it is sent, and one for what came
-/// of it. It is for people: the verdict is made from what is in memory.
+/// of it. It is for people, also after the harness was killed: the verdict is made from what is in memory.
 #[derive(Debug)]
-pub(super) struct History(BufWriter<File>);
+pub(super) struct History(File);
 
 impl History {
     /// A new file.
     pub(super) fn create(path: &Path) -> Result<History, String> {
-        let file = File::create(path).map_err(|error| format!("{}: {error}", path.display()))?;
-        Ok(History(BufWriter::new(file)))
+        File::create(path).map(History).map_err(|error| format!("{}: {error}", path.display()))
     }
 
-    /// A PUT of a record is about to be sent.
-    pub(super) fn sending(&mut self, at_ms: u64, record: usize, node: usize) {
-        self.line(format_args!(r#"{{"at_ms":{at_ms},"put":{record},"node":{}}}"#, node + 1));
+    /// A request is about to be sent. What it is called needs no escapes.
+    pub(super) fn sending(&self, at_ms: u64, request: impl Display, node: usize) {
+        self.line(at_ms, format_args!(r#""send":"{request}","node":{}"#, node + 1));
     }
 
     /// What came of it.
-    pub(super) fn came(&mut self, at_ms: u64, record: usize, node: usize, seen: Seen) {
-        let node = node + 1;
-        match seen {
-            Seen::Status(status) => {
-                self.line(format_args!(r#"{{"at_ms":{at_ms},"of":{record},"node":{node},"status":{status}}}"#))
-            }
-            Seen::LostAt(coordinator) => {
-                let coordinator = coordinator + 1;
-                self.line(format_args!(
-                    r#"{{"at_ms":{at_ms},"of":{record},"node":{node},"status":504,"coordinator":{coordinator}}}"#
-                ))
-            }
-            Seen::Unreachable | Seen::NoAnswer => {
-                self.line(format_args!(r#"{{"at_ms":{at_ms},"of":{record},"node":{node},"error":"{seen:?}"}}"#))
-            }
-        }
+    pub(super) fn came(&self, at_ms: u64, request: impl Display, node: usize, seen: Seen) {
+        let how = match seen {
+            Seen::Status(status) => format!(r#""status":{status}"#),
+            Seen::LostAt(coordinator) => format!(r#""status":504,"coordinator":{}"#, coordinator + 1),
+            Seen::Unreachable | Seen::NoAnswer => format!(r#""error":"{seen:?}""#),
+        };
+        self.line(at_ms, format_args!(r#""of":"{request}","node":{},{how}"#, node + 1));
     }
 
     /// Something the scenario did.
-    pub(super) fn event(&mut self, at_ms: u64, what: &str) {
-        self.line(format_args!(r#"{{"at_ms":{at_ms},"event":{}}}"#, serde_json::Value::from(what)));
-        // A full disk costs the history, not the run.
-        let _ = self.0.flush();
+    pub(super) fn event(&self, at_ms: u64, what: &str) {
+        self.line(at_ms, format_args!(r#""event":{}"#, serde_json::Value::from(what)));
     }
 
-    fn line(&mut self, line: std::fmt::Arguments<'_>) {
-        let _ = writeln!(self.0, "{line}");
+    fn line(&self, at_ms: u64, members: Arguments<'_>) {
+        // A full disk costs the history, not the run.
+        let _ = (&self.0).write_all(format!("{{\"at_ms\":{at_ms},{members}}}\n").as_bytes());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::{Value, json};
+
+    #[test]
+    fn each_line_is_in_the_file_at_once() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("history");
+        let last = || serde_json::from_str::<Value>(std::fs::read_to_string(&path).unwrap().lines().last().unwrap());
+        let history = History::create(&path).unwrap();
+        history.sending(5, "record 7", 0);
+        assert_eq!(last().unwrap(), json!({"at_ms": 5, "send": "record 7", "node": 1}));
+        history.came(6, "record 7", 0, Seen::LostAt(2));
+        assert_eq!(last().unwrap(), json!({"at_ms": 6, "of": "record 7", "node": 1, "status": 504, "coordinator": 3}));
+        history.event(7, "a \"cut\"");
+        assert_eq!(last().unwrap(), json!({"at_ms": 7, "event": "a \"cut\""}));
     }
 }

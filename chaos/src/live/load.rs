@@ -35,6 +35,7 @@ pub(super) struct Load {
     pub(super) fleet: Arc<Fleet>,
     pub(super) records: Arc<Records>,
     client: Client,
+    history: Arc<History>,
     inner: Mutex<Inner>,
     /// Records below this number may be taken.
     gate: watch::Sender<usize>,
@@ -56,7 +57,6 @@ struct Inner {
     again: Vec<usize>,
     random: Random,
     book: Book,
-    history: History,
 }
 
 /// How often every record is written.
@@ -74,14 +74,15 @@ impl Load {
         fleet: Arc<Fleet>,
         records: Arc<Records>,
         random: Random,
-        history: History,
+        history: Arc<History>,
     ) -> Load {
         let (rounds, again, book) = (Rounds::One, Vec::new(), Book::default());
-        let inner = Inner { next: 0, due: Instant::now(), rounds, again, random, book, history };
+        let inner = Inner { next: 0, due: Instant::now(), rounds, again, random, book };
         Load {
             fleet,
             records,
             client: client.with_timeout(ANSWER_TIMEOUT),
+            history,
             inner: Mutex::new(inner),
             gate: watch::Sender::new(usize::MAX),
             settled: watch::Sender::new(0),
@@ -181,7 +182,7 @@ impl Load {
     /// Notes what happens, and returns when that was.
     pub(super) fn event(&self, what: &str) -> u64 {
         let at_ms = self.fleet.now_ms();
-        self.inner().history.event(at_ms, what);
+        self.history.event(at_ms, what);
         at_ms
     }
 
@@ -291,11 +292,9 @@ impl Load {
         mark: Mark,
         within: Option<Duration>,
     ) -> Result<u32, (Class, Doubt)> {
-        {
-            let mut inner = self.inner();
-            inner.book.attempts += 1;
-            inner.history.sending(self.fleet.now_ms(), number, mark.node);
-        }
+        self.inner().book.attempts += 1;
+        let name = format!("put record {number}");
+        self.history.sending(self.fleet.now_ms(), &name, mark.node);
         let mut request = Request::put(&record.key, record.value.clone()).at(mark.node);
         if let Some(within) = within {
             request = request.query("timeout", &format!("{}ms", within.as_millis()));
@@ -304,15 +303,14 @@ impl Load {
         let result = self.client.send(request).await;
         let latency_us = begun.elapsed().as_micros() as u32;
         let (seen, at_ms) = (Seen::of(&result), self.fleet.now_ms());
-        let mut inner = self.inner();
-        inner.history.came(at_ms, number, mark.node, seen);
+        self.history.came(at_ms, &name, mark.node, seen);
         match self.fleet.outcome(mark, seen) {
             Outcome::Acknowledged => Ok(latency_us),
             Outcome::Failed(class, doubt) => {
                 let given_up = within.is_some() && matches!(seen, Seen::Status(504) | Seen::LostAt(_));
                 let class = if class == Class::Unknown && given_up { Class::Impatient } else { class };
                 let node = self.fleet.name(mark.node).to_owned();
-                inner.book.failed(class, mark.at_ms, node, told(&result), number);
+                self.inner().book.failed(class, mark.at_ms, node, told(&result), number);
                 Err((class, doubt))
             }
         }

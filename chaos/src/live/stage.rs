@@ -89,10 +89,15 @@ impl Stage {
         let (nodes, more) = (options.nodes as usize, scenario.more_nodes());
         let disturbed = scenario.disturbs_links().then(|| random.fork());
         let cluster = Cluster::make(&binary, (nodes, more), options.keeping(), disturbed)?;
-        let history = History::create(&cluster.directory().join("history.ndjson"))?;
+        let history = Arc::new(History::create(&cluster.directory().join("history.ndjson"))?);
         let fleet = Arc::new(Fleet::new(nodes, more));
-        let registers =
-            Registers::new(cluster.client()?, Arc::clone(&fleet), format!("chaos/{seed:x}/"), random.fork());
+        let registers = Registers::new(
+            cluster.client()?,
+            Arc::clone(&fleet),
+            Arc::clone(&history),
+            format!("chaos/{seed:x}/"),
+            random.fork(),
+        );
         let registers = Arc::new(registers);
         let load = Load::new(cluster.client()?, fleet, Arc::new(records), random.fork(), history);
         let load = Arc::new(load.more_patient(options.cut_length()).paced(options.rate));

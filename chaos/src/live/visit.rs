@@ -70,12 +70,13 @@ impl Visit<'_> {
         let prefix = format!("chaos/{now:x}/");
         let replicas = replicas(options, &prefix).await?;
         let directory = Directory::make(options.keeping())?;
-        let history = History::create(&directory.path().join("history.ndjson"))?;
+        let history = Arc::new(History::create(&directory.path().join("history.ndjson"))?);
         let fleet = Arc::new(Fleet::named(options.url.clone(), nodes));
         let records = Arc::new(options.generated(prefix.clone()));
         let report = options.report(nodes, replicas, &records);
         let mut random = Random::from_seed(options.seed.unwrap_or(0));
-        let registers = Registers::new(options.client()?, Arc::clone(&fleet), prefix.clone(), random.fork());
+        let registers =
+            Registers::new(options.client()?, Arc::clone(&fleet), Arc::clone(&history), prefix.clone(), random.fork());
         let registers = Arc::new(registers);
         let load = Load::new(options.client()?, fleet, records, random, history).paced(options.rate);
         let load = Arc::new(load);

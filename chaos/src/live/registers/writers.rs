@@ -6,6 +6,7 @@ use super::tally::RegisterReport;
 use super::value::{value_of, write_of};
 use crate::live::book::Answered;
 use crate::live::fleet::{Fleet, Mark};
+use crate::live::history::History;
 use crate::live::outcome::{Class, Doubt, Outcome, Seen};
 use crate::sim::WriteId;
 use dunlin::base::Random;
@@ -47,6 +48,7 @@ const MAX_TOLD: usize = 20;
 pub(in crate::live) struct Registers {
     client: Client,
     fleet: Arc<Fleet>,
+    history: Arc<History>,
     /// What all keys begin with.
     prefix: String,
     halted: AtomicBool,
@@ -91,11 +93,17 @@ enum Deed {
 
 impl Registers {
     /// No register has a value yet.
-    pub(in crate::live) fn new(client: Client, fleet: Arc<Fleet>, prefix: String, random: Random) -> Registers {
+    pub(in crate::live) fn new(
+        client: Client,
+        fleet: Arc<Fleet>,
+        history: Arc<History>,
+        prefix: String,
+        random: Random,
+    ) -> Registers {
         let (registers, gets, report, wrong) = Default::default();
         let inner = Mutex::new(Inner { random, moment: 0, drawn: 0, registers, gets, report, wrong });
         let client = client.with_timeout(ANSWER_TIMEOUT);
-        Registers { client, fleet, prefix, halted: AtomicBool::new(false), inner }
+        Registers { client, fleet, history, prefix, halted: AtomicBool::new(false), inner }
     }
 
     /// Starts so many clients; they end when they are told to.
@@ -188,12 +196,21 @@ impl Registers {
         if let Some(context) = &context {
             request = request.context(&context.token);
         }
-        let result = self.client.send(asked(request, "w", quorum).at(mark.node)).await;
+        let name = format!("{kind:?} {id:?} of register {register}, {quorum:?}");
+        let result = self.send(&name, asked(request, "w", quorum), mark.node).await;
         let outcome = self.fleet.outcome(mark, Seen::of(&result));
         self.end(register, id, outcome, &result);
         self.inner().count(quorum, outcome);
         let answer = result.ok().filter(|_| outcome == Outcome::Acknowledged)?;
         Some(Context { token: answer.context()?.to_owned(), shown: vec![id] })
+    }
+
+    /// Sends a request, between its two lines of the history.
+    async fn send(&self, name: &str, request: Request, node: usize) -> Result<Answer, ClientError> {
+        self.history.sending(self.fleet.now_ms(), name, node);
+        let result = self.client.send(request.at(node)).await;
+        self.history.came(self.fleet.now_ms(), name, node, Seen::of(&result));
+        result
     }
 
     fn begin(&self, register: usize, kind: Kind, over: Over, quorum: Quorum) -> (WriteId, usize) {
@@ -254,7 +271,8 @@ impl Registers {
 
     async fn get(&self, register: usize, node: usize, quorum: Quorum) -> (u64, Result<Answer, ClientError>) {
         let began = self.inner().tick();
-        (began, self.client.send(asked(Request::get(&self.key(register)), "r", quorum).at(node)).await)
+        let name = format!("Get {began} of register {register}, {quorum:?}");
+        (began, self.send(&name, asked(Request::get(&self.key(register)), "r", quorum), node).await)
     }
 
     /// Enters what a read that began then was answered.
