@@ -7,6 +7,7 @@ use super::operator::Operator;
 use super::process::NodeProcess;
 use super::small_disk::SmallDisk;
 use dunlin::base::Random;
+use dunlin::causal::TokenSecret;
 use dunlin::client::Client;
 use std::fs::DirBuilder;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
@@ -104,6 +105,13 @@ impl Cluster {
         node.set("DUNLIN_STORAGE_RESERVE_BYTES", &SMALL_DISK_RESERVE_BYTES.to_string());
         self.small_disk = Some(disk);
         Ok(())
+    }
+
+    /// What its tokens are made with, as its operator can read it.
+    pub(super) fn secret(&self) -> Result<TokenSecret, String> {
+        let path = self.home().join("node1/secret");
+        let bytes = std::fs::read(&path).map_err(|error| format!("{}: {error}", path.display()))?;
+        bytes.try_into().map(TokenSecret::new).map_err(|_| format!("{}: no secret of 32 bytes", path.display()))
     }
 
     /// Who may change the cluster.

@@ -98,7 +98,7 @@ impl Stage {
             format!("chaos/{seed:x}/"),
             random.fork(),
         );
-        let registers = Arc::new(registers);
+        let registers = Arc::new(registers.opening_tokens(cluster.secret()?));
         let load = Load::new(cluster.client()?, fleet, Arc::new(records), random.fork(), history);
         let load = Arc::new(load.more_patient(options.cut_length()).paced(options.rate));
         let probe = Arc::new(Probe::new(cluster.client()?));

@@ -63,7 +63,7 @@ pub(super) fn judge(register: &Register, disks: Disks) -> Vec<Wrong> {
 }
 
 /// Acknowledged writes that a read must know of.
-fn known<'a>(register: &'a Register, read: &'a Read) -> impl Iterator<Item = WriteId> + 'a {
+pub(super) fn known<'a>(register: &'a Register, read: &'a Read) -> impl Iterator<Item = WriteId> + 'a {
     register.sent(0, read.began).filter(move |id| knows(read, register.write(*id)))
 }
 
@@ -175,7 +175,7 @@ mod tests {
             let end = if *end == DONE { End::Done(began + 5) } else { *end };
             Write { kind: *kind, over: over.clone(), quorum: Quorum::Strict, began, end }
         };
-        Register { writes: writes.iter().enumerate().map(write).collect(), reads: Vec::new() }
+        Register { writes: writes.iter().enumerate().map(write).collect(), ..Register::default() }
     }
 
     const DONE: End = End::Done(0);

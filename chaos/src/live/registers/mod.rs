@@ -1,19 +1,21 @@
 //! Registers: a few keys that several clients overwrite, delete and write again, with and without context, while the load runs.
 //!
-//! Owns: the clients, what each was told, and a judge that knows values alone: it never looks into a token, and shares nothing
-//! with what it judges. Must not know: the scenario. Invariant: a request is in the history before it is sent.
+//! Owns: the clients, what each was told, a judge that knows values alone and shares nothing with what it judges, and one
+//! that goes by dots, where the cluster's secret lets it open tokens. Must not know: the scenario. Invariant: a request is in the history before it is sent.
 //!
 //! ```text
-//! writers --PUT, DELETE, GET--> nodes        Register: writes and reads, in order --judge--> Wrong
+//! writers --PUT, DELETE, GET--> nodes        Register: writes and reads, in order --judge, exact--> Wrong
 //!    begin, end of each ----------------------^
 //! ```
 
+mod exact;
 mod judge;
 mod register;
 mod tally;
 #[cfg(test)]
 mod toy;
 mod value;
+mod view;
 mod writers;
 
 pub(super) use judge::Disks;

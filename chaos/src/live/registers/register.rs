@@ -1,5 +1,6 @@
 //! What the clients of one register asked for, and what they were told.
 
+use super::exact::Lineage;
 use crate::sim::{WriteId, WriteSet};
 
 /// One key's history. Moments are places in the order of everything that was sent and answered.
@@ -9,6 +10,8 @@ pub(super) struct Register {
     pub(super) writes: Vec<Write>,
     /// Answered ones, in the order of their answers.
     pub(super) reads: Vec<Read>,
+    /// For the exact judge alone.
+    pub(super) lineage: Lineage,
 }
 
 /// One PUT or DELETE.

@@ -21,6 +21,8 @@ pub(in crate::live) struct RegisterReport {
     pub(in crate::live) sloppy: u64,
     /// Of those: failed at a living node, with nothing to excuse it.
     pub(in crate::live) failed: u64,
+    /// Values whose dots the exact judge has followed; none without the cluster's secret.
+    pub(in crate::live) dots: usize,
     /// The most values that one read showed.
     pub(in crate::live) most_siblings: usize,
     /// Registers that had a value at the end.

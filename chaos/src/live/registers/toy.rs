@@ -1,9 +1,11 @@
 //! A register on three replicas in one thread: the judge must accept whatever it does, and notice when it is broken.
 
+use super::exact;
 use super::judge::{Disks, judge};
 use super::register::{End, Kind, Over, Quorum, Read, Register, Write};
 use crate::sim::WriteId;
 use dunlin::base::Random;
+use dunlin::causal::{Actor, Dot};
 use std::collections::BTreeSet;
 
 /// What is wrong with the toy.
@@ -53,7 +55,8 @@ struct Toy {
 }
 
 impl Toy {
-    fn play(seed: u64, fault: Fault) -> Vec<super::judge::Wrong> {
+    /// What the judge of values and the exact one find.
+    fn play(seed: u64, fault: Fault) -> (Vec<super::judge::Wrong>, Vec<exact::Wrong>) {
         let (random, replicas) = (Random::from_seed(seed), Default::default());
         let (contexts, late, register, moment) = (Vec::new(), Vec::new(), Register::default(), 0);
         let strict = (seed % 3) as f64 / 2.0;
@@ -62,7 +65,7 @@ impl Toy {
             toy.step();
         }
         toy.end();
-        judge(&toy.register, Disks::Sound)
+        (judge(&toy.register, Disks::Sound), exact::judge(&toy.register))
     }
 
     fn step(&mut self) {
@@ -101,6 +104,7 @@ impl Toy {
     fn read(&mut self, quorum: Quorum) {
         let view = self.view(quorum);
         let shown: Vec<WriteId> = view.live.iter().copied().collect();
+        self.register.lineage.dots.extend(shown.iter().map(|id| (*id, [dot_of(id)].into())));
         self.register.reads.push(Read { quorum, began: self.moment, ended: self.moment + 1, shown: shown.clone() });
         self.contexts.push((shown, view.live.union(&view.superseded).copied().collect()));
     }
@@ -134,10 +138,14 @@ impl Toy {
 
     /// These replicas get a write, over what its context covers, or else over what is seen now.
     fn happen(&mut self, id: WriteId, context: Option<Context>, quorum: Quorum, mut holders: Vec<usize>) {
-        let superseded = context.map(|(_, known)| known).unwrap_or_else(|| {
+        let is_told = context.is_some() || matches!(self.register.write(id).end, End::Done(_));
+        let superseded: BTreeSet<WriteId> = context.map(|(_, known)| known).unwrap_or_else(|| {
             let view = self.view(quorum);
             view.live.union(&view.superseded).copied().collect()
         });
+        if is_told {
+            self.register.lineage.contexts.insert(id, superseded.iter().map(dot_of).collect());
+        }
         let is_put = self.register.write(id).kind == Kind::Put;
         let written = Replica { live: is_put.then_some(id).into_iter().collect(), superseded };
         holders.retain(|holder| *holder != 0 || self.fault != Fault::Deaf);
@@ -159,16 +167,23 @@ impl Toy {
     }
 }
 
+fn dot_of(id: &WriteId) -> Dot {
+    Dot { actor: Actor(1), counter: u64::from(id.0) + 1 }
+}
+
 #[test]
 fn a_register_that_keeps_its_promises_is_never_blamed() {
     for seed in 0..500 {
-        assert_eq!(Toy::play(seed, Fault::None), [], "seed {seed}");
+        assert_eq!(Toy::play(seed, Fault::None), (vec![], vec![]), "seed {seed}");
     }
 }
 
 #[test]
 fn a_register_that_breaks_one_is_noticed() {
     for fault in [Fault::ForgetsSuperseded, Fault::WritesRefused, Fault::Deaf, Fault::LosesValue] {
-        assert!((0..100).any(|seed| !Toy::play(seed, fault).is_empty()), "{fault:?} went unnoticed");
+        assert!((0..100).any(|seed| !Toy::play(seed, fault).0.is_empty()), "{fault:?} went unnoticed");
+    }
+    for fault in [Fault::ForgetsSuperseded, Fault::Deaf, Fault::LosesValue] {
+        assert!((0..100).any(|seed| !Toy::play(seed, fault).1.is_empty()), "{fault:?} went unnoticed in dots");
     }
 }

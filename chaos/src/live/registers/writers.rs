@@ -1,16 +1,19 @@
 //! The clients of the registers.
 
+use super::exact;
 use super::judge::{Disks, judge};
 use super::register::{End, Kind, Over, Quorum, Read, Register, Write};
 use super::tally::RegisterReport;
 use super::value::{value_of, write_of};
+use super::view::{ENVELOPE, Unseen, View};
 use crate::live::book::Answered;
 use crate::live::fleet::{Fleet, Mark};
 use crate::live::history::History;
 use crate::live::outcome::{Class, Doubt, Outcome, Seen};
 use crate::sim::WriteId;
 use dunlin::base::Random;
-use dunlin::client::{Answer, Client, ClientError, Reading, Request};
+use dunlin::causal::TokenSecret;
+use dunlin::client::{Answer, Client, ClientError, Request};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -51,6 +54,8 @@ pub(in crate::live) struct Registers {
     history: Arc<History>,
     /// What all keys begin with.
     prefix: String,
+    /// What opens the cluster's tokens, if that is known.
+    secret: Option<TokenSecret>,
     halted: AtomicBool,
     inner: Mutex<Inner>,
 }
@@ -103,7 +108,12 @@ impl Registers {
         let (registers, gets, report, wrong) = Default::default();
         let inner = Mutex::new(Inner { random, moment: 0, drawn: 0, registers, gets, report, wrong });
         let client = client.with_timeout(ANSWER_TIMEOUT);
-        Registers { client, fleet, history, prefix, halted: AtomicBool::new(false), inner }
+        Registers { client, fleet, history, prefix, secret: None, halted: AtomicBool::new(false), inner }
+    }
+
+    /// The same, judged in dots as well.
+    pub(in crate::live) fn opening_tokens(self, secret: TokenSecret) -> Registers {
+        Registers { secret: Some(secret), ..self }
     }
 
     /// Starts so many clients; they end when they are told to.
@@ -201,8 +211,20 @@ impl Registers {
         let outcome = self.fleet.outcome(mark, Seen::of(&result));
         self.end(register, id, outcome, &result);
         self.inner().count(quorum, outcome);
-        let answer = result.ok().filter(|_| outcome == Outcome::Acknowledged)?;
-        Some(Context { token: answer.context()?.to_owned(), shown: vec![id] })
+        let answered = result.as_ref().ok().filter(|_| outcome == Outcome::Acknowledged).and_then(Answer::context);
+        if let Some(token) = context.as_ref().map(|context| context.token.as_str()).or(answered) {
+            self.note_context(register, id, token);
+        }
+        Some(Context { token: answered?.to_owned(), shown: vec![id] })
+    }
+
+    fn note_context(&self, register: usize, id: WriteId, token: &str) {
+        let Some(secret) = &self.secret else { return };
+        let mut inner = self.inner();
+        match exact::context_of(secret, &self.key(register), token) {
+            Ok(context) => drop(inner.register(register).lineage.contexts.insert(id, context)),
+            Err(why) => inner.wrong.push(format!("register {register}: the token {token}: {why}")),
+        }
     }
 
     /// Sends a request, between its two lines of the history.
@@ -272,7 +294,12 @@ impl Registers {
     async fn get(&self, register: usize, node: usize, quorum: Quorum) -> (u64, Result<Answer, ClientError>) {
         let began = self.inner().tick();
         let name = format!("Get {began} of register {register}, {quorum:?}");
-        (began, self.send(&name, asked(Request::get(&self.key(register)), "r", quorum), node).await)
+        let mut request = asked(Request::get(&self.key(register)), "r", quorum);
+        // The envelope names dots; the other form is what most clients get.
+        if self.secret.is_some() && self.inner().random.chance(0.5) {
+            request = request.header("accept".parse().expect("the name of a header"), ENVELOPE);
+        }
+        (began, self.send(&name, request, node).await)
     }
 
     /// Enters what a read that began then was answered.
@@ -284,22 +311,15 @@ impl Registers {
         began: u64,
         result: &Result<Answer, ClientError>,
     ) -> Result<Context, String> {
-        let read = understood(result);
         let inner = &mut *self.inner();
         let ended = inner.tick();
-        if let Ok(answer) = result
-            && !matches!(answer.status.as_u16(), 200 | 404 | 409 | 429 | 503 | 504)
-        {
-            inner.wrong.push(format!("register {register}: a GET was answered {}", answer.status));
-        }
-        let reading = read.inspect_err(|_| inner.report.unread += 1)?;
+        let view = View::of(result).map_err(|unseen| inner.unread(&format!("register {register}"), unseen))?;
         let sent = inner.register(register).writes.len();
         let write = |value: &[u8]| match write_of(register, value)? {
             WriteId(write) if write as usize >= sent => Err("the value of a write that never was".to_owned()),
             write => Ok(write),
         };
-        let shown: Result<Vec<WriteId>, String> =
-            reading.siblings.iter().map(|sibling| write(&sibling.value)).collect();
+        let shown: Result<Vec<WriteId>, String> = view.values.iter().map(|(value, _)| write(value)).collect();
         let shown = shown.inspect_err(|wrong| {
             let name = self.fleet.name(node);
             inner.wrong.push(format!("register {register} through {name}: {wrong}"));
@@ -307,7 +327,10 @@ impl Registers {
         inner.report.reads += u64::from(quorum != Quorum::All);
         inner.report.most_siblings = inner.report.most_siblings.max(shown.len());
         inner.register(register).reads.push(Read { quorum, began, ended, shown: shown.clone() });
-        Ok(Context { token: reading.context, shown })
+        for (id, dot) in shown.iter().zip(view.values).filter_map(|(id, (_, dot))| Some((*id, dot?))) {
+            inner.register(register).lineage.dots.entry(id).or_default().insert(dot);
+        }
+        Ok(Context { token: view.token, shown })
     }
 
     /// Reads every register through every node from all replicas, once they should be equal.
@@ -348,7 +371,8 @@ impl Registers {
         let inner = &mut *self.inner();
         let mut wrong = std::mem::take(&mut inner.wrong);
         for (number, register) in inner.registers.iter().enumerate() {
-            let broken = judge(register, disks);
+            let mut broken: Vec<String> = judge(register, disks).iter().map(ToString::to_string).collect();
+            broken.extend(exact::judge(register).iter().map(ToString::to_string));
             if !broken.is_empty() {
                 // For people: a full disk costs the history, not the verdict.
                 let _ = std::fs::write(histories.with_extension(number.to_string()), format!("{register:#?}\n"));
@@ -357,8 +381,12 @@ impl Registers {
         }
         let has_value = |register: &&Register| register.reads.last().is_some_and(|read| !read.shown.is_empty());
         let held = inner.registers.iter().filter(has_value).count() as u64;
+        let dots = inner.registers.iter().map(|register| register.lineage.dots.len()).sum();
+        if self.secret.is_some() && held > 0 && dots == 0 {
+            wrong.push("no answer named a dot: the exact judge had nothing to go by".into());
+        }
         let report =
-            RegisterReport { registers: inner.registers.len(), held, wrong: wrong.len(), ..inner.report.clone() };
+            RegisterReport { registers: inner.registers.len(), held, dots, wrong: wrong.len(), ..inner.report.clone() };
         let untold = wrong.len().saturating_sub(MAX_TOLD);
         wrong.truncate(MAX_TOLD);
         wrong.extend((untold > 0).then(|| format!("and {untold} more promises about registers")));
@@ -390,6 +418,18 @@ impl Inner {
         }
     }
 
+    /// A read of this key has shown nothing; returns why.
+    fn unread(&mut self, key: &str, unseen: Unseen) -> String {
+        self.report.unread += 1;
+        match unseen {
+            Unseen::Failed(why) => why,
+            Unseen::Wrong(why) => {
+                self.wrong.push(format!("{key}: {why}"));
+                why
+            }
+        }
+    }
+
     fn tick(&mut self) -> u64 {
         self.moment += 1;
         self.moment
@@ -409,17 +449,5 @@ fn asked(request: Request, count: &str, quorum: Quorum) -> Request {
         Quorum::Sloppy => request,
         Quorum::Strict => request.query("sloppy", "false").query(count, "quorum"),
         Quorum::All => request.query("sloppy", "false").query(count, "all").query("timeout", ALL_TIMEOUT),
-    }
-}
-
-fn understood(result: &Result<Answer, ClientError>) -> Result<Reading, String> {
-    let answer = result.as_ref().map_err(ToString::to_string)?;
-    match answer.status.as_u16() {
-        200 | 404 | 409 => {
-            let reading = Reading::of(answer)?;
-            let whole = reading.left_out == 0;
-            if whole { Ok(reading) } else { Err(format!("{} values did not fit into the answer", reading.left_out)) }
-        }
-        status => Err(format!("{status} {}", answer.code().unwrap_or_default())),
     }
 }
