@@ -71,8 +71,13 @@ fn figures(report: &Report) -> String {
         (
             "registers",
             format!(
-                "{}: {} puts, {} deletes, {} reads; {} requests failed at living nodes",
-                registers.registers, registers.puts, registers.deletes, registers.reads, registers.failed
+                "{}: {} puts, {} deletes, {} reads; {} elements added to sets; {} requests failed at living nodes",
+                registers.registers,
+                registers.puts,
+                registers.deletes,
+                registers.reads,
+                registers.additions,
+                registers.failed
             ),
         ),
         ("no hint left, since all was mended", or_never(hints.none_after_ms)),

@@ -74,7 +74,7 @@ pub struct Live {
     /// Records to begin a second, at most [default: as many as the clients can]
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     pub(super) rate: Option<u64>,
-    /// Clients that overwrite, delete and read some registers meanwhile; 0: none
+    /// Clients that overwrite, delete and read some registers meanwhile, and add to some sets; 0: none
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u64).range(0..=64))]
     pub(super) register_clients: u64,
     /// The program under test; nodes with wrong clocks are this program's own [default: dunlin beside this program]

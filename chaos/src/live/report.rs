@@ -262,7 +262,7 @@ impl Report {
         let Report { puts, reads, failures, registers, verdict, .. } = self;
         format!(
             "{}: {verdict}; {} writes acknowledged ({:.0}/s), {} reads ({:.0}/s, {} wrong), {} registers written {} times and \
-             deleted {} times ({} wrong), {} requests failed at \
+             deleted {} times, {} elements added to sets ({} wrong), {} requests failed at \
              killed nodes, {} in flight at the killed node, answered 504, retried elsewhere, {} failed at living nodes, \
              {} violations",
             self.scenario,
@@ -274,6 +274,7 @@ impl Report {
             registers.registers,
             registers.puts,
             registers.deletes,
+            registers.additions,
             registers.wrong,
             failures.at_killed,
             failures.passed_to_killed,

@@ -1,6 +1,7 @@
 //! What the clients of one register asked for, and what they were told.
 
 use super::exact::Lineage;
+use crate::live::outcome::{Doubt, Outcome};
 use crate::sim::{WriteId, WriteSet};
 
 /// One key's history. Moments are places in the order of everything that was sent and answered.
@@ -71,6 +72,17 @@ pub(super) struct Read {
     pub(super) began: u64,
     pub(super) ended: u64,
     pub(super) shown: Vec<WriteId>,
+}
+
+impl End {
+    /// Of a write whose request has ended so, at this moment.
+    pub(super) fn of(outcome: Outcome, now: u64) -> End {
+        match outcome {
+            Outcome::Acknowledged => End::Done(now),
+            Outcome::Failed(_, Doubt::NothingWritten) => End::NotDone,
+            Outcome::Failed(_, Doubt::InDoubt) => End::Unknown,
+        }
+    }
 }
 
 impl Register {

@@ -9,6 +9,8 @@ pub(in crate::live) struct RegisterReport {
     /// Acknowledged.
     pub(in crate::live) puts: u64,
     pub(in crate::live) deletes: u64,
+    /// Elements added to sets.
+    pub(in crate::live) additions: u64,
     /// Answered, while the load ran.
     pub(in crate::live) reads: u64,
     /// Writes answered as not written.
@@ -25,7 +27,7 @@ pub(in crate::live) struct RegisterReport {
     pub(in crate::live) dots: usize,
     /// The most values that one read showed.
     pub(in crate::live) most_siblings: usize,
-    /// Registers that had a value at the end.
+    /// Registers and sets that had a value at the end.
     pub(in crate::live) held: u64,
     /// Promises broken.
     pub(in crate::live) wrong: usize,

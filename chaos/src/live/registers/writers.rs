@@ -3,13 +3,14 @@
 use super::exact;
 use super::judge::{Disks, judge};
 use super::register::{End, Kind, Over, Quorum, Read, Register, Write};
+use super::set::Set;
 use super::tally::RegisterReport;
 use super::value::{value_of, write_of};
 use super::view::{ENVELOPE, Unseen, View};
 use crate::live::book::Answered;
 use crate::live::fleet::{Fleet, Mark};
 use crate::live::history::History;
-use crate::live::outcome::{Class, Doubt, Outcome, Seen};
+use crate::live::outcome::{Class, Outcome, Seen};
 use crate::sim::WriteId;
 use dunlin::base::Random;
 use dunlin::causal::TokenSecret;
@@ -28,6 +29,9 @@ const TOGETHER: u64 = 45;
 /// Requests until the next ones take their place: a judge compares every read of a register with all its writes.
 const REQUESTS_TOGETHER: u64 = TOGETHER * 500;
 
+/// The share of a client's turns in which it adds to a set.
+const SHARE_OF_ADDITIONS: f64 = 0.1;
+
 /// How long a client waits for an answer; above [`ALL_TIMEOUT`].
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -35,13 +39,13 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 const ALL_TIMEOUT: &str = "10s";
 
 /// After a failed request, and while no node is up.
-const PAUSE: Duration = Duration::from_millis(20);
+pub(super) const PAUSE: Duration = Duration::from_millis(20);
 
 /// Longest filling of a value.
 const MAX_PADDING: u64 = 500;
 
 /// Tries of one read at the end: a replica may be late once, not for ever.
-const MAX_TRIES: u32 = 3;
+pub(super) const MAX_TRIES: u32 = 3;
 
 /// Broken promises told in full.
 const MAX_TOLD: usize = 20;
@@ -50,10 +54,10 @@ const MAX_TOLD: usize = 20;
 #[derive(Debug)]
 pub(in crate::live) struct Registers {
     client: Client,
-    fleet: Arc<Fleet>,
+    pub(super) fleet: Arc<Fleet>,
     history: Arc<History>,
     /// What all keys begin with.
-    prefix: String,
+    pub(super) prefix: String,
     /// What opens the cluster's tokens, if that is known.
     secret: Option<TokenSecret>,
     halted: AtomicBool,
@@ -61,17 +65,19 @@ pub(in crate::live) struct Registers {
 }
 
 #[derive(Debug)]
-struct Inner {
-    random: Random,
+pub(super) struct Inner {
+    pub(super) random: Random,
     /// Counts all that is sent and answered.
     moment: u64,
     drawn: u64,
     registers: Vec<Register>,
+    pub(super) additions_drawn: usize,
+    pub(super) sets: Vec<Set>,
     /// The reads that were answered while the load ran.
     gets: Vec<Answered>,
-    report: RegisterReport,
+    pub(super) report: RegisterReport,
     /// What was wrong at first sight.
-    wrong: Vec<String>,
+    pub(super) wrong: Vec<String>,
 }
 
 /// What an answer has shown of a register, and the context that says so.
@@ -105,8 +111,9 @@ impl Registers {
         prefix: String,
         random: Random,
     ) -> Registers {
-        let (registers, gets, report, wrong) = Default::default();
-        let inner = Mutex::new(Inner { random, moment: 0, drawn: 0, registers, gets, report, wrong });
+        let (registers, additions_drawn, sets, gets, report, wrong) = Default::default();
+        let inner =
+            Mutex::new(Inner { random, moment: 0, drawn: 0, registers, additions_drawn, sets, gets, report, wrong });
         let client = client.with_timeout(ANSWER_TIMEOUT);
         Registers { client, fleet, history, prefix, secret: None, halted: AtomicBool::new(false), inner }
     }
@@ -135,6 +142,12 @@ impl Registers {
     async fn use_them(&self) {
         let mut contexts = BTreeMap::new();
         while !self.halted.load(Ordering::Relaxed) {
+            if self.inner().random.chance(SHARE_OF_ADDITIONS) {
+                if self.add().await.is_none() {
+                    sleep(PAUSE).await;
+                }
+                continue;
+            }
             let Some(task) = self.draw(&mut contexts) else {
                 sleep(PAUSE).await;
                 continue;
@@ -228,7 +241,7 @@ impl Registers {
     }
 
     /// Sends a request, between its two lines of the history.
-    async fn send(&self, name: &str, request: Request, node: usize) -> Result<Answer, ClientError> {
+    pub(super) async fn send(&self, name: &str, request: Request, node: usize) -> Result<Answer, ClientError> {
         self.history.sending(self.fleet.now_ms(), name, node);
         let result = self.client.send(request.at(node)).await;
         self.history.came(self.fleet.now_ms(), name, node, Seen::of(&result));
@@ -249,11 +262,7 @@ impl Registers {
         let now = inner.tick();
         let write = &mut inner.register(register).writes[id.0 as usize];
         let kind = write.kind;
-        write.end = match outcome {
-            Outcome::Acknowledged => End::Done(now),
-            Outcome::Failed(_, Doubt::NothingWritten) => End::NotDone,
-            Outcome::Failed(_, Doubt::InDoubt) => End::Unknown,
-        };
+        write.end = End::of(outcome, now);
         *match (write.end, kind) {
             (End::Done(_), Kind::Put) => &mut inner.report.puts,
             (End::Done(_), Kind::Delete) => &mut inner.report.deletes,
@@ -333,7 +342,7 @@ impl Registers {
         Ok(Context { token: view.token, shown })
     }
 
-    /// Reads every register through every node from all replicas, once they should be equal.
+    /// Reads every register and set through every node from all replicas, once they should be equal.
     pub(in crate::live) async fn read_back(self: &Arc<Self>, clients: usize) {
         let (next, count) = (Arc::new(AtomicUsize::new(0)), self.inner().registers.len());
         let mut running = JoinSet::new();
@@ -349,6 +358,7 @@ impl Registers {
             });
         }
         running.join_all().await;
+        self.read_sets_back().await;
     }
 
     async fn read_all(&self, register: usize, node: usize) {
@@ -385,6 +395,7 @@ impl Registers {
         if self.secret.is_some() && held > 0 && dots == 0 {
             wrong.push("no answer named a dot: the exact judge had nothing to go by".into());
         }
+        let held = held + inner.sets.iter().filter(|set| set.is_held).count() as u64;
         let report =
             RegisterReport { registers: inner.registers.len(), held, dots, wrong: wrong.len(), ..inner.report.clone() };
         let untold = wrong.len().saturating_sub(MAX_TOLD);
@@ -395,22 +406,23 @@ impl Registers {
 
     /// Every key that was written to.
     pub(in crate::live) fn keys(&self) -> Vec<Vec<u8>> {
-        let count = self.inner().registers.len();
-        (0..count).map(|register| self.key(register)).collect()
+        let inner = self.inner();
+        let registers = (0..inner.registers.len()).map(|register| self.key(register));
+        registers.chain((0..inner.sets.len()).map(|set| self.set_key(set))).collect()
     }
 
     fn key(&self, register: usize) -> Vec<u8> {
         format!("{}register/{register}", self.prefix).into_bytes()
     }
 
-    fn inner(&self) -> MutexGuard<'_, Inner> {
+    pub(super) fn inner(&self) -> MutexGuard<'_, Inner> {
         self.inner.lock().expect("held only within this file, where nothing panics while it is")
     }
 }
 
 impl Inner {
     /// A request of the load has ended so.
-    fn count(&mut self, quorum: Quorum, outcome: Outcome) {
+    pub(super) fn count(&mut self, quorum: Quorum, outcome: Outcome) {
         let failed = matches!(outcome, Outcome::Failed(class, _) if !class.excused());
         if quorum == Quorum::Sloppy {
             self.report.sloppy += 1;
@@ -419,7 +431,7 @@ impl Inner {
     }
 
     /// A read of this key has shown nothing; returns why.
-    fn unread(&mut self, key: &str, unseen: Unseen) -> String {
+    pub(super) fn unread(&mut self, key: &str, unseen: Unseen) -> String {
         self.report.unread += 1;
         match unseen {
             Unseen::Failed(why) => why,
@@ -430,7 +442,7 @@ impl Inner {
         }
     }
 
-    fn tick(&mut self) -> u64 {
+    pub(super) fn tick(&mut self) -> u64 {
         self.moment += 1;
         self.moment
     }
@@ -444,7 +456,7 @@ impl Inner {
 }
 
 /// `count` is the parameter that says how many replicas must take part: their own defaults may be lower.
-fn asked(request: Request, count: &str, quorum: Quorum) -> Request {
+pub(super) fn asked(request: Request, count: &str, quorum: Quorum) -> Request {
     match quorum {
         Quorum::Sloppy => request,
         Quorum::Strict => request.query("sloppy", "false").query(count, "quorum"),

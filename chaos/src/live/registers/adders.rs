@@ -1,0 +1,90 @@
+//! What the clients of the registers do with sets, now and then.
+
+use super::register::{End, Quorum};
+use super::set::{self, Set};
+use super::view::{Unseen, View};
+use super::writers::{MAX_TRIES, PAUSE, Registers, asked};
+use crate::live::fleet::Mark;
+use crate::live::outcome::{Class, Outcome, Seen};
+use dunlin::client::Request;
+use std::collections::BTreeSet;
+use tokio::time::sleep;
+
+/// Of the sets in use at the same time one is only asked strictly, the other never.
+const QUORUMS: [Quorum; 2] = [Quorum::Strict, Quorum::Sloppy];
+
+/// Additions tried until the next sets take their place: each carries all elements before it.
+const ADDITIONS_TOGETHER: usize = 600;
+
+impl Registers {
+    /// Adds an element to a set; none if a request fails, or no node is up.
+    pub(super) async fn add(&self) -> Option<()> {
+        let (mark, number, quorum) = self.draw_set()?;
+        let (mut elements, token) = self.read_set(number, mark.node, quorum).await.ok()?;
+        let element = {
+            let additions = &mut self.inner().sets[number].additions;
+            additions.push(End::Unknown);
+            additions.len() - 1
+        };
+        elements.insert(element);
+        // Any node will do for the write, and the first may be gone by now.
+        let mark = self.fleet.choose(&mut self.inner().random).unwrap_or(mark);
+        let request = Request::put(&self.set_key(number), set::value_of(number, &elements)).context(&token);
+        let name = format!("Add {element} to set {number}, {quorum:?}");
+        let seen = Seen::of(&self.send(&name, asked(request, "w", quorum), mark.node).await);
+        let outcome = self.fleet.outcome(mark, seen);
+        let inner = &mut *self.inner();
+        inner.sets[number].additions[element] = End::of(outcome, inner.tick());
+        inner.count(quorum, outcome);
+        inner.report.additions += u64::from(outcome == Outcome::Acknowledged);
+        if let Outcome::Failed(Class::Rejected, _) = outcome {
+            inner.wrong.push(format!("{name}: answered {seen:?}"));
+        }
+        (outcome == Outcome::Acknowledged).then_some(())
+    }
+
+    fn draw_set(&self) -> Option<(Mark, usize, Quorum)> {
+        let inner = &mut *self.inner();
+        let mark = self.fleet.choose(&mut inner.random)?;
+        let first = inner.additions_drawn / ADDITIONS_TOGETHER * QUORUMS.len();
+        inner.additions_drawn += 1;
+        inner.sets.resize_with(first + QUORUMS.len(), Set::default);
+        let which = inner.random.below(QUORUMS.len() as u64) as usize;
+        Some((mark, first + which, QUORUMS[which]))
+    }
+
+    /// The elements of all its siblings, and the token that covers these; else why there are none.
+    async fn read_set(&self, number: usize, node: usize, quorum: Quorum) -> Result<(BTreeSet<usize>, String), String> {
+        let name = format!("Get {} of set {number}, {quorum:?}", self.inner().tick());
+        let result = self.send(&name, asked(Request::get(&self.set_key(number)), "r", quorum), node).await;
+        let read = View::of(&result).and_then(|View { values, token }| {
+            let elements = set::merged(number, values.iter().map(|(value, _)| value)).map_err(Unseen::Wrong)?;
+            Ok((elements, token))
+        });
+        read.map_err(|unseen| self.inner().unread(&name, unseen))
+    }
+
+    /// Reads every set through every node from all replicas, once they should be equal, and judges it.
+    pub(super) async fn read_sets_back(&self) {
+        let sets = self.inner().sets.len();
+        for (number, node) in (0..sets).flat_map(|number| (0..self.fleet.count()).map(move |node| (number, node))) {
+            let mut read = self.read_set(number, node, Quorum::All).await;
+            for _ in 1..MAX_TRIES {
+                if read.is_err() {
+                    sleep(PAUSE).await;
+                    read = self.read_set(number, node, Quorum::All).await;
+                }
+            }
+            let inner = &mut *self.inner();
+            let set = &mut inner.sets[number];
+            set.is_held = read.as_ref().is_ok_and(|(elements, _)| !elements.is_empty());
+            let wrong = read.map_or_else(|why| vec![format!("cannot be read: {why}")], |(read, _)| set.judge(&read));
+            let name = self.fleet.name(node);
+            inner.wrong.extend(wrong.iter().map(|wrong| format!("set {number} through {name}: {wrong}")));
+        }
+    }
+
+    pub(super) fn set_key(&self, number: usize) -> Vec<u8> {
+        format!("{}set/{number}", self.prefix).into_bytes()
+    }
+}
