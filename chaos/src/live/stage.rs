@@ -130,7 +130,7 @@ impl Stage {
         if let Some((variable, value)) = scenario.setting() {
             stage.cluster.nodes.iter_mut().for_each(|node| node.set(variable, value));
         }
-        if scenario == Scenario::Clocks {
+        if matches!(scenario, Scenario::Clocks | Scenario::Everything) {
             let mut clocks = WrongClock::ALL;
             stage.random.shuffle(&mut clocks);
             stage.cluster.nodes.iter_mut().zip(clocks.iter().cycle()).for_each(|(node, clock)| node.set_clock(*clock));

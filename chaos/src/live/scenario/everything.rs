@@ -1,5 +1,6 @@
-//! Links and processes broken at the same time.
+//! Links and processes broken at the same time, under wrong clocks, while the layout changes.
 
+use super::clocks::announce_clocks;
 use super::links::{BAD, LOSSY, SLOW};
 use crate::live::stage::Stage;
 use std::time::{Duration, Instant};
@@ -8,30 +9,46 @@ use tokio::time::sleep;
 /// How long a node is away in each round: shorter and longer than it takes to give it up.
 const AWAY_MS: (u64, u64) = (200, 6_000);
 
-/// In every round one thing happens to links and another to a node; between rounds the cluster is whole.
+/// In every round the last node leaves the layout or comes back, if the others can do without it. Amid that one thing happens to
+/// links and another to a node; between rounds the cluster is whole.
 pub(super) async fn everything(stage: &mut Stage) -> Result<(), String> {
     let all: Vec<usize> = (0..stage.cluster.nodes.len()).collect();
+    let spare = (all.len() > stage.cluster.replicas).then(|| stage.names(&[all.len() - 1]).join(""));
+    announce_clocks(stage);
     stage.begin().await;
-    let (begun, mut mended_ms) = (Instant::now(), 0);
-    while begun.elapsed() < stage.cut_length() {
-        let (side, victim) = (stage.minority(), stage.any_node());
-        match stage.random.below(5) {
-            0 => stage.cut_off(&side)?,
-            1 => stage.cut_one_way(victim, (victim + 1) % all.len())?,
-            2 => stage.disturb(&side, SLOW)?,
-            3 => stage.disturb(&all, LOSSY)?,
-            _ => stage.disturb(&all, BAD)?,
-        }
-        let away = Duration::from_millis(stage.random.between(AWAY_MS.0, AWAY_MS.1));
-        match stage.random.below(3) {
-            0 => stage.kill(&[victim])?,
-            1 => stage.pause(victim)?,
-            _ => stage.stop(victim).await?,
-        }
-        sleep(away).await;
-        stage.bring_back(victim)?;
-        mended_ms = stage.heal()?;
-        stage.until_ready().await?;
+    let (begun, mut mended_ms, mut is_gone) = (Instant::now(), 0, false);
+    while begun.elapsed() < stage.cut_length() || is_gone {
+        let Some(name) = &spare else {
+            mended_ms = break_and_mend(stage, &all).await?;
+            continue;
+        };
+        let version = stage.apply(0, &[if is_gone { "join" } else { "leave" }, name]).await?;
+        mended_ms = break_and_mend(stage, &all).await?;
+        stage.until_alone(version).await?;
+        is_gone = !is_gone;
     }
     stage.settle(mended_ms).await
+}
+
+/// Returns once all are ready again, with the time when all was mended.
+async fn break_and_mend(stage: &mut Stage, all: &[usize]) -> Result<u64, String> {
+    let (side, victim) = (stage.minority(), stage.any_node());
+    match stage.random.below(5) {
+        0 => stage.cut_off(&side)?,
+        1 => stage.cut_one_way(victim, (victim + 1) % all.len())?,
+        2 => stage.disturb(&side, SLOW)?,
+        3 => stage.disturb(all, LOSSY)?,
+        _ => stage.disturb(all, BAD)?,
+    }
+    let away = Duration::from_millis(stage.random.between(AWAY_MS.0, AWAY_MS.1));
+    match stage.random.below(3) {
+        0 => stage.kill(&[victim])?,
+        1 => stage.pause(victim)?,
+        _ => stage.stop(victim).await?,
+    }
+    sleep(away).await;
+    stage.bring_back(victim)?;
+    let mended_ms = stage.heal()?;
+    stage.until_ready().await?;
+    Ok(mended_ms)
 }

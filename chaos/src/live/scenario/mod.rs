@@ -97,13 +97,13 @@ pub enum Scenario {
     TwoOperators,
     /// Many more clients than the nodes can carry: they refuse some (503), answer as many as before, and recover
     Overload,
-    /// 64 more clients write one key, for --cut: it has no more siblings than writers, requests go on, nothing is lost
+    /// 32 more clients write one key, for --cut: it has no more siblings than writers, requests go on, nothing is lost
     HotKey,
     /// 10,000 connections that say nothing, for --cut: requests take at most three times as long as before, nothing is lost
     IdleConnections,
     /// The same records written again and again for --duration, with a short fault of one node now and then: memory stays bounded, nothing is lost
     Soak,
-    /// Links and processes broken at the same time in ever new ways, for --cut: requests may fail, nothing is lost
+    /// Links and processes broken at the same time in ever new ways, under wrong clocks, while the layout changes, for --cut: requests may fail, nothing is lost
     Everything,
 }
 
@@ -132,7 +132,9 @@ impl Scenario {
         match self {
             Scenario::Rot | Scenario::Truncation => Some(("DUNLIN_STORAGE_SEGMENT_BYTES", SEGMENT_BYTES)),
             Scenario::LongAbsence => Some(("DUNLIN_REPAIR_HINT_BYTES", FEW_HINT_BYTES)),
-            Scenario::LayoutFaults | Scenario::TwoOperators => Some(("DUNLIN_REPAIR_FILL_RATE", HASTY_FILL_RATE)),
+            Scenario::LayoutFaults | Scenario::TwoOperators | Scenario::Everything => {
+                Some(("DUNLIN_REPAIR_FILL_RATE", HASTY_FILL_RATE))
+            }
             _ => None,
         }
     }
