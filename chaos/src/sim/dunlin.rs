@@ -28,6 +28,9 @@ const SHARE_OF_LOST_FILES: f64 = 0.1;
 /// What a disk writes as a whole.
 const BLOCK_BYTES: usize = 512;
 
+/// Of the blocks that are wrong as a whole.
+const SHARE_OF_STALE_BLOCKS: f64 = 0.3;
+
 /// A machine with one simulated disk.
 pub struct DunlinMachine {
     disk: Arc<SimDisk>,
@@ -97,7 +100,8 @@ impl DunlinMachine {
         flips.iter().filter(|(at, bit)| self.disk.flip_bit(name, *at, *bit)).count() > 0
     }
 
-    /// Some bits flip; of every fifth file a block is overwritten by another one of it, as by a disk that writes to the wrong place.
+    /// Some bits flip; of every fifth file a block is overwritten by another one of it, as by a disk that writes to the wrong place,
+    /// or is stale: as empty as before it was written.
     fn damage(&self, name: &str, random: &mut Random) -> bool {
         let flips = self.flips(name, random);
         let mut beside = random.clone().fork();
@@ -108,7 +112,8 @@ impl DunlinMachine {
             return self.flip(name, &flips);
         }
         let [from, to] = [(); 2].map(|()| beside.below(blocks.len() as u64) as usize);
-        blocks[from] != blocks[to] && self.disk.overwrite(name, to * BLOCK_BYTES, blocks[from])
+        let block = if beside.chance(SHARE_OF_STALE_BLOCKS) { &[0; BLOCK_BYTES] } else { blocks[from] };
+        block != &contents[to * BLOCK_BYTES..][..BLOCK_BYTES] && self.disk.overwrite(name, to * BLOCK_BYTES, block)
     }
 
     /// A file is gone as a whole, if that can be told from a torn write. Without the data keys nobody reads anything.
