@@ -74,3 +74,16 @@ pub(super) fn fingerprint(message: &Message) -> u64 {
     let bytes: Vec<u8> = numbers.iter().flat_map(|number| number.to_le_bytes()).collect();
     xxh3_64(&bytes)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_encoding_that_is_cut_short_is_reported() {
+        let message = Message::ClockQuery { session: 7, clocks: Vec::new() };
+        let Ok(Parcel::Encoded(bytes)) = Parcel::pack(message.clone(), Passage::Encoded) else { panic!("not encoded") };
+        assert_eq!(Parcel::Encoded(bytes.clone()).unpack(), Ok(message));
+        assert!(Parcel::Encoded(bytes[..bytes.len() - 1].into()).unpack().is_err());
+    }
+}

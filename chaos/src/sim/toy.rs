@@ -42,6 +42,8 @@ pub(super) enum Flaw {
     ForgetsContexts,
     /// A value loses its last byte on the disk.
     TearsValues,
+    /// A put is carried out twice.
+    MintsTwice,
 }
 
 pub(super) struct ToyMachine {
@@ -350,7 +352,12 @@ impl Toy {
             expires_at: None,
         });
         let live: DotSet = content.iter().map(|_| dot).collect();
-        let state = base.update(&seen, dot, content.map(Arc::new));
+        let content = content.map(Arc::new);
+        let mut state = base.update(&seen, dot, content.clone());
+        if self.flaw == Flaw::MintsTwice {
+            self.minted += 1;
+            state = state.update(&seen, Dot { counter: self.minted, ..dot }, content);
+        }
         let mut context = if self.flaw == Flaw::TokenCoversAll { state.context.clone() } else { seen };
         context.insert(dot);
         let result = WriteResult {
@@ -512,6 +519,7 @@ mod tests {
             (Flaw::NeverPushes, "P4"),
             (Flaw::ForgetsContexts, "P5"),
             (Flaw::TearsValues, "P7"),
+            (Flaw::MintsTwice, "R18"),
         ];
         for (flaw, promise) in cases {
             let broken: Vec<Broken> = (0..100).flat_map(|seed| toy_run(seed, flaw).broken).collect();

@@ -7,3 +7,12 @@ pub(crate) fn within<T>(most_bytes: usize, work: impl FnOnce() -> T) -> T {
     assert!(allocated.bytes_max <= most_bytes as u64, "{} bytes of memory, {most_bytes} allowed", allocated.bytes_max);
     given.expect("it was just put there")
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    #[should_panic(expected = "1000 allowed")]
+    fn what_was_taken_for_a_moment_counts() {
+        super::within(1_000, || std::hint::black_box(vec![0u8; 1_001]).len());
+    }
+}
