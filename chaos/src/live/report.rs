@@ -442,7 +442,8 @@ mod tests {
         report.conclude();
         assert_eq!((report.held(), report.verdict), (true, "void"));
         (report.puts.acknowledged, report.reads.reads) = (1_000, 1_000);
-        report.registers = RegisterReport { puts: 1_000, deletes: 999, reads: 1_000, ..RegisterReport::default() };
+        report.registers =
+            RegisterReport { puts: 1_000, deletes: 999, reads: 1_000, additions: 1_000, ..RegisterReport::default() };
         report.conclude();
         assert_eq!(report.verdict, "held", "nobody was to write registers");
         report.register_clients = 1;

@@ -3,12 +3,11 @@
 use super::register::{End, Quorum};
 use super::set::{self, Set};
 use super::view::{Unseen, View};
-use super::writers::{MAX_TRIES, PAUSE, Registers, asked};
+use super::writers::{Registers, Sent, asked, insisting};
 use crate::live::fleet::Mark;
 use crate::live::outcome::{Class, Outcome, Seen};
 use dunlin::client::Request;
 use std::collections::BTreeSet;
-use tokio::time::sleep;
 
 /// Of the sets in use at the same time one is only asked strictly, the other never.
 const QUORUMS: [Quorum; 2] = [Quorum::Strict, Quorum::Sloppy];
@@ -20,7 +19,9 @@ impl Registers {
     /// Adds an element to a set; none if a request fails, or no node is up.
     pub(super) async fn add(&self) -> Option<()> {
         let (mark, number, quorum) = self.draw_set()?;
-        let (mut elements, token) = self.read_set(number, mark.node, quorum).await.ok()?;
+        let read = self.get_set(number, mark.node, quorum).await;
+        self.count_read(mark, quorum, &read.result);
+        let (mut elements, token) = self.take_set(number, &read).ok()?;
         let element = {
             let additions = &mut self.inner().sets[number].additions;
             additions.push(End::Unknown);
@@ -31,7 +32,7 @@ impl Registers {
         let mark = self.fleet.choose(&mut self.inner().random).unwrap_or(mark);
         let request = Request::put(&self.set_key(number), set::value_of(number, &elements)).context(&token);
         let name = format!("Add {element} to set {number}, {quorum:?}");
-        let seen = Seen::of(&self.send(&name, asked(request, "w", quorum), mark.node).await);
+        let seen = Seen::of(&self.send(&name, asked(request, "w", quorum), mark.node).await.result);
         let outcome = self.fleet.outcome(mark, seen);
         let inner = &mut *self.inner();
         inner.sets[number].additions[element] = End::of(outcome, inner.tick());
@@ -53,28 +54,26 @@ impl Registers {
         Some((mark, first + which, QUORUMS[which]))
     }
 
-    /// The elements of all its siblings, and the token that covers these; else why there are none.
-    async fn read_set(&self, number: usize, node: usize, quorum: Quorum) -> Result<(BTreeSet<usize>, String), String> {
+    async fn get_set(&self, number: usize, node: usize, quorum: Quorum) -> Sent {
         let name = format!("Get {} of set {number}, {quorum:?}", self.inner().tick());
-        let result = self.send(&name, asked(Request::get(&self.set_key(number)), "r", quorum), node).await;
-        let read = View::of(&result).and_then(|View { values, token }| {
+        self.send(&name, asked(Request::get(&self.set_key(number)), "r", quorum), node).await
+    }
+
+    /// The elements of all siblings that a read has shown, and the token that covers these; else why there are none.
+    fn take_set(&self, number: usize, sent: &Sent) -> Result<(BTreeSet<usize>, String), String> {
+        let read = View::of(&sent.result).and_then(|View { values, token }| {
             let elements = set::merged(number, values.iter().map(|(value, _)| value)).map_err(Unseen::Wrong)?;
             Ok((elements, token))
         });
-        read.map_err(|unseen| self.inner().unread(&name, unseen))
+        read.map_err(|unseen| self.inner().unread(&format!("set {number}"), unseen))
     }
 
     /// Reads every set through every node from all replicas, once they should be equal, and judges it.
     pub(super) async fn read_sets_back(&self) {
         let sets = self.inner().sets.len();
         for (number, node) in (0..sets).flat_map(|number| (0..self.fleet.count()).map(move |node| (number, node))) {
-            let mut read = self.read_set(number, node, Quorum::All).await;
-            for _ in 1..MAX_TRIES {
-                if read.is_err() {
-                    sleep(PAUSE).await;
-                    read = self.read_set(number, node, Quorum::All).await;
-                }
-            }
+            let read =
+                insisting(|| async { self.take_set(number, &self.get_set(number, node, Quorum::All).await) }).await;
             let inner = &mut *self.inner();
             let set = &mut inner.sets[number];
             set.is_held = read.as_ref().is_ok_and(|(elements, _)| !elements.is_empty());

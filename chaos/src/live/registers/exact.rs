@@ -5,25 +5,13 @@
 use super::judge::known;
 use super::register::{End, Read, Register};
 use crate::sim::WriteId;
-use crate::sim::checkers::covers;
-use dunlin::base::Key;
-use dunlin::causal::{Actor, Dot, DotSet, Token, TokenSecret};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
-
-/// A register's history in dots.
-#[derive(Debug, Default)]
-pub(super) struct Lineage {
-    /// Under which dots answers have shown each value.
-    pub(super) dots: BTreeMap<WriteId, BTreeSet<Dot>>,
-    /// What each write supersedes: its token, or without one that of its answer. None if it had neither.
-    pub(super) contexts: BTreeMap<WriteId, DotSet>,
-}
 
 /// A broken promise.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Wrong {
-    /// A value was shown under two dots (PROTOCOL R18).
+    /// A value has two dots (PROTOCOL R18).
     MintedTwice(WriteId),
     /// A read shows the first, and had to know of the second, whose context covers it (P5).
     Returned(WriteId, WriteId),
@@ -34,14 +22,14 @@ pub(super) enum Wrong {
 impl fmt::Display for Wrong {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Wrong::MintedTwice(write) => write!(f, "{write:?} was shown under two dots"),
+            Wrong::MintedTwice(write) => write!(f, "{write:?} has two dots"),
             Wrong::Returned(write, by) => write!(f, "{write:?} is there, although the context of {by:?} covers it"),
             Wrong::Lost(write) => write!(f, "{write:?} was acknowledged and is gone, and no context covers it"),
         }
     }
 }
 
-/// All that is wrong with one register, as far as its dots were shown.
+/// All that is wrong with one register, as far as its dots are known.
 pub(super) fn judge(register: &Register) -> Vec<Wrong> {
     let dots = &register.lineage.dots;
     let twice = dots.iter().filter(|(_, dots)| dots.len() > 1).map(|(id, _)| Wrong::MintedTwice(*id));
@@ -68,32 +56,13 @@ fn first_replaced(register: &Register, id: WriteId) -> u64 {
     first.map_or(u64::MAX, |by| register.write(by).began)
 }
 
-impl Lineage {
-    /// None if nobody knows what the first has superseded.
-    fn supersedes(&self, by: WriteId, id: WriteId) -> Option<bool> {
-        let context = self.contexts.get(&by)?;
-        Some(self.dots.get(&id).is_some_and(|dots| dots.iter().any(|dot| covers(context, *dot))))
-    }
-}
-
-/// What a token of this key covers.
-pub(super) fn context_of(secret: &TokenSecret, key: &[u8], token: &str) -> Result<DotSet, String> {
-    let key = Key::new(key).map_err(|error| error.to_string())?;
-    let opened = Token::open(std::slice::from_ref(secret), &key, token);
-    opened.map(|token| token.context).map_err(|error| error.to_string())
-}
-
-/// The dot that a sibling's `id` spells.
-pub(super) fn dot_of(id: &str) -> Option<Dot> {
-    let (actor, counter) = id.split_once('-')?;
-    Some(Dot { actor: Actor(u64::from_str_radix(actor, 16).ok()?), counter: counter.parse().ok()? })
-}
-
 #[cfg(test)]
 mod tests {
+    use super::super::lineage::Lineage;
     use super::super::register::{Kind, Over, Quorum, Write};
     use super::super::{Disks, judge::judge as judge_values};
     use super::*;
+    use dunlin::causal::{Actor, Dot};
 
     fn dot(counter: u64) -> Dot {
         Dot { actor: Actor(1), counter }
@@ -132,11 +101,5 @@ mod tests {
         let mut register = two(End::Done(25), Some(&[1, 2]), &[1]);
         register.lineage.dots.entry(WriteId(1)).or_default().insert(dot(3));
         assert_eq!(judge(&register), [Wrong::MintedTwice(WriteId(1))]);
-    }
-
-    #[test]
-    fn a_dot_is_read_as_nodes_spell_it() {
-        let long = Dot { actor: Actor(0xab << 40), counter: 17 };
-        assert_eq!((dot_of(&long.to_string()), dot_of("ab")), (Some(long), None));
     }
 }

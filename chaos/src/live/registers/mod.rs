@@ -12,6 +12,7 @@
 mod adders;
 mod exact;
 mod judge;
+mod lineage;
 mod register;
 mod set;
 mod tally;

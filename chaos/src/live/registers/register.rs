@@ -1,6 +1,6 @@
 //! What the clients of one register asked for, and what they were told.
 
-use super::exact::Lineage;
+use super::lineage::Lineage;
 use crate::live::outcome::{Doubt, Outcome};
 use crate::sim::{WriteId, WriteSet};
 

@@ -36,6 +36,6 @@ pub(in crate::live) struct RegisterReport {
 impl RegisterReport {
     /// Of the rarest kind of request, how many were answered as asked for while the load ran.
     pub(in crate::live) fn fewest(&self) -> u64 {
-        self.puts.min(self.deletes).min(self.reads)
+        self.puts.min(self.deletes).min(self.reads).min(self.additions)
     }
 }

@@ -1,8 +1,7 @@
 //! What the answer to a GET shows of a key.
 
-use super::exact::dot_of;
 use bytes::Bytes;
-use dunlin::causal::Dot;
+use dunlin::causal::{Actor, Dot};
 use dunlin::client::{Answer, ClientError, Reading};
 use serde::Deserialize;
 
@@ -64,5 +63,22 @@ impl View {
         let Envelope { context, siblings } = serde_json::from_slice(&answer.body).map_err(|error| error.to_string())?;
         let value = |Enclosed { id, value }| Ok((value.into(), Some(dot_of(&id).ok_or(format!("{id} is no dot"))?)));
         Ok(View { values: siblings.into_iter().map(value).collect::<Result<_, String>>()?, token: context })
+    }
+}
+
+/// The dot that a sibling's `id` spells.
+fn dot_of(id: &str) -> Option<Dot> {
+    let (actor, counter) = id.split_once('-')?;
+    Some(Dot { actor: Actor(u64::from_str_radix(actor, 16).ok()?), counter: counter.parse().ok()? })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_dot_is_read_as_nodes_spell_it() {
+        let long = Dot { actor: Actor(0xab << 40), counter: 17 };
+        assert_eq!((dot_of(&long.to_string()), dot_of("ab")), (Some(long), None));
     }
 }

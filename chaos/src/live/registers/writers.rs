@@ -12,8 +12,8 @@ use crate::live::fleet::{Fleet, Mark};
 use crate::live::history::History;
 use crate::live::outcome::{Class, Outcome, Seen};
 use crate::sim::WriteId;
-use dunlin::base::Random;
-use dunlin::causal::TokenSecret;
+use dunlin::base::{Key, Random};
+use dunlin::causal::{Token, TokenSecret};
 use dunlin::client::{Answer, Client, ClientError, Request};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -29,8 +29,8 @@ const TOGETHER: u64 = 45;
 /// Requests until the next ones take their place: a judge compares every read of a register with all its writes.
 const REQUESTS_TOGETHER: u64 = TOGETHER * 500;
 
-/// The share of a client's turns in which it adds to a set.
-const SHARE_OF_ADDITIONS: f64 = 0.1;
+/// The share of a client's turns in which it adds to a set: about as many as deletes.
+const SHARE_OF_ADDITIONS: f64 = 0.15;
 
 /// How long a client waits for an answer; above [`ALL_TIMEOUT`].
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
@@ -39,13 +39,13 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 const ALL_TIMEOUT: &str = "10s";
 
 /// After a failed request, and while no node is up.
-pub(super) const PAUSE: Duration = Duration::from_millis(20);
+const PAUSE: Duration = Duration::from_millis(20);
 
 /// Longest filling of a value.
 const MAX_PADDING: u64 = 500;
 
 /// Tries of one read at the end: a replica may be late once, not for ever.
-pub(super) const MAX_TRIES: u32 = 3;
+const MAX_TRIES: u32 = 3;
 
 /// Broken promises told in full.
 const MAX_TOLD: usize = 20;
@@ -85,6 +85,13 @@ pub(super) struct Inner {
 struct Context {
     token: String,
     shown: Vec<WriteId>,
+}
+
+/// What came of a request.
+#[derive(Debug)]
+pub(super) struct Sent {
+    pub(super) result: Result<Answer, ClientError>,
+    latency_us: u32,
 }
 
 /// One request that is to be made.
@@ -220,32 +227,39 @@ impl Registers {
             request = request.context(&context.token);
         }
         let name = format!("{kind:?} {id:?} of register {register}, {quorum:?}");
-        let result = self.send(&name, asked(request, "w", quorum), mark.node).await;
+        let result = self.send(&name, asked(request, "w", quorum), mark.node).await.result;
         let outcome = self.fleet.outcome(mark, Seen::of(&result));
         self.end(register, id, outcome, &result);
         self.inner().count(quorum, outcome);
         let answered = result.as_ref().ok().filter(|_| outcome == Outcome::Acknowledged).and_then(Answer::context);
-        if let Some(token) = context.as_ref().map(|context| context.token.as_str()).or(answered) {
-            self.note_context(register, id, token);
-        }
+        let sent = context.and_then(|context| self.open(register, &context.token));
+        let opened = answered.and_then(|token| self.open(register, token));
+        self.inner().register(register).lineage.written(id, sent, opened);
         Some(Context { token: answered?.to_owned(), shown: vec![id] })
     }
 
-    fn note_context(&self, register: usize, id: WriteId, token: &str) {
-        let Some(secret) = &self.secret else { return };
-        let mut inner = self.inner();
-        match exact::context_of(secret, &self.key(register), token) {
-            Ok(context) => drop(inner.register(register).lineage.contexts.insert(id, context)),
-            Err(why) => inner.wrong.push(format!("register {register}: the token {token}: {why}")),
-        }
+    /// What a token of this register says; none without the secret. One that the secret does not open is wrong.
+    fn open(&self, register: usize, token: &str) -> Option<Token> {
+        let key = Key::new(self.key(register)).expect("it is short, and not empty");
+        let opened = Token::open(std::slice::from_ref(self.secret.as_ref()?), &key, token);
+        opened.map_err(|why| self.inner().wrong.push(format!("register {register}: the token {token}: {why}"))).ok()
     }
 
     /// Sends a request, between its two lines of the history.
-    pub(super) async fn send(&self, name: &str, request: Request, node: usize) -> Result<Answer, ClientError> {
+    pub(super) async fn send(&self, name: &str, request: Request, node: usize) -> Sent {
         self.history.sending(self.fleet.now_ms(), name, node);
+        let begun = Instant::now();
         let result = self.client.send(request.at(node)).await;
+        let latency_us = begun.elapsed().as_micros() as u32;
         self.history.came(self.fleet.now_ms(), name, node, Seen::of(&result));
-        result
+        Sent { result, latency_us }
+    }
+
+    /// A read of the load has ended so.
+    pub(super) fn count_read(&self, mark: Mark, quorum: Quorum, result: &Result<Answer, ClientError>) {
+        let answered = matches!(result, Ok(answer) if matches!(answer.status.as_u16(), 200 | 404 | 409));
+        let outcome = if answered { Outcome::Acknowledged } else { self.fleet.outcome(mark, Seen::of(result)) };
+        self.inner().count(quorum, outcome);
     }
 
     fn begin(&self, register: usize, kind: Kind, over: Over, quorum: Quorum) -> (WriteId, usize) {
@@ -277,15 +291,10 @@ impl Registers {
 
     /// What a client reads while the load runs.
     async fn read_timed(&self, register: usize, mark: Mark, quorum: Quorum) -> Option<Context> {
-        let begun = Instant::now();
-        let (began, result) = self.get(register, mark.node, quorum).await;
-        let latency_us = begun.elapsed().as_micros() as u32;
+        let (began, Sent { result, latency_us }) = self.get(register, mark.node, quorum).await;
         let read = self.take(register, mark.node, quorum, began, &result);
-        let answered = matches!(&result, Ok(answer) if matches!(answer.status.as_u16(), 200 | 404 | 409));
-        let outcome = if answered { Outcome::Acknowledged } else { self.fleet.outcome(mark, Seen::of(&result)) };
-        let inner = &mut *self.inner();
-        inner.count(quorum, outcome);
-        inner.gets.extend(read.is_ok().then_some(Answered { latency_us, node: mark.node }));
+        self.count_read(mark, quorum, &result);
+        self.inner().gets.extend(read.is_ok().then_some(Answered { latency_us, node: mark.node }));
         read.ok()
     }
 
@@ -296,11 +305,11 @@ impl Registers {
 
     /// Reads a register; an error says why there is nothing to be judged.
     async fn read(&self, register: usize, node: usize, quorum: Quorum) -> Result<Context, String> {
-        let (began, result) = self.get(register, node, quorum).await;
-        self.take(register, node, quorum, began, &result)
+        let (began, sent) = self.get(register, node, quorum).await;
+        self.take(register, node, quorum, began, &sent.result)
     }
 
-    async fn get(&self, register: usize, node: usize, quorum: Quorum) -> (u64, Result<Answer, ClientError>) {
+    async fn get(&self, register: usize, node: usize, quorum: Quorum) -> (u64, Sent) {
         let began = self.inner().tick();
         let name = format!("Get {began} of register {register}, {quorum:?}");
         let mut request = asked(Request::get(&self.key(register)), "r", quorum);
@@ -337,7 +346,7 @@ impl Registers {
         inner.report.most_siblings = inner.report.most_siblings.max(shown.len());
         inner.register(register).reads.push(Read { quorum, began, ended, shown: shown.clone() });
         for (id, dot) in shown.iter().zip(view.values).filter_map(|(id, (_, dot))| Some((*id, dot?))) {
-            inner.register(register).lineage.dots.entry(id).or_default().insert(dot);
+            inner.register(register).lineage.shown(id, dot);
         }
         Ok(Context { token: view.token, shown })
     }
@@ -362,16 +371,9 @@ impl Registers {
     }
 
     async fn read_all(&self, register: usize, node: usize) {
-        for tries in 1.. {
-            match self.read(register, node, Quorum::All).await {
-                Ok(_) => return,
-                Err(why) if tries == MAX_TRIES => {
-                    let name = self.fleet.name(node);
-                    self.inner().wrong.push(format!("register {register} through {name} cannot be read: {why}"));
-                    return;
-                }
-                Err(_) => sleep(PAUSE).await,
-            }
+        if let Err(why) = insisting(|| self.read(register, node, Quorum::All)).await {
+            let name = self.fleet.name(node);
+            self.inner().wrong.push(format!("register {register} through {name} cannot be read: {why}"));
         }
     }
 
@@ -416,7 +418,7 @@ impl Registers {
     }
 
     pub(super) fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().expect("held only within this file, where nothing panics while it is")
+        self.inner.lock().expect("held only within this module, where nothing panics while it is")
     }
 }
 
@@ -462,4 +464,15 @@ pub(super) fn asked(request: Request, count: &str, quorum: Quorum) -> Request {
         Quorum::Strict => request.query("sloppy", "false").query(count, "quorum"),
         Quorum::All => request.query("sloppy", "false").query(count, "all").query("timeout", ALL_TIMEOUT),
     }
+}
+
+/// The first of [`MAX_TRIES`] reads that succeeds, or why the last has not.
+pub(super) async fn insisting<T, F: Future<Output = Result<T, String>>>(read: impl Fn() -> F) -> Result<T, String> {
+    for _ in 1..MAX_TRIES {
+        match read().await {
+            Ok(found) => return Ok(found),
+            Err(_) => sleep(PAUSE).await,
+        }
+    }
+    read().await
 }
