@@ -42,7 +42,7 @@ impl Stage {
         self.load.fleet.leaves(node);
         let at_ms = self.tell(&format!("SIGTERM to {}", self.names(&[node]).join("")));
         self.report.faults.begin(FaultKind::Stopped, at_ms, self.names(&[node]));
-        self.cluster.nodes[node].stop().await
+        self.cluster.nodes[node].stop().await.map_err(|why| self.collapsed(why))
     }
 
     /// Starts these nodes again, without waiting until they are ready. Returns when that was, in the run's time.

@@ -130,11 +130,7 @@ impl Stage {
         if let Some((variable, value)) = scenario.setting() {
             stage.cluster.nodes.iter_mut().for_each(|node| node.set(variable, value));
         }
-        if matches!(scenario, Scenario::Clocks | Scenario::Everything) {
-            let mut clocks = WrongClock::ALL;
-            stage.random.shuffle(&mut clocks);
-            stage.cluster.nodes.iter_mut().zip(clocks.iter().cycle()).for_each(|(node, clock)| node.set_clock(*clock));
-        }
+        stage.set_wrong_clocks(scenario.wrong_clocks(nodes));
         if scenario == Scenario::DiskFull {
             stage.cluster.shrink_disk(SMALL_DISK_NODE)?;
         }
@@ -150,6 +146,20 @@ impl Stage {
             trial.map_err(NoRun::Skipped)?.detach().await?;
         }
         Ok(stage)
+    }
+
+    /// So many nodes, which have not started yet, get clocks that are wrong, each in another way.
+    fn set_wrong_clocks(&mut self, count: usize) {
+        if count == 0 {
+            return;
+        }
+        let mut clocks = WrongClock::ALL;
+        self.random.shuffle(&mut clocks);
+        let nodes = self.cluster.nodes.iter_mut().take(count);
+        nodes.zip(clocks.iter().cycle()).for_each(|(node, clock)| node.set_clock(*clock));
+        let names = self.names(&(0..count).collect::<Vec<_>>());
+        let at_ms = self.tell(&format!("the clocks of {} are wrong", names.join(", ")));
+        self.report.faults.begin(FaultKind::WrongClock, at_ms, names);
     }
 
     /// Writes until something may happen: a short load must neither be over before, nor end while it lasts.
@@ -271,6 +281,12 @@ impl Stage {
         }
         let seconds = self.load_seconds;
         self.load.with_book(|book| self.report.set_load(book, seconds));
+    }
+
+    /// Writes one record once more, over whatever it has.
+    pub(super) async fn put_again(&mut self, record: usize) {
+        self.load.put_again(record).await;
+        self.silent_since_ms = self.load.fleet.now_ms();
     }
 
     /// Returns once all nodes are ready and see each other.

@@ -27,7 +27,7 @@ pub(super) async fn hot_key(stage: &mut Stage) -> Result<(), String> {
     stage.until_converged(ended_ms).await;
     stage.judge_siblings(HOT_RECORD, HOT_CLIENTS).await?;
     // Who has seen all of them leaves one.
-    stage.load.put_again(HOT_RECORD).await;
+    stage.put_again(HOT_RECORD).await;
     stage.until_converged(ended_ms).await;
     stage.read_back(&BTreeSet::new()).await
 }

@@ -1,6 +1,5 @@
 //! Links and processes broken at the same time, under wrong clocks, while the layout changes.
 
-use super::clocks::announce_clocks;
 use super::links::{BAD, LOSSY, SLOW};
 use crate::live::stage::Stage;
 use std::time::{Duration, Instant};
@@ -14,7 +13,6 @@ const AWAY_MS: (u64, u64) = (200, 6_000);
 pub(super) async fn everything(stage: &mut Stage) -> Result<(), String> {
     let all: Vec<usize> = (0..stage.cluster.nodes.len()).collect();
     let spare = (all.len() > stage.cluster.replicas).then(|| stage.names(&[all.len() - 1]).join(""));
-    announce_clocks(stage);
     stage.begin().await;
     let (begun, mut mended_ms, mut is_gone) = (Instant::now(), 0, false);
     while begun.elapsed() < stage.cut_length() || is_gone {

@@ -103,7 +103,7 @@ pub enum Scenario {
     IdleConnections,
     /// The same records written again and again for --duration, with a short fault of one node now and then: memory stays bounded, nothing is lost
     Soak,
-    /// Links and processes broken at the same time in ever new ways, under wrong clocks, while the layout changes, for --cut: requests may fail, nothing is lost
+    /// Links and processes broken at the same time in ever new ways, with some wrong clocks, while the layout changes, for --cut: requests may fail, nothing is lost
     Everything,
 }
 
@@ -120,6 +120,15 @@ impl Scenario {
         let by_links =
             matches!(self, Partition | OneWay | Flapping | Bridge | Ring | SlowLink | Clogged | Lossy | BadNetwork);
         by_links || matches!(self, Scenario::Hints | Scenario::LayoutFaults | Scenario::Soak | Scenario::Everything)
+    }
+
+    /// How many of so many nodes have a wrong clock. These are the harness's own program, not the one under test.
+    pub(super) fn wrong_clocks(self, nodes: usize) -> usize {
+        match self {
+            Scenario::Clocks => nodes,
+            Scenario::Everything => nodes / 2,
+            _ => 0,
+        }
     }
 
     /// Does it take strace, attached to a node?
