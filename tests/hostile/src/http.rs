@@ -30,7 +30,7 @@ fn judge(bytes: &[u8]) {
         assert!(parsed == Ok(Status::Partial) || unspoken, "no answer");
         return;
     }
-    let (status, content) = first(&answer);
+    let (status, content) = first(&answer, request.method);
     if REFUSED.contains(&status) && content.is_none() {
         return;
     }
@@ -46,21 +46,26 @@ fn judge(bytes: &[u8]) {
     }
 }
 
-/// Status of the first answer, and what it says if it is a problem.
-fn first(answer: &[u8]) -> (u16, Option<Value>) {
+/// Status of the first answer, which is to a request of this method, and what it says if it is a problem.
+fn first(answer: &[u8], method: Option<&str>) -> (u16, Option<Value>) {
     let mut headers = [EMPTY_HEADER; MAX_HEADERS];
     let mut response = Response::new(&mut headers);
     let Ok(Status::Complete(head)) = response.parse(answer) else { panic!("no HTTP: {}", answer.escape_ascii()) };
     let status = response.code.unwrap();
     if status == 100 {
-        return first(&answer[head..]);
+        return first(&answer[head..], method);
+    }
+    if method == Some("HEAD") {
+        // It has the length of a body that it leaves out: what follows is the next answer.
+        let rest = &answer[head..];
+        assert!(rest.is_empty() || rest.starts_with(b"HTTP/"), "a body for HEAD: {}", rest.escape_ascii());
+        return (status, None);
     }
     let header = |name: &str| response.headers.iter().find(|header| header.name.eq_ignore_ascii_case(name));
     let length = header("content-length").and_then(|header| std::str::from_utf8(header.value).ok()?.parse().ok());
     let is_problem = header("content-type").is_some_and(|header| header.value == b"application/problem+json");
     let body = answer[head..].get(..length.unwrap_or(0)).unwrap_or_default();
-    // The answer to HEAD has the length of a body that it leaves out.
-    let problem = (is_problem && !body.is_empty()).then(|| serde_json::from_slice(body).expect("a problem is JSON"));
+    let problem = is_problem.then(|| serde_json::from_slice(body).expect("a problem is JSON"));
     (status, problem)
 }
 
