@@ -57,6 +57,8 @@ const ONCE_BROKEN_WHOLE: &[(u64, &str)] = &[
     (7016969, "an original that was never synced stood in for its damaged copy (R17)"),
     (8000020, "the judge: power that went in the storm, and that the process met in the calm"),
     (9011034, "the judge: a chain of plain puts through one that no client was shown"),
+    (11017147, "a listing that was silent about a key deleted after its clock was shown (R7)"),
+    (11021595, "as 11017147"),
 ];
 
 #[test]

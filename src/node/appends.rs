@@ -99,8 +99,14 @@ impl Shard {
         let partition = record.partition;
         let (recent_dots, heads, renewed) = (self.timings.recent_dots, self.timings.heads, actor != self.me.actor);
         let replica = self.replica(partition);
-        let minted = replica.table.minted;
+        let (minted, hash) = (replica.table.minted, replica.table.hash);
         replica.publish(&record, place);
+        if let Body::Object { key, object, .. } = &record.body
+            && object.versions.is_empty()
+            && replica.table.hash != hash
+        {
+            replica.recent_deletes.remember(key, turn.now.time);
+        }
         if renewed {
             // The counter is that of the actor of now.
             replica.table.minted = minted;

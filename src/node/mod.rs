@@ -46,6 +46,7 @@ mod policies;
 mod presence;
 mod pulls;
 mod reads;
+mod recent_deletes;
 mod repair;
 mod replica;
 mod replicas;

@@ -53,6 +53,7 @@ impl Shard {
             }
             let replica = self.replica(entry.partition);
             replica.shown_clocks.forget_unused(turn.now.time);
+            replica.recent_deletes.forget_old(turn.now.time);
             let clock = replica.shown_clock().clone();
             let (table, complete, voids) = (&replica.table, replica.is_whole(), replica.voids());
             let equal = clock.hash64() == entry.clock_hash;
@@ -147,7 +148,7 @@ impl Shard {
         let Some(job) = self.pull_jobs.get_mut(&id) else { return };
         job.waiting += slots.len();
         job.next = next;
-        if !clock.is_empty() && !broken(Mutation::VanishedUnnamed) {
+        if !broken(Mutation::VanishedUnnamed) {
             self.name_vanished(id, HashRange { from, next }, clock, turn.now.time);
         }
         for slot in slots {
@@ -155,16 +156,22 @@ impl Shard {
         }
     }
 
-    /// Keys of this range that had a leftover beside `clock` are named, whatever has become of them (PROTOCOL R7).
-    fn name_vanished(&mut self, id: u64, range: HashRange, clock: &DotSet, now: Time) {
+    /// Keys of this range that were deleted lately are named, whatever has become of them (PROTOCOL R7). So are those that had a
+    /// leftover when the clock `shown` was shown. A puller names that clock only if there were such keys.
+    fn name_vanished(&mut self, id: u64, range: HashRange, shown: &DotSet, now: Time) {
         let Some(job) = self.pull_jobs.get_mut(&id) else { return };
         let Some(replica) = self.replicas.get_mut(job.partition) else { return };
         let nothing = replica.fill_durable(Object::default());
-        let Some(keys) = replica.shown_clocks.keys_of(clock.hash64(), range, now) else {
+        let named = |key: &Key| (key.clone(), nothing.clone());
+        job.vanished = replica.recent_deletes.keys_of(range).map(named).collect();
+        if shown.is_empty() {
+            return;
+        }
+        let Some(keys) = replica.shown_clocks.keys_of(shown.hash64(), range, now) else {
             job.failed = true;
             return;
         };
-        job.vanished = keys.map(|key| (key.clone(), nothing.clone())).collect();
+        job.vanished.extend(keys.map(named));
     }
 
     /// One object of a job was read, or could not be.

@@ -2,6 +2,7 @@
 
 use super::counting::{Counts, Mark};
 use super::heads::{Head, Heads};
+use super::recent_deletes::RecentDeletes;
 use super::shown_clocks::ShownClocks;
 use crate::base::{Key, Mutation, broken};
 use crate::causal::{Actor, Dot, DotSet, Filled, Intervals, Object};
@@ -23,6 +24,7 @@ pub(super) struct Replica {
     keys: BTreeMap<Key, PendingKey>,
     heads: Heads,
     pub(super) shown_clocks: ShownClocks,
+    pub(super) recent_deletes: RecentDeletes,
     /// Records appended and not yet answered.
     appended: usize,
     damage: Damage,

@@ -524,6 +524,56 @@ pub(super) fn a_key_whose_last_sibling_goes_behind_the_shown_clock_is_listed() {
     assert_listed_away(&mut scene);
 }
 
+/// `c` has missed some writes and is shown `a`'s clock. Then `a` deletes `k`, is listed, and is never heard of again.
+fn assert_a_later_delete_spreads(mut scene: Scene) {
+    let [a, b, c] = scene.primaries();
+    // More dots than a remembers: c lists.
+    for _ in 0..200 {
+        scene.command(a, strictly(delete("busy"), &DotSet::EMPTY));
+        scene.settle_without(&[c]);
+    }
+    scene.down(c, b);
+    scene.wait(5_000_000);
+    scene.isolate(b);
+    scene.lose(a, c);
+    scene.deliver(c, a);
+    let answers = scene.lose(a, c);
+    let shown = scene.report(a).clock;
+    scene.command(a, strictly(delete("k"), &shown));
+    scene.flush(a);
+    scene.isolate(a);
+    answers.into_iter().for_each(|letter| scene.hand_over(letter));
+    scene.talk(c, a);
+    assert_eq!((scene.report(c).clock, scene.report(b).clock), (shown.clone(), shown));
+    assert_eq!(scene.report(b).keys, 1);
+
+    scene.up(c, b);
+    [b, c].into_iter().for_each(|by| scene.down(by, a));
+    for _ in 0..4 {
+        scene.wait(5_000_000);
+        scene.settle_without(&[a]);
+    }
+    assert_eq!(scene.report(b).data_hash, scene.report(c).data_hash);
+    assert_eq!([b, c].map(|at| scene.noticed(at, Notice::DataHashesDiffer)), [0, 0]);
+}
+
+#[test]
+pub(super) fn a_delete_between_clock_and_listing_is_named() {
+    let mut scene = Scene::of(3);
+    let [a, ..] = scene.primaries();
+    written(scene.ask(a, strictly(put("k", "1"), &DotSet::EMPTY)));
+    assert_a_later_delete_spreads(scene);
+}
+
+#[test]
+pub(super) fn a_delete_between_clock_and_listing_is_named_to_who_never_had_the_key() {
+    let mut scene = Scene::of(3);
+    let [a, _, c] = scene.primaries();
+    scene.command(a, strictly(put("k", "1"), &DotSet::EMPTY));
+    scene.settle_without(&[c]);
+    assert_a_later_delete_spreads(scene);
+}
+
 #[test]
 fn what_a_listing_did_not_name_is_read_in_bounded_pieces() {
     let mut scene = Scene::of(3);

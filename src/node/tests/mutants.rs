@@ -53,6 +53,8 @@ fn a_listing_forgotten_before_its_join_is_noticed() {
 fn a_vanished_delete_that_no_listing_names_is_noticed() {
     caught(Mutation::VanishedUnnamed, exchange::a_delete_that_vanishes_behind_the_shown_clock_is_listed);
     caught(Mutation::VanishedUnnamed, exchange::a_key_whose_last_sibling_goes_behind_the_shown_clock_is_listed);
+    caught(Mutation::VanishedUnnamed, exchange::a_delete_between_clock_and_listing_is_named);
+    caught(Mutation::VanishedUnnamed, exchange::a_delete_between_clock_and_listing_is_named_to_who_never_had_the_key);
 }
 
 #[test]
