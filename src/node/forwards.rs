@@ -1,9 +1,9 @@
 //! Commands passed on to a node that can coordinate them.
 
-use super::Notice;
 use super::peers::Work;
 use super::shard::{Origin, Shard, Turn};
 use super::timers::Timer;
+use super::{Notice, View};
 use crate::base::{NodeId, Time};
 use crate::replication::{Claim, Command, Failure, Message, Outcome, Sloppiness};
 use std::time::Duration;
@@ -31,6 +31,19 @@ pub(super) enum Here {
     Able,
     /// It has tried, and could not.
     Unable,
+}
+
+impl Forward {
+    /// Whom to try next. One that has gone down meanwhile would leave the client in doubt.
+    fn next(&mut self, view: &View) -> Option<NodeId> {
+        self.untried.retain(|node| view.is_up(*node));
+        self.untried.pop()
+    }
+
+    /// Is more than half of the client's time left?
+    fn is_early(&self, now: Time) -> bool {
+        now + Duration::from_millis(self.command.options.timeout_ms / 2) < self.deadline
+    }
 }
 
 impl Shard {
@@ -85,12 +98,14 @@ impl Shard {
                 true
             }
             Outcome::Failed(Failure::Overloaded | Failure::DiskFull) => true,
+            // One that has just started reaches nobody yet. One that has waited for the others would send the write to who is silent.
+            Outcome::Failed(Failure::TooFewReplicas { .. }) => forward.is_early(turn.now.time),
             _ => false,
         };
         if !elsewhere {
             return turn.answer(forward.origin, outcome);
         }
-        if let Some(next) = forward.untried.pop() {
+        if let Some(next) = forward.next(&self.view) {
             forward.to = next;
             return self.send_forward(turn, forward);
         }
@@ -109,10 +124,9 @@ impl Shard {
         }
         forward.claim = Claim::Any;
         forward.untried = std::mem::take(&mut forward.filling);
-        if let Some(next) = forward.untried.pop() {
-            forward.to = next;
-            self.send_forward(turn, forward);
-        }
+        let Some(next) = forward.next(&self.view) else { return turn.answer(forward.origin, outcome) };
+        forward.to = next;
+        self.send_forward(turn, forward);
     }
 
     /// The node is down: whether it did the write will not be learned in time. The answer names it.

@@ -1,6 +1,6 @@
 use super::scene::{Scene, Wish, failure, get, put, values, written};
 use crate::node::Input;
-use crate::replication::{Failure, Message, Outcome, Quorum, Sloppiness};
+use crate::replication::{Condition, Failure, Message, Outcome, Quorum, Sloppiness};
 
 #[test]
 fn a_node_that_is_no_primary_passes_a_write_on_and_answers_once() {
@@ -69,6 +69,52 @@ fn nothing_written_lets_the_next_primary_be_tried() {
     scene.settle();
     written(scene.answer(request).unwrap());
     scene.assert_idle();
+}
+
+#[test]
+fn a_primary_that_reaches_too_few_lets_the_next_be_tried() {
+    let mut scene = Scene::of(4);
+    let [a, b, c] = scene.primaries();
+    let [f] = scene.fallbacks();
+    [b, c, f].into_iter().for_each(|node| scene.down(a, node));
+    written(scene.ask(f, put("k", "1")));
+    assert_eq!(values(&scene.ask(f, get("k"))), ["1"]);
+}
+
+#[test]
+fn where_every_primary_reaches_too_few_the_client_is_told_so() {
+    let mut scene = Scene::of(4);
+    let [a, b, c] = scene.primaries();
+    let [f] = scene.fallbacks();
+    [a, b, f].into_iter().for_each(|by| scene.down(by, c));
+    let outcome = scene.ask(f, put("k", "1").with(|o| (o.w, o.sloppiness) = (Quorum::All, Sloppiness::Strict)));
+    assert_eq!(failure(Some(outcome)), Failure::TooFewReplicas { required: 3, reachable: 2 });
+    scene.assert_idle();
+}
+
+#[test]
+fn a_primary_that_has_gone_down_meanwhile_is_not_tried() {
+    let mut scene = Scene::of(4);
+    let [a, b, c] = scene.primaries();
+    let [f] = scene.fallbacks();
+    let request = scene.command(f, put("k", "1").with(|o| o.sloppiness = Sloppiness::Strict));
+    [(a, b), (a, c), (f, b), (f, c)].into_iter().for_each(|(by, node)| scene.down(by, node));
+    scene.settle_without(&[b, c]);
+    assert_eq!(failure(scene.answer(request)), Failure::TooFewReplicas { required: 2, reachable: 1 });
+}
+
+#[test]
+fn primaries_that_the_first_has_waited_for_in_vain_are_not_tried() {
+    let mut scene = Scene::of(4);
+    let [_, b, c] = scene.primaries();
+    let [f] = scene.fallbacks();
+    let request = scene.command(f, put("k", "1").only_if(Condition::Absent));
+    for _ in 0..2 {
+        scene.settle_without(&[b, c]);
+        scene.wait(500);
+    }
+    scene.settle_without(&[b, c]);
+    assert_eq!(failure(scene.answer(request)), Failure::TooFewReplicas { required: 2, reachable: 1 });
 }
 
 #[test]
