@@ -4,6 +4,7 @@ use super::limits::{
     CONNECTION_WINDOW_BYTES, DETECTOR_IDLE_TIMEOUT, HANDSHAKE_TIMEOUT, IDLE_TIMEOUT, INITIAL_ROUND_TRIP, KEEP_ALIVE,
     MAX_ADDRESSES_PER_DIAL, MAX_UDP_PAYLOAD_BYTES, SOCKET_BUFFER_BYTES, STREAM_WINDOW_BYTES,
 };
+use super::trickle::TrickleConfig;
 use crate::runtime::certificates::{CertificateError, TlsFiles};
 use quinn::crypto::{CryptoError, HmacKey};
 use quinn::{
@@ -216,7 +217,7 @@ fn quic_settings(purpose: Purpose) -> TransportConfig {
     if purpose == Purpose::Data {
         let mut discovery = MtuDiscoveryConfig::default();
         discovery.upper_bound(MAX_UDP_PAYLOAD_BYTES);
-        settings.mtu_discovery_config(Some(discovery));
+        settings.mtu_discovery_config(Some(discovery)).congestion_controller_factory(Arc::new(TrickleConfig));
     }
     settings
 }

@@ -78,6 +78,12 @@ pub const DETECTOR_IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 /// An idle connection speaks this often, so that it stays and so that a dead peer is noticed.
 pub const KEEP_ALIVE: Duration = Duration::from_secs(1);
 
+/// Nothing acknowledged for so long is no congestion that a window could cure: it is longer than a round trip around the world.
+pub const TRICKLE_AFTER: Duration = Duration::from_millis(300);
+
+/// From then on one more datagram may go so often: 30 kB a second on Ethernet, until the idle time-out.
+pub const TRICKLE_INTERVAL: Duration = Duration::from_millis(50);
+
 /// First guess of a round trip (QUIC's is 333 ms): a lost first packet is repeated after three of these.
 pub const INITIAL_ROUND_TRIP: Duration = Duration::from_millis(100);
 

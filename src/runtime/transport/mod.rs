@@ -22,6 +22,7 @@ mod queue;
 mod reader;
 mod received;
 mod refusal;
+mod trickle;
 
 pub use counters::TransportCounters;
 pub use endpoint::TransportError;
