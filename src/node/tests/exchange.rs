@@ -472,16 +472,9 @@ fn strictly(command: Command, seen: &DotSet) -> Command {
     command.having_seen(seen).with(|options| options.sloppiness = Sloppiness::Strict)
 }
 
-/// `a` deletes a version of `k` that it has not got yet, `c` misses the delete, and is shown `a`'s clock. The version's letters to `a`.
-fn shown_beside_a_leftover(scene: &mut Scene) -> Vec<Letter> {
+/// `c` falls so far behind that it will list, and asks `a` for its clock. The answer is on its way.
+fn ask_for_the_clock(scene: &mut Scene) {
     let [a, b, c] = scene.primaries();
-    let request = scene.command(b, strictly(put("k", "1"), &DotSet::EMPTY));
-    scene.flush(b);
-    let late = scene.lose(b, a);
-    scene.settle_without(&[a]);
-    let seen = written(scene.answer(request).unwrap()).context;
-    scene.command(a, strictly(delete("k"), &seen));
-    scene.settle_without(&[c]);
     // More dots than a remembers: c lists.
     for _ in 0..200 {
         scene.command(a, strictly(delete("busy"), &DotSet::EMPTY));
@@ -492,6 +485,19 @@ fn shown_beside_a_leftover(scene: &mut Scene) -> Vec<Letter> {
     scene.isolate(b);
     scene.lose(a, c);
     scene.deliver(c, a);
+}
+
+/// `a` deletes a version of `k` that it has not got yet, `c` misses the delete, and is shown `a`'s clock. The version's letters to `a`.
+fn shown_beside_a_leftover(scene: &mut Scene) -> Vec<Letter> {
+    let [a, b, c] = scene.primaries();
+    let request = scene.command(b, strictly(put("k", "1"), &DotSet::EMPTY));
+    scene.flush(b);
+    let late = scene.lose(b, a);
+    scene.settle_without(&[a]);
+    let seen = written(scene.answer(request).unwrap()).context;
+    scene.command(a, strictly(delete("k"), &seen));
+    scene.settle_without(&[c]);
+    ask_for_the_clock(scene);
     assert_eq!(scene.report(a).leftovers, 1);
     late
 }
@@ -527,16 +533,7 @@ pub(super) fn a_key_whose_last_sibling_goes_behind_the_shown_clock_is_listed() {
 /// `c` has missed some writes and is shown `a`'s clock. Then `a` deletes `k`, is listed, and is never heard of again.
 fn assert_a_later_delete_spreads(mut scene: Scene) {
     let [a, b, c] = scene.primaries();
-    // More dots than a remembers: c lists.
-    for _ in 0..200 {
-        scene.command(a, strictly(delete("busy"), &DotSet::EMPTY));
-        scene.settle_without(&[c]);
-    }
-    scene.down(c, b);
-    scene.wait(5_000_000);
-    scene.isolate(b);
-    scene.lose(a, c);
-    scene.deliver(c, a);
+    ask_for_the_clock(&mut scene);
     let answers = scene.lose(a, c);
     let shown = scene.report(a).clock;
     scene.command(a, strictly(delete("k"), &shown));
