@@ -58,11 +58,12 @@ impl Compactor {
         while self.upkeep.wait(REST).is_ok() {
             loop {
                 match self.compact() {
-                    Ok(true) => {}
+                    Ok(true) => self.pace.compacted(),
                     Ok(false) => break,
                     Err(Ended) => return,
                 }
             }
+            self.pace.rested();
         }
     }
 
