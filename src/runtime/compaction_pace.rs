@@ -4,14 +4,10 @@ use crate::node::Space;
 use crate::replication::Clients;
 use std::time::{Duration, Instant};
 
-/// Bytes copied for each that is written, while clients are served and compaction keeps up. Only if it falls behind does it
-/// hurry, step by step: about one segment more is written meanwhile, several if records are small.
-const LEAST_COPIED_PER_WRITTEN: u64 = 1;
-
-/// The same while it is behind. Each record is copied about 2.3 times
+/// Bytes copied for each that is written, while clients are served. Each record is copied about 2.3 times
 /// (docs/decisions/0024): with this compaction gains on what makes garbage. Records below 256 bytes count for more
 /// than that, since each is looked at: there more garbage stays.
-const MOST_COPIED_PER_WRITTEN: u64 = 4;
+const COPIED_PER_WRITTEN: u64 = 4;
 
 /// The part of the highest rate that is taken in any case, so that garbage of the past goes, too.
 const LEAST_SHARE: u64 = 8;
@@ -27,14 +23,12 @@ pub(super) struct CompactionPace {
     asked: (Instant, u64),
     /// For each second since the time before that.
     written_per_second: u64,
-    /// Rises with each compaction, falls with each rest.
-    copied_per_written: u64,
 }
 
 impl CompactionPace {
     /// At most so many bytes a second; nothing is written yet.
     pub(super) fn new(most: u64, now: Instant) -> Self {
-        Self { most, asked: (now, 0), written_per_second: 0, copied_per_written: LEAST_COPIED_PER_WRITTEN }
+        Self { most, asked: (now, 0), written_per_second: 0 }
     }
 
     /// Is it time to ask the log again?
@@ -50,19 +44,9 @@ impl CompactionPace {
         self.asked = (now, written);
     }
 
-    /// A compaction is done. If another follows at once, compaction is behind.
-    pub(super) fn compacted(&mut self) {
-        self.copied_per_written = (self.copied_per_written + 1).min(MOST_COPIED_PER_WRITTEN);
-    }
-
-    /// There is nothing more to do, or it was given up. After a single compaction the pace is as it was before it.
-    pub(super) fn rested(&mut self) {
-        self.copied_per_written = (self.copied_per_written - 1).max(LEAST_COPIED_PER_WRITTEN);
-    }
-
     /// How long to wait behind a step that cost so many bytes. Where space is short, puts wait for it.
     pub(super) fn pause(&self, spent: u64, clients: Clients, space: Space) -> Duration {
-        let needed = self.written_per_second.saturating_mul(self.copied_per_written);
+        let needed = self.written_per_second.saturating_mul(COPIED_PER_WRITTEN);
         let rate = match (clients, space) {
             (Clients::Absent, _) | (_, Space::Reserve) => self.most,
             (Clients::Served, Space::Plenty) => needed.clamp(self.most / LEAST_SHARE, self.most),
@@ -75,8 +59,8 @@ impl CompactionPace {
 mod tests {
     use super::*;
 
-    /// After ten seconds in which so many megabytes were written.
-    fn pace_after(written: u64) -> CompactionPace {
+    /// Megabytes a second after ten seconds in which so many were written.
+    fn rate_after(written: u64, clients: Clients, space: Space) -> u64 {
         let begun = Instant::now();
         let mut pace = CompactionPace::new(32_000_000, begun);
         assert!(!pace.is_due(begun));
@@ -84,39 +68,18 @@ mod tests {
         assert!(pace.is_due(now));
         pace.written(now, written * 1_000_000);
         assert!(!pace.is_due(now));
-        pace
-    }
-
-    /// Megabytes a second.
-    fn rate(pace: &CompactionPace, clients: Clients, space: Space) -> u64 {
         (1.0 / pace.pause(1_000_000, clients, space).as_secs_f64()).round() as u64
     }
 
     #[test]
     fn beside_clients_it_follows_what_is_written() {
-        let behind = |written| {
-            let mut pace = pace_after(written);
-            (0..10).for_each(|_| pace.compacted());
-            rate(&pace, Clients::Served, Space::Plenty)
-        };
-        assert_eq!([0, 5, 30, 300].map(behind), [4, 4, 12, 32]);
-    }
-
-    #[test]
-    fn it_hurries_with_each_compaction_and_slows_with_each_rest() {
-        let mut pace = pace_after(50);
-        assert_eq!(rate(&pace, Clients::Served, Space::Plenty), 5);
-        let mut after = |event: fn(&mut CompactionPace)| {
-            event(&mut pace);
-            rate(&pace, Clients::Served, Space::Plenty)
-        };
-        assert_eq!([(); 4].map(|()| after(CompactionPace::compacted)), [10, 15, 20, 20]);
-        assert_eq!([(); 4].map(|()| after(CompactionPace::rested)), [15, 10, 5, 5]);
+        let rate = |written| rate_after(written, Clients::Served, Space::Plenty);
+        assert_eq!([0, 5, 30, 300].map(rate), [4, 4, 12, 32]);
     }
 
     #[test]
     fn it_goes_at_full_speed_where_nobody_is_served_or_puts_wait_for_space() {
-        assert_eq!(rate(&pace_after(30), Clients::Absent, Space::Plenty), 32);
-        assert_eq!(rate(&pace_after(0), Clients::Served, Space::Reserve), 32);
+        assert_eq!(rate_after(30, Clients::Absent, Space::Plenty), 32);
+        assert_eq!(rate_after(0, Clients::Served, Space::Reserve), 32);
     }
 }

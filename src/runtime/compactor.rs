@@ -58,12 +58,11 @@ impl Compactor {
         while self.upkeep.wait(REST).is_ok() {
             loop {
                 match self.compact() {
-                    Ok(true) => self.pace.compacted(),
+                    Ok(true) => {}
                     Ok(false) => break,
                     Err(Ended) => return,
                 }
             }
-            self.pace.rested();
         }
     }
 
