@@ -8,7 +8,7 @@ use dunlin::causal::{Actor, Content, Dot, DotSet, Filled, Version};
 use dunlin::replication::{ClockEntry, Message};
 use dunlin::runtime::certificates::{Authority, Issued, TlsFiles, cluster_name, node_name};
 use dunlin::runtime::detector::{DetectorEndpoint, Heard};
-use dunlin::runtime::transport::limits::{IDLE_TIMEOUT, max_frame_bytes};
+use dunlin::runtime::transport::limits::{IDLE_TIMEOUT, KEEP_ALIVE, max_frame_bytes};
 use dunlin::runtime::transport::{
     Preamble, Received, StreamKind, Transport, TransportConfig, TransportCounters, TransportError,
 };
@@ -436,6 +436,29 @@ async fn a_peer_that_was_killed_resets_its_earlier_connections() {
     assert!(resets == 1 || death.elapsed() >= IDLE_TIMEOUT, "what is noticed sooner is noticed by the reset");
     a.transport.send(&[B], &small(2));
     while b.numbers(A, 1).await != [2] {}
+}
+
+#[tokio::test]
+async fn who_has_stood_still_writes_nothing_to_a_connection_that_its_peer_has_given_up() {
+    let site = Site::new();
+    let a = site.start(A).await;
+    let awake = site.config(B, loopback());
+    let (tell_address, address) = tokio::sync::oneshot::channel();
+    let first_heard = tokio::task::spawn_blocking(move || {
+        tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
+            let mut b = started(awake).unwrap();
+            tell_address.send(b.address()).unwrap();
+            b.numbers(A, 1).await[0]
+        })
+    });
+    a.transport.set_address(B, address.await.unwrap());
+    a.connected(B).await;
+    // All of A runs on this thread.
+    std::thread::sleep(IDLE_TIMEOUT + 2 * KEEP_ALIVE);
+    a.transport.send(&[B], &small(1));
+    a.counts(|counters| counters.connected >= 2).await;
+    a.transport.send(&[B], &small(2));
+    assert_eq!(first_heard.await.unwrap(), 1);
 }
 
 #[tokio::test]

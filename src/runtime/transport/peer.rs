@@ -6,14 +6,17 @@ use super::endpoint::{DialError, dial};
 use super::frame::{FrameError, PREAMBLE_BYTES, Preamble, StreamKind};
 use super::limits::{
     BULK_FROM_BYTES, BULK_QUEUE_BYTES, FIRST_BACK_OFF, FOREGROUND_QUEUE_BYTES, GOOD_CONNECTION, HANDSHAKE_TIMEOUT,
-    LAST_BACK_OFF, STALE_DIAL, WRITE_BYTES,
+    IDLE_TIMEOUT, KEEP_ALIVE, LAST_BACK_OFF, STALE_DIAL, WRITE_BYTES,
 };
 use super::queue::{Pushed, Queue};
 use crate::base::NodeId;
 use bytes::{Bytes, BytesMut};
 use quinn::{ClientConfig, Connection, ConnectionError, Endpoint, SendStream, WriteError};
 use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::task::Poll;
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
@@ -176,11 +179,18 @@ impl Peer {
             links.insert(self.node, epoch);
         });
         tracing::info!(peer = %self.node, address = %connection.remote_address(), "connected");
+        let in_use = async {
+            tokio::select! {
+                _ = dialler.write(connection, &self.foreground, Urgency::Foreground) => {}
+                _ = dialler.write(connection, &self.bulk, Urgency::Bulk) => {}
+                _ = changes.changed() => changes.mark_changed(),
+                _ = connection.closed() => {}
+            }
+        };
         tokio::select! {
-            _ = dialler.write(connection, &self.foreground, Urgency::Foreground) => {}
-            _ = dialler.write(connection, &self.bulk, Urgency::Bulk) => {}
-            _ = changes.changed() => changes.mark_changed(),
-            _ = connection.closed() => {}
+            biased;
+            () = stood_still() => self.nudge.notify_one(),
+            () = in_use => {}
         }
         let reason = connection.close_reason();
         if reason == Some(ConnectionError::Reset) {
@@ -234,6 +244,21 @@ impl BackOff {
         let full = self.0;
         self.0 = (full * 2).min(LAST_BACK_OFF);
         full.mul_f64(rand::random_range(0.5..=1.0))
+    }
+}
+
+/// Returns when this thread has not run for so long that peers have given its connections up. QUIC would go on writing to them,
+/// for what came before the standstill is read after it, as if it were new.
+async fn stood_still() {
+    loop {
+        let awake = Instant::now();
+        let is_late = || awake.elapsed() >= IDLE_TIMEOUT;
+        let mut tick = pin!(tokio::time::sleep(KEEP_ALIVE));
+        // A frame may wake the task before the timer does.
+        poll_fn(|context| if is_late() { Poll::Ready(()) } else { tick.as_mut().poll(context) }).await;
+        if is_late() {
+            return;
+        }
     }
 }
 
