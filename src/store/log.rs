@@ -221,8 +221,11 @@ impl<D: Disk> Log<D> {
         if self.phase == Phase::Serving
             && let Err(refused) = self.count_segment(segment)
         {
-            next.unname(&*self.disk).map_err(|error| self.poison(error))?;
-            self.ahead = Some(next);
+            // After any other failure the manifest that counts it may be there.
+            if matches!(refused, AppendError::Full) {
+                next.unname(&*self.disk).map_err(|error| self.poison(error))?;
+                self.ahead = Some(next);
+            }
             return Err(refused);
         }
         self.reader.admit(segment, generation, Some(file.clone()));

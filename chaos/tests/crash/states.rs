@@ -34,6 +34,13 @@ pub(crate) fn no_crash_state_loses_or_resurrects_anything() {
     }
 }
 
+/// A failed sync of the manifest that counts a new segment; the segment lost its name, and every opening took that for damage.
+#[test]
+fn a_segment_keeps_its_name_if_the_manifest_may_count_it() {
+    let (_, broken) = enumerate(3455, 200);
+    assert!(broken.is_none(), "{broken:?}");
+}
+
 #[test]
 fn the_same_seed_gives_the_same_states() {
     assert_eq!(enumerate(3, 500).0, enumerate(3, 500).0);
