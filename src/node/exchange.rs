@@ -416,7 +416,11 @@ impl Shard {
         // Where clocks are equal and data differ, some clock claims more than its data show: then "I hold
         // nothing of it" is no proof that a key was deleted, and must not delete it here (PROTOCOL R20).
         let listed = (session.need != Need::Data).then_some(range);
-        self.take_batch(turn, id, batch.objects, listed);
+        // A recent delete that is named with nothing but that clock says no more than silence.
+        let says_more = |state: &Filled| !state.versions.is_empty() || !state.context.is_subset(&session.clock);
+        let mut objects = batch.objects;
+        objects.retain(|object| listed.is_some() || says_more(&object.state));
+        self.take_batch(turn, id, objects, listed);
     }
 
     /// Applies the objects of a batch; then, of a listing, whatever it says by not naming it.

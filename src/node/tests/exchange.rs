@@ -572,6 +572,30 @@ pub(super) fn a_delete_between_clock_and_listing_is_named_to_who_never_had_the_k
 }
 
 #[test]
+fn an_earlier_delete_that_is_named_takes_nothing_where_equal_clocks_hide_different_data() {
+    let mut scene = Scene::of(3);
+    let [a, b, c] = scene.primaries();
+    let first = written(scene.ask(a, strictly(put("k", "1"), &DotSet::EMPTY))).context;
+    written(scene.ask(a, strictly(delete("k"), &first)));
+    scene.command(b, strictly(put("k", "2"), &DotSet::EMPTY));
+    scene.flush(b);
+    // The fault that R20 is there for: a gets the dot without its version.
+    for mut letter in scene.lose(b, a) {
+        let Message::Replicate { state, .. } = &mut letter.message else { continue };
+        state.versions.clear();
+        scene.hand_over(letter);
+    }
+    scene.settle();
+    // A new process compares at once, so while a still remembers the delete.
+    scene.down(b, c);
+    scene.restart(b);
+    scene.wait(1);
+    scene.settle();
+    assert!(scene.noticed(b, Notice::DataHashesDiffer) > 0);
+    assert_eq!([a, b, c].map(|at| scene.report(at).keys), [0, 1, 1]);
+}
+
+#[test]
 fn what_a_listing_did_not_name_is_read_in_bounded_pieces() {
     let mut scene = Scene::of(3);
     let [a, b, c] = scene.primaries();
