@@ -59,7 +59,6 @@ const ONCE_BROKEN_WHOLE: &[(u64, &str)] = &[
     (9011034, "the judge: a chain of plain puts through one that no client was shown"),
     (11017147, "a listing that was silent about a key deleted after its clock was shown (R7)"),
     (11021595, "as 11017147"),
-    (12097625, "the judge: a layout that was on one disk alone, and all three disks lost within seven seconds"),
 ];
 
 #[test]

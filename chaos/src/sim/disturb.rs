@@ -202,7 +202,6 @@ impl World {
         } else {
             self.empty_disk(node);
         }
-        self.forget_lost_layouts();
         let delay = self.long_tailed(10, 10_000);
         self.after(delay, Happening::Restart { node });
         true

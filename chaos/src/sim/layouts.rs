@@ -21,17 +21,6 @@ impl World {
         LayoutKeeper::new(me, LayoutTimings::default(), state, self.layout_random.fork())
     }
 
-    /// Where every node has lost its disk before any had recalled its votes, a version that no disk has is gone, as when a whole
-    /// cluster goes back. While one node remembers, nothing is excused.
-    pub(super) fn forget_lost_layouts(&mut self) {
-        let disks = || self.stations.iter().map(|station| &station.layouts);
-        if let Some(newest) = disks().map(|disk| disk.newest().version).max()
-            && disks().all(LayoutState::has_forgotten)
-        {
-            self.known_layouts.forget_after(newest);
-        }
-    }
-
     /// One operator's change, then the next some time later.
     pub(super) fn change_layout(&mut self) {
         let Some(mean) = self.swarm.layout_changes.filter(|_| self.phase == Phase::Storm) else { return };

@@ -37,11 +37,6 @@ impl KnownLayouts {
         let known = *self.0.entry(version).or_insert(hash);
         (known != hash).then(|| broken(node, &format!("has another layout {version} than was there before")))
     }
-
-    /// No node can know of the versions after this one: their numbers are free again.
-    pub fn forget_after(&mut self, version: u64) {
-        self.0.retain(|known, _| *known <= version);
-    }
 }
 
 /// One version alone, the newest, is live everywhere, and nobody has what is not its own.
@@ -75,16 +70,6 @@ mod tests {
         let mut known = KnownLayouts::default();
         assert_eq!([known.check(0, 1, 7), known.check(1, 2, 8), known.check(2, 1, 7)], [None, None, None]);
         assert!(known.check(2, 2, 9).is_some());
-    }
-
-    #[test]
-    fn only_a_number_that_was_forgotten_may_be_taken_again() {
-        let mut known = KnownLayouts::default();
-        assert_eq!([known.check(0, 1, 7), known.check(0, 2, 8)], [None, None]);
-        known.forget_after(1);
-        assert!(known.check(1, 1, 9).is_some());
-        assert_eq!(known.check(1, 2, 9), None);
-        assert!(known.check(2, 2, 8).is_some(), "the forgotten one has come back");
     }
 
     #[test]
