@@ -129,7 +129,7 @@ impl Identity {
         Ok(Self::decode(&disk.read_at(&file, 0, MAX_IDENTITY_BYTES)?))
     }
 
-    /// Replaces the file durably: the old or the new one is there at any instant.
+    /// Replaces the file durably: the old or the new one is there at any instant. After `Full` it is the old one.
     pub(super) fn replace<D: Disk>(&self, disk: &D) -> Result<(), DiskError> {
         match disk.remove(&new_identity_name()) {
             Err(error) if error.kind != DiskErrorKind::NotFound => return Err(error),
@@ -139,7 +139,8 @@ impl Identity {
         disk.write_at(&file, 0, &self.encode())?;
         disk.sync(&file)?;
         disk.rename(&new_identity_name(), &identity_name())?;
-        sync_names(disk)
+        // Some file systems lack space only now. Either file may be found at the next opening.
+        sync_names(disk).map_err(|error| DiskError { kind: DiskErrorKind::Failed, ..error })
     }
 
     fn encode(&self) -> Vec<u8> {
@@ -178,6 +179,7 @@ pub(super) fn put_marker<D: Disk>(disk: &D, name: &FileName) -> Result<(), DiskE
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::store::memory::MemoryDisk;
     use crate::store::sealed::{CheckpointStamp, KeyFileStamp, SealedSegment};
 
     fn identity() -> Identity {
@@ -207,6 +209,14 @@ mod tests {
                 checkpoint: Some(CheckpointStamp { sequence: Sequence(60), checksum: 9 }),
             },
         }
+    }
+
+    #[test]
+    fn no_space_behind_the_renaming_is_not_told_as_if_nothing_had_changed() {
+        let disk = MemoryDisk::default();
+        disk.lack_space_for_names();
+        assert_eq!(identity().replace(&disk).map_err(|error| error.kind), Err(DiskErrorKind::Failed));
+        assert!(disk.contents().contains_key(&identity_name()));
     }
 
     #[test]

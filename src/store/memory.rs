@@ -1,8 +1,8 @@
-//! A disk that never fails, for tests of this floor alone. The chaos crate has the one that does.
+//! A disk that fails in one way at most, for tests of this floor alone. The chaos crate has the one that fails in all.
 
 use super::{Disk, DiskError, DiskErrorKind, FileName};
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 type Bytes = Arc<Mutex<Vec<u8>>>;
@@ -13,12 +13,18 @@ pub(crate) struct MemoryDisk {
     interruption: Mutex<Option<Interruption>>,
     files: Mutex<BTreeMap<FileName, Bytes>>,
     bytes_read: AtomicU64,
+    lacks_space_for_names: AtomicBool,
 }
 
 /// What another process does the moment a file of this name is opened.
 type Interruption = (FileName, Box<dyn FnOnce() + Send>);
 
 impl MemoryDisk {
+    /// From now on a sync of the directory finds no space.
+    pub(super) fn lack_space_for_names(&self) {
+        self.lacks_space_for_names.store(true, Ordering::Relaxed);
+    }
+
     /// Once, before the next opening of this file, `happens`.
     pub(super) fn interrupt(&self, name: FileName, happens: impl FnOnce() + Send + 'static) {
         *self.interruption.lock().unwrap_or_else(PoisonError::into_inner) = Some((name, Box::new(happens)));
@@ -119,6 +125,10 @@ impl Disk for MemoryDisk {
     }
 
     fn sync_dir(&self) -> Result<(), DiskError> {
+        if self.lacks_space_for_names.load(Ordering::Relaxed) {
+            let (file, detail) = (".".into(), "no space".into());
+            return Err(DiskError { kind: DiskErrorKind::Full, operation: "sync", file, detail });
+        }
         Ok(())
     }
 
