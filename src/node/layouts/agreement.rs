@@ -59,6 +59,9 @@ impl LayoutKeeper {
     /// Gives up, begins the next attempt, or lets one that got no majority go.
     pub(super) fn run_proposal(&mut self, turn: &mut Turn<'_>) {
         if turn.now >= self.resolve_at && self.proposal.is_none() {
+            if self.can_recall() {
+                self.recall_after = (self.recall_after * 2).min(self.timings.resolve_after);
+            }
             let version = self.state.newest().version + 1;
             self.proposal = Some(Proposal::new(version, None, turn.now, turn.now + self.timings.apply_timeout));
         }
@@ -295,15 +298,15 @@ impl LayoutKeeper {
         self.held.push(Held::Effect(LayoutEffect::Send { to: vec![to], message }));
     }
 
-    /// Keeps the time that something accepted has been without an outcome.
+    /// Keeps the time that something accepted has been without an outcome, or that votes have been forgotten.
     pub(super) fn watch_accepted(&mut self, now: Time) {
-        let to_recall = self.state.forgotten.is_some() && self.is_voter(self.me);
-        let waits = (self.state.acceptor.accepted.is_some() || to_recall) && self.proposal.is_none();
+        let waits = (self.state.acceptor.accepted.is_some() || !self.remembers()) && self.proposal.is_none();
+        let least = if self.can_recall() { self.recall_after } else { self.timings.resolve_after };
         if !waits {
             self.resolve_at = Time::NEVER;
-        } else if self.resolve_at == Time::NEVER {
+        } else if self.resolve_at > now + least * 2 {
             // Not all at once: those who have accepted the same would only disturb one another.
-            let micros = u64::try_from(self.timings.resolve_after.as_micros()).unwrap_or(u64::MAX);
+            let micros = u64::try_from(least.as_micros()).unwrap_or(u64::MAX);
             let pause = self.random.between(micros, micros.saturating_mul(2));
             self.resolve_at = now + Duration::from_micros(pause);
         }

@@ -3,6 +3,7 @@
 use super::effect::LayoutNotice;
 use super::keeper::{LayoutKeeper, Turn};
 use super::live::MAX_LIVE_LAYOUTS;
+use super::recall::FIRST_RECALL_AFTER;
 use super::removal::Standing;
 use super::state::{LAST_ORDER_TIME, LayoutState, follows};
 use crate::base::{NodeId, Time};
@@ -43,6 +44,10 @@ impl LayoutKeeper {
     pub(super) fn meet(&mut self, mut peers: BTreeSet<NodeId>, turn: &mut Turn<'_>) {
         peers.remove(&self.me);
         let new: Vec<NodeId> = peers.difference(&self.peers).copied().collect();
+        if new.iter().any(|node| self.is_voter(*node)) {
+            // It may be the one whose answer was lacking.
+            self.recall_after = FIRST_RECALL_AFTER;
+        }
         self.corrected.retain(|node, _| peers.contains(node));
         self.peers = peers;
         let some = self.some_of(new);

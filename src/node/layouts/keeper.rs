@@ -6,12 +6,14 @@ use super::effect::{LayoutEffect, LayoutNotice};
 use super::input::{LayoutInput, LayoutTimings};
 use super::live::LiveLayouts;
 use super::proposal::Proposal;
+use super::recall::FIRST_RECALL_AFTER;
 use super::state::LayoutState;
 use super::trackers::Learnt;
 use crate::base::{NodeId, Now, Random, Time, WallTime};
 use crate::replication::{Ballot, LayoutMessage, LayoutTracker};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Most published values remembered, for reports about them that come late. More are never outstanding: each change of
 /// version, of reading and of settled is one, and no version is adopted while another is given up.
@@ -49,6 +51,8 @@ pub struct LayoutKeeper {
     pub(super) proposal: Option<Proposal>,
     /// When to propose what was accepted here and has had no outcome.
     pub(super) resolve_at: Time,
+    /// The least pause before the next attempt to recall forgotten votes.
+    pub(super) recall_after: Duration,
     pub(super) next_digest: Option<Time>,
     /// When peers that are up were last answered with what their news lacked.
     pub(super) corrected: BTreeMap<NodeId, Time>,
@@ -124,6 +128,7 @@ impl LayoutKeeper {
             peers: BTreeSet::new(),
             proposal: None,
             resolve_at: Time::NEVER,
+            recall_after: FIRST_RECALL_AFTER,
             next_digest: None,
             corrected: BTreeMap::new(),
             remembered: None,

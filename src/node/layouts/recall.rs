@@ -12,11 +12,21 @@ use super::proposal::Phase;
 use super::state::Bearings;
 use crate::base::NodeId;
 use crate::replication::{Ballot, Hearing};
+use std::time::Duration;
+
+/// Until a node first asks, at least. It is short because the node fills meanwhile, and who sees it complete may take the next
+/// disk away, with the last word of a layout on it. Doubled with each attempt, for those whom it needs may be away for days.
+pub(super) const FIRST_RECALL_AFTER: Duration = Duration::from_millis(20);
 
 impl LayoutKeeper {
     /// Does it know all that it has ever said as a voter, if it is one?
     pub(super) fn remembers(&self) -> bool {
         self.state.forgotten.is_none() || !self.is_voter(self.me)
+    }
+
+    /// Has it forgotten, and lacks nothing but the answers of the others?
+    pub(super) fn can_recall(&self) -> bool {
+        !self.remembers() && self.is_up_to_date()
     }
 
     /// Does its own vote count in its proposal? Also if nobody is left who remembers more than it has heard.
@@ -49,7 +59,7 @@ impl LayoutKeeper {
         let has_heard_enough =
             others.iter().filter(remembering).count() >= half || others.iter().all(|n| has_answered(&n));
         let (ballot, told) = (*ballot, proposal.accepted().cloned());
-        if self.remembers() || !self.is_up_to_date() || !has_heard_enough {
+        if !self.can_recall() || !has_heard_enough {
             return;
         }
         let own = self.state.acceptor.accepted.take();

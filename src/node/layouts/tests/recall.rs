@@ -70,6 +70,25 @@ fn without_bearings_it_asks_until_a_member_has_told_it() {
     assert_eq!(scene.keeper.digest(), news.digest);
 }
 
+/// Does it begin an attempt within the next 50 ms?
+fn asks_soon(scene: &mut Scene) -> bool {
+    scene.now = scene.now + Duration::from_millis(50);
+    let persists = scene.feed(LayoutInput::Tick).iter().any(|effect| matches!(effect, LayoutEffect::Persist(_)));
+    persists && begun(&scene.feed(LayoutInput::Persisted)).proposer == NodeId(2)
+}
+
+/// Seed 12097625.
+#[test]
+fn it_asks_once_it_has_its_bearings_then_ever_more_seldom_until_a_voter_comes_up() {
+    let mut scene = told(&first(&[1, 2, 3]));
+    scene.feed(LayoutInput::Peers([NodeId(1)].into()));
+    assert!(asks_soon(&mut scene));
+    let in_a_minute = (0..1200).filter(|_| asks_soon(&mut scene)).count();
+    assert!((8..=12).contains(&in_a_minute), "{in_a_minute}");
+    scene.feed(LayoutInput::Peers([NodeId(1), NodeId(3)].into()));
+    assert!((0..12).any(|_| asks_soon(&mut scene)), "at the latest when an attempt under way has timed out");
+}
+
 #[test]
 fn it_neither_promises_nor_accepts_before_it_has_asked() {
     let one = first(&[1, 2, 3]);
