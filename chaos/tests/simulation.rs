@@ -59,6 +59,8 @@ const ONCE_BROKEN_WHOLE: &[(u64, &str)] = &[
     (9011034, "the judge: a chain of plain puts through one that no client was shown"),
     (11017147, "a listing that was silent about a key deleted after its clock was shown (R7)"),
     (11021595, "as 11017147"),
+    (12097625, "three disks lost within seven seconds, before any node had asked for its votes"),
+    (13017200, "acknowledgements that did not count, since an older actor of their nodes was named as filled (R5)"),
 ];
 
 #[test]

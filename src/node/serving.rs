@@ -117,6 +117,8 @@ impl Shard {
     pub(super) fn replicated(&mut self, turn: &mut Turn<'_>, from: NodeId, request: u64, reply: StoreReply) {
         if self.writes.contains_key(&request) {
             self.write_replicated(turn, from, request, reply);
+        } else if self.rechecks.contains_key(&request) {
+            self.rechecked(turn, from, request, reply);
         } else {
             if matches!(reply, StoreReply::Durable { .. }) {
                 self.handed_on(from, request);

@@ -18,7 +18,7 @@ use super::replica::Replica;
 use super::replicas::Replicas;
 use super::seals::Seals;
 use super::timers::{Timer, Timers};
-use super::writes::Write;
+use super::writes::{Recheck, Write};
 use super::{Effect, Input, Notice, Presence, Space, StoreAnswer, Timings, View};
 use crate::base::limits::{MAX_OPEN_COMMANDS, MAX_TIMEOUT_MS};
 use crate::base::{HybridTime, Key, Mutation, NodeId, Nodes, Now, Random, Time, broken};
@@ -49,6 +49,8 @@ pub(super) struct Shard {
     pub(super) updating: BTreeMap<Key, Vec<UpdateStep>>,
     /// Apart: a map moves its values whenever one comes or goes.
     pub(super) writes: BTreeMap<u64, Box<Write>>,
+    /// By their own request numbers. They end with their write, which has one for each actor that it is told of at most.
+    pub(super) rechecks: BTreeMap<u64, Recheck>,
     pub(super) reads: BTreeMap<u64, Box<Read>>,
     pub(super) forwards: BTreeMap<u64, Forward>,
     pub(super) accounts: Accounts,
@@ -183,6 +185,7 @@ impl Shard {
             timers,
             random,
             refilled: BTreeMap::new(),
+            rechecks: BTreeMap::new(),
             space: Space::default(),
             minting: Minting::Allowed,
             change: Change::default(),
@@ -386,8 +389,7 @@ impl Shard {
     }
 
     /// Nodes whose earlier disk is lost, with their new actor, as acknowledgements name them. No write lives
-    /// longer than a client waits: after that nobody counts the lost disk any more, and the node may have
-    /// gone on under yet another actor, which actors' numbers cannot tell.
+    /// longer than a client waits: after that nobody counts the lost disk any more.
     pub(super) fn refilled(&mut self, now: Time) -> Vec<(NodeId, Actor)> {
         self.refilled.retain(|_, (_, served)| now.since(*served) <= Duration::from_millis(MAX_TIMEOUT_MS));
         self.refilled.iter().map(|(node, (actor, _))| (*node, *actor)).collect()

@@ -6,7 +6,10 @@
 //! ```
 
 mod contexts;
+mod rechecks;
 mod unaware;
+
+pub(super) use rechecks::Recheck;
 
 use super::Sealing;
 use super::appends::After;
@@ -344,14 +347,14 @@ impl Shard {
 
     /// The coordinator's own record is durable: it counts, and may leave the node (invariant 1).
     pub(super) fn coordinated(&mut self, turn: &mut Turn<'_>, id: u64) {
-        let refilled = self.refilled(turn.now.time);
         let (me, actor) = (self.me.node, self.me.actor);
         let Some(write) = self.writes.get_mut(&id) else { return };
         let copy = if write.seat == Seat::Replica { Copy::Primary } else { Copy::Hint };
         if copy == Copy::Hint {
             write.tally.stands_in(me, write.missing.keys().copied());
         }
-        write.tally.acknowledge(me, actor, copy, &refilled);
+        // Whom this node has filled does not matter: nobody has acknowledged yet, and who fills from now on gets the write.
+        write.tally.acknowledge(me, actor, copy, &[]);
         if let Some(minted) = &mut write.minted {
             minted.durable = Durability::Here;
         }
@@ -448,7 +451,7 @@ impl Shard {
         match reply {
             StoreReply::Durable { actor, refilled } => {
                 let copy = if primary { Copy::Primary } else { Copy::Hint };
-                write.tally.acknowledge(from, actor, copy, &refilled);
+                write.tally.acknowledge(from, actor, copy, &rechecks::of_others(refilled, self.me.node));
                 if primary {
                     write.missing.remove(&from);
                 }
@@ -469,6 +472,7 @@ impl Shard {
             }
         }
         self.settle_write(turn, id);
+        self.recheck_doubted(turn, id);
     }
 
     /// Answers when W copies are durable; forgets the write when nothing more can come of it.
@@ -505,6 +509,7 @@ impl Shard {
         self.timers.cancel(Timer::WriteDeadline(id));
         self.timers.cancel(Timer::WriteContexts(id));
         self.timers.cancel(Timer::WriteHint(id));
+        self.rechecks.retain(|_, recheck| recheck.write != id);
         self.writes.remove(&id)
     }
 

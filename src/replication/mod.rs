@@ -26,4 +26,4 @@ pub use message::{
 };
 pub use policy_message::PolicyMessage;
 pub use read_tally::ReadTally;
-pub use write_tally::{Copy, TallyRow, WriteTally};
+pub use write_tally::{Copy, DoubtedCopy, TallyRow, WriteTally};

@@ -18,8 +18,10 @@ pub struct WriteTally {
     copies: NodeMap<(Actor, Copy)>,
     /// For whom each holder of a hint was asked to stand in.
     stand_ins: BTreeMap<NodeId, BTreeSet<NodeId>>,
-    /// The newest disk of each node that any acknowledger has helped to fill.
-    refilled: BTreeMap<NodeId, Actor>,
+    /// The actors under which acknowledgers have helped nodes to fill. Their numbers do not tell which is the newest.
+    refilled: BTreeSet<(NodeId, Actor)>,
+    /// Pairs of one node's actors of which the first is known not to be the newer.
+    in_order: BTreeSet<(Actor, Actor)>,
     hint_acknowledgements: usize,
 }
 
@@ -44,11 +46,22 @@ pub enum Copy {
     Hint,
 }
 
+/// A copy that would count, were its node not said to have another disk. Which of the two is the lost one, only the node can show.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DoubtedCopy {
+    /// Who has acknowledged it.
+    pub node: NodeId,
+    /// For whom, if it is a hint.
+    pub hint_for: Vec<NodeId>,
+    /// The actors that the node is said to have had by now.
+    pub refilled: Vec<Actor>,
+}
+
 impl WriteTally {
     /// A tally that needs enough copies in each of these rows, of which there is one at least.
     pub fn new(rows: Vec<TallyRow>, sloppiness: Sloppiness) -> Self {
-        let (copies, stand_ins, refilled) = Default::default();
-        Self { rows, sloppiness, copies, stand_ins, refilled, hint_acknowledgements: 0 }
+        let (copies, stand_ins, refilled, in_order) = Default::default();
+        Self { rows, sloppiness, copies, stand_ins, refilled, in_order, hint_acknowledgements: 0 }
     }
 
     /// This fallback is asked to hold a hint for these.
@@ -73,14 +86,35 @@ impl WriteTally {
         if known != Some(Copy::Primary) {
             self.copies.insert(node, (actor, copy));
         }
-        for (node, actor) in refilled {
-            self.refilled.insert(*node, *actor);
+        self.refilled.extend(refilled);
+    }
+
+    /// The copies that count no more, or not until their nodes have been asked again.
+    pub fn doubted(&self) -> impl Iterator<Item = DoubtedCopy> {
+        let lost = self.copies.iter().filter(|(node, (actor, _))| self.may_be_lost(**node, *actor));
+        lost.filter(|(node, (_, copy))| self.rows.iter().any(|row| self.is_for(row, **node, *copy))).map(
+            |(node, (_, copy))| {
+                let targets = self.stand_ins.get(node).filter(|_| *copy == Copy::Hint);
+                let hint_for = targets.into_iter().flatten().copied().collect();
+                DoubtedCopy { node: *node, hint_for, refilled: self.refilled_as(*node).collect() }
+            },
+        )
+    }
+
+    /// The node has acknowledged a request that was sent after this doubt arose: so under none of the actors before those named in it.
+    pub fn reaffirm(&mut self, doubted: &DoubtedCopy, actor: Actor, refilled: &[(NodeId, Actor)]) {
+        let copy = if doubted.hint_for.is_empty() { Copy::Primary } else { Copy::Hint };
+        // A late answer of a lost disk does not take the place of the next one's.
+        if self.copies.get(&doubted.node).is_none_or(|(known, _)| self.may_be_lost(doubted.node, *known)) {
+            self.copies.insert(doubted.node, (actor, copy));
         }
+        self.in_order.extend(doubted.refilled.iter().map(|earlier| (*earlier, actor)));
+        self.refilled.extend(refilled);
     }
 
     /// What this node acknowledged under another actor is lost.
     pub fn renewed(&mut self, node: NodeId, actor: Actor) {
-        self.refilled.insert(node, actor);
+        self.refilled.insert((node, actor));
     }
 
     /// Durable copies on distinct nodes, in the version that lacks most.
@@ -131,18 +165,29 @@ impl WriteTally {
         self.counting(row).count()
     }
 
-    /// A hint counts where one of those it is for is an owner.
     fn counting<'a>(&'a self, row: &'a TallyRow) -> impl Iterator<Item = Copy> + 'a {
         self.copies.iter().filter_map(|(node, (actor, copy))| {
-            // The disk that was filled may have gone on under the next actor since.
-            let is_of = |newer: &Actor| newer == actor || newer.successor(actor.epoch()) == *actor;
-            let lost = self.refilled.get(node).is_some_and(|newer| !is_of(newer)) && !broken(Mutation::AckOldDisk);
-            let counts = match copy {
-                Copy::Primary => row.replicas.contains(node),
-                Copy::Hint => self.sloppiness == Sloppiness::Sloppy && self.stands_in_for_one_of(row, *node),
-            };
-            (counts && !lost).then_some(*copy)
+            (self.is_for(row, *node, *copy) && !self.may_be_lost(*node, *actor)).then_some(*copy)
         })
+    }
+
+    /// A hint counts where one of those it is for is an owner.
+    fn is_for(&self, row: &TallyRow, node: NodeId, copy: Copy) -> bool {
+        match copy {
+            Copy::Primary => row.replicas.contains(&node),
+            Copy::Hint => self.sloppiness == Sloppiness::Sloppy && self.stands_in_for_one_of(row, node),
+        }
+    }
+
+    fn may_be_lost(&self, node: NodeId, actor: Actor) -> bool {
+        // The disk that was filled may have gone on under the next actor since.
+        let is_same_disk = |other: Actor| other == actor || other.successor(actor.epoch()) == actor;
+        let may_be_newer = |other: Actor| !is_same_disk(other) && !self.in_order.contains(&(other, actor));
+        self.refilled_as(node).any(may_be_newer) && !broken(Mutation::AckOldDisk)
+    }
+
+    fn refilled_as(&self, node: NodeId) -> impl Iterator<Item = Actor> {
+        self.refilled.iter().filter(move |(refilled, _)| *refilled == node).map(|(_, actor)| *actor)
     }
 
     fn stands_in_for_one_of(&self, row: &TallyRow, holder: NodeId) -> bool {
@@ -230,6 +275,30 @@ mod tests {
         assert_eq!(tally.acks(), 1, "D has helped A's new disk to fill, so A's old one is gone");
         tally.acknowledge(NodeId(3), Actor(3), Copy::Primary, &[]);
         assert!(tally.is_enough());
+    }
+
+    #[test]
+    fn who_knows_only_the_lost_disk_does_not_make_it_count_again() {
+        let mut tally = tally(3, Sloppiness::Sloppy);
+        tally.acknowledge(A, Actor(1), Copy::Primary, &[]);
+        tally.acknowledge(C, Actor(3), Copy::Primary, &[(A, Actor(9))]);
+        tally.acknowledge(D, Actor(4), Copy::Primary, &[(A, Actor(1))]);
+        assert_eq!(tally.acks(), 2);
+    }
+
+    #[test]
+    fn an_answer_settles_only_what_was_said_before_the_question() {
+        let mut tally = tally(3, Sloppiness::Sloppy);
+        tally.acknowledge(B, Actor(2), Copy::Hint, &[]);
+        tally.acknowledge(A, Actor(1), Copy::Primary, &[(B, Actor(8))]);
+        let doubted = DoubtedCopy { node: B, hint_for: vec![C], refilled: vec![Actor(8)] };
+        assert_eq!(Vec::from_iter(tally.doubted()), std::slice::from_ref(&doubted));
+        let mut undisturbed = tally.clone();
+        undisturbed.reaffirm(&doubted, Actor(2), &[]);
+        assert_eq!((undisturbed.acks(), undisturbed.hinted(), undisturbed.doubted().count()), (2, 1, 0));
+        tally.acknowledge(D, Actor(4), Copy::Primary, &[(B, Actor(9))]);
+        tally.reaffirm(&doubted, Actor(2), &[]);
+        assert_eq!((tally.acks(), tally.hinted()), (2, 0), "the disk may have been lost after its second answer");
     }
 
     #[test]

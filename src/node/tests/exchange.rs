@@ -182,6 +182,31 @@ pub(super) fn an_acknowledgement_of_a_disk_lost_since_is_dropped() {
     scene.flush(c);
     scene.deliver(c, a);
     assert_eq!(scene.answer(request), None, "two disks have it, not three");
+    scene.deliver(a, b);
+    scene.flush(b);
+    scene.deliver(b, a);
+    assert_eq!(scene.answer(request).map(|outcome| written(outcome).acks), Some(3), "the new disk was sent it");
+    scene.settle();
+    scene.assert_idle();
+}
+
+/// Seed 13017200. The source goes on naming the actor that it has filled, whoever coordinates.
+#[test]
+fn a_disk_newer_than_the_one_that_was_filled_counts() {
+    for coordinator in 0..3 {
+        let mut scene = Scene::of(3);
+        let nodes @ [_, b, c] = scene.primaries();
+        written(scene.ask(c, put("other", "1")));
+        scene.wipe(b);
+        for _ in 0..10 {
+            scene.wait(1_000);
+            scene.settle();
+        }
+        assert!(scene.is_complete(b));
+        scene.renew(b);
+        let outcome = scene.ask(nodes[coordinator], put("k", "1").with(|o| o.w = Quorum::All));
+        assert_eq!(written(outcome).acks, 3);
+    }
 }
 
 #[test]

@@ -680,6 +680,7 @@ impl Scene {
             for at in 0..self.shards[id] {
                 let shard = station.node.shard(at);
                 assert!(shard.writes.is_empty(), "{id:?} has open writes: {:?}", shard.writes);
+                assert!(shard.rechecks.is_empty(), "{id:?} has open rechecks");
                 assert!(shard.reads.is_empty(), "{id:?} has open reads");
                 assert!(shard.forwards.is_empty(), "{id:?} has open forwards");
                 assert!(shard.accounts.is_empty(), "{id:?} has open accounts");
