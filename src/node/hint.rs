@@ -1,7 +1,7 @@
 //! What a shard keeps in memory of one hint. A long failure leaves hundreds of thousands, so every word counts.
 
 use crate::base::{Key, NodeId};
-use crate::causal::Outline;
+use crate::causal::{DotSet, Outline};
 use crate::ring::PartitionId;
 use crate::store::Place;
 use smallvec::SmallVec;
@@ -18,6 +18,8 @@ pub(super) struct Hint {
     inheritance: Option<Box<Inheritance>>,
     /// The layout version under which that was decided.
     pub(super) inherited: u64,
+    /// The oldest epoch among the writes that it is a hint of.
+    epoch: u32,
     pub(super) outline: Outline,
     pub(super) place: Place,
 }
@@ -32,11 +34,25 @@ struct Inheritance {
 
 impl Hint {
     /// As its record says.
-    pub(super) fn new(partition: PartitionId, key: Key, targets: &[NodeId], outline: Outline, place: Place) -> Hint {
+    pub(super) fn new(
+        partition: PartitionId,
+        key: Key,
+        targets: &[NodeId],
+        dots: &DotSet,
+        outline: Outline,
+        place: Place,
+    ) -> Hint {
+        let epoch = dots.iter().map(|(actor, _)| actor.epoch()).min();
+        let epoch = epoch.and_then(|epoch| u32::try_from(epoch).ok()).unwrap_or(0);
         let mut targets = SmallVec::from_slice(targets);
         targets.sort_unstable();
         targets.dedup();
-        Hint { partition, key, targets, inheritance: None, inherited: 0, outline, place }
+        Hint { partition, key, targets, inheritance: None, inherited: 0, epoch, outline, place }
+    }
+
+    /// Is it of a write that is sealed with the epochs before this one?
+    pub(super) fn is_before(&self, epoch: u64) -> bool {
+        u64::from(self.epoch) < epoch
     }
 
     /// These own its partition now: if a target is not among them, all of them must have it.

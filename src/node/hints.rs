@@ -157,13 +157,14 @@ impl Hints {
         place: Place,
     ) {
         self.appended.remove(&append);
-        self.hold(sequence, Hint::new(partition, hint.key.clone(), &hint.targets, hint.state.outline(), place));
+        let HintBody { key, targets, dots, state, .. } = hint;
+        self.hold(sequence, Hint::new(partition, key.clone(), targets, dots, state.outline(), place));
     }
 
     /// A hint that the store had when it opened.
     pub(super) fn recover(&mut self, sequence: Sequence, hint: RecoveredHint) {
-        let RecoveredHint { partition, targets, key, outline, place, .. } = hint;
-        self.hold(sequence, Hint::new(partition, key, &targets, outline, place));
+        let RecoveredHint { partition, targets, key, dots, outline, place } = hint;
+        self.hold(sequence, Hint::new(partition, key, &targets, &dots, outline, place));
     }
 
     fn hold(&mut self, sequence: Sequence, hint: Hint) {
@@ -392,9 +393,12 @@ impl Shard {
         }
     }
 
-    /// All hints count for nothing any more.
+    /// Hints of epochs that others may have sealed count for nothing any more. Later ones may be all there is of a write: a node
+    /// that was set back takes some, under an actor of the last epoch, before it hears of the seal.
     pub(super) fn give_up_hints(&mut self, turn: &mut Turn<'_>) {
-        let held = self.hints.hints.iter().map(|(sequence, hint)| (*sequence, hint.partition, hint.targets.clone()));
+        let epoch = self.view.layouts.oldest().epoch;
+        let sealed = self.hints.hints.iter().filter(|(_, hint)| hint.is_before(epoch));
+        let held = sealed.map(|(sequence, hint)| (*sequence, hint.partition, hint.targets.clone()));
         for (sequence, partition, targets) in held.collect::<Vec<_>>() {
             targets.into_iter().for_each(|target| self.hint_done(turn, partition, sequence, target));
         }

@@ -480,3 +480,24 @@ fn the_hints_of_who_was_away_are_given_up() {
     assert_eq!(sealing.scene.hints(f, c), 0);
     assert!(sealing.scene.letters(f, c).is_empty());
 }
+
+/// Seed 14098445: it has taken a write before it heard of the seal, and nobody else has that.
+#[test]
+fn a_hint_of_the_last_epoch_outlives_the_news_of_a_seal() {
+    let mut scene = Scene::of(4);
+    let owners = scene.primaries();
+    let [f] = scene.fallbacks();
+    scene.restore(f, Vec::new());
+    assert!(scene.actor(f).is_timeless());
+    owners.into_iter().for_each(|owner| scene.down(f, owner));
+    written(scene.ask(f, put("k", "1").with(|o| o.w = Quorum::Count(1))));
+    let mut sealing = Sealing::of(scene);
+    let before = sealing.scene.first_layout();
+    let layouts = LiveLayouts::only(Arc::clone(&sealing.layout));
+    sealing.scene.goes_by(f, LiveLayouts { ending: vec![before], acknowledged: 1, ..layouts });
+    sealing.scene.flush(f);
+    assert_eq!(sealing.scene.hints(f, owners[0]), 1);
+    owners.into_iter().for_each(|owner| sealing.scene.up(f, owner));
+    sealing.seal();
+    assert_eq!(values(&sealing.scene.ask(owners[0], get("k"))), ["1"]);
+}
