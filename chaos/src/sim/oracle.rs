@@ -5,7 +5,6 @@
 
 use super::{WriteId, WriteSet};
 use dunlin::base::Time;
-use std::collections::BTreeMap;
 
 /// What a write does to its key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,8 +69,6 @@ pub struct Write {
 pub struct Oracle {
     writes: Vec<Write>,
     by_key: Vec<Vec<WriteId>>,
-    /// For plain writes: see [`Oracle::link`].
-    linked: BTreeMap<WriteId, WriteSet>,
     /// When a disk was lost for good.
     losses: Vec<Time>,
     /// When a machine stopped that had not synced what it had acknowledged.
@@ -111,12 +108,6 @@ impl Oracle {
         if let Seen::Claimed(seen) = &mut self.writes[id.0 as usize].seen {
             seen.insert(victim);
         }
-    }
-
-    /// After a loss, a write without token has superseded a put that no client was shown, which had superseded `victim`. So that
-    /// may be gone. It need not be: nobody has acknowledged the put between, and what it had seen may have gone with the disk (R8).
-    pub fn link(&mut self, id: WriteId, victim: WriteId) {
-        self.linked.entry(id).or_default().insert(victim);
     }
 
     /// A disk and everything on it is gone.
@@ -228,13 +219,10 @@ impl Oracle {
             }
         }
         while let Some(id) = open.pop() {
-            let mut victims = match self.past(id) {
+            let victims = match self.past(id) {
                 Some(past) => past.clone(),
                 None => self.possible(key, horizon).collect(),
             };
-            if let Some(linked) = self.linked.get(&id) {
-                victims.union(linked);
-            }
             open.extend(victims.iter().filter(|victim| accounted.insert(*victim)).collect::<Vec<_>>());
         }
         accounted

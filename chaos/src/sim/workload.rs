@@ -432,11 +432,10 @@ impl Workload {
         let dot = result.live.dots().next();
         let broken = dot.and_then(|dot| self.learn(asked.key, id, dot));
         if plain {
-            if self.oracle.lost_any() {
-                let linked = self.claims.superseded_by_unshown(asked.key, &result.context);
-                linked.into_iter().for_each(|victim| self.oracle.link(id, victim));
-            }
-            for victim in self.claims.claim(asked.key, id, result.context.clone()) {
+            let is_damaged = self.oracle.lost_any();
+            let linked = self.claims.superseded_by_unshown(asked.key, &result.context);
+            let linked = linked.into_iter().filter(|victim| *victim != id && is_damaged);
+            for victim in self.claims.claim(asked.key, id, result.context.clone()).into_iter().chain(linked) {
                 self.oracle.claim(id, victim);
             }
         }
