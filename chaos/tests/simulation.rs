@@ -61,7 +61,9 @@ const ONCE_BROKEN_WHOLE: &[(u64, &str)] = &[
     (11021595, "as 11017147"),
     (12097625, "three disks lost within seven seconds, before any node had asked for its votes"),
     (13017200, "acknowledgements that did not count, since an older actor of their nodes was named as filled (R5)"),
+    (14063966, "the judge: such a chain as in 9011034, whose middle only the damaged disk had"),
     (14098445, "a restored node gave up, with its old hints, one of a write that it had just acknowledged"),
+    (14112475, "a plain write asked a majority for contexts, whatever its r (R13)"),
 ];
 
 #[test]

@@ -45,6 +45,8 @@ pub(super) struct Write {
     deadline: Time,
     /// Other replicas' contexts of the key (PROTOCOL R13).
     contexts: ReadTally,
+    /// How many of them a condition cannot do without.
+    contexts_needed: usize,
     /// Replicas not asked for their context yet.
     unasked: Nodes,
     /// The layout version they are asked by.
@@ -179,9 +181,11 @@ impl Shard {
         // Contexts are read like everything else: by the version whose data is complete.
         let mut unasked = self.primaries_to_read(partition, now);
         unasked.reverse();
+        let contexts_needed = self.contexts_needed(partition);
         let write = Write {
             origin: Some(origin),
-            contexts: ReadTally::new(self.contexts_needed(partition)),
+            contexts: ReadTally::new(contexts_needed + self.contexts_beyond_majority(partition, options.r)),
+            contexts_needed,
             tally: WriteTally::new(rows, options.sloppiness),
             seat: if replicas.contains(&self.me.node) { Seat::Replica } else { Seat::Fallback },
             revision: self.view.layouts.revision,

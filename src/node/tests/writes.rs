@@ -368,6 +368,22 @@ fn a_fallback_s_write_with_a_token_supersedes_no_hint_its_client_has_not_seen() 
     assert_eq!(values(&scene.ask(a, get("k"))), ["1", "2"], "both were acknowledged, neither had seen the other");
 }
 
+/// Seed 14112475. One copy and all contexts meet, whoever has the copy.
+#[test]
+fn a_plain_write_asks_as_many_as_r_says() {
+    for holder in [1, 2] {
+        let mut scene = Scene::of(3);
+        let nodes = scene.primaries();
+        let alone = put("k", "1").having_seen(&DotSet::EMPTY).with(|o| o.w = Quorum::Count(1));
+        let first = scene.command(nodes[holder], alone);
+        scene.flush(nodes[holder]);
+        written(scene.answer(first).unwrap());
+        scene.isolate(nodes[holder]);
+        written(scene.ask(nodes[0], put("k", "2").with(|o| o.r = Quorum::All)));
+        assert_eq!(values(&scene.ask(nodes[0], get("k").with(|o| o.r = Quorum::All))), ["2"]);
+    }
+}
+
 #[test]
 fn a_plain_write_waits_for_the_context_that_is_on_its_way() {
     let mut scene = Scene::of(3);

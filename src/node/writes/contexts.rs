@@ -8,17 +8,23 @@ use crate::node::loads::UpdateStep;
 use crate::node::peers::Work;
 use crate::node::shard::{Shard, Turn};
 use crate::node::timers::Timer;
-use crate::replication::{Condition, Failure, Message, ReadReply, Want};
+use crate::replication::{Condition, Failure, Message, Quorum, ReadReply, Want};
 use crate::ring::PartitionId;
 use crate::store::Published;
 use std::time::Duration;
 
 impl Shard {
-    /// How many other replicas' contexts make a quorum with one's own.
+    /// How many other replicas' contexts make a majority with one's own.
     pub(super) fn contexts_needed(&mut self, partition: PartitionId) -> usize {
         let primaries = self.view.layout().primaries(partition).len();
         let own = usize::from(self.is_primary(partition) && self.replica(partition).counts());
         (primaries / 2 + 1).saturating_sub(own)
+    }
+
+    /// How many more `r` asks for.
+    pub(super) fn contexts_beyond_majority(&self, partition: PartitionId, r: Quorum) -> usize {
+        let primaries = self.view.layout().primaries(partition).len();
+        r.of(primaries).unwrap_or(primaries).saturating_sub(primaries / 2 + 1)
     }
 
     pub(super) fn ask_contexts(&mut self, turn: &mut Turn<'_>, id: u64, count: usize) {
@@ -82,13 +88,13 @@ impl Shard {
         }
     }
 
-    /// With too few replicas in reach a plain write goes on with what it sees; a condition needs a quorum.
+    /// With too few replicas in reach a plain write goes on with what it sees; a condition needs a majority.
     pub(super) fn contexts_gathered(&mut self, turn: &mut Turn<'_>, id: u64) {
         let Some(write) = self.writes.get_mut(&id).filter(|write| write.gathering == Gathering::Contexts) else {
             return;
         };
         write.gathering = Gathering::Done;
-        let missing = write.contexts.required().saturating_sub(write.contexts.answers());
+        let missing = write.contexts_needed.saturating_sub(write.contexts.answers());
         if write.condition != Condition::Always && missing > 0 {
             // Its own context is one of them.
             let required = self.view.layout().primaries(write.partition).len() / 2 + 1;
