@@ -142,7 +142,7 @@ impl World {
     }
 
     fn converge(&mut self) {
-        let end = (self.now + LONGEST_CALM).max(self.last_forward + LATE_COMMAND * 2);
+        let end = (self.now + LONGEST_CALM).max(self.last_straggler + LATE_COMMAND * 2);
         let begun = self.now;
         loop {
             let until = self.now + LOOK;
@@ -152,7 +152,7 @@ impl World {
             }
             let unequal = self.judge_convergence();
             // A late command is carried out when it arrives, though its client has long given up.
-            let settled = self.last_forward + LATE_COMMAND < self.now;
+            let settled = self.last_straggler + LATE_COMMAND < self.now;
             if unequal.is_empty() && self.requests.is_empty() && settled {
                 break;
             }

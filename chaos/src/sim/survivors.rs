@@ -2,8 +2,8 @@
 
 use super::deaths::Grave;
 use super::swarm::Survivors;
-use super::world::World;
-use dunlin::base::NodeId;
+use super::world::{Happening, World};
+use dunlin::base::{NodeId, Time};
 use std::collections::BTreeSet;
 
 impl World {
@@ -23,6 +23,16 @@ impl World {
             self.tally.count("calm: a node left behind");
         }
         self.workload.oracle.leave_behind(self.swarm.nodes - core.len());
+        self.last_straggler = self.last_straggler.max(self.last_data_from_outside(&core));
+    }
+
+    /// Delay is a fault, and has not ended while a write is on its way that only its absent sender has (seed 146).
+    fn last_data_from_outside(&self, core: &BTreeSet<usize>) -> Time {
+        let brings_data = |happening: &Happening| match happening {
+            Happening::Deliver { from, kind: "replicate" | "pulled", .. } => !core.contains(from),
+            _ => false,
+        };
+        self.queue.iter().rfind(|(_, happening)| brings_data(happening)).map_or(Time(0), |((at, _), _)| *at)
     }
 
     /// Takes one after the other away, as long as every partition keeps a majority of its owners.

@@ -75,8 +75,9 @@ pub(super) struct World {
     /// Nodes on whose disks anything may have rotted while they were stopped, what is not sealed too.
     pub(super) rotten_tails: BTreeSet<usize>,
     pub(super) losses: usize,
-    /// When the last forwarded command arrives that is on its way.
-    pub(super) last_forward: Time,
+    /// When the last message arrives that may bring a write which no running node has: a forwarded command, or what was sent by a
+    /// node left behind.
+    pub(super) last_straggler: Time,
     pub(super) copies: Copies,
     numbers: BTreeMap<NodeId, usize>,
     pub(super) queue: BTreeMap<(Time, u64), Happening>,
@@ -127,7 +128,7 @@ impl World {
             last_answers: BTreeMap::new(),
             rotten_tails: BTreeSet::new(),
             losses: 0,
-            last_forward: Time(0),
+            last_straggler: Time(0),
             copies: Copies::default(),
             queue: BTreeMap::new(),
             sequence: 0,
@@ -173,7 +174,7 @@ impl World {
         match happening.node() {
             Some(node) if self.stations[node].paused_until > self.now => {
                 if matches!(happening, Happening::Deliver { kind: "forward", .. }) {
-                    self.last_forward = self.last_forward.max(self.stations[node].paused_until);
+                    self.last_straggler = self.last_straggler.max(self.stations[node].paused_until);
                 }
                 self.schedule(self.stations[node].paused_until, happening);
             }
@@ -515,7 +516,7 @@ impl World {
                 self.tally.count(&format!("message: {mishap:?}"));
             }
             if kind == "forward" {
-                self.last_forward = arrivals.iter().copied().fold(self.last_forward, Time::max);
+                self.last_straggler = arrivals.iter().copied().fold(self.last_straggler, Time::max);
             }
             for at in arrivals {
                 self.schedule(at, Happening::Deliver { to, from, kind, parcel: parcel.clone() });
