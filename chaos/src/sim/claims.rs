@@ -6,7 +6,7 @@
 use super::WriteId;
 use super::checkers::{Lineage, Superseded, covers};
 use dunlin::causal::{Dot, DotSet};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Dots of values and contexts of plain writes, as clients were shown them or, failing that, replicas.
 #[derive(Debug, Default)]
@@ -19,6 +19,8 @@ pub(super) struct Claims {
     sent: BTreeMap<usize, Vec<(WriteId, Superseded)>>,
     /// Per key: plain puts as they first went to a replica, with their dots.
     replicated: BTreeMap<usize, BTreeMap<WriteId, (Dot, Replicated)>>,
+    /// Those of them that were durable on a damaged disk alone: what they had superseded is known nowhere (PROTOCOL R8).
+    orphans: BTreeSet<WriteId>,
 }
 
 impl Claims {
@@ -50,15 +52,34 @@ impl Claims {
         self.replicated.entry(key).or_default().entry(write).or_insert((dot, state));
     }
 
+    /// A disk is damaged. `is_only_there` is asked about a dot of a key.
+    pub(super) fn damaged(&mut self, is_only_there: impl Fn(usize, Dot) -> bool) {
+        for (key, puts) in &self.replicated {
+            self.orphans.extend(puts.iter().filter(|(_, (dot, _))| is_only_there(*key, *dot)).map(|(write, _)| *write));
+        }
+    }
+
+    /// A put reaches a replica in a state with this context. One sent before the damage still says what the put had seen.
+    pub(super) fn delivered(&mut self, key: usize, write: WriteId, context: &DotSet) {
+        let first =
+            self.replicated.get(&key).and_then(|puts| puts.get(&write)).filter(|_| self.orphans.contains(&write));
+        if first.is_some_and(|(_, first)| first.context.dots().all(|dot| covers(context, dot))) {
+            self.orphans.remove(&write);
+        }
+    }
+
     /// What was superseded by puts that this context names and that no client was shown. A context usually covers that, too; one
     /// made after damage need not (PROTOCOL R8).
-    pub(super) fn superseded_by_unshown(&self, key: usize, context: &DotSet) -> Vec<WriteId> {
+    pub(super) fn superseded_by_unshown(&self, key: usize, context: &DotSet) -> Vec<Link> {
         let Some((dots, replicated)) = self.dots.get(&key).zip(self.replicated.get(&key)) else { return Vec::new() };
         // A floor covers also the puts that have survived nowhere.
         let names = |dot: Dot| dot.actor.epoch() >= context.floor() && covers(context, dot);
         let links = replicated.iter().filter(|(write, (dot, _))| !dots.contains_key(write) && names(*dot));
-        let victims = links.flat_map(|(_, (_, state))| dots.iter().filter(|(_, dot)| state.supersedes(**dot)));
-        victims.map(|(write, _)| *write).collect()
+        let victims = links.flat_map(|(between, (_, state))| {
+            let link = if self.orphans.contains(between) { Link::Forgotten } else { Link::Known };
+            dots.iter().filter(|(_, dot)| state.supersedes(**dot)).map(move |(victim, _)| link(*victim))
+        });
+        victims.collect()
     }
 
     /// A write goes out with a token.
@@ -90,6 +111,15 @@ impl Replicated {
     fn supersedes(&self, dot: Dot) -> bool {
         covers(&self.context, dot) && !covers(&self.live, dot)
     }
+}
+
+/// A value that a put had superseded which no client was shown.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Link {
+    /// A sound replica has heard of that: the value must not return.
+    Known(WriteId),
+    /// Only a disk knew that was damaged since: the value may be gone or not.
+    Forgotten(WriteId),
 }
 
 /// What a value's dot told.
@@ -134,8 +164,26 @@ mod tests {
         assert_eq!(claims.superseded_by_unshown(0, &dots(&[4])), []);
         claims.replicated(0, unshown, dot(4), Replicated { live: dots(&[2, 4]), context: dots(&[1, 2, 4]) });
         claims.replicated(0, unshown, dot(4), Replicated { live: dots(&[4]), context: dots(&[1, 2, 3, 4]) });
-        assert_eq!(claims.superseded_by_unshown(0, &dots(&[4])), [superseded]);
+        assert_eq!(claims.superseded_by_unshown(0, &dots(&[4])), [Link::Known(superseded)]);
         assert_eq!(claims.superseded_by_unshown(0, &dots(&[5])), []);
         assert_eq!(claims.superseded_by_unshown(0, &DotSet::sealed(1)), []);
+    }
+
+    /// Seed 14063966.
+    #[test]
+    fn a_link_is_forgotten_only_with_the_last_disk_that_knew_it() {
+        let dots = |counters: &[u64]| counters.iter().copied().map(dot).collect::<DotSet>();
+        let mut claims = Claims::default();
+        let [victim, unshown] = [1, 2].map(WriteId);
+        claims.learn(0, victim, dot(1));
+        claims.replicated(0, unshown, dot(2), Replicated { live: dots(&[2]), context: dots(&[1, 2]) });
+        claims.damaged(|_, _| false);
+        assert_eq!(claims.superseded_by_unshown(0, &dots(&[2])), [Link::Known(victim)], "another replica has it");
+        claims.damaged(|_, _| true);
+        assert_eq!(claims.superseded_by_unshown(0, &dots(&[2])), [Link::Forgotten(victim)]);
+        claims.delivered(0, unshown, &dots(&[2]));
+        assert_eq!(claims.superseded_by_unshown(0, &dots(&[2])), [Link::Forgotten(victim)], "offered as itself alone");
+        claims.delivered(0, unshown, &dots(&[1, 2]));
+        assert_eq!(claims.superseded_by_unshown(0, &dots(&[2])), [Link::Known(victim)], "it was on its way");
     }
 }

@@ -31,6 +31,11 @@ impl Copies {
         }
     }
 
+    /// Has no other node than this one ever had the dot?
+    pub(super) fn is_only_on(&self, node: usize, partition: PartitionId, dot: Dot) -> bool {
+        self.0.get(&(partition, dot)).is_some_and(|nodes| nodes.iter().eq([&node]))
+    }
+
     /// On how many nodes the one live dot of an acknowledged put is durable; none if it left no value.
     pub(super) fn of(&self, partition: PartitionId, live: &DotSet) -> Option<usize> {
         let dot = live.dots().next()?;
@@ -51,7 +56,9 @@ mod tests {
         copies.durable(0, &record);
         copies.durable(0, &record);
         assert_eq!(copies.of(PartitionId(0), &dot.into()), Some(1));
+        assert!(copies.is_only_on(0, PartitionId(0), dot) && !copies.is_only_on(2, PartitionId(0), dot));
         copies.durable(2, &record);
+        assert!(!copies.is_only_on(0, PartitionId(0), dot));
         assert_eq!(copies.of(PartitionId(0), &dot.into()), Some(2));
         assert_eq!(copies.of(PartitionId(1), &dot.into()), Some(0));
         assert_eq!(copies.of(PartitionId(0), &DotSet::EMPTY), None);

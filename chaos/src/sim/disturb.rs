@@ -164,8 +164,13 @@ impl World {
     /// A sync was asked to fail and has: the disk is lost now, not when it was asked to.
     pub(super) fn note_strike(&mut self, node: usize, before: Arming) {
         if before == Arming::Armed && self.stations[node].machine.arming() == Arming::Safe {
-            self.workload.oracle.lose_disk(self.now);
+            self.lose_clocks(node);
         }
+    }
+
+    /// A damaged disk counts as lost, though versions on it may survive (PROTOCOL R8).
+    pub(super) fn lose_clocks(&mut self, node: usize) {
+        self.workload.damaged(self.now, |key, dot| self.copies.is_only_on(node, self.layout.partitioning.of(key), dot));
     }
 
     /// Where disks are lost, backups are taken now and then: of running nodes, and of those that stand still. Seldom, for of

@@ -5,6 +5,7 @@
 
 use super::{WriteId, WriteSet};
 use dunlin::base::Time;
+use std::collections::BTreeMap;
 
 /// What a write does to its key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,6 +70,8 @@ pub struct Write {
 pub struct Oracle {
     writes: Vec<Write>,
     by_key: Vec<Vec<WriteId>>,
+    /// For plain writes: see [`Oracle::excuse`].
+    excused: BTreeMap<WriteId, WriteSet>,
     /// When a disk was lost for good.
     losses: Vec<Time>,
     /// When a machine stopped that had not synced what it had acknowledged.
@@ -108,6 +111,12 @@ impl Oracle {
         if let Seen::Claimed(seen) = &mut self.writes[id.0 as usize].seen {
             seen.insert(victim);
         }
+    }
+
+    /// A write without token has superseded an unacknowledged put which had superseded `victim`, as only a disk knew that was
+    /// damaged since (R8). So that may be gone, and need not be.
+    pub fn excuse(&mut self, id: WriteId, victim: WriteId) {
+        self.excused.entry(id).or_default().insert(victim);
     }
 
     /// A disk and everything on it is gone.
@@ -219,10 +228,13 @@ impl Oracle {
             }
         }
         while let Some(id) = open.pop() {
-            let victims = match self.past(id) {
+            let mut victims = match self.past(id) {
                 Some(past) => past.clone(),
                 None => self.possible(key, horizon).collect(),
             };
+            if let Some(excused) = self.excused.get(&id) {
+                victims.union(excused);
+            }
             open.extend(victims.iter().filter(|victim| accounted.insert(*victim)).collect::<Vec<_>>());
         }
         accounted

@@ -40,7 +40,7 @@ impl World {
         }
         self.note(node, "renewed", 0, 0);
         if before.successor(actor.epoch()) != actor {
-            self.workload.oracle.lose_disk(self.now);
+            self.lose_clocks(node);
         }
         if let Some(running) = &mut self.stations[node].running {
             running.queue.pop_front();

@@ -245,7 +245,7 @@ impl World {
         }
         let was_reset = station.running.as_ref().is_some_and(|running| running.process.was_reset());
         if station.has_rotted && was_reset {
-            self.workload.oracle.lose_disk(self.now);
+            self.lose_clocks(node);
         }
     }
 }

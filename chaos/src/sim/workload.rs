@@ -4,13 +4,13 @@ use super::checkers::{
     Broken, Listed, Shown, Superseded, check_available, check_exact, check_honest, check_listed, check_quorum,
     check_resurrected, check_siblings, check_stale, check_torn, covers,
 };
-use super::claims::{Claims, Learned, Replicated};
+use super::claims::{Claims, Learned, Link, Replicated};
 use super::oracle::{Fate, Kind, Oracle, Seen, Write};
 use super::pages::{AskedPage, Pages};
 use super::swarm::{Fault, Swarm};
 use super::{WriteId, WriteSet, value_of};
 use dunlin::base::{Key, Random, Time};
-use dunlin::causal::{DotSet, Filled};
+use dunlin::causal::{Dot, DotSet, Filled};
 use dunlin::replication::{
     Command, Condition, Explain, ListCommand, NewContent, Operation, Options, Outcome, Quorum, ReadResult, Sloppiness,
     WriteResult,
@@ -370,12 +370,26 @@ impl Workload {
         }
     }
 
+    /// A state reaches a running node.
+    pub(super) fn delivered(&mut self, state: &Filled) {
+        let writes = state.versions.iter().filter_map(|version| super::write_of(&version.content.value));
+        for write in writes.filter(|write| self.oracle.knows(*write)) {
+            self.claims.delivered(self.oracle.write(write).key, write, &state.context);
+        }
+    }
+
+    /// A disk has lost its clocks and keeps versions. `is_only_there` is asked about a dot of a key.
+    pub(super) fn damaged(&mut self, now: Time, is_only_there: impl Fn(&Key, Dot) -> bool) {
+        self.oracle.lose_disk(now);
+        self.claims.damaged(|key, dot| is_only_there(&self.keys[key], dot));
+    }
+
     /// Judges in dots what is live at the end.
     pub(super) fn judge_exactly(&self, key: usize, live: &WriteSet, context: &DotSet) -> Vec<Broken> {
         check_exact(&self.oracle, key, &self.claims.lineage(key), live, context)
     }
 
-    fn learn(&mut self, key: usize, write: WriteId, dot: dunlin::causal::Dot) -> Option<Broken> {
+    fn learn(&mut self, key: usize, write: WriteId, dot: Dot) -> Option<Broken> {
         match self.claims.learn(key, write, dot) {
             Learned::Nothing => None,
             Learned::SecondDot => Some(Broken {
@@ -432,17 +446,24 @@ impl Workload {
         let dot = result.live.dots().next();
         let broken = dot.and_then(|dot| self.learn(asked.key, id, dot));
         if plain {
-            let is_damaged = self.oracle.lost_any();
-            let linked = self.claims.superseded_by_unshown(asked.key, &result.context);
-            let linked = linked.into_iter().filter(|victim| *victim != id && is_damaged);
-            for victim in self.claims.claim(asked.key, id, result.context.clone()).into_iter().chain(linked) {
-                self.oracle.claim(id, victim);
-            }
+            self.take_claims(asked.key, id, &result.context);
         }
         let known = self.oracle.knowledge(&[id].into_iter().collect());
         let live_hash = dunlin::causal::live_hash(result.live.dots());
         self.remember(asked, Token { context: result.context, live: result.live, live_hash, known });
         broken.into_iter().collect()
+    }
+
+    fn take_claims(&mut self, key: usize, id: WriteId, context: &DotSet) {
+        let links = if self.oracle.lost_any() { self.claims.superseded_by_unshown(key, context) } else { Vec::new() };
+        let claimed = self.claims.claim(key, id, context.clone()).into_iter().map(Link::Known);
+        for link in claimed.chain(links) {
+            match link {
+                Link::Known(victim) | Link::Forgotten(victim) if victim == id => {}
+                Link::Known(victim) => self.oracle.claim(id, victim),
+                Link::Forgotten(victim) => self.oracle.excuse(id, victim),
+            }
+        }
     }
 
     /// All tokens are void: they are sealed with another secret now.

@@ -529,7 +529,11 @@ impl World {
             return;
         }
         self.note(to, kind, from as u64, u64::MAX);
-        match parcel.unpack() {
+        let message = parcel.unpack();
+        if let Ok(Message::Replicate { state, .. }) = &message {
+            self.workload.delivered(state);
+        }
+        match message {
             Ok(message @ (Message::Layout(_) | Message::Policy(_))) => self.agree(to, from, message),
             Ok(message) => self.feed(to, Input::Message { from: self.layout.nodes[from].id, message }),
             Err(what) => self.breaks("messages survive their encoding", what),

@@ -51,6 +51,19 @@ mod tests {
     }
 
     #[test]
+    fn what_only_a_damaged_disk_knew_to_be_superseded_may_be_gone_or_not() {
+        let mut oracle = Oracle::new(1, 3);
+        let a = acknowledged(&mut oracle, 0, Kind::Put, Seen::Exactly(set(&[])));
+        oracle.lose_disk(Time(15));
+        let b = acknowledged(&mut oracle, 20, Kind::Put, Seen::Claimed(set(&[])));
+        oracle.excuse(b, a);
+        assert!(oracle.accounted(0, &set(&[b]), Time::NEVER).contains(a));
+        assert_eq!(check_resurrected_at_end(&oracle, 0, &set(&[a, b])), []);
+        oracle.claim(b, a);
+        assert_eq!(check_resurrected_at_end(&oracle, 0, &set(&[a, b])).len(), 1, "a claim binds");
+    }
+
+    #[test]
     fn a_lost_disk_excuses_only_what_was_not_acknowledged_widely_enough() {
         let mut oracle = Oracle::new(1, 3);
         let a = acknowledged(&mut oracle, 0, Kind::Put, Seen::Exactly(set(&[])));
