@@ -38,7 +38,7 @@ pub struct Target {
     /// Who asks.
     #[command(flatten)]
     pub login: LoginArgs,
-    /// Replicas a read waits for: 1..N, one, quorum, all
+    /// Replicas a read waits for, and a write without context asks first: 1..N, one, quorum, all
     #[arg(long)]
     pub r: Option<String>,
     /// Durable copies a write waits for: 1..N, one, quorum, all

@@ -115,7 +115,7 @@ pub enum Sloppiness {
 /// The knobs of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Options {
-    /// Replicas a read asks.
+    /// Replicas a read asks; a plain write asks as many for their contexts, a majority at least.
     pub r: Quorum,
     /// Durable copies a write waits for.
     pub w: Quorum,

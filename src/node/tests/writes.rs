@@ -385,6 +385,16 @@ fn a_plain_write_asks_as_many_as_r_says() {
 }
 
 #[test]
+fn a_plain_write_does_not_wait_for_a_replica_that_is_down_whatever_r_says() {
+    let mut scene = Scene::of(3);
+    let [a, _, c] = scene.primaries();
+    scene.down(a, c);
+    let request = scene.command(a, put("k", "1").only_if(Condition::Absent).with(|o| o.r = Quorum::All));
+    scene.settle_without(&[c]);
+    written(scene.answer(request).expect("no time has passed"));
+}
+
+#[test]
 fn a_plain_write_waits_for_the_context_that_is_on_its_way() {
     let mut scene = Scene::of(3);
     let [a, b, c] = scene.primaries();

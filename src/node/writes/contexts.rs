@@ -66,7 +66,8 @@ impl Shard {
         if write.contexts.is_enough() {
             return self.contexts_gathered(turn, id);
         }
-        if !counted {
+        // With nobody left to wait for, fewer than `r` must do at once: a replica that is down would cost half the time-out.
+        if !counted || write.awaited.is_empty() {
             self.ask_contexts(turn, id, 1);
         }
     }

@@ -8,7 +8,7 @@ pub(super) const R: Parameter = Parameter {
     place: Place::Query,
     kind: Kind::Quorum,
     example: Example::Value("one"),
-    about: "How many replicas a read needs",
+    about: "How many replicas a read needs; a write without context asks as many, a majority at least, what it supersedes",
 };
 
 pub(super) const W: Parameter = Parameter {

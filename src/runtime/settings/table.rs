@@ -84,7 +84,7 @@ settings! {
 
     /// What a request that does not say otherwise gets.
     defaults: Defaults {
-        /// Replicas a read waits for.
+        /// Replicas a read waits for, and a write without context asks first.
         r: Quorum = "quorum", Bounds::between(1, MAX_REPLICAS as u64);
         "one: fastest, may miss the latest write. r + w must exceed replicas to read one's own writes."
         /// Durable copies a write waits for.
