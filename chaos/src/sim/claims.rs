@@ -19,8 +19,12 @@ pub(super) struct Claims {
     sent: BTreeMap<usize, Vec<(WriteId, Superseded)>>,
     /// Per key: plain puts as they first went to a replica, with their dots.
     replicated: BTreeMap<usize, BTreeMap<WriteId, (Dot, Replicated)>>,
-    /// Those of them that were durable on a damaged disk alone: what they had superseded is known nowhere (PROTOCOL R8).
+    /// Those of them that were durable in a damaged partition of one disk alone (PROTOCOL R8).
     orphans: BTreeSet<WriteId>,
+    /// Which running node was sent which of them with all that it had seen, before damage or after.
+    told: BTreeSet<(WriteId, usize)>,
+    /// Those that such a node has then stored.
+    kept: BTreeSet<WriteId>,
 }
 
 impl Claims {
@@ -59,13 +63,21 @@ impl Claims {
         }
     }
 
-    /// A put reaches a replica in a state with this context. One sent before the damage still says what the put had seen.
-    pub(super) fn delivered(&mut self, key: usize, write: WriteId, context: &DotSet) {
-        let first =
-            self.replicated.get(&key).and_then(|puts| puts.get(&write)).filter(|_| self.orphans.contains(&write));
-        if first.is_some_and(|(_, first)| first.context.dots().all(|dot| covers(context, dot))) {
-            self.orphans.remove(&write);
+    /// A state of a key with this context reaches a running node.
+    pub(super) fn delivered(&mut self, node: usize, key: usize, context: &DotSet) {
+        for (write, (put, first)) in self.replicated.get(&key).into_iter().flatten() {
+            let is_news = covers(context, *put) && !self.kept.contains(write);
+            if is_news && first.context.dots().all(|dot| covers(context, dot)) {
+                self.told.insert((*write, node));
+            }
         }
+    }
+
+    /// A record of a key has become durable at a node, with the effect of these dots.
+    pub(super) fn stored(&mut self, node: usize, key: usize, dots: &DotSet) {
+        let puts = self.replicated.get(&key).into_iter().flatten();
+        let kept = puts.filter(|(write, (put, _))| covers(dots, *put) && self.told.contains(&(**write, node)));
+        self.kept.extend(kept.map(|(write, _)| *write));
     }
 
     /// What was superseded by puts that this context names and that no client was shown. A context usually covers that, too; one
@@ -76,7 +88,8 @@ impl Claims {
         let names = |dot: Dot| dot.actor.epoch() >= context.floor() && covers(context, dot);
         let links = replicated.iter().filter(|(write, (dot, _))| !dots.contains_key(write) && names(*dot));
         let victims = links.flat_map(|(between, (_, state))| {
-            let link = if self.orphans.contains(between) { Link::Forgotten } else { Link::Known };
+            let is_forgotten = self.orphans.contains(between) && !self.kept.contains(between);
+            let link = if is_forgotten { Link::Forgotten } else { Link::Known };
             dots.iter().filter(|(_, dot)| state.supersedes(**dot)).map(move |(victim, _)| link(*victim))
         });
         victims.collect()
@@ -181,9 +194,17 @@ mod tests {
         assert_eq!(claims.superseded_by_unshown(0, &dots(&[2])), [Link::Known(victim)], "another replica has it");
         claims.damaged(|_, _| true);
         assert_eq!(claims.superseded_by_unshown(0, &dots(&[2])), [Link::Forgotten(victim)]);
-        claims.delivered(0, unshown, &dots(&[2]));
+        claims.delivered(1, 0, &dots(&[2]));
+        claims.stored(1, 0, &dots(&[2]));
         assert_eq!(claims.superseded_by_unshown(0, &dots(&[2])), [Link::Forgotten(victim)], "offered as itself alone");
-        claims.delivered(0, unshown, &dots(&[1, 2]));
+        claims.delivered(2, 0, &dots(&[1, 2]));
+        claims.stored(2, 0, &dots(&[3]));
+        assert_eq!(
+            claims.superseded_by_unshown(0, &dots(&[2])),
+            [Link::Forgotten(victim)],
+            "its disk has failed to take it"
+        );
+        claims.stored(2, 0, &dots(&[2]));
         assert_eq!(claims.superseded_by_unshown(0, &dots(&[2])), [Link::Known(victim)], "it was on its way");
     }
 }

@@ -9,6 +9,7 @@ use super::world::{ANSWER_MARGIN, Happening, Phase, World};
 use dunlin::base::Time;
 use dunlin::node::{LayoutState, Loss};
 use dunlin::policy::Policies;
+use dunlin::ring::PartitionId;
 use dunlin::store::Durability;
 use std::sync::Arc;
 use std::time::Duration;
@@ -170,7 +171,16 @@ impl World {
 
     /// A damaged disk counts as lost, though versions on it may survive (PROTOCOL R8).
     pub(super) fn lose_clocks(&mut self, node: usize) {
-        self.workload.damaged(self.now, |key, dot| self.copies.is_only_on(node, self.layout.partitioning.of(key), dot));
+        self.workload.oracle.lose_disk(self.now);
+        self.void(node, &self.layout.partitioning.all().collect::<Vec<_>>());
+    }
+
+    /// What a node alone knew of these partitions is known no more.
+    pub(super) fn void(&mut self, node: usize, partitions: &[PartitionId]) {
+        self.workload.damaged(|key, dot| {
+            let partition = self.layout.partitioning.of(key);
+            partitions.contains(&partition) && self.copies.is_only_on(node, partition, dot)
+        });
     }
 
     /// Where disks are lost, backups are taken now and then: of running nodes, and of those that stand still. Seldom, for of

@@ -39,14 +39,19 @@ impl World {
             return;
         }
         self.note(node, "renewed", 0, 0);
-        if before.successor(actor.epoch()) != actor {
-            self.lose_clocks(node);
+        let is_damaged = before.successor(actor.epoch()) != actor;
+        if is_damaged {
+            self.workload.oracle.lose_disk(self.now);
         }
         if let Some(running) = &mut self.stations[node].running {
             running.queue.pop_front();
             running.flushing = false;
         }
         self.feed(node, Input::Renewed { actor });
+        if let Some(running) = self.stations[node].running.as_ref().filter(|_| is_damaged) {
+            let is_void = |partition: &_| running.process.holding(*partition).is_some_and(|held| !held.complete);
+            self.void(node, &self.layout.partitioning.all().filter(is_void).collect::<Vec<_>>());
+        }
         self.control_later(node, ControlInput::Renewed { actor });
         self.plan_flush(node);
     }

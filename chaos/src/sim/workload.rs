@@ -15,6 +15,7 @@ use dunlin::replication::{
     Command, Condition, Explain, ListCommand, NewContent, Operation, Options, Outcome, Quorum, ReadResult, Sloppiness,
     WriteResult,
 };
+use dunlin::store::{Body, Record};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
@@ -370,17 +371,23 @@ impl Workload {
         }
     }
 
-    /// A state reaches a running node.
-    pub(super) fn delivered(&mut self, state: &Filled) {
-        let writes = state.versions.iter().filter_map(|version| super::write_of(&version.content.value));
-        for write in writes.filter(|write| self.oracle.knows(*write)) {
-            self.claims.delivered(self.oracle.write(write).key, write, &state.context);
+    /// A state of a key reaches a running node.
+    pub(super) fn delivered(&mut self, node: usize, key: &Key, state: &Filled) {
+        if let Some(key) = self.keys.iter().position(|known| known == key) {
+            self.claims.delivered(node, key, &state.context);
         }
     }
 
-    /// A disk has lost its clocks and keeps versions. `is_only_there` is asked about a dot of a key.
-    pub(super) fn damaged(&mut self, now: Time, is_only_there: impl Fn(&Key, Dot) -> bool) {
-        self.oracle.lose_disk(now);
+    /// A record has become durable at a node.
+    pub(super) fn stored(&mut self, node: usize, record: &Record) {
+        let Some((key, dots)) = written_by(record) else { return };
+        if let Some(key) = self.keys.iter().position(|known| known == key) {
+            self.claims.stored(node, key, &dots);
+        }
+    }
+
+    /// A disk has lost clocks and keeps versions. `is_only_there` is asked about a dot of a key.
+    pub(super) fn damaged(&mut self, is_only_there: impl Fn(&Key, Dot) -> bool) {
         self.claims.damaged(|key, dot| is_only_there(&self.keys[key], dot));
     }
 
@@ -480,6 +487,16 @@ impl Workload {
         }
         self.tokens.insert((asked.client, asked.key), token);
     }
+}
+
+/// The key of a record, and the dots whose effect it is or whose values it holds.
+fn written_by(record: &Record) -> Option<(&Key, DotSet)> {
+    let (key, dots, versions) = match &record.body {
+        Body::Object { key, object, dots, .. } => (key, dots, object.versions.as_slice()),
+        Body::Hint(hint) => (&hint.key, &hint.dots, hint.state.versions.as_slice()),
+        _ => return None,
+    };
+    Some((key, dots.dots().chain(versions.iter().map(|version| version.dot)).collect()))
 }
 
 /// Keys are spread by a salt, so that few keys still fall into all partitions over the seeds.

@@ -438,7 +438,10 @@ impl World {
         self.note_strike(node, before);
         match flushing {
             Flushing::Answered(answers, durable) => {
-                durable.iter().for_each(|record| self.copies.durable(node, record));
+                for record in &durable {
+                    self.copies.durable(node, record);
+                    self.workload.stored(node, record);
+                }
                 self.note(node, "flush", answers.len() as u64, 0);
                 if answers.iter().any(|(_, _, answer)| matches!(answer, StoreAnswer::AppendFailed)) {
                     self.tally.count("disk: append refused");
@@ -530,8 +533,12 @@ impl World {
         }
         self.note(to, kind, from as u64, u64::MAX);
         let message = parcel.unpack();
-        if let Ok(Message::Replicate { state, .. }) = &message {
-            self.workload.delivered(state);
+        match &message {
+            Ok(Message::Replicate { key, state, .. }) => self.workload.delivered(to, key, state),
+            Ok(Message::Pulled { objects, .. }) => {
+                objects.iter().for_each(|o| self.workload.delivered(to, &o.key, &o.state))
+            }
+            _ => {}
         }
         match message {
             Ok(message @ (Message::Layout(_) | Message::Policy(_))) => self.agree(to, from, message),
