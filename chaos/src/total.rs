@@ -16,6 +16,8 @@ pub(crate) struct Total {
     /// As it was when this run began.
     before: Record,
     now: Record,
+    /// What the file held when this run read or wrote it last.
+    filed: Record,
 }
 
 /// Which harness has run.
@@ -60,25 +62,26 @@ pub(crate) enum TotalError {
     Format(PathBuf, serde_json::Error),
     /// Some of these seeds have been counted.
     Counted(Stretch),
+    /// Another run has written to it meanwhile: its count would be lost, and what it has found broken.
+    Shared(PathBuf),
 }
 
 impl Total {
     /// Begins anew if the core is another.
     pub(crate) fn open(file: &Path, harness: Harness, first: u64, last: u64) -> Result<Self, TotalError> {
-        let record = match std::fs::read(file) {
-            Ok(text) => serde_json::from_slice(&text).map_err(|error| TotalError::Format(file.into(), error))?,
-            Err(error) if error.kind() == ErrorKind::NotFound => Record::default(),
-            Err(error) => return Err(TotalError::File(file.into(), error)),
-        };
-        let before = if record.core == CORE { record } else { Record { core: CORE.into(), ..Record::default() } };
+        let filed = Record::read(file)?;
+        let before = if filed.core == CORE { filed.clone() } else { Record { core: CORE.into(), ..Record::default() } };
         match before.of(harness).iter().find(|stretch| stretch.first <= last && first <= stretch.last) {
             Some(counted) => Err(TotalError::Counted(counted.clone())),
-            None => Ok(Self { file: file.into(), harness, now: before.clone(), before }),
+            None => Ok(Self { file: file.into(), harness, now: before.clone(), before, filed }),
         }
     }
 
     /// Counts what this run has come to by now, in place of what it had come to before.
     pub(crate) fn write(&mut self, stretch: Stretch, seen: &Tally) -> Result<(), TotalError> {
+        if Record::read(&self.file)? != self.filed {
+            return Err(TotalError::Shared(self.file.clone()));
+        }
         self.now = self.before.clone();
         self.now.seen.merge(seen);
         match self.harness {
@@ -89,7 +92,9 @@ impl Total {
             serde_json::to_string_pretty(&self.now).map_err(|error| TotalError::Format(self.file.clone(), error))?;
         let new = self.file.with_extension("new");
         let written = std::fs::write(&new, text + "\n").and_then(|()| std::fs::rename(&new, &self.file));
-        written.map_err(|error| TotalError::File(self.file.clone(), error))
+        written.map_err(|error| TotalError::File(self.file.clone(), error))?;
+        self.filed = self.now.clone();
+        Ok(())
     }
 }
 
@@ -101,6 +106,14 @@ impl Total {
 }
 
 impl Record {
+    fn read(file: &Path) -> Result<Self, TotalError> {
+        match std::fs::read(file) {
+            Ok(text) => serde_json::from_slice(&text).map_err(|error| TotalError::Format(file.into(), error)),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Self::default()),
+            Err(error) => Err(TotalError::File(file.into(), error)),
+        }
+    }
+
     fn of(&self, harness: Harness) -> &[Stretch] {
         match harness {
             Harness::Clusters => &self.clusters,
@@ -123,6 +136,9 @@ impl fmt::Display for TotalError {
         match self {
             TotalError::File(file, error) => write!(f, "{}: {error}", file.display()),
             TotalError::Format(file, error) => write!(f, "{} is not a file of totals: {error}", file.display()),
+            TotalError::Shared(file) => {
+                write!(f, "another run has written to {} meanwhile: one run at a time may count there", file.display())
+            }
             TotalError::Counted(Stretch { first, last, .. }) => {
                 write!(f, "{first}..{last} have been counted on this core: take other seeds")
             }
@@ -155,6 +171,18 @@ mod tests {
 
         assert!(matches!(Total::open(&file, Harness::Clusters, 199, 300), Err(TotalError::Counted(_))));
         assert!(Total::open(&file, Harness::Stores, 0, 99).is_ok());
+        Ok(())
+    }
+
+    #[test]
+    fn a_run_does_not_overwrite_what_another_has_counted_meanwhile() -> Result<(), TotalError> {
+        let directory = tempfile::tempdir().map_err(|error| TotalError::File(PathBuf::new(), error))?;
+        let file = directory.path().join("total.json");
+        let mut slow = Total::open(&file, Harness::Stores, 0, 9)?;
+        let broken = Stretch { broken: 1, ..stretch(0, 9, 10) };
+        Total::open(&file, Harness::Clusters, 0, 9)?.write(broken.clone(), &Tally::default())?;
+        assert!(matches!(slow.write(stretch(0, 9, 10), &Tally::default()), Err(TotalError::Shared(_))));
+        assert_eq!(Record::read(&file)?.clusters, [broken]);
         Ok(())
     }
 
