@@ -7,6 +7,7 @@ use super::{Notice, Space};
 use crate::base::{Key, Mutation, NodeId, broken};
 use crate::causal::{DotSet, Filled};
 use crate::replication::{Known, Message, ReadReply, Refusal, StoreReply, Want};
+use crate::ring::PartitionId;
 use crate::store::{Body, HintBody, Published};
 
 /// A state that another node sent.
@@ -35,7 +36,9 @@ impl Shard {
     pub(super) fn serve_read(&mut self, turn: &mut Turn<'_>, question: Question) {
         let Question { from, request, key, known, want, layout } = question;
         let (key, partition) = (&key, self.view.layout().partitioning.of(&key));
-        if self.is_history(from, layout) || self.view.layouts.is_behind(from, layout) {
+        // Nobody reads by a version before all have it: this node has forgotten it, and may be an owner there.
+        let is_forgotten = layout > self.view.layouts.newest().version;
+        if is_forgotten || self.is_history(from, layout) || self.view.layouts.is_behind(from, layout) {
             return turn.send(&[from], Message::ReadAnswer { request, reply: ReadReply::Filling });
         }
         let look = Look::Serve { to: from, request, known, want };
@@ -79,6 +82,9 @@ impl Shard {
         }
         let after = After::Replied { to: from, request, actor: self.me.actor };
         if self.is_replica(partition) {
+            if !hint_for.is_empty() && !self.stays_owner(partition, layout) {
+                return self.reply_refused(turn, from, request, Refusal::NotMine);
+            }
             let apply = Apply { key: key.clone(), state, dots, after };
             return self.update(turn, partition, &key, UpdateStep::Apply(apply));
         }
@@ -93,9 +99,16 @@ impl Shard {
         self.append(turn, partition, body, Published::default(), after);
     }
 
+    /// Somebody who goes by `layout` takes this owner for a fallback: is it the other who is behind? If not, the partition is about
+    /// to be given up here, and a copy in it would go with it (PROTOCOL R5).
+    fn stays_owner(&self, partition: PartitionId, layout: u64) -> bool {
+        let newest = self.view.layouts.newest();
+        layout <= newest.version && newest.is_primary(partition, self.me.node)
+    }
+
     /// Do these dots lie below the floor here? No write waits for that any more, so they come from somebody who was away:
     /// said to be durable, they would count as a copy.
-    fn is_sealed(&self, partition: crate::ring::PartitionId, dots: &DotSet) -> bool {
+    fn is_sealed(&self, partition: PartitionId, dots: &DotSet) -> bool {
         let floor = self.replicas.get(partition).map_or(0, |replica| replica.table.clock.floor());
         floor > 0 && !dots.is_empty() && dots.is_subset(&DotSet::sealed(floor))
     }

@@ -1,10 +1,10 @@
 //! Two versions of the layout side by side, and what becomes of a copy that moves.
 
-use super::scene::{PARTITION, Scene, Wish, get, put, values, written};
+use super::scene::{PARTITION, Scene, Wish, failure, get, put, values, written};
 use crate::base::NodeId;
 use crate::causal::DotSet;
 use crate::node::{LiveLayouts, Notice, Transfer, TransferError, Transfers};
-use crate::replication::{Message, Options, Quorum, Sloppiness};
+use crate::replication::{Failure, Message, Options, Quorum, Sloppiness};
 use crate::ring::Layout;
 use crate::store::Body;
 use std::sync::Arc;
@@ -93,6 +93,40 @@ pub(super) fn a_read_goes_by_the_version_whose_data_is_complete() {
     let request = change.scene.command(b, get("k").with(strict));
     change.scene.settle_without(&[a]);
     assert_eq!(values(&change.scene.answer(request).unwrap()), ["1"], "{from:?} is asked, not the new owner");
+}
+
+/// Seed 16112525. With its disk a node loses the layouts, and by the first one it is a fallback that holds no hint.
+#[test]
+fn an_owner_that_has_forgotten_the_layout_is_none_of_a_read_quorum() {
+    let mut change = Move::new();
+    let ([a, b], to) = (change.kept, change.to);
+    for node in [a, b] {
+        change.scene.goes_by(node, LiveLayouts::only(Arc::clone(&change.after)));
+    }
+    change.scene.wipe(to);
+    change.scene.down(a, b);
+    let outcome = change.scene.ask(a, get("k").with(strict));
+    assert_eq!(failure(Some(outcome)), Failure::TooFewReplicas { required: 2, reachable: 1 });
+}
+
+/// The coordinator has ended the version. Its owner has not: it would keep the write as its own, and give it up unsent.
+#[test]
+fn an_owner_of_an_ended_version_stands_in_for_nobody() {
+    for known in [1, 2] {
+        let mut change = Move::new();
+        let ([a, b], from, leaver) = (change.kept, change.from, change.to);
+        let back = Arc::new(Layout { version: change.after.version + 1, ..Layout::clone(&change.before) });
+        let versions = [&change.after, &back].into_iter().take(known).cloned().collect();
+        change.scene.goes_by(leaver, LiveLayouts { versions, ..LiveLayouts::only(Arc::clone(&change.after)) });
+        change.scene.goes_by(a, LiveLayouts::only(back));
+        change.scene.down(a, b);
+        change.scene.down(a, from);
+        let request = change.scene.command(a, put("k", "1").having_seen(&DotSet::EMPTY));
+        change.scene.settle_without(&[b, from]);
+        change.scene.wait(5_000);
+        assert!(!failure(change.scene.answer(request)).nothing_written(), "one copy is not two");
+        assert_eq!(change.scene.report(leaver).keys, 0);
+    }
 }
 
 /// The coordinator knows the new version first. No other node is left that could stand in for the new owner.
