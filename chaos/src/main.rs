@@ -128,6 +128,9 @@ fn crash(seed: u64, states: u64, total: Option<&Path>) -> ExitCode {
     let (states, scripts, seconds) = (judged.total(), judged.scripts, begun.elapsed().as_secs_f64());
     let bad = u64::from(broken.is_some());
     println!("{states} different states of {scripts} scripts, {bad} broken, {seconds:.1} s, from seed {seed}");
+    if let Some(broken) = &broken {
+        println!("script {}, after {} calls, in {}: {}", broken.seed, broken.calls, broken.step, broken.what);
+    }
     if let Some(mut total) = total {
         let stretch = Stretch { first: seed, last: seed + scripts, runs: states, broken: bad, seconds: seconds as u64 };
         if let Err(error) = total.write(stretch, &Tally::default()) {
@@ -135,9 +138,7 @@ fn crash(seed: u64, states: u64, total: Option<&Path>) -> ExitCode {
         }
         println!("{total}");
     }
-    let Some(broken) = broken else { return ExitCode::SUCCESS };
-    println!("script {}, after {} calls, in {}: {}", broken.seed, broken.calls, broken.step, broken.what);
-    ExitCode::FAILURE
+    if broken.is_some() { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
 fn fail(error: &dyn std::fmt::Display) -> ExitCode {

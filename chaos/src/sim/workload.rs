@@ -378,6 +378,21 @@ impl Workload {
         }
     }
 
+    /// A replica's answer reaches a coordinator, which may repair itself from it.
+    pub(super) fn answer_delivered(&mut self, node: usize, state: &Filled) {
+        let mut writes = state.versions.iter().filter_map(|version| super::write_of(&version.content.value));
+        if let Some(write) = writes.find(|write| self.oracle.knows(*write)) {
+            self.claims.delivered(node, self.oracle.write(write).key, &state.context);
+        }
+    }
+
+    /// A node has found these dots in its log, of the keys of one partition.
+    pub(super) fn recovered(&mut self, node: usize, dots: &DotSet, is_of_it: impl Fn(&Key) -> bool) {
+        for (number, _) in self.keys.iter().enumerate().filter(|(_, key)| is_of_it(key)) {
+            self.claims.stored(node, number, dots);
+        }
+    }
+
     /// A record has become durable at a node.
     pub(super) fn stored(&mut self, node: usize, record: &Record) {
         let Some((key, dots)) = written_by(record) else { return };

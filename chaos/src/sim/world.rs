@@ -14,7 +14,7 @@ use super::trace::{Event, Trace, Voice, WORLD};
 use super::workload::Workload;
 use dunlin::base::{NodeId, Random, Time};
 use dunlin::node::{ControlInput, Effect, Input, LayoutState, Sealing, StoreAnswer};
-use dunlin::replication::{Message, Outcome};
+use dunlin::replication::{Message, Outcome, ReadReply};
 use dunlin::ring::Layout;
 use dunlin::store::Place;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -272,6 +272,7 @@ impl World {
         }
         for (partition, dots) in process.recovered() {
             self.copies.recovered(node, partition, &dots);
+            self.workload.recovered(node, &dots, |key| self.layout.partitioning.of(key) == partition);
         }
         self.stations[node].running = Some(Running::new(process));
         self.equip(node);
@@ -535,6 +536,7 @@ impl World {
         let message = parcel.unpack();
         match &message {
             Ok(Message::Replicate { key, state, .. }) => self.workload.delivered(to, key, state),
+            Ok(Message::ReadAnswer { reply: ReadReply::State(state), .. }) => self.workload.answer_delivered(to, state),
             Ok(Message::Pulled { objects, .. }) => {
                 objects.iter().for_each(|o| self.workload.delivered(to, &o.key, &o.state))
             }
