@@ -65,6 +65,7 @@ const ONCE_BROKEN_WHOLE: &[(u64, &str)] = &[
     (14098445, "a restored node gave up, with its old hints, one of a write that it had just acknowledged"),
     (14112475, "a plain write asked a majority for contexts, whatever its r (R13)"),
     (16112525, "a wiped owner, a fallback by the first layout, counted in a read quorum (R6)"),
+    (17149451, "an original that stood in for its damaged copy was sealed before the copies of earlier records"),
     (146, "the harness: last reads began while a write of a node left behind was on its way"),
 ];
 

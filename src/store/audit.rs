@@ -285,7 +285,10 @@ impl<'a, D: Disk> Audit<'a, D> {
     fn read_tail(&mut self, survey: &Survey, actor: Actor) -> Result<Listed, OpenError> {
         let mut listed = Listed::Whole;
         let mut accepted = self.verdict.accepted.clone();
-        accepted.sort_by_key(|framed| framed.place);
+        // A compacted segment is in no order of sequences. Others are played in theirs, though originals stand in for copies.
+        if survey.sparse_through() > Sequence(0) {
+            accepted.sort_by_key(|framed| framed.place);
+        }
         for run in accepted.chunk_by(|a, b| a.place.segment == b.place.segment) {
             let Some(Framed { place, .. }) = run.first() else { continue };
             let seal = self.seal(survey.segments.get(&place.segment).map_or(0, |found| found.header.data_key));

@@ -18,7 +18,7 @@ use super::setback::Setback;
 use super::survey::{Survey, Unsound};
 use super::tail::TailSegment;
 use super::tracker::ClockTracker;
-use super::verdict::{Care, Verdict, lost_of};
+use super::verdict::{Care, Trust, Verdict, lost_of};
 use super::{
     AppendError, Body, Disk, DiskError, Finding, FindingKind, Log, OpenError, OpenOptions, Opened, PartitionTable,
     Place, Published, ReadError, Reader, Record, Recovered, RecoveredHint, Sequence,
@@ -164,7 +164,8 @@ impl<D: Disk> Recovery<D> {
     /// Notes what the tail says, and makes all of it durable.
     fn read_tail(&mut self) -> Result<(), Setback> {
         let accepted = std::mem::take(&mut self.verdict.accepted);
-        let proven = accepted.partition_point(|framed| framed.sequence <= self.verdict.durable);
+        self.log.durable = self.stays_through(&accepted);
+        let proven = accepted.partition_point(|framed| framed.sequence <= self.log.durable);
         let (proven, unproven) = accepted.split_at(proven);
         // By place: a compacted segment is in no order of sequences.
         let mut proven = proven.to_vec();
@@ -173,6 +174,19 @@ impl<D: Disk> Recovery<D> {
         self.note_all(&proven)?;
         self.copy_tail(unproven)?;
         Ok(())
+    }
+
+    /// Up to where the tail's records stay where they lie; those behind are written anew.
+    fn stays_through(&self, accepted: &[Framed]) -> Sequence {
+        if self.survey.sparse_through() > Sequence(0) {
+            // A compacted log is in no order anyway, and is sealed as one.
+            return self.verdict.durable;
+        }
+        let in_order = first_out_of_order(accepted).map(|first| Sequence(first.0.saturating_sub(1)));
+        // Without an identity an opening that was cut short counts, and only its own markers say what of it is synced.
+        let youngest = self.survey.segments.values().next_back().filter(|_| self.verdict.trust == Trust::Absent);
+        let synced = youngest.map(|found| found.scan.durable);
+        in_order.into_iter().chain(synced).fold(self.verdict.durable, Sequence::min)
     }
 
     /// Where the copy that an earlier opening made is damaged, its original counts again. Markers call that sequence durable, but
@@ -397,6 +411,19 @@ impl<D: Disk> Recovery<D> {
         }
         Ok(())
     }
+}
+
+/// The first of ascending frames that lies in a newer segment than one that follows it: an original stands in for its damaged
+/// copy. From there on all is written anew, for segments are played and sealed one by one, each as the next stretch of sequences.
+fn first_out_of_order(frames: &[Framed]) -> Option<Sequence> {
+    let (mut oldest_behind, mut first) = (u32::MAX, None);
+    for Framed { sequence, place } in frames.iter().rev() {
+        if place.segment > oldest_behind {
+            first = Some(*sequence);
+        }
+        oldest_behind = oldest_behind.min(place.segment);
+    }
+    first
 }
 
 fn clocks_of(tracker: &ClockTracker) -> BTreeMap<PartitionId, DotSet> {

@@ -4,11 +4,11 @@ use crate::model::{ACTOR, Model, assert_same, dot, options, put, workload};
 use chaos::sim::SimDisk;
 use chaos::sim::disk::Fate;
 use dunlin::base::Key;
-use dunlin::causal::{Actor, Object};
+use dunlin::causal::{Actor, DotSet, Object};
 use dunlin::ring::PartitionId;
 use dunlin::store::{
-    AppendError, Body, Durability, FindingKind, OpenError, OpenOptions, Opened, Opening, Place, Record, RenewalReason,
-    open,
+    AppendError, Body, Depth, Durability, FindingKind, OpenError, OpenOptions, Opened, Opening, Place, Record,
+    RenewalReason, inspect, open,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -457,4 +457,70 @@ fn an_original_that_stands_in_for_its_damaged_copy_is_made_durable() {
         let after = open(disk, options(10)).unwrap();
         assert_eq!((after.recovered.opening, Model::read(&after)), (Opening::Kept, before));
     }
+}
+
+/// Seed 17149451: the sealed log ends at one sequence, so no segment may be sealed with a record later than one of the tail.
+#[test]
+fn an_original_between_copies_takes_none_of_them_away_when_it_is_sealed() {
+    let put = |(key, counter)| put(0, key, dot(ACTOR, counter), 50);
+    let records = [("a", 1), ("b", 2), ("c", 3), ("d", 4)].map(put);
+    for (damaged, jobs) in (0..records.len()).flat_map(|damaged| (0..4).map(move |jobs| (damaged, jobs))) {
+        let disk = with_a_damaged_copy(&records, damaged);
+        let mut store = open(disk.clone(), options(9)).unwrap();
+        for _ in 0..jobs {
+            let Some(mut job) = store.log.next_job() else { break };
+            job.run();
+            store.log.finish_job(job).unwrap();
+        }
+        disk.crash_with(|_| Fate::Dropped);
+        let after = open(disk, options(10)).unwrap();
+        let found = (after.recovered.opening, Model::read(&after));
+        let all = Model::of_actor(after.recovered.actor, &records);
+        assert_eq!(found, (Opening::Kept, all), "copy {damaged}, {jobs} jobs");
+    }
+}
+
+/// Played before the put that it follows, a drop would leave a dot in the clock without its key.
+#[test]
+fn an_original_between_copies_is_played_in_its_turn() {
+    let [drop, complete] = [Body::Drop, Body::Complete].map(|body| Record { partition: PartitionId(0), body });
+    let records = [put(0, "a", dot(ACTOR, 1), 50), drop, put(0, "b", dot(ACTOR, 2), 50), complete];
+    for damaged in 0..records.len() {
+        let disk = with_a_damaged_copy(&records, damaged);
+        assert_eq!(inspect(&disk, Depth::Records).unwrap().contradictions, [], "copy {damaged}");
+        let store = open(disk, options(9)).unwrap();
+        assert_eq!(Model::read(&store), Model::of_actor(store.recovered.actor, &records), "copy {damaged}");
+    }
+}
+
+/// Without an identity the segments of an opening that was cut short count, synced or not.
+#[test]
+fn copies_of_an_opening_that_was_cut_short_are_not_taken_for_durable() {
+    let records = [("a", 1), ("b", 2), ("c", 3)].map(|(key, counter)| put(0, key, dot(ACTOR, counter), 50));
+    for calls in 0.. {
+        let disk = with_a_damaged_copy(&records, 1);
+        disk.lose_file("identity");
+        disk.cut_power_after(calls);
+        if open(disk.clone(), options(10)).is_ok() {
+            break;
+        }
+        disk.end_process();
+        let mut store = open(disk.clone(), options(11)).unwrap();
+        store.log.do_jobs().unwrap();
+        disk.crash_with(|_| Fate::Dropped);
+        let after = Model::read(&open(disk, options(12)).unwrap());
+        assert_eq!(after.partitions[&PartitionId(0)].objects.len(), records.len(), "cut after {calls} calls");
+    }
+}
+
+/// The first segment holds the records, the second an opening's copies of them, and behind these a marker that they are durable.
+fn with_a_damaged_copy(records: &[Record], damaged: usize) -> Arc<SimDisk> {
+    let disk = Arc::new(SimDisk::new(1));
+    let places = open(disk.clone(), options(ACTOR)).unwrap().log.append(records).unwrap();
+    disk.end_process();
+    let nothing = Record { partition: PartitionId(0), body: Body::Join { dots: DotSet::EMPTY } };
+    open(disk.clone(), options(8)).unwrap().log.append(&[nothing]).unwrap();
+    disk.end_process();
+    assert!(disk.flip_bit("segment-00000002.log", places[damaged].0.offset as usize + 10, 0));
+    disk
 }
