@@ -1,7 +1,6 @@
 //! How a replica that is not complete becomes so: full exchanges with enough others, at a pace (PROTOCOL R6). The first
 //! is a listing; the next, where that is enough, brings the dots that the clock lacks.
 
-use super::Transfers;
 use super::appends::After;
 use super::exchange::Need;
 use super::pace::Pace;
@@ -9,6 +8,7 @@ use super::replica::Replica;
 use super::shard::{Shard, Turn};
 use super::timers::Timer;
 use super::transfer::TransferProgress;
+use super::{Bearings, Transfers};
 use crate::base::{Mutation, NodeId, Time, broken};
 use crate::causal::{DotSet, bytes_of_all};
 use crate::replication::{Clients, ClockReport, PulledObject};
@@ -287,7 +287,8 @@ impl Shard {
         let majority = owners.len() / 2 + 1;
         let needed = if broken(Mutation::OneSource) { 1 } else { owners.len() - majority + 1 };
         let Some(pulled) = self.exchange.filling.pulled.get(&partition) else {
-            return others.is_empty() && self.may_fill(partition);
+            // Without bearings there may be owners that this node has forgotten.
+            return others.is_empty() && self.view.layouts.bearings == Bearings::Known && self.may_fill(partition);
         };
         let complete = others.iter().filter(|node| pulled.get(node) == Some(&SourceState::Complete)).count();
         complete >= needed || others.iter().all(|node| pulled.contains_key(node))

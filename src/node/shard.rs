@@ -317,6 +317,10 @@ impl Shard {
             }
         }
         self.take_layouts(turn);
+        if before.layouts.bearings != self.view.layouts.bearings {
+            // The only owner has waited for nothing else.
+            self.own_partitions().into_iter().for_each(|partition| self.complete_if_pulled(turn, partition));
+        }
         self.timers.set(turn.now.time, Timer::Hints);
     }
 

@@ -17,7 +17,7 @@ use super::forwards::Here;
 use super::peers::Work;
 use super::shard::{Minting, Origin, Shard, Turn};
 use super::timers::Timer;
-use super::{Notice, Space};
+use super::{Bearings, Notice, Space};
 use crate::base::limits::{MAX_OBJECT_BYTES, MAX_SIBLINGS};
 use crate::base::{Key, Mutation, NodeId, NodeMap, Nodes, Time, WallTime, broken};
 use crate::causal::{Content, Dot, DotSet, Filled, Object, bytes_of_all};
@@ -297,13 +297,14 @@ impl Shard {
 
     /// Not while a new actor is on its way, nor before the clock is void where records are lost (PROTOCOL R8). Nor under an
     /// epoch that others may have sealed: they waited for this node only if it has acknowledged a version that lives. Nor into a
-    /// backup whose time is not known.
+    /// backup whose time is not known, nor into a partition that may have gone to others while the disk was lost.
     fn may_mint(&self, partition: PartitionId) -> bool {
         let layouts = &self.view.layouts;
         let in_time =
             self.me.actor.epoch() >= layouts.newest().epoch || layouts.acknowledged >= layouts.oldest().version;
         self.minting == Minting::Allowed
             && in_time
+            && (layouts.bearings == Bearings::Known || !self.is_replica(partition))
             && self.is_dated(partition)
             && self.replicas.get(partition).is_none_or(|replica| replica.takes_writes())
     }

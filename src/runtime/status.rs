@@ -4,7 +4,7 @@ use super::membership::Members;
 use crate::base::{Key, NodeId};
 use crate::causal::Actor;
 use crate::membership::Member;
-use crate::node::{PartitionReport, Transfer, View};
+use crate::node::{Bearings, PartitionReport, Transfer, View};
 use crate::ring::PartitionId;
 use serde::{Serialize, Serializer};
 use std::collections::BTreeMap;
@@ -296,6 +296,9 @@ impl StatusSource {
         let needed = view.layout().copies() / 2 + 1;
         if up < needed {
             reasons.push(format!("{up} of {all} nodes can be reached, a quorum needs {needed}"));
+        }
+        if view.layouts.bearings == Bearings::Lost {
+            reasons.push("its disk is new or restored, and no other node has told yet which layout holds".into());
         }
         if !self.members.knows_clients {
             reasons.push("no other node has told yet whom the cluster lets in".into());

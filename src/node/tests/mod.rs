@@ -4,6 +4,7 @@
 //! tells them to.
 
 mod appends;
+mod bearings;
 mod confirmation;
 mod control;
 mod damage;
