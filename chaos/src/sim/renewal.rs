@@ -48,9 +48,9 @@ impl World {
             running.flushing = false;
         }
         self.feed(node, Input::Renewed { actor });
-        if let Some(running) = self.stations[node].running.as_ref().filter(|_| is_damaged) {
-            let is_void = |partition: &_| running.process.holding(*partition).is_some_and(|held| !held.complete);
-            self.void(node, &self.layout.partitioning.all().filter(is_void).collect::<Vec<_>>());
+        if let Some(running) = self.stations[node].running.as_mut().filter(|_| is_damaged) {
+            let void = Vec::from_iter(std::mem::take(&mut running.damaged));
+            self.void(node, &void);
         }
         self.control_later(node, ControlInput::Renewed { actor });
         self.plan_flush(node);

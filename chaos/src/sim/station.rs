@@ -7,6 +7,7 @@ use super::scrub::Rotten;
 use dunlin::base::{NodeId, Now, Random, Time, WallTime};
 use dunlin::causal::Actor;
 use dunlin::node::{Control, LayoutState, Space, StoreAnswer};
+use dunlin::ring::PartitionId;
 use dunlin::store::Record;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -83,6 +84,8 @@ pub(super) struct Running {
     pub upkeep: Option<&'static str>,
     /// The last step of the scrub, if there is more to do.
     pub scrubbing: Option<&'static str>,
+    /// Partitions that it was told are damaged: their clocks become void with its next actor.
+    pub damaged: BTreeSet<PartitionId>,
     /// What it was told last of its disk's room.
     pub space: Space,
     /// The connections it was told of last.
@@ -178,6 +181,7 @@ impl Running {
             control_at: Time::NEVER,
             upkeep: None,
             scrubbing: None,
+            damaged: BTreeSet::new(),
             space: Space::Plenty,
             linked: None,
         }

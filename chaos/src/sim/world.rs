@@ -350,6 +350,9 @@ impl World {
         while let Some(input) = inputs.pop_front() {
             let now = self.stations[node].now(self.now);
             let Some(running) = &mut self.stations[node].running else { return };
+            if let Input::Damaged(partitions) = &input {
+                running.damaged.extend(partitions);
+            }
             running.process.handle(now, input, &mut effects);
             for effect in effects.drain(..) {
                 self.perform(node, effect, &mut inputs);
