@@ -169,6 +169,16 @@ impl World {
         }
     }
 
+    /// The log gives up, and its process ends. If that is for a job that failed a while ago, the one loss is of now: the next
+    /// opening voids also what was acknowledged meanwhile (seed 18099865).
+    pub(super) fn poisoned(&mut self, node: usize) {
+        if let Some(failed_at) = self.stations[node].running.as_ref().and_then(|running| running.job_failed_at) {
+            self.workload.oracle.postpone_loss(failed_at, self.now);
+        }
+        self.tally.count("disk: log poisoned");
+        self.power_off(node);
+    }
+
     /// A damaged disk counts as lost, though versions on it may survive (PROTOCOL R8).
     pub(super) fn lose_clocks(&mut self, node: usize) {
         self.workload.oracle.lose_disk(self.now);

@@ -124,6 +124,13 @@ impl Oracle {
         self.losses.push(at);
     }
 
+    /// The loss noted at `noted` takes effect only `at`. It is one loss still.
+    pub fn postpone_loss(&mut self, noted: Time, at: Time) {
+        if let Some(loss) = self.losses.iter_mut().find(|loss| **loss == noted) {
+            *loss = at;
+        }
+    }
+
     /// A machine stopped, and what it had acknowledged without a sync may be gone. It does not fill: reads count on it as before.
     pub fn forget_unsynced(&mut self, at: Time) {
         self.setbacks.push(at);

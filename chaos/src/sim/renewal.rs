@@ -25,10 +25,7 @@ impl World {
                 self.after(delay, Happening::Renewed { node, boot, before, actor });
             }
             Renewing::Full => self.after(RENEWED_AGAIN, Happening::Flush { node, boot }),
-            Renewing::Poisoned => {
-                self.tally.count("disk: log poisoned");
-                self.power_off(node);
-            }
+            Renewing::Poisoned => self.poisoned(node),
         }
     }
 

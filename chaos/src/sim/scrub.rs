@@ -162,10 +162,7 @@ impl World {
         self.note_strike(node, before);
         let (step, input) = match done {
             Maintenance::Idle => return,
-            Maintenance::Poisoned => {
-                self.tally.count("disk: log poisoned");
-                return self.power_off(node);
-            }
+            Maintenance::Poisoned => return self.poisoned(node),
             Maintenance::LeftToOpening(step) => {
                 self.tally.count(step);
                 self.note(node, step, 0, 0);

@@ -86,6 +86,8 @@ pub(super) struct Running {
     pub scrubbing: Option<&'static str>,
     /// Partitions that it was told are damaged: their clocks become void with its next actor.
     pub damaged: BTreeSet<PartitionId>,
+    /// When a sync failed in a job that the log has not taken over yet.
+    pub job_failed_at: Option<Time>,
     /// What it was told last of its disk's room.
     pub space: Space,
     /// The connections it was told of last.
@@ -182,6 +184,7 @@ impl Running {
             upkeep: None,
             scrubbing: None,
             damaged: BTreeSet::new(),
+            job_failed_at: None,
             space: Space::Plenty,
             linked: None,
         }

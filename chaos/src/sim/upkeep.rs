@@ -1,11 +1,14 @@
 //! What a node of the simulator does for its store beside batches: compaction, and the log's own jobs. Every step
 //! is apart, so that anything may happen between two.
 
-use super::machine::Maintenance;
+use super::machine::{Arming, Maintenance};
 use super::world::{Happening, World};
 use dunlin::node::{Input, Node, Space};
 use dunlin::store::{AppendError, Compaction, CompactionError, CompactionOptions, Disk, Job, Log, Progress, Question};
 use std::time::Duration;
+
+/// The step in which a job has run, and is not yet taken over.
+const JOB_DONE: &str = "job: done";
 
 /// Bytes copied by one step: several steps to a segment.
 const BUDGET_BYTES: usize = 2048;
@@ -111,7 +114,7 @@ impl<D: Disk> Working<D> {
             Working::Begun(mut job) => {
                 job.run();
                 *self = Working::Done(job);
-                Some(Maintenance::Done("job: done"))
+                Some(Maintenance::Done(JOB_DONE))
             }
             Working::Done(job) => match log.finish_job(job) {
                 Ok(()) => Some(Maintenance::Done("job: taken over")),
@@ -137,6 +140,15 @@ fn abandon<D: Disk>(log: &mut Log<D>, compaction: Compaction<D>, error: Compacti
 }
 
 impl World {
+    /// A job runs beside the log, which hears of its failed sync only when it takes the job over.
+    fn note_failed_job(&mut self, node: usize, before: Arming, done: &Maintenance) {
+        let station = &mut self.stations[node];
+        let has_struck = before == Arming::Armed && station.machine.arming() == Arming::Safe;
+        if let Some(running) = station.running.as_mut().filter(|_| has_struck && done.unfinished() == Some(JOB_DONE)) {
+            running.job_failed_at = Some(self.now);
+        }
+    }
+
     /// A step of maintenance, then the next some time later.
     pub(super) fn maintain(&mut self, node: usize, boot: u64) {
         if !self.is_current(node, boot) {
@@ -146,13 +158,11 @@ impl World {
         let Some(running) = &mut self.stations[node].running else { return };
         let done = running.process.maintain(seed);
         running.upkeep = done.unfinished();
+        self.note_failed_job(node, before, &done);
         self.note_strike(node, before);
         let (step, input) = match done {
             Maintenance::Idle | Maintenance::LeftToOpening(_) => return,
-            Maintenance::Poisoned => {
-                self.tally.count("disk: log poisoned");
-                return self.power_off(node);
-            }
+            Maintenance::Poisoned => return self.poisoned(node),
             Maintenance::Done(step) => (step, None),
             Maintenance::Tell(step, input) => (step, Some(input)),
             Maintenance::Over(step) => {

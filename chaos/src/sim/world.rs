@@ -453,10 +453,7 @@ impl World {
                 let delay = self.up_to(self.swarm.flush_delay / 4);
                 self.after(delay, Happening::Flushed { node, boot, answers });
             }
-            Flushing::Poisoned => {
-                self.tally.count("disk: log poisoned");
-                self.power_off(node);
-            }
+            Flushing::Poisoned => self.poisoned(node),
         }
     }
 

@@ -63,6 +63,21 @@ mod tests {
         assert_eq!(check_resurrected_at_end(&oracle, 0, &set(&[a, b])).len(), 1, "a claim binds");
     }
 
+    /// Seed 18099865.
+    #[test]
+    fn a_postponed_loss_counts_once_also_against_what_was_written_meanwhile() {
+        let mut oracle = Oracle::new(1, 3);
+        let a = acknowledged(&mut oracle, 0, Kind::Put, Seen::Exactly(set(&[])));
+        let b = acknowledged(&mut oracle, 10, Kind::Put, Seen::Exactly(set(&[a])));
+        let returned = |oracle: &Oracle| check_resurrected_at_end(oracle, 0, &set(&[a, b])).len();
+        oracle.lose_disk(Time(5));
+        oracle.postpone_loss(Time(5), Time(15));
+        oracle.postpone_loss(Time(5), Time(16));
+        assert_eq!(returned(&oracle), 1, "one of two copies is left");
+        oracle.forget_unsynced(Time(20));
+        assert_eq!(returned(&oracle), 0);
+    }
+
     #[test]
     fn a_lost_disk_excuses_only_what_was_not_acknowledged_widely_enough() {
         let mut oracle = Oracle::new(1, 3);
