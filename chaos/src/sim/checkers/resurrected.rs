@@ -72,7 +72,7 @@ mod tests {
         let returned = |oracle: &Oracle| check_resurrected_at_end(oracle, 0, &set(&[a, b])).len();
         oracle.lose_disk(Time(5));
         oracle.postpone_loss(Time(5), Time(15));
-        oracle.postpone_loss(Time(5), Time(16));
+        assert!(oracle.protected(a), "it is one loss");
         assert_eq!(returned(&oracle), 1, "one of two copies is left");
         oracle.forget_unsynced(Time(20));
         assert_eq!(returned(&oracle), 0);
