@@ -17,6 +17,9 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 /// Between two looks.
 const LOOK: Duration = Duration::from_millis(50);
 
+/// Of each node's log when a test fails: few enough that a cluster's fit what CI keeps of the output.
+const SHOWN_LINES: usize = 8;
+
 /// The binary.
 pub(crate) fn dunlin() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_dunlin"));
@@ -214,10 +217,25 @@ impl Node {
     pub(crate) fn ended(&mut self) -> Option<Option<i32>> {
         self.process.try_wait().unwrap().map(|status| status.code())
     }
+
+    /// How it is, and the end of its log, which goes with the directory. Does not panic: a test has already.
+    fn last_words(&mut self) -> String {
+        let state = match self.process.try_wait() {
+            Ok(Some(status)) => format!("ended with {status}"),
+            Ok(None) => "runs".into(),
+            Err(error) => error.to_string(),
+        };
+        let log = fs::read_to_string(&self.log).unwrap_or_else(|error| error.to_string());
+        let last: Vec<&str> = log.lines().skip(log.lines().count().saturating_sub(SHOWN_LINES)).collect();
+        format!("{} {state}:\n{}", self.log.display(), last.join("\n"))
+    }
 }
 
 impl Drop for Node {
     fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("{}", self.last_words());
+        }
         // It may have ended already.
         let _ = self.process.kill();
         let _ = self.process.wait();
