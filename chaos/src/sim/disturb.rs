@@ -164,9 +164,14 @@ impl World {
 
     /// A sync was asked to fail and has: the disk is lost now, not when it was asked to.
     pub(super) fn note_strike(&mut self, node: usize, before: Arming) {
-        if before == Arming::Armed && self.stations[node].machine.arming() == Arming::Safe {
+        if self.has_struck(node, before) {
             self.lose_clocks(node);
         }
+    }
+
+    /// Has a sync failed that was to fail `before`?
+    pub(super) fn has_struck(&self, node: usize, before: Arming) -> bool {
+        before == Arming::Armed && self.stations[node].machine.arming() == Arming::Safe
     }
 
     /// The log gives up, and its process ends. If that is for a job that failed a while ago, the one loss is of now: the next

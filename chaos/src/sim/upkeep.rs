@@ -10,6 +10,9 @@ use std::time::Duration;
 /// The step in which a job has run, and is not yet taken over.
 const JOB_DONE: &str = "job: done";
 
+/// The step in which the log has found nothing wrong with it.
+const JOB_TAKEN_OVER: &str = "job: taken over";
+
 /// Bytes copied by one step: several steps to a segment.
 const BUDGET_BYTES: usize = 2048;
 
@@ -117,7 +120,7 @@ impl<D: Disk> Working<D> {
                 Some(Maintenance::Done(JOB_DONE))
             }
             Working::Done(job) => match log.finish_job(job) {
-                Ok(()) => Some(Maintenance::Done("job: taken over")),
+                Ok(()) => Some(Maintenance::Done(JOB_TAKEN_OVER)),
                 Err(_) => Some(Maintenance::Poisoned),
             },
         }
@@ -142,10 +145,13 @@ fn abandon<D: Disk>(log: &mut Log<D>, compaction: Compaction<D>, error: Compacti
 impl World {
     /// A job runs beside the log, which hears of its failed sync only when it takes the job over.
     fn note_failed_job(&mut self, node: usize, before: Arming, done: &Maintenance) {
-        let station = &mut self.stations[node];
-        let has_struck = before == Arming::Armed && station.machine.arming() == Arming::Safe;
-        if let Some(running) = station.running.as_mut().filter(|_| has_struck && done.unfinished() == Some(JOB_DONE)) {
-            running.job_failed_at = Some(self.now);
+        let has_struck = self.has_struck(node, before);
+        let Some(running) = &mut self.stations[node].running else { return };
+        match done.unfinished() {
+            Some(JOB_DONE) if has_struck => running.job_failed_at = Some(self.now),
+            // A log that goes on has not heard of it: whatever ends it later is another loss.
+            Some(JOB_TAKEN_OVER) => running.job_failed_at = None,
+            _ => {}
         }
     }
 
