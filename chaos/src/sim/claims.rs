@@ -69,7 +69,9 @@ impl Claims {
     /// A state of a key with this context reaches a running node.
     pub(super) fn delivered(&mut self, node: usize, key: usize, context: &DotSet) {
         for (write, (put, first)) in self.replicated.get(&key).into_iter().flatten() {
-            if covers(context, *put) && first.context.dots().all(|dot| covers(context, dot)) {
+            // Once it is kept, its dot is taken for all that it had seen: that can only bind more, and long runs stay quick.
+            let has_all = || self.kept.contains(write) || first.context.dots().all(|dot| covers(context, dot));
+            if covers(context, *put) && has_all() {
                 self.told.insert((*write, node));
             }
         }
