@@ -113,7 +113,7 @@ impl Oracle {
         }
     }
 
-    /// A write without token has superseded an unacknowledged put which had superseded `victim`, as only disks knew that were
+    /// A write without token has superseded an unacknowledged put which had superseded `victim`, as only a disk knew that was
     /// damaged since (R8). So that may be gone, and need not be.
     pub fn excuse(&mut self, id: WriteId, victim: WriteId) {
         self.excused.entry(id).or_default().insert(victim);

@@ -401,9 +401,9 @@ impl Workload {
         }
     }
 
-    /// A disk has lost clocks and keeps versions. `is_orphan` is asked about a dot of a key.
-    pub(super) fn damaged(&mut self, is_orphan: impl Fn(&Key, Dot) -> bool) {
-        self.claims.damaged(|key, dot| is_orphan(&self.keys[key], dot));
+    /// A disk has lost clocks and keeps versions. `is_only_there` is asked about a dot of a key.
+    pub(super) fn damaged(&mut self, is_only_there: impl Fn(&Key, Dot) -> bool) {
+        self.claims.damaged(|key, dot| is_only_there(&self.keys[key], dot));
     }
 
     /// Judges in dots what is live at the end.
