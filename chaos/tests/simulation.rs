@@ -67,6 +67,7 @@ const ONCE_BROKEN_WHOLE: &[(u64, &str)] = &[
     (16112525, "a wiped owner, a fallback by the first layout, counted in a read quorum (R6)"),
     (17149451, "an original that stood in for its damaged copy was sealed before the copies of earlier records"),
     (18099865, "the judge: a disk lost when a job's sync failed, not when the log heard of it and voided its clocks"),
+    (18280425, "the judge: as 14063966, with the middle on two disks that were both damaged"),
     (146, "the harness: last reads began while a write of a node left behind was on its way"),
 ];
 

@@ -5,7 +5,8 @@
 
 use super::WriteId;
 use super::checkers::{Lineage, Superseded, covers};
-use dunlin::causal::{Dot, DotSet};
+use dunlin::causal::{Dot, DotSet, Outline};
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Dots of values and contexts of plain writes, as clients were shown them or, failing that, replicas.
@@ -19,12 +20,14 @@ pub(super) struct Claims {
     sent: BTreeMap<usize, Vec<(WriteId, Superseded)>>,
     /// Per key: plain puts as they first went to a replica, with their dots.
     replicated: BTreeMap<usize, BTreeMap<WriteId, (Dot, Replicated)>>,
-    /// Those of them that were durable in a damaged partition of one disk alone (PROTOCOL R8).
+    /// Those of them that were durable in damaged partitions alone (PROTOCOL R8).
     orphans: BTreeSet<WriteId>,
     /// Which running node was sent which of them with all that it had seen, before damage or after.
     told: BTreeSet<(WriteId, usize)>,
     /// Those that such a node has then stored.
     kept: BTreeSet<WriteId>,
+    /// Those that were kept before they became orphans. Who was told meanwhile is not noted, so any node may have been.
+    once_kept: BTreeSet<WriteId>,
 }
 
 impl Claims {
@@ -56,10 +59,13 @@ impl Claims {
         self.replicated.entry(key).or_default().entry(write).or_insert((dot, state));
     }
 
-    /// A disk is damaged. `is_only_there` is asked about a dot of a key.
-    pub(super) fn damaged(&mut self, is_only_there: impl Fn(usize, Dot) -> bool) {
+    /// A disk is damaged. `is_orphan` is asked about a dot of a key.
+    pub(super) fn damaged(&mut self, is_orphan: impl Fn(usize, Dot) -> bool) {
         for (key, puts) in &self.replicated {
-            self.orphans.extend(puts.iter().filter(|(_, (dot, _))| is_only_there(*key, *dot)).map(|(write, _)| *write));
+            for (write, _) in puts.iter().filter(|(_, (dot, _))| is_orphan(*key, *dot)) {
+                self.orphans.insert(*write);
+                self.once_kept.extend(self.kept.take(write));
+            }
         }
     }
 
@@ -76,23 +82,38 @@ impl Claims {
     /// A record of a key has become durable at a node, with the effect of these dots.
     pub(super) fn stored(&mut self, node: usize, key: usize, dots: &DotSet) {
         let puts = self.replicated.get(&key).into_iter().flatten();
-        let kept = puts.filter(|(write, (put, _))| covers(dots, *put) && self.told.contains(&(**write, node)));
+        let was_told = |write: &WriteId| self.told.contains(&(*write, node)) || self.once_kept.contains(write);
+        let kept = puts.filter(|(write, (put, _))| covers(dots, *put) && was_told(write));
         self.kept.extend(kept.map(|(write, _)| *write));
     }
 
     /// What was superseded by puts that this context names and that no client was shown. A context usually covers that, too; one
-    /// made after damage need not (PROTOCOL R8).
-    pub(super) fn superseded_by_unshown(&self, key: usize, context: &DotSet) -> Vec<Link> {
+    /// made after damage need not (PROTOCOL R8). `on_disks` gives the key's states on all disks, and is asked about orphans only.
+    pub(super) fn superseded_by_unshown(
+        &self,
+        key: usize,
+        context: &DotSet,
+        on_disks: impl FnOnce() -> Option<Vec<Outline>>,
+    ) -> Vec<Link> {
         let Some((dots, replicated)) = self.dots.get(&key).zip(self.replicated.get(&key)) else { return Vec::new() };
+        let on_disks = LazyCell::new(on_disks);
+        let nobody_knows = |dot: Dot| {
+            let knows = |state: &Outline| covers(&state.context, dot) && !state.has(dot);
+            !covers(context, dot) && on_disks.as_ref().is_some_and(|states| !states.iter().any(knows))
+        };
         // A floor covers also the puts that have survived nowhere.
         let names = |dot: Dot| dot.actor.epoch() >= context.floor() && covers(context, dot);
-        let links = replicated.iter().filter(|(write, (dot, _))| !dots.contains_key(write) && names(*dot));
-        let victims = links.flat_map(|(between, (_, state))| {
-            let is_forgotten = self.orphans.contains(between) && !self.kept.contains(between);
-            let link = if is_forgotten { Link::Forgotten } else { Link::Known };
-            dots.iter().filter(|(_, dot)| state.supersedes(**dot)).map(move |(victim, _)| link(*victim))
-        });
-        victims.collect()
+        let mut links = Vec::new();
+        for (between, (_, state)) in
+            replicated.iter().filter(|(write, (dot, _))| !dots.contains_key(write) && names(*dot))
+        {
+            let is_orphan = self.orphans.contains(between) && !self.kept.contains(between);
+            for (victim, dot) in dots.iter().filter(|(_, dot)| state.supersedes(**dot)) {
+                let link = if is_orphan && nobody_knows(*dot) { Link::Forgotten } else { Link::Known };
+                links.push(link(*victim));
+            }
+        }
+        links
     }
 
     /// A write goes out with a token.
@@ -129,9 +150,9 @@ impl Replicated {
 /// A value that a put had superseded which no client was shown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Link {
-    /// A sound replica has heard of that: the value must not return.
+    /// A disk knows that, or no damage has given cause to forget it: the value must not return.
     Known(WriteId),
-    /// Only a disk knew that was damaged since: the value may be gone or not.
+    /// Damage has taken that from all who knew, and no disk says otherwise: the value may be gone or not.
     Forgotten(WriteId),
 }
 
@@ -149,7 +170,7 @@ pub(super) enum Learned {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dunlin::causal::Actor;
+    use dunlin::causal::{Actor, Version};
 
     fn dot(counter: u64) -> Dot {
         Dot { actor: Actor(1), counter }
@@ -174,37 +195,63 @@ mod tests {
         for write in [superseded, sibling, unseen] {
             claims.learn(0, write, dot(write.0.into()));
         }
-        assert_eq!(claims.superseded_by_unshown(0, &dots(&[4])), []);
+        assert_eq!(claims.superseded_by_unshown(0, &dots(&[4]), || None), []);
         claims.replicated(0, unshown, dot(4), Replicated { live: dots(&[2, 4]), context: dots(&[1, 2, 4]) });
         claims.replicated(0, unshown, dot(4), Replicated { live: dots(&[4]), context: dots(&[1, 2, 3, 4]) });
-        assert_eq!(claims.superseded_by_unshown(0, &dots(&[4])), [Link::Known(superseded)]);
-        assert_eq!(claims.superseded_by_unshown(0, &dots(&[5])), []);
-        assert_eq!(claims.superseded_by_unshown(0, &DotSet::sealed(1)), []);
+        assert_eq!(claims.superseded_by_unshown(0, &dots(&[4]), || None), [Link::Known(superseded)]);
+        assert_eq!(claims.superseded_by_unshown(0, &dots(&[5]), || None), []);
+        assert_eq!(claims.superseded_by_unshown(0, &DotSet::sealed(1), || None), []);
     }
 
-    /// Seed 14063966.
+    /// Seeds 14063966 and 18280425.
     #[test]
-    fn a_link_is_forgotten_only_with_the_last_disk_that_knew_it() {
+    fn a_link_is_forgotten_only_after_damage_and_with_the_last_disk_that_knew_it() {
+        let dots = |counters: &[u64]| counters.iter().copied().map(dot).collect::<DotSet>();
+        let state =
+            |live, seen| Outline { versions: [Version { dot: dot(live), content: () }].into(), context: dots(seen) };
+        let (itself_alone, behind, knowing) = (state(2, &[2]), state(1, &[1]), state(3, &[1, 3]));
+        let mut claims = Claims::default();
+        let [victim, unshown] = [1, 2].map(WriteId);
+        let (known, forgotten) = ([Link::Known(victim)], [Link::Forgotten(victim)]);
+        claims.learn(0, victim, dot(1));
+        claims.replicated(0, unshown, dot(2), Replicated { live: dots(&[2]), context: dots(&[1, 2]) });
+        let links = |claims: &Claims, seen, states| claims.superseded_by_unshown(0, &dots(seen), || states);
+        let ignorant = vec![itself_alone.clone(), behind];
+
+        claims.damaged(|_, _| false);
+        assert_eq!(links(&claims, &[2], Some(ignorant.clone())), known, "a sound holder had no cause to forget");
+        claims.damaged(|_, _| true);
+        assert_eq!(links(&claims, &[2], Some(ignorant.clone())), forgotten);
+        assert_eq!(links(&claims, &[2], Some(vec![itself_alone, knowing])), known, "some other state knows");
+        assert_eq!(links(&claims, &[2], None), known, "a disk that cannot be read may know");
+        assert_eq!(links(&claims, &[1, 2], Some(ignorant)), known, "the answer itself knows");
+    }
+
+    /// Disks that know nothing are no excuse where a sound one was told: that would be a defect of the core.
+    #[test]
+    fn an_orphan_binds_again_once_it_is_stored_with_its_context() {
         let dots = |counters: &[u64]| counters.iter().copied().map(dot).collect::<DotSet>();
         let mut claims = Claims::default();
         let [victim, unshown] = [1, 2].map(WriteId);
+        let (known, forgotten) = ([Link::Known(victim)], [Link::Forgotten(victim)]);
         claims.learn(0, victim, dot(1));
         claims.replicated(0, unshown, dot(2), Replicated { live: dots(&[2]), context: dots(&[1, 2]) });
-        claims.damaged(|_, _| false);
-        assert_eq!(claims.superseded_by_unshown(0, &dots(&[2])), [Link::Known(victim)], "another replica has it");
+        let links = |claims: &Claims| claims.superseded_by_unshown(0, &dots(&[2]), || Some(Vec::new()));
         claims.damaged(|_, _| true);
-        assert_eq!(claims.superseded_by_unshown(0, &dots(&[2])), [Link::Forgotten(victim)]);
         claims.delivered(1, 0, &dots(&[2]));
         claims.stored(1, 0, &dots(&[2]));
-        assert_eq!(claims.superseded_by_unshown(0, &dots(&[2])), [Link::Forgotten(victim)], "offered as itself alone");
+        assert_eq!(links(&claims), forgotten, "offered as itself alone");
         claims.delivered(2, 0, &dots(&[1, 2]));
         claims.stored(2, 0, &dots(&[3]));
-        assert_eq!(
-            claims.superseded_by_unshown(0, &dots(&[2])),
-            [Link::Forgotten(victim)],
-            "its disk has failed to take it"
-        );
+        assert_eq!(links(&claims), forgotten, "its disk has failed to take it");
         claims.stored(2, 0, &dots(&[2]));
-        assert_eq!(claims.superseded_by_unshown(0, &dots(&[2])), [Link::Known(victim)], "it was on its way");
+        assert_eq!(links(&claims), known, "it was on its way");
+        claims.damaged(|_, _| false);
+        assert_eq!(links(&claims), known, "another disk was hit");
+        claims.delivered(3, 0, &dots(&[1, 2]));
+        claims.damaged(|_, _| true);
+        assert_eq!(links(&claims), forgotten, "that disk was hit, too");
+        claims.stored(3, 0, &dots(&[2]));
+        assert_eq!(links(&claims), known, "a slow disk has it after all");
     }
 }

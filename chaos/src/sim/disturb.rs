@@ -192,9 +192,10 @@ impl World {
 
     /// What a node alone knew of these partitions is known no more.
     pub(super) fn void(&mut self, node: usize, partitions: &[PartitionId]) {
+        partitions.iter().for_each(|partition| self.copies.void(node, *partition));
         self.workload.damaged(|key, dot| {
             let partition = self.layout.partitioning.of(key);
-            partitions.contains(&partition) && self.copies.is_only_on(node, partition, dot)
+            partitions.contains(&partition) && self.copies.is_orphan(partition, dot)
         });
     }
 

@@ -4,10 +4,11 @@ use super::checkers::Holding;
 use super::disk::SimDisk;
 use super::machine::{Appending, Arming, Boot, DiskFaults, Machine, Maintenance, Newborn, Process, Renewing};
 use super::scrub::Scrub;
+use super::stored_states::stored_states;
 use super::upkeep::{Upkeep, Working};
 use ::dunlin::base::limits::MAX_EPOCH;
-use ::dunlin::base::{Mutation, NodeId, Now, Random, Time, broken};
-use ::dunlin::causal::{Actor, DotSet};
+use ::dunlin::base::{Key, Mutation, NodeId, Now, Random, Time, broken};
+use ::dunlin::causal::{Actor, DotSet, Outline};
 use ::dunlin::node::{Effect, Input, Node, NodeOptions, Space};
 use ::dunlin::ring::PartitionId;
 use ::dunlin::store::{
@@ -43,6 +44,8 @@ pub struct DunlinMachine {
     backup: Option<SimDisk>,
     /// What the first store on it was offered.
     first_actor: Option<u64>,
+    /// What its last process was given.
+    last_boot: Option<Boot>,
     /// Shared with the process, which draws its read errors from it.
     read_errors: Arc<std::sync::Mutex<f64>>,
 }
@@ -75,6 +78,7 @@ impl DunlinMachine {
             faults: DiskFaults::default(),
             backup: None,
             first_actor: None,
+            last_boot: None,
             read_errors: Arc::default(),
         }
     }
@@ -134,6 +138,23 @@ impl DunlinMachine {
         Actor::drawn(boot.view.layouts.newest().epoch, random)
     }
 
+    fn open_options(&self, boot: &Boot, fresh_actor: Actor) -> OpenOptions {
+        OpenOptions {
+            fresh_actor,
+            segment_bytes: boot.segment_bytes,
+            durability: boot.durability,
+            boot: self.power_cycles,
+            birth: match boot.newborn {
+                Newborn::Complete => Birth::Complete,
+                Newborn::Filling => Birth::Filling,
+            },
+            codec: CodecOptions {
+                compression: if boot.seed.is_multiple_of(2) { Compression::Lz4 } else { Compression::None }.into(),
+                encryption: self.encryption(boot),
+            },
+        }
+    }
+
     /// Every second node is encrypted, and gets another master key now and then.
     fn encryption(&self, boot: &Boot) -> Option<Encryption> {
         let key = |number: u64| SecretKey::new([number as u8; 32]);
@@ -158,21 +179,9 @@ fn last_record(disk: &Arc<SimDisk>) -> Sequence {
 
 impl Machine for DunlinMachine {
     fn boot(&mut self, boot: &Boot) -> Option<Box<dyn Process>> {
-        let options = OpenOptions {
-            fresh_actor: self.actor_for(boot),
-            segment_bytes: boot.segment_bytes,
-            durability: boot.durability,
-            boot: self.power_cycles,
-            birth: match boot.newborn {
-                Newborn::Complete => Birth::Complete,
-                Newborn::Filling => Birth::Filling,
-            },
-            codec: CodecOptions {
-                compression: if boot.seed.is_multiple_of(2) { Compression::Lz4 } else { Compression::None }.into(),
-                encryption: self.encryption(boot),
-            },
-        };
-        let opened = open(self.disk.clone(), options).ok()?;
+        let actor = self.actor_for(boot);
+        self.last_boot = Some(boot.clone());
+        let opened = open(self.disk.clone(), self.open_options(boot, actor)).ok()?;
         let options = NodeOptions {
             node: boot.node,
             epoch: boot.epoch,
@@ -277,6 +286,11 @@ impl Machine for DunlinMachine {
     fn doubt(&mut self) {
         // Refused only if it is there already, or if the disk is full: then the damage waits for the scrub.
         let _ = self.disk.create(&FileName("doubted".into())).and_then(|_| self.disk.sync_dir());
+    }
+
+    fn stored_states(&self, partition: PartitionId, key: &Key, clock: DotSet) -> Option<Vec<Outline>> {
+        let Some(boot) = &self.last_boot else { return Some(Vec::new()) };
+        stored_states(&self.disk, self.open_options(boot, Actor::drawn(0, boot.actor)), partition, key, clock)
     }
 
     fn faults(&self) -> DiskFaults {

@@ -5,8 +5,8 @@
 //! right, and against stores known to be wrong.
 
 use super::checkers::Holding;
-use dunlin::base::{NodeId, Now, Random, Time};
-use dunlin::causal::{Actor, DotSet};
+use dunlin::base::{Key, NodeId, Now, Random, Time};
+use dunlin::causal::{Actor, DotSet, Outline};
 use dunlin::node::{Effect, Input, Space, Timings, View};
 use dunlin::ring::PartitionId;
 use dunlin::store::{Durability, KeyPage, KeyQuery, Place, Record, RenewalReason, Sequence};
@@ -43,6 +43,10 @@ pub trait Machine {
     }
     /// The next opening is told to verify every record.
     fn doubt(&mut self) {}
+    /// What its disk and the clock of its process say of a key, hints included; `None` if that cannot be told.
+    fn stored_states(&self, _partition: PartitionId, _key: &Key, _clock: DotSet) -> Option<Vec<Outline>> {
+        None
+    }
     /// The disk's faults now.
     fn faults(&self) -> DiskFaults;
 

@@ -45,6 +45,7 @@ mod seals;
 mod shrink;
 mod sometimes;
 mod station;
+mod stored_states;
 mod survivors;
 mod swarm;
 mod tally;

@@ -113,8 +113,8 @@ impl Oracle {
         }
     }
 
-    /// A write without token has superseded an unacknowledged put which had superseded `victim`, as only a disk knew that was
-    /// damaged since (R8). So that may be gone, and need not be.
+    /// A write without token has superseded an unacknowledged put which had superseded `victim`, as no disk knows any more
+    /// after damage (R8). So that may be gone, and need not be.
     pub fn excuse(&mut self, id: WriteId, victim: WriteId) {
         self.excused.entry(id).or_default().insert(victim);
     }

@@ -4,6 +4,7 @@ use super::checkers::{Unanswered, check_durable};
 use super::outcomes::outcome_name;
 use super::workload::{HARNESS, Wish};
 use super::world::{ANSWER_MARGIN, Happening, Phase, World};
+use dunlin::base::Key;
 use dunlin::node::Input;
 use dunlin::replication::{Command, ListCommand, Outcome};
 use std::time::Duration;
@@ -70,7 +71,12 @@ impl World {
         if self.phase == Phase::Calm || self.workload.remaining == 0 {
             self.last_answers.insert(request, outcome.clone());
         }
-        let (client, broken) = self.workload.answered(request, outcome, self.now);
+        let on_disks = |key: &Key| {
+            let partition = self.layout.partitioning.of(key);
+            let states = self.stations.iter().map(|station| station.stored_states(partition, key));
+            states.collect::<Option<Vec<_>>>().map(|states| states.concat())
+        };
+        let (client, broken) = self.workload.answered(request, outcome, self.now, &on_disks);
         self.broken.extend(broken);
         if let Some(client) = client.filter(|client| *client != HARNESS) {
             self.go_on(client);

@@ -4,8 +4,8 @@ use super::deaths::Grave;
 use super::machine::{Appending, Machine, Process};
 use super::policies::PolicyShelf;
 use super::scrub::Rotten;
-use dunlin::base::{NodeId, Now, Random, Time, WallTime};
-use dunlin::causal::Actor;
+use dunlin::base::{Key, NodeId, Now, Random, Time, WallTime};
+use dunlin::causal::{Actor, Outline};
 use dunlin::node::{Control, LayoutState, Space, StoreAnswer};
 use dunlin::ring::PartitionId;
 use dunlin::store::Record;
@@ -166,6 +166,12 @@ impl Station {
     /// A deadline of its own clock in virtual time.
     pub(super) fn world_time(&self, deadline: Time) -> Time {
         if deadline == Time::NEVER { deadline } else { Time(deadline.0.saturating_sub(self.offset)) }
+    }
+
+    /// What it durably knows of a key, running or not; `None` if that cannot be told.
+    pub(super) fn stored_states(&self, partition: PartitionId, key: &Key) -> Option<Vec<Outline>> {
+        let clock = self.running.as_ref().map(|running| running.process.clock(partition));
+        self.machine.stored_states(partition, key, clock.unwrap_or_default())
     }
 }
 

@@ -10,7 +10,7 @@ use super::pages::{AskedPage, Pages};
 use super::swarm::{Fault, Swarm};
 use super::{WriteId, WriteSet, value_of};
 use dunlin::base::{Key, Random, Time};
-use dunlin::causal::{Dot, DotSet, Filled};
+use dunlin::causal::{Dot, DotSet, Filled, Outline};
 use dunlin::replication::{
     Command, Condition, Explain, ListCommand, NewContent, Operation, Options, Outcome, Quorum, ReadResult, Sloppiness,
     WriteResult,
@@ -18,6 +18,9 @@ use dunlin::replication::{
 use dunlin::store::{Body, Record};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
+
+/// The states of a key on all disks; `None` if one cannot be read.
+pub(super) type OnDisks<'a> = &'a dyn Fn(&Key) -> Option<Vec<Outline>>;
 
 /// How many recent contexts of a key clients pass around.
 const SHARED_TOKENS: usize = 6;
@@ -307,7 +310,13 @@ impl Workload {
     }
 
     /// Takes an answer; returns the client that goes on, and every promise it breaks.
-    pub(super) fn answered(&mut self, request: u64, outcome: Outcome, now: Time) -> (Option<usize>, Vec<Broken>) {
+    pub(super) fn answered(
+        &mut self,
+        request: u64,
+        outcome: Outcome,
+        now: Time,
+        on_disks: OnDisks<'_>,
+    ) -> (Option<usize>, Vec<Broken>) {
         if let Some(asked) = self.pages.answered(request) {
             return (Some(asked.client), self.take_page(&asked, outcome, now));
         }
@@ -319,7 +328,7 @@ impl Workload {
         }
         match outcome {
             Outcome::Read(result) => broken.extend(self.take_read(&asked, &result, now)),
-            Outcome::Written(result) => broken.extend(self.take_written(&asked, result, now)),
+            Outcome::Written(result) => broken.extend(self.take_written(&asked, result, now, on_disks)),
             Outcome::Listed(_) | Outcome::Explained(..) => {
                 broken.push(Broken { promise: "P11 honest errors", what: "a command is answered with a page".into() })
             }
@@ -401,9 +410,9 @@ impl Workload {
         }
     }
 
-    /// A disk has lost clocks and keeps versions. `is_only_there` is asked about a dot of a key.
-    pub(super) fn damaged(&mut self, is_only_there: impl Fn(&Key, Dot) -> bool) {
-        self.claims.damaged(|key, dot| is_only_there(&self.keys[key], dot));
+    /// A disk has lost clocks and keeps versions. `is_orphan` is asked about a dot of a key.
+    pub(super) fn damaged(&mut self, is_orphan: impl Fn(&Key, Dot) -> bool) {
+        self.claims.damaged(|key, dot| is_orphan(&self.keys[key], dot));
     }
 
     /// Judges in dots what is live at the end.
@@ -458,7 +467,7 @@ impl Workload {
         )
     }
 
-    fn take_written(&mut self, asked: &Asked, result: WriteResult, now: Time) -> Vec<Broken> {
+    fn take_written(&mut self, asked: &Asked, result: WriteResult, now: Time, on_disks: OnDisks<'_>) -> Vec<Broken> {
         self.succeeded += 1;
         let Some(id) = asked.write else {
             return vec![Broken { promise: "P11 honest errors", what: "a read is answered \"written\"".into() }];
@@ -468,7 +477,7 @@ impl Workload {
         let dot = result.live.dots().next();
         let broken = dot.and_then(|dot| self.learn(asked.key, id, dot));
         if plain {
-            self.take_claims(asked.key, id, &result.context);
+            self.take_claims(asked.key, id, &result.context, on_disks);
         }
         let known = self.oracle.knowledge(&[id].into_iter().collect());
         let live_hash = dunlin::causal::live_hash(result.live.dots());
@@ -476,8 +485,10 @@ impl Workload {
         broken.into_iter().collect()
     }
 
-    fn take_claims(&mut self, key: usize, id: WriteId, context: &DotSet) {
-        let links = if self.oracle.lost_any() { self.claims.superseded_by_unshown(key, context) } else { Vec::new() };
+    fn take_claims(&mut self, key: usize, id: WriteId, context: &DotSet, on_disks: OnDisks<'_>) {
+        let states = || on_disks(&self.keys[key]);
+        let links =
+            if self.oracle.lost_any() { self.claims.superseded_by_unshown(key, context, states) } else { Vec::new() };
         let claimed = self.claims.claim(key, id, context.clone()).into_iter().map(Link::Known);
         for link in claimed.chain(links) {
             match link {
