@@ -10,6 +10,10 @@ use std::time::Duration;
 /// Most that wait; further ones are shed. More than clients are usually connected.
 const MAX_WAITING: usize = 16_384;
 
+/// How long a shard counts as overloaded after somebody has waited in vain: several times as long as it takes to work off its places.
+/// Nothing else prolongs that, so commands that are slow for other reasons keep nobody out.
+const OVERLOADED_FOR: Duration = Duration::from_secs(2);
+
 /// Those that wait, by when they are given up: whoever has less time comes first, and equals as they came.
 #[derive(Debug)]
 pub(super) struct Backlog {
@@ -18,6 +22,7 @@ pub(super) struct Backlog {
     places: Places,
     waiting: BTreeMap<(Time, u64), Held>,
     arrivals: u64,
+    overloaded_until: Time,
 }
 
 #[derive(Debug)]
@@ -29,20 +34,21 @@ struct Held {
 impl Backlog {
     /// For a shard that works on at most so many commands at once.
     pub(super) fn new(max_under_way: usize) -> Self {
-        Self { places: Places::new(max_under_way), waiting: BTreeMap::new(), arrivals: 0 }
+        Self { places: Places::new(max_under_way), waiting: BTreeMap::new(), arrivals: 0, overloaded_until: Time(0) }
     }
 
     /// A command that may begin at once comes back; others wait, at most half of their time-out, or less while the work itself
-    /// takes long.
+    /// takes long. An overloaded shard does not begin one that it would hardly end in time: that would be in doubt, and delay the others.
     pub(super) fn admit(&mut self, mut request: CoreRequest, now: Time) -> Option<CoreRequest> {
-        if self.waiting.is_empty() && self.places.is_free() {
-            return Some(request);
-        }
-        if self.waiting.len() >= MAX_WAITING {
+        let timeout = Duration::from_millis(request.0.options_mut().timeout_ms);
+        let is_overloaded = now < self.overloaded_until && self.places.is_busy();
+        if self.waiting.len() >= MAX_WAITING || (is_overloaded && timeout < self.places.needed()) {
             shed(request);
             return None;
         }
-        let timeout = Duration::from_millis(request.0.options_mut().timeout_ms);
+        if self.waiting.is_empty() && self.places.is_free() {
+            return Some(request);
+        }
         let patience = timeout.saturating_sub(self.places.needed()).min(timeout / 2);
         self.arrivals += 1;
         self.waiting.insert((now + patience, self.arrivals), Held { request, since: now });
@@ -77,6 +83,7 @@ impl Backlog {
         self.places.free_up(now);
         while let Some(first) = self.waiting.first_entry().filter(|first| first.key().0 <= now) {
             shed(first.remove().request);
+            self.overloaded_until = now + OVERLOADED_FOR;
         }
     }
 
@@ -178,6 +185,31 @@ mod tests {
         assert_eq!(backlog.due(), after(100), "then the first one must be waiting for others");
         backlog.advance(after(100));
         assert_eq!(begun(backlog.next(after(100))), Some(("patient".into(), 200)));
+    }
+
+    #[test]
+    fn whoever_has_too_little_time_is_refused_a_free_place_only_in_an_overload() {
+        let begins = |backlog: &mut Backlog, timeout_ms, now| backlog.admit(client("k", timeout_ms).0, now).is_some();
+        let mut backlog = Backlog::new(8);
+        for number in 0..400 {
+            backlog.begun(number, NOW);
+            backlog.ended(number, after(300));
+        }
+        for number in 400..408 {
+            assert!(begins(&mut backlog, 500, NOW), "slow, and nobody has waited in vain");
+            backlog.begun(number, NOW);
+        }
+        assert!(!begins(&mut backlog, 500, NOW));
+        backlog.advance(NOW);
+        (403..408).for_each(|number| backlog.ended(number, after(300)));
+
+        let (hasty, mut outcome) = client("hasty", 500);
+        assert!(backlog.admit(hasty, after(1_999)).is_none());
+        assert_eq!(outcome.try_recv(), Ok(Outcome::Failed(Failure::Overloaded)));
+        assert!(begins(&mut backlog, 2_000, after(1_999)), "time enough");
+        assert!(begins(&mut backlog, 500, after(2_000)), "such a refusal does not prolong it");
+        backlog.ended(402, after(300));
+        assert!(begins(&mut backlog, 500, after(300)), "so few do not hold each other up");
     }
 
     #[test]

@@ -14,6 +14,9 @@ const LONG_FROM: Duration = Duration::from_millis(100);
 /// A longer or shorter time than usual moves the usual one by this part: it follows within a hundred answers.
 const STEP: u32 = 16;
 
+/// This part of the places is open to all, however long commands take: the shard stays at work, and learns when they get faster.
+const OPEN_PART: usize = 4;
+
 /// A limited number of places, by the numbers of the commands that have them.
 #[derive(Debug)]
 pub(super) struct Places {
@@ -31,6 +34,10 @@ impl Places {
 
     pub(super) fn is_free(&self) -> bool {
         self.taken.len() < self.limit
+    }
+
+    pub(super) fn is_busy(&self) -> bool {
+        self.taken.len() > self.limit / OPEN_PART
     }
 
     pub(super) fn taken(&self) -> usize {
