@@ -163,7 +163,10 @@ impl Bench {
             role,
         };
         let closed = StagePace::Fixed(Pace::Closed);
-        let mut stages = vec![stage(format!("{name} warm-up"), closed, self.warm_up, Role::WarmUp)];
+        let mut stages = Vec::new();
+        if self.warm_up > 0.0 {
+            stages.push(stage(format!("{name} warm-up"), closed, self.warm_up, Role::WarmUp));
+        }
         if self.rate.is_empty() {
             stages.push(stage(name.to_owned(), closed, self.duration, Role::Measure));
         }
@@ -229,6 +232,7 @@ mod tests {
     #[test]
     fn the_standard_set_writes_and_reads() {
         assert_eq!(planned("").unwrap(), ["prepare", "put warm-up", "put", "get warm-up", "get"]);
+        assert_eq!(planned("--warm-up 0").unwrap(), ["prepare", "put", "get"]);
     }
 
     #[test]
