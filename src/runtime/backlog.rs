@@ -11,7 +11,7 @@ use std::time::Duration;
 const MAX_WAITING: usize = 16_384;
 
 /// How long a shard counts as overloaded after somebody has waited in vain: several times as long as it takes to work off its places.
-/// Nothing else prolongs that, so commands that are slow for other reasons keep nobody out.
+/// Nothing else prolongs that: slow commands keep nobody out unless they fill all places (docs/decisions/0061, "Price").
 const OVERLOADED_FOR: Duration = Duration::from_secs(2);
 
 /// Those that wait, by when they are given up: whoever has less time comes first, and equals as they came.
