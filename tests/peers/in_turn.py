@@ -1,0 +1,179 @@
+#!/usr/bin/env python3
+"""Builds of Dunlin and Dynomite under the standard load, in short turns, one after the other (docs/benchmarks.md).
+
+    tests/peers/in_turn.py --dynomite PROGRAM DUNLIN...
+
+A shared machine changes its speed within seconds, so each figure is divided by the first cluster's of the same turn.
+The first DUNLIN is the generator for all builds. Dynomite needs redis-server and redis-benchmark.
+"""
+
+import argparse
+import json
+import os
+import random
+import signal
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+from contextlib import ExitStack
+from pathlib import Path
+from statistics import median, quantiles
+
+NODES = 3
+KEYS = 100_000
+PATIENCE_S = 30
+QUIET = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
+
+
+class Dunlin:
+    """`dunlin dev`, with all keys written."""
+
+    def __init__(self, stack, scratch, program, generator):
+        self.name, self.generator, self.report = program, generator, scratch / "report.json"
+        cluster = start(stack, [program, "dev", "--http-port", "0"], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True)
+        ready = next((line for line in cluster.stdout if line.startswith("ready")), None)
+        assert ready, f"`{program} dev` does not start"
+        self.urls = ",".join(ready.split()[1:])
+        self.bench("--workload", "get", "--duration", "10")
+
+    def turn(self, workload, connections):
+        """Requests a second, and microseconds of the servers' CPU for one."""
+        stage = self.bench("--no-prepare", "--workload", workload, "--connections", connections, "--duration", "1")
+        return stage["per_second"], stage["server_cpu_us_per_request"]
+
+    def bench(self, *options):
+        # With one seed every turn would ask for the same keys, and find them in the caches.
+        load = ["--keys", KEYS, "--warm-up", "0", "--seed", random.getrandbits(32), *options]
+        subprocess.run(map(str, [self.generator, "bench", "--url", self.urls, "--json", self.report, *load]), check=True, **QUIET)
+        stage = json.loads(self.report.read_text())["stages"][-1]
+        assert stage["failed"] == stage["misses"] == 0, stage["failures"]
+        return stage
+
+
+class Dynomite:
+    """Three racks of one node over a Redis that syncs each write; quorums for reads and writes; no TLS."""
+
+    name = "Dynomite"
+
+    def __init__(self, stack, scratch, program):
+        stores, peers, self.ports, statistics = free_ports(4)
+        self.servers, self.requests = [], {}
+        for node in range(NODES):
+            (directory := scratch / f"rack{node}").mkdir()
+            redis = ["--bind", host(node), "--port", stores[node], "--dir", directory, "--save", ""]
+            self.servers.append(start(stack, ["redis-server", *redis, "--appendonly", "yes", "--appendfsync", "always"], **QUIET))
+            seeds = "".join(f"  - {host(other)}:{peers[other]}:rack{other}:dc:1\n" for other in range(NODES) if other != node)
+            (settings := directory / "dynomite.yml").write_text(
+                f"dyn_o_mite:\n  datacenter: dc\n  rack: rack{node}\n  tokens: '1'\n  data_store: 0\n"
+                f"  listen: {host(node)}:{self.ports[node]}\n  dyn_listen: {host(node)}:{peers[node]}\n  dyn_seeds:\n{seeds}"
+                f"  stats_listen: {host(node)}:{statistics[node]}\n  servers:\n  - {host(node)}:{stores[node]}:1\n"
+                "  read_consistency: DC_QUORUM\n  write_consistency: DC_QUORUM\n"
+            )
+            self.servers.append(start(stack, [program, "--conf-file", settings], **QUIET))
+        wait_until(lambda: all(self.replicates(node, stores) for node in range(NODES)))
+        # Keys are drawn at random: after so many one in 150 is still missing.
+        self.load("put", 100, 5 * KEYS // 100)
+
+    def replicates(self, node, stores):
+        """Does a write at this node reach every store?"""
+        redis_cli(host(node), self.ports[node], "set", f"from{node}", "here")
+        return all(redis_cli(host(other), store, "get", f"from{node}") == "here" for other, store in enumerate(stores))
+
+    def turn(self, workload, connections):
+        """As many requests as took a second the last time."""
+        each, cpu_us = self.requests.get((workload, connections), 100), self.cpu_us()
+        per_second = self.load(workload, connections, each)
+        self.requests[workload, connections] = max(1, int(per_second / connections))
+        return per_second, (self.cpu_us() - cpu_us) / (each * connections)
+
+    def load(self, workload, connections, each):
+        """So many requests for each connection. Their rate, by the generators' own clocks: starting them does not count."""
+        generators = []
+        for node in range(min(NODES, connections)):
+            share = len(range(node, connections, NODES))
+            load = ["-t", {"put": "set", "get": "get"}[workload], "-c", share, "-n", share * each, "-r", KEYS, "-d", 100]
+            command = map(str, ["redis-benchmark", "--csv", "-h", host(node), "-p", self.ports[node], *load])
+            generators.append((share * each, subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True)))
+        return each * connections / max(requests / rate_of(generator) for requests, generator in generators)
+
+    def cpu_us(self):
+        """With the children that Redis rewrites its log by."""
+        processes = [Path(f"/proc/{server.pid}") for server in self.servers]
+        own_ns = sum(int(path.read_text().split()[0]) for process in processes for path in process.glob("task/*/schedstat"))
+        children_ticks = sum(int(ticks) for process in processes for ticks in (process / "stat").read_text().split()[15:17])
+        return own_ns / 1000 + children_ticks * 1e6 / os.sysconf("SC_CLK_TCK")
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("dunlin", nargs="+")
+    parser.add_argument("--dynomite")
+    parser.add_argument("--connections", type=int, nargs="+", default=[64])
+    parser.add_argument("--turns", type=int, default=30)
+    asked = parser.parse_args()
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
+    with ExitStack() as stack:
+        scratch = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        clusters = [Dynomite(stack, scratch, asked.dynomite)] if asked.dynomite else []
+        clusters += [Dunlin(stack, scratch, program, asked.dunlin[0]) for program in asked.dunlin]
+        for workload in ("get", "put"):
+            for connections in asked.connections:
+                compare(clusters, workload, connections, asked.turns)
+
+
+def compare(clusters, workload, connections, turns):
+    results = {cluster: [] for cluster in clusters}
+    for turn in range(turns):
+        for cluster in clusters if turn % 2 else reversed(clusters):
+            results[cluster].append(cluster.turn(workload, connections))
+    print(f"{workload}, {connections} connections: medians; by the first: median (quartiles)")
+    first_rates, first_cpu = zip(*results[clusters[0]])
+    for cluster in clusters:
+        rates, cpu = zip(*results[cluster])
+        print(f"  {median(rates):6.0f}/s {ratio(rates, first_rates)}  {median(cpu):5.1f} us {ratio(cpu, first_cpu)}  {cluster.name}", flush=True)
+
+
+def ratio(figures, firsts):
+    low, middle, high = quantiles([figure / first for figure, first in zip(figures, firsts)])
+    return f"{middle:.2f} ({low:.2f} to {high:.2f})"
+
+
+def start(stack, command, **options):
+    process = stack.enter_context(subprocess.Popen(list(map(str, command)), **options))
+    stack.callback(process.terminate)
+    return process
+
+
+def host(node):
+    """Dynomite tells its peers apart by their addresses."""
+    return f"127.0.0.{node + 1}"
+
+
+def free_ports(rows):
+    """So many rows with one for each node, all different."""
+    with ExitStack() as stack:
+        port = lambda node: stack.enter_context(socket.create_server((host(node), 0))).getsockname()[1]
+        return [[port(node) for node in range(NODES)] for _ in range(rows)]
+
+
+def rate_of(generator):
+    output, _ = generator.communicate()
+    assert generator.returncode == 0, "redis-benchmark has met an error"
+    return float(output.splitlines()[-1].split(",")[1].strip('"'))
+
+
+def redis_cli(address, port, *command):
+    return subprocess.run(["redis-cli", "-h", address, "-p", str(port), *command], capture_output=True, text=True).stdout.strip()
+
+
+def wait_until(holds):
+    deadline = time.monotonic() + PATIENCE_S
+    while not holds():
+        assert time.monotonic() < deadline, "Dynomite's racks do not find one another"
+        time.sleep(0.2)
+
+
+if __name__ == "__main__":
+    main()
