@@ -56,6 +56,10 @@ live scenario duration="60s" seed="1":
 bench *args:
     cargo run --release -- bench --local --knee --json target/bench.json --html target/bench.html {{args}}
 
+# target/profiled/dunlin, built by a profile of its own work: a fifth less CPU (needs `rustup component add llvm-tools`)
+profiled:
+    tests/micro/profiled.sh
+
 # Failing syncs and SIGKILL in the midst of a real node's system calls (needs strace)
 inject points="200" seed="1":
     cargo build --release --workspace && target/release/chaos inject --points {{points}} --seed {{seed}}
