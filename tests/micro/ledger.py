@@ -14,7 +14,7 @@ from collections import Counter, defaultdict
 # A sample counts for the innermost frame that one of these names.
 LINES = {
     "`malloc` and `free`": r"^_?mi_",
-    "HTTP: system calls of TCP": r"TcpStream|^__libc_recv$|^__(libc_)?send$|^__GI___writev",
+    "HTTP: system calls of TCP": r"TcpStream|^__libc_recv$|^__GI___writev",
     "QUIC: system calls of UDP": r"quinn_udp|^__libc_sendmsg|^__recvmmsg",
     "QUIC: packets, AEAD, streams": r"^<?quinn|transport::(peer|reader|queue)",
     "messages: encoding, decoding": r"transport::frame",
