@@ -56,7 +56,7 @@ live scenario duration="60s" seed="1":
 bench *args:
     cargo run --release -- bench --local --knee --json target/bench.json --html target/bench.html {{args}}
 
-# target/profiled/dunlin, built by a profile of its own work: a fifth less CPU (needs `rustup component add llvm-tools`)
+# target/profiled/dunlin, built by a profile of its own work: up to a fifth less CPU (needs `rustup component add llvm-tools`)
 profiled:
     tests/micro/profiled.sh
 
