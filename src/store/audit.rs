@@ -4,7 +4,7 @@ use super::cipher::Seal;
 use super::codec::Codec;
 use super::compaction::may_fill_a_slot;
 use super::inspect::Contents;
-use super::key_file::{EntryKind, KeyEntry, KeyFile, KeyRun, KeySource, Merge};
+use super::key_file::{EntryKind, KeyCursor, KeyEntry, KeyFile, KeyRun, Merge};
 use super::mend::{ReadBack, SealedFrames, key_file_is_sound};
 use super::reader::OpenSegment;
 use super::scan::{Framed, Window};
@@ -174,7 +174,7 @@ impl<'a, D: Disk> Audit<'a, D> {
             return Ok(Listed::InPart);
         }
         if is_whole {
-            self.compare_keys(sealed, back.found.run.joined())?;
+            self.compare_keys(sealed, &back.found.run)?;
         }
         Ok(Listed::Whole)
     }
@@ -195,11 +195,10 @@ impl<'a, D: Disk> Audit<'a, D> {
     }
 
     /// Walks through key file and records side by side: both are in the order of keys.
-    fn compare_keys(&mut self, sealed: &SealedSegment, mut run: KeyRun) -> Result<(), OpenError> {
-        run.sort();
+    fn compare_keys(&mut self, sealed: &SealedSegment, run: &KeyRun) -> Result<(), OpenError> {
         let segment = sealed.segment;
         let mut lines = self.key_file(sealed)?.iter_from(&[]);
-        let mut records = run.iter();
+        let mut records = run.entries::<D>();
         let mut next = (lines.next().map_err(unreadable)?, records.next());
         loop {
             let behind = match &next {
@@ -342,12 +341,12 @@ impl<'a, D: Disk> Audit<'a, D> {
         live.into_values().try_for_each(|live| self.check_versions(live, tracker))
     }
 
-    fn sources(&self) -> Result<Vec<KeySource<'_, D>>, OpenError> {
+    fn sources(&self) -> Result<Vec<KeyCursor<D>>, OpenError> {
         let mut sources = Vec::new();
         for sealed in &self.verdict.sealed.segments {
-            sources.push(KeySource::File(self.key_file(sealed)?.iter_from(&[])));
+            sources.push(self.key_file(sealed)?.iter_from(&[]));
         }
-        sources.extend(self.tails.iter().flat_map(|tail| tail.run.pieces()).map(|piece| KeySource::Run(piece.iter())));
+        sources.extend(self.tails.iter().flat_map(|tail| tail.run.cursors_from(&[])));
         Ok(sources)
     }
 
@@ -506,8 +505,8 @@ mod tests {
             }
             change(&mut entries);
             let mut run = KeyRun::new(2, sealed.generation, Seal::default());
-            entries.iter().for_each(|entry| run.push(entry));
-            sealed.key_file = write_key_file(&**disk, &mut run).unwrap().into();
+            entries.into_iter().for_each(|entry| run.push(entry));
+            sealed.key_file = write_key_file(&**disk, &run).unwrap().into();
             identity.sealed.put(sealed);
         });
     }

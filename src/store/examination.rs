@@ -223,7 +223,7 @@ impl<D: Disk> Examination<D> {
             Err(_) => None,
         };
         if let Some(back) = back.filter(|back| back.found.records == self.sealed.records) {
-            let summary = write_key_file(&*self.disk, &mut back.found.run.joined())?;
+            let summary = write_key_file(&*self.disk, &back.found.run)?;
             sync_names(&*self.disk)?;
             if self.sealed.key_file == summary.into() {
                 return Ok(Examined::KeyFileMended);

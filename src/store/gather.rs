@@ -1,6 +1,6 @@
 //! Key files and the tail's entries as tables: which record of each key counts.
 
-use super::key_file::{EntryKind, KeyEntry, KeyFile, KeyFileError, KeySource, Merge};
+use super::key_file::{EntryKind, KeyCursor, KeyEntry, KeyFile, KeyFileError, Merge};
 use super::latest::Latest;
 use super::reader::OpenSegment;
 use super::scan::{Framed, Window};
@@ -126,7 +126,7 @@ impl Gathered {
     }
 
     /// The records of one source that fill a slot with live versions.
-    fn live_places<D: Disk>(&self, source: KeySource<'_, D>) -> Result<Vec<Framed>, KeyFileError> {
+    fn live_places<D: Disk>(&self, source: KeyCursor<D>) -> Result<Vec<Framed>, KeyFileError> {
         let mut merge = Merge::new(vec![source])?;
         let mut live = Vec::new();
         while let Some((segment, entry)) = merge.next()? {
@@ -164,7 +164,7 @@ fn place_of(segment: u32, entry: &KeyEntry) -> Place {
 }
 
 /// All that says where keys are: the key file of each sealed segment, the run of each other.
-fn sources<D: Disk>(log: &Log<D>) -> Result<Vec<KeySource<'_, D>>, KeyFileError> {
+fn sources<D: Disk>(log: &Log<D>) -> Result<Vec<KeyCursor<D>>, KeyFileError> {
     let mut sources = Vec::new();
     for sealed in &log.identity.sealed.segments {
         let seal = log.reader.codec().keys().seal(sealed.data_key);
@@ -172,8 +172,8 @@ fn sources<D: Disk>(log: &Log<D>) -> Result<Vec<KeySource<'_, D>>, KeyFileError>
         if sealed.key_file != file.summary().into() {
             return Err(KeyFileError::Damaged { segment: sealed.segment, what: "not the one the manifest speaks of" });
         }
-        sources.push(KeySource::File(file.iter_from(&[])));
+        sources.push(file.iter_from(&[]));
     }
-    sources.extend(log.tails().flat_map(|tail| tail.run.pieces()).map(|piece| KeySource::Run(piece.iter())));
+    sources.extend(log.tails().flat_map(|tail| tail.run.cursors_from(&[])));
     Ok(sources)
 }

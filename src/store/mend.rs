@@ -196,7 +196,7 @@ impl<D: Disk> Log<D> {
     /// Writes a key file of what was read back. The manifest that speaks of it follows; until then the old
     /// one speaks of another file, or of the same bytes.
     fn replace_key_file(&mut self, found: &TailSegment) -> Result<(), DiskError> {
-        let summary = write_key_file(&*self.disk, &mut found.run.joined())?;
+        let summary = write_key_file(&*self.disk, &found.run)?;
         sync_names(&*self.disk)?;
         self.identity.sealed.put(found.sealed(summary.into()));
         Ok(())

@@ -47,7 +47,6 @@ mod slot;
 mod survey;
 mod table;
 mod tail;
-mod tail_run;
 mod tracker;
 mod varint;
 mod verdict;

@@ -42,7 +42,7 @@ impl Sealing {
     pub(super) fn run<D: Disk>(&self, disk: &D) -> Result<Sealed, DiskError> {
         let mut after = ClockTracker::clone(&self.before);
         after.apply(&self.tail.steps);
-        let key_file = write_key_file(disk, &mut self.tail.run.joined())?;
+        let key_file = write_key_file(disk, &self.tail.run)?;
         let through = self.through.max(self.tail.highest());
         let checkpoint = match self.checkpoint {
             Some(stamp) if stamp.sequence == through => stamp,
@@ -93,7 +93,7 @@ impl<D: Disk> Log<D> {
             tracker.apply(&tail.steps);
             sealed.through = sealed.through.max(tail.highest());
             sealed.first_tail = tail.segment + 1;
-            let key_file = write_key_file(&*self.disk, &mut tail.run.joined())?;
+            let key_file = write_key_file(&*self.disk, &tail.run)?;
             sealed.put(tail.sealed(key_file.into()));
         }
         sealed.checkpoint = Some(Checkpoint::of(&tracker, sealed.through).write(&*self.disk)?);

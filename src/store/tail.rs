@@ -1,10 +1,9 @@
 //! A segment that is not sealed yet, and what its sealing will need.
 
 use super::cipher::Seal;
-use super::key_file::{EntryKind, KeyEntry};
+use super::key_file::{EntryKind, KeyEntry, KeyRun};
 use super::sealed::{KeyFileStamp, SealedSegment};
 use super::segment::SEGMENT_HEADER_BYTES;
-use super::tail_run::TailRun;
 use super::tracker::Steps;
 use super::{Body, Place, Record, Sequence};
 use crate::causal::{Actor, Object, entry_hash};
@@ -22,7 +21,7 @@ pub(super) struct TailSegment {
     /// Bytes of the frames that count.
     pub(super) bytes: u64,
     /// Its future key file.
-    pub(super) run: TailRun,
+    pub(super) run: KeyRun,
     /// What it does to clocks and hints.
     pub(super) steps: Steps,
 }
@@ -36,7 +35,7 @@ impl TailSegment {
             sequences: None,
             records: 0,
             bytes: 0,
-            run: TailRun::new(segment, generation, seal),
+            run: KeyRun::new(segment, generation, seal),
             steps: Steps::default(),
         }
     }
@@ -49,7 +48,7 @@ impl TailSegment {
         self.records += 1;
         self.bytes += u64::from(place.length);
         if let Some(entry) = entry_of(sequence, record, place) {
-            self.run.push(&entry);
+            self.run.push(entry);
         }
         self.steps.note(actor, sequence, record);
     }

@@ -9,7 +9,7 @@ use crate::causal::{DotSet, Object};
 use crate::ring::PartitionId;
 use crate::store::codec::{Codec, Stored, Undecodable};
 use crate::store::frame::{self, Entry, Frame, FrameHeader, Seat};
-use crate::store::key_file::{EntryKind, KeyEntry, KeyFileError, KeySource, Merge};
+use crate::store::key_file::{EntryKind, KeyEntry, KeyFileError, Merge};
 use crate::store::sealed::SealedSegment;
 use crate::store::{Body, Disk, ReadError, Record, Sequence};
 use std::collections::{BTreeSet, VecDeque};
@@ -28,7 +28,7 @@ const LOOKED_AT_BYTES: usize = 128;
 pub(super) struct Copying<D: Disk> {
     pub(super) inputs: BTreeSet<u32>,
     number: (u32, u64),
-    merge: Merge<'static, D>,
+    merge: Merge<D>,
     /// The entry before.
     before: Option<Seen>,
     /// What is kept and not copied yet.
@@ -70,7 +70,7 @@ impl<D: Disk> Copying<D> {
     ) -> Result<Self, CompactionError> {
         let mut sources = Vec::new();
         for segment in &inputs {
-            sources.push(KeySource::File(source.key_file(*segment)?.iter_from(&[])));
+            sources.push(source.key_file(*segment)?.iter_from(&[]));
         }
         let merge = Merge::new(sources).map_err(key_file_failed)?;
         Ok(Copying {

@@ -71,7 +71,7 @@ impl<F> Output<F> {
         let sequence = header.sequence;
         let (lowest, highest) = self.sequences.unwrap_or((sequence, sequence));
         self.sequences = Some((lowest.min(sequence), highest.max(sequence)));
-        self.run.push(&KeyEntry { sequence, offset: place.offset, length: place.length, ..entry.clone() });
+        self.run.push(KeyEntry { sequence, offset: place.offset, length: place.length, ..entry.clone() });
         if self.pending.len() >= WRITE_BYTES { self.flush(disk) } else { Ok(()) }
     }
 
@@ -93,7 +93,7 @@ impl<F> Output<F> {
         let sync = || if broken(Mutation::CompactBeforeDurable) { Ok(()) } else { disk.sync(&self.file) };
         let named = || disk.rename(&unfinished_name(self.number), &segment_name(self.number));
         written.and_then(|()| sync()).and_then(|()| named()).map_err(CompactionError::of_write)?;
-        let key_file = write_key_file(disk, &mut self.run).map_err(CompactionError::of_write)?;
+        let key_file = write_key_file(disk, &self.run).map_err(CompactionError::of_write)?;
         sync_names(disk).map_err(CompactionError::of_write)?;
         Ok(SealedSegment {
             segment: self.number,

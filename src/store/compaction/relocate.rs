@@ -3,7 +3,7 @@
 use super::CompactionError;
 use super::copy::key_file_failed;
 use super::source::{Source, place_of};
-use crate::store::key_file::{EntryKind, KeyEntry, KeyFile, KeySource, Merge};
+use crate::store::key_file::{EntryKind, KeyEntry, KeyFile, Merge};
 use crate::store::sealed::SealedSegment;
 use crate::store::{Disk, Holder, Moved};
 use std::collections::BTreeSet;
@@ -15,7 +15,7 @@ const ENTRIES_AT_ONCE: usize = 1024;
 /// in memory.
 pub(super) struct Relocations<D: Disk> {
     output: u32,
-    merge: Merge<'static, D>,
+    merge: Merge<D>,
     copied: Option<KeyEntry>,
 }
 
@@ -28,9 +28,9 @@ impl<D: Disk> Relocations<D> {
         let failed = |error| CompactionError::of_key_file(output.segment, error);
         let seal = source.reader.codec().keys().seal(output.data_key);
         let own = KeyFile::open(source.disk.clone(), output.segment, output.generation, seal).map_err(failed)?;
-        let mut sources = vec![KeySource::File(own.iter_from(&[]))];
+        let mut sources = vec![own.iter_from(&[])];
         for segment in inputs {
-            sources.push(KeySource::File(source.key_file(*segment)?.iter_from(&[])));
+            sources.push(source.key_file(*segment)?.iter_from(&[]));
         }
         let merge = Merge::new(sources).map_err(key_file_failed)?;
         Ok(Relocations { output: output.segment, merge, copied: None })

@@ -1,7 +1,7 @@
 //! A block of entries: each key without what it shares with the one before.
 
-use super::EntryKind;
 use super::entry::Facts;
+use super::{EntryKind, KeyEntry};
 use crate::base::limits::MAX_KEY_BYTES;
 use crate::ring::PartitionId;
 use crate::store::Sequence;
@@ -36,21 +36,22 @@ pub(super) struct Block {
 pub(super) struct NotEntries;
 
 impl BlockBuilder {
-    /// Appends the next entry in order. `lowest`: the lowest sequence of the file.
-    pub(super) fn put(&mut self, lowest: Sequence, key: &[u8], facts: &Facts) {
+    /// Appends the next entry in order. `lowest`: the lowest sequence of the file or piece.
+    pub(super) fn put(&mut self, lowest: Sequence, entry: &KeyEntry) {
+        let key = entry.key.as_bytes();
         let shared = shared_bytes(&self.key, key);
         let suffix = key.get(shared..).unwrap_or_default();
         put_varint(&mut self.bytes, shared as u64);
         put_varint(&mut self.bytes, suffix.len() as u64);
         self.bytes.extend_from_slice(suffix);
-        let has_hash = if facts.entry_hash == 0 { 0 } else { HAS_HASH };
-        self.bytes.push(byte_of(facts.kind) | has_hash);
-        put_varint(&mut self.bytes, u64::from(facts.partition.0));
-        put_varint(&mut self.bytes, facts.sequence.0.wrapping_sub(lowest.0));
-        put_varint(&mut self.bytes, u64::from(facts.offset.rotate_right(TURN_BITS)));
-        put_varint(&mut self.bytes, u64::from(facts.length.rotate_right(TURN_BITS)));
-        if facts.entry_hash != 0 {
-            self.bytes.extend_from_slice(&facts.entry_hash.to_le_bytes());
+        let has_hash = if entry.entry_hash == 0 { 0 } else { HAS_HASH };
+        self.bytes.push(byte_of(entry.kind) | has_hash);
+        put_varint(&mut self.bytes, u64::from(entry.partition.0));
+        put_varint(&mut self.bytes, entry.sequence.0.wrapping_sub(lowest.0));
+        put_varint(&mut self.bytes, u64::from(entry.offset.rotate_right(TURN_BITS)));
+        put_varint(&mut self.bytes, u64::from(entry.length.rotate_right(TURN_BITS)));
+        if entry.entry_hash != 0 {
+            self.bytes.extend_from_slice(&entry.entry_hash.to_le_bytes());
         }
         self.key.truncate(shared);
         self.key.extend_from_slice(suffix);
@@ -90,6 +91,11 @@ impl Block {
         self.at = self.bytes.len() - rest.len();
         Ok(Some(facts))
     }
+}
+
+/// The key that a block begins with: it shares nothing, so it lies there whole. Empty if there is no entry.
+pub(super) fn first_key(mut block: &[u8]) -> &[u8] {
+    take_entry(&mut block, Sequence(0)).map_or(&[], |(_, key, _)| key)
 }
 
 /// How many bytes two keys have in common at their beginning.

@@ -1,16 +1,17 @@
-//! Reading a key file in order, one block in memory.
+//! Reading a key file, or a piece of a run, in order, one block in memory.
 
 use super::block::Block;
 use super::entry::Facts;
+use super::piece::Piece;
 use super::reader::Parts;
 use super::{KeyEntry, KeyFileError};
 use crate::base::Key;
-use crate::store::Disk;
+use crate::store::{Disk, Sequence};
 use std::sync::Arc;
 
-/// Entries of one key file in order of key, then the highest sequence first.
+/// Entries of one key file or piece in order of key, then the highest sequence first.
 pub(crate) struct KeyCursor<D: Disk> {
-    parts: Arc<Parts<D>>,
+    blocks: Blocks<D>,
     block: Block,
     next_block: usize,
     /// Keys below this are passed over; empty once one is reached that is not.
@@ -19,15 +20,31 @@ pub(crate) struct KeyCursor<D: Disk> {
     peeked: Option<Facts>,
 }
 
+/// Where a cursor's blocks come from.
+pub(super) enum Blocks<D: Disk> {
+    File(Arc<Parts<D>>),
+    Piece(Arc<Piece>),
+}
+
 impl<D: Disk> KeyCursor<D> {
-    pub(super) fn new(parts: Arc<Parts<D>>, start: &[u8]) -> Self {
-        let next_block = parts.first_block_for(start);
-        KeyCursor { parts, block: Block::default(), next_block, start: start.to_vec(), peeked: None }
+    pub(super) fn new(blocks: Blocks<D>, start: &[u8]) -> Self {
+        let mut cursor = KeyCursor { blocks, block: Block::default(), next_block: 0, start: Vec::new(), peeked: None };
+        cursor.seek(start);
+        cursor
     }
 
-    /// The segment of the key file.
+    /// Goes before the first entry whose key is at least `start`.
+    pub(super) fn seek(&mut self, start: &[u8]) {
+        (self.block, self.next_block) = (Block::default(), self.blocks.first_for(start));
+        (self.start, self.peeked) = (start.to_vec(), None);
+    }
+
+    /// The segment that the entries are of.
     pub(crate) fn segment(&self) -> u32 {
-        self.parts.segment()
+        match &self.blocks {
+            Blocks::File(file) => file.segment(),
+            Blocks::Piece(piece) => piece.segment(),
+        }
     }
 
     /// The next entry, none at the end. After an error the cursor stays where it is: nothing is skipped.
@@ -53,14 +70,15 @@ impl<D: Disk> KeyCursor<D> {
     /// Goes to the next entry, whose key is then [`KeyCursor::key`].
     pub(super) fn advance(&mut self) -> Result<Option<Facts>, KeyFileError> {
         loop {
-            let read = self.block.next(self.parts.lowest());
-            match read.map_err(|_| self.parts.damaged("a block's checksum fits, its contents are no entries"))? {
+            let read = self.block.next(self.blocks.lowest());
+            let what = "a block's checksum fits, its contents are no entries";
+            match read.map_err(|_| KeyFileError::Damaged { segment: self.segment(), what })? {
                 Some(_) if self.key() < self.start.as_slice() => {}
                 Some(facts) => {
                     self.start.clear();
                     return Ok(Some(facts));
                 }
-                None => match self.parts.block(self.next_block)? {
+                None => match self.blocks.get(self.next_block)? {
                     Some(block) => {
                         self.block = block;
                         self.next_block += 1;
@@ -74,5 +92,28 @@ impl<D: Disk> KeyCursor<D> {
     /// The key of the entry read last.
     pub(super) fn key(&self) -> &[u8] {
         self.block.key()
+    }
+}
+
+impl<D: Disk> Blocks<D> {
+    fn lowest(&self) -> Sequence {
+        match self {
+            Blocks::File(file) => file.lowest(),
+            Blocks::Piece(piece) => piece.lowest(),
+        }
+    }
+
+    fn first_for(&self, key: &[u8]) -> usize {
+        match self {
+            Blocks::File(file) => file.first_block_for(key),
+            Blocks::Piece(piece) => piece.first_block_for(key),
+        }
+    }
+
+    fn get(&self, number: usize) -> Result<Option<Block>, KeyFileError> {
+        match self {
+            Blocks::File(file) => file.block(number),
+            Blocks::Piece(piece) => Ok(piece.block(number)),
+        }
     }
 }

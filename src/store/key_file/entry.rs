@@ -55,10 +55,10 @@ impl KeyEntry {
         let Facts { partition, sequence, offset, length, entry_hash, kind } = facts;
         KeyEntry { partition, key, sequence, offset, length, entry_hash, kind }
     }
-}
 
-/// The order of a key file: by key, then the highest sequence first; of two copies the later in the segment first.
-pub(super) fn order(a: (&[u8], Facts), b: (&[u8], Facts)) -> Ordering {
-    let rank = |facts: Facts| Reverse((facts.sequence, facts.offset));
-    a.0.cmp(b.0).then_with(|| rank(a.1).cmp(&rank(b.1)))
+    /// The order of a key file: by key, then the highest sequence first; of two copies the later in the segment first.
+    pub(super) fn order(&self, other: &KeyEntry) -> Ordering {
+        let rank = |entry: &KeyEntry| Reverse((entry.sequence, entry.offset));
+        self.key.cmp(&other.key).then_with(|| rank(self).cmp(&rank(other)))
+    }
 }

@@ -1,6 +1,6 @@
 //! Many key files and runs, read as one.
 
-use super::{KeyCursor, KeyEntry, KeyFileError, RunCursor};
+use super::{KeyCursor, KeyEntry, KeyFileError};
 use crate::base::Key;
 use crate::store::Disk;
 use std::cmp::{Ordering, Reverse};
@@ -8,18 +8,10 @@ use std::collections::BinaryHeap;
 use std::collections::binary_heap::PeekMut;
 use std::mem;
 
-/// One of the things that are merged.
-pub(crate) enum KeySource<'a, D: Disk> {
-    /// The key file of a sealed segment.
-    File(KeyCursor<D>),
-    /// The entries of a tail segment.
-    Run(RunCursor<'a>),
-}
-
 /// Many cursors as one: by key, then the highest sequence first; of two copies of a record the one in
 /// the higher segment first. Holds one entry of each source.
-pub(crate) struct Merge<'a, D: Disk> {
-    sources: Vec<KeySource<'a, D>>,
+pub(crate) struct Merge<D: Disk> {
+    sources: Vec<KeyCursor<D>>,
     heads: BinaryHeap<Head>,
     failed: Option<KeyFileError>,
 }
@@ -35,12 +27,12 @@ struct Head {
     source: usize,
 }
 
-impl<'a, D: Disk> Merge<'a, D> {
+impl<D: Disk> Merge<D> {
     /// Begins with the first entry of every source; reads one block of each file.
-    pub(crate) fn new(mut sources: Vec<KeySource<'a, D>>) -> Result<Self, KeyFileError> {
+    pub(crate) fn new(mut sources: Vec<KeyCursor<D>>) -> Result<Self, KeyFileError> {
         let mut heads = BinaryHeap::with_capacity(sources.len());
         for (number, source) in sources.iter_mut().enumerate() {
-            heads.extend(source.head(number)?);
+            heads.extend(Head::next_of(source, number)?);
         }
         Ok(Merge { sources, heads, failed: None })
     }
@@ -69,7 +61,7 @@ impl<'a, D: Disk> Merge<'a, D> {
     fn take_first(&mut self) -> Result<Option<(u32, KeyEntry)>, KeyFileError> {
         let Some(mut first) = self.heads.peek_mut() else { return Ok(None) };
         let source = self.sources.get_mut(first.source).expect("a head names the source it was read from");
-        let taken = match source.head(first.source)? {
+        let taken = match Head::next_of(source, first.source)? {
             Some(next) => mem::replace(&mut *first, next),
             None => PeekMut::pop(first),
         };
@@ -77,13 +69,9 @@ impl<'a, D: Disk> Merge<'a, D> {
     }
 }
 
-impl<D: Disk> KeySource<'_, D> {
-    fn head(&mut self, source: usize) -> Result<Option<Head>, KeyFileError> {
-        let (segment, entry) = match self {
-            KeySource::File(cursor) => (cursor.segment(), cursor.next()?),
-            KeySource::Run(cursor) => (cursor.segment(), cursor.next()),
-        };
-        Ok(entry.map(|entry| Head { entry, segment, source }))
+impl Head {
+    fn next_of<D: Disk>(cursor: &mut KeyCursor<D>, source: usize) -> Result<Option<Head>, KeyFileError> {
+        Ok(cursor.next()?.map(|entry| Head { entry, segment: cursor.segment(), source }))
     }
 }
 

@@ -1,11 +1,9 @@
 //! The keys of a segment, each once.
 
-use super::shared_run::SharedRunCursor;
-use super::{EntryKind, KeyCursor, KeyFile, KeyFileError, SharedRun};
+use super::{EntryKind, KeyCursor, KeyFileError};
 use crate::base::Key;
 use crate::ring::PartitionId;
 use crate::store::{Disk, Sequence};
-use std::sync::Arc;
 
 /// So many entries of one key are passed over one by one; then its end is looked up in the index.
 const PASSED_SINGLY: usize = 64;
@@ -24,47 +22,20 @@ pub(crate) struct NewestEntry {
 }
 
 /// Keys in ascending order, each once.
-pub(crate) enum NewestCursor<D: Disk> {
-    /// Of a sealed segment.
-    File(FileCursor<D>),
-    /// Of a part of a segment that is not sealed.
-    Run(SharedRunCursor),
-}
-
-/// The keys of a key file.
-pub(crate) struct FileCursor<D: Disk> {
-    file: KeyFile<D>,
+pub(crate) struct NewestCursor<D: Disk> {
     cursor: KeyCursor<D>,
     /// The key given out last; empty before the first.
     last: Vec<u8>,
 }
 
 impl<D: Disk> NewestCursor<D> {
-    /// The keys of a key file, from `start` on.
-    pub(crate) fn of_file(file: KeyFile<D>, start: &[u8]) -> Self {
-        let cursor = file.iter_from(start);
-        NewestCursor::File(FileCursor { file, cursor, last: Vec::new() })
-    }
-
-    /// The keys of a run, from `start` on.
-    pub(crate) fn of_run(run: Arc<SharedRun>, start: &[u8]) -> Self {
-        NewestCursor::Run(run.newest_from(start))
+    /// The keys that a cursor has before it.
+    pub(crate) fn new(cursor: KeyCursor<D>) -> Self {
+        NewestCursor { cursor, last: Vec::new() }
     }
 
     /// The next key; none at the end.
     pub(crate) fn next(&mut self) -> Result<Option<NewestEntry>, KeyFileError> {
-        match self {
-            NewestCursor::File(file) => file.next(),
-            NewestCursor::Run(run) => Ok(run.next().map(|(key, facts)| {
-                let (partition, sequence, kind) = (facts.partition, facts.sequence, facts.kind);
-                NewestEntry { key: key_of(key), partition, sequence, kind }
-            })),
-        }
-    }
-}
-
-impl<D: Disk> FileCursor<D> {
-    fn next(&mut self) -> Result<Option<NewestEntry>, KeyFileError> {
         let Some(mut newest) = self.next_key()? else { return Ok(None) };
         self.last.clear();
         self.last.extend_from_slice(newest.key.as_bytes());
@@ -97,7 +68,7 @@ impl<D: Disk> FileCursor<D> {
             if passed == PASSED_SINGLY {
                 let mut behind = self.last.clone();
                 behind.push(0);
-                self.cursor = self.file.iter_from(&behind);
+                self.cursor.seek(&behind);
             }
         }
     }

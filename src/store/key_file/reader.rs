@@ -2,6 +2,7 @@
 
 use super::block::Block;
 use super::block_list::BlockList;
+use super::cursor::Blocks;
 use super::filter::{LINE_BYTES, key_hash, line_allows, line_of, seat_of};
 use super::key_file_name;
 use super::layout::{FOOTER_BYTES, FOOTER_CHECKSUM_AT, Footer, HEADER_BYTES, HeaderError, Seat, check_header};
@@ -151,7 +152,7 @@ impl<D: Disk> KeyFile<D> {
 
     /// Entries whose key is at least `start`, in order; an empty `start` gives all.
     pub(crate) fn iter_from(&self, start: &[u8]) -> KeyCursor<D> {
-        KeyCursor::new(self.parts.clone(), start)
+        KeyCursor::new(Blocks::File(self.parts.clone()), start)
     }
 }
 
@@ -199,7 +200,7 @@ impl<D: Disk> Parts<D> {
         Ok(entries)
     }
 
-    pub(super) fn damaged(&self, what: &'static str) -> KeyFileError {
+    fn damaged(&self, what: &'static str) -> KeyFileError {
         self.bytes.damaged(what)
     }
 

@@ -3,8 +3,8 @@
 use super::block::BLOCK_BYTES;
 use super::layout::{FOOTER_BYTES, HEADER_BYTES};
 use super::{
-    EntryKind, KeyCursor, KeyEntry, KeyFile, KeyFileError, KeyRun, KeySource, Merge, key_file_name,
-    segment_of_key_file, write_key_file,
+    EntryKind, KeyCursor, KeyEntry, KeyFile, KeyFileError, KeyRun, Merge, key_file_name, segment_of_key_file,
+    write_key_file,
 };
 use crate::base::limits::MAX_KEY_BYTES;
 use crate::base::{Key, Random};
@@ -48,7 +48,7 @@ fn entry(key: Key, sequence: u64) -> KeyEntry {
 
 fn run_of(segment: u32, entries: &[KeyEntry]) -> KeyRun {
     let mut run = KeyRun::new(segment, GENERATION, Seal::default());
-    entries.iter().for_each(|entry| run.push(entry));
+    entries.iter().for_each(|entry| run.push(entry.clone()));
     run
 }
 
@@ -60,7 +60,7 @@ fn sorted(mut entries: Vec<KeyEntry>) -> Vec<KeyEntry> {
 /// A file of these entries, opened.
 fn file_of(entries: &[KeyEntry]) -> KeyFile<MemoryDisk> {
     let disk = Arc::new(MemoryDisk::default());
-    let summary = write_key_file(&*disk, &mut run_of(SEGMENT, entries)).unwrap();
+    let summary = write_key_file(&*disk, &run_of(SEGMENT, entries)).unwrap();
     let file = KeyFile::open(disk, SEGMENT, GENERATION, Seal::default()).unwrap();
     assert_eq!((file.summary(), file.segment(), file.iter_from(&[]).segment()), (summary, SEGMENT, SEGMENT));
     file
@@ -107,14 +107,16 @@ proptest! {
         let file = file_of(&entries);
         let model = sorted(entries.clone());
         prop_assert_eq!(&drained(file.iter_from(&[])).unwrap(), &model);
-        prop_assert_eq!(&run_of(SEGMENT, &entries).iter().collect::<Vec<_>>(), &model);
+        prop_assert_eq!(&run_of(SEGMENT, &entries).entries::<MemoryDisk>().collect::<Vec<_>>(), &model);
         let picked = entries.iter().step_by(37).map(|entry| entry.key.clone());
         for start in picked.chain(starts) {
             let from = |at: &[u8]| model.iter().filter(|entry| entry.key.as_bytes() >= at).cloned().collect::<Vec<_>>();
             let behind = [start.as_bytes(), &[0]].concat();
             for at in [start.as_bytes(), &behind, &start.as_bytes()[1..]] {
                 prop_assert_eq!(drained(file.iter_from(at)).unwrap(), from(at));
-                prop_assert_eq!(run_of(SEGMENT, &entries).iter_from(at).collect::<Vec<_>>(), from(at));
+                let run = run_of(SEGMENT, &entries);
+                let of_run = run.cursors_from::<MemoryDisk>(at).flat_map(|cursor| drained(cursor).unwrap());
+                prop_assert_eq!(of_run.collect::<Vec<_>>(), from(at));
             }
             let of_key: Vec<_> = model.iter().filter(|entry| entry.key == start).cloned().collect();
             prop_assert!(of_key.is_empty() || file.may_contain(&start));
@@ -125,7 +127,7 @@ proptest! {
     #[test]
     fn a_summary_says_what_is_in_the_file(entries in any_entries(60)) {
         let disk = MemoryDisk::default();
-        let summary = write_key_file(&disk, &mut run_of(SEGMENT, &entries)).unwrap();
+        let summary = write_key_file(&disk, &run_of(SEGMENT, &entries)).unwrap();
         let sequences = || entries.iter().map(|entry| entry.sequence);
         prop_assert_eq!(summary.entries, entries.len() as u64);
         prop_assert_eq!(summary.bytes, contents(&disk).len() as u64);
@@ -140,13 +142,13 @@ proptest! {
         let mut model: Vec<(u32, KeyEntry)> =
             runs.iter().zip(1..).flat_map(|(run, segment)| run.iter().map(move |entry| (segment, entry.clone()))).collect();
         model.sort_by_key(|(segment, entry)| (entry.key.clone(), Reverse((entry.sequence, *segment, entry.offset))));
-        let mut runs: Vec<KeyRun> = runs.iter().zip(1..).map(|(run, segment)| run_of(segment, run)).collect();
-        for run in &mut runs {
+        let runs: Vec<KeyRun> = runs.iter().zip(1..).map(|(run, segment)| run_of(segment, run)).collect();
+        for run in &runs {
             write_key_file(&*disk, run).unwrap();
         }
-        let sources = || runs.iter().map(|run| match in_files >> run.segment() & 1 {
-            1 => KeySource::File(KeyFile::open(disk.clone(), run.segment(), GENERATION, Seal::default()).unwrap().iter_from(&[])),
-            _ => KeySource::Run(run.iter()),
+        let sources = || runs.iter().flat_map(|run| match in_files >> run.segment() & 1 {
+            1 => vec![KeyFile::open(disk.clone(), run.segment(), GENERATION, Seal::default()).unwrap().iter_from(&[])],
+            _ => run.cursors_from(&[]).collect(),
         }).collect();
         let mut merge = Merge::<MemoryDisk>::new(sources()).unwrap();
         let merged: Vec<_> = std::iter::from_fn(|| merge.next().unwrap()).collect();
@@ -235,18 +237,24 @@ fn the_bytes_are_those_the_document_names() {
     assert_eq!(*sum, crc32c::crc32c(&[&bytes[..32], &bytes[index_at..bytes.len() - 4]].concat()).to_le_bytes());
 }
 
+/// Pieces are closed by the number of their entries, and by the bytes of long keys.
 #[test]
-fn a_run_may_grow_after_it_was_sorted() {
-    let entries = many_entries();
-    let mut run = KeyRun::new(SEGMENT, GENERATION, Seal::default());
-    for part in entries.chunks(5_000) {
-        part.iter().for_each(|entry| run.push(entry));
-        run.sort();
+fn a_run_of_many_pieces_is_read_as_one_from_any_key_on_and_a_copy_stays_as_it_was() {
+    let long = (1..1_000u64).map(|n| entry(key(format!("hot:{}{n:>999}", n % 11).into_bytes()), 20_000 + n));
+    for (entries, pieces) in [(many_entries(), 10), (long.collect(), 4)] {
+        let mut run = run_of(SEGMENT, &entries);
+        let copy = run.clone();
+        entries.iter().for_each(|entry| run.push(entry.clone()));
+        assert_eq!((copy.len(), run.len()), (entries.len(), 2 * entries.len()));
+        let model = sorted(entries);
+        assert!(copy.entries::<MemoryDisk>().eq(model.iter().cloned()));
+        for start in ["", "hot:1", "hot:10", "hot:4", "hot:5 ", "hot:9", "hou"].map(str::as_bytes) {
+            let cursors: Vec<KeyCursor<MemoryDisk>> = copy.cursors_from(start).collect();
+            assert!(cursors.len() == pieces && cursors.iter().all(|cursor| cursor.segment() == SEGMENT));
+            let found = sorted(cursors.into_iter().flat_map(|cursor| drained(cursor).unwrap()).collect());
+            assert!(found.iter().eq(model.iter().filter(|entry| entry.key.as_bytes() >= start)));
+        }
     }
-    assert_eq!(run.iter().collect::<Vec<_>>(), sorted(entries.clone()));
-    assert_eq!((run.len(), run.is_empty(), run.iter().segment()), (entries.len(), false, SEGMENT));
-    let least = entries.len() * (40 + "hot:1".len());
-    assert!((least..=2 * least + least / 2).contains(&run.bytes_held()), "{} bytes", run.bytes_held());
 }
 
 /// The bytes of the one key file.
@@ -269,7 +277,7 @@ fn small_entries() -> Vec<KeyEntry> {
 
 fn bytes_of(entries: &[KeyEntry]) -> Vec<u8> {
     let disk = MemoryDisk::default();
-    write_key_file(&disk, &mut run_of(SEGMENT, entries)).unwrap();
+    write_key_file(&disk, &run_of(SEGMENT, entries)).unwrap();
     contents(&disk)
 }
 
@@ -447,17 +455,17 @@ fn failing(kind: DiskErrorKind) -> Arc<FailingDisk> {
 #[test]
 fn a_file_that_cannot_be_written_is_taken_away_and_can_be_written_later() {
     let entries = many_entries();
-    let mut run = run_of(SEGMENT, &entries);
+    let run = run_of(SEGMENT, &entries);
     let mut refused = 0;
     for call in 0.. {
         let disk = failing(DiskErrorKind::Full);
         disk.arm(call, 1);
-        let written = write_key_file(&*disk, &mut run);
+        let written = write_key_file(&*disk, &run);
         let Err(error) = written else { break };
         assert_eq!(error.kind, DiskErrorKind::Full);
         assert_eq!(disk.list().unwrap(), [], "after a failed {}", error.operation);
         disk.arm(0, 0);
-        write_key_file(&*disk, &mut run).unwrap();
+        write_key_file(&*disk, &run).unwrap();
         assert!(read_all(disk).unwrap() == sorted(entries.clone()));
         refused += 1;
     }
@@ -468,11 +476,11 @@ fn a_file_that_cannot_be_written_is_taken_away_and_can_be_written_later() {
 fn a_file_is_replaced_even_where_an_unfinished_one_was_left() {
     let disk = failing(DiskErrorKind::Failed);
     disk.arm(2, 9);
-    assert!(write_key_file(&*disk, &mut run_of(SEGMENT, &many_entries())).is_err());
+    assert!(write_key_file(&*disk, &run_of(SEGMENT, &many_entries())).is_err());
     let left: Vec<_> = disk.list().unwrap().iter().map(segment_of_key_file).collect();
     assert_eq!(left, [Some(SEGMENT)], "the disk let nothing be removed");
     disk.arm(0, 0);
-    write_key_file(&*disk, &mut run_of(SEGMENT, &small_entries())).unwrap();
+    write_key_file(&*disk, &run_of(SEGMENT, &small_entries())).unwrap();
     assert_eq!(read_all(disk), Ok(sorted(small_entries())));
 }
 
@@ -481,7 +489,7 @@ fn a_failed_read_is_told_and_never_an_entry_skipped() {
     let entries = many_entries();
     let model = sorted(entries.clone());
     let disk = failing(DiskErrorKind::Failed);
-    write_key_file(&*disk, &mut run_of(SEGMENT, &entries)).unwrap();
+    write_key_file(&*disk, &run_of(SEGMENT, &entries)).unwrap();
     disk.arm(0, u64::MAX);
     assert!(matches!(KeyFile::open(disk.clone(), SEGMENT, GENERATION, Seal::default()), Err(KeyFileError::Disk(_))));
     disk.arm(0, 0);
@@ -508,10 +516,10 @@ fn a_failed_read_is_told_and_never_an_entry_skipped() {
 fn a_merge_that_failed_gives_nothing_more() {
     let entries = many_entries();
     let disk = failing(DiskErrorKind::Failed);
-    write_key_file(&*disk, &mut run_of(SEGMENT, &entries)).unwrap();
+    write_key_file(&*disk, &run_of(SEGMENT, &entries)).unwrap();
     let file = KeyFile::open(disk.clone(), SEGMENT, GENERATION, Seal::default()).unwrap();
     let own = run_of(SEGMENT + 1, &small_entries());
-    let mut merge = Merge::new(vec![KeySource::File(file.iter_from(&[])), KeySource::Run(own.iter())]).unwrap();
+    let mut merge = Merge::new([file.iter_from(&[])].into_iter().chain(own.cursors_from(&[])).collect()).unwrap();
     disk.arm(2, 1);
     let mut before = 0;
     while merge.next().is_ok() {
@@ -521,6 +529,6 @@ fn a_merge_that_failed_gives_nothing_more() {
     let error = merge.next().unwrap_err();
     assert_eq!((merge.next(), merge.next_key()), (Err(error.clone()), Err(error)));
     disk.arm(0, 1);
-    let begun = Merge::new(vec![KeySource::<FailingDisk>::File(file.clone().iter_from(&[]))]);
+    let begun = Merge::new(vec![file.clone().iter_from(&[])]);
     assert!(matches!(begun, Err(KeyFileError::Disk(_))));
 }

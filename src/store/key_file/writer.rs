@@ -4,17 +4,17 @@ use super::block::{BLOCK_BYTES, BlockBuilder, shared_bytes};
 use super::filter::{Filter, key_hash};
 use super::key_file_name;
 use super::layout::{Footer, Seat, encode_header};
-use super::{KeyFileSummary, KeyRun};
+use super::{KeyEntry, KeyFileSummary, KeyRun};
+use crate::base::Key;
 use crate::store::varint::put_varint;
 use crate::store::{Disk, DiskError, DiskErrorKind, FileName, Sequence};
 
 /// Bytes gathered before they are written: few calls, and little memory.
 const WRITE_BYTES: usize = 256 << 10;
 
-/// Sorts a run and writes it as the key file of its segment, replacing what is there under that name. The
+/// Writes a run as the key file of its segment, replacing what is there under that name. The
 /// contents are synced, the name is not: `sync_dir` is the caller's. A file not finished is taken away again.
-pub(crate) fn write_key_file<D: Disk>(disk: &D, run: &mut KeyRun) -> Result<KeyFileSummary, DiskError> {
-    run.sort();
+pub(crate) fn write_key_file<D: Disk>(disk: &D, run: &KeyRun) -> Result<KeyFileSummary, DiskError> {
     let name = key_file_name(run.segment());
     remove_if_there(disk, &name)?;
     let file = disk.create(&name)?;
@@ -27,7 +27,7 @@ pub(crate) fn write_key_file<D: Disk>(disk: &D, run: &mut KeyRun) -> Result<KeyF
 }
 
 fn write_parts<D: Disk>(disk: &D, file: &D::File, run: &KeyRun) -> Result<KeyFileSummary, DiskError> {
-    let (range, keys) = survey(run);
+    let (range, keys) = survey(run.entries::<D>());
     let mut output = Output { disk, file, written: 0, pending: Vec::new() };
     let header = encode_header(run.segment(), run.generation(), run.seal().number);
     output.put(&header)?;
@@ -59,24 +59,22 @@ fn write_blocks<D: Disk>(
     mut filter: Filter,
 ) -> Result<(Vec<u8>, Filter), DiskError> {
     let (mut index, mut block) = (Vec::new(), BlockBuilder::default());
-    let mut before: &[u8] = &[];
-    let mut separator: &[u8] = &[];
-    let mut cursor = run.iter();
-    while let Some((key, facts)) = cursor.next_borrowed() {
-        if key != before {
-            filter.insert(key_hash(run.seal(), key));
+    let (mut before, mut separator) = (None, Vec::new());
+    for entry in run.entries::<D>() {
+        if before.as_ref() != Some(&entry.key) {
+            filter.insert(key_hash(run.seal(), entry.key.as_bytes()));
         }
         if block.bytes.is_empty() {
-            separator = separator_of(before, key);
+            separator = separator_of(before.as_ref().map_or(&[], Key::as_bytes), entry.key.as_bytes()).to_vec();
         }
-        block.put(lowest, key, &facts);
-        before = key;
+        block.put(lowest, &entry);
+        before = Some(entry.key);
         if block.bytes.len() >= BLOCK_BYTES {
-            end_block(output, run, &mut index, separator, &mut block)?;
+            end_block(output, run, &mut index, &separator, &mut block)?;
         }
     }
     if !block.bytes.is_empty() {
-        end_block(output, run, &mut index, separator, &mut block)?;
+        end_block(output, run, &mut index, &separator, &mut block)?;
     }
     Ok((index, filter))
 }
@@ -113,16 +111,14 @@ fn separator_of<'a>(before: &[u8], key: &'a [u8]) -> &'a [u8] {
     key.get(..=shared_bytes(before, key)).unwrap_or(key)
 }
 
-/// Lowest and highest sequence, and the number of different keys of a sorted run.
-fn survey(run: &KeyRun) -> ((Sequence, Sequence), u64) {
-    let mut range: Option<(Sequence, Sequence)> = None;
-    let (mut keys, mut before): (u64, &[u8]) = (0, &[]);
-    let mut cursor = run.iter();
-    while let Some((key, facts)) = cursor.next_borrowed() {
-        let (low, high) = range.unwrap_or((facts.sequence, facts.sequence));
-        range = Some((low.min(facts.sequence), high.max(facts.sequence)));
-        keys += u64::from(key != before);
-        before = key;
+/// Lowest and highest sequence, and the number of different keys of sorted entries.
+fn survey(entries: impl Iterator<Item = KeyEntry>) -> ((Sequence, Sequence), u64) {
+    let (mut range, mut keys, mut before) = (None, 0, None);
+    for KeyEntry { key, sequence, .. } in entries {
+        let (low, high) = range.unwrap_or((sequence, sequence));
+        range = Some((low.min(sequence), high.max(sequence)));
+        keys += u64::from(before.as_ref() != Some(&key));
+        before = Some(key);
     }
     (range.unwrap_or_default(), keys)
 }

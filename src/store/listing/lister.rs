@@ -69,13 +69,13 @@ impl<D: Disk> KeyLister<D> {
         wanted: &dyn Fn(PartitionId) -> bool,
     ) -> Result<KeyPage, KeyFileError> {
         let start = query.from.as_ref().max(query.prefix.as_ref());
-        let mut cursors = Vec::with_capacity(snapshot.sealed.len() + snapshot.pieces.len());
+        let mut cursors = Vec::new();
         for sealed in &snapshot.sealed {
-            cursors.push(NewestCursor::of_file(self.key_file(snapshot, sealed)?, start));
+            cursors.push(self.key_file(snapshot, sealed)?.iter_from(start));
         }
-        cursors.extend(snapshot.pieces.iter().map(|piece| NewestCursor::of_run(Arc::clone(piece), start)));
+        cursors.extend(snapshot.runs.iter().flat_map(|run| run.cursors_from(start)));
         let counts = |partition, sequence| wanted(partition) && snapshot.keeps(partition, sequence);
-        Merge::new(cursors)?.page(query, &counts)
+        Merge::new(cursors.into_iter().map(NewestCursor::new).collect())?.page(query, &counts)
     }
 
     /// The key file of a sealed segment, as the manifest knows it.

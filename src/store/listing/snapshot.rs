@@ -2,7 +2,7 @@
 
 use crate::ring::PartitionId;
 use crate::store::codec::Codec;
-use crate::store::key_file::SharedRun;
+use crate::store::key_file::KeyRun;
 use crate::store::sealed::SealedSegment;
 use crate::store::{Disk, Log, Sequence};
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ pub struct KeySnapshot {
     /// Ascending by number.
     pub(super) sealed: Vec<SealedSegment>,
     /// What is not sealed.
-    pub(super) pieces: Vec<Arc<SharedRun>>,
+    pub(super) runs: Vec<KeyRun>,
     /// Opens key files that are encrypted.
     pub(super) codec: Arc<Codec>,
     /// Up to which record the keys of a partition were dropped.
@@ -34,7 +34,7 @@ impl<D: Disk> Log<D> {
     pub fn key_snapshot(&self) -> KeySnapshot {
         KeySnapshot {
             sealed: self.identity.sealed.segments.clone(),
-            pieces: self.tails().flat_map(|tail| tail.run.shared()).collect(),
+            runs: self.tails().map(|tail| tail.run.clone()).collect(),
             codec: self.reader.codec().clone(),
             dropped: self.dropped(),
         }

@@ -315,7 +315,8 @@ fn microseconds_of_a_page() {
             assert!(!scene.page(&snapshots[0], &query("", from.as_bytes(), 100)).keys.is_empty());
         }
         let page_us = begin.elapsed().as_micros() / 100;
-        let (sealed, pieces) = (snapshots[0].sealed.len(), snapshots[0].pieces.len());
-        println!("{keys} keys, {sealed} key files, {pieces} pieces: snapshot {snapshot_us} us, page {page_us} us");
+        let (sealed, unsealed) =
+            (snapshots[0].sealed.len(), snapshots[0].runs.iter().map(|run| run.len()).sum::<usize>());
+        println!("{keys} keys, {sealed} key files, {unsealed} unsealed: snapshot {snapshot_us} us, page {page_us} us");
     }
 }
