@@ -42,6 +42,7 @@ mod listings;
 mod loads;
 mod pace;
 mod peers;
+mod pending_keys;
 mod policies;
 mod presence;
 mod pulls;

@@ -2,13 +2,13 @@
 
 use super::counting::{Counts, Mark};
 use super::heads::{Head, Heads};
+use super::pending_keys::PendingKeys;
 use super::recent_deletes::RecentDeletes;
 use super::shown_clocks::ShownClocks;
 use crate::base::{Key, Mutation, broken};
 use crate::causal::{Actor, Dot, DotSet, Filled, Intervals, Object};
 use crate::store::{Body, PartitionTable, Place, Published, Record};
 use smallvec::SmallVec;
-use std::collections::BTreeMap;
 
 /// A partition has two states joined by the log (PROTOCOL R1). The *durable* one is the table: every
 /// read, answer, listing and clock that leaves the node is taken whole from it. The *pending* one has,
@@ -21,7 +21,7 @@ pub(super) struct Replica {
     minted: u64,
     /// Own dots burnt by a failed append that no record has voided yet (PROTOCOL R3).
     burnt: DotSet,
-    keys: BTreeMap<Key, PendingKey>,
+    keys: PendingKeys,
     heads: Heads,
     pub(super) shown_clocks: ShownClocks,
     pub(super) recent_deletes: RecentDeletes,
@@ -55,14 +55,6 @@ enum Keeps {
     Keys,
     /// Nothing: the record that drops them is on its way, and whatever is appended now is behind it.
     Nothing,
-}
-
-/// A key with records on their way to the disk.
-#[derive(Debug)]
-struct PendingKey {
-    object: Object,
-    slot: Published,
-    appended: usize,
 }
 
 /// What the update step knows of a key before it has looked on the disk.
@@ -147,7 +139,7 @@ impl Replica {
 
     /// Keys with records on their way whose hash is in `from..=to`.
     pub(super) fn pending_keys(&self, from: u64, to: u64) -> impl Iterator<Item = &Key> {
-        self.keys.keys().filter(move |key| (from..=to).contains(&key.hash64()))
+        self.keys.keys().into_iter().filter(move |key| (from..=to).contains(&key.hash64()))
     }
 
     /// Has it no object, durable or on its way?
@@ -269,10 +261,7 @@ impl Replica {
         match body {
             Body::Object { key, object, dots, .. } => {
                 self.pending_clock.union(dots);
-                let pending =
-                    self.keys.entry(key.clone()).or_insert(PendingKey { object: Object::default(), slot, appended: 0 });
-                pending.object = object.clone();
-                pending.appended += 1;
+                self.keys.append(key, object.clone(), slot);
             }
             Body::Join { dots } | Body::Void { dots, .. } => self.pending_clock.union(dots),
             Body::Reset { clock } => {
@@ -326,17 +315,7 @@ impl Replica {
             let (dot, written_at) = (version.dot, version.content.written_at);
             self.heads.remember(key.hash64(), Head { key: key.clone(), place, dot, written_at });
         }
-        if let Some(pending) = self.keys.get_mut(key) {
-            pending.slot = now;
-            pending.appended -= 1;
-            if pending.appended == 0 {
-                self.keys.remove(key);
-            }
-        }
-        if self.keys.is_empty() {
-            // An emptied map keeps a node of two kilobytes, which is cold by the partition's next write.
-            self.keys = BTreeMap::new();
-        }
+        self.keys.publish(key, now);
     }
 
     /// Compaction has copied a key's durable record.
@@ -357,7 +336,7 @@ impl Replica {
         }
         self.keeps = Keeps::Keys;
         self.completing = false;
-        self.keys.clear();
+        self.keys = PendingKeys::default();
         self.pending_clock = self.table.clock.clone();
         let mut lost = Intervals::default();
         lost.insert_range(self.table.minted + 1, self.minted);
