@@ -1,9 +1,8 @@
 //! What is known without a look at the disk: which version a key has that was written lately, and not its value.
 
 use crate::base::{HybridTime, Key};
-use crate::causal::{Content, Dot, Object, Version};
+use crate::causal::{Content, Dot, DotSet, Object, Version};
 use crate::store::Place;
-use bytes::Bytes;
 use smallvec::SmallVec;
 use std::sync::Arc;
 
@@ -34,6 +33,10 @@ pub(super) struct Head {
     pub(super) dot: Dot,
     pub(super) written_at: HybridTime,
 }
+
+/// What stands for the value of a head. The same memory serves again and again: such an object does not outlive its step.
+#[derive(Debug)]
+pub(super) struct Blank(Arc<Content>);
 
 impl Heads {
     /// What was remembered of this key, whose hash is given.
@@ -69,17 +72,18 @@ impl Heads {
     }
 }
 
-impl Head {
+impl Blank {
     /// The key's object with nothing for a value: good for deciding and for outlines, never to be stored or shown.
-    pub(super) fn object(&self) -> Object {
-        let nothing = Content {
-            value: Bytes::new(),
-            content_type: String::new(),
-            metadata: Vec::new(),
-            written_at: self.written_at,
-            expires_at: None,
-        };
-        Object { versions: [Version { dot: self.dot, content: Arc::new(nothing) }].into(), ..Object::default() }
+    pub(super) fn object_of(&mut self, head: &Head, leftover: DotSet) -> Object {
+        Arc::make_mut(&mut self.0).written_at = head.written_at;
+        Object { versions: [Version { dot: head.dot, content: Arc::clone(&self.0) }].into(), leftover }
+    }
+}
+
+impl Default for Blank {
+    fn default() -> Self {
+        let (value, content_type, metadata, written_at) = Default::default();
+        Blank(Arc::new(Content { value, content_type, metadata, written_at, expires_at: None }))
     }
 }
 

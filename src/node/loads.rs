@@ -134,7 +134,7 @@ impl Shard {
     }
 
     /// The key's object without values, if the step supersedes whatever there is: then nothing has to be read.
-    fn superseded(&self, partition: PartitionId, key: &Key, step: &UpdateStep) -> Option<(Object, Published)> {
+    fn superseded(&mut self, partition: PartitionId, key: &Key, step: &UpdateStep) -> Option<(Object, Published)> {
         let replica = self.replicas.get(partition)?;
         let head = replica.head(key)?;
         let goes = match step {
@@ -143,7 +143,7 @@ impl Shard {
                 apply.state.context.contains(head.dot) && !apply.state.has(head.dot)
             }
         };
-        let object = goes.then(|| replica.outlined(head))?;
+        let object = goes.then(|| replica.outlined(head, &mut self.blank))?;
         let slot = Published { place: Some(head.place), entry_hash: entry_hash(key, &object.versions) };
         Some((object, slot))
     }
@@ -181,12 +181,13 @@ impl Shard {
 
     /// Shows a key's durable state to `look`, now or when it has been read.
     pub(super) fn look(&mut self, turn: &mut Turn<'_>, partition: PartitionId, key: &Key, look: Look) {
-        let replica = self.replica(partition);
-        if let Some(head) = look.head_in(replica, key) {
-            let object = replica.outlined(head);
+        if let Some(replica) = self.replicas.get(partition)
+            && let Some(head) = look.head_in(replica, key)
+        {
+            let object = replica.outlined(head, &mut self.blank);
             return self.looked(turn, partition, Some(key.clone()), object, look);
         }
-        let candidates = replica.candidates(key);
+        let candidates = self.replica(partition).candidates(key);
         if candidates.is_empty() {
             return self.looked(turn, partition, Some(key.clone()), Object::default(), look);
         }

@@ -1,7 +1,7 @@
 //! One partition at one node: what is durable, and what the next write builds on.
 
 use super::counting::{Counts, Mark};
-use super::heads::{Head, Heads};
+use super::heads::{Blank, Head, Heads};
 use super::pending_keys::PendingKeys;
 use super::recent_deletes::RecentDeletes;
 use super::shown_clocks::ShownClocks;
@@ -107,9 +107,9 @@ impl Replica {
     }
 
     /// The object that this is the head of, with nothing for a value.
-    pub(super) fn outlined(&self, head: &Head) -> Object {
+    pub(super) fn outlined(&self, head: &Head, blank: &mut Blank) -> Object {
         let leftover = self.table.leftovers.get(&head.key).map(|leftover| (*leftover.dots).clone());
-        Object { leftover: leftover.unwrap_or_default(), ..head.object() }
+        blank.object_of(head, leftover.unwrap_or_default())
     }
 
     /// The key's pending object, if records of it are on their way.

@@ -8,6 +8,7 @@ use super::exchange::Exchange;
 use super::expiry::Expiry;
 use super::explain::Accounts;
 use super::forwards::Forward;
+use super::heads::Blank;
 use super::hints::Hints;
 use super::loads::{Load, UpdateStep};
 use super::pace::Pace;
@@ -43,6 +44,7 @@ pub(super) struct Shard {
     /// What the replicas say of themselves to the rest of the node.
     pub(super) counting: Counting,
     pub(super) presence: Presence,
+    pub(super) blank: Blank,
     pub(super) appends: Appends,
     pub(super) loads: BTreeMap<u64, Load>,
     /// Steps that wait for their key's object; a key is in here while its load is under way.
@@ -171,6 +173,7 @@ impl Shard {
             complete_by_default: false,
             counting,
             presence,
+            blank: Blank::default(),
             appends: Appends::default(),
             loads: BTreeMap::new(),
             updating: BTreeMap::new(),
