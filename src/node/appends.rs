@@ -242,6 +242,8 @@ impl Shard {
         if merged.versions.len() > before.versions.len() && merged.versions.len() > 1 {
             turn.notice(Notice::SiblingsMade);
         }
+        // It shares the pending clock, which would be copied for the one dot more.
+        drop(before);
         let body = self.replica(partition).object_body(&key, merged, entering, None);
         self.append(turn, partition, body, slot, after);
         Applied::Taken
