@@ -36,7 +36,8 @@ impl AppendQueue {
     pub(super) fn hand_over(&mut self) {
         if !self.waiting.is_empty() {
             self.bytes = 0;
-            let _ = self.flusher.send(FlushRequest::Appends(std::mem::take(&mut self.waiting)));
+            // A copy of the right length: a row that grew anew in each turn would be moved several times.
+            let _ = self.flusher.send(FlushRequest::Appends(self.waiting.drain(..).collect()));
         }
     }
 

@@ -68,6 +68,8 @@ pub(super) struct Driver {
     /// Who waits for the answer to which command that has begun.
     pub(super) waiting: BTreeMap<u64, oneshot::Sender<Outcome>>,
     pub(super) next_request: u64,
+    /// Empty between two turns.
+    pub(super) effects: Vec<Effect>,
     /// Why this node must stop, if it must.
     pub(super) halted: Option<ServeError>,
     /// For what concerns layouts.
@@ -336,7 +338,7 @@ impl Driver {
     fn turn(&mut self, taken: &mut Vec<Input>) {
         let now = self.now();
         let mut inputs: VecDeque<Input> = std::mem::take(taken).into();
-        let mut effects = Vec::new();
+        let mut effects = std::mem::take(&mut self.effects);
         while let Some(input) = inputs.pop_front() {
             self.holdings_stale |= changes_holdings(&input);
             self.node.handle(now, input, &mut effects);
@@ -345,9 +347,10 @@ impl Driver {
             }
         }
         self.appends.hand_over();
-        // Its room serves the next turn, but for what a burst has left.
+        // Their room serves the next turn, but for what a burst has left.
         inputs.shrink_to(MAX_TURN_INPUTS);
-        *taken = inputs.into();
+        effects.shrink_to(MAX_TURN_INPUTS);
+        (*taken, self.effects) = (inputs.into(), effects);
     }
 
     fn carry_out(&mut self, effect: Effect, now: Time, inputs: &mut VecDeque<Input>) {

@@ -121,6 +121,7 @@ impl Drivers {
                 backlog: Backlog::new(settings.limits.http().max_commands_under_way),
                 waiting: Default::default(),
                 next_request: 0,
+                effects: Vec::new(),
                 halted: None,
             });
         }

@@ -154,7 +154,11 @@ impl Flusher {
         let mut next = Ok(first);
         while let Ok(request) = next {
             match request {
-                FlushRequest::Appends(appends) => appends.into_iter().for_each(|append| self.take(append, &mut batch)),
+                FlushRequest::Appends(appends) => {
+                    batch.owners.reserve(appends.len());
+                    batch.records.reserve(appends.len());
+                    appends.into_iter().for_each(|append| self.take(append, &mut batch));
+                }
                 FlushRequest::Resume { shard } => {
                     self.failing.remove(&shard);
                 }
