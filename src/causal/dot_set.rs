@@ -44,6 +44,11 @@ impl DotSet {
         self.entries.is_empty()
     }
 
+    /// Fetches its first entries into the processor's cache.
+    pub fn prefetch(&self) {
+        self.entries.prefetch();
+    }
+
     /// The set of the seal dots of this epoch: every dot of an older one.
     pub fn sealed(epoch: u64) -> DotSet {
         let mut set = DotSet::default();

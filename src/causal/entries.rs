@@ -4,6 +4,7 @@ use super::{Actor, Intervals};
 use smallvec::SmallVec;
 use std::cmp::Ordering;
 use std::hash::{Hash, Hasher};
+use std::hint::black_box;
 use std::ops::Deref;
 use std::sync::Arc;
 
@@ -25,6 +26,17 @@ impl Entries {
     /// For certain the same, without a look at them.
     pub(super) fn are_shared_with(&self, other: &Entries) -> bool {
         matches!((self, other), (Entries::Several(own), Entries::Several(theirs)) if Arc::ptr_eq(own, theirs))
+    }
+
+    /// Loads a word of each line of memory that the usual ones take. No load needs what another has fetched, but for a branch that is
+    /// easily predicted.
+    pub(super) fn prefetch(&self) {
+        if let Entries::Several(several) = self {
+            black_box(Arc::strong_count(several));
+            if several.len() == USUAL_ENTRIES {
+                black_box(several.iter().take(USUAL_ENTRIES).fold(0, |all, (actor, _)| all | actor.0));
+            }
+        }
     }
 
     /// All of them, one of which is about to change.

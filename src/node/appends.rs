@@ -4,7 +4,7 @@ use super::replica::Loaded;
 use super::shard::{Shard, Turn};
 use super::{Effect, Notice};
 use crate::base::limits::MAX_OBJECT_BYTES;
-use crate::base::{Mutation, NodeId, broken};
+use crate::base::{Key, Mutation, NodeId, broken};
 use crate::causal::{Actor, DotSet, Filled, Object, Version, bytes_of_all};
 use crate::replication::{Failure, Message, Refusal, StoreReply};
 use crate::ring::PartitionId;
@@ -48,6 +48,11 @@ impl Appends {
     /// The number of the one that has waited longest.
     pub(super) fn oldest(&self) -> Option<u64> {
         self.queue.front().map(|append| append.id)
+    }
+
+    /// The key of each, if it is of an object; oldest first.
+    pub(super) fn keys(&self) -> impl Iterator<Item = Option<&Key>> {
+        self.queue.iter().map(|append| append.record.body.slot_key())
     }
 }
 
@@ -250,7 +255,7 @@ impl Shard {
     }
 
     /// What an update step builds on, if it is known without a read.
-    pub(super) fn pending(&mut self, partition: PartitionId, key: &crate::base::Key) -> Loaded {
+    pub(super) fn pending(&mut self, partition: PartitionId, key: &Key) -> Loaded {
         self.replica(partition).pending(key)
     }
 }
@@ -285,7 +290,7 @@ pub(super) enum Applied {
 /// A state to merge into a key.
 #[derive(Debug)]
 pub(super) struct Apply {
-    pub(super) key: crate::base::Key,
+    pub(super) key: Key,
     pub(super) state: Filled,
     /// Dots whose effect the state is.
     pub(super) dots: DotSet,

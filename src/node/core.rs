@@ -166,6 +166,11 @@ impl Node {
         self.presence.clone()
     }
 
+    /// These inputs are about to be handled: what they need is fetched into the processor's cache. Changes nothing, and may be left out.
+    pub fn prefetch(&self, inputs: &[Input]) {
+        self.shards.iter().for_each(|shard| shard.prefetch(inputs));
+    }
+
     /// Something happened. Returns promptly and cannot fail; what is to be done is pushed to `effects`.
     pub fn handle(&mut self, now: Now, input: Input, effects: &mut Vec<Effect>) {
         self.presence.note(now.time, &input);

@@ -4,11 +4,15 @@ use crate::base::{HybridTime, Key};
 use crate::causal::{Content, Dot, DotSet, Object, Version};
 use crate::store::Place;
 use smallvec::SmallVec;
+use std::hint::black_box;
 use std::sync::Arc;
 
 /// Most keys of one partition: 64 bytes each, so 8 MiB for a node with 1,024 partitions. Beyond it the one that came first
 /// makes room, and its key costs a read again.
 const MAX_HEADS: usize = 128;
+
+/// So many tags are a line of the processor's cache, and are compared in a few instructions.
+const TAGS_AT_ONCE: usize = 32;
 
 /// A write need not read what it supersedes, and a replica that has what the asker has need not read it either.
 ///
@@ -66,9 +70,27 @@ impl Heads {
         self.heads.truncate(most);
     }
 
+    /// Fetches the tags into the processor's cache.
+    pub(super) fn prefetch(&self) {
+        black_box(self.tags.iter().step_by(TAGS_AT_ONCE).fold(0, |all, tag| all | tag));
+    }
+
+    /// Fetches the head that a key of this hash is likely to have.
+    pub(super) fn prefetch_key(&self, hash: u64) {
+        let head = self.tagged(hash).next().and_then(|at| self.heads.get(at));
+        black_box(head.map(|head| (head.place, head.written_at)));
+    }
+
     fn find(&self, key: &Key, hash: u64) -> Option<usize> {
-        let same = |(tag, head): (&u16, &Head)| *tag == hash as u16 && head.key == *key;
-        self.tags.iter().zip(&self.heads).position(same)
+        self.tagged(hash).find(|at| self.heads.get(*at).is_some_and(|head| head.key == *key))
+    }
+
+    /// Where the tag of this hash is.
+    fn tagged(&self, hash: u64) -> impl Iterator<Item = usize> {
+        let tag = hash as u16;
+        let rows = self.tags.chunks(TAGS_AT_ONCE).zip((0..).step_by(TAGS_AT_ONCE));
+        let rows = rows.filter(move |(row, _)| row.contains(&tag));
+        rows.flat_map(move |(row, first)| (first..).zip(row).filter(move |(_, own)| **own == tag).map(|(at, _)| at))
     }
 }
 

@@ -44,6 +44,7 @@ mod pace;
 mod peers;
 mod pending_keys;
 mod policies;
+mod prefetch;
 mod presence;
 mod pulls;
 mod reads;

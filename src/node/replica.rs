@@ -9,6 +9,7 @@ use crate::base::{Key, Mutation, broken};
 use crate::causal::{Actor, Dot, DotSet, Filled, Intervals, Object};
 use crate::store::{Body, PartitionTable, Place, Published, Record};
 use smallvec::SmallVec;
+use std::hint::black_box;
 
 /// A partition has two states joined by the log (PROTOCOL R1). The *durable* one is the table: every
 /// read, answer, listing and clock that leaves the node is taken whole from it. The *pending* one has,
@@ -81,6 +82,22 @@ impl Replica {
     /// To be called after whatever may have changed whether it counts.
     fn show(&self) {
         self.mark.is(if self.counts() { Counts::Towards } else { Counts::Not });
+    }
+
+    /// Fetches its own fields into the processor's cache.
+    pub(super) fn prefetch(&self) {
+        let PartitionTable { hash, index, recent, .. } = &self.table;
+        black_box((*hash, index.len(), recent.len(), self.minted, self.damage));
+        self.heads.prefetch();
+    }
+
+    /// Fetches what they point to, as far as a key of this hash needs it.
+    pub(super) fn prefetch_key(&self, hash: u64) {
+        self.table.index.prefetch(hash);
+        self.table.recent.prefetch();
+        self.table.clock.prefetch();
+        self.pending_clock.prefetch();
+        self.heads.prefetch_key(hash);
     }
 
     /// What an update of `key` builds on.

@@ -36,7 +36,7 @@ use std::time::Duration;
 pub(super) struct Write {
     /// Taken when the client is answered.
     pub(super) origin: Option<Origin>,
-    key: Key,
+    pub(super) key: Key,
     partition: PartitionId,
     content: Option<NewContent>,
     seen: Option<DotSet>,

@@ -337,6 +337,7 @@ impl Driver {
     /// instant: reading two clocks for each input would cost as much as handling some.
     fn turn(&mut self, taken: &mut Vec<Input>) {
         let now = self.now();
+        self.node.prefetch(taken);
         let mut inputs: VecDeque<Input> = std::mem::take(taken).into();
         let mut effects = std::mem::take(&mut self.effects);
         while let Some(input) = inputs.pop_front() {

@@ -92,6 +92,12 @@ impl Index {
         group.map(Slot::place)
     }
 
+    /// Fetches the slot where a search for this hash begins into the processor's cache.
+    pub fn prefetch(&self, hash: u64) {
+        let home = self.prefix.kept(hash).map(|kept| self.home(Slot::before_all_of(kept)));
+        std::hint::black_box(home.and_then(|home| self.slots.get(home).copied()));
+    }
+
     /// Is this place still a key's newest record? `hash` is the key's, whole or as a listing shows it.
     pub fn holds(&self, hash: u64, place: Place) -> bool {
         self.find(hash, place).is_some()

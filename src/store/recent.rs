@@ -35,6 +35,12 @@ impl RecentDots {
         self.arrivals.is_empty()
     }
 
+    /// Fetches both ends into the processor's cache: the next dot to arrive changes them.
+    pub fn prefetch(&self) {
+        let counter = |(dot, _): &(Dot, Key)| dot.counter;
+        std::hint::black_box((self.arrivals.front().map(counter), self.arrivals.back().map(counter)));
+    }
+
     /// Remembers the newest.
     pub(super) fn arrived(&mut self, dot: Dot, key: &Key) {
         // Room first: a full row would grow to twice its size for one dot more.
