@@ -329,10 +329,11 @@ impl<'de> Visitor<'de> for WireEntries {
         let (mut set, mut late) = (DotSet::default(), Vec::new());
         while let Some((actor, base, WireRanges(mut counters))) = entries.next_element::<(Actor, u64, WireRanges)>()? {
             counters.insert_range(1, base);
-            if set.entries.last().is_none_or(|(last, _)| *last < actor) {
-                set.insert_all(actor, &counters);
-            } else {
+            if set.entries.last().is_some_and(|(last, _)| *last >= actor) {
                 late.extend(counters.ranges().map(|range| (actor, range)));
+            } else if !counters.is_empty() && !set.is_below_floor(actor) {
+                // The seal dots are the least: no entry is there yet when they raise the floor.
+                set.entries.insert(set.entries.len(), (actor, counters));
             }
         }
         if !late.is_empty() {
