@@ -3,10 +3,12 @@
 
 The coordinator mints over what it sees itself, and keeps the write to itself ("held": durable, shown to nobody) until W copies are durable.
 A replica with a live version that the write has not seen refuses it and says what it has; only when both others have refused, the
-coordinator mints once more, over all of it. Of two coordinators that hold a write each, the later node yields. Checked, as by the simulator (R13):
+coordinator mints once more, over all of it. A write that is held is no reason to refuse another. Checked, as by the simulator (R13):
   pair   no quorum read ever shows two values of which one was acknowledged before the other, a plain write, was sent
   lost   every quorum read shows each acknowledged write or one that had seen it
-  stuck  all writes end once no messages are lost any more; all replicas are equal then
+  back   no read shows a value that was read, and overwritten by an acknowledged write, before (promise P5)
+  stuck  all writes at living nodes end once no messages are lost any more
+In the variants "death-..." a node dies at some step, and the others know it at once. No way on keeps all four (decision 0076).
 usage: plain_writes.py [schedules] [variant|all] [seed0]
 """
 import random, sys
@@ -15,7 +17,11 @@ VARIANTS = {
  "show-at-once": "the coordinator shows its write as soon as it is durable there: R13 (b) as it stands",
  "merge": "replicas merge what has not seen theirs, instead of refusing it",
  "remint-early": "the coordinator mints again at the first refusal, whoever may have taken the write",
+ "yield": "a held write is a reason, and of two coordinators the later node mints again: decision 0037 as proposed",
  "no-order": "two coordinators refuse one another whoever they are",
+ "death-waits": "refused by the one replica that lives, the coordinator waits for the dead one",
+ "death-mints": "it mints again, though the dead one may have taken the write and shown it",
+ "death-insists": "it has the write merged as it is",
 }
 N, W = 3, 2
 
@@ -33,23 +39,30 @@ class World:
         s.writes = {}                                     # id -> [sent, acknowledged]
         s.of = {}                                         # dot -> write
         s.reminted = 0
+        s.dead, s.saw, s.was_read = None, {}, set()       # a node; dot -> its context; dots that a reader was shown
     def mint(s, x, w, extra=(frozenset(), frozenset())):
         s.dot += 1; d = s.dot; s.of[d] = w
         live, seen = merge(s.shown[x], extra)
         state = (frozenset([d]), seen | live | {d})
+        s.saw[d] = state[1]
         s.held[x] = dict(w=w, d=d, state=state, acks={x}, no={}, yes=1)
         if s.var == "show-at-once": s.shown[x] = merge(s.shown[x], state)
         for y in range(N):
             if y != x: s.net.append(("write", x, y, d, state))
     def put(s, x):
-        w = len(s.writes); s.writes[w] = [s.time, None]
+        if x == s.dead: return
+        w = len(s.writes); s.writes[w] = [s.time, None, x]
         if s.held[x]: s.queue[x].append(w)
         else: s.mint(x, w)
     def deliver(s, i):
         m = s.net.pop(i)
-        if m[0] == "write":
+        if s.dead in m[1:3]: return
+        if m[0] == "insist":
             _, x, y, d, state = m
-            own, held = s.shown[y], s.held[y]
+            s.shown[y] = merge(s.shown[y], state); s.net.append(("yes", y, x, d, None))
+        elif m[0] == "write":
+            _, x, y, d, state = m
+            own, held = s.shown[y], s.held[y] if s.var in ("yield", "no-order") else None
             unseen = {v for v in own[0] if v not in state[1]} | ({held["d"]} if held and held["d"] not in state[1] else set())
             if held and unseen == {held["d"]} and x < y and s.var != "no-order":
                 # Two coordinators would refuse one another for ever: the later node mints again, over what it takes.
@@ -69,11 +82,21 @@ class World:
             if kind == "yes": h["acks"].add(y)
             else: h["no"][y] = theirs
             if len(h["acks"]) >= W: return s.done(x)
-            if len(h["no"]) > N - W or (s.var == "remint-early" and h["no"]):
-                s.reminted += 1
-                extra = h["state"]
-                for t in h["no"].values(): extra = merge(extra, t)
-                s.mint(x, h["w"], extra)
+            s.refused(x)
+    def refused(s, x):
+        h = s.held[x]
+        alone = s.dead is not None and bool(set(h["no"]) - {s.dead})
+        if len(h["no"]) > N - W or (s.var == "remint-early" and h["no"]) or (s.var == "death-mints" and alone):
+            s.reminted += 1
+            extra = h["state"]
+            for t in h["no"].values(): extra = merge(extra, t)
+            s.mint(x, h["w"], extra)
+        elif s.var == "death-insists" and alone:
+            s.net += [("insist", x, y, h["d"], h["state"]) for y in h["no"]]
+    def die(s, z):
+        s.dead, s.held[z] = z, None
+        for x in range(N):
+            if s.held[x]: s.refused(x)
     def done(s, x):
         h = s.held[x]; s.held[x] = None
         s.shown[x] = merge(s.shown[x], h["state"])
@@ -86,18 +109,22 @@ class World:
         if s.held[y]: s.net.append(m); return             # after the write that is held there has ended
         s.shown[y] = merge(s.shown[y], state)
     def read(s, at=None):
-        a, b = at or s.r.sample(range(N), 2)
+        a, b = at or s.r.sample([x for x in range(N) if x != s.dead], 2)
         live, seen = merge(s.shown[a], s.shown[b])
         ws = {s.of[d] for d in live}
         for o in ws:
             for n in ws:
                 if o != n and s.writes[o][1] is not None and s.writes[o][1] < s.writes[n][0]: s.bad.append("pair")
-        for w, (_, done) in s.writes.items():
+        overwritten = {s.of[d] for v in seen if s.writes[s.of[v]][1] is not None for d in s.saw[v] & s.was_read if s.of[d] != s.of[v]}
+        if ws & overwritten: s.bad.append("back")
+        s.was_read |= live
+        for w, (_, done, _) in s.writes.items():
             if done is not None and not any(s.of[d] == w for d in seen): s.bad.append("lost")
         if s.writes and any(v[1] is not None for v in s.writes.values()) and not live: s.bad.append("lost")
     def run(s):
         for _ in range(s.r.randrange(10, 80)):
             s.time += 1; c = s.r.random()
+            if s.var.startswith("death") and s.dead is None and s.r.random() < .04: s.die(s.r.randrange(N))
             if c < .15: s.put(s.r.randrange(N))
             elif c < .35: s.read()
             elif s.net: s.deliver(s.r.randrange(len(s.net)))
@@ -107,7 +134,7 @@ class World:
             s.time += 1; s.deliver(s.r.randrange(len(s.net)))
             if s.r.random() < .2: s.read()
             if s.bad: return s.bad
-        if s.net or any(s.held) or any(v[1] is None for v in s.writes.values()): s.bad.append("stuck")
+        if s.net or any(s.held) or any(v[1] is None and v[2] != s.dead for v in s.writes.values()): s.bad.append("stuck")
         return s.bad
 
 if __name__ == "__main__":
