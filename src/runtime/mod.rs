@@ -47,6 +47,7 @@ mod membership;
 pub mod metrics;
 pub mod open_files;
 mod places;
+pub mod reserved_port;
 mod scrubber;
 mod serve_error;
 pub mod server;

@@ -22,11 +22,12 @@ impl Cluster {
         let mut command = Command::new(env!("CARGO_BIN_EXE_dunlin"));
         command.args(["dev", "--nodes", &nodes.to_string(), "--http-port", "0"]);
         arguments(&mut command);
-        let mut dev = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+        let words = tempfile::NamedTempFile::new().unwrap();
+        let mut dev = command.stdout(Stdio::piped()).stderr(words.reopen().unwrap()).spawn().unwrap();
         let mut ready = String::new();
         BufReader::new(dev.stdout.take().unwrap()).read_line(&mut ready).unwrap();
         let urls: Vec<String> = ready.split_whitespace().skip(1).map(str::to_owned).collect();
-        assert_eq!(urls.len(), nodes, "{ready}");
+        assert_eq!(urls.len(), nodes, "{ready}{}", std::fs::read_to_string(&words).unwrap());
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let cluster = Cluster { dev, client: Client::new(urls.clone()).unwrap(), urls, runtime };
         cluster.urls.iter().for_each(|url| cluster.wait_until_ready(url));

@@ -5,9 +5,10 @@ use crate::cli::cluster::{AUTHORITY_FILE, DATA_DIRECTORY, NODE_FILE, Plan, Plann
 use crate::ring::Partitioning;
 use crate::runtime::access::ADMIN_TOKEN_FILE;
 use crate::runtime::disk::RealDisk;
-use crate::runtime::settings::{HostPort, Sources};
+use crate::runtime::reserved_port::ReservedPort;
+use crate::runtime::settings::{HostPort, Settings, Sources};
 use std::fs::{self, DirBuilder};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
@@ -46,6 +47,8 @@ impl DevNode {
 pub(super) struct Home {
     directory: PathBuf,
     keep: Keep,
+    /// Kept for its nodes while they start, or are down.
+    ports: Vec<ReservedPort>,
 }
 
 #[derive(PartialEq)]
@@ -60,16 +63,16 @@ impl Home {
         if let Some(directory) = named {
             fs::create_dir_all(&directory).map_err(told(&directory))?;
             let directory = directory.canonicalize().map_err(told(&directory))?;
-            return Ok(Self { directory, keep: Keep::Always });
+            return Ok(Self { directory, keep: Keep::Always, ports: Vec::new() });
         }
         let name = format!("dunlin-dev-{:016x}", rand::random::<u64>());
         let directory = std::env::temp_dir().join(name);
         DirBuilder::new().mode(0o700).create(&directory).map_err(told(&directory))?;
-        Ok(Self { directory, keep: Keep::WhileRunning })
+        Ok(Self { directory, keep: Keep::WhileRunning, ports: Vec::new() })
     }
 
     /// The nodes of the cluster that is here, or of a new one.
-    pub(super) fn prepare(&self, nodes: Option<usize>, http_port: u16) -> Result<Vec<DevNode>, String> {
+    pub(super) fn prepare(&mut self, nodes: Option<usize>, http_port: u16) -> Result<Vec<DevNode>, String> {
         let directory = self.directory.display();
         let found = if self.directory.join(AUTHORITY_FILE).exists() { self.found() } else { 0 };
         let count = match (found, nodes) {
@@ -82,7 +85,8 @@ impl Home {
         if (0..found).any(|index| RealDisk::is_taken(&self.node_directory(index).join(DATA_DIRECTORY))) {
             return Err(format!("the cluster in {directory} is running; end it first, or name another directory"));
         }
-        let http = http_addresses(count, http_port)?;
+        self.ports = http_ports(count, http_port)?;
+        let http: Vec<SocketAddr> = self.ports.iter().map(ReservedPort::address).collect();
         if found == 0 {
             create(&plan(&http)?, &self.directory)?;
         }
@@ -99,7 +103,7 @@ impl Home {
 
     /// The node, with its file saying the address it is served on now: whoever starts it again by hand
     /// finds it in the same place.
-    fn node(&self, index: usize, http: SocketAddr) -> Result<DevNode, String> {
+    fn node(&mut self, index: usize, http: SocketAddr) -> Result<DevNode, String> {
         let node = DevNode { name: node_name(index), directory: self.node_directory(index), http };
         let file = node.file();
         let text = fs::read_to_string(&file).map_err(told(&file))?;
@@ -108,7 +112,14 @@ impl Home {
         if settings.node.http_address != http {
             replace_file(&file, &with_http_address(&text, http))?;
         }
+        self.reserve_peer_ports(&settings);
         Ok(node)
+    }
+
+    /// The numbers of a node's UDP ports. One that somebody listens on for TCP is picked by no other cluster either.
+    fn reserve_peer_ports(&mut self, settings: &Settings) {
+        let addresses = [Some(settings.node.peer_address), settings.membership_address()].into_iter().flatten();
+        self.ports.extend(addresses.filter_map(|address| ReservedPort::at(address.port()).ok()));
     }
 }
 
@@ -135,9 +146,10 @@ fn with_http_address(text: &str, http: SocketAddr) -> String {
 
 fn plan(http: &[SocketAddr]) -> Result<Plan, String> {
     let mut plan = Plan::new(REPLICAS.min(http.len()), Partitioning::default());
-    // All are held until all are chosen, so that none is chosen twice.
-    let sockets: Vec<UdpSocket> = (0..2 * http.len()).map(|_| free_udp()).collect::<Result<_, _>>()?;
-    let chosen: Vec<SocketAddr> = sockets.iter().filter_map(|socket| socket.local_addr().ok()).collect();
+    // They stay reserved for long enough that the directory can be made and read.
+    let free_udp = |_| ReservedPort::for_udp().map_err(|error| format!("no free UDP port on 127.0.0.1: {error}"));
+    let ports: Vec<ReservedPort> = (0..2 * http.len()).map(free_udp).collect::<Result<_, _>>()?;
+    let chosen: Vec<SocketAddr> = ports.iter().map(ReservedPort::address).collect();
     for (index, (pair, http)) in chosen.chunks_exact(2).zip(http).enumerate() {
         let [peer, membership] = pair else { continue };
         plan.nodes.push(PlannedNode {
@@ -160,12 +172,8 @@ fn host_port(address: SocketAddr) -> Result<HostPort, String> {
     address.to_string().parse().map_err(|error: crate::runtime::settings::HostPortError| error.to_string())
 }
 
-fn free_udp() -> Result<UdpSocket, String> {
-    UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).map_err(|error| format!("no free UDP port on 127.0.0.1: {error}"))
-}
-
-/// Where the nodes serve HTTP: free at this moment, or it is better said now.
-fn http_addresses(count: usize, first: u16) -> Result<Vec<SocketAddr>, String> {
+/// Where the nodes serve HTTP. That a port is taken is better said now.
+fn http_ports(count: usize, first: u16) -> Result<Vec<ReservedPort>, String> {
     let port = |index: usize| {
         if first == 0 { Some(0) } else { u16::try_from(index).ok().and_then(|index| first.checked_add(index)) }
     };
@@ -174,9 +182,10 @@ fn http_addresses(count: usize, first: u16) -> Result<Vec<SocketAddr>, String> {
         TcpListener::bind((Ipv4Addr::LOCALHOST, port))
             .map_err(|error| format!("127.0.0.1:{port}: {error}; choose another --http-port, or 0 for any"))
     };
+    // All first: a reservation takes a second port, which might be the next node's.
     let listeners: Vec<TcpListener> = (0..count).map(bind).collect::<Result<_, _>>()?;
-    let address = |listener: &TcpListener| listener.local_addr().map_err(|error| error.to_string());
-    listeners.iter().map(address).collect()
+    let reserve = |listener| ReservedPort::of(listener).map_err(|error| format!("cannot reserve a port: {error}"));
+    listeners.into_iter().map(reserve).collect()
 }
 
 fn told(path: &Path) -> impl Fn(std::io::Error) -> String {
@@ -202,6 +211,13 @@ mod tests {
             assert_eq!(after.membership.address, before.membership.address);
             assert_eq!(after.node.http_address, node.http);
         }
+        let mut held = home();
+        let nodes = held.prepare(None, 0).unwrap();
+        let reserved: Vec<SocketAddr> = held.ports.iter().map(ReservedPort::address).collect();
+        for node in nodes.iter().map(settings) {
+            let own = [node.node.http_address, node.node.peer_address, node.membership.address.unwrap()];
+            assert!(own.iter().all(|address| reserved.contains(address)), "{own:?} of {reserved:?}");
+        }
         assert!(home().prepare(Some(3), 0).unwrap_err().contains("a cluster of 2 nodes"));
     }
 
@@ -209,13 +225,13 @@ mod tests {
     fn a_directory_with_something_else_in_it_is_refused() {
         let directory = tempfile::tempdir().unwrap();
         fs::write(directory.path().join("letter"), "dear").unwrap();
-        let home = Home::open(Some(directory.path().into())).unwrap();
+        let mut home = Home::open(Some(directory.path().into())).unwrap();
         assert!(home.prepare(None, 0).unwrap_err().contains("is not empty"));
     }
 
     #[test]
     fn a_temporary_directory_goes_at_the_end() {
-        let home = Home::open(None).unwrap();
+        let mut home = Home::open(None).unwrap();
         let directory = home.directory.clone();
         home.prepare(Some(1), 0).unwrap();
         drop(home);

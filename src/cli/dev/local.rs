@@ -15,7 +15,7 @@ pub(in crate::cli) struct LocalCluster {
 impl LocalCluster {
     /// Starts it on ports that the kernel picks, and waits until every node sees every other.
     pub(in crate::cli) async fn start(nodes: usize) -> Result<LocalCluster, String> {
-        let home = Home::open(None)?;
+        let mut home = Home::open(None)?;
         let nodes = home.prepare(Some(nodes), 0)?;
         let client = readiness::client(&nodes)?;
         let mut processes = Processes::start(&nodes)?;

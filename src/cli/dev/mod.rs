@@ -43,7 +43,7 @@ pub(super) struct Dev {
 
 impl Dev {
     pub(super) fn run(self) -> Result<(), Failure> {
-        let home = Home::open(self.data).map_err(Failure::new)?;
+        let mut home = Home::open(self.data).map_err(Failure::new)?;
         let nodes = home.prepare(self.nodes.map(|nodes| nodes as usize), self.http_port).map_err(Failure::new)?;
         block_on(supervise(&nodes)).map_err(|error| cannot_start(&error))?.map_err(Failure::new)
     }
