@@ -9,8 +9,9 @@ use super::small_disk::SmallDisk;
 use dunlin::base::Random;
 use dunlin::causal::TokenSecret;
 use dunlin::client::Client;
+use dunlin::runtime::reserved_port::ReservedPort;
 use std::fs::DirBuilder;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -180,12 +181,9 @@ pub(super) fn initialise(
     if output.status.success() { Ok(()) } else { Err(format!("dunlin cluster init ({}): {said}", output.status)) }
 }
 
-/// Free at this moment. All are held until all are chosen, so that none is chosen twice.
+/// For the next minute the kernel picks them for nobody else.
 pub(super) fn free_tcp(count: usize) -> Result<Vec<SocketAddr>, String> {
-    let bind = |_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0));
-    let listeners: Vec<TcpListener> =
-        (0..count).map(bind).collect::<Result<_, _>>().map_err(|error| no_port(&error))?;
-    listeners.iter().map(TcpListener::local_addr).collect::<Result<_, _>>().map_err(|error| no_port(&error))
+    (0..count).map(|_| ReservedPort::at(0).map(|port| port.address()).map_err(|error| no_port(&error))).collect()
 }
 
 /// Ports whose successor is free as well: membership takes it.
@@ -196,8 +194,8 @@ pub(super) fn free_udp_pairs(count: usize) -> Result<Vec<SocketAddr>, String> {
         if chosen.len() == count {
             break;
         }
-        let first = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).map_err(|error| no_port(&error))?;
-        let address = first.local_addr().map_err(|error| no_port(&error))?;
+        let address = ReservedPort::for_udp().map_err(|error| no_port(&error))?.address();
+        let Ok(first) = UdpSocket::bind(address) else { continue };
         let next = address.port().checked_add(1);
         if let Some(second) = next.and_then(|port| UdpSocket::bind((Ipv4Addr::LOCALHOST, port)).ok()) {
             held.push((first, second));
