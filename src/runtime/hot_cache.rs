@@ -31,8 +31,8 @@ const BYTES_PER_LOST_BYTE: u64 = 8;
 const MAX_RECORD_BYTES: u32 = 256 << 10;
 
 /// Of so many bytes of `storage.cache_bytes` one is for heads: what a node remembers of keys written lately is a cache as well. Of the
-/// usual 32 MiB that is enough for all heads of 1,024 partitions.
-const BYTES_PER_BYTE_OF_HEADS: u64 = 4;
+/// usual 24 MiB that is enough for all heads of 1,024 partitions.
+const BYTES_PER_BYTE_OF_HEADS: u64 = 3;
 
 /// What a head takes (`node::Timings::heads`).
 const HEAD_BYTES: u64 = 64;
@@ -176,12 +176,12 @@ mod tests {
     }
 
     #[test]
-    fn heads_have_a_quarter_of_the_cache_and_never_more_than_they_use() {
+    fn heads_have_a_third_of_the_cache_and_never_more_than_they_use() {
         let shares = |mebibytes: u64| {
             let CacheShares { records_bytes, heads } = CacheShares::of(mebibytes << 20, 1024);
             (records_bytes >> 20, heads)
         };
-        assert_eq!([shares(0), shares(16), shares(32), shares(1024)], [(0, 0), (12, 64), (24, 128), (1016, 128)]);
+        assert_eq!([shares(0), shares(12), shares(24), shares(1024)], [(0, 0), (8, 64), (16, 128), (1016, 128)]);
     }
 
     #[test]

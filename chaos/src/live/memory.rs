@@ -14,7 +14,7 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 const PROGRAM_BYTES: u64 = 64 << 20;
 
 /// `storage.cache_bytes`, which no scenario changes.
-const CACHE_BYTES: u64 = 32 << 20;
+const CACHE_BYTES: u64 = 24 << 20;
 
 /// What a key may take after a load (docs/operations.md).
 const KEY_BYTES: u64 = 90;
