@@ -1,8 +1,11 @@
-//! The benchmark runner against a cluster that it starts itself.
+//! The benchmark runner against real clusters.
 
 #![cfg(feature = "runtime")]
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test may panic")]
 
+mod dev_cluster;
+
+use dev_cluster::Cluster;
 use serde_json::Value;
 use std::path::Path;
 use std::process::{Command, Output};
@@ -38,6 +41,18 @@ fn every_operation_is_measured_and_what_was_acknowledged_is_found() {
     assert!(std::fs::read_to_string(&html).unwrap().contains("<svg"));
     let again = bench(&["--mix", mix, "--compare", json.to_str().unwrap()]);
     assert!(String::from_utf8_lossy(&again.stdout).contains("rate x "), "{again:?}");
+}
+
+#[test]
+fn replicas_that_get_no_requests_count_for_the_cpu() {
+    let (cluster, directory) = (Cluster::start(3, |_| {}), tempfile::tempdir().unwrap());
+    let json = directory.path().join("result.json");
+    let mut bench = Command::new(env!("CARGO_BIN_EXE_dunlin"));
+    bench.args(["bench", "--url", &cluster.urls[0], "--keys", "10", "--workload", "put", "--warm-up", "0"]);
+    let output = bench.args(["--duration", "0.1", "--json"]).arg(&json).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let load = &result(&json)["load"];
+    assert_eq!([&load["living_nodes"], &load["watched_nodes"]], [3, 3]);
 }
 
 #[test]

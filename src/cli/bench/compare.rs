@@ -28,6 +28,10 @@ pub(super) fn text(now: &Report, then: &Report) -> String {
     if now.machine.processor != then.machine.processor || now.machine.cores != then.machine.cores {
         text.push_str("the earlier result is of another machine\n");
     }
+    if now.load.watched_nodes != then.load.watched_nodes {
+        let (now, then) = (now.load.watched_nodes, then.load.watched_nodes);
+        let _ = writeln!(text, "nodes whose cpu was counted: {now}, in the earlier result {then}");
+    }
     text
 }
 
@@ -57,7 +61,9 @@ mod tests {
         let (now, mut then) = (report(&["put", "get"]), report(&["put"]));
         then.stages[0].per_second /= 2.0;
         then.stages[0].server_cpu_us_per_request = None;
+        then.load.watched_nodes = 3;
         let text = text(&now, &then);
+        assert!(text.ends_with("nodes whose cpu was counted: 1, in the earlier result 3\n"), "{text}");
         assert_eq!(text.lines().next(), Some("put                rate x 2.00   p50 x 1.00   p99 x 1.00"));
         assert!(text.contains("get              not in the earlier result"), "{text}");
     }

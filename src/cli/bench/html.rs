@@ -22,11 +22,12 @@ pub(super) fn page(report: &Report) -> String {
     let verified = report.verification.as_ref().map_or_else(String::new, |verification| {
         format!("<p>Verified: {} keys, {} wrong.</p>", verification.keys, verification.wrong)
     });
+    let caveat = report.load.caveat().map_or_else(String::new, |caveat| format!("<p>Note: {}.</p>", escaped(&caveat)));
     format!(
         "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\"><title>dunlin bench</title><style>{STYLE}</style>\
          <h1>dunlin bench</h1><p><code>{}</code></p><p>Dunlin {}; {} cores, {}, Linux {}; {} connections, {} keys, values of {} \
          bytes, {} nodes.</p>{verified}<table><tr><th>stage<th>offered/s<th>done/s<th>failed<th>p50 ms<th>p90 ms<th>p99 ms<th>p99.9 \
-         ms<th>p99.99 ms<th>max ms<th>nodes' cpu us<th>generator's cpu us</tr>{rows}</table>{details}</html>\n",
+         ms<th>p99.99 ms<th>max ms<th>nodes' cpu us<th>generator's cpu us</tr>{rows}</table>{caveat}{details}</html>\n",
         escaped(&report.command.join(" ")),
         escaped(&report.version),
         machine.cores,

@@ -77,6 +77,7 @@ impl Bench {
     }
 
     async fn load(&self, urls: &[String], client: Client, target: Target, plan: &Plan) -> Result<Report, String> {
+        let living_nodes = target.members.as_ref().map(Vec::len);
         let mut run = Run::new(plan.load.clone(), target, self.verify());
         let watched_nodes = run.servers();
         let stages = run.stages(plan).await?;
@@ -92,6 +93,7 @@ impl Bench {
             machine: Machine::here(),
             load: LoadReport {
                 nodes: urls.to_vec(),
+                living_nodes,
                 watched_nodes,
                 connections: load.connections,
                 keys: load.keys,

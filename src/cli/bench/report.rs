@@ -41,6 +41,8 @@ pub(super) struct Machine {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct LoadReport {
     pub(super) nodes: Vec<String>,
+    /// Living members of their cluster at the beginning, if it told.
+    pub(super) living_nodes: Option<usize>,
     /// Nodes whose processes were watched: those on this machine.
     pub(super) watched_nodes: usize,
     pub(super) connections: usize,
@@ -163,10 +165,26 @@ impl StageReport {
     }
 }
 
+impl LoadReport {
+    /// Says so if the nodes' CPU and memory may be of fewer than all.
+    pub(super) fn caveat(&self) -> Option<String> {
+        let watched = self.watched_nodes;
+        let why = match self.living_nodes {
+            None => "the cluster did not tell how many it has".into(),
+            Some(living) if living > watched => {
+                format!("the cluster has {living}; the others cannot be seen from here")
+            }
+            Some(_) => return None,
+        };
+        (watched > 0).then(|| format!("the nodes' cpu is that of {watched}: {why}"))
+    }
+}
+
 impl Report {
     /// The result for people.
     pub(super) fn text(&self) -> String {
         let mut text: String = self.stages.iter().map(|stage| stage.line() + "\n").collect();
+        text.extend(self.load.caveat().map(|caveat| caveat + "\n"));
         if let Some(Verification { keys, wrong, examples }) = &self.verification {
             // Writing to memory cannot fail.
             let _ = writeln!(text, "verified: {keys} keys, {wrong} wrong");
@@ -236,6 +254,7 @@ pub(super) mod tests {
             machine: Machine { processor: "p".into(), cores: 2, kernel: "k".into(), ended_at: 1 },
             load: LoadReport {
                 nodes: vec!["http://127.0.0.1:1".into()],
+                living_nodes: Some(1),
                 watched_nodes: 1,
                 connections: 1,
                 keys: 10,
@@ -254,6 +273,18 @@ pub(super) mod tests {
         let report = report(&["put", "get"]);
         let read: Report = serde_json::from_slice(&serde_json::to_vec(&report).unwrap()).unwrap();
         assert_eq!(read, report);
+    }
+
+    #[test]
+    fn people_are_told_if_the_cpu_is_not_that_of_all_nodes() {
+        let told = |watched_nodes, living_nodes| {
+            let mut report = report(&["put"]);
+            report.load = LoadReport { watched_nodes, living_nodes, ..report.load };
+            report.text().lines().find_map(|line| line.strip_prefix("the nodes' cpu is that of ").map(str::to_owned))
+        };
+        assert_eq!(told(1, Some(3)).unwrap(), "1: the cluster has 3; the others cannot be seen from here");
+        assert_eq!(told(3, None).unwrap(), "3: the cluster did not tell how many it has");
+        assert_eq!([told(3, Some(3)), told(0, Some(3))], [None, None]);
     }
 
     #[test]

@@ -26,6 +26,8 @@ pub(super) enum Route {
 pub(super) struct Target {
     pub(super) nodes: Vec<Node>,
     pub(super) lanes: Lanes,
+    /// `host:port` of each living member of their cluster; none if it did not tell, as it does not to every token.
+    pub(super) members: Option<Vec<String>>,
     placement: Option<Placement>,
 }
 
@@ -42,8 +44,9 @@ pub(super) struct Node {
 
 /// What matters here of `GET /cluster`.
 #[derive(Deserialize)]
-struct Members {
+struct Cluster {
     node: Named,
+    members: Vec<Member>,
 }
 
 #[derive(Deserialize)]
@@ -51,18 +54,30 @@ struct Named {
     name: String,
 }
 
+#[derive(Deserialize)]
+struct Member {
+    state: String,
+    addresses: Addresses,
+}
+
+#[derive(Deserialize)]
+struct Addresses {
+    http: String,
+}
+
 impl Target {
     /// Looks the nodes up. `client` is one of the same nodes.
     pub(super) async fn find(urls: &[String], route: Route, client: &Client) -> Result<Target, String> {
         let mut nodes = urls.iter().map(|url| Node::at(url)).collect::<Result<Vec<Node>, String>>()?;
-        reach(&nodes).await?;
+        let reached = reach(&nodes).await?;
+        let members = client.fetch(reached, "/cluster").await.ok().map(Cluster::living);
         nodes.iter_mut().for_each(|node| node.authorization = client.security().authorization().cloned());
         let lanes = Lanes::new(urls, client.security()).map_err(|error| error.to_string())?;
         let placement = match route {
             Route::Any => None,
             Route::Placement => Some(placement(client).await?),
         };
-        Ok(Target { nodes, lanes, placement })
+        Ok(Target { nodes, lanes, members, placement })
     }
 
     /// The node that a connection's request for a key goes to.
@@ -71,8 +86,20 @@ impl Target {
         placed.unwrap_or(connection % self.nodes.len().max(1))
     }
 
+    /// Where the nodes listen, also those that get no requests: as replicas they work for each.
     pub(super) fn addresses(&self) -> Vec<SocketAddr> {
-        self.nodes.iter().map(|node| node.address).collect()
+        let named = self.nodes.iter().map(|node| node.address);
+        // What a node elsewhere calls loopback is not this machine.
+        let is_here = named.clone().all(|address| address.ip().is_loopback());
+        let members = self.members.iter().flatten().filter(|_| is_here);
+        named.chain(members.filter_map(|address| address.parse().ok())).collect()
+    }
+}
+
+impl Cluster {
+    fn living(self) -> Vec<String> {
+        let living = self.members.into_iter().filter(|member| matches!(member.state.as_str(), "alive" | "suspect"));
+        living.map(|member| member.addresses.http).collect()
     }
 }
 
@@ -93,16 +120,16 @@ impl Node {
     }
 }
 
-/// One node must take connections: a run in which every request fails measures nothing.
-async fn reach(nodes: &[Node]) -> Result<(), String> {
+/// A node that takes connections. One must: a run in which every request fails measures nothing.
+async fn reach(nodes: &[Node]) -> Result<usize, String> {
     let mut asked = JoinSet::new();
-    for address in nodes.iter().map(|node| node.address) {
-        asked.spawn(async move { (address, timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await) });
+    for (node, address) in nodes.iter().map(|node| node.address).enumerate() {
+        asked.spawn(async move { (node, address, timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await) });
     }
     let mut failed = Vec::new();
-    while let Some(Ok((address, answer))) = asked.join_next().await {
+    while let Some(Ok((node, address, answer))) = asked.join_next().await {
         match answer {
-            Ok(Ok(_)) => return Ok(()),
+            Ok(Ok(_)) => return Ok(node),
             Ok(Err(error)) => failed.push(format!("{address}: {error}")),
             Err(_) => failed.push(format!("{address}: no answer within {} s", CONNECT_TIMEOUT.as_secs())),
         }
@@ -114,7 +141,7 @@ async fn reach(nodes: &[Node]) -> Result<(), String> {
 async fn placement(client: &Client) -> Result<Placement, String> {
     let mut names = Vec::with_capacity(client.nodes());
     for node in 0..client.nodes() {
-        names.push(client.fetch::<Members>(node, "/cluster").await?.node.name);
+        names.push(client.fetch::<Cluster>(node, "/cluster").await?.node.name);
     }
     Placement::fetch(client, 0, &names).await
 }
@@ -145,15 +172,30 @@ mod tests {
             |listener: &std::net::TcpListener| Node::at(&format!("http://{}", listener.local_addr().unwrap())).unwrap();
         let nodes = [node(&closed), node(&open)];
         drop(closed);
-        assert_eq!(reach(&nodes).await, Ok(()));
+        assert_eq!(reach(&nodes).await, Ok(1));
         let error = reach(&nodes[..1]).await.unwrap_err();
         assert!(error.starts_with("no node takes connections: 127.0.0.1:"), "{error}");
     }
 
     #[test]
     fn a_connection_stays_with_its_node_if_the_placement_does_not_count() {
-        let nodes = ["http://127.0.0.1:1", "http://127.0.0.1:2"].map(|url| Node::at(url).unwrap()).to_vec();
-        let target = Target { nodes, lanes: Lanes::new(&[], &Security::default()).unwrap(), placement: None };
+        let target = target(&["http://127.0.0.1:1", "http://127.0.0.1:2"], None);
         assert_eq!([2, 3].map(|at| target.node_for(at, b"a")), [0, 1]);
+    }
+
+    #[test]
+    fn living_members_are_looked_for_only_where_the_cluster_is_on_this_machine() {
+        let member = |state, http| serde_json::json!({"state": state, "addresses": {"http": http}});
+        let members = [member("suspect", "127.0.0.1:2"), member("down", "127.0.0.1:3"), member("alive", "far:4")];
+        let cluster = serde_json::json!({"node": {"name": "a"}, "members": members});
+        let living = serde_json::from_value::<Cluster>(cluster).unwrap().living();
+        assert_eq!(living, ["127.0.0.1:2", "far:4"]);
+        let ports = |url| target(&[url], Some(living.clone())).addresses().iter().map(SocketAddr::port).collect();
+        assert_eq!(["http://127.0.0.1:1", "http://192.0.2.1:1"].map::<_, Vec<u16>>(ports), [vec![1, 2], vec![1]]);
+    }
+
+    fn target(urls: &[&str], members: Option<Vec<String>>) -> Target {
+        let nodes = urls.iter().map(|url| Node::at(url).unwrap()).collect();
+        Target { nodes, lanes: Lanes::new(&[], &Security::default()).unwrap(), members, placement: None }
     }
 }
