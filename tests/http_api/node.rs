@@ -4,10 +4,10 @@ use crate::api::*;
 use dunlin::base::{Key, NodeId};
 use dunlin::client::{Method, Request};
 use dunlin::replication::{Failure, Outcome, Quorum};
+use dunlin::runtime::reserved_port::ReservedPort;
 use dunlin::runtime::status::ClusterStatus;
 use serde_json::json;
 use std::sync::Arc;
-use tokio::net::TcpListener;
 
 #[test]
 fn a_page_of_another_site_may_read_but_not_write() {
@@ -179,7 +179,8 @@ fn the_command_line_puts_gets_and_deletes() {
         let output = Output { stdout: &mut stdout, stderr: &mut stderr };
         assert_eq!(kv::get(&get, output).await.unwrap(), Exit::Siblings);
         assert_eq!(stdout, b"bytes\xff");
-        let nobody = format!("http://{}", TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap());
+        let unserved = ReservedPort::at(0).unwrap();
+        let nobody = format!("http://{}", unserved.address());
         let nobody = Line::<GetArgs>::parse_from(["get", "k", "--url", &nobody]).args;
         let output = Output { stdout: &mut stdout, stderr: &mut stderr };
         assert_eq!(kv::get(&nobody, output).await.unwrap(), Exit::Failed);
