@@ -77,7 +77,7 @@ impl Bench {
     }
 
     async fn load(&self, urls: &[String], client: Client, target: Target, plan: &Plan) -> Result<Report, String> {
-        let living_nodes = target.members.as_ref().map(Vec::len);
+        let living_nodes = target.living_addresses.as_ref().map(Vec::len);
         let mut run = Run::new(plan.load.clone(), target, self.verify());
         let watched_nodes = run.servers();
         let stages = run.stages(plan).await?;

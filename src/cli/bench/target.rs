@@ -12,6 +12,9 @@ use tokio::time::timeout;
 /// How long a node may take to take a connection, before anything is measured.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// How long a node may take to name the members: a busy one does, and one that stands still does not hold up the run for long.
+const CLUSTER_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// Which node a request is sent to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum Route {
@@ -27,7 +30,7 @@ pub(super) struct Target {
     pub(super) nodes: Vec<Node>,
     pub(super) lanes: Lanes,
     /// `host:port` of each living member of their cluster; none if it did not tell, as it does not to every token.
-    pub(super) members: Option<Vec<String>>,
+    pub(super) living_addresses: Option<Vec<String>>,
     placement: Option<Placement>,
 }
 
@@ -69,15 +72,15 @@ impl Target {
     /// Looks the nodes up. `client` is one of the same nodes.
     pub(super) async fn find(urls: &[String], route: Route, client: &Client) -> Result<Target, String> {
         let mut nodes = urls.iter().map(|url| Node::at(url)).collect::<Result<Vec<Node>, String>>()?;
-        let reached = reach(&nodes).await?;
-        let members = client.fetch(reached, "/cluster").await.ok().map(Cluster::living);
+        reach(&nodes).await?;
+        let living_addresses = told_cluster(client).await.map(Cluster::living);
         nodes.iter_mut().for_each(|node| node.authorization = client.security().authorization().cloned());
         let lanes = Lanes::new(urls, client.security()).map_err(|error| error.to_string())?;
         let placement = match route {
             Route::Any => None,
             Route::Placement => Some(placement(client).await?),
         };
-        Ok(Target { nodes, lanes, members, placement })
+        Ok(Target { nodes, lanes, living_addresses, placement })
     }
 
     /// The node that a connection's request for a key goes to.
@@ -88,11 +91,14 @@ impl Target {
 
     /// Where the nodes listen, also those that get no requests: as replicas they work for each.
     pub(super) fn addresses(&self) -> Vec<SocketAddr> {
-        let named = self.nodes.iter().map(|node| node.address);
-        // What a node elsewhere calls loopback is not this machine.
-        let is_here = named.clone().all(|address| address.ip().is_loopback());
-        let members = self.members.iter().flatten().filter(|_| is_here);
-        named.chain(members.filter_map(|address| address.parse().ok())).collect()
+        let named: Vec<SocketAddr> = self.nodes.iter().map(|node| node.address).collect();
+        let living = self.living_addresses.iter().flatten().filter_map(|address| address.parse().ok());
+        let living: Vec<SocketAddr> = living.collect();
+        // What a node elsewhere calls loopback is not this machine, be it reached by a tunnel that begins here.
+        let is_member = |port| living.iter().any(|member| member.port() == port);
+        let is_here = named.iter().all(|address| address.ip().is_loopback())
+            && named.iter().any(|address| is_member(address.port()));
+        if is_here { [named, living].concat() } else { named }
     }
 }
 
@@ -120,16 +126,26 @@ impl Node {
     }
 }
 
-/// A node that takes connections. One must: a run in which every request fails measures nothing.
-async fn reach(nodes: &[Node]) -> Result<usize, String> {
+/// What the first node that answers in time says. One that stands still takes connections all the same.
+async fn told_cluster(client: &Client) -> Option<Cluster> {
+    for node in 0..client.nodes() {
+        if let Ok(Ok(cluster)) = timeout(CLUSTER_TIMEOUT, client.fetch(node, "/cluster")).await {
+            return Some(cluster);
+        }
+    }
+    None
+}
+
+/// One node must take connections: a run in which every request fails measures nothing.
+async fn reach(nodes: &[Node]) -> Result<(), String> {
     let mut asked = JoinSet::new();
-    for (node, address) in nodes.iter().map(|node| node.address).enumerate() {
-        asked.spawn(async move { (node, address, timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await) });
+    for address in nodes.iter().map(|node| node.address) {
+        asked.spawn(async move { (address, timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await) });
     }
     let mut failed = Vec::new();
-    while let Some(Ok((node, address, answer))) = asked.join_next().await {
+    while let Some(Ok((address, answer))) = asked.join_next().await {
         match answer {
-            Ok(Ok(_)) => return Ok(node),
+            Ok(Ok(_)) => return Ok(()),
             Ok(Err(error)) => failed.push(format!("{address}: {error}")),
             Err(_) => failed.push(format!("{address}: no answer within {} s", CONNECT_TIMEOUT.as_secs())),
         }
@@ -172,7 +188,7 @@ mod tests {
             |listener: &std::net::TcpListener| Node::at(&format!("http://{}", listener.local_addr().unwrap())).unwrap();
         let nodes = [node(&closed), node(&open)];
         drop(closed);
-        assert_eq!(reach(&nodes).await, Ok(1));
+        assert_eq!(reach(&nodes).await, Ok(()));
         let error = reach(&nodes[..1]).await.unwrap_err();
         assert!(error.starts_with("no node takes connections: 127.0.0.1:"), "{error}");
     }
@@ -190,12 +206,18 @@ mod tests {
         let cluster = serde_json::json!({"node": {"name": "a"}, "members": members});
         let living = serde_json::from_value::<Cluster>(cluster).unwrap().living();
         assert_eq!(living, ["127.0.0.1:2", "far:4"]);
-        let ports = |url| target(&[url], Some(living.clone())).addresses().iter().map(SocketAddr::port).collect();
-        assert_eq!(["http://127.0.0.1:1", "http://192.0.2.1:1"].map::<_, Vec<u16>>(ports), [vec![1, 2], vec![1]]);
+        let ports = |url: &str, living: &[&str]| {
+            let target = target(&[url], Some(living.iter().map(|address| (*address).into()).collect()));
+            Vec::from_iter(target.addresses().iter().map(SocketAddr::port).collect::<std::collections::BTreeSet<_>>())
+        };
+        let living = ["127.0.0.1:1", "127.0.0.1:2", "far:4"];
+        assert_eq!(ports("http://127.0.0.1:1", &living), [1, 2]);
+        assert_eq!(ports("http://192.0.2.1:1", &living), [1], "another machine");
+        assert_eq!(ports("http://127.0.0.1:9", &living), [9], "a tunnel");
     }
 
-    fn target(urls: &[&str], members: Option<Vec<String>>) -> Target {
+    fn target(urls: &[&str], living_addresses: Option<Vec<String>>) -> Target {
         let nodes = urls.iter().map(|url| Node::at(url).unwrap()).collect();
-        Target { nodes, lanes: Lanes::new(&[], &Security::default()).unwrap(), members, placement: None }
+        Target { nodes, lanes: Lanes::new(&[], &Security::default()).unwrap(), living_addresses, placement: None }
     }
 }
