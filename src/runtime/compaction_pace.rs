@@ -15,6 +15,13 @@ const LEAST_SHARE: u64 = 8;
 /// Over which it is measured what is written: that comes in bursts, and asking ends a batch.
 const MEASURED_OVER: Duration = Duration::from_secs(10);
 
+/// The device is left to others so many times as long as it took to free a file: a write needs it for two syncs in a row, on
+/// two nodes that free the same segments at the same time. At 30 ms for 64 MiB that still frees 500 MiB/s.
+const RESTED_PER_FREEING: u32 = 3;
+
+/// Longest pause behind a freed file: what took longer was held up by something else.
+const MAX_PAUSE_AFTER_FREEING: Duration = Duration::from_secs(1);
+
 /// The rate of each step.
 #[derive(Debug)]
 pub(super) struct CompactionPace {
@@ -53,6 +60,14 @@ impl CompactionPace {
         };
         Duration::from_secs_f64(spent as f64 / rate.max(1) as f64)
     }
+
+    /// How long to wait behind a file whose space took so long to free. Not at all where puts wait for space.
+    pub(super) fn pause_after_freeing(took: Duration, space: Space) -> Duration {
+        match space {
+            Space::Plenty => took.saturating_mul(RESTED_PER_FREEING).min(MAX_PAUSE_AFTER_FREEING),
+            Space::Reserve => Duration::ZERO,
+        }
+    }
 }
 
 #[cfg(test)]
@@ -81,5 +96,12 @@ mod tests {
     fn it_goes_at_full_speed_where_nobody_is_served_or_puts_wait_for_space() {
         assert_eq!(rate_after(30, Clients::Absent, Space::Plenty), 32);
         assert_eq!(rate_after(0, Clients::Served, Space::Reserve), 32);
+    }
+
+    #[test]
+    fn freeing_leaves_the_device_most_of_the_time_unless_puts_wait_for_space() {
+        let pause_ms = |took_ms, space| CompactionPace::pause_after_freeing(Duration::from_millis(took_ms), space);
+        assert_eq!([0, 30, 60_000].map(|took_ms| pause_ms(took_ms, Space::Plenty).as_millis()), [0, 90, 1_000]);
+        assert_eq!(pause_ms(30, Space::Reserve), Duration::ZERO);
     }
 }

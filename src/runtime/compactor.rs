@@ -3,7 +3,7 @@
 //! What is current is asked of the drivers, which own the shards.
 
 use super::compaction_pace::CompactionPace;
-use super::disk::RealDisk;
+use super::disk::{RealDisk, RealFile};
 use super::metrics::Metrics;
 use super::upkeep::{Ended, Upkeep};
 use crate::base::Time;
@@ -69,7 +69,9 @@ impl Compactor {
     /// One compaction; false if nothing was worth it or it was given up.
     fn compact(&mut self) -> Result<bool, Ended> {
         let options = CompactionOptions { seed: rand::random(), lowest_live_share: DEFAULT_LIVE_SHARE };
-        let mut compaction = self.upkeep.with_log(move |log| log.begin_compaction(options))?;
+        let (retired, mut compaction) =
+            self.upkeep.with_log(move |log| (log.hold_retired(), log.begin_compaction(options)))?;
+        self.free(retired)?;
         loop {
             match compaction.step(STEP_BYTES, &mut |questions| self.upkeep.current(questions)) {
                 Ok(Progress::More) => self.keep_pace(compaction.spent_bytes())?,
@@ -99,6 +101,17 @@ impl Compactor {
             // Both copies count; the old one is compacted once more, later.
             Err(_) => Ok(false),
         }
+    }
+
+    /// Closes files that have no name any more, one at a time: a device that discards their blocks does little else.
+    fn free(&self, files: Vec<RealFile>) -> Result<(), Ended> {
+        for file in files {
+            let begun = Instant::now();
+            drop(file);
+            let space = *self.surroundings.space.borrow();
+            self.upkeep.wait(CompactionPace::pause_after_freeing(begun.elapsed(), space))?;
+        }
+        Ok(())
     }
 
     fn abandon(&self, compaction: Compaction<RealDisk>, why: CompactionError) -> Result<bool, Ended> {

@@ -9,7 +9,7 @@ use crate::store::identity::{Identity, sync_names};
 use crate::store::key_file::key_file_name;
 use crate::store::log::generation;
 use crate::store::segment::{is_quarantine, segment_name};
-use crate::store::{AppendError, Disk, DiskError, DiskErrorKind, Log};
+use crate::store::{AppendError, Disk, DiskError, DiskErrorKind, FileName, Log};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What a log remembers of its compactions.
@@ -59,6 +59,13 @@ impl<D: Disk> Log<D> {
             key_files: BTreeMap::new(),
         };
         Compaction::new(source, options, (number, generation(self.settings.nonce, number)))
+    }
+
+    /// Opens the files that go when the next compaction begins. Their space is then freed by whoever closes them, which
+    /// takes tens of milliseconds for each, and not while appends wait. One that cannot be opened is left out.
+    pub fn hold_retired(&self) -> Vec<D::File> {
+        let names = self.compacted.retired.iter().copied().flat_map(files_of);
+        names.filter_map(|name| self.disk.open(&name).ok()).collect()
     }
 
     /// Makes the output count, beside the inputs: of equal records that in the output does. Nothing happens
@@ -143,8 +150,7 @@ impl<D: Disk> Log<D> {
         retired.sort_unstable();
         for segment in retired {
             self.reader.forget(segment);
-            let names = [segment_name(segment), key_file_name(segment)];
-            if names.iter().any(|name| remove_if_there(&*self.disk, name).is_err()) {
+            if files_of(segment).iter().any(|name| remove_if_there(&*self.disk, name).is_err()) {
                 self.compacted.retired.push(segment);
             }
         }
@@ -185,4 +191,8 @@ impl<D: Disk> Log<D> {
         self.compacted.dropped_keys = unused.clone();
         Ok(())
     }
+}
+
+fn files_of(segment: u32) -> [FileName; 2] {
+    [segment_name(segment), key_file_name(segment)]
 }

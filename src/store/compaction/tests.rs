@@ -103,6 +103,23 @@ fn what_is_not_answered_is_kept_and_every_move_is_told() {
 }
 
 #[test]
+fn whoever_holds_retired_files_is_the_last_to_close_each_of_them() {
+    let records: Vec<Record> = (1..40).map(|counter| put(&format!("key {counter:02}"), counter)).collect();
+    let (disk, mut store) = store(&records);
+    let compaction = copied(&mut store, &mut |_| Vec::new());
+    store.log.install(&compaction).unwrap();
+    assert!(store.log.hold_retired().is_empty());
+    store.log.retire(&compaction).unwrap();
+    drop(compaction);
+    let (files, held) = (disk.list().unwrap().len(), store.log.hold_retired());
+    let _next = store.log.begin_compaction(ALL);
+    assert!(held.len() >= 2);
+    assert_eq!(files - disk.list().unwrap().len(), held.len());
+    assert!(held.iter().all(|file| Arc::strong_count(file) == 1));
+    assert!(store.log.hold_retired().is_empty());
+}
+
+#[test]
 fn a_copy_has_the_compression_that_the_rules_give_by_now() {
     let records: Vec<Record> = (1..40).map(|counter| put(&format!("key {counter:02}"), counter)).collect();
     let (disk, store) = store(&records);
