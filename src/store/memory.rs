@@ -1,4 +1,4 @@
-//! A disk that fails in one way at most, for tests of this floor alone. The chaos crate has the one that fails in all.
+//! A disk that fails for want of space alone, for tests of this floor alone. The chaos crate has the one that fails in all.
 
 use super::{Disk, DiskError, DiskErrorKind, FileName};
 use std::collections::BTreeMap;
@@ -14,6 +14,7 @@ pub(crate) struct MemoryDisk {
     files: Mutex<BTreeMap<FileName, Bytes>>,
     bytes_read: AtomicU64,
     lacks_space_for_names: AtomicBool,
+    lacks_space_for_a_sync: AtomicBool,
 }
 
 /// What another process does the moment a file of this name is opened.
@@ -23,6 +24,11 @@ impl MemoryDisk {
     /// From now on a sync of the directory finds no space.
     pub(super) fn lack_space_for_names(&self) {
         self.lacks_space_for_names.store(true, Ordering::Relaxed);
+    }
+
+    /// The next sync of a file finds no space; those after it do.
+    pub(super) fn lack_space_for_a_sync(&self) {
+        self.lacks_space_for_a_sync.store(true, Ordering::Relaxed);
     }
 
     /// Once, before the next opening of this file, `happens`.
@@ -65,6 +71,10 @@ fn missing(name: &FileName) -> DiskError {
     DiskError { kind: DiskErrorKind::NotFound, operation: "open", file: name.0.clone(), detail: "no such file".into() }
 }
 
+fn full() -> DiskError {
+    DiskError { kind: DiskErrorKind::Full, operation: "sync", file: ".".into(), detail: "no space".into() }
+}
+
 impl Disk for MemoryDisk {
     type File = Bytes;
 
@@ -103,7 +113,7 @@ impl Disk for MemoryDisk {
     }
 
     fn sync(&self, _: &Bytes) -> Result<(), DiskError> {
-        Ok(())
+        if self.lacks_space_for_a_sync.swap(false, Ordering::Relaxed) { Err(full()) } else { Ok(()) }
     }
 
     fn len(&self, file: &Bytes) -> Result<u64, DiskError> {
@@ -125,11 +135,7 @@ impl Disk for MemoryDisk {
     }
 
     fn sync_dir(&self) -> Result<(), DiskError> {
-        if self.lacks_space_for_names.load(Ordering::Relaxed) {
-            let (file, detail) = (".".into(), "no space".into());
-            return Err(DiskError { kind: DiskErrorKind::Full, operation: "sync", file, detail });
-        }
-        Ok(())
+        if self.lacks_space_for_names.load(Ordering::Relaxed) { Err(full()) } else { Ok(()) }
     }
 
     fn free_space(&self) -> Result<(u64, u64), DiskError> {

@@ -20,7 +20,7 @@
 //!    node reads again what has moved. A driver whose appends must not wait for that calls [`Log::hold_retired`] first.
 //!
 //! After any error: [`Log::abandon`]. A segment that was found damaged is not looked at again until it was
-//! examined ([`Log::condemn`]), or until the next opening; one step may be repeated after a full disk. A driver that vanishes leaves what an opening removes.
+//! examined ([`Log::condemn`]), or until the next opening. A driver that vanishes leaves what an opening removes.
 //!
 //! Bounds. Space: segments come to hold at least [`DEFAULT_LIVE_SHARE`] of current records, so the log is at most
 //! 1 / share of them (1.43 times), and besides it a compaction's inputs and output. Memory: the keys of one

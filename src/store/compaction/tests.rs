@@ -1,4 +1,4 @@
-use super::{Compaction, CompactionOptions, Progress, Question};
+use super::{Compaction, CompactionError, CompactionOptions, Progress, Question};
 use crate::base::{HybridTime, Key, NodeId};
 use crate::causal::{Actor, Content, Dot, DotSet, Filled, Object, Version};
 use crate::ring::PartitionId;
@@ -173,9 +173,31 @@ fn nothing_is_retired_whose_copy_is_not_installed() {
     store.log.retire(&compaction).unwrap();
     assert_eq!(sealed(&disk), before);
     let output = unfinished_name(compaction.number.0);
-    store.log.abandon(compaction, super::CompactionError::Full).unwrap();
+    store.log.abandon(compaction, CompactionError::Full).unwrap();
     assert_eq!(sealed(&disk), before);
     assert!(!disk.list().unwrap().contains(&output));
+}
+
+/// A compaction of all there is, up to the first sync of its output, which has failed.
+fn refused(disk: &MemoryDisk, store: &mut Opened<MemoryDisk>) -> Compaction<MemoryDisk> {
+    let mut compaction = store.log.begin_compaction(ALL);
+    disk.lack_space_for_a_sync();
+    let step = || compaction.step(1000, &mut |_| Vec::new());
+    assert_eq!(std::iter::repeat_with(step).find(|step| *step != Ok(Progress::More)), Some(Err(CompactionError::Full)));
+    compaction
+}
+
+#[test]
+fn a_step_that_has_failed_is_not_made_up_for_by_another() {
+    let records: Vec<Record> = (1..40).map(|counter| put(&format!("key {counter:02}"), counter)).collect();
+    let (disk, mut store) = store(&records);
+    let before = inspect(&disk, Depth::Frames).unwrap().sealed;
+    let mut compaction = refused(&disk, &mut store);
+    let again = compaction.step(1000, &mut |_| Vec::new());
+    store.log.install(&compaction).unwrap();
+    store.log.retire(&compaction).unwrap();
+    assert_eq!(inspect(&disk, Depth::Frames).unwrap().sealed, before);
+    assert_eq!(again, Err(CompactionError::Full));
 }
 
 #[test]

@@ -43,6 +43,8 @@ pub struct Compaction<D: Disk> {
     /// Number and generation of the output.
     pub(super) number: (u32, u64),
     stage: Stage<D>,
+    /// Why a step has failed. What it was at is lost, and a sync that succeeds after one that failed proves nothing.
+    failed: Option<CompactionError>,
 }
 
 /// How far it is.
@@ -83,17 +85,24 @@ impl<D: Disk> Compaction<D> {
         ahead.sort_by_key(|segment| !source.condemned.contains(segment));
         ahead.truncate(MAX_ESTIMATED);
         let stage = Stage::Choosing { ahead, estimates: Vec::new() };
-        Compaction { source, options, random, number, stage }
+        Compaction { source, options, random, number, stage, failed: None }
     }
 
     /// Does a bounded piece of the work: looks at one segment, or copies about `budget_bytes` (one record at
     /// least), or makes the output durable. Questions are asked by `ask`, many at once: true for a record that
-    /// is current; what is left unanswered counts as current.
+    /// is current; what is left unanswered counts as current. After an error every step fails with it.
     pub fn step(
         &mut self,
         budget_bytes: usize,
         ask: &mut dyn FnMut(&[Question]) -> Vec<bool>,
     ) -> Result<Progress, CompactionError> {
+        if let Some(error) = &self.failed {
+            return Err(error.clone());
+        }
+        self.go_on(budget_bytes, ask).inspect_err(|error| self.failed = Some(error.clone()))
+    }
+
+    fn go_on(&mut self, budget_bytes: usize, ask: Ask<'_>) -> Result<Progress, CompactionError> {
         match &mut self.stage {
             Stage::Choosing { ahead, estimates } => {
                 if let Some(segment) = ahead.pop() {
