@@ -14,6 +14,9 @@ use std::sync::Arc;
 /// Bytes gathered before they are written: few calls, and little memory.
 const WRITE_BYTES: usize = 256 << 10;
 
+/// Bytes written before they are synced. The log's own syncs wait behind them at the device: for 10 ms, if it writes 100 MiB/s.
+pub(super) const SYNC_BYTES: u32 = 1 << 20;
+
 /// A segment being written. It has another name until its contents are durable: what a crash leaves of it is
 /// told from a segment of the log whatever its header has come to.
 pub(super) struct Output<F> {
@@ -23,6 +26,8 @@ pub(super) struct Output<F> {
     through: Sequence,
     file: F,
     end: u32,
+    /// Where the end was at the last sync.
+    synced: u32,
     pending: Vec<u8>,
     run: KeyRun,
     sequences: Option<(Sequence, Sequence)>,
@@ -44,6 +49,7 @@ impl<F> Output<F> {
             through,
             file,
             end: SEGMENT_HEADER_BYTES as u32,
+            synced: 0,
             pending: Vec::new(),
             run: KeyRun::new(number, generation, codec.current_seal()),
             sequences: None,
@@ -72,7 +78,14 @@ impl<F> Output<F> {
         let (lowest, highest) = self.sequences.unwrap_or((sequence, sequence));
         self.sequences = Some((lowest.min(sequence), highest.max(sequence)));
         self.run.push(KeyEntry { sequence, offset: place.offset, length: place.length, ..entry.clone() });
-        if self.pending.len() >= WRITE_BYTES { self.flush(disk) } else { Ok(()) }
+        if self.pending.len() >= WRITE_BYTES {
+            self.flush(disk)?;
+            if self.end - self.synced >= SYNC_BYTES {
+                disk.sync(&self.file).map_err(CompactionError::of_write)?;
+                self.synced = self.end;
+            }
+        }
+        Ok(())
     }
 
     /// Makes it a segment with a key file, durable as a whole. It counts once the manifest lists it.

@@ -1,3 +1,4 @@
+use super::output::SYNC_BYTES;
 use super::{Compaction, CompactionError, CompactionOptions, Progress, Question};
 use crate::base::{HybridTime, Key, NodeId};
 use crate::causal::{Actor, Content, Dot, DotSet, Filled, Object, Version};
@@ -198,6 +199,26 @@ fn a_step_that_has_failed_is_not_made_up_for_by_another() {
     store.log.retire(&compaction).unwrap();
     assert_eq!(inspect(&disk, Depth::Frames).unwrap().sealed, before);
     assert_eq!(again, Err(CompactionError::Full));
+}
+
+#[test]
+fn a_long_output_is_synced_piece_by_piece() {
+    let disk = Arc::new(MemoryDisk::default());
+    let mut store = open(disk.clone(), OpenOptions { segment_bytes: 4 * SYNC_BYTES, ..options(7) }).unwrap();
+    let records: Vec<Record> = (1..=15_000).map(|counter| put(&format!("key {counter:05}"), counter)).collect();
+    for batch in records.chunks(100) {
+        store.log.append(batch).unwrap();
+        store.log.do_jobs().unwrap();
+    }
+    let compaction = refused(&disk, &mut store);
+    let written = disk.contents()[&unfinished_name(compaction.number.0)].len() as u32;
+    assert_eq!(written / SYNC_BYTES, 1, "{written} bytes before the first sync");
+    store.log.abandon(compaction, CompactionError::Full).unwrap();
+    let mut compaction = copied(&mut store, &mut |_| Vec::new());
+    store.log.install(&compaction).unwrap();
+    let moved = moves(&mut compaction);
+    assert!(moved.iter().any(|moved| moved.to.offset > 3 * SYNC_BYTES));
+    assert!(moved.iter().all(|moved| store.reader.read(moved.to).unwrap() == store.reader.read(moved.from).unwrap()));
 }
 
 #[test]
