@@ -73,7 +73,7 @@ impl Target {
     pub(super) async fn find(urls: &[String], route: Route, client: &Client) -> Result<Target, String> {
         let mut nodes = urls.iter().map(|url| Node::at(url)).collect::<Result<Vec<Node>, String>>()?;
         reach(&nodes).await?;
-        let living_addresses = told_cluster(client).await.map(Cluster::living);
+        let living_addresses = told_cluster(client, CLUSTER_TIMEOUT).await.map(Cluster::living);
         nodes.iter_mut().for_each(|node| node.authorization = client.security().authorization().cloned());
         let lanes = Lanes::new(urls, client.security()).map_err(|error| error.to_string())?;
         let placement = match route {
@@ -127,9 +127,9 @@ impl Node {
 }
 
 /// What the first node that answers in time says. One that stands still takes connections all the same.
-async fn told_cluster(client: &Client) -> Option<Cluster> {
+async fn told_cluster(client: &Client, patience: Duration) -> Option<Cluster> {
     for node in 0..client.nodes() {
-        if let Ok(Ok(cluster)) = timeout(CLUSTER_TIMEOUT, client.fetch(node, "/cluster")).await {
+        if let Ok(Ok(cluster)) = timeout(patience, client.fetch(node, "/cluster")).await {
             return Some(cluster);
         }
     }
@@ -166,6 +166,8 @@ async fn placement(client: &Client) -> Result<Placement, String> {
 mod tests {
     use super::*;
     use crate::client::Security;
+    use crate::runtime::reserved_port::ReservedPort;
+    use std::net::TcpListener;
 
     #[test]
     fn a_url_says_host_and_port() {
@@ -183,14 +185,20 @@ mod tests {
 
     #[tokio::test]
     async fn one_node_that_takes_connections_is_enough_and_none_is_told() {
-        let [open, closed] = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
-        let node =
-            |listener: &std::net::TcpListener| Node::at(&format!("http://{}", listener.local_addr().unwrap())).unwrap();
-        let nodes = [node(&closed), node(&open)];
-        drop(closed);
+        let (closed, open) = (ReservedPort::at(0).unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
+        let nodes = [closed.address(), open.local_addr().unwrap()].map(|at| Node::at(&format!("http://{at}")).unwrap());
         assert_eq!(reach(&nodes).await, Ok(()));
         let error = reach(&nodes[..1]).await.unwrap_err();
         assert!(error.starts_with("no node takes connections: 127.0.0.1:"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn nodes_that_stand_still_are_given_up() {
+        let frozen = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+        let urls = frozen.each_ref().map(|listener| format!("http://{}", listener.local_addr().unwrap()));
+        let client = Client::new(&urls).unwrap().with_timeout(Duration::from_secs(3_600));
+        let told = timeout(Duration::from_secs(60), told_cluster(&client, Duration::from_millis(10))).await;
+        assert!(told.expect("waits as long as the client does").is_none());
     }
 
     #[test]
