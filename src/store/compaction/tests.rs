@@ -3,6 +3,7 @@ use super::{Compaction, CompactionError, CompactionOptions, Progress, Question};
 use crate::base::{HybridTime, Key, NodeId};
 use crate::causal::{Actor, Content, Dot, DotSet, Filled, Object, Version};
 use crate::ring::PartitionId;
+use crate::store::key_file::key_file_name;
 use crate::store::memory::MemoryDisk;
 use crate::store::segment::unfinished_name;
 use crate::store::{
@@ -199,6 +200,18 @@ fn a_step_that_has_failed_is_not_made_up_for_by_another() {
     store.log.retire(&compaction).unwrap();
     assert_eq!(inspect(&disk, Depth::Frames).unwrap().sealed, before);
     assert_eq!(again, Err(CompactionError::Full));
+}
+
+#[test]
+fn nothing_is_retired_if_the_node_could_not_be_told_what_has_moved() {
+    let records: Vec<Record> = (1..40).map(|counter| put(&format!("key {counter:02}"), counter)).collect();
+    let (disk, mut store) = store(&records);
+    let mut compaction = copied(&mut store, &mut |_| Vec::new());
+    store.log.install(&compaction).unwrap();
+    disk.remove(&key_file_name(compaction.number.0)).unwrap();
+    assert!(compaction.relocations().is_err());
+    store.log.retire(&compaction).unwrap();
+    assert!(store.log.hold_retired().is_empty());
 }
 
 #[test]

@@ -43,7 +43,7 @@ pub struct Compaction<D: Disk> {
     /// Number and generation of the output.
     pub(super) number: (u32, u64),
     stage: Stage<D>,
-    /// Why a step has failed. What it was at is lost, and a sync that succeeds after one that failed proves nothing.
+    /// Why it has failed. What it was at is lost, and a sync that succeeds after one that failed proves nothing.
     failed: Option<CompactionError>,
 }
 
@@ -96,10 +96,17 @@ impl<D: Disk> Compaction<D> {
         budget_bytes: usize,
         ask: &mut dyn FnMut(&[Question]) -> Vec<bool>,
     ) -> Result<Progress, CompactionError> {
+        self.unless_failed(|compaction| compaction.go_on(budget_bytes, ask))
+    }
+
+    fn unless_failed<T>(
+        &mut self,
+        work: impl FnOnce(&mut Self) -> Result<T, CompactionError>,
+    ) -> Result<T, CompactionError> {
         if let Some(error) = &self.failed {
             return Err(error.clone());
         }
-        self.go_on(budget_bytes, ask).inspect_err(|error| self.failed = Some(error.clone()))
+        work(self).inspect_err(|error| self.failed = Some(error.clone()))
     }
 
     fn go_on(&mut self, budget_bytes: usize, ask: Ask<'_>) -> Result<Progress, CompactionError> {
@@ -147,8 +154,12 @@ impl<D: Disk> Compaction<D> {
     }
 
     /// What has moved, a list at a time; no list once there are no more. To be asked once the output is installed,
-    /// and to be given to the node before the inputs are retired.
+    /// and to be given to the node before the inputs are retired. After an error they cannot be.
     pub fn relocations(&mut self) -> Result<Option<Vec<Moved>>, CompactionError> {
+        self.unless_failed(Self::next_relocations)
+    }
+
+    fn next_relocations(&mut self) -> Result<Option<Vec<Moved>>, CompactionError> {
         let Stage::Copied(copied) = &mut self.stage else { return Ok(None) };
         let Some(output) = &copied.output else { return Ok(None) };
         let relocations = match &mut copied.relocations {
@@ -177,10 +188,10 @@ impl<D: Disk> Compaction<D> {
         }
     }
 
-    /// What was copied, once all of it is durable.
+    /// What was copied, once all of it is durable, and unless anything has failed.
     pub(super) fn copied(&self) -> Option<&Copied<D>> {
         match &self.stage {
-            Stage::Copied(copied) => Some(copied),
+            Stage::Copied(copied) if self.failed.is_none() => Some(copied),
             _ => None,
         }
     }
