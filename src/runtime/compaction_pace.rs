@@ -61,7 +61,8 @@ impl CompactionPace {
         Duration::from_secs_f64(spent as f64 / rate.max(1) as f64)
     }
 
-    /// How long to wait behind a file whose space took so long to free. Not at all where puts wait for space.
+    /// How long to wait behind a file whose space took so long to free: also without clients, for the first to come would wait for
+    /// all of them. Not at all where puts wait for space.
     pub(super) fn pause_after_freeing(took: Duration, space: Space) -> Duration {
         match space {
             Space::Plenty => took.saturating_mul(RESTED_PER_FREEING).min(MAX_PAUSE_AFTER_FREEING),

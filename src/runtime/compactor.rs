@@ -69,8 +69,11 @@ impl Compactor {
     /// One compaction; false if nothing was worth it or it was given up.
     fn compact(&mut self) -> Result<bool, Ended> {
         let options = CompactionOptions { seed: rand::random(), lowest_live_share: DEFAULT_LIVE_SHARE };
-        let (retired, mut compaction) =
-            self.upkeep.with_log(move |log| (log.hold_retired(), log.begin_compaction(options)))?;
+        let (retired, mut compaction) = self.upkeep.with_log(move |log| {
+            // First: the beginning takes their names.
+            let retired = log.hold_retired();
+            (retired, log.begin_compaction(options))
+        })?;
         self.free(retired)?;
         loop {
             match compaction.step(STEP_BYTES, &mut |questions| self.upkeep.current(questions)) {
@@ -116,8 +119,10 @@ impl Compactor {
 
     fn abandon(&self, compaction: Compaction<RealDisk>, why: CompactionError) -> Result<bool, Ended> {
         tracing::warn!(%why, "compaction given up");
+        let output = compaction.hold_output();
         // A poisoned log ends the process by itself.
         let _ = self.upkeep.with_log(move |log| log.abandon(compaction, why))?;
+        self.free(output)?;
         Ok(false)
     }
 

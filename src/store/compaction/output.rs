@@ -8,7 +8,7 @@ use crate::store::identity::sync_names;
 use crate::store::key_file::{KeyEntry, KeyRun, key_file_name, write_key_file};
 use crate::store::sealed::SealedSegment;
 use crate::store::segment::{Origin, SEGMENT_HEADER_BYTES, SegmentHeader, segment_name, unfinished_name};
-use crate::store::{Disk, Sequence};
+use crate::store::{Disk, FileName, Sequence};
 use std::sync::Arc;
 
 /// Bytes gathered before they are written: few calls, and little memory.
@@ -130,7 +130,12 @@ impl<F> Output<F> {
 
 /// Takes away what was written of an output, as far as the disk lets us: an opening removes the rest.
 pub(super) fn remove_output<D: Disk>(disk: &D, number: u32) {
-    for name in [unfinished_name(number), segment_name(number), key_file_name(number)] {
+    for name in output_names(number) {
         let _ = disk.remove(&name);
     }
+}
+
+/// The files that an output may have.
+pub(super) fn output_names(number: u32) -> [FileName; 3] {
+    [unfinished_name(number), segment_name(number), key_file_name(number)]
 }

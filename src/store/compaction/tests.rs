@@ -226,7 +226,9 @@ fn a_long_output_is_synced_piece_by_piece() {
     let compaction = refused(&disk, &mut store);
     let written = disk.contents()[&unfinished_name(compaction.number.0)].len() as u32;
     assert_eq!(written / SYNC_BYTES, 1, "{written} bytes before the first sync");
+    let held = compaction.hold_output();
     store.log.abandon(compaction, CompactionError::Full).unwrap();
+    assert_eq!(held.iter().map(Arc::strong_count).collect::<Vec<_>>(), [1], "its holder closes it last");
     let mut compaction = copied(&mut store, &mut |_| Vec::new());
     store.log.install(&compaction).unwrap();
     let moved = moves(&mut compaction);

@@ -4,6 +4,7 @@ use super::CompactionError;
 use super::choice::choose;
 use super::copy::Copying;
 use super::estimate::Estimate;
+use super::output::output_names;
 use super::relocate::Relocations;
 use super::source::{Question, Source};
 use crate::base::Random;
@@ -167,6 +168,11 @@ impl<D: Disk> Compaction<D> {
             none => none.insert(Relocations::of(&mut self.source, &copied.inputs, output)?),
         };
         relocations.next()
+    }
+
+    /// Opens the files that go if it is abandoned, for the reason of [`Log::hold_retired`](crate::store::Log::hold_retired).
+    pub fn hold_output(&self) -> Vec<D::File> {
+        output_names(self.number.0).iter().filter_map(|name| self.source.disk.open(name).ok()).collect()
     }
 
     /// Has it chosen its segments? If not, it may still find nothing worth it.
