@@ -69,12 +69,8 @@ impl Compactor {
     /// One compaction; false if nothing was worth it or it was given up.
     fn compact(&mut self) -> Result<bool, Ended> {
         let options = CompactionOptions { seed: rand::random(), lowest_live_share: DEFAULT_LIVE_SHARE };
-        let (retired, mut compaction) = self.upkeep.with_log(move |log| {
-            // First: the beginning takes their names.
-            let retired = log.hold_retired();
-            (retired, log.begin_compaction(options))
-        })?;
-        self.free(retired)?;
+        let mut compaction = self.upkeep.with_log(move |log| log.begin_compaction(options))?;
+        self.free(compaction.take_retired())?;
         loop {
             match compaction.step(STEP_BYTES, &mut |questions| self.upkeep.current(questions)) {
                 Ok(Progress::More) => self.keep_pace(compaction.spent_bytes())?,

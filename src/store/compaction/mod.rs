@@ -17,7 +17,7 @@
 //!    "superseded" stays true for ever, "current" need not.
 //! 3. [`Log::install`], then feed [`Compaction::relocations`] to the node as `Input::Relocated`, all of them.
 //! 4. [`Log::retire`]. The files go when the next compaction begins: reads under way still find them, and a
-//!    node reads again what has moved. A driver whose appends must not wait for that calls [`Log::hold_retired`] first.
+//!    node reads again what has moved. Their space is freed by whoever steps that compaction: [`Compaction::take_retired`].
 //!
 //! After any error: [`Log::abandon`]. A segment that was found damaged is not looked at again until it was
 //! examined ([`Log::condemn`]), or until the next opening. A driver that vanishes leaves what an opening removes.

@@ -40,9 +40,9 @@ impl Compacted {
 }
 
 impl<D: Disk> Log<D> {
-    /// Begins a compaction of what is sealed now; the files of the one before go. One at a time.
+    /// Begins a compaction of what is sealed now; the files of the one before lose their names. One at a time.
     pub fn begin_compaction(&mut self, options: CompactionOptions) -> Compaction<D> {
-        self.remove_retired();
+        let retired = self.remove_retired();
         self.drop_data_keys();
         self.compacted.relocating = None;
         let number = self.next_segment;
@@ -58,14 +58,7 @@ impl<D: Disk> Log<D> {
             segment_bytes: u64::from(self.settings.segment_bytes),
             key_files: BTreeMap::new(),
         };
-        Compaction::new(source, options, (number, generation(self.settings.nonce, number)))
-    }
-
-    /// Opens the files that go when the next compaction begins. Their space is then freed by whoever closes them, which
-    /// takes tens of milliseconds for each, and not while appends wait. One that cannot be opened is left out.
-    pub fn hold_retired(&self) -> Vec<D::File> {
-        let names = self.compacted.retired.iter().copied().flat_map(files_of);
-        names.filter_map(|name| self.disk.open(&name).ok()).collect()
+        Compaction::new(source, options, (number, generation(self.settings.nonce, number)), retired)
     }
 
     /// Makes the output count, beside the inputs: of equal records that in the output does. Nothing happens
@@ -145,15 +138,18 @@ impl<D: Disk> Log<D> {
     }
 
     /// Takes away the files of retired segments, lowest first; those that the disk keeps, the next time.
-    fn remove_retired(&mut self) {
+    /// They are returned open, as far as they can be opened: their space is not to be freed while appends wait.
+    fn remove_retired(&mut self) -> Vec<D::File> {
         let mut retired = std::mem::take(&mut self.compacted.retired);
         retired.sort_unstable();
+        let held = retired.iter().copied().flat_map(files_of).filter_map(|name| self.disk.open(&name).ok()).collect();
         for segment in retired {
             self.reader.forget(segment);
             if files_of(segment).iter().any(|name| remove_if_there(&*self.disk, name).is_err()) {
                 self.compacted.retired.push(segment);
             }
         }
+        held
     }
 
     /// Takes data keys out of the file under which nothing is encrypted any more, files of retired segments

@@ -5,7 +5,7 @@ use crate::causal::{Actor, Content, Dot, DotSet, Filled, Object, Version};
 use crate::ring::PartitionId;
 use crate::store::key_file::key_file_name;
 use crate::store::memory::MemoryDisk;
-use crate::store::segment::unfinished_name;
+use crate::store::segment::{segment_name, unfinished_name};
 use crate::store::{
     Birth, Body, CodecOptions, Compression, Durability, HintBody, Holder, Moved, OpenOptions, Opened, Opening, Record,
     Sequence, inspect, open,
@@ -104,21 +104,35 @@ fn what_is_not_answered_is_kept_and_every_move_is_told() {
     assert!(moved.iter().all(|moved| store.reader.read(moved.from).is_err() && store.reader.read(moved.to).is_ok()));
 }
 
-#[test]
-fn whoever_holds_retired_files_is_the_last_to_close_each_of_them() {
+/// A store that has retired its sealed segments.
+fn retired() -> (Arc<MemoryDisk>, Opened<MemoryDisk>) {
     let records: Vec<Record> = (1..40).map(|counter| put(&format!("key {counter:02}"), counter)).collect();
     let (disk, mut store) = store(&records);
     let compaction = copied(&mut store, &mut |_| Vec::new());
     store.log.install(&compaction).unwrap();
-    assert!(store.log.hold_retired().is_empty());
     store.log.retire(&compaction).unwrap();
-    drop(compaction);
-    let (files, held) = (disk.list().unwrap().len(), store.log.hold_retired());
-    let _next = store.log.begin_compaction(ALL);
-    assert!(held.len() >= 2);
-    assert_eq!(files - disk.list().unwrap().len(), held.len());
-    assert!(held.iter().all(|file| Arc::strong_count(file) == 1));
-    assert!(store.log.hold_retired().is_empty());
+    (disk, store)
+}
+
+#[test]
+fn whoever_takes_retired_files_is_the_last_to_close_each_of_them() {
+    let (disk, mut store) = retired();
+    let files = disk.list().unwrap().len();
+    let mut next = store.log.begin_compaction(ALL);
+    let taken = next.take_retired();
+    assert!(taken.len() >= 2);
+    assert_eq!(files - disk.list().unwrap().len(), taken.len());
+    assert!(taken.iter().all(|file| Arc::strong_count(file) == 1));
+}
+
+#[test]
+fn retired_files_that_nobody_takes_are_closed_by_the_first_step() {
+    let (disk, mut store) = retired();
+    let file = Arc::downgrade(&disk.open(&segment_name(1)).unwrap());
+    let mut next = store.log.begin_compaction(ALL);
+    assert_eq!(file.strong_count(), 1);
+    next.step(1000, &mut |_| Vec::new()).unwrap();
+    assert_eq!(file.strong_count(), 0);
 }
 
 #[test]
@@ -211,7 +225,7 @@ fn nothing_is_retired_if_the_node_could_not_be_told_what_has_moved() {
     disk.remove(&key_file_name(compaction.number.0)).unwrap();
     assert!(compaction.relocations().is_err());
     store.log.retire(&compaction).unwrap();
-    assert!(store.log.hold_retired().is_empty());
+    assert!(store.log.begin_compaction(ALL).take_retired().is_empty());
 }
 
 #[test]

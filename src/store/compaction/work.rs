@@ -46,6 +46,8 @@ pub struct Compaction<D: Disk> {
     stage: Stage<D>,
     /// Why it has failed. What it was at is lost, and a sync that succeeds after one that failed proves nothing.
     failed: Option<CompactionError>,
+    /// The files that the compaction before has retired: open, so that their space outlasts their names.
+    retired: Vec<D::File>,
 }
 
 /// How far it is.
@@ -77,7 +79,12 @@ pub enum Progress {
 }
 
 impl<D: Disk> Compaction<D> {
-    pub(super) fn new(source: Source<D>, options: CompactionOptions, number: (u32, u64)) -> Self {
+    pub(super) fn new(
+        source: Source<D>,
+        options: CompactionOptions,
+        number: (u32, u64),
+        retired: Vec<D::File>,
+    ) -> Self {
         let mut random = Random::from_seed(options.seed);
         let sealed = source.sealed.iter().map(|sealed| sealed.segment);
         let mut ahead: Vec<u32> = sealed.filter(|segment| !source.shunned.contains(segment)).collect();
@@ -86,7 +93,13 @@ impl<D: Disk> Compaction<D> {
         ahead.sort_by_key(|segment| !source.condemned.contains(segment));
         ahead.truncate(MAX_ESTIMATED);
         let stage = Stage::Choosing { ahead, estimates: Vec::new() };
-        Compaction { source, options, random, number, stage, failed: None }
+        Compaction { source, options, random, number, stage, failed: None, retired }
+    }
+
+    /// The files of the compaction before. Whoever closes one frees its space, which takes tens of milliseconds. Those that are not
+    /// taken, the first step closes all at once.
+    pub fn take_retired(&mut self) -> Vec<D::File> {
+        mem::take(&mut self.retired)
     }
 
     /// Does a bounded piece of the work: looks at one segment, or copies about `budget_bytes` (one record at
@@ -97,6 +110,7 @@ impl<D: Disk> Compaction<D> {
         budget_bytes: usize,
         ask: &mut dyn FnMut(&[Question]) -> Vec<bool>,
     ) -> Result<Progress, CompactionError> {
+        self.retired.clear();
         self.unless_failed(|compaction| compaction.go_on(budget_bytes, ask))
     }
 
@@ -170,7 +184,7 @@ impl<D: Disk> Compaction<D> {
         relocations.next()
     }
 
-    /// Opens the files that go if it is abandoned, for the reason of [`Log::hold_retired`](crate::store::Log::hold_retired).
+    /// Opens the files that go if it is abandoned, for the reason of [`Compaction::take_retired`].
     pub fn hold_output(&self) -> Vec<D::File> {
         output_names(self.number.0).iter().filter_map(|name| self.source.disk.open(name).ok()).collect()
     }
