@@ -190,7 +190,7 @@ impl<D: Disk> Copying<D> {
         let disk = &*source.disk;
         let output = match &mut self.output {
             Some(output) => output,
-            none => none.insert(Output::create(disk, self.number, source.through, source.reader.codec().clone())?),
+            none => none.insert(Output::create(source, self.number)?),
         };
         output.put(disk, entry, header, &payload)
     }

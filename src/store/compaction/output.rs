@@ -1,6 +1,7 @@
 //! The segment that a compaction writes.
 
 use super::CompactionError;
+use super::source::Source;
 use crate::base::{Mutation, broken};
 use crate::store::codec::{Codec, Stored};
 use crate::store::frame::{FrameHeader, Seat, put_again};
@@ -11,11 +12,14 @@ use crate::store::segment::{Origin, SEGMENT_HEADER_BYTES, SegmentHeader, segment
 use crate::store::{Disk, FileName, Sequence};
 use std::sync::Arc;
 
-/// Bytes gathered before they are written: few calls, and little memory.
-const WRITE_BYTES: usize = 256 << 10;
+/// Bytes after which a sync is due at the latest. The log's own syncs wait behind them at the device: for 10 ms, if it writes 100 MiB/s.
+pub(super) const MAX_SYNC_BYTES: u32 = 1 << 20;
 
-/// Bytes written before they are synced. The log's own syncs wait behind them at the device: for 10 ms, if it writes 100 MiB/s.
-pub(super) const SYNC_BYTES: u32 = 1 << 20;
+/// A smaller segment is synced about so often: with those of a few KiB, crash states and simulation cut an output between its pieces, too.
+const SYNCS_PER_SEGMENT: u64 = 4;
+
+/// Bytes are gathered before they are written: few calls, and little memory.
+const WRITES_PER_SYNC: u32 = 4;
 
 /// A segment being written. It has another name until its contents are durable: what a crash leaves of it is
 /// told from a segment of the log whatever its header has come to.
@@ -28,6 +32,8 @@ pub(super) struct Output<F> {
     end: u32,
     /// Where the end was at the last sync.
     synced: u32,
+    /// Written between two syncs.
+    sync_bytes: u32,
     pending: Vec<u8>,
     run: KeyRun,
     sequences: Option<(Sequence, Sequence)>,
@@ -37,19 +43,19 @@ pub(super) struct Output<F> {
 
 impl<F> Output<F> {
     pub(super) fn create<D: Disk<File = F>>(
-        disk: &D,
+        source: &Source<D>,
         (number, generation): (u32, u64),
-        through: Sequence,
-        codec: Arc<Codec>,
     ) -> Result<Self, CompactionError> {
-        let file = disk.create(&unfinished_name(number)).map_err(CompactionError::of_write)?;
+        let file = source.disk.create(&unfinished_name(number)).map_err(CompactionError::of_write)?;
+        let codec = source.reader.codec().clone();
         Ok(Output {
             number,
             generation,
-            through,
+            through: source.through,
             file,
             end: SEGMENT_HEADER_BYTES as u32,
             synced: 0,
+            sync_bytes: (source.segment_bytes / SYNCS_PER_SEGMENT).min(MAX_SYNC_BYTES.into()) as u32,
             pending: Vec::new(),
             run: KeyRun::new(number, generation, codec.current_seal()),
             sequences: None,
@@ -78,9 +84,9 @@ impl<F> Output<F> {
         let (lowest, highest) = self.sequences.unwrap_or((sequence, sequence));
         self.sequences = Some((lowest.min(sequence), highest.max(sequence)));
         self.run.push(KeyEntry { sequence, offset: place.offset, length: place.length, ..entry.clone() });
-        if self.pending.len() >= WRITE_BYTES {
+        if self.pending.len() >= (self.sync_bytes / WRITES_PER_SYNC) as usize {
             self.flush(disk)?;
-            if self.end - self.synced >= SYNC_BYTES {
+            if self.end - self.synced >= self.sync_bytes {
                 disk.sync(&self.file).map_err(CompactionError::of_write)?;
                 self.synced = self.end;
             }
@@ -121,6 +127,9 @@ impl<F> Output<F> {
     }
 
     fn flush<D: Disk<File = F>>(&mut self, disk: &D) -> Result<(), CompactionError> {
+        if self.pending.is_empty() {
+            return Ok(());
+        }
         let at = u64::from(self.end) - self.pending.len() as u64;
         disk.write_at(&self.file, at, &self.pending).map_err(CompactionError::of_write)?;
         self.pending.clear();

@@ -1,4 +1,4 @@
-use super::output::SYNC_BYTES;
+use super::output::MAX_SYNC_BYTES;
 use super::{Compaction, CompactionError, CompactionOptions, Progress, Question};
 use crate::base::{HybridTime, Key, NodeId};
 use crate::causal::{Actor, Content, Dot, DotSet, Filled, Object, Version};
@@ -206,14 +206,19 @@ fn refused(disk: &MemoryDisk, store: &mut Opened<MemoryDisk>) -> Compaction<Memo
 #[test]
 fn a_step_that_has_failed_is_not_made_up_for_by_another() {
     let records: Vec<Record> = (1..40).map(|counter| put(&format!("key {counter:02}"), counter)).collect();
-    let (disk, mut store) = store(&records);
-    let before = inspect(&disk, Depth::Frames).unwrap().sealed;
-    let mut compaction = refused(&disk, &mut store);
-    let again = compaction.step(1000, &mut |_| Vec::new());
-    store.log.install(&compaction).unwrap();
-    store.log.retire(&compaction).unwrap();
-    assert_eq!(inspect(&disk, Depth::Frames).unwrap().sealed, before);
-    assert_eq!(again, Err(CompactionError::Full));
+    // The sync that fails is in the middle of the output; then, with room for all of it in one piece, the last.
+    for segment_bytes in [4096, 1 << 20] {
+        let (disk, store) = store(&records);
+        store.log.close().unwrap();
+        let mut store = open(disk.clone(), OpenOptions { segment_bytes, ..options(8) }).unwrap();
+        let before = inspect(&disk, Depth::Frames).unwrap().sealed;
+        let mut compaction = refused(&disk, &mut store);
+        let again = compaction.step(1000, &mut |_| Vec::new());
+        store.log.install(&compaction).unwrap();
+        store.log.retire(&compaction).unwrap();
+        assert_eq!(inspect(&disk, Depth::Frames).unwrap().sealed, before);
+        assert_eq!(again, Err(CompactionError::Full));
+    }
 }
 
 #[test]
@@ -231,22 +236,22 @@ fn nothing_is_retired_if_the_node_could_not_be_told_what_has_moved() {
 #[test]
 fn a_long_output_is_synced_piece_by_piece() {
     let disk = Arc::new(MemoryDisk::default());
-    let mut store = open(disk.clone(), OpenOptions { segment_bytes: 4 * SYNC_BYTES, ..options(7) }).unwrap();
-    let records: Vec<Record> = (1..=15_000).map(|counter| put(&format!("key {counter:05}"), counter)).collect();
+    let mut store = open(disk.clone(), OpenOptions { segment_bytes: 8 * MAX_SYNC_BYTES, ..options(7) }).unwrap();
+    let records: Vec<Record> = (1..=30_000).map(|counter| put(&format!("key {counter:05}"), counter)).collect();
     for batch in records.chunks(100) {
         store.log.append(batch).unwrap();
         store.log.do_jobs().unwrap();
     }
     let compaction = refused(&disk, &mut store);
     let written = disk.contents()[&unfinished_name(compaction.number.0)].len() as u32;
-    assert_eq!(written / SYNC_BYTES, 1, "{written} bytes before the first sync");
+    assert_eq!(written / MAX_SYNC_BYTES, 1, "{written} bytes before the first sync");
     let held = compaction.hold_output();
     store.log.abandon(compaction, CompactionError::Full).unwrap();
     assert_eq!(held.iter().map(Arc::strong_count).collect::<Vec<_>>(), [1], "its holder closes it last");
     let mut compaction = copied(&mut store, &mut |_| Vec::new());
     store.log.install(&compaction).unwrap();
     let moved = moves(&mut compaction);
-    assert!(moved.iter().any(|moved| moved.to.offset > 3 * SYNC_BYTES));
+    assert!(moved.iter().any(|moved| moved.to.offset > 3 * MAX_SYNC_BYTES));
     assert!(moved.iter().all(|moved| store.reader.read(moved.to).unwrap() == store.reader.read(moved.from).unwrap()));
 }
 
