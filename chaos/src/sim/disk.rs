@@ -225,10 +225,10 @@ impl SimDisk {
         state.faults.failing_names.insert(at);
     }
 
-    /// Will a sync or a change of a name fail that was asked to and has not yet?
+    /// Will a sync, a write or a change of a name fail that was asked to and has not yet?
     pub fn is_armed(&self) -> bool {
-        let state = self.lock_state();
-        !state.faults.failing_syncs.is_empty() || !state.faults.failing_names.is_empty()
+        let faults = &self.lock_state().faults;
+        [&faults.failing_syncs, &faults.failing_writes, &faults.failing_names].iter().any(|calls| !calls.is_empty())
     }
 
     /// Nothing will fail that has not yet.

@@ -235,25 +235,31 @@ pub(crate) fn a_full_disk_only_puts_compaction_off() {
     assert!(refused > 3, "refused {refused} times");
 }
 
-#[test]
-pub(crate) fn a_failed_write_or_sync_while_compacting_poisons_the_log() {
-    let mut failed = 0;
-    for (nth, sync) in (0..12).flat_map(|nth| [(nth, true), (nth, false)]) {
+/// Makes each call of one kind fail in turn; how many there are.
+fn every_failure(fail: fn(&SimDisk, u64)) -> u64 {
+    let poisons = |nth: &u64| {
         let (disk, mut scene, _) = written(&overwrites());
-        if sync {
-            disk.fail_sync(nth)
-        } else {
-            disk.fail_write(nth)
+        fail(&disk, *nth);
+        let compacted = scene.compact();
+        if disk.is_armed() {
+            assert_eq!((compacted, scene.retired), (Ok(()), 1));
+            return false;
         }
-        let Err(error) = scene.compact() else { continue };
-        assert!(matches!(error, CompactionError::Failed(_)), "{error}");
-        failed += 1;
+        assert!(matches!(compacted, Err(CompactionError::Failed(_))), "call {nth} has failed: {compacted:?}");
         assert!(matches!(scene.append(&[put(0, "more", dot(ACTOR, 1000), 10)]), Err(AppendError::Poisoned(_))));
         disk.end_process();
         let store = open(disk, options(8)).unwrap();
         assert_eq!(store.recovered.opening, Opening::Renewed { reason: RenewalReason::Poisoned });
-    }
-    assert!(failed >= 6, "failed {failed} times");
+        true
+    };
+    (0..).take_while(poisons).count() as u64
+}
+
+#[test]
+pub(crate) fn a_failed_write_or_sync_while_compacting_poisons_the_log() {
+    let (syncs, writes) = (every_failure(SimDisk::fail_sync), every_failure(SimDisk::fail_write));
+    // The output is written and synced in pieces; then its end, its key file and two manifests.
+    assert!(syncs >= 5 && writes >= 9, "{syncs} syncs, {writes} writes");
 }
 
 #[test]

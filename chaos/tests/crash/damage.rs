@@ -276,6 +276,7 @@ pub(crate) fn after_a_failed_sync_or_write_the_next_opening_trusts_nothing() {
                 Err(error) => failed = matches!(error, AppendError::Poisoned(_)),
             }
         }
+        assert_eq!(failed, !disk.is_armed(), "call {nth}");
         if failed {
             assert!(store.log.close().is_err());
             disk.end_process();
