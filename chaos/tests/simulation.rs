@@ -69,6 +69,7 @@ const ONCE_BROKEN_WHOLE: &[(u64, &str)] = &[
     (18099865, "the judge: a disk lost when a job's sync failed, not when the log heard of it and voided its clocks"),
     (18280425, "the judge: as 14063966, with the middle on two disks that were both damaged"),
     (146, "the harness: last reads began while a write of a node left behind was on its way"),
+    (655, "the harness: last writes began before a log had heard of a job's sync that failed in the storm"),
 ];
 
 #[test]

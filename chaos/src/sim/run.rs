@@ -76,7 +76,7 @@ impl World {
     }
 
     /// Faults and load, until all clients are done. Returns how long that took.
-    fn storm(&mut self) -> Duration {
+    pub(super) fn storm(&mut self) -> Duration {
         self.begin();
         let begun = self.now;
         let end = begun + self.swarm.longest_storm;
@@ -141,7 +141,7 @@ impl World {
         }
     }
 
-    fn converge(&mut self) {
+    pub(super) fn converge(&mut self) {
         let end = (self.now + LONGEST_CALM).max(self.last_straggler + LATE_COMMAND * 2);
         let begun = self.now;
         loop {
@@ -185,6 +185,7 @@ impl World {
         broken.extend(self.unfinished_changes());
         broken.extend(self.judge_seals(&partitions));
         broken.extend(self.unequal_policies());
+        broken.extend(self.unheard_failures());
         for node in
             (0..self.swarm.nodes).filter(|node| !self.is_buried(*node) && self.stations[*node].running.is_none())
         {

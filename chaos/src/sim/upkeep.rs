@@ -1,7 +1,9 @@
 //! What a node of the simulator does for its store beside batches: compaction, and the log's own jobs. Every step
 //! is apart, so that anything may happen between two.
 
+use super::checkers::Broken;
 use super::machine::{Arming, Maintenance};
+use super::station::Station;
 use super::world::{Happening, World};
 use dunlin::node::{Input, Node, Space};
 use dunlin::store::{AppendError, Compaction, CompactionError, CompactionOptions, Disk, Job, Log, Progress, Question};
@@ -153,6 +155,16 @@ impl World {
             Some(JOB_TAKEN_OVER) => running.job_failed_at = None,
             _ => {}
         }
+    }
+
+    /// A job's failed sync is a fault that has not ended until its log has heard of it, and the process has ended (seed 655).
+    pub(super) fn unheard_failures(&self) -> Vec<Broken> {
+        let unheard = |(node, station): (usize, &Station)| {
+            let failed_at = station.running.as_ref()?.job_failed_at?;
+            let what = format!("the log of node {node} has not heard of the job that failed at {failed_at:?}");
+            Some(Broken { promise: "P1 durable", what })
+        };
+        self.stations.iter().enumerate().filter_map(unheard).collect()
     }
 
     /// A step of maintenance, then the next some time later.
