@@ -63,3 +63,36 @@ impl World {
         all.filter(|(station, _)| station.grave == Some(Grave::Missing)).map(|(_, node)| node.id).collect()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sim::{DunlinMachine, Reduction, Voice};
+    use dunlin::base::Random;
+
+    /// A run of this seed at the end of its storm, if data are on their way from a node left behind; and when they arrive.
+    fn with_late_data(seed: u64) -> Option<(World, Time)> {
+        let mut random = Random::from_seed(seed);
+        let swarm = Reduction::default().draw(&mut random);
+        if swarm.survivors == Survivors::Everyone || swarm.weather.tail == 0.0 {
+            return None;
+        }
+        let mut world = World::built(swarm, random, &DunlinMachine::build, Voice::Quiet);
+        world.storm();
+        world.heal();
+        let core = (0..world.swarm.nodes).filter(|node| world.stations[*node].grave != Some(Grave::Missing)).collect();
+        let arrival = world.last_data_from_outside(&core);
+        (arrival > world.now).then_some((world, arrival))
+    }
+
+    /// Seed 146 showed it by chance, and need not after a change. One run in a hundred has such data.
+    #[test]
+    fn the_last_reads_wait_for_what_those_left_behind_had_sent() {
+        let mut runs = (0..3000).filter_map(with_late_data);
+        for _ in 0..4 {
+            let (mut world, arrival) = runs.next().unwrap();
+            world.converge();
+            assert!(world.now > arrival, "converged at {:?}, before {arrival:?}", world.now);
+        }
+    }
+}
