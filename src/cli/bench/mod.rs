@@ -11,6 +11,7 @@
 mod book;
 mod compare;
 mod connection;
+mod fine_timer;
 mod html;
 mod keys;
 mod operation;

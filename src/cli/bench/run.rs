@@ -114,7 +114,7 @@ impl Run {
         let supply = Rc::new(Supply::new(pace, stage.length));
         let running = self.start(&shared, &supply);
         let watcher = spawn_local(progress::watch(Rc::clone(&shared), Rc::clone(&supply)));
-        supply.keep_time().map_err(|error| format!("the timekeeper's thread: {error}"))?;
+        supply.keep_time().await.map_err(|error| format!("the open loop's timer: {error}"))?;
         for connection in running {
             self.connections.push(connection.await.map_err(|error| format!("a connection's task: {error}"))?);
         }

@@ -1,14 +1,13 @@
 //! When the next request is due: at once (closed loop), or at a fixed rate whatever the answers do (open
 //! loop, so that a slow answer hides no other).
 
+use super::fine_timer::FineTimer;
 use std::cell::Cell;
 use std::io;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;
 
-/// Between two looks at the clock in an open loop: how late a request may be sent without any fault of the
-/// cluster. tokio's own timers are ten times coarser.
+/// Least time between two looks at the clock in an open loop: how late a request may be sent without any fault of the cluster.
 const TICK: Duration = Duration::from_micros(100);
 
 /// How a stage's requests follow one another.
@@ -38,7 +37,7 @@ pub(super) struct Supply {
     length: Length,
     began: Instant,
     taken: Cell<u64>,
-    due: Arc<Semaphore>,
+    due: Semaphore,
 }
 
 /// One request to send.
@@ -62,7 +61,7 @@ pub(super) enum Waited {
 
 impl Supply {
     pub(super) fn new(pace: Pace, length: Length) -> Supply {
-        Supply { pace, length, began: Instant::now(), taken: Cell::new(0), due: Arc::new(Semaphore::new(0)) }
+        Supply { pace, length, began: Instant::now(), taken: Cell::new(0), due: Semaphore::new(0) }
     }
 
     pub(super) fn began(&self) -> Instant {
@@ -93,17 +92,28 @@ impl Supply {
                 Waited::Connection
             }
         };
-        let due = self.began + Duration::from_secs_f64(number as f64 / per_second);
-        Some(Ticket { number, due, waited })
+        Some(Ticket { number, due: self.due_at(number, per_second), waited })
     }
 
-    /// Lets requests become due, on a thread of its own, until all are or nobody wants them any more. A closed
-    /// loop needs nobody for that.
-    pub(super) fn keep_time(&self) -> io::Result<()> {
+    /// Lets requests become due, until all are. A closed loop needs nobody for that.
+    pub(super) async fn keep_time(&self) -> io::Result<()> {
         let Pace::Open { per_second } = self.pace else { return Ok(()) };
-        let (due, began, count) = (Arc::clone(&self.due), self.began, self.count(per_second));
-        let keeper = std::thread::Builder::new().name("timekeeper".into());
-        keeper.spawn(move || keep_time(&due, began, count, per_second)).map(drop)
+        let (mut timer, count, mut released) = (FineTimer::new()?, self.count(per_second), 0);
+        loop {
+            let now = Instant::now();
+            // The first is due at once.
+            let by_now = (((now - self.began).as_secs_f64() * per_second) as u64 + 1).min(count);
+            self.due.add_permits((by_now - released) as usize);
+            released = by_now;
+            if released == count {
+                return Ok(());
+            }
+            timer.sleep(self.due_at(released, per_second).duration_since(now).max(TICK)).await?;
+        }
+    }
+
+    fn due_at(&self, number: u64, per_second: f64) -> Instant {
+        self.began + Duration::from_secs_f64(number as f64 / per_second)
     }
 
     /// How many requests an open loop is made of.
@@ -112,23 +122,6 @@ impl Supply {
             Length::Lasting(duration) => (duration.as_secs_f64() * per_second).ceil() as u64,
             Length::Requests(count) => count,
         }
-    }
-}
-
-impl Drop for Supply {
-    fn drop(&mut self) {
-        self.due.close();
-    }
-}
-
-fn keep_time(due: &Semaphore, began: Instant, count: u64, per_second: f64) {
-    let mut released = 0;
-    while released < count && !due.is_closed() {
-        // The first is due at once.
-        let by_now = ((began.elapsed().as_secs_f64() * per_second) as u64 + 1).min(count);
-        due.add_permits((by_now - released) as usize);
-        released = by_now;
-        std::thread::sleep(TICK);
     }
 }
 
@@ -165,8 +158,7 @@ mod tests {
                 }
                 tickets
             };
-            supply.keep_time().unwrap();
-            take.await
+            tokio::join!(take, async { supply.keep_time().await.unwrap() }).0
         });
         assert_eq!(tickets.len(), 200);
         let spaced = |pair: &[Ticket]| pair[1].due - pair[0].due;
