@@ -32,7 +32,12 @@ pub(super) struct Accept {
 impl Accept {
     /// Reads the header. None, or nothing readable in it: everything is acceptable.
     pub(super) fn of(headers: &HeaderMap) -> Accept {
-        let values = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
+        let lines = headers.get_all(ACCEPT);
+        // What curl and most libraries send says no more than none.
+        if lines.iter().all(|line| line == "*/*") {
+            return Accept::default();
+        }
+        let values = lines.iter().filter_map(|value| value.to_str().ok());
         Accept { ranges: values.flat_map(|value| value.split(',')).filter_map(range).collect() }
     }
 
@@ -103,6 +108,13 @@ mod tests {
         assert_eq!(accept("application/vnd.dunlin.siblings+json;q=0").form(), Form::Raw);
         assert_eq!(accept(MULTIPART).form(), Form::Multipart);
         assert_eq!(accept("multipart/mixed;q=0.9, application/vnd.dunlin.siblings+json;q=0.8").form(), Form::Multipart);
+    }
+
+    #[test]
+    fn anything_on_one_line_hides_no_other_line() {
+        let lines = ["*/*", "text/plain;q=0"].map(|line| (ACCEPT, HeaderValue::from_static(line)));
+        let both = Accept::of(&HeaderMap::from_iter(lines));
+        assert!(both.takes("image/png") && !both.takes("text/plain") && accept("*/*").takes("text/plain"));
     }
 
     #[test]

@@ -12,8 +12,17 @@ use serde::Serialize;
 /// What a handler gives back.
 pub(super) type Response = hyper::Response<Body>;
 
-/// The body of an answer: whole, since a value is at most a few megabytes; a listing that streams comes by a channel.
-pub(super) type Body = Either<Full<Bytes>, Channel<Bytes, CutShort>>;
+/// The body of an answer.
+#[derive(Debug)]
+pub(super) struct Body {
+    pub(super) content: Content,
+    /// When its version was written, exactly, for a batch: `Last-Modified` has whole seconds. As an extension of the answer
+    /// it would cost each get and put three allocations.
+    pub(super) written_at: Option<WallTime>,
+}
+
+/// What is sent of it: whole, since a value is at most a few megabytes; a listing that streams comes by a channel.
+pub(super) type Content = Either<Full<Bytes>, Channel<Bytes, CutShort>>;
 
 /// A stream that ends before it is complete: the connection is closed without the mark of a body's end, so that
 /// no client takes what it has for all.
@@ -46,13 +55,16 @@ pub(super) const OCTET_STREAM: &str = "application/octet-stream";
 /// As many as the answer to a get has: a map that grows moves all of them.
 const USUAL_HEADERS: usize = 10;
 
+/// What nearly every answer says by default. To format it takes hundreds of instructions and two allocations.
+const USUAL_ACKS: HeaderValue = HeaderValue::from_static("2/3");
+
 /// An answer without a body.
 pub(super) fn empty(status: StatusCode) -> Response {
     with_status(status, Either::Left(Full::default()))
 }
 
-fn with_status(status: StatusCode, body: Body) -> Response {
-    let mut response = Response::new(body);
+fn with_status(status: StatusCode, content: Content) -> Response {
+    let mut response = Response::new(Body { content, written_at: None });
     *response.status_mut() = status;
     response.headers_mut().reserve(USUAL_HEADERS);
     response
@@ -68,9 +80,10 @@ pub(super) fn streamed(content_type: &str, pieces: Channel<Bytes, CutShort>) -> 
     with_type(StatusCode::OK, content_type, Either::Right(pieces))
 }
 
-fn with_type(status: StatusCode, content_type: &str, body: Body) -> Response {
-    let mut response = with_status(status, body);
-    let content_type = HeaderValue::from_str(content_type).unwrap_or(HeaderValue::from_static(OCTET_STREAM));
+fn with_type(status: StatusCode, content_type: &str, content: Content) -> Response {
+    let mut response = with_status(status, content);
+    let named = (content_type != OCTET_STREAM).then(|| HeaderValue::from_str(content_type).ok()).flatten();
+    let content_type = named.unwrap_or(const { HeaderValue::from_static(OCTET_STREAM) });
     response.headers_mut().insert(CONTENT_TYPE, content_type);
     response
 }
@@ -104,19 +117,18 @@ pub(super) fn set_token(response: &mut Response, token: String) {
 
 /// How many took part.
 pub(super) fn set_acks(response: &mut Response, acks: usize, replicas: usize, hinted: usize) {
-    set(response, ACKS, &format!("{acks}/{replicas}"));
+    match (acks, replicas) {
+        (2, 3) => drop(response.headers_mut().insert(ACKS, USUAL_ACKS)),
+        _ => set(response, ACKS, &format!("{acks}/{replicas}")),
+    }
     if hinted > 0 {
         set(response, HINTED, &hinted.to_string());
     }
 }
 
-/// When the version of an answer was written, exactly: `Last-Modified` has whole seconds.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct WrittenAt(pub(super) WallTime);
-
 /// When a version was written and when it expires.
 pub(super) fn set_times(response: &mut Response, written_at: WallTime, expires_at: Option<WallTime>) {
-    response.extensions_mut().insert(WrittenAt(written_at));
+    response.body_mut().written_at = Some(written_at);
     set_owned(response, hyper::header::LAST_MODIFIED, timestamp::http_date(written_at));
     if let Some(expires_at) = expires_at {
         set(response, EXPIRES_AT, &timestamp::rfc3339(expires_at));
@@ -126,6 +138,6 @@ pub(super) fn set_times(response: &mut Response, written_at: WallTime, expires_a
 /// Stored bytes may be hostile: no browser guesses their type or runs them with this origin's rights.
 pub(super) fn set_untrusted(response: &mut Response) {
     let headers = response.headers_mut();
-    headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-    headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox; default-src 'none'"));
+    headers.insert(X_CONTENT_TYPE_OPTIONS, const { HeaderValue::from_static("nosniff") });
+    headers.insert(CONTENT_SECURITY_POLICY, const { HeaderValue::from_static("sandbox; default-src 'none'") });
 }

@@ -1,6 +1,6 @@
 //! `POST /batch`: several operations in one request, each answered as it would have been alone.
 
-use super::answer::{self, ACKS, CONDITION, CONTEXT, EXPIRES_AT, HINTED, META_PREFIX, Response, TTL, WrittenAt};
+use super::answer::{self, ACKS, Body, CONDITION, CONTEXT, EXPIRES_AT, HINTED, META_PREFIX, Response, TTL};
 use super::key_request::KeyRequest;
 use super::parameters::{Parameters, invalid};
 use super::path;
@@ -306,9 +306,9 @@ impl Headers {
 
 /// What an answer says, as members of a result.
 async fn members(response: Response, room: &AtomicUsize) -> Map<String, Value> {
-    let (head, body) = response.into_parts();
+    let (head, Body { content, written_at }) = response.into_parts();
     // The body is whole already: only listings come in pieces.
-    let body = body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
+    let body = content.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
     let mut members = Map::new();
     let text = |name: &HeaderName| head.headers.get(name).and_then(|value| value.to_str().ok());
     members.insert("status".into(), head.status.as_u16().into());
@@ -317,8 +317,7 @@ async fn members(response: Response, room: &AtomicUsize) -> Map<String, Value> {
     {
         members.extend(text(&name).map(|text| (member.to_owned(), Value::from(text))));
     }
-    let written_at = head.extensions.get::<WrittenAt>();
-    members.extend(written_at.map(|at| ("modified".into(), timestamp::rfc3339(at.0).into())));
+    members.extend(written_at.map(|at| ("modified".into(), timestamp::rfc3339(at).into())));
     let has_values =
         head.status == StatusCode::OK || head.status == StatusCode::CONFLICT && body.len() > MAX_PLAIN_PROBLEM_BYTES;
     let room_left = |room: usize| room.checked_sub(body.len());

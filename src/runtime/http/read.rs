@@ -42,9 +42,9 @@ impl Reader<'_> {
         let mut response = self.conditional(&view).unwrap_or_else(|| self.representation(&view));
         answer::set_acks(&mut response, answers, replicas, hinted);
         answer::set_untrusted(&mut response);
-        response.headers_mut().insert(VARY, HeaderValue::from_static("accept"));
+        response.headers_mut().insert(VARY, const { HeaderValue::from_static("accept") });
         // Without this a cache may guess a lifetime from Last-Modified; with the ETag it can ask instead.
-        response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
+        response.headers_mut().insert(CACHE_CONTROL, const { HeaderValue::from_static("no-cache") });
         response
     }
 

@@ -309,7 +309,8 @@ async fn requests<S: AsyncRead + AsyncWrite + Unpin>(
     mut stopped: watch::Receiver<bool>,
 ) {
     let io = TokioIo::new(stream);
-    let service = service_fn(|request| async { Ok::<_, Infallible>(state.answer(request, peer).await) });
+    let service =
+        service_fn(|request| async { Ok::<_, Infallible>(state.answer(request, peer).await.map(|body| body.content)) });
     let served = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(state.limits.header_timeout)
