@@ -161,6 +161,15 @@ impl Decoder {
         bytes::BufMut::limit(&mut self.buffer, READ_BYTES)
     }
 
+    /// How many whole frames are here, by their headers alone, up to `most`.
+    pub(super) fn whole_frames(&self, most: usize) -> usize {
+        let behind = std::iter::successors(Some(&*self.buffer), |bytes| {
+            let (header, rest) = bytes.split_first_chunk::<FRAME_HEADER_BYTES>()?;
+            rest.get(u32::from_le_bytes(*header) as usize..)
+        });
+        behind.skip(1).take(most).count()
+    }
+
     /// The next whole message and the bytes it took; none until more bytes have come.
     pub fn next_message(&mut self) -> Result<Option<(Message, usize)>, FrameError> {
         let Some(header) = self.buffer.first_chunk::<FRAME_HEADER_BYTES>() else { return Ok(None) };

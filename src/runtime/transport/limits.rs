@@ -31,6 +31,9 @@ pub const WRITE_BYTES: usize = 256 << 10;
 /// Most a reader takes in before it decodes: one batch for the node.
 pub const READ_BYTES: usize = 128 << 10;
 
+/// Most messages that room is made for before they are decoded: a header of four bytes may promise one, which takes hundreds.
+pub const MAX_RESERVED_MESSAGES: usize = 256;
+
 /// A reader's or encoder's buffer that has grown above this is given back when it is empty.
 pub const RETAINED_BUFFER_BYTES: usize = 1 << 20;
 

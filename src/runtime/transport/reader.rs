@@ -4,7 +4,7 @@ use super::close::Close;
 use super::counters::Counters;
 use super::frame::{Decoder, FrameError, PREAMBLE_BYTES, Preamble, StreamKind};
 use super::inboxes::{Closed, Inboxes};
-use super::limits::{BULK_RECEIVED_BYTES, FOREGROUND_RECEIVED_BYTES, HANDSHAKE_TIMEOUT};
+use super::limits::{BULK_RECEIVED_BYTES, FOREGROUND_RECEIVED_BYTES, HANDSHAKE_TIMEOUT, MAX_RESERVED_MESSAGES};
 use crate::base::NodeId;
 use crate::replication::Message;
 use quinn::{Connection, RecvStream};
@@ -131,7 +131,7 @@ async fn read_preamble(stream: &mut RecvStream) -> Result<Preamble, End> {
 
 /// Every whole message there is, the bytes they took, and what is wrong with the next one.
 fn drain(decoder: &mut Decoder) -> (Vec<Message>, usize, Option<FrameError>) {
-    let (mut messages, mut total) = (Vec::new(), 0);
+    let (mut messages, mut total) = (Vec::with_capacity(decoder.whole_frames(MAX_RESERVED_MESSAGES)), 0);
     loop {
         match decoder.next_message() {
             Ok(Some((message, bytes))) => {

@@ -40,6 +40,18 @@ fn a_message_survives_the_wire_however_it_is_cut() {
 }
 
 #[test]
+fn whole_frames_are_counted_up_to_a_limit() {
+    let frame = Encoder::default().encode(&replicate(b"value"), 1 << 20).unwrap();
+    let mut decoder = Decoder::new(1 << 20);
+    for (byte, here) in frame.repeat(3).into_iter().zip(1..) {
+        fed(&mut decoder, &[byte]);
+        assert_eq!(decoder.whole_frames(9), here / frame.len());
+    }
+    fed(&mut decoder, &[0; 1000]);
+    assert_eq!(decoder.whole_frames(9), 9);
+}
+
+#[test]
 fn values_travel_as_binary_and_not_as_arrays_of_numbers() {
     let frame = |length| Encoder::default().encode(&replicate(&vec![0xff; length]), 1 << 20).unwrap();
     assert_eq!(frame(2000).len() - frame(1000).len(), 1000);
