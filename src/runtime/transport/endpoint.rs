@@ -1,5 +1,6 @@
 //! A QUIC endpoint as both the transport and the detector want it.
 
+use super::ack_frequency::ack_frequency;
 use super::limits::{
     CONNECTION_WINDOW_BYTES, DETECTOR_IDLE_TIMEOUT, HANDSHAKE_TIMEOUT, IDLE_TIMEOUT, INITIAL_ROUND_TRIP, KEEP_ALIVE,
     MAX_ADDRESSES_PER_DIAL, MAX_UDP_PAYLOAD_BYTES, SOCKET_BUFFER_BYTES, STREAM_WINDOW_BYTES,
@@ -218,6 +219,7 @@ fn quic_settings(purpose: Purpose) -> TransportConfig {
         let mut discovery = MtuDiscoveryConfig::default();
         discovery.upper_bound(MAX_UDP_PAYLOAD_BYTES);
         settings.mtu_discovery_config(Some(discovery)).congestion_controller_factory(Arc::new(TrickleConfig));
+        settings.ack_frequency_config(Some(ack_frequency()));
     }
     settings
 }

@@ -87,6 +87,14 @@ pub const TRICKLE_AFTER: Duration = Duration::from_millis(300);
 /// From then on one more datagram may go so often: 30 kB a second on Ethernet, until the idle time-out.
 pub const TRICKLE_INTERVAL: Duration = Duration::from_millis(50);
 
+/// Packets of a data connection that a peer takes without acknowledging them at once (QUIC's is one). An acknowledgement is a datagram
+/// of its own, and wakes the sender.
+pub const MAX_UNACKNOWLEDGED_PACKETS: u32 = 7;
+
+/// Longest that it keeps an acknowledgement back (QUIC's is 25 ms): so long a sender waits, beyond the round trip, before it misses
+/// its last packet. With 2 ms the timers cost a busy node more than the datagrams saved.
+pub const MAX_ACK_DELAY: Duration = Duration::from_millis(5);
+
 /// First guess of a round trip (QUIC's is 333 ms): a lost first packet is repeated after three of these.
 pub const INITIAL_ROUND_TRIP: Duration = Duration::from_millis(100);
 

@@ -10,6 +10,7 @@
 //! at all, under the identity that TLS has proved; whatever one peer does costs the others nothing.
 
 mod accept;
+mod ack_frequency;
 mod close;
 mod counters;
 mod endpoint;
