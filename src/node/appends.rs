@@ -121,6 +121,7 @@ impl Shard {
         match &record.body {
             Body::Hint(hint) => {
                 self.hints.durable(id, sequence, partition, hint, place);
+                self.watch_hints(turn.now.time);
                 turn.notice(Notice::HintStored);
                 // Its sender may not have known the newest layout.
                 if hint.targets.iter().any(|target| !self.view.layouts.newest().is_primary(partition, *target)) {

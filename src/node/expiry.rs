@@ -30,6 +30,12 @@ const MAX_AGENDA: usize = 1 << 20;
 /// Between two looks at what is due.
 const INTERVAL: Duration = Duration::from_millis(250);
 
+/// While nothing is about to expire, so many looks are taken at once: it is the wake-up that costs.
+const LOOKS_AT_LEISURE: u32 = 4;
+
+/// Longest that those wait for a round of exchange, to share its wake-up.
+const LONGEST_LEISURE: Duration = Duration::from_secs(2);
+
 /// Most keys read for it and removals under way: with the interval, some thousand a second, and few beside what clients may have open.
 const MAX_REMOVALS: usize = 256;
 
@@ -37,7 +43,7 @@ const MAX_REMOVALS: usize = 256;
 /// million keys a node with two others removes for a third: that takes it four hours.
 const SWEPT_KEYS: usize = 64;
 
-/// Where nothing that expires was met lately there may be no such thing at all: then 16 a second.
+/// Where nothing that expires was met lately there may be no such thing at all: then some 15 a second.
 const SWEPT_KEYS_IN_VAIN: usize = 4;
 
 /// What the sweep reads for each of these keys, on average: 4 MiB a second at most. Where values are larger it takes longer.
@@ -97,6 +103,12 @@ impl Expiry {
         self.clocks.0.insert(node, at_start(wall, now.time));
     }
 
+    /// Is nothing due soon, and has the sweep, if one goes on, found nothing lately?
+    fn is_at_leisure(&self, now: Now) -> bool {
+        let soon = WallTime(now.wall.0.saturating_add(LONGEST_LEISURE.as_millis() as u64));
+        self.agenda.first().is_none_or(|(at, _)| *at > soon) && (self.lately == 0 || now.time < self.sweeps_at)
+    }
+
     fn take_due(&mut self, wall: WallTime, most: usize) -> Vec<u64> {
         let due = std::iter::from_fn(|| {
             self.agenda.first().filter(|(at, _)| *at <= wall).copied().inspect(|first| {
@@ -136,7 +148,8 @@ impl Clocks {
 impl Shard {
     /// Time to look at what has expired.
     pub(super) fn expire(&mut self, turn: &mut Turn<'_>) {
-        self.timers.set(turn.now.time + INTERVAL, Timer::Expiry);
+        let (next, looks) = self.next_looks(turn.now);
+        self.timers.set(next, Timer::Expiry);
         let view = std::sync::Arc::clone(&self.view);
         self.expiry.clocks.0.retain(|node, _| view.layout().node(*node).is_some());
         if !self.may_judge_expiry(turn.now) {
@@ -155,7 +168,16 @@ impl Shard {
                 places.into_iter().for_each(|place| self.look_slot(turn, partition, (hash, place), Look::Expiry));
             }
         }
-        self.sweep(turn);
+        (0..looks).for_each(|_| self.sweep(turn));
+    }
+
+    /// When to look again, and for how many looks this one stands.
+    fn next_looks(&self, now: Now) -> (Time, u32) {
+        if !self.expiry.is_at_leisure(now) {
+            return (now.time + INTERVAL, 1);
+        }
+        let (own, round) = (now.time + INTERVAL * LOOKS_AT_LEISURE, self.timers.time_of(Timer::Exchange));
+        (if (own..=now.time + LONGEST_LEISURE).contains(&round) { round } else { own }, LOOKS_AT_LEISURE)
     }
 
     /// Is this node's clock right, as far as others can tell? Who shares nothing with anybody hears of no other clock.

@@ -256,7 +256,14 @@ impl Hints {
 }
 
 impl Shard {
-    /// Sends what can be sent, and looks again later.
+    /// A hint has come: there is something to look at.
+    pub(super) fn watch_hints(&mut self, now: Time) {
+        if self.timers.time_of(Timer::Hints) == Time::NEVER {
+            self.timers.set(now + self.timings.hint_interval, Timer::Hints);
+        }
+    }
+
+    /// Sends what can be sent, and looks again later if anything is left.
     pub(super) fn drain_hints(&mut self, turn: &mut Turn<'_>) {
         let (now, patience) = (turn.now.time, self.timings.hint_patience);
         if std::mem::take(&mut self.hints.disinherited) {
@@ -278,6 +285,9 @@ impl Shard {
             }
         }
         self.hints.queues.retain(|_, queue| !queue.is_empty());
+        if self.hints.hints.is_empty() && self.hints.draining.is_empty() {
+            return;
+        }
         let next = Some(self.hints.next_hand_off(now)).filter(|next| *next > now);
         let interval = now + self.timings.hint_interval;
         self.timers.set(next.map_or(interval, |next| next.min(interval)), Timer::Hints);

@@ -51,6 +51,11 @@ impl Timers {
         self.set.insert((at, timer));
     }
 
+    /// When it comes; never if it is not set.
+    pub(super) fn time_of(&self, timer: Timer) -> Time {
+        self.times.get(&timer).copied().unwrap_or(Time::NEVER)
+    }
+
     /// Nobody waits for it any more.
     pub(super) fn cancel(&mut self, timer: Timer) {
         if let Some(at) = self.times.remove(&timer) {

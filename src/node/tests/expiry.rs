@@ -5,6 +5,7 @@ use crate::base::{NodeId, WallTime};
 use crate::causal::Actor;
 use crate::node::Notice;
 use crate::replication::{Command, Condition, Message, Operation, Outcome};
+use std::time::Duration;
 
 fn expiring(mut command: Command, ttl_ms: u64) -> Command {
     if let Operation::Write { content: Some(content), .. } = &mut command.operation {
@@ -83,6 +84,30 @@ fn a_node_whose_clock_is_not_that_of_the_others_removes_nothing() {
     assert_eq!(keys(&mut scene), [1, 1, 1]);
     others.iter().for_each(|node| tell_clock(&mut scene, *node, leader, WallTime(1_005_000)));
     scene.wait(1_000);
+    scene.settle();
+    assert_eq!(keys(&mut scene), [0, 0, 0]);
+}
+
+#[test]
+fn while_nothing_is_about_to_expire_a_node_wakes_for_its_rounds_alone() {
+    let mut scene = Scene::of(3);
+    let [leader, others @ ..] = scene.primaries();
+    scene.exchanging_every(Duration::from_secs(1));
+    scene.restart(leader);
+    scene.wait(1);
+    let rounds = |scene: &mut Scene| others.iter().map(|other| scene.lose(leader, *other).len()).sum::<usize>();
+    rounds(&mut scene);
+    assert_eq!(scene.wake_ups(leader, 60), rounds(&mut scene));
+}
+
+#[test]
+fn what_expires_after_a_long_rest_is_removed_as_soon_as_ever() {
+    let mut scene = Scene::of(3);
+    let [leader, ..] = scene.primaries();
+    scene.exchange();
+    scene.ask(leader, expiring(put("k", "goes"), 60_100));
+    assert_eq!(scene.wake_ups(leader, 50), 50);
+    scene.wait(10_350);
     scene.settle();
     assert_eq!(keys(&mut scene), [0, 0, 0]);
 }

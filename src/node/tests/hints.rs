@@ -235,3 +235,17 @@ fn the_shards_of_a_node_share_its_room_for_hints() {
     assert!(held(2) > 1);
     assert_eq!(held(2), held(1).div_ceil(2));
 }
+
+#[test]
+fn hints_are_looked_at_only_while_there_are_some() {
+    let mut scene = Scene::of(4);
+    let (_, c, f) = hinted(&mut scene);
+    assert!(scene.wake_ups(f, 10) >= 40);
+    scene.settle();
+    assert_eq!(scene.hints(f, c), 0);
+    scene.wait(2_500);
+    assert_eq!(scene.wake_ups(f, 10), 10, "for what may expire");
+    hinted(&mut scene);
+    scene.wait(250);
+    assert_eq!(scene.letters(f, c).len(), 1);
+}

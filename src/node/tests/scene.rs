@@ -611,12 +611,28 @@ impl Scene {
         while self.now.time < end {
             let next = self.stations.values().map(|station| station.node.deadline()).min().unwrap_or(end);
             let next = next.max(Time(self.now.time.0 + 1)).min(end);
-            self.now.wall.0 += next.since(self.now.time).as_millis() as u64;
+            self.now.wall.0 += next.0 / 1000 - self.now.time.0 / 1000;
             self.now.time = next;
             for id in self.stations.keys().copied().collect::<Vec<_>>() {
                 self.feed(id, Input::Tick);
             }
         }
+    }
+
+    /// How often the node wants to be woken in so many seconds; letters and logs stand still.
+    pub(super) fn wake_ups(&mut self, at: NodeId, seconds: u64) -> usize {
+        let mut deadlines = BTreeSet::new();
+        for _ in 0..seconds * 100 {
+            let deadline = self.station(at).node.deadline();
+            self.wait(10);
+            deadlines.extend(Some(deadline).filter(|deadline| *deadline <= self.now.time));
+        }
+        deadlines.len()
+    }
+
+    /// Nodes that start from now on have their rounds of exchange so far apart.
+    pub(super) fn exchanging_every(&mut self, interval: Duration) {
+        self.timings.exchange_interval = interval;
     }
 
     /// One round of exchange everywhere, with everybody.
