@@ -398,6 +398,8 @@ impl Sharding {
             | Message::ReadAnswer { request, .. }
             | Message::Replicated { request, .. } => self.of_number(*request),
             Message::ClockAnswer { session, .. } | Message::Pulled { session, .. } => self.of_number(*session),
+            // Where two nodes have not as many shards, another one's digest is compared, and differs.
+            Message::ClockDigest { session, .. } | Message::ClocksDiffer { session } => self.of_number(*session),
             Message::ClockQuery { .. } => return Route::All,
             Message::List { .. } | Message::Listed { .. } | Message::Layout(_) | Message::Policy(_) => 0,
         })

@@ -9,6 +9,7 @@
 
 use super::Notice;
 use super::appends::{After, Apply};
+use super::clock_digests::AskedBy;
 use super::comparison::{Compared, Suspects};
 use super::fill::{Filling, SourceState};
 use super::hash_range::HashRange;
@@ -168,9 +169,23 @@ impl Exchange {
 }
 
 impl Shard {
+    /// Compares with one peer, and looks after what else has to be done now and then.
+    pub(super) fn exchange_round(&mut self, turn: &mut Turn<'_>) {
+        match self.advance_digests() {
+            AskedBy::Digest => self.send_digest(turn),
+            AskedBy::Partition => self.ask_by_partition(turn),
+        }
+        self.tend_seals(turn);
+        self.tell_the_time();
+        self.pull_waiting(turn);
+        let interval = self.timings.exchange_interval;
+        let jitter = Duration::from_micros(self.random.below(interval.as_micros() as u64 / 4 + 1));
+        self.timers.set(turn.now.time + interval + jitter, Timer::Exchange);
+    }
+
     /// Asks one peer for the clocks of all shared partitions, and every peer for those of partitions that fill or are
     /// being left.
-    pub(super) fn exchange_round(&mut self, turn: &mut Turn<'_>) {
+    fn ask_by_partition(&mut self, turn: &mut Turn<'_>) {
         let mine = self.own_partitions();
         let mut peers: BTreeSet<NodeId> = mine.iter().flat_map(|partition| self.replicas(*partition)).collect();
         peers.retain(|node| *node != self.me.node && self.view.is_up(*node));
@@ -179,9 +194,7 @@ impl Shard {
         // So may the one that voids a clock.
         self.void_damaged(turn);
         self.watch_transfers(turn.now.time);
-        self.tend_seals(turn);
-        self.tell_the_time();
-        self.pull_waiting(turn);
+        self.report_crowding(turn);
         let peers: Vec<NodeId> = peers.into_iter().collect();
         let (routine, pressing) = (self.random.pick(&peers).copied(), self.pressing(&mine));
         for peer in peers {
@@ -190,9 +203,6 @@ impl Shard {
                 self.query_clocks(turn, peer, asked);
             }
         }
-        let interval = self.timings.exchange_interval;
-        let jitter = Duration::from_micros(self.random.below(interval.as_micros() as u64 / 4 + 1));
-        self.timers.set(turn.now.time + interval + jitter, Timer::Exchange);
     }
 
     /// The partitions that a change of the layout, or a damage, waits for.
@@ -200,12 +210,6 @@ impl Shard {
         let pause = self.fills_pause();
         let fills = |shard: &mut Shard, partition| !pause && !shard.replica(partition).counts();
         mine.iter().copied().filter(|partition| self.is_uncovered(*partition) || fills(self, *partition)).collect()
-    }
-
-    pub(super) fn own_partitions(&self) -> Vec<PartitionId> {
-        let all = self.view.layout().partitioning.all();
-        let mine = all.filter(|partition| partition.0 as usize % self.me.shards == self.me.shard);
-        mine.filter(|partition| self.is_replica(*partition)).collect()
     }
 
     pub(super) fn query_clocks(&mut self, turn: &mut Turn<'_>, peer: NodeId, mine: &[PartitionId]) {

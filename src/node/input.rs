@@ -133,6 +133,18 @@ pub enum PeerState {
     Down,
 }
 
+impl Input {
+    /// Can it change what the node durably holds, or answers for? What clients and peers ask for does not, before it is appended.
+    pub fn changes_holdings(&self) -> bool {
+        match self {
+            Input::Store { answer, .. } => matches!(answer, StoreAnswer::Appended { .. } | StoreAnswer::AppendFailed),
+            Input::View(_) | Input::Damaged(_) | Input::Renewed { .. } | Input::Lost(_) => true,
+            Input::Command { .. } | Input::List { .. } | Input::Message { .. } | Input::Listed { .. } => false,
+            Input::Relocated(_) | Input::Space(_) | Input::Tick => false,
+        }
+    }
+}
+
 impl View {
     /// What a process begins with: the layouts of its keeper, and no peers.
     pub fn at_start(me: NodeId, keeper: &LayoutKeeper) -> Self {

@@ -20,6 +20,7 @@
 
 mod appends;
 mod change;
+mod clock_digests;
 mod comparison;
 mod control;
 mod core;

@@ -46,6 +46,13 @@ impl Shard {
         self.view.layouts.replicas(partition)
     }
 
+    /// Those of this shard that this node is a replica of.
+    pub(super) fn own_partitions(&self) -> Vec<PartitionId> {
+        let all = self.view.layout().partitioning.all();
+        let mine = all.filter(|partition| partition.0 as usize % self.me.shards == self.me.shard);
+        mine.filter(|partition| self.is_replica(*partition)).collect()
+    }
+
     /// Does this node own the partition in any live version?
     pub(super) fn is_replica(&self, partition: PartitionId) -> bool {
         self.view.layouts.is_replica(partition, self.me.node)

@@ -89,7 +89,6 @@ impl Shard {
         self.close(turn);
         self.seal_what_is_level(turn);
         self.look_around(turn);
-        self.report_crowding(turn);
     }
 
     /// Is the actor that a node has now the one that it had when the version was proposed, or what that one became by it?
@@ -314,7 +313,7 @@ impl Shard {
     }
 
     /// Tells of clocks with so many entries that some must be of the dead. Only those count that the next seal would take.
-    fn report_crowding(&mut self, turn: &mut Turn<'_>) {
+    pub(super) fn report_crowding(&mut self, turn: &mut Turn<'_>) {
         let (living, epoch) = (self.view.layouts.members().len(), self.view.layouts.newest().epoch);
         let sealable =
             |replica: &Replica| replica.table.clock.iter().filter(|(actor, _)| actor.epoch() <= epoch).count();

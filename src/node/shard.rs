@@ -2,6 +2,7 @@
 
 use super::appends::Appends;
 use super::change::Change;
+use super::clock_digests::ClockDigests;
 use super::counting::Counting;
 use super::dating::Dating;
 use super::exchange::Exchange;
@@ -58,6 +59,7 @@ pub(super) struct Shard {
     pub(super) accounts: Accounts,
     pub(super) hints: Hints,
     pub(super) exchange: Exchange,
+    pub(super) clock_digests: ClockDigests,
     pub(super) pull_jobs: BTreeMap<u64, PullJob>,
     pub(super) peers: Peers,
     pub(super) timers: Timers,
@@ -183,6 +185,7 @@ impl Shard {
             accounts: Accounts::default(),
             hints,
             exchange,
+            clock_digests: ClockDigests::default(),
             pull_jobs: BTreeMap::new(),
             peers: Peers::default(),
             timers,
@@ -203,6 +206,9 @@ impl Shard {
     /// One thing happened.
     pub(super) fn handle(&mut self, turn: &mut Turn<'_>, input: Input) {
         let before = turn.effects.len();
+        if input.changes_holdings() {
+            self.clock_digests = ClockDigests::Changed;
+        }
         self.take_layouts(turn);
         match input {
             Input::Command { request, command } => {
@@ -246,9 +252,14 @@ impl Shard {
                 self.serve_replicate(turn, incoming, hint_for);
             }
             Message::Replicated { request, reply } => self.replicated(turn, from, request, reply),
+            Message::ClockDigest { session, digest } => self.serve_digest(turn, from, session, digest),
+            Message::ClocksDiffer { .. } => self.clocks_differ(turn, from),
             Message::ClockQuery { session, clocks } => self.serve_clocks(turn, from, session, &clocks),
             Message::ClockAnswer { session, source, clocks, wall } => {
                 self.expiry.heard_clock(from, wall, turn.now);
+                if !clocks.is_empty() {
+                    self.clock_digests.skip_next_round();
+                }
                 self.clocks_answered(turn, from, session, source, clocks);
             }
             Message::Pull { session, partition, dots, listing_from, filling } => {

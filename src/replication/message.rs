@@ -70,6 +70,18 @@ pub enum Message {
         /// Durable, or why not.
         reply: StoreReply,
     },
+    /// Is all that we share at yours as it is here? An empty `ClockAnswer` says yes.
+    ClockDigest {
+        /// The asker's round. It names the asker's shard, and so the partitions meant.
+        session: u64,
+        /// One hash over their numbers, clocks and data.
+        digest: u64,
+    },
+    /// It is not, or the receiver cannot tell: ask about each partition.
+    ClocksDiffer {
+        /// As in the digest.
+        session: u64,
+    },
     /// Which of these partitions' clocks differ from yours?
     ClockQuery {
         /// The asker's round.

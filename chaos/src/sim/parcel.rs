@@ -50,6 +50,8 @@ pub(super) fn fingerprint(message: &Message) -> u64 {
             [*request, key.hash64(), state.context.hash64() ^ state.live_hash(), dots.hash64()]
         }
         Message::Replicated { request, .. } => [*request, 0, 0, 0],
+        Message::ClockDigest { session, digest } => [*session, *digest, 0, 0],
+        Message::ClocksDiffer { session } => [*session, 0, 0, 0],
         Message::ClockQuery { session, clocks } => {
             [*session, clocks.len() as u64, clocks.iter().fold(0, |sum, clock| sum ^ clock.clock_hash), 0]
         }

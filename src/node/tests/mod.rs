@@ -5,6 +5,7 @@
 
 mod appends;
 mod bearings;
+mod clock_digests;
 mod confirmation;
 mod control;
 mod damage;

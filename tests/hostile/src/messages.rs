@@ -214,5 +214,7 @@ fn about_exchanges() -> Vec<Message> {
         },
         Message::List { request: 4, query, partitions: vec![partition], layout: 1 },
         Message::Listed { request: 4, page: Some(page), refused: vec![PartitionId(2)] },
+        Message::ClockDigest { session, digest: 1 },
+        Message::ClocksDiffer { session },
     ]
 }
