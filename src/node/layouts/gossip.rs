@@ -1,10 +1,13 @@
 //! How layouts and trackers spread.
 
+use super::confirmation::Confirmation;
 use super::effect::LayoutNotice;
+use super::input::LayoutInput;
 use super::keeper::{LayoutKeeper, Turn};
 use super::live::MAX_LIVE_LAYOUTS;
 use super::recall::FIRST_RECALL_AFTER;
 use super::removal::Standing;
+use super::state::Bearings;
 use super::state::{LAST_ORDER_TIME, LayoutState, follows};
 use crate::base::{NodeId, Time};
 use crate::replication::{LayoutDigest, LayoutMessage, LayoutNews};
@@ -21,6 +24,13 @@ const MAX_TOLD_AT_ONCE: usize = 16;
 /// is left out.
 const CORRECTION_PAUSE: Duration = Duration::from_millis(200);
 
+/// After so many digests with nothing but equal ones in between, they are sent seldom. Who learns something begins anew, so news
+/// spreads at the usual pace; and a given one of three peers is left out of so many once in 400 times.
+pub(super) const BRISK_DIGESTS: u32 = 15;
+
+/// So many times as seldom: each costs an idle pair of nodes five wake-ups.
+const SELDOM_TIMES: u32 = 10;
+
 /// Above the number of any order (`LayoutState::order`): a greater one is none, and would be the last word for ever.
 pub(super) const MAX_PAUSES: u64 = 4 * LAST_ORDER_TIME;
 
@@ -30,13 +40,36 @@ impl LayoutKeeper {
         if self.next_digest.is_some_and(|at| turn.now < at) {
             return;
         }
-        let micros = u64::try_from(self.timings.digest_interval.as_micros()).unwrap_or(u64::MAX).max(2);
+        self.quiet_digests = if self.awaits_word() { 0 } else { self.quiet_digests.saturating_add(1) };
+        let times = if self.quiet_digests > BRISK_DIGESTS { SELDOM_TIMES } else { 1 };
+        let interval = self.timings.digest_interval.saturating_mul(times);
+        let micros = u64::try_from(interval.as_micros()).unwrap_or(u64::MAX).max(2);
         // Spread, so that a cluster started at once does not speak at once for ever.
         let pause = self.random.between(micros / 2, micros.saturating_add(micros / 2));
         self.next_digest = Some(turn.now + Duration::from_micros(pause));
         let peers: Vec<NodeId> = self.peers.iter().copied().collect();
         if let Some(peer) = self.random.pick(&peers) {
             turn.send(vec![*peer], LayoutMessage::Digest(self.asking_digest()));
+        }
+    }
+
+    /// Is a change under way, or does this node not know yet where it stands?
+    fn awaits_word(&self) -> bool {
+        let live = self.live();
+        live.versions.len() > 1
+            || live.bearings == Bearings::Lost
+            || self.confirmation == Confirmation::Awaited
+            || (live.sealing().is_some() && live.sealable().is_none())
+    }
+
+    /// Whatever is not routine ends the seldom digests (as in Trickle, RFC 6206).
+    pub(super) fn quicken_digests(&mut self, input: &LayoutInput, now: Time) {
+        let is_routine = match input {
+            LayoutInput::Message { message: LayoutMessage::Digest(digest), .. } => *digest == self.digest(),
+            input => matches!(input, LayoutInput::Tick),
+        };
+        if !is_routine && std::mem::take(&mut self.quiet_digests) > BRISK_DIGESTS {
+            self.next_digest = self.next_digest.min(Some(now + self.timings.digest_interval));
         }
     }
 

@@ -69,7 +69,7 @@ pub enum LayoutInput {
 /// How long a keeper waits for what, each with its reason.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LayoutTimings {
-    /// Between two digests to a random peer: how late a lost message is made good.
+    /// Between two digests to a random peer: how late a lost message is made good. Ten times as long while nothing happens.
     pub digest_interval: Duration,
     /// An attempt without a majority for so long has lost its messages, or its rivals are faster; it is made again
     /// after a random pause of up to as long. Well above a round trip and a sync.

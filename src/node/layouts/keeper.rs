@@ -54,6 +54,8 @@ pub struct LayoutKeeper {
     /// The least pause before the next attempt to recall forgotten votes.
     pub(super) recall_after: Duration,
     pub(super) next_digest: Option<Time>,
+    /// Digests sent since anything else has happened.
+    pub(super) quiet_digests: u32,
     /// When peers that are up were last answered with what their news lacked.
     pub(super) corrected: BTreeMap<NodeId, Time>,
     /// What peers remember of this node that it has forgotten, as it was told last.
@@ -130,6 +132,7 @@ impl LayoutKeeper {
             resolve_at: Time::NEVER,
             recall_after: FIRST_RECALL_AFTER,
             next_digest: None,
+            quiet_digests: 0,
             corrected: BTreeMap::new(),
             remembered: None,
             fellow_lost: FellowLost::default(),
@@ -145,6 +148,7 @@ impl LayoutKeeper {
         if matches!(input, LayoutInput::Tick) && now.time < self.deadline() {
             return;
         }
+        self.quicken_digests(&input, now.time);
         let mut turn = Turn { now: now.time, wall: now.wall, effects };
         match input {
             LayoutInput::Message { from, message } => self.receive(from, message, &mut turn),

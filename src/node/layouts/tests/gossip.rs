@@ -1,7 +1,8 @@
 //! How layouts and trackers spread.
 
-use super::{Scene, first, is_persist, next, send, tracker};
+use super::{Scene, first, is_persist, message_of, next, send, tracker};
 use crate::base::{NodeId, WallTime};
+use crate::node::layouts::gossip::BRISK_DIGESTS;
 use crate::node::layouts::{LayoutEffect, LayoutInput, LayoutNotice, LayoutState, Transfers};
 use crate::replication::{LayoutDigest, LayoutMessage, LayoutNews, LayoutTracker};
 use crate::ring::Layout;
@@ -271,5 +272,39 @@ fn a_newcomer_reads_by_what_the_others_do_and_an_old_member_by_its_trackers() {
         let mut scene = Scene::of(node, &one);
         scene.hear(1, LayoutMessage::State(told.clone()));
         assert_eq!((scene.versions(), scene.live().reading), (vec![1, 2, 3], reading));
+    }
+}
+
+/// Seconds until each of the next digests.
+fn pauses(scene: &mut Scene, digests: u32) -> Vec<f64> {
+    let pause = |_| {
+        let before = scene.now;
+        scene.wait();
+        scene.now.since(before).as_secs_f64()
+    };
+    (0..digests).map(pause).collect()
+}
+
+#[test]
+fn digests_become_seldom_while_only_equal_ones_come_and_brisk_with_anything_else() {
+    let mut scene = Scene::of(1, &first(&[1, 2]));
+    let equal = scene.keeper.digest();
+    let different = LayoutDigest { trackers: equal.trackers + 1, ..equal };
+    for news in [LayoutInput::Peers([NodeId(2)].into()), message_of(2, LayoutMessage::Digest(different))] {
+        scene.settle(news);
+        assert!(pauses(&mut scene, BRISK_DIGESTS + 1).iter().all(|pause| *pause <= 1.5));
+        scene.hear(2, LayoutMessage::Digest(equal));
+        assert!(pauses(&mut scene, 5).iter().all(|pause| (5.0..=15.0).contains(pause)));
+    }
+}
+
+#[test]
+fn digests_stay_brisk_while_a_word_is_awaited() {
+    let one = first(&[1, 2]);
+    let mut changing = LayoutState::new(Arc::clone(&one));
+    changing.adopt(next(&one, &[1, 3]));
+    let unconfirmed = LayoutState::new(first(&[1, 2, 3]));
+    for state in [changing, unconfirmed] {
+        assert!(pauses(&mut Scene::new(1, state), 3 * BRISK_DIGESTS).iter().all(|pause| *pause <= 1.5));
     }
 }
