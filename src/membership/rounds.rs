@@ -106,7 +106,8 @@ impl Detector {
         let found = self.roster.members().values().any(lives_there);
         let attempt = seed.attempts;
         seed.attempts = if found { 0 } else { attempt.saturating_add(1) };
-        let pause = self.config.retry_pause(attempt, 1, &mut self.random);
+        // A member that is lost is called by itself; this is for who may take its address.
+        let pause = self.config.retry_pause(if found { u32::MAX } else { attempt }, 1, &mut self.random);
         let address = seed.address.clone();
         self.arm(Timer::Seed(place), turn.now + pause);
         if !found {

@@ -410,6 +410,15 @@ fn halves_that_forgot_each_other_meet_through_seeds() {
     world.run_until(seconds(10), World::agreed);
 }
 
+/// Rule: a seed that was found is looked at seldom, but for ever: who takes its address is found too.
+#[test]
+fn a_stranger_at_the_address_of_a_dead_seed_is_found() {
+    let mut world = World::settled(12, 3);
+    world.seeds.clear();
+    world.boot(Identity { membership_address: address(0), ..identity(9) }, 1);
+    world.run_until(seconds(10), |world| world.state(1, 9) == Some(MemberState::Alive));
+}
+
 /// Rule: a member that cannot be pinged by one node but by others is not suspect: the others ping it
 /// for the one.
 #[test]

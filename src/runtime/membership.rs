@@ -1,7 +1,6 @@
 //! The thread of [`Control`]: its own runtime, socket and endpoint, so that load cannot starve the detector.
 
 use super::access::Gate;
-use super::alarm::Alarm;
 use super::control_handle::{ControlInbox, ToControl};
 use super::detector::{DetectorEndpoint, Heard};
 use super::kept_layouts::{Shortage, keep_layouts_patiently};
@@ -108,14 +107,14 @@ impl MembershipTask {
     /// Runs as long as the node stays.
     pub(super) async fn run(mut self) {
         let started = Instant::now();
-        let (mut alarm, mut effects, mut shortage) = (Alarm::new(), Vec::new(), self.shortage.subscribe());
+        let (mut effects, mut shortage) = (Vec::new(), self.shortage.subscribe());
         let links = self.links.borrow_and_update().clone();
         self.handle(started, ControlInput::Links(links), &mut effects);
         // Of a node that is alone there is never any other news.
         self.publish();
         loop {
             // Never is far away.
-            let Time(due) = self.control.deadline();
+            let due = started + Duration::from_micros(self.control.deadline().0);
             let next = tokio::select! {
                 _ = self.stay.wait_for(|stay| *stay >= Stay::Leaving) => break,
                 heard = self.endpoint.heard() => match heard {
@@ -134,11 +133,9 @@ impl MembershipTask {
                 next = saved(&mut self.saving, ControlInput::Persisted) => next,
                 next = saved(&mut self.saving_policies, ControlInput::Policies(PolicyInput::Persisted)) => next,
                 Ok(()) = shortage.changed() => Next::Publish,
-                () = alarm.rings(started + Duration::from_micros(due)) => {
-                    // It may have rung early.
-                    if let Some(late) = Instant::now().checked_duration_since(started + Duration::from_micros(due)) {
-                        self.metrics.lagged("membership", late);
-                    }
+                // A new timer each time: nearly every deadline is of a ping that is answered, and must not wake the thread.
+                () = tokio::time::sleep_until(due.into()) => {
+                    self.metrics.lagged("membership", due.elapsed());
                     Next::Input(ControlInput::Detector(DetectorInput::Tick))
                 }
             };
