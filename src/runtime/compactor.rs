@@ -17,6 +17,9 @@ use tokio::sync::watch;
 /// Between two looks whether a segment is worth it: a look reads a few blocks of at most 32 key files.
 const REST: Duration = Duration::from_secs(10);
 
+/// Of so many looks one is taken while nothing is written and nothing found: what is worth it is told by samples, so not none.
+const IDLE_LOOKS: u32 = 6;
+
 /// Copied in one step, then the pace is kept: a few milliseconds of work.
 const STEP_BYTES: usize = 256 << 10;
 
@@ -30,8 +33,18 @@ pub(super) struct Surroundings {
     pub(super) space: watch::Receiver<Space>,
 }
 
+/// Which looks are worth their reading.
+#[derive(Debug, Default)]
+struct Looks {
+    /// What the log had written at the last one.
+    written_bytes: u64,
+    /// Those in a row, taken or not, before which it had written as much, and that found nothing.
+    in_vain: u32,
+}
+
 /// The thread.
 struct Compactor {
+    looks: Looks,
     upkeep: Upkeep,
     pace: CompactionPace,
     surroundings: Surroundings,
@@ -47,7 +60,7 @@ pub(super) fn start(
 ) -> std::io::Result<()> {
     if bytes_per_second > 0 {
         let pace = CompactionPace::new(bytes_per_second, Instant::now());
-        let compactor = Compactor { upkeep, pace, surroundings, metrics };
+        let compactor = Compactor { looks: Looks::default(), upkeep, pace, surroundings, metrics };
         std::thread::Builder::new().name("compactor".into()).spawn(move || compactor.run())?;
     }
     Ok(())
@@ -55,15 +68,17 @@ pub(super) fn start(
 
 impl Compactor {
     fn run(mut self) {
-        while self.upkeep.wait(REST).is_ok() {
-            loop {
-                match self.compact() {
-                    Ok(true) => {}
-                    Ok(false) => break,
-                    Err(Ended) => return,
-                }
-            }
+        while self.upkeep.wait(REST).and_then(|()| self.look()).is_ok() {}
+    }
+
+    /// Compacts for as long as something is worth it.
+    fn look(&mut self) -> Result<(), Ended> {
+        // A log that has no room stands still too.
+        let is_pressing = *self.surroundings.space.borrow() == Space::Reserve;
+        if self.looks.is_due(self.upkeep.with_log(|log| log.written_bytes())?) || is_pressing {
+            while self.compact()? {}
         }
+        Ok(())
     }
 
     /// One compaction; false if nothing was worth it or it was given up.
@@ -79,6 +94,7 @@ impl Compactor {
                 Err(error) => return self.abandon(compaction, error),
             }
         }
+        self.looks.found();
         let (installed, mut compaction) = self.upkeep.with_log(move |log| (log.install(&compaction), compaction))?;
         if let Err(error) = installed {
             return self.abandon(compaction, given_up(error));
@@ -113,7 +129,8 @@ impl Compactor {
         Ok(())
     }
 
-    fn abandon(&self, compaction: Compaction<RealDisk>, why: CompactionError) -> Result<bool, Ended> {
+    fn abandon(&mut self, compaction: Compaction<RealDisk>, why: CompactionError) -> Result<bool, Ended> {
+        self.looks.found();
         tracing::warn!(%why, "compaction given up");
         let output = compaction.hold_output();
         // A poisoned log ends the process by itself.
@@ -135,9 +152,41 @@ impl Compactor {
     }
 }
 
+impl Looks {
+    /// The time for one has come. The first two behind a write are taken: its segment may have been sealed between them.
+    fn is_due(&mut self, written_bytes: u64) -> bool {
+        let is_idle = std::mem::replace(&mut self.written_bytes, written_bytes) == written_bytes;
+        self.in_vain = if is_idle { self.in_vain.wrapping_add(1) } else { 0 };
+        self.in_vain == 0 || self.in_vain % IDLE_LOOKS == 1
+    }
+
+    /// This one was not in vain, whatever has come of it.
+    fn found(&mut self) {
+        self.in_vain = 0;
+    }
+}
+
 fn given_up(error: AppendError) -> CompactionError {
     match error {
         AppendError::Full => CompactionError::Full,
         AppendError::Poisoned(error) => CompactionError::Failed(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn taken(looks: &mut Looks, written_bytes: u64, times: u32) -> Vec<u32> {
+        (0..times).filter(|_| looks.is_due(written_bytes)).collect()
+    }
+
+    #[test]
+    fn a_log_that_stands_still_is_looked_at_seldom_until_it_moves_or_something_is_found() {
+        let mut looks = Looks::default();
+        assert_eq!(taken(&mut looks, 100, 15), [0, 1, 7, 13]);
+        assert_eq!(taken(&mut looks, 101, 4), [0, 1]);
+        looks.found();
+        assert_eq!(taken(&mut looks, 101, 4), [0]);
     }
 }
