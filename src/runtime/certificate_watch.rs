@@ -1,5 +1,6 @@
 //! New certificates between nodes, taken while the node runs.
 
+use super::beat::next_beat;
 use super::serve_error::ServeError;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -28,7 +29,7 @@ impl CertificateWatch {
     pub(super) async fn keep_fresh(mut self, renew: impl Fn() -> Result<(), ServeError>) {
         let mut told = None;
         loop {
-            tokio::time::sleep(RELOAD_INTERVAL).await;
+            next_beat(RELOAD_INTERVAL).await;
             // Three small files: a disk that takes long over them has stopped the node already.
             let found = digest(&self.files);
             if found == self.known {

@@ -9,6 +9,7 @@ use super::disk::RealDisk;
 use super::flusher::{Append, FlushRequest, Flushed};
 use super::http::CoreRequest;
 use super::listings::{ListAnswer, Listings};
+use super::lookout::{Lookout, is_routine};
 use super::membership::{Members, Stay};
 use super::metrics::Metrics;
 use super::serve_error::ServeError;
@@ -32,9 +33,6 @@ const MAX_TURN_INPUTS: usize = 256;
 
 /// A turn with so many inputs is of several requests: those of a lone one come one or two at a time.
 const BUSY_FROM_INPUTS: usize = 3;
-
-/// How old the status that HTTP shows may be.
-const STATUS_INTERVAL: Duration = Duration::from_millis(200);
 
 /// How long the last appends may take at the end before the process leaves without a clean mark.
 const CLOSE_PATIENCE: Duration = Duration::from_secs(5);
@@ -94,11 +92,15 @@ pub(super) struct Lead {
 }
 
 impl Lead {
-    /// Tells how much room there is, if that has changed. The renewal to be tried again, if any.
-    fn look_around(&mut self) -> Option<Actor> {
+    /// Tells how much room there is, if that has changed.
+    fn watch_space(&mut self) {
         if let Some(space) = self.space_watch.look() {
             self.space.send_replace(space);
         }
+    }
+
+    /// The renewal to be tried again, if any.
+    fn take_renewal(&mut self) -> Option<Actor> {
         self.renewal.filter(|_| std::mem::take(&mut self.renewal_due))
     }
 }
@@ -143,8 +145,7 @@ impl Driver {
     /// Until `shutdown` (`Cleanly`; the log is still open), or until the node cannot go on.
     async fn drive(&mut self, shutdown: impl Future<Output = ()>) -> Ended {
         tokio::pin!(shutdown);
-        let mut status_due = tokio::time::interval(STATUS_INTERVAL);
-        status_due.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut lookout = Lookout::new();
         let mut alarm = Alarm::new();
         let mut inputs = Vec::new();
         self.take_members(&mut inputs);
@@ -173,11 +174,14 @@ impl Driver {
                     Err(_) => return Ended::Failed("the membership thread ended".into()),
                 },
                 Some(asked) = self.asked.recv() => {
+                    // It takes turns of its own.
+                    lookout.stir();
                     if let Err(why) = self.answer_upkeep(asked) {
                         break Ended::Poisoned(why);
                     }
                 }
-                due = status_due.tick() => self.look_around(due.elapsed(), &mut inputs),
+                lag = lookout.due() => self.look_around(lag, &mut inputs),
+                () = self.board.changed(), if lookout.rests() && self.lead.is_some() => lookout.stir(),
                 () = alarm.rings(deadline) => inputs.push(Input::Tick),
                 // The last turn has made room; whatever else is ready goes first.
                 () = tokio::task::yield_now(), if self.backlog.is_ready() => {}
@@ -192,24 +196,43 @@ impl Driver {
             if let Err(why) = self.take_waiting(&mut inputs) {
                 return Ended::Poisoned(why);
             }
+            self.keep_watch(&mut lookout, &mut inputs);
             is_busy = inputs.len() >= BUSY_FROM_INPUTS;
             self.turn(&mut inputs);
         }
     }
 
-    /// What is done every [`STATUS_INTERVAL`], this time so much too late.
+    /// What is done when the [`Lookout`] says so, this time so much too late.
     fn look_around(&mut self, lag: Duration, inputs: &mut Vec<Input>) {
         self.metrics.lagged("shard", lag);
         self.backlog.forget_gone();
         self.reads.lend(self.node.hint_memory_bytes());
         self.metrics.observe_commands(self.shard, self.backlog.counts());
         self.publish_status();
-        if let Some(actor) = self.lead.as_mut().and_then(Lead::look_around) {
+        if let Some(actor) = self.lead.as_mut().and_then(Lead::take_renewal) {
             self.ask_renewal(actor);
         }
-        if self.space.has_changed().unwrap_or(false) {
-            inputs.push(Input::Space(*self.space.borrow_and_update()));
+        inputs.extend(self.glance());
+    }
+
+    /// Before each turn. While looks are seldom, what cannot wait for them goes with whatever wakes the driver.
+    fn keep_watch(&mut self, lookout: &mut Lookout, inputs: &mut Vec<Input>) {
+        if lookout.rests() {
+            // First, so that the put which ends a rest finds the disk as the first shard has last seen it.
+            inputs.splice(..0, self.glance());
         }
+        if !inputs.iter().all(is_routine) || self.lead.as_ref().is_some_and(|lead| lead.renewal_due) {
+            lookout.stir();
+        }
+    }
+
+    /// Looks at what changes without an input. Returns what the node is to be told of it.
+    fn glance(&mut self) -> Option<Input> {
+        if let Some(lead) = &mut self.lead {
+            self.metrics.observe_peers(&self.transport.counters());
+            lead.watch_space();
+        }
+        self.space.has_changed().unwrap_or(false).then(|| Input::Space(*self.space.borrow_and_update()))
     }
 
     /// When the node wants to be called, or somebody has waited too long; never is far away.
@@ -341,7 +364,7 @@ impl Driver {
         let mut inputs: VecDeque<Input> = std::mem::take(taken).into();
         let mut effects = std::mem::take(&mut self.effects);
         while let Some(input) = inputs.pop_front() {
-            self.holdings_stale |= changes_holdings(&input);
+            self.holdings_stale |= input.changes_holdings();
             self.node.handle(now, input, &mut effects);
             for effect in effects.drain(..) {
                 self.carry_out(effect, now.time, &mut inputs);
@@ -420,7 +443,6 @@ impl Driver {
         if let Some(lead) = &mut self.lead
             && let Some((node, holdings)) = self.board.whole()
         {
-            self.metrics.observe_peers(&self.transport.counters());
             lead.status.send_replace(Arc::new(lead.status_source.status(view, &node, holdings)));
         }
     }
@@ -451,16 +473,6 @@ async fn page_made(lead: &mut Option<Lead>) -> ListAnswer {
     match lead {
         Some(lead) => lead.listings.answered().await,
         None => std::future::pending().await,
-    }
-}
-
-/// Can it change what the node durably holds? What clients and peers ask for does not, before it is appended.
-fn changes_holdings(input: &Input) -> bool {
-    match input {
-        Input::Store { answer, .. } => matches!(answer, StoreAnswer::Appended { .. }),
-        Input::View(_) | Input::Damaged(_) | Input::Renewed { .. } | Input::Lost(_) => true,
-        Input::Command { .. } | Input::List { .. } | Input::Message { .. } | Input::Listed { .. } => false,
-        Input::Relocated(_) | Input::Space(_) | Input::Tick => false,
     }
 }
 

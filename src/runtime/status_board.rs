@@ -3,10 +3,14 @@
 use super::status::Holding;
 use crate::node::NodeStatus;
 use std::sync::{Arc, Mutex, PoisonError};
+use tokio::sync::Notify;
 
 /// Where the shards' drivers leave what they show; the first shows the whole. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(super) struct StatusBoard(Arc<Mutex<Board>>);
+pub(super) struct StatusBoard {
+    board: Arc<Mutex<Board>>,
+    news: Arc<Notify>,
+}
 
 #[derive(Debug)]
 struct Board {
@@ -26,13 +30,17 @@ struct Part {
 impl StatusBoard {
     pub(super) fn new(shards: usize) -> StatusBoard {
         let parts = (0..shards).map(|_| None).collect();
-        StatusBoard(Arc::new(Mutex::new(Board { parts, holdings: Arc::default(), holdings_stale: true })))
+        let board = Board { parts, holdings: Arc::default(), holdings_stale: true };
+        StatusBoard { board: Arc::new(Mutex::new(board)), news: Arc::default() }
     }
 
     /// A shard shows itself; `holdings` if they may have changed.
     pub(super) fn put(&self, shard: usize, node: NodeStatus, holdings: Option<Vec<Holding>>) {
-        let mut board = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut board = self.board.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(slot) = board.parts.get_mut(shard) else { return };
+        if slot.as_ref().is_none_or(|part| part.node != node) || holdings.is_some() || !node.filling.is_empty() {
+            self.news.notify_one();
+        }
         let part = slot.get_or_insert_default();
         part.node = node;
         if let Some(holdings) = holdings {
@@ -41,9 +49,14 @@ impl StatusBoard {
         }
     }
 
+    /// Waits until a shard has shown something new, or that it fills: then time alone is news. For one waiter. Cancel-safe.
+    pub(super) async fn changed(&self) {
+        self.news.notified().await;
+    }
+
     /// The node as a whole; none before every shard has shown itself.
     pub(super) fn whole(&self) -> Option<(NodeStatus, Arc<Vec<Holding>>)> {
-        let mut board = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut board = self.board.lock().unwrap_or_else(PoisonError::into_inner);
         let mut node = NodeStatus::default();
         for part in &board.parts {
             let part = &part.as_ref()?.node;
@@ -75,6 +88,7 @@ mod tests {
     use super::*;
     use crate::base::NodeId;
     use crate::ring::PartitionId;
+    use futures_util::FutureExt;
 
     fn held(partition: u32) -> Holding {
         Holding { partition, ..Holding::default() }
@@ -100,5 +114,19 @@ mod tests {
         board.put(1, part(5, 1), None);
         let (node, unchanged) = board.whole().unwrap();
         assert_eq!((node.keys, Arc::ptr_eq(&holdings, &unchanged)), (9, true));
+    }
+
+    #[test]
+    fn whoever_shows_the_whole_is_woken_by_news_alone() {
+        let board = StatusBoard::new(2);
+        let is_news = |node: &NodeStatus, holdings| {
+            board.put(1, node.clone(), holdings);
+            board.changed().now_or_never().is_some()
+        };
+        let (empty, one) = (NodeStatus::default(), NodeStatus { keys: 1, ..NodeStatus::default() });
+        assert_eq!([&empty, &empty, &one, &one].map(|node| is_news(node, None)), [true, false, true, false]);
+        assert!(is_news(&one, Some(vec![held(1)])));
+        let filling = NodeStatus { filling: vec![PartitionId(1)], ..one };
+        assert!(is_news(&filling, None) && is_news(&filling, None));
     }
 }

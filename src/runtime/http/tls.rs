@@ -1,5 +1,6 @@
 //! HTTPS: the certificate that clients see, who may show one of its own, and new ones without a restart.
 
+use crate::runtime::beat::next_beat;
 use crate::runtime::certificates::{CertificateError, expires_at, provider};
 use arc_swap::ArcSwap;
 use rustls::pki_types::pem::PemObject;
@@ -66,7 +67,7 @@ impl HttpTls {
     /// Looks at the files again and again, for ever.
     pub(super) async fn keep_fresh(self: Arc<Self>) {
         loop {
-            tokio::time::sleep(RELOAD_INTERVAL).await;
+            next_beat(RELOAD_INTERVAL).await;
             let tls = Arc::clone(&self);
             // Files may be on a disk that takes its time.
             let reloaded = tokio::task::spawn_blocking(move || tls.reload()).await;

@@ -1,13 +1,20 @@
 //! How often a peer is asked to acknowledge packets: seldom, but soon (decision 0079).
 
+use super::endpoint::Purpose;
 use super::limits::{MAX_ACK_DELAY, MAX_UNACKNOWLEDGED_PACKETS};
 use quinn::{AckFrequencyConfig, VarInt};
 
-/// What a data connection asks for (draft-ietf-quic-ack-frequency). The two limits belong together: a congestion window of fewer
-/// packets than the one waits for the other.
-pub(super) fn ack_frequency() -> AckFrequencyConfig {
+/// What a connection asks for (draft-ietf-quic-ack-frequency).
+pub(super) fn ack_frequency(purpose: Purpose) -> AckFrequencyConfig {
     let mut frequency = AckFrequencyConfig::default();
-    frequency.ack_eliciting_threshold(VarInt::from_u32(MAX_UNACKNOWLEDGED_PACKETS)).max_ack_delay(Some(MAX_ACK_DELAY));
+    match purpose {
+        // The two limits belong together: a congestion window of fewer packets than the one waits for the other.
+        Purpose::Data => frequency
+            .ack_eliciting_threshold(VarInt::from_u32(MAX_UNACKNOWLEDGED_PACKETS))
+            .max_ack_delay(Some(MAX_ACK_DELAY)),
+        // No packet follows a probe's answer: to wait for one only costs a wake-up (decision 0080).
+        Purpose::Detection => frequency.ack_eliciting_threshold(VarInt::from_u32(0)),
+    };
     frequency
 }
 

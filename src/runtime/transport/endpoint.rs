@@ -5,12 +5,12 @@ use super::limits::{
     CONNECTION_WINDOW_BYTES, DETECTOR_IDLE_TIMEOUT, HANDSHAKE_TIMEOUT, IDLE_TIMEOUT, INITIAL_ROUND_TRIP, KEEP_ALIVE,
     MAX_ADDRESSES_PER_DIAL, MAX_UDP_PAYLOAD_BYTES, SOCKET_BUFFER_BYTES, STREAM_WINDOW_BYTES,
 };
+use super::quic_runtime::QuicRuntime;
 use super::trickle::TrickleConfig;
 use crate::runtime::certificates::{CertificateError, TlsFiles};
 use quinn::crypto::{CryptoError, HmacKey};
 use quinn::{
-    ClientConfig, Connection, Endpoint, EndpointConfig, MtuDiscoveryConfig, ServerConfig, TokioRuntime,
-    TransportConfig, VarInt,
+    ClientConfig, Connection, Endpoint, EndpointConfig, MtuDiscoveryConfig, ServerConfig, TransportConfig, VarInt,
 };
 use quinn_proto::HashedConnectionIdGenerator;
 use socket2::{Domain, Protocol, Socket, Type};
@@ -135,7 +135,7 @@ pub(crate) fn open(
     let bind = |error| TransportError::Bind { address, error };
     let socket = socket(address).map_err(bind)?;
     let endpoint =
-        Endpoint::new(endpoint_config(keys, purpose), Some(server), socket, Arc::new(TokioRuntime)).map_err(bind)?;
+        Endpoint::new(endpoint_config(keys, purpose), Some(server), socket, Arc::new(QuicRuntime)).map_err(bind)?;
     Ok(Opened { endpoint, client })
 }
 
@@ -219,8 +219,8 @@ fn quic_settings(purpose: Purpose) -> TransportConfig {
         let mut discovery = MtuDiscoveryConfig::default();
         discovery.upper_bound(MAX_UDP_PAYLOAD_BYTES);
         settings.mtu_discovery_config(Some(discovery)).congestion_controller_factory(Arc::new(TrickleConfig));
-        settings.ack_frequency_config(Some(ack_frequency()));
     }
+    settings.ack_frequency_config(Some(ack_frequency(purpose)));
     settings
 }
 

@@ -20,6 +20,7 @@ pub mod limits;
 mod peer;
 mod peers;
 mod queue;
+mod quic_runtime;
 mod reader;
 mod received;
 mod refusal;

@@ -10,6 +10,7 @@ use super::limits::{
 };
 use super::queue::{Pushed, Queue};
 use crate::base::NodeId;
+use crate::runtime::beat::next_beat;
 use bytes::{Bytes, BytesMut};
 use quinn::{ClientConfig, Connection, ConnectionError, Endpoint, SendStream, WriteError};
 use std::collections::BTreeMap;
@@ -253,7 +254,7 @@ async fn stood_still() {
     loop {
         let awake = Instant::now();
         let is_late = || awake.elapsed() >= IDLE_TIMEOUT;
-        let mut tick = pin!(tokio::time::sleep(KEEP_ALIVE));
+        let mut tick = pin!(next_beat(KEEP_ALIVE));
         // A frame may wake the task before the timer does.
         poll_fn(|context| if is_late() { Poll::Ready(()) } else { tick.as_mut().poll(context) }).await;
         if is_late() {
