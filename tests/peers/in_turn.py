@@ -4,6 +4,7 @@
     tests/peers/in_turn.py --dynomite PROGRAM DUNLIN...
 
 A shared machine changes its speed within seconds, so each figure is divided by the first cluster's of the same turn.
+With --idle nothing is asked of them: what they take then is measured side by side.
 The first DUNLIN is the generator for all builds. Dynomite needs redis-server and redis-benchmark.
 """
 
@@ -24,6 +25,8 @@ from statistics import median, quantiles
 NODES = 3
 KEYS = 100_000
 PATIENCE_S = 30
+# By then a node has slowed down what it slows down at rest.
+SETTLE_S = 40
 QUIET = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
 
 
@@ -36,6 +39,9 @@ class Dunlin:
         ready = next((line for line in cluster.stdout if line.startswith("ready")), None)
         assert ready, f"`{program} dev` does not start"
         self.urls = ",".join(ready.split()[1:])
+        children = Path(f"/proc/{cluster.pid}").glob("task/*/children")
+        self.pids = [int(pid) for path in children for pid in path.read_text().split()]
+        assert len(self.pids) == NODES, self.pids
         self.bench("--workload", "get", "--duration", "10")
 
     def turn(self, workload, connections):
@@ -72,6 +78,7 @@ class Dynomite:
                 "  read_consistency: DC_QUORUM\n  write_consistency: DC_QUORUM\n"
             )
             self.servers.append(start(stack, [program, "--conf-file", settings], **QUIET))
+        self.pids = [server.pid for server in self.servers]
         wait_until(lambda: all(self.replicates(node, stores) for node in range(NODES)))
         # Keys are drawn at random: after so many one in 150 is still missing.
         self.load("put", 100, 5 * KEYS // 100)
@@ -100,9 +107,8 @@ class Dynomite:
 
     def cpu_us(self):
         """With the children that Redis rewrites its log by."""
-        processes = [Path(f"/proc/{server.pid}") for server in self.servers]
-        own_ns = sum(int(path.read_text().split()[0]) for process in processes for path in process.glob("task/*/schedstat"))
-        children_ticks = sum(int(ticks) for process in processes for ticks in (process / "stat").read_text().split()[15:17])
+        own_ns, _ = scheduled(self.pids)
+        children_ticks = sum(int(ticks) for pid in self.pids for ticks in Path(f"/proc/{pid}/stat").read_text().split()[15:17])
         return own_ns / 1000 + children_ticks * 1e6 / os.sysconf("SC_CLK_TCK")
 
 
@@ -112,12 +118,15 @@ def main():
     parser.add_argument("--dynomite")
     parser.add_argument("--connections", type=int, nargs="+", default=[64])
     parser.add_argument("--turns", type=int, default=30)
+    parser.add_argument("--idle", type=int, metavar="SECONDS")
     asked = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
     with ExitStack() as stack:
         scratch = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         clusters = [Dynomite(stack, scratch, asked.dynomite)] if asked.dynomite else []
         clusters += [Dunlin(stack, scratch, program, asked.dunlin[0]) for program in asked.dunlin]
+        if asked.idle:
+            return compare_idle(clusters, asked.idle)
         for workload in ("get", "put"):
             for connections in asked.connections:
                 compare(clusters, workload, connections, asked.turns)
@@ -133,6 +142,22 @@ def compare(clusters, workload, connections, turns):
     for cluster in clusters:
         rates, cpu = zip(*results[cluster])
         print(f"  {median(rates):6.0f}/s {ratio(rates, first_rates)}  {median(cpu):5.1f} us {ratio(cpu, first_cpu)}  {cluster.name}", flush=True)
+
+
+def compare_idle(clusters, seconds):
+    time.sleep(SETTLE_S)
+    before = [scheduled(cluster.pids) for cluster in clusters]
+    time.sleep(seconds)
+    print(f"idle for {seconds} s: share of a core; wake-ups a second and node")
+    for cluster, (cpu_ns_before, runs_before) in zip(clusters, before):
+        cpu_ns, runs = scheduled(cluster.pids)
+        print(f"  {(cpu_ns - cpu_ns_before) / seconds / 1e7:.2f} %  {(runs - runs_before) / seconds / NODES:5.1f}  {cluster.name}")
+
+
+def scheduled(pids):
+    """For how many nanoseconds, and how many times, the living threads of these processes have had a core."""
+    threads = [path.read_text().split() for pid in pids for path in Path(f"/proc/{pid}").glob("task/*/schedstat")]
+    return sum(int(thread[0]) for thread in threads), sum(int(thread[2]) for thread in threads)
 
 
 def ratio(figures, firsts):
