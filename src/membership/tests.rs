@@ -412,8 +412,13 @@ fn halves_that_forgot_each_other_meet_through_seeds() {
 
 /// Rule: a seed that was found is looked at seldom, but for ever: who takes its address is found too.
 #[test]
-fn a_stranger_at_the_address_of_a_dead_seed_is_found() {
+fn a_stranger_at_the_address_that_a_seed_has_left_is_found() {
     let mut world = World::settled(12, 3);
+    // Were the member dead, its retries would reach the stranger.
+    world.hosts.remove(&address(0));
+    world.seeds = vec![address(1)];
+    world.boot(Identity { membership_address: address(77), ..identity(0) }, 1000);
+    world.run(seconds(20));
     world.seeds.clear();
     world.boot(Identity { membership_address: address(0), ..identity(9) }, 1);
     world.run_until(seconds(10), |world| world.state(1, 9) == Some(MemberState::Alive));
