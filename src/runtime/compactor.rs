@@ -73,9 +73,8 @@ impl Compactor {
 
     /// Compacts for as long as something is worth it.
     fn look(&mut self) -> Result<(), Ended> {
-        // A log that has no room stands still too.
-        let is_pressing = *self.surroundings.space.borrow() == Space::Reserve;
-        if self.looks.is_due(self.upkeep.with_log(|log| log.written_bytes())?) || is_pressing {
+        let space = *self.surroundings.space.borrow();
+        if self.looks.is_due(self.upkeep.with_log(|log| log.written_bytes())?, space) {
             while self.compact()? {}
         }
         Ok(())
@@ -154,10 +153,11 @@ impl Compactor {
 
 impl Looks {
     /// The time for one has come. The first two behind a write are taken: its segment may have been sealed between them.
-    fn is_due(&mut self, written_bytes: u64) -> bool {
+    fn is_due(&mut self, written_bytes: u64, space: Space) -> bool {
         let is_idle = std::mem::replace(&mut self.written_bytes, written_bytes) == written_bytes;
         self.in_vain = if is_idle { self.in_vain.wrapping_add(1) } else { 0 };
-        self.in_vain == 0 || self.in_vain % IDLE_LOOKS == 1
+        // A log that has no room stands still too.
+        self.in_vain == 0 || self.in_vain % IDLE_LOOKS == 1 || space == Space::Reserve
     }
 
     /// This one was not in vain, whatever has come of it.
@@ -178,7 +178,7 @@ mod tests {
     use super::*;
 
     fn taken(looks: &mut Looks, written_bytes: u64, times: u32) -> Vec<u32> {
-        (0..times).filter(|_| looks.is_due(written_bytes)).collect()
+        (0..times).filter(|_| looks.is_due(written_bytes, Space::Plenty)).collect()
     }
 
     #[test]
@@ -188,5 +188,11 @@ mod tests {
         assert_eq!(taken(&mut looks, 101, 4), [0, 1]);
         looks.found();
         assert_eq!(taken(&mut looks, 101, 4), [0]);
+    }
+
+    #[test]
+    fn a_log_that_stands_still_for_want_of_room_is_looked_at_each_time() {
+        let mut looks = Looks::default();
+        assert!((0..2 * IDLE_LOOKS).all(|_| looks.is_due(100, Space::Reserve)));
     }
 }
