@@ -1,8 +1,8 @@
 //! A timer for a deadline that moves all the time.
 
 use std::pin::Pin;
-use std::time::{Duration, Instant};
-use tokio::time::Sleep;
+use std::time::Duration;
+use tokio::time::{Instant, Sleep};
 
 /// How far ahead a deadline is set that never comes.
 const FAR: Duration = Duration::from_secs(3600);
@@ -19,7 +19,7 @@ impl Alarm {
 
     /// Waits until `due`, or until an earlier deadline that it was given before. Cancel-safe.
     pub(super) async fn rings(&mut self, due: Instant) {
-        let due = tokio::time::Instant::from_std(due.min(Instant::now() + FAR));
+        let due = due.min(Instant::now() + FAR);
         if due < self.0.deadline() || self.0.is_elapsed() {
             self.0.as_mut().reset(due);
         }

@@ -24,8 +24,9 @@ use crate::node::{ControlInput, Effect, Input, Node, PolicyInput, Space, StoreAn
 use crate::replication::{Failure, Message, Outcome};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::Instant;
 
 /// Inputs taken from one source before the others are looked at again: batches keep wake-ups cheap,
 /// and a bound keeps every source alive.
@@ -59,6 +60,8 @@ pub(super) struct Driver {
     /// Something may have changed what partitions hold. Looking at all of them each time was a quarter of what an idle
     /// node did.
     pub(super) holdings_stale: bool,
+    /// It has shown that it fills: then time alone changes its status.
+    pub(super) fills: bool,
     pub(super) asked: mpsc::Receiver<Asked>,
     pub(super) space: watch::Receiver<Space>,
     pub(super) metrics: Arc<Metrics>,
@@ -221,7 +224,7 @@ impl Driver {
             // First, so that the put which ends a rest finds the disk as the first shard has last seen it.
             inputs.splice(..0, self.glance());
         }
-        if !inputs.iter().all(is_routine) || self.lead.as_ref().is_some_and(|lead| lead.renewal_due) {
+        if !inputs.iter().all(is_routine) || self.fills || self.lead.as_ref().is_some_and(|lead| lead.renewal_due) {
             lookout.stir();
         }
     }
@@ -439,7 +442,9 @@ impl Driver {
         let (view, stale) = (&self.view, std::mem::take(&mut self.holdings_stale));
         let held = |partition| Some(holding(partition, &self.node.partition_report(partition)?));
         let holdings = stale.then(|| view.layout().partitions_of(view.me).filter_map(held).collect());
-        self.board.put(self.shard, self.node.status(), holdings);
+        let status = self.node.status();
+        self.fills = !status.filling.is_empty();
+        self.board.put(self.shard, status, holdings);
         if let Some(lead) = &mut self.lead
             && let Some((node, holdings)) = self.board.whole()
         {
@@ -486,4 +491,182 @@ fn take_page((id, page): ListAnswer, inputs: &mut Vec<Input>) {
 
 fn take_answers(answers: Vec<(usize, u64, StoreAnswer)>, inputs: &mut Vec<Input>) {
     inputs.extend(answers.into_iter().map(|(shard, id, answer)| Input::Store { shard, id, answer }));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::{ClusterId, NodeId, Random};
+    use crate::node::{LayoutKeeper, LayoutState, LayoutTimings, Sharding};
+    use crate::ring::{Layout, LayoutNode, PartitionId, Partitioning};
+    use crate::runtime::certificates::{Authority, TlsFiles};
+    use crate::runtime::control_handle::control_channel;
+    use crate::runtime::drivers::{Drivers, Parts};
+    use crate::runtime::http::system_wall_clock;
+    use crate::runtime::settings::Sources;
+    use crate::runtime::transport::TransportConfig;
+    use crate::store::{Birth, CodecOptions, Durability, OpenOptions, Opened, open};
+    use tokio::time::sleep;
+
+    const ME: NodeId = NodeId(1);
+    const CLUSTER: ClusterId = ClusterId(1);
+
+    /// Long enough for a driver to come to rest, and too short for its next look then.
+    const A_WHILE: Duration = Duration::from_secs(2);
+
+    /// What is around one driver that runs. The test is its storage thread, and nobody answers for the other nodes.
+    struct Scene {
+        requests: std::sync::mpsc::Receiver<FlushRequest>,
+        flushed: mpsc::UnboundedSender<Flushed>,
+        asks: mpsc::Sender<Asked>,
+        metrics: Arc<Metrics>,
+    }
+
+    impl Scene {
+        /// Plays with this shard's driver, of two.
+        async fn play(shard: usize, birth: Birth, play: impl AsyncFnOnce(Scene)) {
+            let directory = tempfile::tempdir().unwrap();
+            let (members, stay) =
+                (watch::Sender::new(Arc::new(Members::none(view()))), watch::Sender::new(Stay::Member));
+            let Drivers { first, others, .. } = drivers(directory.path(), birth, members.subscribe(), stay.subscribe());
+            let mut all: Vec<Driver> = std::iter::once(first).chain(others).collect();
+            let driver = &mut all[shard];
+            let ((to_flusher, requests), (flushed, of_flusher)) =
+                (std::sync::mpsc::channel(), mpsc::unbounded_channel());
+            let (asks, asked) = mpsc::channel(1);
+            (driver.appends, driver.flushed, driver.asked) = (AppendQueue::new(to_flusher), of_flusher, asked);
+            let scene = Scene { requests, flushed, asks, metrics: Arc::clone(&driver.metrics) };
+            let _open = (scene.flushed.clone(), scene.asks.clone());
+            assert!(matches!(driver.drive(play(scene)).await, Ended::Cleanly));
+        }
+
+        async fn tell(&self, input: Input) {
+            assert!(self.asks.send(Asked::Tell(Box::new(input), std::sync::mpsc::channel().0)).await.is_ok());
+        }
+
+        /// How often the driver looks around within [`A_WHILE`].
+        async fn looks(&self) -> u64 {
+            let count = || {
+                let text = self.metrics.render(&ClusterStatus::default());
+                let mut lines = text.lines();
+                let count =
+                    lines.find_map(|line| line.strip_prefix("dunlin_scheduler_lag_seconds_count{thread=\"shard\"} "));
+                count.map_or(0, |count| count.parse().unwrap())
+            };
+            let before = count();
+            sleep(A_WHILE).await;
+            count() - before
+        }
+
+        /// How many renewals are asked for within [`A_WHILE`], if each is answered so at once.
+        async fn renewals(&self, answer: fn(Actor) -> Option<Actor>) -> usize {
+            let (end, mut count) = (Instant::now() + A_WHILE, 0);
+            while Instant::now() < end {
+                sleep(Duration::from_millis(1)).await;
+                for request in self.requests.try_iter() {
+                    if let FlushRequest::Renew(actor) = request {
+                        self.flushed.send(Flushed::Renewed(answer(actor))).unwrap();
+                        count += 1;
+                    }
+                }
+            }
+            count
+        }
+    }
+
+    fn view() -> Arc<View> {
+        let node = |id| LayoutNode {
+            id: NodeId(id),
+            name: format!("n{id}"),
+            zone: format!("z{id}"),
+            capacity: 1,
+            address: format!("n{id}:7400"),
+            membership_address: format!("n{id}:7401"),
+        };
+        let layout = Layout::first(CLUSTER, Partitioning::default(), 3, (1..=3).map(node).collect()).unwrap();
+        let keeper =
+            LayoutKeeper::new(ME, LayoutTimings::default(), LayoutState::new(layout.into()), Random::from_seed(1));
+        Arc::new(View::at_start(ME, &keeper))
+    }
+
+    fn transport(sharding: Sharding) -> (Transport, Vec<mpsc::Receiver<Received>>) {
+        let authority = Authority::generate(CLUSTER).unwrap();
+        let issued = authority.issue(ME).unwrap();
+        let config = TransportConfig {
+            node: ME,
+            cluster: CLUSTER,
+            address: ([127, 0, 0, 1], 0).into(),
+            tls: TlsFiles::from_pem(authority.certificate_pem(), &issued.certificate_pem, &issued.key_pem).unwrap(),
+            reset_key: [1; 64],
+            connection_key: 1,
+            epoch: 1,
+            max_frame_bytes: 1 << 20,
+        };
+        Transport::bind_sharded(config, sharding).unwrap()
+    }
+
+    fn drivers(
+        directory: &std::path::Path,
+        birth: Birth,
+        members: watch::Receiver<Arc<Members>>,
+        stay: watch::Receiver<Stay>,
+    ) -> Drivers {
+        let disk = Arc::new(RealDisk::open(directory).unwrap());
+        let (fresh_actor, durability, codec) = (Actor(7), Durability::Fsync, CodecOptions::default());
+        let options = OpenOptions { fresh_actor, segment_bytes: 1 << 20, durability, boot: 1, birth, codec };
+        let Opened { log, reader, recovered } = open(Arc::clone(&disk), options).unwrap();
+        let sharding = Sharding::new(Partitioning::default(), 2);
+        let (transport, received) = transport(sharding);
+        let view = Arc::clone(&members.borrow().view);
+        let parts = Parts {
+            settings: &Sources::default().read().unwrap(),
+            clock: system_wall_clock,
+            epoch: 1,
+            sharding,
+            view,
+            members,
+            stay,
+            control: control_channel().0,
+            transport: Arc::new(transport),
+            received,
+            disk,
+            log,
+            reader,
+            recovered,
+            metrics: Arc::default(),
+        };
+        Drivers::new(parts).unwrap()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_renewal_without_room_is_tried_again_with_each_look_and_no_oftener() {
+        Scene::play(0, Birth::Complete, async |scene| {
+            sleep(A_WHILE).await;
+            scene.tell(Input::Damaged([].into())).await;
+            let tries = scene.renewals(|_| None).await;
+            assert!((9..=11).contains(&tries), "{tries}");
+            assert_eq!(scene.renewals(Some).await, 1);
+        })
+        .await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn what_the_upkeep_tells_ends_a_rest() {
+        Scene::play(1, Birth::Complete, async |scene| {
+            sleep(A_WHILE).await;
+            assert_eq!(scene.looks().await, 0);
+            scene.tell(Input::Damaged([PartitionId(1)].into())).await;
+            assert_ne!(scene.looks().await, 0);
+        })
+        .await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_shard_that_fills_does_not_rest_although_nothing_comes() {
+        Scene::play(1, Birth::Filling, async |scene| {
+            sleep(A_WHILE).await;
+            assert!(scene.looks().await >= 9);
+        })
+        .await;
+    }
 }

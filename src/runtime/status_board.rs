@@ -38,7 +38,7 @@ impl StatusBoard {
     pub(super) fn put(&self, shard: usize, node: NodeStatus, holdings: Option<Vec<Holding>>) {
         let mut board = self.board.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(slot) = board.parts.get_mut(shard) else { return };
-        if slot.as_ref().is_none_or(|part| part.node != node) || holdings.is_some() || !node.filling.is_empty() {
+        if slot.as_ref().is_none_or(|part| part.node != node) || holdings.is_some() {
             self.news.notify_one();
         }
         let part = slot.get_or_insert_default();
@@ -49,7 +49,7 @@ impl StatusBoard {
         }
     }
 
-    /// Waits until a shard has shown something new, or that it fills: then time alone is news. For one waiter. Cancel-safe.
+    /// Waits until a shard has shown something new. For one waiter. Cancel-safe.
     pub(super) async fn changed(&self) {
         self.news.notified().await;
     }
@@ -126,7 +126,5 @@ mod tests {
         let (empty, one) = (NodeStatus::default(), NodeStatus { keys: 1, ..NodeStatus::default() });
         assert_eq!([&empty, &empty, &one, &one].map(|node| is_news(node, None)), [true, false, true, false]);
         assert!(is_news(&one, Some(vec![held(1)])));
-        let filling = NodeStatus { filling: vec![PartitionId(1)], ..one };
-        assert!(is_news(&filling, None) && is_news(&filling, None));
     }
 }
