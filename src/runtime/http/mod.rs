@@ -49,6 +49,7 @@ mod timestamp;
 mod tls;
 #[cfg(feature = "otlp")]
 mod traces;
+mod wake_queue;
 mod walk;
 mod write;
 

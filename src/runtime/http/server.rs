@@ -5,11 +5,13 @@ use super::patient::Patient;
 use super::peer::Peer;
 use super::state::{HttpAccess, HttpState, MAX_HEADERS};
 use super::tls::{HttpTls, name_in};
+use super::wake_queue::WakeQueue;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use std::convert::Infallible;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -241,17 +243,22 @@ struct Connections {
     state: Arc<HttpState>,
     open: JoinSet<()>,
     stop: watch::Sender<bool>,
+    wakes: Arc<WakeQueue>,
+    #[expect(dead_code, reason = "its end ends the task that empties the queue")]
+    waking: JoinSet<()>,
 }
 
 impl Connections {
     fn new(state: Arc<HttpState>) -> Connections {
-        Connections { state, open: JoinSet::new(), stop: watch::Sender::new(false) }
+        let (wakes, mut waking) = (WakeQueue::new(), JoinSet::new());
+        waking.spawn(Arc::clone(&wakes).run());
+        Connections { state, open: JoinSet::new(), stop: watch::Sender::new(false), wakes, waking }
     }
 
     fn begin(&mut self, stream: TcpStream, permit: OwnedSemaphorePermit) {
-        let (state, stopped) = (Arc::clone(&self.state), self.stop.subscribe());
+        let (state, stopped, wakes) = (Arc::clone(&self.state), self.stop.subscribe(), Arc::clone(&self.wakes));
         self.open.spawn(async move {
-            connection(stream, state, stopped).await;
+            wakes.carry(pin!(connection(stream, state, stopped))).await;
             drop(permit);
         });
     }
