@@ -4,6 +4,7 @@ mod holdings;
 mod peers;
 mod process;
 mod quorums;
+mod thread_family;
 mod transfers;
 
 use super::status::{ClusterStatus, MemberState};
@@ -13,18 +14,17 @@ use crate::replication::Outcome;
 use holdings::HoldingMetrics;
 use peers::PeerMetrics;
 use process::ProcessMetrics;
-use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::encoding::text::{encode, encode_registry};
+use prometheus_client::encoding::{EncodeLabelSet, LabelSetEncoder};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 use quorums::QuorumMetrics;
-use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
+use thread_family::{Count, Latencies, ThreadFamily};
 use transfers::TransferMetrics;
 
 /// Upper bounds in seconds: a lone read from the page cache takes 0.1 ms, a time-out is seconds.
@@ -39,11 +39,9 @@ pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; cha
 pub struct Metrics {
     registry: Registry,
     process: ProcessMetrics,
-    requests: Family<RequestLabels, Counter>,
-    latency: Family<OperationLabel, Histogram, fn() -> Histogram>,
-    notices: Family<NoticeLabel, Counter>,
-    /// The same, found without making their names.
-    noticed: Mutex<BTreeMap<Notice, Counter>>,
+    requests: ThreadFamily<RequestLabels, Count>,
+    latency: ThreadFamily<OperationLabel, Latencies>,
+    notices: ThreadFamily<NoticeLabel, Count>,
     connections: Gauge,
     certificates: Family<CertificateLabel, Gauge>,
     hints: Family<TargetLabel, Gauge>,
@@ -82,13 +80,13 @@ pub enum Lookup {
     Miss,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, EncodeLabelSet)]
 struct RequestLabels {
     operation: &'static str,
     status: u16,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, EncodeLabelSet)]
 struct OperationLabel {
     operation: &'static str,
 }
@@ -98,10 +96,8 @@ struct CertificateLabel {
     certificate: &'static str,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct NoticeLabel {
-    notice: String,
-}
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct NoticeLabel(Notice);
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct TargetLabel {
@@ -130,10 +126,9 @@ impl Metrics {
         let mut metrics = Metrics {
             registry: Registry::with_prefix("dunlin"),
             process: ProcessMetrics::new(),
-            requests: Family::default(),
-            latency: Family::new_with_constructor(|| Histogram::new(LATENCY_BUCKETS)),
-            notices: Family::default(),
-            noticed: Mutex::default(),
+            requests: ThreadFamily::default(),
+            latency: ThreadFamily::default(),
+            notices: ThreadFamily::default(),
             connections: Gauge::default(),
             certificates: Family::default(),
             hints: Family::default(),
@@ -294,15 +289,13 @@ impl Metrics {
 
     /// Counts an answered request.
     pub fn record(&self, operation: &'static str, status: u16, took: Duration) {
-        self.requests.get_or_create(&RequestLabels { operation, status }).inc();
-        self.latency.get_or_create(&OperationLabel { operation }).observe(took.as_secs_f64());
+        self.requests.count(RequestLabels { operation, status });
+        self.latency.observe(OperationLabel { operation }, took);
     }
 
     /// Counts a notice of the core under its name in snake case.
     pub fn count_notice(&self, notice: Notice) {
-        let mut noticed = self.noticed.lock().unwrap_or_else(PoisonError::into_inner);
-        let named = || self.notices.get_or_create(&NoticeLabel { notice: snake_case(&format!("{notice:?}")) }).clone();
-        noticed.entry(notice).or_insert_with(named).inc();
+        self.notices.count(NoticeLabel(notice));
     }
 
     /// A client connection was opened.
@@ -359,6 +352,12 @@ impl Metrics {
 impl Default for Metrics {
     fn default() -> Self {
         Self::new()
+    }
+}
+
+impl EncodeLabelSet for NoticeLabel {
+    fn encode(&self, encoder: &mut LabelSetEncoder) -> std::fmt::Result {
+        [("notice", snake_case(&format!("{:?}", self.0)))].encode(encoder)
     }
 }
 

@@ -1,12 +1,11 @@
 //! How requests for a quorum ended.
 
+use super::thread_family::{Count, ThreadFamily};
 use crate::replication::{Failure, Outcome};
 use prometheus_client::encoding::EncodeLabelSet;
-use prometheus_client::metrics::counter::Counter;
-use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
 
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, EncodeLabelSet)]
 struct QuorumLabels {
     operation: &'static str,
     outcome: &'static str,
@@ -14,7 +13,7 @@ struct QuorumLabels {
 
 /// By what was asked for.
 #[derive(Debug, Default)]
-pub(super) struct QuorumMetrics(Family<QuorumLabels, Counter>);
+pub(super) struct QuorumMetrics(ThreadFamily<QuorumLabels, Count>);
 
 impl QuorumMetrics {
     pub(super) fn register(&self, registry: &mut Registry) {
@@ -23,7 +22,7 @@ impl QuorumMetrics {
 
     pub(super) fn count(&self, operation: &'static str, outcome: &Outcome) {
         if let Some(outcome) = name_of(outcome) {
-            self.0.get_or_create(&QuorumLabels { operation, outcome }).inc();
+            self.0.count(QuorumLabels { operation, outcome });
         }
     }
 }

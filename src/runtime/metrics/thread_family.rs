@@ -1,0 +1,176 @@
+//! Metrics of every request. In a shared [`prometheus_client::metrics::family::Family`] each one would take two or three
+//! cache lines from the other cores (decision 0081).
+
+use super::LATENCY_BUCKETS;
+use prometheus_client::encoding::{EncodeLabelSet, EncodeMetric, MetricEncoder, NoLabelSet};
+use prometheus_client::metrics::MetricType;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use thread_local::ThreadLocal;
+
+/// A measure for each set of labels. Each thread counts by itself, and a scrape adds up; what a thread has counted outlives it.
+/// Cheap to clone.
+#[derive(Debug, Clone)]
+pub(super) struct ThreadFamily<L: Send, M: Send>(Arc<ThreadLocal<Share<L, M>>>);
+
+/// One thread's, on cache lines of its own. Only a scrape makes it wait.
+#[derive(Debug)]
+#[repr(align(128))]
+struct Share<L, M>(Mutex<BTreeMap<L, M>>);
+
+/// What can be counted in parts.
+pub(super) trait Measure: Default + Send {
+    const TYPE: MetricType;
+
+    fn add(&mut self, other: &Self);
+
+    fn encode(&self, encoder: MetricEncoder) -> fmt::Result;
+}
+
+/// A counter.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Count(u64);
+
+/// A histogram by [`LATENCY_BUCKETS`].
+#[derive(Debug, Clone, Default)]
+pub(super) struct Latencies {
+    sum: Duration,
+    /// Not cumulative; the last is of all that took longer.
+    counts: [u64; LATENCY_BUCKETS.len() + 1],
+}
+
+impl<L: Ord + Send, M: Measure> ThreadFamily<L, M> {
+    fn change(&self, labels: L, change: impl FnOnce(&mut M)) {
+        change(self.0.get_or(|| Share(Mutex::default())).lock().entry(labels).or_default());
+    }
+}
+
+impl<L: Ord + Send> ThreadFamily<L, Count> {
+    /// One more.
+    pub(super) fn count(&self, labels: L) {
+        self.change(labels, |count| count.0 += 1);
+    }
+}
+
+impl<L: Ord + Send> ThreadFamily<L, Latencies> {
+    /// One more has taken so long.
+    pub(super) fn observe(&self, labels: L, took: Duration) {
+        let seconds = took.as_secs_f64();
+        let bucket = LATENCY_BUCKETS.partition_point(|bound| *bound < seconds);
+        self.change(labels, |latencies| {
+            latencies.sum = latencies.sum.saturating_add(took);
+            latencies.counts.iter_mut().skip(bucket).take(1).for_each(|count| *count += 1);
+        });
+    }
+}
+
+impl<L: Send, M: Send> Default for ThreadFamily<L, M> {
+    fn default() -> Self {
+        Self(Arc::default())
+    }
+}
+
+impl<L: Ord + Clone + Send + EncodeLabelSet, M: Measure> EncodeMetric for ThreadFamily<L, M> {
+    fn encode(&self, mut encoder: MetricEncoder) -> fmt::Result {
+        let mut sums = BTreeMap::<L, M>::new();
+        for share in self.0.iter() {
+            share.lock().iter().for_each(|(labels, measure)| sums.entry(labels.clone()).or_default().add(measure));
+        }
+        sums.iter().try_for_each(|(labels, sum)| sum.encode(encoder.encode_family(labels)?))
+    }
+
+    fn metric_type(&self) -> MetricType {
+        M::TYPE
+    }
+
+    fn is_empty(&self) -> bool {
+        self.0.iter().all(|share| share.lock().is_empty())
+    }
+}
+
+impl<L, M> Share<L, M> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<L, M>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Measure for Count {
+    const TYPE: MetricType = MetricType::Counter;
+
+    fn add(&mut self, other: &Self) {
+        self.0 += other.0;
+    }
+
+    fn encode(&self, mut encoder: MetricEncoder) -> fmt::Result {
+        encoder.encode_counter::<NoLabelSet, _, u64>(&self.0, None)
+    }
+}
+
+impl Measure for Latencies {
+    const TYPE: MetricType = MetricType::Histogram;
+
+    fn add(&mut self, other: &Self) {
+        self.sum = self.sum.saturating_add(other.sum);
+        self.counts.iter_mut().zip(other.counts).for_each(|(count, more)| *count += more);
+    }
+
+    fn encode(&self, mut encoder: MetricEncoder) -> fmt::Result {
+        let buckets: Vec<_> = LATENCY_BUCKETS.into_iter().chain([f64::INFINITY]).zip(self.counts).collect();
+        encoder.encode_histogram::<NoLabelSet>(self.sum.as_secs_f64(), self.counts.iter().sum(), &buckets, None)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use prometheus_client::metrics::counter::Counter;
+    use prometheus_client::metrics::family::Family;
+    use prometheus_client::metrics::histogram::Histogram;
+    use prometheus_client::registry::{Metric, Registry};
+    use std::sync::Barrier;
+
+    type Labels = [(&'static str, &'static str); 1];
+
+    /// In no order: the library has none.
+    fn lines(counts: impl Metric, latencies: impl Metric) -> Vec<String> {
+        let (mut registry, mut text) = (Registry::default(), String::new());
+        registry.register("counts", "", counts);
+        registry.register("latencies", "", latencies);
+        prometheus_client::encoding::text::encode(&mut text, &registry).unwrap();
+        let mut lines: Vec<String> = text.lines().map(String::from).collect();
+        lines.sort();
+        lines
+    }
+
+    #[test]
+    fn what_threads_have_counted_reads_as_the_librarys_does() {
+        let (counts, latencies) =
+            (ThreadFamily::<Labels, Count>::default(), ThreadFamily::<Labels, Latencies>::default());
+        let shared_counts = Family::<Labels, Counter>::default();
+        let shared_latencies = Family::<Labels, Histogram>::new_with_constructor(|| Histogram::new(LATENCY_BUCKETS));
+        let are_alike = || {
+            assert_eq!(
+                lines(counts.clone(), latencies.clone()),
+                lines(shared_counts.clone(), shared_latencies.clone())
+            );
+        };
+        are_alike();
+        // Threads that do not live at the same time may have one share.
+        let all_live = Barrier::new(3);
+        let count = |name| {
+            // Below all bounds, between two, on one, beyond all; sums of these are exact.
+            for took in [0, 125, 250, 4_000].map(Duration::from_millis) {
+                counts.count([("of", name)]);
+                latencies.observe([("of", name)], took);
+                shared_counts.get_or_create(&[("of", name)]).inc();
+                shared_latencies.get_or_create(&[("of", name)]).observe(took.as_secs_f64());
+            }
+            all_live.wait();
+        };
+        std::thread::scope(|scope| ["a", "a", "b"].into_iter().for_each(|name| drop(scope.spawn(move || count(name)))));
+        assert_eq!(counts.0.iter().count(), 3);
+        are_alike();
+    }
+}
