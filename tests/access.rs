@@ -41,6 +41,7 @@ fn with_door(access: HttpAccess, limits: HttpLimits, test: impl AsyncFnOnce(Sock
         let (commands, _) = mpsc::channel(1);
         let (_status, watched) = watch::channel(Arc::new(ClusterStatus::default()));
         let state = Arc::new(HttpState {
+            name: "n1".into(),
             core: CoreHandle::new(commands, watched),
             secrets: TokenSecrets::new(TokenSecret::new([1; 32]), None),
             defaults: Options::default(),

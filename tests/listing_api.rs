@@ -110,6 +110,7 @@ fn with_api(prepare: impl FnOnce(&mut FakeCore), test: impl AsyncFnOnce(Api)) {
         });
         let (_status, watched) = watch::channel(Arc::new(ClusterStatus { replicas: 3, ..ClusterStatus::default() }));
         let state = HttpState {
+            name: "n1".into(),
             core: CoreHandle::new(commands, watched),
             secrets: TokenSecrets::new(TokenSecret::new([1; 32]), None),
             defaults: Options::default(),

@@ -471,6 +471,7 @@ fn http_state(
     let previous = secrets.next().transpose()?;
     let limits = settings.limits.http();
     Ok(HttpState {
+        name: settings.node.name.clone(),
         core,
         secrets: TokenSecrets::new(sealing, previous),
         defaults: settings.defaults.options(),

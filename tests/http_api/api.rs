@@ -227,6 +227,7 @@ pub(crate) async fn start(
         }
     });
     let state = Arc::new(HttpState {
+        name: "n1".into(),
         core: CoreHandle::new(commands, watched),
         secrets: TokenSecrets::new(secret(1), Some(secret(2))),
         defaults: Options::default(),

@@ -52,32 +52,34 @@ impl CoreHandle {
         CoreHandle { commands: commands.into(), sharding, status }
     }
 
-    /// The cluster as this node sees it.
+    /// The cluster as this node sees it. All threads take one lock for it: not for the way of a usual request.
     pub fn status(&self) -> Arc<ClusterStatus> {
         self.status.borrow().clone()
     }
 
     /// A page of keys: [`Outcome::Listed`], or why not.
     pub async fn list(&self, command: ListCommand) -> Outcome {
-        let (options, lost) = (command.options, self.read_lost(&command.options));
-        self.put(0, Asked::List(command), &options, lost).await
+        self.put(0, Asked::List(command), Self::read_lost).await
     }
 
     /// Runs a command. A full queue is `Overloaded` and a closed one `NotReady`: nothing was written.
     /// A command that was taken and never answered is in doubt.
     pub async fn ask(&self, command: Command) -> Outcome {
-        let (options, lost) = (command.options, self.lost(&command));
-        let replicas = self.status.borrow().replicas;
         // The core looks only at the quorum that it needs; whoever names an impossible one is told all the same.
         // Before the first status (0 replicas) the core alone decides.
-        let impossible = |quorum| matches!(quorum, Quorum::Count(n) if (1..n.into()).contains(&replicas));
-        if impossible(options.r) || impossible(options.w) {
-            return Outcome::Failed(Failure::QuorumTooLarge { replicas });
+        let impossible = |quorum| matches!(quorum, Quorum::Count(n) if (1..n.into()).contains(&self.replicas()));
+        if impossible(command.options.r) || impossible(command.options.w) {
+            return Outcome::Failed(Failure::QuorumTooLarge { replicas: self.replicas() });
         }
-        self.put(self.sharding.of_key(&command.key), Asked::Command(command), &options, lost).await
+        let lost = match command.operation {
+            Operation::Get => Self::read_lost,
+            Operation::Write { .. } => Self::write_lost,
+        };
+        self.put(self.sharding.of_key(&command.key), Asked::Command(command), lost).await
     }
 
-    async fn put(&self, shard: usize, asked: Asked, options: &Options, lost: Failure) -> Outcome {
+    async fn put(&self, shard: usize, mut asked: Asked, lost: fn(&Self, &Options) -> Failure) -> Outcome {
+        let options = *asked.options_mut();
         let patience = Duration::from_millis(options.timeout_ms) + ANSWER_GRACE;
         let (sender, receiver) = oneshot::channel();
         let Some(commands) = self.commands.get(shard) else { return Outcome::Failed(Failure::NotReady) };
@@ -88,24 +90,22 @@ impl CoreHandle {
         }
         match tokio::time::timeout(patience, receiver).await {
             Ok(Ok(outcome)) => outcome,
-            Ok(Err(_)) | Err(_) => Outcome::Failed(lost),
+            Ok(Err(_)) | Err(_) => Outcome::Failed(lost(self, &options)),
         }
+    }
+
+    fn replicas(&self) -> usize {
+        self.status.borrow().replicas
     }
 
     fn read_lost(&self, options: &Options) -> Failure {
-        let replicas = self.status.borrow().replicas;
+        let replicas = self.replicas();
         Failure::ReadTimeout { required: options.r.of(replicas).unwrap_or(replicas), answers: 0 }
     }
 
-    fn lost(&self, command: &Command) -> Failure {
-        match command.operation {
-            Operation::Get => self.read_lost(&command.options),
-            Operation::Write { .. } => {
-                let replicas = self.status.borrow().replicas;
-                let required = command.options.w.of(replicas).unwrap_or(replicas);
-                Failure::OutcomeUnknown { required, acks: 0, coordinator: None }
-            }
-        }
+    fn write_lost(&self, options: &Options) -> Failure {
+        let replicas = self.replicas();
+        Failure::OutcomeUnknown { required: options.w.of(replicas).unwrap_or(replicas), acks: 0, coordinator: None }
     }
 }
 

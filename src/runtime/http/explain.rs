@@ -1,6 +1,7 @@
 //! `?explain=1`: who took part in a request, as one header.
 
 use super::answer::{self, Response};
+use super::core::CoreHandle;
 use crate::replication::{Asked, Explanation, Part, Said};
 use crate::runtime::status::ClusterStatus;
 use hyper::header::HeaderName;
@@ -10,9 +11,10 @@ use serde_json::{Map, Value, json};
 const EXPLAIN: HeaderName = HeaderName::from_static("dunlin-explain");
 
 /// Sets the header, if there is an account.
-pub(super) fn set(response: &mut Response, explanation: Option<&Explanation>, status: &ClusterStatus) {
+pub(super) fn set(response: &mut Response, explanation: Option<&Explanation>, core: &CoreHandle) {
     let Some(Explanation { coordinator, took_us, parts }) = explanation else { return };
-    let replicas: Vec<Value> = parts.iter().map(|part| told(part, status)).collect();
+    let status = core.status();
+    let replicas: Vec<Value> = parts.iter().map(|part| told(part, &status)).collect();
     let account = json!({"coordinator": status.name_of(*coordinator), "took_us": took_us, "replicas": replicas});
     answer::set(response, EXPLAIN, &account.to_string());
 }

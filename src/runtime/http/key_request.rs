@@ -52,12 +52,11 @@ impl<'a> KeyRequest<'a> {
         let command = Command { key: key.clone(), operation: Operation::Get, options: parameters.options };
         let (outcome, explanation) = ask(&state.core, command).await;
         state.metrics.count_quorum("read", &outcome);
-        let status = state.core.status();
         let reader = Reader {
             key,
             secret: state.secrets.sealing(),
             now: (state.wall_clock)(),
-            actors: &status.actors,
+            core: &state.core,
             accept: Accept::of(headers),
             conditions,
             choice: namespace::choice(parameters.choice, &state.namespace(key)),
@@ -66,7 +65,7 @@ impl<'a> KeyRequest<'a> {
             Outcome::Read(result) => reader.answer(result),
             other => self.unsuccessful(other).answer(),
         };
-        explain::set(&mut response, explanation.as_ref(), &status);
+        explain::set(&mut response, explanation.as_ref(), &state.core);
         Ok(response)
     }
 
@@ -104,9 +103,7 @@ impl<'a> KeyRequest<'a> {
             other => Box::pin(self.refused(self.unsuccessful(other))).await,
         };
         write::set_condition(&mut response, condition);
-        if explanation.is_some() {
-            explain::set(&mut response, explanation.as_ref(), &state.core.status());
-        }
+        explain::set(&mut response, explanation.as_ref(), &state.core);
         response
     }
 

@@ -3,17 +3,17 @@
 use super::accept::{Accept, Form, MULTIPART, SIBLINGS_JSON};
 use super::answer::{self, META_PREFIX, OCTET_STREAM, Response, SIBLINGS};
 use super::conditions::ReadConditions;
+use super::core::CoreHandle;
 use super::parameters::Choice;
 use super::problem::{Code, Problem};
 use super::shown::{Shown, View};
 use super::siblings::{self, MAX_CONFLICT_BYTES, MAX_ENVELOPE_BYTES, Values};
 use crate::base::{Key, WallTime};
-use crate::causal::{Actor, TokenSecret};
+use crate::causal::TokenSecret;
 use crate::replication::ReadResult;
 use hyper::StatusCode;
 use hyper::header::{CACHE_CONTROL, HeaderName, HeaderValue, VARY};
 use serde_json::json;
-use std::collections::BTreeMap;
 
 /// What shapes the answer to a read, besides what was found.
 #[derive(Debug)]
@@ -24,8 +24,8 @@ pub(super) struct Reader<'a> {
     pub(super) secret: &'a TokenSecret,
     /// This node's clock: it hides what has expired.
     pub(super) now: WallTime,
-    /// Names of nodes, by actor.
-    pub(super) actors: &'a BTreeMap<Actor, String>,
+    /// Knows the names of the nodes that have written siblings.
+    pub(super) core: &'a CoreHandle,
     /// `Accept`.
     pub(super) accept: Accept,
     /// `If-Match`, `If-None-Match`.
@@ -129,7 +129,8 @@ impl Reader<'_> {
             values.len(),
             if cut { ", which covers only the values shown here: read the others with ?sibling=<id>" } else { "" },
         );
-        let members = siblings::envelope(self.key, &token, values, &carried, Values::Base64, self.actors);
+        let members =
+            siblings::envelope(self.key, &token, values, &carried, Values::Base64, &self.core.status().actors);
         let problem = Problem::new(Code::Siblings, detail).with("retryable", false);
         let problem = members.into_iter().fold(problem, |problem, (name, value)| problem.with(&name, value));
         let mut response = problem.answer();
@@ -141,7 +142,8 @@ impl Reader<'_> {
     fn envelope(&self, view: &View, values: &[Shown]) -> Response {
         let carried = siblings::fitting(values, MAX_ENVELOPE_BYTES);
         let token = view.token(self.secret, self.key, carried.iter().copied());
-        let members = siblings::envelope(self.key, &token, values, &carried, Values::Readable, self.actors);
+        let members =
+            siblings::envelope(self.key, &token, values, &carried, Values::Readable, &self.core.status().actors);
         let body = serde_json::Value::Object(members).to_string();
         let mut response = answer::with_body(StatusCode::OK, SIBLINGS_JSON, body);
         self.set_last_modified(&mut response, values);

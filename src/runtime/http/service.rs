@@ -63,7 +63,7 @@ impl HttpState {
             Found::Unknown => Err(Problem::new(Code::NotFound, "there is no such endpoint; keys are under /kv/")),
         };
         let mut response = answered.unwrap_or_else(Problem::answer);
-        answer::set(&mut response, NODE, &self.core.status().node.name);
+        answer::set(&mut response, NODE, &self.name);
         if head.headers.contains_key(TRANSFER_ENCODING) || self.drain.has_begun() {
             // A proxy may have gone by a Content-Length beside it, which hyper leaves out: what it took for the rest of the
             // body must not be read as another request (RFC 9112, 6.1).

@@ -48,6 +48,8 @@ pub const MAX_BODY_BYTES_HELD: usize = 256 << 20;
 /// What the API needs of its node.
 #[derive(Debug)]
 pub struct HttpState {
+    /// The node's, which every answer carries.
+    pub name: String,
     /// The way to the core.
     pub core: CoreHandle,
     /// Seal and open tokens.

@@ -93,6 +93,7 @@ impl Node {
 fn state(core: CoreHandle) -> HttpState {
     let limits = HttpLimits::default();
     HttpState {
+        name: "n1".into(),
         core,
         secrets: TokenSecrets::new(TokenSecret::new([1; 32]), None),
         layouts: None,
