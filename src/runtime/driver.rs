@@ -60,7 +60,7 @@ pub(super) struct Driver {
     /// Something may have changed what partitions hold. Looking at all of them each time was a quarter of what an idle
     /// node did.
     pub(super) holdings_stale: bool,
-    /// It has shown that it fills: then time alone changes its status.
+    /// It has shown that it fills: then a tick may change its status.
     pub(super) fills: bool,
     pub(super) asked: mpsc::Receiver<Asked>,
     pub(super) space: watch::Receiver<Space>,
@@ -536,6 +536,7 @@ mod tests {
             let (asks, asked) = mpsc::channel(1);
             (driver.appends, driver.flushed, driver.asked) = (AppendQueue::new(to_flusher), of_flusher, asked);
             let scene = Scene { requests, flushed, asks, metrics: Arc::clone(&driver.metrics) };
+            // The driver ends when these close, and the play may drop them before it is over.
             let _open = (scene.flushed.clone(), scene.asks.clone());
             assert!(matches!(driver.drive(play(scene)).await, Ended::Cleanly));
         }

@@ -24,8 +24,8 @@ use super::upkeep::{Asks, Stop, Upkeep};
 use crate::node::{Node, NodeOptions, Sharding, Space, Timings, View};
 use crate::store::{Log, Reader, Recovered};
 use std::sync::Arc;
-use std::time::Instant;
 use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
 
 /// What drivers are made of.
 pub(super) struct Parts<'a> {
@@ -78,7 +78,8 @@ impl Drivers {
         let options = NodeOptions { node: view.me, epoch, shards, seed, timings };
         let node = Node::new(options, Arc::clone(&view), recovered);
         let started = Instant::now();
-        let surroundings = Surroundings { presence: node.presence(), started, space: space.clone() };
+        let surroundings =
+            Surroundings { presence: node.presence(), started: started.into_std(), space: space.clone() };
         let mut lead = Some(Lead {
             listings: Listings::start(Arc::clone(&disk), &flusher).map_err(threads_refused)?,
             status: status_sender,
@@ -101,7 +102,7 @@ impl Drivers {
                 node,
                 shard,
                 lead: lead.take(),
-                started: started.into(),
+                started,
                 wall_clock: parts.clock,
                 transport: Arc::clone(&transport),
                 control: control.clone(),

@@ -182,3 +182,26 @@ fn a_core_that_is_behind_sheds_what_does_not_fit_its_queue() {
         served.await.unwrap();
     });
 }
+
+#[test]
+fn a_shard_on_another_thread_is_heard_until_the_last_connection_is_closed() {
+    runtime().block_on(async {
+        let (api, stop, served) = start(HttpLimits::default(), VALUE_LIMIT, true).await;
+        api.core.lock().unwrap().held = Some(Vec::new());
+        let mut idle = TcpStream::connect(api.address).await.unwrap();
+        let ends = async {
+            while api.core.lock().unwrap().held.as_ref().is_some_and(Vec::is_empty) {
+                tokio::task::yield_now().await;
+            }
+            drop(stop);
+            // From now on nothing but the shard wakes the other connection before it is cut off.
+            assert_eq!(idle.read(&mut [0]).await.unwrap(), 0);
+            tokio::task::yield_now().await;
+            let held = api.core.lock().unwrap().held.take();
+            std::thread::spawn(|| drop(held)).join().unwrap();
+        };
+        let (answer, ()) = tokio::join!(api.raw("GET /kv?timeout=60s HTTP/1.1\r\nHost: x\r\n\r\n"), ends);
+        assert!(answer.starts_with("HTTP/1.1 504"), "{answer}");
+        served.await.unwrap();
+    });
+}

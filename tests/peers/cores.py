@@ -5,7 +5,8 @@
 
 Two separate nodes, one on each core, show what the machine allows. All take short turns, and each figure is divided by
 that of the first build's one shard in the same turn. Each core that is loaded has a wrk of its own, whose requests are
-pipelined so that it takes little; between its turns it is stopped.
+pipelined so that it takes little; between its turns it is stopped. Whatever else runs has a free core beside one shard
+only, so the ratios are rather too low.
 """
 
 import argparse
@@ -34,17 +35,17 @@ PAUSE_S = 0.1
 SCRIPT = """
 local batches = {}
 function init(arguments)
-    local method, keys = arguments[1], tonumber(arguments[2])
+    local method, keys, depth = arguments[1], tonumber(arguments[2]), tonumber(arguments[3])
     local rest = method == "PUT" and "Content-Length: 100\\r\\n\\r\\n" .. string.rep("v", 100) or "\\r\\n"
-    math.randomseed(tonumber(arguments[3]))
+    math.randomseed(tonumber(arguments[4]))
     local shuffled = {}
     for key = 1, keys do
         local place = math.random(key)
         shuffled[key] = shuffled[place]
         shuffled[place] = string.format("%s /kv/key%013d HTTP/1.1\\r\\nHost: n\\r\\n%s", method, key - 1, rest)
     end
-    for batch = 1, keys / 8 do
-        batches[batch] = table.concat(shuffled, "", batch * 8 - 7, batch * 8)
+    for batch = 1, keys / depth do
+        batches[batch] = table.concat(shuffled, "", (batch - 1) * depth + 1, batch * depth)
     end
 end
 function request() return batches[math.random(#batches)] end
@@ -66,11 +67,12 @@ class Node:
         fill = [program, "bench", "--url", self.url, "--keys", KEYS, "--workload", "get", "--duration", 3]
         subprocess.run(map(str, fill), check=True, **QUIET)
 
-    def connect(self, stack, script, method, connections):
+    def connect(self, stack, script, method, connections, depth):
         """Generators with so many connections each, stopped."""
         self.generators = []
         for core in self.cores:
-            load = ["-t", 1, "-c", connections, "-d", "1h", "-s", script, self.url, "--", method, KEYS, random.getrandbits(30)]
+            load = ["-t", 1, "-c", connections, "-d", "1h", "-s", script, self.url]
+            load += ["--", method, KEYS, depth, random.getrandbits(30)]
             # A generator that took the core at each answer would cost a third of it.
             self.generators.append(start(stack, [*pinned([core]), "chrt", "--batch", 0, "wrk", *load], **QUIET))
             stack.callback(self.generators[-1].kill)
@@ -99,6 +101,7 @@ def main():
     parser.add_argument("dunlin", nargs="+")
     parser.add_argument("--methods", nargs="+", choices=["GET", "PUT"], default=["GET", "PUT"])
     parser.add_argument("--connections", type=int, nargs="+", default=[64], help="for each shard")
+    parser.add_argument("--depth", type=int, default=8, help="requests that a connection sends at once")
     parser.add_argument("--turns", type=int, default=60)
     asked = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
@@ -106,16 +109,15 @@ def main():
     with ExitStack() as stack:
         script = Path(stack.enter_context(tempfile.TemporaryDirectory())) / "load.lua"
         script.write_text(SCRIPT)
-        nodes, setups = [], {}
-        for program in asked.dunlin:
-            one, other, both = [Node(stack, program, cores) for cores in ([first], [second], [first, second])]
-            nodes += [one, other, both]
-            setups |= {f"one shard, {program}": [one], f"two shards, {program}": [both], f"two nodes, {program}": [one, other]}
+        setups = {}
+        for build, program in enumerate(asked.dunlin, 1):
+            for name, cores in {"one shard": [[first]], "two shards": [[first, second]], "two nodes": [[first], [second]]}.items():
+                setups[f"{name}, build {build}: {program}"] = [Node(stack, program, own) for own in cores]
         for method in asked.methods:
             for connections in asked.connections:
                 with ExitStack() as generators:
-                    for node in nodes:
-                        node.connect(generators, script, method, connections)
+                    for node in sum(setups.values(), []):
+                        node.connect(generators, script, method, connections, asked.depth)
                     print(f"{method}, {connections} connections a shard: medians; by the first: median (quartiles)")
                     compare(setups, asked.turns)
 

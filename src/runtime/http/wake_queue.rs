@@ -7,11 +7,12 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread::ThreadId;
 use tokio::sync::Notify;
 
-/// Gathers them, so that all answers of another shard's turn cost one system call. tokio makes one for each task that is woken
-/// from outside its thread (decision 0081).
+/// Gathers them: all that come while the thread is busy cost one system call. tokio makes one for each task that is woken from
+/// outside its thread (decision 0081).
 pub(super) struct WakeQueue {
     home: ThreadId,
-    /// One for each answer or other event that a connection has waited for: no more than connections wait for at once.
+    /// One for each answer, so at most `max_connections` times `max_batch_operations`: connections ask for no more before
+    /// they have these, and [`WakeQueue::run`] has its turn after some 30 of them.
     due: Mutex<Vec<Waker>>,
     bell: Notify,
 }
@@ -23,7 +24,7 @@ struct Queued {
 }
 
 thread_local! {
-    /// `thread::current` counts references.
+    /// `thread::current` would cost each wake-up two atomic operations.
     static THREAD: ThreadId = std::thread::current().id();
 }
 
@@ -54,7 +55,7 @@ impl WakeQueue {
         self.due.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn pass_on(&self, task: Waker) {
+    fn push(&self, task: Waker) {
         let mut due = self.due();
         due.push(task);
         let is_first = due.len() == 1;
@@ -74,7 +75,7 @@ impl Wake for Queued {
         if THREAD.with(|thread| *thread == self.queue.home) {
             self.task.wake_by_ref();
         } else {
-            self.queue.pass_on(self.task.clone());
+            self.queue.push(self.task.clone());
         }
     }
 }

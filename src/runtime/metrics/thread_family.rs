@@ -1,5 +1,5 @@
-//! Metrics of every request. In a shared [`prometheus_client::metrics::family::Family`] each one would take two or three
-//! cache lines from the other cores (decision 0081).
+//! Metrics with labels that count requests. In a [`prometheus_client::metrics::family::Family`] each count would take a lock
+//! that all threads share (decision 0081).
 
 use super::LATENCY_BUCKETS;
 use prometheus_client::encoding::{EncodeLabelSet, EncodeMetric, MetricEncoder, NoLabelSet};
@@ -61,7 +61,9 @@ impl<L: Ord + Send> ThreadFamily<L, Latencies> {
         let bucket = LATENCY_BUCKETS.partition_point(|bound| *bound < seconds);
         self.change(labels, |latencies| {
             latencies.sum = latencies.sum.saturating_add(took);
-            latencies.counts.iter_mut().skip(bucket).take(1).for_each(|count| *count += 1);
+            if let Some(count) = latencies.counts.get_mut(bucket) {
+                *count += 1;
+            }
         });
     }
 }
