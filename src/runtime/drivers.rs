@@ -70,12 +70,10 @@ impl Drivers {
         let flusher = flusher::start(log, answers, Arc::clone(&metrics)).map_err(threads_refused)?;
         let (status_sender, status) = watch::channel(Arc::new(ClusterStatus::default()));
         let (space_sender, space) = watch::channel(Space::Plenty);
-        let seed = rand::random();
         let partitions = u64::from(view.layout().partitioning.count());
         let shares = CacheShares::of(settings.storage.cache_bytes.0, partitions);
-        let (sealing, heads) = (settings.cluster.sealing, shares.heads);
-        let timings = Timings { sealing, heads, ..settings.repair.timings() };
-        let options = NodeOptions { node: view.me, epoch, shards, seed, timings };
+        let timings = Timings { sealing: settings.cluster.sealing, heads: shares.heads, ..settings.repair.timings() };
+        let options = NodeOptions { node: view.me, epoch, shards, seed: rand::random(), timings };
         let node = Node::new(options, Arc::clone(&view), recovered);
         let started = Instant::now();
         let surroundings =
