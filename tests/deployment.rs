@@ -43,8 +43,7 @@ fn registered() -> Vec<String> {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/runtime/metrics");
     let files = fs::read_dir(directory).expect("modules of metrics").map(|file| file.expect("a module").path());
     let texts = files.chain([Path::new(env!("CARGO_MANIFEST_DIR")).join("src/runtime/metrics.rs")]);
-    let texts = texts.map(|file| fs::read_to_string(file).expect("a module"));
-    let texts: String = texts.filter_map(|text| text.split("#[cfg(test)]").next().map(String::from)).collect();
+    let texts: String = texts.map(|file| fs::read_to_string(file).expect("a module")).collect();
     let calls =
         texts.split(".register(").skip(1).filter_map(|call| call.trim_start().strip_prefix('"')?.split('"').next());
     calls.map(String::from).collect()

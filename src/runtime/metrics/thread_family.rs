@@ -138,8 +138,8 @@ mod tests {
     /// In no order: the library has none.
     fn lines(counts: impl Metric, latencies: impl Metric) -> Vec<String> {
         let (mut registry, mut text) = (Registry::default(), String::new());
-        registry.register("counts", "", counts);
-        registry.register("latencies", "", latencies);
+        registry.register("http_requests", "", counts);
+        registry.register("http_request_duration_seconds", "", latencies);
         prometheus_client::encoding::text::encode(&mut text, &registry).unwrap();
         let mut lines: Vec<String> = text.lines().map(String::from).collect();
         lines.sort();
