@@ -3,6 +3,7 @@
 //! It flushes what is queued, and repeats: a lone write pays one fdatasync, many share one, and no timer
 //! waits for company.
 
+use super::batch_yield::{BatchYield, give_way};
 use super::disk::RealDisk;
 use super::log_jobs::LogJobs;
 use super::metrics::Metrics;
@@ -119,10 +120,10 @@ impl Flusher {
     fn run(mut self) {
         // Recovery may have left something to do.
         let mut going = self.tend();
+        let mut batch_yield = BatchYield::new(Instant::now());
         while going.is_ok() {
             going = self.next().and_then(|first| {
-                // Whoever has more to hand over and waits for this core does so first: one sync for all of it.
-                std::thread::yield_now();
+                batch_yield.offer(Instant::now(), give_way);
                 let batch = self.gather(first);
                 self.carry_out(batch)
             });

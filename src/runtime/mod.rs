@@ -19,6 +19,7 @@ mod alarm;
 mod append_queue;
 mod backlog;
 pub mod backup;
+mod batch_yield;
 mod beat;
 mod certificate_watch;
 pub mod certificates;
