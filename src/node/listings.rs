@@ -6,7 +6,7 @@ use super::shard::{Origin, Turn};
 use super::{Effect, View};
 use crate::base::{NodeId, Random, Time};
 use crate::replication::{Cover, Failure, ListCommand, MAX_PAGE_KEYS, Message, Outcome};
-use crate::ring::{Layout, PartitionId};
+use crate::ring::PartitionId;
 use crate::store::{KeyPage, KeyQuery};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -43,8 +43,6 @@ struct Listing {
     query: KeyQuery,
     patience: Duration,
     cover: Cover,
-    /// Whose owners are asked: one version, from beginning to end.
-    layout: Arc<Layout>,
 }
 
 /// One question to one node.
@@ -130,11 +128,12 @@ impl Listings {
         }
         query.limit = query.limit.clamp(1, MAX_PAGE_KEYS);
         let timeout = Duration::from_millis(options.timeout_ms);
-        let (mut cover, layout) = (Cover::new(required), Arc::clone(scope.view.layout()));
+        let layout = scope.view.layout();
+        let mut cover = Cover::new(Arc::clone(layout), required);
         if !scope.view.trusts_own_copy(required, options.sloppiness) {
             cover.unfit(self.me, &layout.partitioning.all().collect::<Vec<_>>());
         }
-        let listing = Listing { request, query, patience: timeout / PATIENCE_SHARE, cover, layout };
+        let listing = Listing { request, query, patience: timeout / PATIENCE_SHARE, cover };
         let id = self.number();
         self.open.insert(id, listing);
         self.timers.insert((turn.now.time + timeout, Due::Deadline(id)));
@@ -214,7 +213,7 @@ impl Listings {
             let order = if node == self.me { 0 } else { 1 + u64::from(late) };
             scope.view.is_up(node).then_some(order)
         };
-        let asks = match listing.cover.missing(&listing.layout, rank) {
+        let asks = match listing.cover.missing(rank) {
             Ok(asks) => asks,
             Err(uncovered) => {
                 let origin = Origin::Client { request: listing.request };
@@ -226,7 +225,7 @@ impl Listings {
         for (node, partitions) in &asks {
             listing.cover.asked(*node, partitions);
         }
-        let layout = listing.layout.version;
+        let layout = listing.cover.layout().version;
         let (query, late_at) = (listing.query.clone(), turn.now.time + listing.patience);
         for (node, partitions) in asks {
             // This node's own answer may have ended the listing already.
@@ -272,7 +271,7 @@ impl Listings {
             }
             None => listing.cover.unfit(node, &partitions),
         }
-        if !listing.cover.is_complete(&listing.layout) {
+        if !listing.cover.is_complete() {
             return self.ask_missing(turn, scope, id);
         }
         if let Some(Listing { request, query, cover, .. }) = self.close(id) {

@@ -4,6 +4,7 @@ use crate::base::{Key, Mutation, NodeId, broken};
 use crate::ring::{Layout, PartitionId};
 use crate::store::{KeyPage, Reach};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// Most keys on one page of a listing: what a node holds in memory for it, and reads one by one.
 pub const MAX_PAGE_KEYS: usize = 1000;
@@ -12,8 +13,11 @@ pub const MAX_PAGE_KEYS: usize = 1000;
 /// Pure: says whom to ask, takes their answers, merges.
 #[derive(Debug, Clone)]
 pub struct Cover {
+    /// Whose owners are asked: one version, from beginning to end.
+    layout: Arc<Layout>,
     required: usize,
-    standing: BTreeMap<PartitionId, BTreeMap<NodeId, Standing>>,
+    /// A row for each partition, in the order of its primaries. Every page goes through all of them, however short it is.
+    standings: Vec<Standing>,
     pages: Vec<KeyPage>,
     answered: BTreeSet<NodeId>,
 }
@@ -21,6 +25,8 @@ pub struct Cover {
 /// What a replica is to a listing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Standing {
+    /// It may be asked.
+    Unasked,
     /// It is asked.
     Asked,
     /// It is asked, and another is asked in its place if there is one.
@@ -41,9 +47,10 @@ pub struct Uncovered {
 }
 
 impl Cover {
-    /// A cover by `required` replicas of each partition.
-    pub fn new(required: usize) -> Self {
-        Cover { required, standing: BTreeMap::new(), pages: Vec::new(), answered: BTreeSet::new() }
+    /// A cover by `required` primaries of each partition of this layout.
+    pub fn new(layout: Arc<Layout>, required: usize) -> Self {
+        let standings = vec![Standing::Unasked; layout.partitioning.count() as usize * layout.copies()];
+        Cover { layout, required, standings, pages: Vec::new(), answered: BTreeSet::new() }
     }
 
     /// Whom to ask for what, besides those who were. Of a partition's replicas those that `rank` lowest come first;
@@ -51,24 +58,25 @@ impl Cover {
     /// yet: with nobody to stand in for them they are waited for.
     pub fn missing(
         &self,
-        layout: &Layout,
         rank: impl Fn(NodeId) -> Option<u64>,
     ) -> Result<BTreeMap<NodeId, Vec<PartitionId>>, Uncovered> {
         let mut asks: BTreeMap<NodeId, Vec<PartitionId>> = BTreeMap::new();
-        let nobody = BTreeMap::new();
-        for partition in layout.partitioning.all() {
-            let standing = self.standing.get(&partition).unwrap_or(&nobody);
-            let counted = |standing: &&Standing| matches!(standing, Standing::Asked | Standing::Answered);
-            let have = standing.values().filter(counted).count();
-            let late = standing.values().filter(|standing| **standing == Standing::Late).count();
-            let new = layout.primaries(partition).iter().filter(|node| !standing.contains_key(node));
-            let mut new: Vec<(u64, NodeId)> = new.filter_map(|node| Some((rank(*node)?, *node))).collect();
+        let mut new: Vec<(u64, NodeId)> = Vec::new();
+        for (partition, row) in self.rows() {
+            let (have, late) =
+                (count(row, Standing::Asked) + count(row, Standing::Answered), count(row, Standing::Late));
+            if have >= self.required {
+                continue;
+            }
+            let primaries = self.layout.primaries(partition).iter().zip(row);
+            let unasked = primaries.filter(|(_, standing)| **standing == Standing::Unasked);
+            new.extend(unasked.filter_map(|(node, _)| Some((rank(*node)?, *node))));
             let reachable = have + late + new.len();
             if reachable < self.required {
                 return Err(Uncovered { required: self.required, reachable });
             }
             new.sort_unstable();
-            for (_, node) in new.into_iter().take(self.required.saturating_sub(have)) {
+            for (_, node) in new.drain(..).take(self.required - have) {
                 asks.entry(node).or_default().push(partition);
             }
         }
@@ -97,13 +105,14 @@ impl Cover {
         self.pages.push(page);
     }
 
-    /// Has every partition of the layout enough answers?
-    pub fn is_complete(&self, layout: &Layout) -> bool {
-        let answers = |partition: &PartitionId| {
-            let standing = self.standing.get(partition).into_iter().flat_map(BTreeMap::values);
-            standing.filter(|standing| **standing == Standing::Answered).count()
-        };
-        layout.partitioning.all().all(|partition| answers(&partition) >= self.required)
+    /// Has every partition enough answers?
+    pub fn is_complete(&self) -> bool {
+        self.rows().all(|(_, row)| count(row, Standing::Answered) >= self.required)
+    }
+
+    /// The layout that it covers.
+    pub fn layout(&self) -> &Layout {
+        &self.layout
     }
 
     /// How many replicas of each partition are needed.
@@ -133,11 +142,30 @@ impl Cover {
         KeyPage { keys, reach }
     }
 
+    /// What is said of a node that is no primary of a partition, or of no partition at all, counts for nothing.
     fn set(&mut self, node: NodeId, partitions: &[PartitionId], standing: Standing) {
+        let copies = self.layout.copies();
         for partition in partitions {
-            self.standing.entry(*partition).or_default().insert(node, standing);
+            let column = self.layout.primaries(*partition).iter().take(copies).position(|primary| *primary == node);
+            if let Some(held) = column.and_then(|column| self.standings.get_mut(partition.0 as usize * copies + column))
+            {
+                *held = standing;
+            }
         }
     }
+
+    fn rows(&self) -> impl Iterator<Item = (PartitionId, &[Standing])> {
+        let copies = self.layout.copies();
+        let row = move |partition: PartitionId| {
+            let first = partition.0 as usize * copies;
+            (partition, self.standings.get(first..first + copies).unwrap_or_default())
+        };
+        self.layout.partitioning.all().map(row)
+    }
+}
+
+fn count(row: &[Standing], standing: Standing) -> usize {
+    row.iter().filter(|held| **held == standing).count()
 }
 
 #[cfg(test)]
@@ -146,7 +174,7 @@ mod tests {
     use crate::base::ClusterId;
     use crate::ring::{LayoutNode, Partitioning};
 
-    fn layout(nodes: u64) -> Layout {
+    fn layout(nodes: u64) -> Arc<Layout> {
         let node = |id: u64| LayoutNode {
             id: NodeId(id),
             name: format!("n{id}"),
@@ -155,7 +183,7 @@ mod tests {
             address: String::new(),
             membership_address: String::new(),
         };
-        Layout::first(ClusterId(1), Partitioning::new(16).unwrap(), 3, (1..=nodes).map(node).collect()).unwrap()
+        Layout::first(ClusterId(1), Partitioning::new(16).unwrap(), 3, (1..=nodes).map(node).collect()).unwrap().into()
     }
 
     fn page(keys: &[&str], through: Option<&str>) -> KeyPage {
@@ -166,58 +194,68 @@ mod tests {
 
     #[test]
     fn as_few_nodes_are_asked_as_hold_every_partition_often_enough() {
-        let (layout, cover) = (layout(3), Cover::new(2));
-        let asks = cover.missing(&layout, |node| Some(node.0)).unwrap();
+        let cover = Cover::new(layout(3), 2);
+        let asks = cover.missing(|node| Some(node.0)).unwrap();
         assert_eq!(asks.keys().copied().collect::<Vec<_>>(), [NodeId(1), NodeId(2)]);
         assert!(asks.values().all(|partitions| partitions.len() == 16));
         let down = |node: NodeId| (node != NodeId(2)).then_some(node.0);
-        assert_eq!(cover.missing(&layout, down).unwrap().into_keys().collect::<Vec<_>>(), [NodeId(1), NodeId(3)]);
+        assert_eq!(cover.missing(down).unwrap().into_keys().collect::<Vec<_>>(), [NodeId(1), NodeId(3)]);
     }
 
     #[test]
     fn a_partition_with_too_few_replicas_left_is_uncovered() {
-        let (layout, mut cover) = (layout(4), Cover::new(2));
+        let mut cover = Cover::new(layout(4), 2);
         let partition = PartitionId(0);
-        let primaries = layout.primaries(partition).to_vec();
+        let primaries = cover.layout().primaries(partition).to_vec();
         cover.unfit(primaries[0], &[partition]);
-        let asks = cover.missing(&layout, |node| Some(node.0)).unwrap();
+        let asks = cover.missing(|node| Some(node.0)).unwrap();
         assert!(!asks.get(&primaries[0]).is_some_and(|partitions| partitions.contains(&partition)));
         cover.unfit(primaries[1], &[partition]);
-        let uncovered = cover.missing(&layout, |node| Some(node.0));
+        let uncovered = cover.missing(|node| Some(node.0));
         assert_eq!(uncovered, Err(Uncovered { required: 2, reachable: 1 }));
     }
 
     #[test]
     fn a_late_node_that_nobody_can_stand_in_for_is_waited_for() {
-        let (layout, mut cover) = (layout(3), Cover::new(3));
-        let all: Vec<PartitionId> = layout.partitioning.all().collect();
+        let mut cover = Cover::new(layout(3), 3);
+        let all: Vec<PartitionId> = cover.layout().partitioning.all().collect();
         [1, 2, 3].into_iter().for_each(|node| cover.asked(NodeId(node), &all));
         cover.late(NodeId(2), &all);
         cover.answer(NodeId(1), &all, page(&[], None));
-        assert_eq!(cover.missing(&layout, |node| Some(node.0)), Ok(BTreeMap::new()));
+        assert_eq!(cover.missing(|node| Some(node.0)), Ok(BTreeMap::new()));
         cover.unfit(NodeId(2), &all);
-        let uncovered = cover.missing(&layout, |node| Some(node.0));
+        let uncovered = cover.missing(|node| Some(node.0));
         assert_eq!(uncovered, Err(Uncovered { required: 3, reachable: 2 }));
     }
 
     #[test]
     fn a_late_node_is_replaced_and_counts_once_it_answers() {
-        let (layout, mut cover) = (layout(3), Cover::new(2));
-        for (node, partitions) in cover.missing(&layout, |node| Some(node.0)).unwrap() {
+        let mut cover = Cover::new(layout(3), 2);
+        for (node, partitions) in cover.missing(|node| Some(node.0)).unwrap() {
             cover.asked(node, &partitions);
         }
-        assert!(cover.missing(&layout, |node| Some(node.0)).unwrap().is_empty());
-        let all: Vec<PartitionId> = layout.partitioning.all().collect();
+        assert!(cover.missing(|node| Some(node.0)).unwrap().is_empty());
+        let all: Vec<PartitionId> = cover.layout().partitioning.all().collect();
         cover.late(NodeId(2), &all);
-        assert_eq!(cover.missing(&layout, |node| Some(node.0)).unwrap().into_keys().collect::<Vec<_>>(), [NodeId(3)]);
+        assert_eq!(cover.missing(|node| Some(node.0)).unwrap().into_keys().collect::<Vec<_>>(), [NodeId(3)]);
         cover.answer(NodeId(1), &all, page(&[], None));
-        assert!(!cover.is_complete(&layout));
+        assert!(!cover.is_complete());
         cover.answer(NodeId(2), &all, page(&[], None));
-        assert!(cover.is_complete(&layout) && cover.answers() == 2);
+        assert!(cover.is_complete() && cover.answers() == 2);
+    }
+
+    #[test]
+    fn only_a_primary_of_a_partition_that_exists_counts() {
+        let mut cover = Cover::new(layout(4), 3);
+        let named: Vec<PartitionId> = (0..32).chain([u32::MAX]).map(PartitionId).collect();
+        [1, 2, 3, 9].into_iter().for_each(|node| cover.answer(NodeId(node), &named, page(&[], None)));
+        let of_the_fourth = cover.layout().partitions_of(NodeId(4)).collect();
+        assert_eq!(cover.missing(|node| Some(node.0)), Ok(BTreeMap::from([(NodeId(4), of_the_fourth)])));
+        assert!(!cover.is_complete());
     }
 
     fn pages_are_merged() {
-        let merged = |pages: Vec<KeyPage>, limit| Cover { pages, ..Cover::new(1) }.merged(limit);
+        let merged = |pages: Vec<KeyPage>, limit| Cover { pages, ..Cover::new(layout(1), 1) }.merged(limit);
         let (one, two) = (page(&["a", "c", "e"], Some("e")), page(&["b", "c", "x", "z"], None));
         assert_eq!(merged(vec![one.clone(), two.clone()], 9), page(&["a", "b", "c", "e"], Some("e")));
         assert_eq!(merged(vec![one, two.clone()], 2), page(&["a", "b"], Some("b")));
