@@ -1,6 +1,6 @@
 //! The keys of a segment, each once.
 
-use super::{EntryKind, KeyCursor, KeyFileError};
+use super::{EntryKind, KeyCursor, KeyEntry, KeyFileError};
 use crate::base::Key;
 use crate::ring::PartitionId;
 use crate::store::{Disk, Sequence};
@@ -26,6 +26,13 @@ pub(crate) struct NewestCursor<D: Disk> {
     cursor: KeyCursor<D>,
     /// The key given out last; empty before the first.
     last: Vec<u8>,
+}
+
+impl From<&KeyEntry> for NewestEntry {
+    /// As if it were its key's only one.
+    fn from(entry: &KeyEntry) -> Self {
+        NewestEntry { key: entry.key.clone(), partition: entry.partition, sequence: entry.sequence, kind: entry.kind }
+    }
 }
 
 impl<D: Disk> NewestCursor<D> {

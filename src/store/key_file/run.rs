@@ -70,7 +70,17 @@ impl KeyRun {
     /// Entries whose key is at least `start`: a cursor for each piece, oldest first. Those that are open are packed for it.
     pub(crate) fn cursors_from<D: Disk>(&self, start: &[u8]) -> impl Iterator<Item = KeyCursor<D>> {
         let open = (!self.open.is_empty()).then(|| Arc::new(Piece::of(self.segment, &self.open)));
-        self.closed.iter().cloned().chain(open).map(move |piece| KeyCursor::new(Blocks::Piece(piece), start))
+        self.closed_from(start).chain(open.map(|piece| KeyCursor::new(Blocks::Piece(piece), start)))
+    }
+
+    /// The same without the [open entries](Self::open).
+    pub(crate) fn closed_from<D: Disk>(&self, start: &[u8]) -> impl Iterator<Item = KeyCursor<D>> {
+        self.closed.iter().map(move |piece| KeyCursor::new(Blocks::Piece(Arc::clone(piece)), start))
+    }
+
+    /// The latest entries, in no order of keys: for who needs few of them, and would pay for sorting all.
+    pub(crate) fn open(&self) -> &[KeyEntry] {
+        &self.open
     }
 
     /// All entries in the order of a key file.

@@ -3,7 +3,7 @@
 use super::page::Merge;
 use super::{KeyPage, KeyQuery, KeySnapshot};
 use crate::ring::PartitionId;
-use crate::store::key_file::{Descriptor, KeyFile, KeyFileError, NewestCursor};
+use crate::store::key_file::{Descriptor, KeyFile, KeyFileError, KeyRun, NewestCursor, NewestEntry};
 use crate::store::sealed::SealedSegment;
 use crate::store::{Disk, DiskErrorKind};
 use std::collections::BTreeMap;
@@ -73,9 +73,13 @@ impl<D: Disk> KeyLister<D> {
         for sealed in &snapshot.sealed {
             cursors.push(self.key_file(snapshot, sealed)?.iter_from(start));
         }
-        cursors.extend(snapshot.runs.iter().flat_map(|run| run.cursors_from(start)));
+        cursors.extend(snapshot.runs.iter().flat_map(|run| run.closed_from(start)));
+        let open = snapshot.runs.iter().flat_map(KeyRun::open);
+        let open =
+            open.filter(|entry| entry.key.as_bytes() >= start && entry.key.as_bytes().starts_with(&query.prefix));
         let counts = |partition, sequence| wanted(partition) && snapshot.keeps(partition, sequence);
-        Merge::new(cursors.into_iter().map(NewestCursor::new).collect())?.page(query, &counts)
+        Merge::new(cursors.into_iter().map(NewestCursor::new).collect(), open.map(NewestEntry::from))?
+            .page(query, &counts)
     }
 
     /// The key file of a sealed segment, as the manifest knows it.

@@ -54,27 +54,30 @@ impl Reach {
     }
 }
 
-/// Cursors that are read as one: by key, then the highest sequence first. Holds one entry of each.
+/// Cursors and single entries that are read as one: by key, then the highest sequence first. Holds one entry of each cursor.
 pub(super) struct Merge<D: Disk> {
     cursors: Vec<NewestCursor<D>>,
     heads: BinaryHeap<Head>,
 }
 
-/// The next entry of one cursor.
+/// The next entry of one cursor, or a single one.
 #[derive(Debug, PartialEq, Eq)]
 struct Head {
     entry: NewestEntry,
-    cursor: usize,
+    cursor: Option<usize>,
 }
 
 impl<D: Disk> Merge<D> {
-    /// Begins with the first entry of each.
-    pub(super) fn new(mut cursors: Vec<NewestCursor<D>>) -> Result<Self, KeyFileError> {
-        let mut heads = BinaryHeap::with_capacity(cursors.len());
+    /// Begins with the first entry of each cursor. `singles` may be in any order: only those that are taken get sorted.
+    pub(super) fn new(
+        mut cursors: Vec<NewestCursor<D>>,
+        singles: impl Iterator<Item = NewestEntry>,
+    ) -> Result<Self, KeyFileError> {
+        let mut heads: Vec<Head> = singles.map(|entry| Head { entry, cursor: None }).collect();
         for (number, cursor) in cursors.iter_mut().enumerate() {
-            heads.extend(cursor.next()?.map(|entry| Head { entry, cursor: number }));
+            heads.extend(cursor.next()?.map(|entry| Head { entry, cursor: Some(number) }));
         }
-        Ok(Merge { cursors, heads })
+        Ok(Merge { cursors, heads: heads.into() })
     }
 
     /// Keys that the cursors, which begin where the query does, have next.
@@ -127,10 +130,10 @@ impl<D: Disk> Merge<D> {
 
     fn take_first(&mut self) -> Result<Option<NewestEntry>, KeyFileError> {
         let Some(mut first) = self.heads.peek_mut() else { return Ok(None) };
-        let number = first.cursor;
-        let cursor = self.cursors.get_mut(number).expect("a head names the cursor it was read from");
-        let taken = match cursor.next()? {
-            Some(entry) => mem::replace(&mut *first, Head { entry, cursor: number }),
+        let cursor = first.cursor;
+        let next = cursor.and_then(|number| self.cursors.get_mut(number)).map_or(Ok(None), NewestCursor::next)?;
+        let taken = match next {
+            Some(entry) => mem::replace(&mut *first, Head { entry, cursor }),
             None => PeekMut::pop(first),
         };
         Ok(Some(taken.entry))
