@@ -53,8 +53,10 @@ struct Peer {
     owes_since: Option<Time>,
     reads: Service,
     forwards: Service,
-    /// How long reads took that were still wanted when they were answered.
+    /// How long reads took that were still wanted when they were answered: the first of each turn.
     answers: VecDeque<Duration>,
+    /// When the last of those came.
+    sampled_at: Option<Time>,
     /// The 95th percentile of those.
     hedge_delay: Option<Duration>,
     /// Answers since that was looked at.
@@ -104,10 +106,14 @@ impl Peers {
         self.peers.entry(node).or_default().service_mut(work).answered(request, now);
     }
 
-    /// A read was answered after this long, and the answer still wanted.
-    pub(super) fn in_time(&mut self, node: NodeId, after: Duration) {
+    /// A read, or a write's question for a context, is answered while the answer is still wanted.
+    pub(super) fn in_time(&mut self, node: NodeId, asked_at: Time, now: Time) {
         let peer = self.peers.entry(node).or_default();
-        peer.answers.push_back(after);
+        // Answers that come together were late together: counted one by one, two batches would be all that is remembered.
+        if peer.sampled_at.replace(now) == Some(now) {
+            return;
+        }
+        peer.answers.push_back(now.since(asked_at));
         peer.unlooked += 1;
         if peer.answers.len() > REMEMBERED_ANSWERS {
             peer.answers.pop_front();
@@ -296,10 +302,18 @@ mod tests {
     fn the_hedge_delay_is_the_95th_percentile() {
         let (mut peers, node) = (Peers::default(), NodeId(1));
         assert_eq!(peers.hedge_delay(node), None);
-        (1..=20).for_each(|ms| peers.in_time(node, Duration::from_millis(ms)));
+        (1..=20).for_each(|ms| peers.in_time(node, at(0), at(ms)));
         assert_eq!(peers.hedge_delay(node), Some(Duration::from_millis(19)));
-        (0..64).for_each(|_| peers.in_time(node, Duration::from_millis(3)));
+        (100..164).for_each(|ms| peers.in_time(node, at(ms), at(ms + 3)));
         assert_eq!(peers.hedge_delay(node), Some(Duration::from_millis(3)), "it follows a change");
+    }
+
+    #[test]
+    fn answers_that_come_together_count_as_one() {
+        let (mut peers, node) = (Peers::default(), NodeId(1));
+        (1..=20).for_each(|ms| peers.in_time(node, at(0), at(ms)));
+        (0..64).for_each(|_| peers.in_time(node, at(100), at(101)));
+        assert_eq!(peers.hedge_delay(node), Some(Duration::from_millis(19)));
     }
 
     #[test]

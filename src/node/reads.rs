@@ -168,7 +168,7 @@ impl Shard {
         }
         let Some(read) = self.reads.get_mut(&id) else { return };
         let Some(asked_at) = read.asked.get(&from).copied() else { return };
-        self.peers.in_time(from, turn.now.time.since(asked_at));
+        self.peers.in_time(from, asked_at, turn.now.time);
         if matches!(reply, ReadReply::Same | ReadReply::SameVersions { .. }) {
             turn.notice(Notice::ReadAnsweredSame);
         }

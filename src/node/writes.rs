@@ -51,8 +51,8 @@ pub(super) struct Write {
     unasked: Nodes,
     /// The layout version they are asked by.
     layout: u64,
-    /// Replicas asked for their context that have not answered.
-    awaited: Nodes,
+    /// Replicas asked for their context that have not answered, and since when.
+    awaited: NodeMap<Time>,
     gathering: Gathering,
     tally: WriteTally,
     /// The coordinator's own, as of when it began.
@@ -201,7 +201,7 @@ impl Shard {
             options,
             deadline,
             unasked,
-            awaited: Nodes::new(),
+            awaited: NodeMap::default(),
             unaware: BTreeSet::new(),
             fallbacks,
         };

@@ -416,6 +416,20 @@ fn a_plain_write_waits_for_the_context_that_is_on_its_way() {
 }
 
 #[test]
+fn a_node_that_only_writes_learns_when_to_ask_another_for_a_context() {
+    let mut scene = Scene::of(3);
+    let [a, b, c] = scene.primaries();
+    written(scene.ask(a, put("k", "1")));
+    let request = scene.command(a, put("k", "2"));
+    assert_eq!(scene.recipients(a), [b]);
+    scene.isolate(b);
+    scene.wait(2);
+    assert_eq!(scene.recipients(a), [c], "b has answered at once before");
+    scene.settle();
+    written(scene.answer(request).unwrap());
+}
+
+#[test]
 fn a_node_whose_counter_is_behind_its_own_dots_mints_nothing() {
     let mut scene = Scene::of(3);
     let [a, ..] = scene.primaries();

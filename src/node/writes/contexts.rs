@@ -37,7 +37,7 @@ impl Shard {
         if asked.is_empty() {
             return;
         }
-        write.awaited.extend(asked.iter().copied());
+        asked.iter().for_each(|node| write.awaited.insert(*node, turn.now.time));
         let (key, layout) = (write.key.clone(), write.layout);
         let message = Message::Read { request: id, key, known: None, want: Want::Outline, layout };
         let timeout_ms = write.options.timeout_ms;
@@ -60,8 +60,8 @@ impl Shard {
         let Some(write) = self.writes.get_mut(&id).filter(|write| write.gathering == Gathering::Contexts) else {
             return;
         };
-        let Some(at) = write.awaited.iter().position(|node| *node == from) else { return };
-        write.awaited.swap_remove(at);
+        let Some(asked_at) = write.awaited.remove(&from) else { return };
+        self.peers.in_time(from, asked_at, turn.now.time);
         let counted = write.contexts.answer(from, reply);
         if write.contexts.is_enough() {
             return self.contexts_gathered(turn, id);
