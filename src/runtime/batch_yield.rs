@@ -6,60 +6,53 @@ use std::time::{Duration, Instant};
 /// it a slice of 1.4 ms or more.
 const LONG_YIELD: Duration = Duration::from_millis(1);
 
-/// After a long yield there is none for so many times as long: that bounds their share of the thread's time to 3 %.
-const PAUSE_FACTOR: u32 = 32;
+/// What long yields may add to a batch on average: a quarter of a quick sync.
+const LOSS_PER_BATCH: Duration = Duration::from_micros(30);
 
-/// A process that was stopped during a yield has learnt nothing about its neighbours.
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+/// A process that was stopped during a yield has learnt nothing about its neighbours. Some seconds of a busy node.
+const MAX_PAUSE_BATCHES: u32 = 4096;
 
 /// Whoever has more to hand over and waits for this core does so first: one sync for all of it. But the core goes to anybody, so
 /// beside a process that computes every sync would wait for the end of its slice.
+#[derive(Default)]
 pub(super) struct BatchYield {
-    /// None before then.
-    resumes_at: Instant,
+    /// So many go without. Not a time: where writes are seldom it would be over before each.
+    pause_batches: u32,
 }
 
 impl BatchYield {
-    /// One that knows nothing against it.
-    pub(super) fn new(now: Instant) -> Self {
-        Self { resumes_at: now }
-    }
-
-    /// Calls `give_way`, which says when it has the core again, unless that has taken long of late.
-    pub(super) fn offer(&mut self, now: Instant, give_way: impl FnOnce() -> Instant) {
-        if now < self.resumes_at {
+    /// Before a batch: calls `timed_yield`, unless that has taken long of late.
+    pub(super) fn offer(&mut self, timed_yield: impl FnOnce() -> Duration) {
+        if self.pause_batches > 0 {
+            self.pause_batches -= 1;
             return;
         }
-        let back = give_way();
-        let taken = back.saturating_duration_since(now);
+        let taken = timed_yield();
         if taken >= LONG_YIELD {
-            self.resumes_at = back + taken.saturating_mul(PAUSE_FACTOR).min(LONGEST_PAUSE);
+            self.pause_batches = (taken.div_duration_f64(LOSS_PER_BATCH) as u32).min(MAX_PAUSE_BATCHES);
         }
     }
 }
 
-/// Lets other threads have this core; returns when it is back.
-pub(super) fn give_way() -> Instant {
+/// Lets other threads have this core; returns for how long they took it.
+pub(super) fn timed_yield() -> Duration {
+    let begun = Instant::now();
     std::thread::yield_now();
-    Instant::now()
+    begun.elapsed()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const SYNC: Duration = Duration::from_micros(500);
-
     /// How many of so many batches follow a yield, if each yield takes so long.
     fn yields(batches: u32, each: Duration) -> u32 {
-        let mut now = Instant::now();
-        let (mut batch_yield, mut count) = (BatchYield::new(now), 0);
+        let (mut batch_yield, mut count) = (BatchYield::default(), 0);
         for _ in 0..batches {
-            batch_yield.offer(now, || {
-                (now, count) = (now + each, count + 1);
-                now
+            batch_yield.offer(|| {
+                count += 1;
+                each
             });
-            now += SYNC;
         }
         count
     }
@@ -70,15 +63,13 @@ mod tests {
     }
 
     #[test]
-    fn a_neighbour_that_computes_takes_three_hundredths_of_the_time() {
-        let slice = Duration::from_millis(3);
-        let share = (slice * yields(10_000, slice)).div_duration_f64(SYNC * 10_000);
-        assert!((0.03..0.035).contains(&share), "{share}");
+    fn a_neighbour_that_computes_holds_up_one_batch_in_a_hundred() {
+        assert_eq!(yields(10_000, Duration::from_millis(3)), 100);
     }
 
     #[test]
-    fn a_second_after_a_standstill_it_yields_again() {
-        let (minute, batches_a_second) = (Duration::from_secs(60), 2_000);
-        assert_eq!((yields(batches_a_second, minute), yields(batches_a_second + 1, minute)), (1, 2));
+    fn a_standstill_does_not_end_the_yields_for_long() {
+        let minute = Duration::from_secs(60);
+        assert_eq!((yields(MAX_PAUSE_BATCHES + 1, minute), yields(MAX_PAUSE_BATCHES + 2, minute)), (1, 2));
     }
 }

@@ -3,7 +3,7 @@
 //! It flushes what is queued, and repeats: a lone write pays one fdatasync, many share one, and no timer
 //! waits for company.
 
-use super::batch_yield::{BatchYield, give_way};
+use super::batch_yield::{BatchYield, timed_yield};
 use super::disk::RealDisk;
 use super::log_jobs::LogJobs;
 use super::metrics::Metrics;
@@ -120,10 +120,10 @@ impl Flusher {
     fn run(mut self) {
         // Recovery may have left something to do.
         let mut going = self.tend();
-        let mut batch_yield = BatchYield::new(Instant::now());
+        let mut batch_yield = BatchYield::default();
         while going.is_ok() {
             going = self.next().and_then(|first| {
-                batch_yield.offer(Instant::now(), give_way);
+                batch_yield.offer(timed_yield);
                 let batch = self.gather(first);
                 self.carry_out(batch)
             });
