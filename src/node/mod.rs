@@ -35,6 +35,7 @@ mod fill;
 mod forwards;
 mod hash_range;
 mod heads;
+mod hedge_delay;
 mod hint;
 mod hints;
 mod input;

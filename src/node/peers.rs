@@ -1,15 +1,10 @@
 //! How peers have been answering lately: who is silent, who is slow, and when to ask another.
 
+use super::hedge_delay::HedgeDelay;
 use crate::base::{NodeId, Nodes, Time};
-use smallvec::SmallVec;
+use crate::replication::Want;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
-
-/// Answers remembered per peer for the hedge delay: enough for a p95, few enough to follow a change.
-const REMEMBERED_ANSWERS: usize = 32;
-
-/// So many answers come between two looks at the hedge delay: to find it costs as much as a fifth of a read.
-const ANSWERS_PER_LOOK: usize = 8;
 
 /// A peer is slow if its answers usually take so many times as long as those of the quickest that can be asked instead: less
 /// is the difference between a busy node and an idle one.
@@ -53,14 +48,9 @@ struct Peer {
     owes_since: Option<Time>,
     reads: Service,
     forwards: Service,
-    /// How long reads took that were still wanted when they were answered: the first of each turn.
-    answers: VecDeque<Duration>,
-    /// When the last of those came.
-    sampled_at: Option<Time>,
-    /// The 95th percentile of those.
-    hedge_delay: Option<Duration>,
-    /// Answers since that was looked at.
-    unlooked: usize,
+    values: HedgeDelay,
+    /// Apart from those: an outline comes from memory, a value perhaps from the disk.
+    outlines: HedgeDelay,
 }
 
 /// How quickly a peer does one kind of work.
@@ -106,22 +96,13 @@ impl Peers {
         self.peers.entry(node).or_default().service_mut(work).answered(request, now);
     }
 
-    /// A read, or a write's question for a context, is answered while the answer is still wanted.
-    pub(super) fn in_time(&mut self, node: NodeId, asked_at: Time, now: Time) {
+    /// A question is answered while the answer is still wanted.
+    pub(super) fn in_time(&mut self, node: NodeId, want: Want, asked_at: Time, now: Time) {
         let peer = self.peers.entry(node).or_default();
-        // Answers that come together were late together: counted one by one, two batches would be all that is remembered.
-        if peer.sampled_at.replace(now) == Some(now) {
-            return;
+        match want {
+            Want::Values => peer.values.in_time(asked_at, now),
+            Want::Outline => peer.outlines.in_time(asked_at, now),
         }
-        peer.answers.push_back(now.since(asked_at));
-        peer.unlooked += 1;
-        if peer.answers.len() > REMEMBERED_ANSWERS {
-            peer.answers.pop_front();
-            if peer.unlooked < ANSWERS_PER_LOOK {
-                return;
-            }
-        }
-        (peer.hedge_delay, peer.unlooked) = (hedge_delay(&peer.answers), 0);
     }
 
     /// Those first that do this work soon, then the slow ones, then those that owe an answer for longer than `patience`; else
@@ -150,9 +131,13 @@ impl Peers {
         nodes
     }
 
-    /// When to ask another besides `node`: the 95th percentile of its recent answers.
-    pub(super) fn hedge_delay(&self, node: NodeId) -> Option<Duration> {
-        self.peers.get(&node)?.hedge_delay
+    /// When to ask another besides `node` for the same.
+    pub(super) fn hedge_delay(&self, node: NodeId, want: Want) -> Option<Duration> {
+        let peer = self.peers.get(&node)?;
+        match want {
+            Want::Values => peer.values.get(),
+            Want::Outline => peer.outlines.get(),
+        }
     }
 }
 
@@ -213,12 +198,6 @@ impl Service {
         let awaited = self.timed.front().map(|(_, asked_at)| now.since(*asked_at));
         self.usual.max(awaited).is_some_and(|time| time > than) && now.since(self.asked_at) < self.rest
     }
-}
-
-fn hedge_delay(answers: &VecDeque<Duration>) -> Option<Duration> {
-    let mut answers: SmallVec<[Duration; REMEMBERED_ANSWERS]> = answers.iter().copied().collect();
-    let at = (answers.len() * 95).div_ceil(100).checked_sub(1)?;
-    Some(*answers.select_nth_unstable(at).1)
 }
 
 #[cfg(test)]
@@ -299,21 +278,12 @@ mod tests {
     }
 
     #[test]
-    fn the_hedge_delay_is_the_95th_percentile() {
+    fn quick_outlines_do_not_make_values_late() {
         let (mut peers, node) = (Peers::default(), NodeId(1));
-        assert_eq!(peers.hedge_delay(node), None);
-        (1..=20).for_each(|ms| peers.in_time(node, at(0), at(ms)));
-        assert_eq!(peers.hedge_delay(node), Some(Duration::from_millis(19)));
-        (100..164).for_each(|ms| peers.in_time(node, at(ms), at(ms + 3)));
-        assert_eq!(peers.hedge_delay(node), Some(Duration::from_millis(3)), "it follows a change");
-    }
-
-    #[test]
-    fn answers_that_come_together_count_as_one() {
-        let (mut peers, node) = (Peers::default(), NodeId(1));
-        (1..=20).for_each(|ms| peers.in_time(node, at(0), at(ms)));
-        (0..64).for_each(|_| peers.in_time(node, at(100), at(101)));
-        assert_eq!(peers.hedge_delay(node), Some(Duration::from_millis(19)));
+        peers.in_time(node, Want::Values, at(0), at(5));
+        (10..100).for_each(|ms| peers.in_time(node, Want::Outline, at(ms), at(ms + 1)));
+        let delays = [Want::Values, Want::Outline].map(|want| peers.hedge_delay(node, want));
+        assert_eq!(delays, [5, 1].map(Duration::from_millis).map(Some));
     }
 
     #[test]

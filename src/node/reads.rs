@@ -120,7 +120,7 @@ impl Shard {
         next.iter().for_each(|node| self.peers.asked_for(*node, Work::Read, id, turn.now.time));
         let layout = read.layout.version;
         turn.send(&next, Message::Read { request: id, key, known, want: Want::Values, layout });
-        let hedge = self.hedge_after(first, timeout_ms);
+        let hedge = self.hedge_after(first, Want::Values, timeout_ms);
         self.timers.set(turn.now.time + hedge, Timer::ReadHedge(id));
         if own.is_some() {
             self.ask_self(turn, id);
@@ -168,7 +168,7 @@ impl Shard {
         }
         let Some(read) = self.reads.get_mut(&id) else { return };
         let Some(asked_at) = read.asked.get(&from).copied() else { return };
-        self.peers.in_time(from, asked_at, turn.now.time);
+        self.peers.in_time(from, Want::Values, asked_at, turn.now.time);
         if matches!(reply, ReadReply::Same | ReadReply::SameVersions { .. }) {
             turn.notice(Notice::ReadAnsweredSame);
         }

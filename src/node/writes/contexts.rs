@@ -42,16 +42,16 @@ impl Shard {
         let message = Message::Read { request: id, key, known: None, want: Want::Outline, layout };
         let timeout_ms = write.options.timeout_ms;
         let half_time = write.deadline - Duration::from_millis(timeout_ms / 2);
-        let hedge = self.hedge_after(asked.first().copied(), timeout_ms);
+        let hedge = self.hedge_after(asked.first().copied(), Want::Outline, timeout_ms);
         asked.iter().for_each(|node| self.peers.asked_for(*node, Work::Read, id, turn.now.time));
         turn.send(&asked, message);
         self.timers.set((turn.now.time + hedge).min(half_time), Timer::WriteContexts(id));
     }
 
     /// When to ask one more: the peer's usual answer, at least the floor, at most a tenth of the time-out.
-    pub(in crate::node) fn hedge_after(&self, peer: Option<NodeId>, timeout_ms: u64) -> Duration {
+    pub(in crate::node) fn hedge_after(&self, peer: Option<NodeId>, want: Want, timeout_ms: u64) -> Duration {
         let longest = Duration::from_millis(timeout_ms / 10).max(self.timings.hedge_floor);
-        let usual = peer.and_then(|node| self.peers.hedge_delay(node)).unwrap_or(longest);
+        let usual = peer.and_then(|node| self.peers.hedge_delay(node, want)).unwrap_or(longest);
         usual.clamp(self.timings.hedge_floor, longest)
     }
 
@@ -61,7 +61,7 @@ impl Shard {
             return;
         };
         let Some(asked_at) = write.awaited.remove(&from) else { return };
-        self.peers.in_time(from, asked_at, turn.now.time);
+        self.peers.in_time(from, Want::Outline, asked_at, turn.now.time);
         let counted = write.contexts.answer(from, reply);
         if write.contexts.is_enough() {
             return self.contexts_gathered(turn, id);
