@@ -146,7 +146,7 @@ impl Cover {
     fn set(&mut self, node: NodeId, partitions: &[PartitionId], standing: Standing) {
         let copies = self.layout.copies();
         for partition in partitions {
-            let column = self.layout.primaries(*partition).iter().take(copies).position(|primary| *primary == node);
+            let column = self.layout.primaries(*partition).iter().position(|primary| *primary == node);
             if let Some(held) = column.and_then(|column| self.standings.get_mut(partition.0 as usize * copies + column))
             {
                 *held = standing;

@@ -131,7 +131,10 @@ impl<D: Disk> Merge<D> {
     fn take_first(&mut self) -> Result<Option<NewestEntry>, KeyFileError> {
         let Some(mut first) = self.heads.peek_mut() else { return Ok(None) };
         let cursor = first.cursor;
-        let next = cursor.and_then(|number| self.cursors.get_mut(number)).map_or(Ok(None), NewestCursor::next)?;
+        let next = match cursor {
+            Some(number) => self.cursors.get_mut(number).expect("a head names the cursor it was read from").next()?,
+            None => None,
+        };
         let taken = match next {
             Some(entry) => mem::replace(&mut *first, Head { entry, cursor }),
             None => PeekMut::pop(first),

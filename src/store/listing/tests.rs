@@ -176,6 +176,26 @@ fn pages_hold_the_live_keys_in_order_whatever_was_sealed_compacted_or_reopened()
     }
 }
 
+/// A segment long enough for its run to close two pieces.
+#[test]
+fn the_latest_entries_of_a_segment_are_merged_with_its_earlier_ones() {
+    let (mut random, mut scene) = (Random::from_seed(1), Scene::new(4 << 20));
+    for _ in 0..5_000 {
+        let key = format!("{}/{:03}", ["a", "b"][random.below(2) as usize], random.below(500));
+        match random.below(4) {
+            0 => scene.delete(&key),
+            1 => scene.hint(&key),
+            _ => scene.put(&key),
+        }
+    }
+    let snapshot = scene.store.log.key_snapshot();
+    let [run] = snapshot.runs.as_slice() else { panic!("more than one segment") };
+    assert_eq!((run.closed_from::<MemoryDisk>(&[]).count(), run.open().len()), (2, 904));
+    for (prefix, from) in [("", ""), ("a/2", ""), ("b/", "b/25")] {
+        assert_eq!(scene.list(prefix, from, 70), scene.expected(prefix, from));
+    }
+}
+
 #[test]
 fn keys_of_a_dropped_partition_are_on_no_page_until_they_are_written_again() {
     let mut scene = Scene::new(4096);
