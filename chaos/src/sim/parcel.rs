@@ -70,11 +70,17 @@ pub(super) fn fingerprint(message: &Message) -> u64 {
             let keys = page.iter().flat_map(|page| &page.keys).fold(0, |sum, key| sum ^ key.hash64());
             [*request, keys, u64::from(page.is_some()), refused.len() as u64]
         }
-        Message::Layout(message) => [xxh3_64(format!("{message:?}").as_bytes()), 0, 0, 0],
-        Message::Policy(message) => [xxh3_64(format!("{message:?}").as_bytes()), 0, 0, 0],
+        Message::Layout(message) => [hash_of_numbers(message), 0, 0, 0],
+        Message::Policy(message) => [hash_of_numbers(message), 0, 0, 0],
     };
     let bytes: Vec<u8> = numbers.iter().flat_map(|number| number.to_le_bytes()).collect();
     xxh3_64(&bytes)
+}
+
+/// Hashes the digits of the `Debug` output, so that renaming a field or variant keeps the hash.
+fn hash_of_numbers(message: &impl std::fmt::Debug) -> u64 {
+    let digits: Vec<u8> = format!("{message:?}").bytes().filter(u8::is_ascii_digit).collect();
+    xxh3_64(&digits)
 }
 
 #[cfg(test)]

@@ -50,14 +50,14 @@ impl Trace {
         Self { voice, ..Self::default() }
     }
 
-    /// Adds an event.
+    /// Adds an event. Its label is not hashed, so rewording a label keeps the hash of every seed.
     pub(super) fn note(&mut self, event: Event) {
         let mut bytes = [0; 32];
         bytes[..8].copy_from_slice(&event.at.0.to_le_bytes());
         bytes[8..16].copy_from_slice(&(event.node as u64).to_le_bytes());
         bytes[16..24].copy_from_slice(&event.subject.to_le_bytes());
         bytes[24..].copy_from_slice(&event.content.to_le_bytes());
-        self.hash = xxh3_64_with_seed(&bytes, xxh3_64_with_seed(event.kind.as_bytes(), self.hash));
+        self.hash = xxh3_64_with_seed(&bytes, self.hash);
         self.events += 1;
         if self.voice == Voice::Loud {
             println!("{}", event.line());
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn the_hash_depends_on_every_field_and_on_the_order() {
+    fn hash_depends_on_every_numeric_field_and_on_order() {
         let hash = |events: &[Event]| {
             let mut trace = Trace::default();
             events.iter().for_each(|event| trace.note(*event));
@@ -110,12 +110,8 @@ mod tests {
         let whole = hash(&[event(1), event(2)]);
         assert_eq!(whole, hash(&[event(1), event(2)]));
         assert_ne!(whole, hash(&[event(2), event(1)]));
-        for other in [
-            Event { node: 2, ..event(2) },
-            Event { kind: "flush", ..event(2) },
-            Event { subject: 9, ..event(2) },
-            Event { content: 9, ..event(2) },
-        ] {
+        for other in [Event { node: 2, ..event(2) }, Event { subject: 9, ..event(2) }, Event { content: 9, ..event(2) }]
+        {
             assert_ne!(whole, hash(&[event(1), other]));
         }
     }
