@@ -1,18 +1,11 @@
 //! Dunlin: a leaderless, Dynamo-style key-value store.
 //!
-//! The crate is a house of floors; arrows point down only (docs/ARCHITECTURE.md has the picture,
-//! `tests/tidy.rs` the check). Floors 0-4 are sans-IO: they read no clock, no entropy, no socket and
-//! no file, so that a whole cluster runs in one thread from one seed. Floors 5 and 6 are behind the
-//! feature `runtime`. A program that is a client needs the feature `client` alone: [`client::Cluster`].
+//! This crate contains the parts that perform I/O: the server (`runtime`), the command line (`cli`) and the Rust
+//! client (`client`). The protocols and the storage engine are in `dunlin-core`, whose modules are re-exported here.
+//!
+//! An application that only needs the client should disable the default features and enable `client`.
 
-pub mod base;
-pub mod causal;
-pub mod membership;
-pub mod node;
-pub mod policy;
-pub mod replication;
-pub mod ring;
-pub mod store;
+pub use dunlin_core::{base, causal, membership, node, policy, replication, ring, store};
 
 #[cfg(feature = "runtime")]
 pub mod cli;

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use clap::builder::PossibleValuesParser;
-use dunlin::base::Mutation;
+use dunlin_core::base::Mutation;
 #[cfg(feature = "mutants")]
 use std::collections::BTreeSet;
 use std::process::{Command, ExitCode};
@@ -30,7 +30,7 @@ pub(crate) struct Gate {
 impl Gate {
     /// Prints a line per deliberate fault; fails if one survives that a seed or a test should notice.
     pub(crate) fn run(&self) -> ExitCode {
-        use chaos::sim::mutants::{ELSEWHERE, Hunt, elsewhere, hunt};
+        use dunlin_sim::mutants::{ELSEWHERE, Hunt, elsewhere, hunt};
 
         let only = self.only.as_deref();
         let shown = match only {

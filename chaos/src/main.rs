@@ -6,15 +6,15 @@ mod gate;
 mod series;
 mod total;
 
-use chaos::crash::{Coverage, Leaving, Secrecy, enumerate, flip, golden};
-use chaos::detector::Trial;
 #[cfg(feature = "live")]
 use chaos::live::{ClockedNode, Inject, Live, Scenario};
-use chaos::placement::{SIZE_CLASSES, measure};
-use chaos::sim::{Part, Tally, sentences};
 use clap::{Parser, Subcommand};
-use dunlin::base::Mutation;
-use dunlin::ring::Partitioning;
+use dunlin_core::base::Mutation;
+use dunlin_core::ring::Partitioning;
+use dunlin_sim::crash::{Coverage, Leaving, Secrecy, enumerate, flip, golden};
+use dunlin_sim::detector::Trial;
+use dunlin_sim::placement::{SIZE_CLASSES, measure};
+use dunlin_sim::{Part, Tally, sentences};
 use mimalloc::MiMalloc;
 use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};

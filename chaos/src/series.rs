@@ -1,9 +1,9 @@
 //! `chaos sim`: one seed after the other, or several at a time.
 
 use crate::total::{Harness, Stretch, Total, TotalError};
-use chaos::sim::{DunlinMachine, Reduction, Report, Scenario, Shrunk, Tally, Voice, never_seen, run_reduced, shrink};
 use clap::Args;
-use dunlin::base::Random;
+use dunlin_core::base::Random;
+use dunlin_sim::{DunlinMachine, Reduction, Report, Scenario, Shrunk, Tally, Voice, never_seen, run_reduced, shrink};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::process::ExitCode;

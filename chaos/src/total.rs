@@ -1,6 +1,6 @@
 //! What has been run on one state of the core, over as many days as it takes.
 
-use chaos::sim::Tally;
+use dunlin_sim::Tally;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::io::ErrorKind;

@@ -5,12 +5,12 @@ use super::memory::within;
 use super::messages::layouts;
 use super::pieces::{joined, pieces};
 use bytes::Bytes;
-use chaos::sim::identity_of;
 use dunlin::base::{NodeId, Now, Random, Time, WallTime};
 use dunlin::membership::{
     Detector, DetectorConfig, DetectorEffect, DetectorInput, Identity, MAX_DATAGRAM_BYTES, MAX_FULL_SYNC_BYTES,
     MemberTable,
 };
+use dunlin_sim::identity_of;
 use std::collections::VecDeque;
 use std::time::Duration;
 

@@ -2,9 +2,9 @@
 
 use super::Target;
 use super::memory::within;
-use chaos::crash::model::{self, Model};
-use chaos::sim::SimDisk;
 use dunlin::store::{Depth, Disk, FileName, Opened, inspect, open};
+use dunlin_sim::SimDisk;
+use dunlin_sim::crash::model::{self, Model};
 use std::sync::Arc;
 
 const SEGMENT: u32 = 1;

@@ -1,11 +1,11 @@
 //! Data directories that were damaged behind the store's back.
 
 use super::Target;
-use chaos::crash::{Hit, Leaving, Secrecy, Written};
-use chaos::sim::SimDisk;
-use chaos::sim::disk::SECTOR_BYTES;
 use dunlin::base::Random;
 use dunlin::store::{Disk, FileName};
+use dunlin_sim::SimDisk;
+use dunlin_sim::crash::{Hit, Leaving, Secrecy, Written};
+use dunlin_sim::disk::SECTOR_BYTES;
 use std::cell::LazyCell;
 
 /// One piece of damage: its kind, the file, where in it in parts of 65,536, how much.

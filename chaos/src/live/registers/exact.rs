@@ -4,7 +4,7 @@
 
 use super::judge::known;
 use super::register::{End, Read, Register};
-use crate::sim::WriteId;
+use dunlin_sim::WriteId;
 use std::collections::BTreeMap;
 use std::fmt;
 

@@ -1,7 +1,7 @@
 //! Were the promises kept to the clients of a register? Decided by values and the order of requests alone.
 
 use super::register::{End, Kind, Over, Quorum, Read, Register, Write};
-use crate::sim::{WriteId, WriteSet};
+use dunlin_sim::{WriteId, WriteSet};
 use std::fmt;
 
 /// A broken promise.

@@ -1,8 +1,8 @@
 //! A register's history in dots: the only place where the live harness looks into tokens.
 
-use crate::sim::WriteId;
-use crate::sim::checkers::covers;
 use dunlin::causal::{Dot, DotSet, Token, live_hash};
+use dunlin_sim::WriteId;
+use dunlin_sim::checkers::covers;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What answers and tokens have said of one register.

@@ -2,7 +2,7 @@
 
 use super::lineage::Lineage;
 use crate::live::outcome::{Doubt, Outcome};
-use crate::sim::{WriteId, WriteSet};
+use dunlin_sim::{WriteId, WriteSet};
 
 /// One key's history. Moments are places in the order of everything that was sent and answered.
 #[derive(Debug, Default)]

@@ -3,9 +3,9 @@
 use super::exact;
 use super::judge::{Disks, judge};
 use super::register::{End, Kind, Over, Quorum, Read, Register, Write};
-use crate::sim::WriteId;
 use dunlin::base::Random;
 use dunlin::causal::{Actor, Dot};
+use dunlin_sim::WriteId;
 use std::collections::BTreeSet;
 
 /// What is wrong with the toy.

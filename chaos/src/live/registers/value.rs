@@ -1,8 +1,8 @@
 //! A register's values: each names its write, and carries its own hash.
 
 use crate::live::input::{carries_its_hash, hashed, unhashed};
-use crate::sim::WriteId;
 use bytes::Bytes;
+use dunlin_sim::WriteId;
 
 /// The value that a write leaves, so many bytes longer than it needs to be.
 pub(super) fn value_of(register: usize, write: WriteId, padding: usize) -> Bytes {

@@ -1,0 +1,108 @@
+//! Which nodes have a durable record of which write: what an acknowledgement claims, seen from below.
+
+use dunlin_core::causal::{Dot, DotSet};
+use dunlin_core::ring::PartitionId;
+use dunlin_core::store::{Body, Record};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Who has had which dot, and who may still know what it superseded.
+#[derive(Debug, Default)]
+pub(super) struct Copies {
+    /// Nodes by dot, as their logs answered. A lost disk is not taken off: the acknowledgement it gave counts
+    /// against the disks that may be lost.
+    holders: BTreeMap<(PartitionId, Dot), BTreeSet<usize>>,
+    /// Replicas whose clock is void (PROTOCOL R8) and that have joined no other's since, with the dots they have stored meanwhile.
+    void: BTreeMap<(PartitionId, usize), BTreeSet<Dot>>,
+}
+
+impl Copies {
+    /// A record has become durable at a node.
+    pub(super) fn durable(&mut self, node: usize, record: &Record) {
+        let (dots, versions) = match &record.body {
+            Body::Object { object, dots, .. } => (dots, object.versions.as_slice()),
+            Body::Hint(hint) => (&hint.dots, hint.state.versions.as_slice()),
+            Body::Join { dots } => {
+                self.void.remove(&(record.partition, node));
+                (dots, &[][..])
+            }
+            _ => return,
+        };
+        for dot in dots.dots().chain(versions.iter().map(|version| version.dot)) {
+            self.hold(node, record.partition, dot);
+        }
+    }
+
+    /// A node has opened its log and found these dots in it, durable from now on.
+    pub(super) fn recovered(&mut self, node: usize, partition: PartitionId, dots: &DotSet) {
+        for dot in dots.dots() {
+            self.hold(node, partition, dot);
+        }
+    }
+
+    /// A replica has lost its clock and keeps its versions.
+    pub(super) fn void(&mut self, node: usize, partition: PartitionId) {
+        self.void.insert((partition, node), BTreeSet::new());
+    }
+
+    /// Has every node that ever had the dot lost its clock since, and heard neither of the dot again nor of another's clock?
+    pub(super) fn is_orphan(&self, partition: PartitionId, dot: Dot) -> bool {
+        let has_forgotten =
+            |node: &usize| self.void.get(&(partition, *node)).is_some_and(|since| !since.contains(&dot));
+        self.holders.get(&(partition, dot)).is_some_and(|nodes| nodes.iter().all(has_forgotten))
+    }
+
+    /// On how many nodes the one live dot of an acknowledged put is durable; none if it left no value.
+    pub(super) fn of(&self, partition: PartitionId, live: &DotSet) -> Option<usize> {
+        let dot = live.dots().next()?;
+        Some(self.holders.get(&(partition, dot)).map_or(0, BTreeSet::len))
+    }
+
+    fn hold(&mut self, node: usize, partition: PartitionId, dot: Dot) {
+        self.holders.entry((partition, dot)).or_default().insert(node);
+        if let Some(since) = self.void.get_mut(&(partition, node)) {
+            since.insert(dot);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dunlin_core::causal::Actor;
+
+    #[test]
+    fn a_node_counts_once() {
+        let dot = Dot { actor: Actor(1), counter: 1 };
+        let record = Record { partition: PartitionId(0), body: Body::Join { dots: dot.into() } };
+        let mut copies = Copies::default();
+        copies.durable(0, &record);
+        copies.durable(0, &record);
+        assert_eq!(copies.of(PartitionId(0), &dot.into()), Some(1));
+        copies.durable(2, &record);
+        assert_eq!(copies.of(PartitionId(0), &dot.into()), Some(2));
+        assert_eq!(copies.of(PartitionId(1), &dot.into()), Some(0));
+        assert_eq!(copies.of(PartitionId(0), &DotSet::EMPTY), None);
+    }
+
+    /// Seeds 14063966 and 18280425.
+    #[test]
+    fn a_dot_is_an_orphan_only_while_all_its_holders_are_void() {
+        let (partition, [dot, other]) = (PartitionId(0), [1, 2].map(|counter| Dot { actor: Actor(1), counter }));
+        let mut copies = Copies::default();
+        assert!(!copies.is_orphan(partition, dot), "nobody has had it");
+        copies.recovered(0, partition, &dot.into());
+        copies.recovered(1, partition, &dot.into());
+        copies.void(0, partition);
+        copies.void(1, PartitionId(1));
+        copies.void(2, partition);
+        assert!(!copies.is_orphan(partition, dot), "a sound replica has it");
+        copies.void(1, partition);
+        copies.recovered(1, partition, &other.into());
+        assert!(copies.is_orphan(partition, dot));
+        copies.recovered(1, partition, &dot.into());
+        assert!(!copies.is_orphan(partition, dot), "it was stored again");
+        copies.durable(0, &Record { partition, body: Body::Join { dots: other.into() } });
+        copies.void(1, partition);
+        assert!(!copies.is_orphan(partition, dot), "one has learned from the other in time");
+    }
+}

@@ -1,0 +1,97 @@
+//! What a disk says of a key, whether a process runs on it or not.
+
+use super::disk::SimDisk;
+use dunlin_core::base::Key;
+use dunlin_core::causal::{DotSet, Object, Outline};
+use dunlin_core::ring::PartitionId;
+use dunlin_core::store::{Body, Disk, OpenOptions, Opened, open};
+use std::sync::Arc;
+
+/// The states of a key: its record filled with the clock, then its open hints. `None` if the disk cannot be read. A copy is
+/// opened, so the run goes on as if nobody had looked. That may void a clock which a running process keeps: `clock` is that.
+pub(super) fn stored_states(
+    disk: &SimDisk,
+    options: OpenOptions,
+    partition: PartitionId,
+    key: &Key,
+    mut clock: DotSet,
+) -> Option<Vec<Outline>> {
+    let copy = disk.copied(disk.identity().ok()?);
+    copy.disarm();
+    copy.set_capacity(u64::MAX);
+    let Opened { reader, recovered, .. } = open(Arc::new(copy), options).ok()?;
+    let mut stored = Object::default();
+    if let Some(table) = recovered.tables.get(&partition) {
+        clock.union(&table.clock);
+        for place in table.index.candidates(key.hash64()) {
+            match reader.read(place).ok()?.body {
+                Body::Object { key: found, object, .. } if found == *key => stored = object,
+                _ => {}
+            }
+        }
+    }
+    let mut states = vec![stored.fill(&clock).outline()];
+    states.extend(recovered.hints.into_values().filter(|hint| hint.key == *key).map(|hint| hint.outline));
+    Some(states)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dunlin_core::base::NodeId;
+    use dunlin_core::causal::{Actor, Dot, Filled};
+    use dunlin_core::store::{Birth, CodecOptions, Durability, HintBody, Record};
+
+    const PARTITION: PartitionId = PartitionId(0);
+
+    fn options() -> OpenOptions {
+        OpenOptions {
+            fresh_actor: Actor(7),
+            segment_bytes: 8192,
+            durability: Durability::Fsync,
+            boot: 1,
+            birth: Birth::Complete,
+            codec: CodecOptions::default(),
+        }
+    }
+
+    fn dots(counters: &[u64]) -> DotSet {
+        counters.iter().map(|counter| Dot { actor: Actor(1), counter: *counter }).collect()
+    }
+
+    #[test]
+    fn a_leftover_and_a_hint_outlive_the_clock_and_a_look_changes_nothing() {
+        let (disk, key) = (Arc::new(SimDisk::new(1)), Key::new("a").unwrap());
+        let mut log = open(disk.clone(), options()).unwrap().log;
+        let mut append = |body| drop(log.append(&[Record { partition: PARTITION, body }]).unwrap());
+        let contexts = |key| -> Vec<DotSet> {
+            let states = stored_states(&disk, options(), PARTITION, key, DotSet::EMPTY).unwrap();
+            states.into_iter().map(|state| state.context).collect()
+        };
+        let object = Object { versions: Default::default(), leftover: dots(&[2]) };
+        append(Body::Object { key: key.clone(), object, dots: dots(&[1]), minted: None });
+        let state = Filled { versions: Default::default(), context: dots(&[3]) };
+        let targets = vec![NodeId(2)];
+        append(Body::Hint(HintBody { targets, key: key.clone(), state, dots: dots(&[3]), minted: None }));
+        assert_eq!(contexts(&key), [dots(&[1, 2]), dots(&[3])]);
+        let other = Key::new("b").unwrap();
+        assert_eq!(contexts(&other), [dots(&[1])], "of an absent key the clock speaks");
+
+        append(Body::Reset { clock: DotSet::EMPTY });
+        let before = disk.digest();
+        assert_eq!(contexts(&key), [dots(&[2]), dots(&[3])]);
+        assert_eq!(disk.digest(), before);
+    }
+
+    #[test]
+    fn a_running_process_keeps_the_clock_that_an_opening_would_void() {
+        let (disk, key) = (Arc::new(SimDisk::new(1)), Key::new("a").unwrap());
+        let mut log = open(disk.clone(), options()).unwrap().log;
+        log.append(&[Record { partition: PARTITION, body: Body::Join { dots: dots(&[1]) } }]).unwrap();
+        let context = |clock| stored_states(&disk, options(), PARTITION, &key, clock).unwrap().remove(0).context;
+        assert_eq!(context(DotSet::EMPTY), dots(&[1]));
+        disk.lose_file("identity");
+        assert_eq!(context(DotSet::EMPTY), DotSet::EMPTY);
+        assert_eq!(context(dots(&[1])), dots(&[1]));
+    }
+}

@@ -1,0 +1,9 @@
+//! Integration tests that run the core in the simulator.
+
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test may fail by panicking")]
+
+mod crash;
+mod golden;
+mod scenarios;
+mod simulation;
+mod wear;

@@ -1,0 +1,24 @@
+//! The deterministic core of Dunlin: replication, membership, placement and log storage.
+//!
+//! This crate performs no I/O. It reads no clock and no entropy, and opens no socket or file. A driver passes inputs
+//! to a [`node::Node`] and executes the effects that it returns. There are two drivers: the runtime in the `dunlin`
+//! crate and the simulator in `dunlin-sim`.
+//!
+//! Modules form layers, and a module depends only on lower layers:
+//!
+//! | Layer | Modules |
+//! |---|---|
+//! | 0 | [`base`] |
+//! | 1 | [`causal`], [`ring`], [`policy`] |
+//! | 2 | [`store`], [`membership`] |
+//! | 3 | [`replication`] |
+//! | 4 | [`node`] |
+
+pub mod base;
+pub mod causal;
+pub mod membership;
+pub mod node;
+pub mod policy;
+pub mod replication;
+pub mod ring;
+pub mod store;

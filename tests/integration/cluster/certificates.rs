@@ -1,0 +1,88 @@
+//! Certificates of a running cluster: replaced between nodes, and shown by clients.
+
+use crate::support::join_cluster::{Cluster, Node, dunlin, free_pair, until};
+use dunlin::client::{Client, Request};
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+const NAMES: [&str; 3] = ["a", "b", "c"];
+
+/// One request after the other until it is over; how many there were. Each must succeed.
+fn load(urls: Vec<String>, over: &AtomicBool) -> usize {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let client = Client::new(urls).unwrap();
+    let mut count = 0;
+    while !over.load(Ordering::Relaxed) {
+        let request = Request::put(count.to_string().as_bytes(), "v").query("sloppy", "false");
+        let answer = runtime.block_on(client.send(request)).unwrap();
+        assert!(answer.status.is_success(), "request {count}: {answer:?}");
+        count += 1;
+    }
+    count
+}
+
+#[test]
+fn nodes_take_new_certificates_while_they_run() {
+    let cluster = Cluster::init(&NAMES.map(|name| (name, free_pair())));
+    let mut nodes: Vec<Node> = NAMES.iter().map(|name| cluster.serve(name, &[])).collect();
+    nodes.iter().for_each(|node| node.ready().sees(&NAMES));
+    let (urls, over) = (nodes.iter().map(Node::url).collect(), AtomicBool::new(false));
+    std::thread::scope(|scope| {
+        let client = scope.spawn(|| load(urls, &over));
+        for (name, node) in NAMES.iter().zip(&nodes) {
+            let mut issue = dunlin();
+            issue.args(["certs", "issue", "--node", name, "--dir"]).arg(cluster.home());
+            assert!(issue.status().unwrap().success());
+            node.says("new certificates are in use between nodes");
+        }
+        over.store(true, Ordering::Relaxed);
+        assert!(client.join().unwrap() > 0);
+    });
+    // Whoever dials from now on is met with the new ones.
+    nodes.remove(0).stop();
+    nodes.insert(0, cluster.serve(NAMES[0], &[]));
+    nodes.iter().for_each(|node| node.ready().sees(&NAMES));
+}
+
+#[test]
+fn a_user_is_known_by_a_certificate() {
+    let directory = tempfile::tempdir().unwrap();
+    let home = directory.path().join("cluster");
+    let nodes = format!("a=127.0.0.1:{}", free_pair());
+    let mut init = dunlin();
+    init.args(["cluster", "init", "--https", "--replicas", "1", "--nodes", &nodes, "--dir"]).arg(&home);
+    assert!(init.status().unwrap().success());
+    let mut serve = dunlin();
+    serve.args(["serve", "--node-http-address", "127.0.0.1:0", "--config"]).arg(home.join("a/node.toml"));
+    serve.arg("--tls-http-client-ca").arg(home.join("ca.pem"));
+    let node = Node::start(serve, directory.path().join("log"));
+    let url = node.url().replace("http:", "https:");
+    let ask = |arguments: &[&str]| {
+        let mut command: Command = dunlin();
+        command.args(arguments).env("DUNLIN_URL", &url).env("DUNLIN_CA", home.join("ca.pem"));
+        command
+    };
+    until("the node is ready", || ask(&["cluster", "status", "--ready"]).status().unwrap().success().then_some(()));
+
+    let token = std::fs::read_to_string(home.join("a/data/admin-token")).unwrap();
+    let mut add = ask(&["user", "add", "ada", "--role", "write:ada/", "--no-password"]);
+    assert!(!add.status().unwrap().success(), "the first one is an admin");
+    for user in [
+        &["user", "add", "root", "--role", "admin", "--no-password"],
+        &["user", "add", "ada", "--role", "write:ada/", "--no-password"],
+    ] {
+        assert!(ask(user).env("DUNLIN_TOKEN", token.trim()).status().unwrap().success());
+    }
+    let mut issue = dunlin();
+    issue.args(["certs", "client", "--user", "ada", "--dir"]).arg(&home);
+    assert!(issue.status().unwrap().success());
+    let as_ada = |arguments: &[&str]| {
+        let (certificate, key) = (home.join("clients/ada/certificate.pem"), home.join("clients/ada/key.pem"));
+        let mut command = ask(arguments);
+        command.env("DUNLIN_CERTIFICATE", certificate).env("DUNLIN_CERTIFICATE_KEY", key);
+        command.status().unwrap().code()
+    };
+    assert_eq!(as_ada(&["put", "ada/k", "v"]), Some(0));
+    assert_eq!(as_ada(&["put", "k", "v"]), Some(3), "not hers");
+    assert_eq!(ask(&["get", "ada/k"]).status().unwrap().code(), Some(3), "a stranger");
+}

@@ -1,0 +1,95 @@
+//! The client that programs use, on a real cluster, while a node is killed.
+
+use crate::support::join_cluster::{Node, free_pair};
+use dunlin::client::{Cluster, InDoubt, Persistence, Request, RequestError};
+use futures_util::future::join_all;
+use std::time::{Duration, Instant};
+
+const NAMES: [&str; 3] = ["a", "b", "c"];
+
+/// Each writes its own keys, one after the other.
+const WRITERS: usize = 8;
+
+const KEYS: usize = 50;
+
+/// The load goes on for so long after the kill: longer than the others take to see that the node is down.
+const AFTERWARDS: Duration = Duration::from_secs(4);
+
+fn with_cluster(test: impl AsyncFnOnce(Cluster, Vec<Node>)) {
+    let nodes = NAMES.map(|name| (name, free_pair()));
+    let files = crate::support::join_cluster::Cluster::init(&nodes);
+    let nodes: Vec<Node> = NAMES.iter().map(|name| files.serve(name, &[])).collect();
+    nodes.iter().for_each(|node| node.ready().sees(&NAMES));
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(async {
+        // It is told of one node, which will be killed.
+        let cluster = Cluster::connect([nodes.last().unwrap().url()]).await.unwrap();
+        test(cluster, nodes).await;
+    });
+}
+
+/// A value for each key, then a later one, until the time is over; the last of each.
+async fn write(cluster: &Cluster, writer: usize, until: Instant) -> Result<Vec<String>, RequestError> {
+    let mut last = vec![String::new(); KEYS];
+    for count in 0.. {
+        for (key, last) in last.iter_mut().enumerate() {
+            *last = count.to_string();
+            cluster.put(format!("{writer}/{key}").as_bytes(), last.clone()).await?;
+        }
+        if Instant::now() >= until {
+            break;
+        }
+    }
+    Ok(last)
+}
+
+#[test]
+fn a_node_is_killed_and_no_request_fails() {
+    with_cluster(async |cluster, mut nodes| {
+        // Each key has one writer, so a write that happens twice undoes nothing.
+        let steady = cluster.persisting(Persistence { in_doubt: InDoubt::Repeated, ..Persistence::default() });
+        let until = Instant::now() + AFTERWARDS;
+        let writers = join_all((0..WRITERS).map(|writer| write(&steady, writer, until)));
+        let killed = async {
+            tokio::time::sleep(AFTERWARDS / 8).await;
+            drop(nodes.pop());
+        };
+        let (written, ()) = tokio::join!(writers, killed);
+        for (writer, last) in written.into_iter().enumerate() {
+            for (key, value) in last.unwrap().into_iter().enumerate() {
+                let reading = steady.get(format!("{writer}/{key}").as_bytes()).await.unwrap();
+                // A write that was repeated may have a sibling, of the same value or of the one before.
+                assert!(reading.siblings.iter().any(|sibling| sibling.value == value), "{writer}/{key}: {reading:?}");
+            }
+        }
+    });
+}
+
+#[test]
+fn values_written_apart_are_all_read_and_settled() {
+    with_cluster(async |cluster, _nodes| {
+        assert_eq!(cluster.get(b"cart").await.unwrap().siblings, []);
+        cluster.put(b"cart", "milk ").await.unwrap();
+        let seen = cluster.get(b"cart").await.unwrap();
+        assert_eq!(seen.value().unwrap(), "milk ");
+        for more in ["bread ", "tea "] {
+            cluster.send(Request::put(b"cart", more).context(&seen.context)).await.unwrap();
+        }
+        let reading = cluster.get(b"cart").await.unwrap();
+        let values: Vec<_> = reading.siblings.iter().map(|sibling| &sibling.value[..]).collect();
+        assert_eq!((values, reading.value()), (vec![&b"tea "[..], b"bread "], None));
+        let all = |siblings: &[dunlin::client::Sibling]| {
+            siblings.iter().map(|sibling| &sibling.value[..]).collect::<Vec<_>>().concat()
+        };
+        cluster.update(b"cart", all).await.unwrap();
+        assert_eq!(cluster.get(b"cart").await.unwrap().value().unwrap(), "tea bread ");
+        cluster.delete(b"cart").await.unwrap();
+        assert_eq!(cluster.get(b"cart").await.unwrap().siblings, []);
+
+        let refused = cluster.send(Request::get(b"cart").query("r", "9")).await;
+        assert!(
+            matches!(&refused, Err(RequestError::Refused(problem)) if problem.code == "parameter_invalid"),
+            "{refused:?}"
+        );
+    });
+}

@@ -1,0 +1,503 @@
+//! Who is let in and what may be sent: every role against every route, hostile connections, HTTPS; then users, tokens and
+//! namespaces in a cluster of real nodes.
+
+use crate::support::dev_cluster::Cluster;
+use dunlin::base::{NodeId, WallTime};
+use dunlin::causal::TokenSecret;
+use dunlin::client::{Answer, Client, Lanes, Method, Request, Security};
+use dunlin::policy::Policies;
+use dunlin::replication::Options;
+use dunlin::runtime::access::{BearerToken, Gate, Openness, Role};
+use dunlin::runtime::http::{
+    BodyBudget, CoreHandle, Drain, HttpAccess, HttpLimits, HttpState, HttpTls, HttpTlsFiles, TokenSecrets, permissions,
+    serve, system_wall_clock,
+};
+use dunlin::runtime::metrics::Metrics;
+use dunlin::runtime::status::ClusterStatus;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::Command;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{mpsc, oneshot, watch};
+
+/// Longest that news of a policy may take to every node.
+const SECONDS: Duration = Duration::from_secs(10);
+
+/// A node without a core: what is let in is answered 503, or 404 and the like.
+fn with_door(access: HttpAccess, limits: HttpLimits, test: impl AsyncFnOnce(SocketAddr)) {
+    // Passwords are checked on a thread of their own: with one a test can hold them all up.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().max_blocking_threads(1).build().unwrap();
+    runtime.block_on(async {
+        let (commands, _) = mpsc::channel(1);
+        let (_status, watched) = watch::channel(Arc::new(ClusterStatus::default()));
+        let state = Arc::new(HttpState {
+            name: "n1".into(),
+            core: CoreHandle::new(commands, watched),
+            secrets: TokenSecrets::new(TokenSecret::new([1; 32]), None),
+            defaults: Options::default(),
+            bodies: BodyBudget::new(1 << 20),
+            listings: limits.listings(),
+            limits,
+            metrics: Arc::new(Metrics::new()),
+            access,
+            wall_clock: system_wall_clock,
+            drain: Drain::default(),
+            layouts: None,
+        });
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let (stop, stopped) = oneshot::channel::<()>();
+        let served = tokio::spawn(serve(listener, state, async { drop(stopped.await) }));
+        test(address).await;
+        drop(stop);
+        served.await.unwrap();
+    });
+}
+
+/// One token with these grants, as JSON.
+fn policies(grants: &str) -> (Policies, String) {
+    let (token, mut policies) = (BearerToken::draw(), Policies::default());
+    let hash = token.hash().to_hex();
+    let text = format!(r#"{{"hash":"{hash}","grants":{grants},"created_at":1}}"#);
+    policies.write(WallTime(1), NodeId(1), &format!("token/{}", token.id()), Some(text)).unwrap();
+    (policies, token.reveal())
+}
+
+/// A gate that knows one token with these grants, as JSON.
+fn gate(grants: &str) -> (Arc<Gate>, String) {
+    let (policies, token) = policies(grants);
+    (Arc::new(Gate::new(&policies, Openness::Open, None)), token)
+}
+
+fn door(gate: Arc<Gate>) -> HttpAccess {
+    HttpAccess { gate, ..HttpAccess::default() }
+}
+
+fn bearer(address: SocketAddr, token: &str) -> Client {
+    Client::secured([format!("http://{address}")], Security::default().token(token).unwrap()).unwrap()
+}
+
+fn code(answer: &Answer) -> (u16, String) {
+    (answer.status.as_u16(), answer.code().unwrap_or_default())
+}
+
+#[test]
+fn every_role_against_every_route() {
+    let routes = permissions();
+    assert!(routes.len() > 25 && routes.iter().any(|(_, _, role)| *role == Role::Admin));
+    for held in Role::GRANTED {
+        let (gate, token) = gate(&format!(r#"[{{"role":"{}"}}]"#, held.name()));
+        with_door(door(gate), HttpLimits::default(), async |address| {
+            let (known, stranger) = (bearer(address, &token), Client::new([format!("http://{address}")]).unwrap());
+            let wrong = bearer(address, &BearerToken::draw().reveal());
+            for (method, path, needed) in &routes {
+                let request = || {
+                    let path = path.replace("{key}", "k");
+                    Request::raw(Method::from_bytes(method.as_bytes()).unwrap(), path).body("{}")
+                };
+                let here = format!("{} does {method} {path}, which needs {}", held.name(), needed.name());
+                // What a batch may do is said for each of its operations.
+                let allowed = held >= *needed;
+                let status = known.send(request()).await.unwrap().status;
+                assert_eq!(status != 401 && status != 403, allowed, "{here}: {status}");
+                for nobody in [&stranger, &wrong] {
+                    let answer = nobody.send(request()).await.unwrap();
+                    assert_eq!(answer.status != 401, *needed == Role::Anybody, "nobody {here}: {}", answer.status);
+                    assert_eq!(answer.header("www-authenticate").is_some(), answer.status == 401);
+                }
+            }
+        });
+    }
+}
+
+#[test]
+fn a_grant_reaches_as_far_as_its_prefix() {
+    let (gate, token) = gate(r#"[{"role":"read","prefix":"a/"},{"role":"write","prefix":"a/b/"}]"#);
+    with_door(door(gate), HttpLimits::default(), async |address| {
+        let client = bearer(address, &token);
+        let raw = |method, path: &str| client.send(Request::raw(method, path));
+        for (path, allowed) in [("/kv/a%2Fx", true), ("/kv/a/x", true), ("/kv/b", false), ("/kv/a", false)] {
+            assert_eq!(raw(Method::GET, path).await.unwrap().status != 403, allowed, "{path}");
+        }
+        assert_eq!(code(&raw(Method::DELETE, "/kv/a/x").await.unwrap()), (403, "forbidden".into()));
+        assert_eq!(raw(Method::DELETE, "/kv/a/b/x").await.unwrap().status, 503);
+        assert_eq!(raw(Method::POST, "/kv").await.unwrap().status, 403);
+        for (query, allowed) in [("prefix=a/", true), ("prefix=a/c", true), ("prefix=a", false), ("start=a/", false)] {
+            assert_eq!(raw(Method::GET, &format!("/kv?{query}")).await.unwrap().status != 403, allowed, "{query}");
+        }
+        let batch = r#"{"ops":[{"op":"get","key":"a/x"},{"op":"put","key":"a/x","value":""},{"op":"get","key":"b"}]}"#;
+        let answer = client.send(Request::raw(Method::POST, "/batch").body(batch)).await.unwrap().json().unwrap();
+        let statuses: Vec<u64> = (0..3).map(|at| answer["results"][at]["status"].as_u64().unwrap()).collect();
+        assert_eq!(statuses, [503, 403, 403]);
+    });
+}
+
+/// Removed while the node was away, it could make itself another admin here, for the whole cluster.
+#[test]
+fn an_admin_of_before_waits_until_the_node_has_heard_the_others() {
+    let ((policies, token), own) = (policies(r#"[{"role":"admin"}]"#), BearerToken::draw());
+    let gate = Arc::new(Gate::new(&policies, Openness::Open, Some(own.clone())).early());
+    with_door(door(Arc::clone(&gate)), HttpLimits::default(), async |address| {
+        let status = async |token: &str, path: &str| {
+            let answer = bearer(address, token).send(Request::raw(Method::GET, path)).await.unwrap();
+            (answer.status.as_u16(), String::from_utf8_lossy(&answer.body).contains("whom the cluster lets in"))
+        };
+        assert_eq!(status(&token, "/admin/users").await, (503, true));
+        assert_eq!(status(&token, "/kv/k").await, (503, false), "keys are served: there is no core here to answer");
+        assert_eq!(status(&own.reveal(), "/admin/users").await.0, 200, "whoever reads the node's files");
+        gate.compared();
+        assert_eq!(status(&token, "/admin/users").await.0, 200);
+    });
+}
+
+#[test]
+fn an_expired_token_is_worth_nothing() {
+    let (token, mut policies) = (BearerToken::draw(), Policies::default());
+    let hash = token.hash().to_hex();
+    let text = format!(r#"{{"hash":"{hash}","grants":[{{"role":"admin"}}],"created_at":1,"expires_at":2}}"#);
+    policies.write(WallTime(1), NodeId(1), &format!("token/{}", token.id()), Some(text)).unwrap();
+    let gate = Arc::new(Gate::new(&policies, Openness::Open, None));
+    with_door(door(gate), HttpLimits::default(), async |address| {
+        let answer = bearer(address, &token.reveal()).get(b"k").await.unwrap();
+        assert_eq!(code(&answer), (401, "unauthenticated".into()));
+    });
+}
+
+#[test]
+fn of_those_who_guess_passwords_so_many_may_wait_and_others_are_told_429() {
+    const MAX_WAITING: usize = 16;
+    let (gate, _) = gate(r#"[{"role":"admin"}]"#);
+    with_door(door(gate), HttpLimits::default(), async |address| {
+        let (go_on, held_up) = std::sync::mpsc::channel::<()>();
+        let held_up = tokio::task::spawn_blocking(move || held_up.recv());
+        let guess = Security::default().user("root:guess").unwrap();
+        let guesser = Client::secured([format!("http://{address}")], guess).unwrap();
+        let mut guesses: FuturesUnordered<_> = (0..=MAX_WAITING).map(|_| guesser.get(b"k")).collect();
+        let refused = guesses.next().await.unwrap().unwrap();
+        assert_eq!(code(&refused), (429, "too_many_requests".into()));
+        assert_eq!(refused.header("retry-after"), Some("1"));
+        drop(go_on);
+        assert!(held_up.await.unwrap().is_err(), "nothing was sent");
+        while let Some(answer) = guesses.next().await {
+            assert_eq!(code(&answer.unwrap()), (401, "unauthenticated".into()));
+        }
+    });
+}
+
+/// Requests that two readers could cut apart in different places. No answer may be to what one of them takes for a body.
+#[test]
+fn no_request_is_smuggled_in_another() {
+    let hidden = "GET /readyz HTTP/1.1\r\nHost: hidden\r\n\r\n";
+    let length = hidden.len() + 5;
+    let chunked = "Transfer-Encoding: chunked";
+    let heads = [
+        format!("Content-Length: {length}\r\n{chunked}\r\n\r\n0\r\n\r\n{hidden}"),
+        format!("{chunked}\r\nContent-Length: {length}\r\n\r\n0\r\n\r\n{hidden}"),
+        format!("Content-Length: 0\r\nContent-Length: {length}\r\n\r\n0\r\n\r\n{hidden}"),
+        format!("Content-Length: +{length}\r\n\r\n{hidden}"),
+        format!("Content-Length: 0,{length}\r\n\r\n{hidden}"),
+        format!("Content-Length : {length}\r\n\r\n{hidden}"),
+        format!("Transfer-Encoding : chunked\r\n\r\n0\r\n\r\n{hidden}"),
+        format!("Transfer-Encoding: xchunked\r\n\r\n0\r\n\r\n{hidden}"),
+        format!("Transfer-Encoding: chunked, identity\r\n\r\n0\r\n\r\n{hidden}"),
+        format!("{chunked}\r\nTransfer-Encoding: identity\r\n\r\n0\r\n\r\n{hidden}"),
+        format!("{chunked}\r\n\r\nffffffffffffffff1\r\n{hidden}"),
+        format!("{chunked}\r\n\r\n0x0\r\n\r\n{hidden}"),
+        format!("A: b\r\n Content-Length: {length}\r\n\r\n{hidden}"),
+        format!("A: b\rContent-Length: {length}\r\n\r\n{hidden}"),
+        format!("A: b\0\r\n\r\n{hidden}"),
+    ];
+    let limits = HttpLimits { header_timeout: Duration::from_millis(500), ..HttpLimits::default() };
+    with_door(HttpAccess::default(), limits, async |address| {
+        for head in &heads {
+            let mut stream = TcpStream::connect(address).await.unwrap();
+            let request = format!("POST /livez HTTP/1.1\r\nHost: x\r\n{head}");
+            stream.write_all(request.as_bytes()).await.unwrap();
+            let mut answer = Vec::new();
+            // A connection that is reset has not answered either.
+            let _ = stream.read_to_end(&mut answer).await;
+            let answer = String::from_utf8_lossy(&answer).into_owned();
+            assert!(!answer.contains("\"reasons\""), "{request:?} was answered {answer}");
+            assert!(answer.matches("HTTP/1.1 ").count() <= 1, "{request:?} was answered {answer}");
+        }
+    });
+}
+
+#[test]
+fn who_does_not_read_its_answers_is_cut_off() {
+    let limits = HttpLimits { write_timeout: Duration::from_millis(300), ..HttpLimits::default() };
+    with_door(HttpAccess::default(), limits, async |address| {
+        // More than the system holds for a connection: the last answers wait for the client.
+        const ASKED: usize = 2_000;
+        let mut stream = TcpStream::connect(address).await.unwrap();
+        let requests = "GET /openapi.json HTTP/1.1\r\nHost: a\r\n\r\n".repeat(ASKED);
+        // The node stops reading when it cannot write.
+        let _ = tokio::time::timeout(SECONDS, stream.write_all(requests.as_bytes())).await;
+        tokio::time::sleep(Duration::from_millis(600)).await;
+        let mut answers = Vec::new();
+        let ended = tokio::time::timeout(SECONDS, stream.read_to_end(&mut answers)).await;
+        assert!(ended.is_ok(), "still open");
+        let heads = answers.windows(15).filter(|window| window == b"HTTP/1.1 200 OK").count();
+        assert!((1..ASKED).contains(&heads), "{heads} answers");
+    });
+}
+
+/// An authority, and what it has signed.
+struct Signed {
+    authority: String,
+    certificate: String,
+    key: String,
+}
+
+fn signed(authority: &Issuer<'_, KeyPair>, authority_pem: &str, name: &str) -> Signed {
+    let mut params = CertificateParams::new(vec!["localhost".to_owned(), "127.0.0.1".to_owned()]).unwrap();
+    params.distinguished_name.push(DnType::CommonName, name);
+    let key = KeyPair::generate().unwrap();
+    let certificate = params.signed_by(&key, authority).unwrap().pem();
+    Signed { authority: authority_pem.into(), certificate, key: key.serialize_pem() }
+}
+
+fn authority() -> (Issuer<'static, KeyPair>, String) {
+    let mut params = CertificateParams::default();
+    params.distinguished_name.push(DnType::CommonName, "tests");
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let key = KeyPair::generate().unwrap();
+    let pem = params.self_signed(&key).unwrap().pem();
+    (Issuer::new(params, key), pem)
+}
+
+fn put_files(directory: &Path, signed: &Signed) -> HttpTlsFiles {
+    let path = |name: &str| directory.join(name);
+    std::fs::write(path("http.pem"), &signed.certificate).unwrap();
+    std::fs::write(path("http-key.pem"), &signed.key).unwrap();
+    std::fs::write(path("clients.pem"), &signed.authority).unwrap();
+    let (certificate, key) = (path("http.pem"), path("http-key.pem"));
+    HttpTlsFiles { certificate, key, client_ca: Some(path("clients.pem")) }
+}
+
+#[test]
+fn https_is_served_by_new_certificates_without_a_failed_request() {
+    let directory = tempfile::tempdir().unwrap();
+    let ((old, old_pem), (new, new_pem)) = (authority(), authority());
+    let tls = Arc::new(HttpTls::load(put_files(directory.path(), &signed(&old, &old_pem, "one"))).unwrap());
+    let access = HttpAccess { tls: Some(tls), ..HttpAccess::default() };
+    with_door(access, HttpLimits::default(), async |address| {
+        let trusting = |pem: &str| {
+            let security = Security::default().authorities(pem.as_bytes()).unwrap();
+            Client::secured([format!("https://{address}")], security).unwrap()
+        };
+        let live = || Request::raw(Method::GET, "/livez");
+        let standing = trusting(&old_pem);
+        assert_eq!(standing.send(live()).await.unwrap().status, 200);
+        let url = [format!("https://{address}")];
+        let mut lane = Lanes::new(&url, standing.security()).unwrap().open(&url[0].parse().unwrap()).await.unwrap();
+        assert_eq!(lane.exchange(b"GET /livez HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap().status, 200);
+        assert!(trusting(&new_pem).send(live()).await.is_err(), "nobody has signed for it yet");
+        let plain = Client::new([format!("http://{address}")]).unwrap();
+        assert!(plain.send(live()).await.is_err(), "plain HTTP is not spoken");
+        put_files(directory.path(), &signed(&new, &new_pem, "two"));
+        let (begun, mut renewed) = (Instant::now(), false);
+        while !renewed && begun.elapsed() < SECONDS {
+            assert_eq!(standing.send(live()).await.unwrap().status, 200, "its connection stands");
+            renewed = trusting(&new_pem).send(live()).await.is_ok();
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        assert!(renewed);
+    });
+}
+
+/// Runs the binary as an operator of this node.
+fn dunlin(url: &str, token: &str, arguments: &[&str]) -> (bool, String, String) {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_dunlin"));
+    let output = command.args(arguments).env("DUNLIN_URL", url).env("DUNLIN_TOKEN", token).output().unwrap();
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
+    (output.status.success(), text(&output.stdout), text(&output.stderr))
+}
+
+fn until(what: &str, mut holds: impl FnMut() -> bool) {
+    let begun = Instant::now();
+    while !holds() {
+        assert!(begun.elapsed() < SECONDS, "{what}");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+#[test]
+fn the_log_says_who_has_changed_what_and_who_was_refused_and_no_secret() {
+    let directory = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(1, |dev| {
+        dev.arg("--data").arg(directory.path());
+    });
+    let (url, home) = (&cluster.urls[0], directory.path().join("node1"));
+    let admin = std::fs::read_to_string(home.join("data/admin-token")).unwrap();
+    let admin = admin.trim();
+    assert!(dunlin(url, "", &["namespace", "set", "logs/", "--compression", "lz4"]).0);
+    assert!(dunlin(url, "", &["user", "add", "root", "--role", "admin", "--password", "hunter2"]).0);
+    let (done, token, why) = dunlin(url, admin, &["token", "create", "--role", "read:logs/"]);
+    assert!(done, "{why}");
+    assert!(!dunlin(url, &token, &["user", "remove", "root"]).0);
+    // A token where its id belongs.
+    let request = Request::raw(Method::DELETE, format!("/admin/tokens/{token}"));
+    let request = request.header(hyper::header::AUTHORIZATION, &format!("Bearer {admin}"));
+    assert_eq!(cluster.send(request).status, 404);
+    assert!(dunlin(url, admin, &["cluster", "weight", "node1", "7"]).0);
+
+    let log = std::fs::read_to_string(home.join("log")).unwrap();
+    let mut audited: Vec<&str> = log.lines().filter(|line| line.contains("dunlin::audit")).collect();
+    let id = token.split('_').nth(1).unwrap();
+    for parts in [
+        ["anybody", "PUT", "/admin/namespaces/logs%2F", r#""rules":{"compression":"lz4"}"#],
+        ["anybody", "/admin/users/root", "204", r#""user":"root""#],
+        ["admin token", "POST", "201", &format!(r#""token":"{id}""#)],
+        [&format!("token {id}"), "refused", "/admin/users/root", "403"],
+        ["admin token", "DELETE", &format!("dunlin_{id}_..."), "404"],
+        ["admin token", "/admin/layout/changes", "200", r#""change":"weight""#],
+    ] {
+        let found = audited.iter().position(|line| parts.iter().all(|part| line.contains(part)));
+        audited.remove(found.unwrap_or_else(|| panic!("{parts:?} is not in {audited:#?}")));
+    }
+    assert_eq!(audited, [""; 0], "nothing else was done");
+    for secret in ["hunter2", secret_of(&token), secret_of(admin)] {
+        assert!(!log.contains(secret), "{secret} is in the log");
+    }
+}
+
+fn secret_of(token: &str) -> &str {
+    token.splitn(3, '_').nth(2).unwrap()
+}
+
+/// Is a text in one of the segments of a node's log, as it was written?
+fn is_plain_on_disk(node: &Path, text: &str) -> bool {
+    let files = std::fs::read_dir(node.join("data")).unwrap().map(|file| file.unwrap().path());
+    let mut segments = files.filter(|file| file.extension().is_some_and(|extension| extension == "log"));
+    segments.any(|file| std::fs::read(file).unwrap().windows(text.len()).any(|window| window == text.as_bytes()))
+}
+
+#[test]
+fn a_namespace_is_compressed_at_every_node_from_then_on() {
+    let directory = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(3, |dev| {
+        dev.arg("--data").arg(directory.path());
+    });
+    let put = |key: &str, text: &str| {
+        let value = text.repeat(100);
+        assert!(cluster.send(Request::put(key.as_bytes(), value.clone()).query("w", "all")).status.is_success());
+        assert_eq!(cluster.send(Request::get(key.as_bytes())).body, value.as_bytes());
+    };
+    let (before, since, other) = ("written before ", "written since ", "written elsewhere ");
+    put("logs/before", before);
+    assert!(dunlin(&cluster.urls[0], "", &["namespace", "set", "logs/", "--compression", "zstd"]).0);
+    until("all know of it", || {
+        cluster.urls.iter().all(|url| dunlin(url, "", &["namespace", "list"]).1.contains("zstd"))
+    });
+    put("logs/since", since);
+    put("other", other);
+    for name in ["node1", "node2", "node3"] {
+        let plain = [before, since, other].map(|text| is_plain_on_disk(&directory.path().join(name), &text.repeat(9)));
+        assert_eq!(plain, [true, false, true], "{name}");
+    }
+}
+
+#[test]
+fn what_a_namespace_says_holds_at_a_node_that_was_not_told() {
+    let cluster = Cluster::start(3, |_| {});
+    let (told, other) = (&cluster.urls[0], &cluster.urls[2]);
+    let ask = |request: Request| cluster.send(request.at(2));
+    let status = |request: Request| ask(request).status.as_u16();
+    // By two writers who have not seen each other.
+    let write_apart = |key: &[u8]| {
+        let nothing = ask(Request::get(key)).context().unwrap().to_owned();
+        for value in ["older", "newer"] {
+            assert!(ask(Request::put(key, value).context(&nothing)).status.is_success());
+        }
+    };
+    write_apart(b"newest/a");
+    assert_eq!(status(Request::get(b"newest/a")), 409);
+    let rules =
+        [["newest/", "--conflicts", "newest"], ["beside/", "--blind-writes", "sibling"], ["brief/", "--ttl", "1s"]];
+    for rule in rules {
+        let (done, _, why) = dunlin(told, "", &[&["namespace", "set"][..], &rule].concat());
+        assert!(done, "{why}");
+    }
+    until("the other node knows them", || {
+        let listed = dunlin(other, "", &["namespace", "list"]).1;
+        rules.iter().all(|[prefix, ..]| listed.contains(prefix))
+    });
+
+    let newest = ask(Request::get(b"newest/a"));
+    assert_eq!(
+        (newest.status.as_u16(), &newest.body[..], newest.header("dunlin-siblings")),
+        (200, &b"newer"[..], Some("2"))
+    );
+    write_apart(b"newest/b");
+    let last = ask(Request::get(b"newest/b").query("resolve", "newest"));
+    assert_eq!((&last.body[..], last.header("dunlin-siblings")), (&b"newer"[..], Some("1")));
+
+    assert!(["one", "two"].map(|value| ask(Request::put(b"beside/a", value)).status.is_success()) == [true, true]);
+    assert_eq!(ask(Request::get(b"beside/a")).json().unwrap()["siblings"].as_array().unwrap().len(), 2);
+    assert_eq!(status(Request::delete(b"beside/a")), 428);
+
+    assert!(ask(Request::put(b"lasting/a", "x")).header("dunlin-expires-at").is_none());
+    assert!(ask(Request::put(b"brief/a", "x")).header("dunlin-expires-at").is_some());
+    until("it has expired", || status(Request::get(b"brief/a")) == 404);
+    assert_eq!(status(Request::get(b"lasting/a")), 200);
+}
+
+#[test]
+fn users_tokens_and_namespaces_hold_at_every_node() {
+    let directory = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(3, |dev| {
+        dev.arg("--data").arg(directory.path());
+    });
+    let status_at = |node: usize, token: &str, request: Request| {
+        let security = if token.is_empty() { Security::default() } else { Security::default().token(token).unwrap() };
+        let client = Client::secured([cluster.urls[node].clone()], security).unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        runtime.block_on(client.send(request)).unwrap().status.as_u16()
+    };
+    let everywhere = |token: &str, request: &Request, wanted: u16| {
+        until(&format!("{wanted} everywhere for {request:?}"), || {
+            (0..3).all(|node| status_at(node, token, request.clone()) == wanted)
+        });
+    };
+    let (first, last) = (&cluster.urls[0], &cluster.urls[2]);
+
+    let (put, reject) =
+        (Request::put(b"accounts/a", "1"), ["namespace", "set", "accounts/", "--blind-writes", "reject"]);
+    assert!(dunlin(first, "", &reject).0);
+    let (done, _, why) = dunlin(first, "", &["namespace", "set", "accounts/", "--w", "4"]);
+    assert!(!done && why.contains("at most 3"), "{why}");
+    everywhere("", &put, 428);
+    assert_eq!(status_at(1, "", Request::put(b"others/a", "1")), 201);
+    assert!(dunlin(last, "", &["namespace", "list"]).1.contains("accounts/"));
+    assert!(dunlin(last, "", &["namespace", "remove", "accounts/"]).0);
+    until("the namespace is gone", || (0..3).all(|node| status_at(node, "", put.clone()) < 300));
+
+    let (done, _, why) = dunlin(first, "", &["user", "add", "alice", "--role", "write", "--password", "hunter2"]);
+    assert!(!done && why.contains("begin with one"), "{why}");
+    let (done, _, why) = dunlin(first, "", &["token", "create", "--role", "admin", "--expires", "1h"]);
+    assert!(!done && why.contains("this token expires"), "{why}");
+    let admin = std::fs::read_to_string(directory.path().join("node1/data/admin-token")).unwrap();
+    assert!(dunlin(first, "", &["user", "add", "root", "--role", "admin", "--password", "hunter2"]).0);
+    everywhere("", &Request::get(b"others/a"), 401);
+    assert_eq!(status_at(0, admin.trim(), Request::get(b"others/a")), 200);
+    let (done, token, why) = dunlin(first, admin.trim(), &["token", "create", "--role", "read:others/"]);
+    assert!(done, "{why}");
+    everywhere(&token, &Request::get(b"others/a"), 200);
+    everywhere(&token, &Request::get(b"accounts/a"), 403);
+    let id = token.split('_').nth(1).unwrap();
+    assert!(!dunlin(first, admin.trim(), &["token", "list"]).1.contains(secret_of(&token)));
+    assert!(dunlin(first, admin.trim(), &["token", "revoke", id]).0);
+    everywhere(&token, &Request::get(b"others/a"), 401);
+    let few = ["--keys", "20", "--connections", "2", "--warm-up", "0", "--duration", "0.2", "--route", "placement"];
+    let (done, _, why) = dunlin(first, admin.trim(), &[&["bench", "--verify", "--workload", "e,f"][..], &few].concat());
+    assert!(done, "{why}");
+    let (done, listed, why) = dunlin(last, "", &["user", "list", "--user", "root:hunter2"]);
+    assert!(done && listed.contains("root") && !listed.contains("argon2"), "{why}");
+}

@@ -1,0 +1,118 @@
+//! Many operations in one request.
+
+use super::keys::*;
+use dunlin::client::{Method, Request};
+use dunlin::replication::Quorum;
+use dunlin::runtime::http::{DEFAULT_MAX_BATCH_OPERATIONS, HttpLimits, MAX_BATCH_BYTES, MAX_BATCH_VALUE_BYTES};
+use serde_json::json;
+use std::collections::BTreeMap;
+
+#[test]
+fn a_batch_answers_each_operation_as_it_would_be_alone() {
+    with_api(async |api| {
+        api.make_siblings("/kv/two", &["one", "other"]).await;
+        let batch = json!({"ops": [
+            {"op": "get", "key": "a"},
+            {"op": "put", "key": "a", "value": "v", "content_type": "text/x", "ttl": 600, "metadata": {"colour": "red"}},
+            {"op": "get", "key": "a"},
+            {"op": "put", "key": "a", "value": "w", "if_none_match": "*"},
+            {"op": "put", "key_b64": "/w==", "value_b64": "/wA="},
+            {"op": "get", "key_b64": "/w=="},
+            {"op": "delete", "key": "a"},
+            {"op": "get", "key": "a"},
+            {"op": "get", "key": "two"},
+            {"op": "get", "key": ""},
+            {"op": "delete", "key": "a", "context": "forged"},
+            {"op": "put", "key": "b", "value": "", "content_type": "a\nb"},
+        ]});
+        let answer = api.ask(Request::raw(Method::POST, "/batch?w=all").body(batch.to_string())).await;
+        assert_eq!(answer.status, 200);
+        let results = answer.json().unwrap()["results"].as_array().unwrap().clone();
+        let told: Vec<_> =
+            results.iter().map(|r| (r["status"].as_u64().unwrap(), r["problem"]["code"].as_str())).collect();
+        let expected = [
+            (404, Some("not_found")),
+            (201, None),
+            (200, None),
+            (412, Some("precondition_failed")),
+            (201, None),
+            (200, None),
+            (204, None),
+            (404, Some("not_found")),
+            (409, Some("siblings")),
+            (400, Some("key_empty")),
+            (400, Some("token_invalid")),
+            (400, Some("parameter_invalid")),
+        ];
+        assert_eq!(told, expected);
+        let read = &results[2];
+        assert_eq!((&read["key"], &read["value"], &read["content_type"]), (&json!("a"), &json!("v"), &json!("text/x")));
+        assert_eq!((&read["metadata"], &read["acks"]), (&json!({"colour": "red"}), &json!("2/3")));
+        assert!(read["expires_at"].is_string() && read["modified"].as_str().unwrap().ends_with('Z'));
+        assert_eq!((&results[5]["key_b64"], &results[5]["value_b64"]), (&json!("/w=="), &json!("/wA=")));
+        assert!(results[3]["etag"].is_string() && results[3]["context"].is_null());
+        assert_eq!(results[8]["problem"]["siblings"].as_array().unwrap().len(), 2);
+        assert_eq!(api.core.lock().unwrap().asked[4].options.w, Quorum::All);
+        let context = results[8]["context"].as_str().unwrap();
+        let settle = json!({"ops": [{"op": "put", "key": "two", "value": "both", "context": context}]});
+        api.ask(Request::raw(Method::POST, "/batch").body(settle.to_string())).await;
+        assert_eq!(&api.get("/kv/two").await.body[..], b"both");
+    });
+}
+
+#[test]
+fn a_malformed_batch_is_refused_whole_and_told_what_is_allowed() {
+    with_api(async |api| {
+        let good = json!({"op": "put", "key": "a", "value": "v"});
+        for wrong in [
+            json!({"op": "get"}),
+            json!({"op": "get", "key": "a", "key_b64": "YQ=="}),
+            json!({"op": "get", "key": "a", "value": "v"}),
+            json!({"op": "put", "key": "a"}),
+            json!({"op": "put", "key": "a", "value_b64": "%"}),
+            json!({"op": "copy", "key": "a"}),
+            json!({"key": "a"}),
+            json!(7),
+        ] {
+            let batch = json!({"ops": [good, wrong]}).to_string();
+            let answer = api.ask(Request::raw(Method::POST, "/batch").body(batch)).await;
+            assert_eq!(told(&answer), problem(400, "request_malformed"), "{wrong}");
+            assert!(answer.json().unwrap()["allowed"]["ops"].is_array());
+        }
+        for (extra, status) in [(0, 200), (1, 400)] {
+            let ops = vec![json!({"op": "get", "key": ""}); DEFAULT_MAX_BATCH_OPERATIONS + extra];
+            let answer = api.ask(Request::raw(Method::POST, "/batch").body(json!({"ops": ops}).to_string())).await;
+            assert_eq!(answer.status, status);
+        }
+        assert_eq!(api.commands(), 0);
+        assert_eq!(told(&api.ask(Request::raw(Method::POST, "/batch?ttl=1").body("{}")).await).1, "parameter_unknown");
+    });
+}
+
+#[test]
+fn a_batch_with_more_metadata_than_there_may_be_headers_harms_nobody() {
+    with_api(async |api| {
+        let metadata: BTreeMap<String, String> = (0..25_000).map(|n| (format!("n{n}"), String::new())).collect();
+        let many = json!({"op": "put", "key": "a", "value": "v", "metadata": metadata});
+        let batch = json!({"ops": [many, {"op": "put", "key": "b", "value": "v"}]}).to_string();
+        let answer = api.ask(Request::raw(Method::POST, "/batch").body(batch)).await;
+        let results = answer.json().unwrap()["results"].clone();
+        assert_eq!((&results[0]["status"], &results[1]["status"]), (&json!(400), &json!(201)));
+    });
+}
+
+#[test]
+fn values_that_do_not_fit_the_answer_to_a_batch_are_left_to_their_own_request() {
+    with_limits(HttpLimits { max_value_bytes: VALUE_LIMIT, ..HttpLimits::default() }, MAX_BATCH_BYTES, async |api| {
+        api.put("/kv/large", &"x".repeat(VALUE_LIMIT)).await;
+        let fitting = MAX_BATCH_VALUE_BYTES / VALUE_LIMIT;
+        let ops = vec![json!({"op": "get", "key": "large"}); fitting + 1];
+        let answer = api.ask(Request::raw(Method::POST, "/batch").body(json!({"ops": ops}).to_string())).await;
+        let results = answer.json().unwrap()["results"].as_array().unwrap().clone();
+        assert!(results[..fitting].iter().all(|result| result["status"] == 200));
+        assert_eq!(
+            (&results[fitting]["status"], &results[fitting]["problem"]["code"]),
+            (&json!(503), &json!("overloaded"))
+        );
+    });
+}

@@ -1,0 +1,188 @@
+//! What a node says of itself, and of what fails.
+
+use super::keys::*;
+use dunlin::base::{Key, NodeId};
+use dunlin::client::{Method, Request};
+use dunlin::replication::{Failure, Outcome, Quorum};
+use dunlin::runtime::reserved_port::ReservedPort;
+use dunlin::runtime::status::ClusterStatus;
+use serde_json::json;
+use std::sync::Arc;
+
+#[test]
+fn a_page_of_another_site_may_read_but_not_write() {
+    with_api(async |api| {
+        for (origin, status) in [("http://elsewhere.example", "403"), ("null", "403"), ("http://n", "201")] {
+            let head = format!("PUT /kv/{status} HTTP/1.1\r\nhost: n\r\norigin: {origin}\r\ncontent-length: 0\r\n");
+            let answer = api.raw(head + "connection: close\r\n\r\n").await;
+            assert!(answer.starts_with(&format!("HTTP/1.1 {status}")), "{origin}: {answer}");
+        }
+        let read = "GET /livez HTTP/1.1\r\nhost: n\r\norigin: http://elsewhere.example\r\nconnection: close\r\n\r\n";
+        assert!(api.raw(read).await.starts_with("HTTP/1.1 200"));
+    });
+}
+
+#[test]
+fn failures_say_whether_anything_was_written() {
+    with_api(async |api| {
+        for (failure, status, code, in_doubt) in [
+            (Failure::TooFewReplicas { required: 2, reachable: 1 }, 503, "too_few_replicas", json!(false)),
+            (Failure::Overloaded, 503, "overloaded", json!(false)),
+            (Failure::NotReady, 503, "not_ready", json!(false)),
+            (Failure::OutcomeUnknown { required: 2, acks: 1, coordinator: None }, 504, "outcome_unknown", json!(true)),
+            (Failure::DiskFull, 507, "disk_full", json!(false)),
+            (Failure::TooManySiblings { limit: 64 }, 409, "siblings", json!(false)),
+        ] {
+            api.force(Outcome::Failed(failure));
+            let answer = api.put("/kv/k", "v").await;
+            assert_eq!(told(&answer), problem(status, code));
+            assert_eq!(answer.json().unwrap()["in_doubt"], in_doubt);
+            assert_eq!(answer.header("retry-after").is_some(), status == 503);
+            assert_eq!((answer.context().is_some(), answer.header("etag").is_some()), (status == 409, status == 409));
+            assert_eq!(answer.header("dunlin-node"), Some("n1"));
+        }
+        let coordinator = Some(NodeId(3));
+        api.force(Outcome::Failed(Failure::OutcomeUnknown { required: 2, acks: 0, coordinator }));
+        let unheard = api.put("/kv/k", "v").await;
+        assert_eq!((told(&unheard), unheard.header("dunlin-node")), (problem(504, "outcome_unknown"), Some("n1")));
+        let unheard = unheard.json().unwrap();
+        assert_eq!((&unheard["coordinator"], &unheard["in_doubt"]), (&json!("n3"), &json!(true)));
+        assert!(unheard["detail"].as_str().unwrap().starts_with("n3 "), "{unheard}");
+        api.force(Outcome::Failed(Failure::ReadTimeout { required: 2, answers: 1 }));
+        let read = api.get("/kv/k").await;
+        assert_eq!((told(&read), &read.json().unwrap()["acks"]), (problem(504, "outcome_unknown"), &json!(1)));
+        api.force(Outcome::Failed(Failure::QuorumTooLarge { replicas: 3 }));
+        let large = api.get("/kv/k?r=4").await;
+        assert_eq!(told(&large), problem(400, "parameter_invalid"));
+        assert_eq!(large.json().unwrap()["allowed"][0], json!("1..3"));
+    });
+}
+
+#[test]
+fn methods_and_endpoints_that_are_not_there_say_so() {
+    with_api(async |api| {
+        for (method, path, allow) in [
+            (Method::POST, "/kv/k", "GET, HEAD, PUT, DELETE"),
+            (Method::PATCH, "/kv/k", "GET, HEAD, PUT, DELETE"),
+            (Method::OPTIONS, "/kv/k", "GET, HEAD, PUT, DELETE"),
+            (Method::PUT, "/kv", "GET, HEAD, POST"),
+            (Method::POST, "/livez", "GET, HEAD"),
+            (Method::DELETE, "/cluster", "GET, HEAD"),
+            (Method::POST, "/admin/layout", "GET, HEAD"),
+            (Method::GET, "/admin/layout/apply", "POST"),
+            (Method::GET, "/admin/layout/pause", "POST"),
+        ] {
+            let answer = api.ask(Request::raw(method, path)).await;
+            assert_eq!((told(&answer), answer.header("allow")), (problem(405, "method_not_allowed"), Some(allow)));
+        }
+        // The core of this test has no cluster.
+        assert_eq!(told(&api.get("/admin/layout").await), problem(503, "not_ready"));
+        for path in ["/", "/nothing", "/KV/k", "/kvk", "/admin/nothing"] {
+            assert_eq!(told(&api.get(path).await), problem(404, "not_found"), "{path}");
+        }
+    });
+}
+
+#[test]
+fn a_node_tells_of_itself_and_its_cluster() {
+    with_api(async |api| {
+        assert_eq!(api.get("/livez").await.status, 200);
+        assert_eq!(api.get("/readyz").await.json().unwrap(), json!({"ready": true, "reasons": []}));
+        let cluster = api.get("/cluster").await.json().unwrap();
+        assert_eq!(cluster["node"], json!({"id": "0000000000000001", "name": "n1"}));
+        assert_eq!(cluster["members"][1]["state"], json!("suspect"));
+        assert_eq!(cluster["members"][1]["addresses"]["http"], json!("a:3"));
+        assert_eq!((&cluster["layout_version"], &cluster["partitions_filling"]), (&json!(7), &json!([2])));
+        assert_eq!(cluster["hints"], json!([{"target": "0000000000000003", "count": 5, "bytes": 500}]));
+        let ring = api.get("/cluster/ring").await.json().unwrap();
+        assert_eq!(ring["partitions"][1], json!({"partition": 1, "primaries": ["n2", "n3", "n4"]}));
+        let held = api.get("/cluster/partitions").await.json().unwrap();
+        assert_eq!(held["partitions"][0]["partition"], 3);
+        assert_eq!(
+            (&held["partitions"][0]["clock"], &held["partitions"][0]["keys"]),
+            (&"000000000000000a".into(), &9.into())
+        );
+        let of_key = api.get("/cluster/ring/a%2Fb").await.json().unwrap();
+        let partition = (Key::new("a/b").unwrap().hash64() >> 62) as usize;
+        assert_eq!((&of_key["key"], &of_key["partition"]), (&json!("a/b"), &json!(partition)));
+        let nodes: Vec<_> = ["primaries", "fallbacks"].iter().flat_map(|n| of_key[n].as_array().unwrap()).collect();
+        assert_eq!(nodes.len(), 4);
+        assert!(nodes.iter().all(|node| node["up"] == json!(node["name"] != "n3")), "{nodes:?}");
+        assert_eq!(told(&api.get("/cluster/ring/").await), problem(400, "key_empty"));
+    });
+}
+
+#[test]
+fn a_node_that_is_not_ready_says_why() {
+    with_api(async |api| {
+        let reasons = vec!["no layout".to_owned()];
+        api.status.send_replace(Arc::new(ClusterStatus { ready: false, reasons, ..ClusterStatus::default() }));
+        let answer = api.get("/readyz").await;
+        assert_eq!(answer.status, 503);
+        assert_eq!(answer.json().unwrap(), json!({"ready": false, "reasons": ["no layout"]}));
+        assert_eq!(told(&api.get("/cluster/ring/k").await), problem(503, "not_ready"));
+    });
+}
+
+#[test]
+fn requests_are_counted_by_operation_and_status() {
+    with_api(async |api| {
+        api.put("/kv/k", "v").await;
+        api.get("/kv/none").await;
+        api.metrics.count_notice(dunlin::node::Notice::ReadRepaired);
+        let answer = api.get("/metrics").await;
+        let text = String::from_utf8(answer.body.to_vec()).unwrap();
+        assert!(answer.header("content-type").unwrap().starts_with("application/openmetrics-text"));
+        for line in [
+            "dunlin_http_requests_total{operation=\"put\",status=\"201\"} 1",
+            "dunlin_http_requests_total{operation=\"get\",status=\"404\"} 1",
+            "dunlin_http_request_duration_seconds_count{operation=\"put\"} 1",
+            "dunlin_notices_total{notice=\"read_repaired\"} 1",
+            "dunlin_hints{target=\"n3\"} 5",
+            "dunlin_partitions_filling 1",
+            "dunlin_transfer_copies_total{owner=\"n2\"} 3",
+            "dunlin_transfer_bytes_total{owner=\"n2\"} 70",
+            "dunlin_transfer_idle_seconds 4",
+            "dunlin_members{state=\"alive\"} 2",
+        ] {
+            assert!(text.lines().any(|found| found == line), "{line} in\n{text}");
+        }
+    });
+}
+
+#[test]
+fn the_command_line_puts_gets_and_deletes() {
+    use clap::{Args, Parser};
+    use dunlin::cli::kv::{self, DeleteArgs, Exit, GetArgs, Output, PutArgs};
+    #[derive(Parser)]
+    struct Line<A: Args> {
+        #[command(flatten)]
+        args: A,
+    }
+    with_api(async |api| {
+        let url = format!("http://{}", api.address);
+        let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
+        let put = Line::<PutArgs>::parse_from(["put", "a b", "-", "--url", &url, "--w", "all"]).args;
+        let output = Output { stdout: &mut stdout, stderr: &mut stderr };
+        assert_eq!(kv::put(&put, &mut &b"bytes\xff"[..], output).await.unwrap(), Exit::Done);
+        assert_eq!(api.last_command().options.w, Quorum::All);
+        let get = Line::<GetArgs>::parse_from(["get", "a b", "--url", &url]).args;
+        let output = Output { stdout: &mut stdout, stderr: &mut stderr };
+        assert_eq!(kv::get(&get, output).await.unwrap(), Exit::Done);
+        assert_eq!(stdout, b"bytes\xff");
+        let delete = Line::<DeleteArgs>::parse_from(["delete", "a b", "--url", &url]).args;
+        let output = Output { stdout: &mut stdout, stderr: &mut stderr };
+        assert_eq!(kv::delete(&delete, output).await.unwrap(), Exit::Done);
+        let output = Output { stdout: &mut stdout, stderr: &mut stderr };
+        assert_eq!(kv::get(&get, output).await.unwrap(), Exit::NotFound);
+        api.make_siblings("/kv/a%20b", &["one", "two"]).await;
+        let output = Output { stdout: &mut stdout, stderr: &mut stderr };
+        assert_eq!(kv::get(&get, output).await.unwrap(), Exit::Siblings);
+        assert_eq!(stdout, b"bytes\xff");
+        let unserved = ReservedPort::at(0).unwrap();
+        let nobody = format!("http://{}", unserved.address());
+        let nobody = Line::<GetArgs>::parse_from(["get", "k", "--url", &nobody]).args;
+        let output = Output { stdout: &mut stdout, stderr: &mut stderr };
+        assert_eq!(kv::get(&nobody, output).await.unwrap(), Exit::Failed);
+    });
+}

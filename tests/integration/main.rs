@@ -1,0 +1,13 @@
+//! Integration tests of the `dunlin` crate. They form one binary, so they link once and run in parallel.
+
+#![cfg(feature = "runtime")]
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test may fail by panicking")]
+
+mod cluster;
+mod configs;
+mod deployment;
+mod http;
+mod placement;
+mod support;
+mod tidy;
+mod transport;

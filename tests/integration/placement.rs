@@ -1,0 +1,436 @@
+//! The placement rule through its public face: fair, spread, steady, and pinned.
+//!
+//! `DUNLIN_REGENERATE_GOLDEN=1` rewrites the golden file. A changed placement is data loss: do that only
+//! before any cluster exists that was planned with the old one.
+
+use dunlin::base::{ClusterId, NodeId, Random};
+use dunlin::ring::{
+    Change, Departure, Layout, LayoutError, LayoutNode, MAX_FALLBACKS, PartitionId, Partitioning, Staged, moves,
+};
+use proptest::prelude::*;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write;
+
+const GOLDEN: &str = "tests/golden/placement.txt";
+
+/// Slack for comparing exact shares with their floating-point twins.
+const EPSILON: f64 = 1e-6;
+
+fn node(place: usize, zone: usize, capacity: u32) -> LayoutNode {
+    // Odd multiplier: distinct, fixed, and scattered ids.
+    let id = (place as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    LayoutNode {
+        id: NodeId(id),
+        name: format!("n{place:02}"),
+        zone: format!("z{zone}"),
+        capacity,
+        address: format!("n{place}:7400"),
+        membership_address: format!("n{place}:7401"),
+    }
+}
+
+fn equal_nodes(count: usize) -> Vec<LayoutNode> {
+    (0..count).map(|place| node(place, 0, 1)).collect()
+}
+
+fn first(partitions: u32, replicas: usize, nodes: Vec<LayoutNode>) -> Layout {
+    Layout::first(ClusterId(7), Partitioning::new(partitions).unwrap(), replicas, nodes).unwrap()
+}
+
+fn load(layout: &Layout, id: NodeId) -> usize {
+    layout.partitions_of(id).count()
+}
+
+/// Shares `total` by weight within bounds, by bisection on the price: nothing like the planner's way.
+fn bounded_shares(total: f64, claims: &[(f64, f64, f64)]) -> Vec<f64> {
+    let at = |price: f64| claims.iter().map(move |&(weight, least, most)| (weight * price).clamp(least, most));
+    let (mut low, mut high) = (0.0, 1e12);
+    for _ in 0..200 {
+        let middle = (low + high) / 2.0;
+        if at(middle).sum::<f64>() < total { low = middle } else { high = middle }
+    }
+    at(high).collect()
+}
+
+/// Fewest and most copies of a partition that each zone may hold.
+fn zone_bounds(layout: &Layout) -> BTreeMap<&str, (usize, usize)> {
+    let mut sizes: BTreeMap<&str, usize> = BTreeMap::new();
+    layout.nodes.iter().for_each(|node| *sizes.entry(&node.zone).or_default() += 1);
+    let copies = layout.copies();
+    let most = (1..).find(|&most| sizes.values().map(|&size| size.min(most)).sum::<usize>() >= copies).unwrap();
+    sizes.into_iter().map(|(zone, size)| (zone, (size.min(most - 1), size.min(most)))).collect()
+}
+
+/// The fair share of every node, by zone first.
+fn fair_shares(layout: &Layout) -> BTreeMap<NodeId, f64> {
+    let partitions = f64::from(layout.partitioning.count());
+    let bounds = zone_bounds(layout);
+    let members = |zone: &str| layout.nodes.iter().filter(move |node| node.zone == zone).collect::<Vec<_>>();
+    let claim = |(&zone, &(least, most)): (&&str, &(usize, usize))| {
+        let weight: f64 = members(zone).iter().map(|node| f64::from(node.capacity)).sum();
+        (weight, least as f64 * partitions, most as f64 * partitions)
+    };
+    let zone_shares =
+        bounded_shares(partitions * layout.copies() as f64, &bounds.iter().map(claim).collect::<Vec<_>>());
+    let mut shares = BTreeMap::new();
+    for (zone, share) in bounds.keys().zip(zone_shares) {
+        let claims: Vec<_> = members(zone).iter().map(|node| (f64::from(node.capacity), 0.0, partitions)).collect();
+        shares.extend(members(zone).iter().map(|node| node.id).zip(bounded_shares(share, &claims)));
+    }
+    shares
+}
+
+fn assert_sound(layout: &Layout) {
+    layout.validate().unwrap();
+    let bounds = zone_bounds(layout);
+    for partition in layout.partitioning.all() {
+        let primaries = layout.primaries(partition);
+        assert_eq!(primaries.len(), layout.copies());
+        assert_eq!(layout.fallbacks(partition).len(), (layout.nodes.len() - layout.copies()).min(MAX_FALLBACKS));
+        for (zone, &(least, most)) in &bounds {
+            let held = primaries.iter().filter(|&&id| layout.node(id).unwrap().zone == **zone).count();
+            assert!((least..=most).contains(&held), "{partition}: {held} copies in {zone}");
+        }
+    }
+    for (id, share) in fair_shares(layout) {
+        let held = load(layout, id) as f64;
+        assert!((held - share).abs() < 1.0 + EPSILON, "{id} holds {held}, its fair share is {share}");
+    }
+    assert_led_fairly(layout);
+}
+
+/// Each node comes first in its share of the rows it is in.
+fn assert_led_fairly(layout: &Layout) {
+    for node in &layout.nodes {
+        let led = layout.partitioning.all().filter(|&partition| layout.primaries(partition)[0] == node.id).count();
+        let (held, copies) = (load(layout, node.id), layout.copies());
+        assert!((held / copies..=held.div_ceil(copies)).contains(&led), "{} leads {led} of {held}", node.id);
+    }
+}
+
+/// The fewest transfers any fair table could do with: what the nodes must gain to reach their shares
+/// rounded down.
+fn least_possible(from: &Layout, to: &Layout) -> usize {
+    let share = |(id, share): (NodeId, f64)| ((share + EPSILON) as usize).saturating_sub(load(from, id));
+    fair_shares(to).into_iter().map(share).sum()
+}
+
+#[test]
+fn one_more_node_moves_no_more_than_its_share() {
+    for count in [3, 5, 10, 50] {
+        let nodes = equal_nodes(count + 1);
+        let from = first(1024, 3, nodes[..count].to_vec());
+        let to = from.change(nodes, 3).unwrap();
+        assert_sound(&from);
+        assert_sound(&to);
+        let (moved, least) = (moves(&from, &to).len(), least_possible(&from, &to));
+        println!("{count} -> {}: {moved} moved, least possible {least}", count + 1);
+        assert!(moved as f64 <= 1.05 * least as f64, "{count} nodes and one more: {moved} moved, {least} would do");
+    }
+}
+
+#[test]
+fn one_node_less_moves_no_more_than_it_held() {
+    for count in [4, 6, 11, 51] {
+        let nodes = equal_nodes(count);
+        let from = first(1024, 3, nodes.clone());
+        let to = from.change(nodes[1..].to_vec(), 3).unwrap();
+        assert_sound(&to);
+        assert_eq!(moves(&from, &to).len(), load(&from, nodes[0].id));
+    }
+}
+
+#[test]
+fn a_replaced_node_hands_its_partitions_to_its_successor_alone() {
+    let mut nodes = equal_nodes(8);
+    let from = first(256, 3, nodes.clone());
+    let old = nodes[3].id;
+    nodes[3] = node(77, 0, 1);
+    let to = from.change(nodes.clone(), 3).unwrap();
+    assert!(to.partitions_of(nodes[3].id).eq(from.partitions_of(old)));
+    assert_eq!(moves(&from, &to).len(), load(&from, old));
+}
+
+#[test]
+fn a_change_of_addresses_alone_moves_nothing_and_re_orders_nothing() {
+    let mut nodes = equal_nodes(9);
+    let from = first(256, 3, nodes.clone());
+    nodes[0].address = "elsewhere:1".into();
+    let to = from.change(nodes, 3).unwrap();
+    assert!(moves(&from, &to).is_empty());
+    assert!(from.placement == to.placement);
+    assert_ne!(from.hash(), to.hash());
+}
+
+#[test]
+fn a_change_of_replicas_keeps_what_is_there() {
+    let nodes = equal_nodes(7);
+    let three = first(256, 3, nodes.clone());
+    let five = three.change(nodes.clone(), 5).unwrap();
+    let back = five.change(nodes, 3).unwrap();
+    assert_sound(&five);
+    assert_sound(&back);
+    assert_eq!(moves(&three, &five).len(), 2 * 256);
+    assert!(moves(&five, &back).is_empty());
+}
+
+#[test]
+fn a_heavier_node_gains_and_nobody_else_does() {
+    let mut nodes = equal_nodes(10);
+    let from = first(1024, 3, nodes.clone());
+    nodes[4].capacity = 2;
+    let to = from.change(nodes.clone(), 3).unwrap();
+    assert_sound(&to);
+    let (gained, least) = (moves(&from, &to), least_possible(&from, &to));
+    let heavier = gained.iter().filter(|gain| gain.node == nodes[4].id).count();
+    assert_eq!((gained.len(), heavier), (least, least));
+}
+
+#[test]
+fn zones_given_later_spread_the_copies() {
+    let mut nodes = equal_nodes(9);
+    let from = first(256, 3, nodes.clone());
+    nodes.iter_mut().zip([0, 1, 2].iter().cycle()).for_each(|(node, zone)| node.zone = format!("z{zone}"));
+    let to = from.change(nodes, 3).unwrap();
+    assert_sound(&to);
+}
+
+#[test]
+fn a_single_node_owns_and_leads_everything() {
+    let layout = first(1024, 3, equal_nodes(1));
+    assert_sound(&layout);
+    assert_eq!(load(&layout, layout.nodes[0].id), 1024);
+    assert!(layout.fallbacks(PartitionId(0)).is_empty());
+}
+
+#[test]
+fn with_fewer_nodes_than_replicas_everyone_holds_everything_and_growth_fills_up() {
+    let nodes = equal_nodes(3);
+    let two = first(64, 3, nodes[..2].to_vec());
+    let three = two.change(nodes, 3).unwrap();
+    assert_sound(&two);
+    assert_sound(&three);
+    assert_eq!(moves(&two, &three).len(), 64);
+}
+
+#[test]
+fn one_partition_is_a_table_too() {
+    let layout = first(1, 3, equal_nodes(5));
+    assert_sound(&layout);
+    assert_sound(&layout.change(equal_nodes(9), 3).unwrap());
+}
+
+#[test]
+fn the_same_nodes_in_any_order_give_the_same_layout() {
+    let nodes: Vec<_> = (0..12).map(|place| node(place, place % 4, 1 + place as u32 % 3)).collect();
+    let reference = first(256, 3, nodes.clone());
+    let mut shuffled = nodes;
+    Random::from_seed(5).shuffle(&mut shuffled);
+    let other = first(256, 3, shuffled);
+    assert_eq!(other, reference);
+    assert_eq!(other.hash(), reference.hash());
+}
+
+#[test]
+fn what_cannot_be_a_layout_is_refused_by_name() {
+    let refuse = |replicas, nodes| Layout::first(ClusterId(7), Partitioning::default(), replicas, nodes).unwrap_err();
+    assert_eq!(refuse(3, Vec::new()), LayoutError::NoNodes);
+    assert_eq!(refuse(0, equal_nodes(1)), LayoutError::Replicas(0));
+    assert_eq!(refuse(17, equal_nodes(1)), LayoutError::Replicas(17));
+    assert_eq!(refuse(3, equal_nodes(513)), LayoutError::TooManyNodes(513));
+    assert_eq!(refuse(3, vec![node(0, 0, 0)]), LayoutError::ZeroCapacity("n00".into()));
+    assert_eq!(refuse(3, vec![node(0, 0, 1), node(0, 0, 1)]), LayoutError::DuplicateName("n00".into()));
+}
+
+/// Every way to fill one row that the zones allow.
+fn possible_rows(layout: &Layout) -> Vec<Vec<usize>> {
+    let bounds = zone_bounds(layout);
+    let members = |set: u32| (0..layout.nodes.len()).filter(move |node| set >> node & 1 == 1);
+    let spreads = |set: &u32| {
+        members(*set).count() == layout.copies()
+            && bounds.iter().all(|(zone, (least, most))| {
+                let held = members(*set).filter(|&node| layout.nodes[node].zone == **zone).count();
+                (least..=most).contains(&&held)
+            })
+    };
+    (0..1u32 << layout.nodes.len()).filter(spreads).map(|set| members(set).collect()).collect()
+}
+
+/// For every possible load of the nodes the fewest transfers that lead to it: all tables, row by row.
+fn fewest_transfers(from: &Layout, to: &Layout) -> BTreeMap<Vec<usize>, usize> {
+    let rows = possible_rows(to);
+    let most: Vec<usize> = fair_shares(to).values().map(|share| (share - EPSILON).ceil() as usize).collect();
+    let mut best = BTreeMap::from([(vec![0; to.nodes.len()], 0)]);
+    for partition in to.partitioning.all() {
+        let gained = |row: &[usize]| row.iter().filter(|&&n| !from.is_primary(partition, to.nodes[n].id)).count();
+        let mut next: BTreeMap<Vec<usize>, usize> = BTreeMap::new();
+        for (load, cost) in &best {
+            for row in &rows {
+                let mut load = load.clone();
+                row.iter().for_each(|&node| load[node] += 1);
+                if load.iter().zip(&most).all(|(held, most)| held <= most) {
+                    let known = next.entry(load).or_insert(usize::MAX);
+                    *known = (*known).min(cost + gained(row));
+                }
+            }
+        }
+        best = next;
+    }
+    best
+}
+
+/// Compares one change with all possible tables. Returns transfers, and the fewest of any fair table.
+fn compare_with_all_tables(from: &Layout, to: &Layout) -> (usize, usize) {
+    let all = fewest_transfers(from, to);
+    let loads: Vec<usize> = to.nodes.iter().map(|node| load(to, node.id)).collect();
+    let moved = moves(from, to).len();
+    assert_eq!(Some(&moved), all.get(&loads), "not the fewest for these quotas: {from:?} to {to:?}");
+    let shares = fair_shares(to);
+    let fair =
+        |load: &[usize]| load.iter().zip(shares.values()).all(|(&held, share)| held >= (share + EPSILON) as usize);
+    (moved, all.into_iter().filter(|(load, _)| fair(load)).map(|(_, cost)| cost).min().unwrap())
+}
+
+#[test]
+fn no_table_of_the_same_quotas_would_move_less_by_brute_force() {
+    let mut random = Random::from_seed(11);
+    let (mut moved, mut least, mut changes) = (0, 0, 0);
+    let members = |random: &mut Random, zones: u64| -> Vec<LayoutNode> {
+        let places: BTreeSet<u64> = (0..random.between(1, 6)).map(|_| random.below(8)).collect();
+        places
+            .iter()
+            .map(|&place| node(place as usize, random.below(zones) as usize, random.between(1, 4) as u32))
+            .collect()
+    };
+    for _ in 0..400 {
+        let zones = random.between(1, 4);
+        let nodes = members(&mut random, zones);
+        let mut from = first(1 << random.below(4), random.between(1, 4) as usize, nodes);
+        for _ in 0..3 {
+            let nodes = members(&mut random, zones);
+            let to = from.change(nodes, random.between(1, 4) as usize).unwrap();
+            assert_sound(&to);
+            let (done, possible) = compare_with_all_tables(&from, &to);
+            (moved, least, changes) = (moved + done, least + possible, changes + 1);
+            from = to;
+        }
+    }
+    println!("{changes} random changes: {moved} moved, the best rounding of every share would move {least}");
+    assert!(moved as f64 <= 1.05 * least as f64, "{moved} moved, {least} would do");
+}
+
+/// One change of any kind, drawn at random; it may turn out not to be possible.
+fn any_change(random: &mut Random, layout: &Layout, born: &mut usize, zones: u64) -> Change {
+    let here = layout.nodes[random.below(layout.nodes.len() as u64) as usize].clone();
+    let (declared, capacity) = (Departure::Alive, random.between(1, 8) as u32);
+    *born += 1;
+    let zone = random.below(zones);
+    let new = node(*born, zone as usize, capacity);
+    match random.below(7) {
+        0 | 1 => Change::Join { node: new },
+        2 => Change::Leave { node: here.id, declared },
+        3 => Change::Replace { old: here.id, new: LayoutNode { zone: here.zone, ..new }, declared },
+        4 => Change::Weight { node: here.id, capacity },
+        5 => Change::Zone { node: here.id, zone: format!("z{zone}") },
+        _ => Change::Replicas(random.between(2, 4) as usize),
+    }
+}
+
+/// The long runs are `chaos placement`, which also knows the least possible movement exactly.
+#[test]
+fn through_histories_of_staged_changes_tables_stay_fair_and_little_moves() {
+    let mut random = Random::from_seed(3);
+    for zones in [1, 6] {
+        let (mut moved, mut least, mut changes) = (0, 0, 0);
+        for count in [4, 12, 40] {
+            let mut born = count;
+            let nodes = (0..count).map(|place| node(place, place % zones as usize, random.between(1, 8) as u32));
+            let mut layout = first(256, 3, nodes.collect());
+            while layout.version < 12 {
+                let mut staged = Staged::on(&layout);
+                if staged.stage(&layout, any_change(&mut random, &layout, &mut born, zones)).is_err() {
+                    continue;
+                }
+                let next = staged.plan(&layout).unwrap();
+                assert_sound(&next);
+                moved += moves(&layout, &next).len();
+                least += least_possible(&layout, &next);
+                changes += 1;
+                layout = next;
+            }
+        }
+        println!("{changes} staged changes, {zones} zones: {moved} moved, by the shares alone at least {least}");
+        // Zones that change crowd rows whose copies must then part: no sum over nodes knows of that.
+        assert!(zones > 1 || moved as f64 <= 1.05 * least as f64, "{moved} moved, {least} would do");
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 96, failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn shares_are_fair_and_zones_apart_through_any_changes(
+        stages in prop::collection::vec(
+            (prop::collection::btree_map(0usize..24, (0usize..5, 1u32..200), 1..20), 1usize..6),
+            2..5,
+        ),
+        bits in 0u32..9,
+    ) {
+        let mut layout: Option<Layout> = None;
+        for (members, replicas) in stages {
+            let nodes: Vec<_> = members.iter().map(|(&place, &(zone, capacity))| node(place, zone, capacity)).collect();
+            let next = match &layout {
+                None => first(1 << bits, replicas, nodes),
+                Some(layout) => layout.change(nodes, replicas).unwrap(),
+            };
+            assert_sound(&next);
+            layout = Some(next);
+        }
+    }
+}
+
+/// The first table and three changes: growth with zones, a heavier node and one gone, more replicas.
+fn golden_layouts() -> Vec<Layout> {
+    let mut nodes: Vec<_> = (0..6).map(|place| node(place, place % 3, 1 + place as u32 / 3)).collect();
+    let one = first(64, 3, nodes.clone());
+    nodes.push(node(6, 1, 2));
+    let two = one.change(nodes.clone(), 3).unwrap();
+    nodes.remove(0);
+    nodes[2].capacity = 5;
+    let three = two.change(nodes.clone(), 3).unwrap();
+    let four = three.change(nodes, 4).unwrap();
+    vec![one, two, three, four]
+}
+
+fn describe(layout: &Layout) -> String {
+    let names =
+        |ids: &[NodeId]| ids.iter().map(|&id| layout.node(id).unwrap().name.as_str()).collect::<Vec<_>>().join(" ");
+    let mut text = format!("version {} hash {:016x} replicas {}\n", layout.version, layout.hash(), layout.replicas);
+    for node in &layout.nodes {
+        writeln!(text, "node {} {} {} {}", node.name, node.id, node.zone, node.capacity).unwrap();
+    }
+    for partition in layout.partitioning.all() {
+        let (primaries, fallbacks) = (layout.primaries(partition), layout.fallbacks(partition));
+        writeln!(text, "{partition:>2}: {} | {}", names(primaries), names(fallbacks)).unwrap();
+    }
+    text
+}
+
+#[test]
+fn placement_is_what_it_always_was() {
+    let mut text: String = golden_layouts().iter().map(describe).collect();
+    let large = first(1024, 3, (0..40).map(|place| node(place, place % 5, 1 + place as u32 % 7)).collect());
+    writeln!(text, "forty nodes, 1024 partitions: hash {:016x}", large.hash()).unwrap();
+    let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join(GOLDEN);
+    if std::env::var_os("DUNLIN_REGENERATE_GOLDEN").is_some() {
+        std::fs::write(&path, &text).unwrap();
+    }
+    let pinned = std::fs::read_to_string(&path).unwrap();
+    assert!(text == pinned, "a changed placement is data loss: {GOLDEN} no longer describes what the planner does");
+}
+
+#[test]
+fn the_partition_of_a_hash_is_its_top_bits() {
+    let cut = Partitioning::new(1024).unwrap();
+    assert_eq!(cut.partition_of_hash(0x0040_0000_0000_0000), PartitionId(1));
+}
