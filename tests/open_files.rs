@@ -5,7 +5,9 @@ use dunlin::causal::{Actor, Dot, DotSet};
 use dunlin::ring::PartitionId;
 use dunlin::runtime::disk::RealDisk;
 use dunlin::runtime::open_files::OpenFiles;
-use dunlin::store::{AppendError, Birth, Body, CodecOptions, Durability, OpenOptions, Opening, Record, open};
+use dunlin::store::{
+    AppendError, Body, CodecOptions, Durability, InitialState, OpenOptions, OpenOutcome, Record, open,
+};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -24,7 +26,7 @@ fn set_soft(current: Option<u64>) {
 #[test]
 fn the_soft_limit_is_raised_to_the_hard_one() {
     let _alone = alone();
-    let before = OpenFiles::now();
+    let before = OpenFiles::current();
     set_soft(before.hard.map_or(Some(1 << 20), |hard| Some(hard - 1)));
     assert_eq!(OpenFiles::raise(), OpenFiles { soft: before.hard, hard: before.hard });
     set_soft(before.soft);
@@ -36,7 +38,7 @@ fn options(actor: u64) -> OpenOptions {
         segment_bytes: 8192,
         durability: Durability::Fsync,
         boot: 1,
-        birth: Birth::Filling,
+        initial_state: InitialState::Filling,
         codec: CodecOptions::default(),
     }
 }
@@ -50,13 +52,13 @@ fn a_log_without_a_descriptor_for_a_segment_refuses_the_batch_and_goes_on() {
     let mut written = 0;
     let mut append = |store: &mut dunlin::store::Opened<RealDisk>| {
         let dots = DotSet::from(Dot { actor: Actor(7), counter: written + 1 });
-        let record = Record { partition: PartitionId(0), body: Body::Void { dots, minted: written + 1 } };
+        let record = Record { partition: PartitionId(0), body: Body::Void { dots, allocated: written + 1 } };
         let appended = store.log.append(&[record]);
         written += u64::from(appended.is_ok());
         appended.map(|_| written)
     };
     append(&mut store).expect("the first segment");
-    let before = OpenFiles::now();
+    let before = OpenFiles::current();
     set_soft(Some(0));
     let refused = std::iter::repeat_with(|| append(&mut store)).take(1_000).find_map(Result::err);
     let again = append(&mut store);
@@ -68,6 +70,6 @@ fn a_log_without_a_descriptor_for_a_segment_refuses_the_batch_and_goes_on() {
     drop(store.reader);
     let disk = Arc::new(RealDisk::open(directory.path()).expect("it is there"));
     let store = open(disk, options(8)).expect("a good store");
-    assert_eq!((store.recovered.opening, store.recovered.findings), (Opening::Kept, Vec::new()));
+    assert_eq!((store.recovered.outcome, store.recovered.findings), (OpenOutcome::SameActor, Vec::new()));
     assert_eq!(store.recovered.tables.values().map(|table| table.clock.len()).sum::<u64>(), written);
 }

@@ -8,7 +8,7 @@ pub const SECTOR_BYTES: usize = 512;
 
 /// What a crash does to one change that was never synced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fate {
+pub enum CrashOutcome {
     /// It is gone.
     Dropped,
     /// It is there.
@@ -45,9 +45,9 @@ impl DataChange {
         }
     }
 
-    pub(super) fn settle(&self, bytes: &mut Vec<u8>, fate: Fate) {
+    pub(super) fn apply_after_crash(&self, bytes: &mut Vec<u8>, fate: CrashOutcome) {
         match (self, fate) {
-            (DataChange::Bytes(offset, new), Fate::Torn(seed)) => {
+            (DataChange::Bytes(offset, new), CrashOutcome::Torn(seed)) => {
                 let mut random = Random::from_seed(seed);
                 let (mut at, end) = (*offset, offset + new.len());
                 while at < end {
@@ -59,7 +59,7 @@ impl DataChange {
                     at = stop;
                 }
             }
-            (_, fate) if kept_whole(fate) => self.apply(bytes),
+            (_, fate) if survives(fate) => self.apply(bytes),
             _ => {}
         }
     }
@@ -91,10 +91,10 @@ impl NameChange {
 }
 
 /// Does a change that cannot be torn survive?
-pub(super) fn kept_whole(fate: Fate) -> bool {
+pub(super) fn survives(fate: CrashOutcome) -> bool {
     match fate {
-        Fate::Kept => true,
-        Fate::Dropped => false,
-        Fate::Torn(seed) => seed % 2 == 0,
+        CrashOutcome::Kept => true,
+        CrashOutcome::Dropped => false,
+        CrashOutcome::Torn(seed) => seed % 2 == 0,
     }
 }

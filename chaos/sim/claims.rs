@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Dots of values and contexts of plain writes, as clients were shown them or, failing that, replicas.
 #[derive(Debug, Default)]
-pub(super) struct Claims {
+pub(super) struct CausalHistory {
     /// Per key: the dots known so far.
     dots: BTreeMap<usize, BTreeMap<WriteId, Dot>>,
     /// Per key: the contexts answered to plain writes.
@@ -23,19 +23,19 @@ pub(super) struct Claims {
     /// Those of them that were durable in damaged partitions alone (PROTOCOL R8).
     orphans: BTreeSet<WriteId>,
     /// Which running node was sent which of them with all that it had seen, before damage or after.
-    told: BTreeSet<(WriteId, usize)>,
+    received: BTreeSet<(WriteId, usize)>,
     /// Those that such a node has then stored.
     kept: BTreeSet<WriteId>,
     /// Those that were kept before they became orphans. Who was told meanwhile is not noted, so any node may have been.
-    once_kept: BTreeSet<WriteId>,
+    previously_kept: BTreeSet<WriteId>,
 }
 
-impl Claims {
+impl CausalHistory {
     /// A value was shown or acknowledged under this dot. Returns the plain writes that claim to have
     /// superseded it, and whether the value had another dot before.
     pub(super) fn learn(&mut self, key: usize, write: WriteId, dot: Dot) -> Learned {
         match self.dots.entry(key).or_default().insert(write, dot) {
-            Some(before) if before == dot => return Learned::Nothing,
+            Some(before) if before == dot => return Learned::AlreadyKnown,
             Some(_) => return Learned::SecondDot,
             None => {}
         }
@@ -60,11 +60,11 @@ impl Claims {
     }
 
     /// A disk is damaged. `is_orphan` is asked about a dot of a key.
-    pub(super) fn damaged(&mut self, is_orphan: impl Fn(usize, Dot) -> bool) {
+    pub(super) fn mark_orphans(&mut self, is_orphan: impl Fn(usize, Dot) -> bool) {
         for (key, puts) in &self.replicated {
             for (write, _) in puts.iter().filter(|(_, (dot, _))| is_orphan(*key, *dot)) {
                 self.orphans.insert(*write);
-                self.once_kept.extend(self.kept.take(write));
+                self.previously_kept.extend(self.kept.take(write));
             }
         }
     }
@@ -74,7 +74,7 @@ impl Claims {
         for (write, (put, first)) in self.replicated.get(&key).into_iter().flatten() {
             let is_news = covers(context, *put) && !self.kept.contains(write);
             if is_news && first.context.dots().all(|dot| covers(context, dot)) {
-                self.told.insert((*write, node));
+                self.received.insert((*write, node));
             }
         }
     }
@@ -82,14 +82,15 @@ impl Claims {
     /// A record of a key has become durable at a node, with the effect of these dots.
     pub(super) fn stored(&mut self, node: usize, key: usize, dots: &DotSet) {
         let puts = self.replicated.get(&key).into_iter().flatten();
-        let was_told = |write: &WriteId| self.told.contains(&(*write, node)) || self.once_kept.contains(write);
+        let was_told =
+            |write: &WriteId| self.received.contains(&(*write, node)) || self.previously_kept.contains(write);
         let kept = puts.filter(|(write, (put, _))| covers(dots, *put) && was_told(write));
         self.kept.extend(kept.map(|(write, _)| *write));
     }
 
     /// What was superseded by puts that this context names and that no client was shown. A context usually covers that, too; one
     /// made after damage need not (PROTOCOL R8). `on_disks` gives the key's states on all disks, and is asked about orphans only.
-    pub(super) fn superseded_by_unshown(
+    pub(super) fn superseded_by_unobserved(
         &self,
         key: usize,
         context: &DotSet,
@@ -102,7 +103,7 @@ impl Claims {
             !covers(context, dot) && on_disks.as_ref().is_some_and(|states| !states.iter().any(knows))
         };
         // A floor covers also the puts that have survived nowhere.
-        let names = |dot: Dot| dot.actor.epoch() >= context.floor() && covers(context, dot);
+        let names = |dot: Dot| dot.actor.epoch() >= context.gc_watermark() && covers(context, dot);
         let mut links = Vec::new();
         for (between, (_, state)) in
             replicated.iter().filter(|(write, (dot, _))| !dots.contains_key(write) && names(*dot))
@@ -160,7 +161,7 @@ pub(super) enum Link {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Learned {
     /// It was known.
-    Nothing,
+    AlreadyKnown,
     /// The value had another dot before: one write was minted twice.
     SecondDot,
     /// New, and claimed by these plain writes.
@@ -178,29 +179,29 @@ mod tests {
 
     #[test]
     fn claims_are_found_whichever_comes_first() {
-        let mut claims = Claims::default();
+        let mut claims = CausalHistory::default();
         let (a, b, plain) = (WriteId(0), WriteId(1), WriteId(2));
         assert_eq!(claims.learn(0, a, dot(1)), Learned::ClaimedBy(vec![]));
         assert_eq!(claims.claim(0, plain, [dot(1), dot(2), dot(3)].into_iter().collect()), [a]);
         assert_eq!(claims.learn(0, b, dot(2)), Learned::ClaimedBy(vec![plain]));
-        assert_eq!(claims.learn(0, b, dot(2)), Learned::Nothing);
+        assert_eq!(claims.learn(0, b, dot(2)), Learned::AlreadyKnown);
         assert_eq!(claims.learn(0, b, dot(9)), Learned::SecondDot);
     }
 
     #[test]
     fn an_unshown_put_links_only_what_it_superseded_to_a_context_that_covers_it() {
         let dots = |counters: &[u64]| counters.iter().copied().map(dot).collect::<DotSet>();
-        let mut claims = Claims::default();
+        let mut claims = CausalHistory::default();
         let [superseded, sibling, unseen, unshown] = [1, 2, 3, 4].map(WriteId);
         for write in [superseded, sibling, unseen] {
             claims.learn(0, write, dot(write.0.into()));
         }
-        assert_eq!(claims.superseded_by_unshown(0, &dots(&[4]), || None), []);
+        assert_eq!(claims.superseded_by_unobserved(0, &dots(&[4]), || None), []);
         claims.replicated(0, unshown, dot(4), Replicated { live: dots(&[2, 4]), context: dots(&[1, 2, 4]) });
         claims.replicated(0, unshown, dot(4), Replicated { live: dots(&[4]), context: dots(&[1, 2, 3, 4]) });
-        assert_eq!(claims.superseded_by_unshown(0, &dots(&[4]), || None), [Link::Known(superseded)]);
-        assert_eq!(claims.superseded_by_unshown(0, &dots(&[5]), || None), []);
-        assert_eq!(claims.superseded_by_unshown(0, &DotSet::sealed(1), || None), []);
+        assert_eq!(claims.superseded_by_unobserved(0, &dots(&[4]), || None), [Link::Known(superseded)]);
+        assert_eq!(claims.superseded_by_unobserved(0, &dots(&[5]), || None), []);
+        assert_eq!(claims.superseded_by_unobserved(0, &DotSet::from_gc_watermark(1), || None), []);
     }
 
     /// Seeds 14063966 and 18280425.
@@ -210,17 +211,17 @@ mod tests {
         let state =
             |live, seen| Outline { versions: [Version { dot: dot(live), content: () }].into(), context: dots(seen) };
         let (itself_alone, behind, knowing) = (state(2, &[2]), state(1, &[1]), state(3, &[1, 3]));
-        let mut claims = Claims::default();
+        let mut claims = CausalHistory::default();
         let [victim, unshown] = [1, 2].map(WriteId);
         let (known, forgotten) = ([Link::Known(victim)], [Link::Forgotten(victim)]);
         claims.learn(0, victim, dot(1));
         claims.replicated(0, unshown, dot(2), Replicated { live: dots(&[2]), context: dots(&[1, 2]) });
-        let links = |claims: &Claims, seen, states| claims.superseded_by_unshown(0, &dots(seen), || states);
+        let links = |claims: &CausalHistory, seen, states| claims.superseded_by_unobserved(0, &dots(seen), || states);
         let ignorant = vec![itself_alone.clone(), behind];
 
-        claims.damaged(|_, _| false);
+        claims.mark_orphans(|_, _| false);
         assert_eq!(links(&claims, &[2], Some(ignorant.clone())), known, "a sound holder had no cause to forget");
-        claims.damaged(|_, _| true);
+        claims.mark_orphans(|_, _| true);
         assert_eq!(links(&claims, &[2], Some(ignorant.clone())), forgotten);
         assert_eq!(links(&claims, &[2], Some(vec![itself_alone, knowing])), known, "some other state knows");
         assert_eq!(links(&claims, &[2], None), known, "a disk that cannot be read may know");
@@ -231,13 +232,13 @@ mod tests {
     #[test]
     fn an_orphan_binds_again_once_it_is_stored_with_its_context() {
         let dots = |counters: &[u64]| counters.iter().copied().map(dot).collect::<DotSet>();
-        let mut claims = Claims::default();
+        let mut claims = CausalHistory::default();
         let [victim, unshown] = [1, 2].map(WriteId);
         let (known, forgotten) = ([Link::Known(victim)], [Link::Forgotten(victim)]);
         claims.learn(0, victim, dot(1));
         claims.replicated(0, unshown, dot(2), Replicated { live: dots(&[2]), context: dots(&[1, 2]) });
-        let links = |claims: &Claims| claims.superseded_by_unshown(0, &dots(&[2]), || Some(Vec::new()));
-        claims.damaged(|_, _| true);
+        let links = |claims: &CausalHistory| claims.superseded_by_unobserved(0, &dots(&[2]), || Some(Vec::new()));
+        claims.mark_orphans(|_, _| true);
         claims.delivered(1, 0, &dots(&[2]));
         claims.stored(1, 0, &dots(&[2]));
         assert_eq!(links(&claims), forgotten, "offered as itself alone");
@@ -246,10 +247,10 @@ mod tests {
         assert_eq!(links(&claims), forgotten, "its disk has failed to take it");
         claims.stored(2, 0, &dots(&[2]));
         assert_eq!(links(&claims), known, "it was on its way");
-        claims.damaged(|_, _| false);
+        claims.mark_orphans(|_, _| false);
         assert_eq!(links(&claims), known, "another disk was hit");
         claims.delivered(3, 0, &dots(&[1, 2]));
-        claims.damaged(|_, _| true);
+        claims.mark_orphans(|_, _| true);
         assert_eq!(links(&claims), forgotten, "that disk was hit, too");
         claims.stored(3, 0, &dots(&[2]));
         assert_eq!(links(&claims), known, "a slow disk has it after all");

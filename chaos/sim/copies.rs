@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Who has had which dot, and who may still know what it superseded.
 #[derive(Debug, Default)]
-pub(super) struct Copies {
+pub(super) struct DurableCopies {
     /// Nodes by dot, as their logs answered. A lost disk is not taken off: the acknowledgement it gave counts
     /// against the disks that may be lost.
     holders: BTreeMap<(PartitionId, Dot), BTreeSet<usize>>,
@@ -15,7 +15,7 @@ pub(super) struct Copies {
     void: BTreeMap<(PartitionId, usize), BTreeSet<Dot>>,
 }
 
-impl Copies {
+impl DurableCopies {
     /// A record has become durable at a node.
     pub(super) fn durable(&mut self, node: usize, record: &Record) {
         let (dots, versions) = match &record.body {
@@ -52,7 +52,7 @@ impl Copies {
     }
 
     /// On how many nodes the one live dot of an acknowledged put is durable; none if it left no value.
-    pub(super) fn of(&self, partition: PartitionId, live: &DotSet) -> Option<usize> {
+    pub(super) fn count(&self, partition: PartitionId, live: &DotSet) -> Option<usize> {
         let dot = live.dots().next()?;
         Some(self.holders.get(&(partition, dot)).map_or(0, BTreeSet::len))
     }
@@ -74,21 +74,21 @@ mod tests {
     fn a_node_counts_once() {
         let dot = Dot { actor: Actor(1), counter: 1 };
         let record = Record { partition: PartitionId(0), body: Body::Join { dots: dot.into() } };
-        let mut copies = Copies::default();
+        let mut copies = DurableCopies::default();
         copies.durable(0, &record);
         copies.durable(0, &record);
-        assert_eq!(copies.of(PartitionId(0), &dot.into()), Some(1));
+        assert_eq!(copies.count(PartitionId(0), &dot.into()), Some(1));
         copies.durable(2, &record);
-        assert_eq!(copies.of(PartitionId(0), &dot.into()), Some(2));
-        assert_eq!(copies.of(PartitionId(1), &dot.into()), Some(0));
-        assert_eq!(copies.of(PartitionId(0), &DotSet::EMPTY), None);
+        assert_eq!(copies.count(PartitionId(0), &dot.into()), Some(2));
+        assert_eq!(copies.count(PartitionId(1), &dot.into()), Some(0));
+        assert_eq!(copies.count(PartitionId(0), &DotSet::EMPTY), None);
     }
 
     /// Seeds 14063966 and 18280425.
     #[test]
     fn a_dot_is_an_orphan_only_while_all_its_holders_are_void() {
         let (partition, [dot, other]) = (PartitionId(0), [1, 2].map(|counter| Dot { actor: Actor(1), counter }));
-        let mut copies = Copies::default();
+        let mut copies = DurableCopies::default();
         assert!(!copies.is_orphan(partition, dot), "nobody has had it");
         copies.recovered(0, partition, &dot.into());
         copies.recovered(1, partition, &dot.into());

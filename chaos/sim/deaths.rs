@@ -68,10 +68,11 @@ impl World {
                 continue;
             }
             let id = self.layout.nodes[dead].id;
-            if layouts.counted().contains(&id) {
+            if layouts.active_members().contains(&id) {
                 if layouts.versions.len() == MAX_LIVE_LAYOUTS || !self.can_decide(layouts.newest()) {
                     // Seen by all: else it may have been declared dead by now.
-                    if self.is_buried(dead) && self.views().all(|(_, view)| view.layouts.counted().contains(&id)) {
+                    if self.is_buried(dead) && self.views().all(|(_, view)| view.layouts.active_members().contains(&id))
+                    {
                         self.put_in_place_again(dead);
                     }
                 } else if self.layout_random.chance(DECLARATIONS) {
@@ -124,7 +125,7 @@ impl World {
                 self.tally.count("layout: a dead node came back and was told");
                 self.workload.oracle.lose_disk(self.now);
             }
-            None if station.layouts.has_forgotten() => self.tally.count("backup: of a node that had left"),
+            None if station.layouts.is_recovering() => self.tally.count("backup: of a node that had left"),
             _ => return self.breaks("P9 safe membership", format!("node {node} takes itself for declared dead")),
         }
         self.stations[node].grave = Some(Grave::Closed);
@@ -192,6 +193,6 @@ impl World {
         };
         let Some(layout) = running.control.as_ref().map(|control| control.view().layout()) else { return false };
         let mut own = layout.partitioning.all().filter(|partition| layout.is_primary(*partition, id));
-        own.all(|partition| running.process.holding(partition).is_some_and(|holding| holding.complete))
+        own.all(|partition| running.process.replica_state(partition).is_some_and(|holding| holding.complete))
     }
 }

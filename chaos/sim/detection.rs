@@ -33,8 +33,8 @@ impl World {
     /// What a process believes at first.
     pub(super) fn first_view(&mut self, node: usize) -> Arc<View> {
         match self.swarm.detection {
-            Detection::Told => view_of(&self.layout, node, &self.stations[node].told),
-            Detection::Real => Arc::new(View::at_start(self.layout.nodes[node].id, &self.keeper(node))),
+            Detection::Scripted => view_of(&self.layout, node, &self.stations[node].told),
+            Detection::Real => Arc::new(View::initial(self.layout.nodes[node].id, &self.keeper(node))),
         }
     }
 
@@ -45,7 +45,7 @@ impl World {
 
     /// Gives a new process its detector, in runs that have them.
     pub(super) fn equip(&mut self, node: usize) {
-        if self.swarm.detection == Detection::Told {
+        if self.swarm.detection == Detection::Scripted {
             return;
         }
         let WallTime(wall) = self.stations[node].now(self.now).wall;
@@ -62,7 +62,7 @@ impl World {
         let detector = Detector::new(config, identity, seeds, random).expect("the run's names are short");
         if let Some(running) = &mut self.stations[node].running {
             let control = Control::new(me, keeper, policies, detector, self.swarm.shards);
-            running.control = Some(control.sealing(self.sealing));
+            running.control = Some(control.with_actor_gc(self.sealing));
         }
         self.links_changed(node);
     }
@@ -70,7 +70,7 @@ impl World {
     /// A node looks around; it is told if its picture has changed.
     pub(super) fn detect(&mut self, node: usize) {
         match self.swarm.detection {
-            Detection::Told => self.tell(node),
+            Detection::Scripted => self.tell(node),
             Detection::Real => self.links_changed(node),
         }
     }
@@ -173,14 +173,14 @@ impl World {
                 ControlEffect::SendLayout { to, message } => self.send(node, &to, Message::Layout(message)),
                 ControlEffect::Persist(state) => self.persist_layouts(node, state),
                 ControlEffect::Applied { request, result } => self.change_answered(node, request, &result),
-                ControlEffect::Ordered { .. } => self.tally.count("layout: order durable"),
-                ControlEffect::LayoutNotice(notice) => self.layout_notice(node, notice),
+                ControlEffect::TransfersSet { .. } => self.tally.count("layout: order durable"),
+                ControlEffect::LayoutEvent(notice) => self.layout_notice(node, notice),
                 ControlEffect::SendPolicy { to, message } => self.send(node, &to, Message::Policy(message)),
                 ControlEffect::PersistPolicies(policies) => self.persist_policies(node, policies),
                 ControlEffect::PolicyWritten { request, result } => self.policy_written(node, request, result),
                 ControlEffect::Policies(policies) => self.note(node, "policies", policies.hash(), 0),
-                ControlEffect::PoliciesCompared => self.tally.count("policy: compared after a start"),
-                ControlEffect::Refused(error) => self.breaks("identities are gossiped", error.to_string()),
+                ControlEffect::PoliciesSynced => self.tally.count("policy: compared after a start"),
+                ControlEffect::IdentityRejected(error) => self.breaks("identities are gossiped", error.to_string()),
             }
         }
         self.plan_control(node);

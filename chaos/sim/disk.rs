@@ -4,14 +4,14 @@
 //! its name does; until then a crash may keep, drop or tear each write, sector by sector, and keep or
 //! drop each change of a name, in any combination.
 
-use super::change::{DataChange, NameChange, kept_whole};
+use super::change::{DataChange, NameChange, survives};
 use dunlin_core::base::Random;
 use dunlin_core::store::{Disk, DiskError, DiskErrorKind, FileName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use xxhash_rust::xxh3::Xxh3;
 
-pub use super::change::{Fate, SECTOR_BYTES};
+pub use super::change::{CrashOutcome, SECTOR_BYTES};
 
 /// Size of the simulated file system unless a test sets another.
 const DEFAULT_CAPACITY_BYTES: u64 = 1 << 40;
@@ -67,7 +67,7 @@ struct State {
 /// A file's bytes as processes see them, as the platter has them, and what lies between.
 #[derive(Debug, Clone, Default)]
 struct Inode {
-    seen: Vec<u8>,
+    cached: Vec<u8>,
     durable: Vec<u8>,
     unsynced: Vec<DataChange>,
 }
@@ -75,24 +75,24 @@ struct Inode {
 #[derive(Debug, Clone, Default)]
 struct Faults {
     /// Changing calls that still work before the power goes.
-    power_left: Option<u64>,
+    calls_until_power_loss: Option<u64>,
     /// The first call that found no power.
-    refused: Option<Operation>,
+    interrupted_call: Option<Operation>,
     failing_syncs: BTreeSet<u64>,
     failing_writes: BTreeSet<u64>,
-    failing_names: BTreeSet<u64>,
+    failing_directory_calls: BTreeSet<u64>,
     full_allocations: BTreeSet<u64>,
     unreadable: BTreeSet<(u64, usize)>,
     syncs: u64,
     writes: u64,
-    names: u64,
+    directory_calls: u64,
     allocations: u64,
 }
 
 impl Operation {
     /// The call and the file, if it is about names that must be there afterwards. What is to be removed may as well stay: a store
     /// passes over that.
-    fn of_names(&self) -> Option<(&'static str, &str)> {
+    fn as_directory_call(&self) -> Option<(&'static str, &str)> {
         match self {
             Operation::Create(name) => Some(("create", name)),
             Operation::Rename(name, _) => Some(("rename", name)),
@@ -103,9 +103,9 @@ impl Operation {
 }
 
 impl Faults {
-    fn next_name_fails(&mut self) -> bool {
-        self.names += 1;
-        self.failing_names.remove(&(self.names - 1))
+    fn next_directory_call_fails(&mut self) -> bool {
+        self.directory_calls += 1;
+        self.failing_directory_calls.remove(&(self.directory_calls - 1))
     }
 }
 
@@ -138,20 +138,20 @@ impl SimDisk {
     pub fn crash(&self, random: &mut Random) {
         let style = random.below(6);
         self.crash_with(|_| match style {
-            0 => Fate::Kept,
-            1 => Fate::Dropped,
+            0 => CrashOutcome::Kept,
+            1 => CrashOutcome::Dropped,
             _ => match random.below(3) {
-                0 => Fate::Kept,
-                1 => Fate::Dropped,
-                _ => Fate::Torn(random.u64()),
+                0 => CrashOutcome::Kept,
+                1 => CrashOutcome::Dropped,
+                _ => CrashOutcome::Torn(random.u64()),
             },
         });
     }
 
     /// The power fails: `fate` says what becomes of each un-synced change, by its number.
-    pub fn crash_with(&self, fate: impl FnMut(usize) -> Fate) {
+    pub fn crash_with(&self, fate: impl FnMut(usize) -> CrashOutcome) {
         let mut state = self.lock_state();
-        state.settle(fate);
+        state.apply_crash(fate);
         state.end_process();
     }
 
@@ -176,23 +176,23 @@ impl SimDisk {
     /// After `calls` more changing calls the power is gone: everything fails, nothing has an effect.
     pub fn cut_power_after(&self, calls: u64) {
         let mut state = self.lock_state();
-        (state.faults.power_left, state.faults.refused) = (Some(calls), None);
+        (state.faults.calls_until_power_loss, state.faults.interrupted_call) = (Some(calls), None);
     }
 
     /// Changing calls that will still work, if that is limited.
-    pub fn power_left(&self) -> Option<u64> {
-        self.lock_state().faults.power_left
+    pub fn calls_until_power_loss(&self) -> Option<u64> {
+        self.lock_state().faults.calls_until_power_loss
     }
 
     /// Is the power gone, and the process not yet ended?
-    pub fn is_dark(&self) -> bool {
+    pub fn is_powered_off(&self) -> bool {
         let state = self.lock_state();
-        state.faults.power_left == Some(0) && state.faults.refused.is_some()
+        state.faults.calls_until_power_loss == Some(0) && state.faults.interrupted_call.is_some()
     }
 
     /// The call in which the power went, if it did.
-    pub fn refused(&self) -> Option<Operation> {
-        self.lock_state().faults.refused.clone()
+    pub fn interrupted_call(&self) -> Option<Operation> {
+        self.lock_state().faults.interrupted_call.clone()
     }
 
     /// A hash of all names and contents: equal for directories that a process cannot tell apart.
@@ -200,7 +200,7 @@ impl SimDisk {
         let state = self.lock_state();
         let mut hasher = Xxh3::new();
         for (name, inode) in &state.names {
-            let bytes = state.inodes.get(inode).map(|inode| inode.seen.as_slice()).unwrap_or_default();
+            let bytes = state.inodes.get(inode).map(|inode| inode.cached.as_slice()).unwrap_or_default();
             hasher.update(&(name.len() as u64).to_le_bytes());
             hasher.update(name.as_bytes());
             hasher.update(&(bytes.len() as u64).to_le_bytes());
@@ -219,24 +219,26 @@ impl SimDisk {
 
     /// The `nth` call from now that makes, changes or syncs names fails. A sync that does loses what it should have
     /// made durable, although the names are still seen.
-    pub fn fail_names(&self, nth: u64) {
+    pub fn fail_directory_call(&self, nth: u64) {
         let mut state = self.lock_state();
-        let at = state.faults.names + nth;
-        state.faults.failing_names.insert(at);
+        let at = state.faults.directory_calls + nth;
+        state.faults.failing_directory_calls.insert(at);
     }
 
     /// Will a sync, a write or a change of a name fail that was asked to and has not yet?
-    pub fn is_armed(&self) -> bool {
+    pub fn has_pending_faults(&self) -> bool {
         let faults = &self.lock_state().faults;
-        [&faults.failing_syncs, &faults.failing_writes, &faults.failing_names].iter().any(|calls| !calls.is_empty())
+        [&faults.failing_syncs, &faults.failing_writes, &faults.failing_directory_calls]
+            .iter()
+            .any(|calls| !calls.is_empty())
     }
 
     /// Nothing will fail that has not yet.
-    pub fn disarm(&self) {
+    pub fn clear_pending_faults(&self) {
         let mut state = self.lock_state();
         state.faults.failing_syncs.clear();
         state.faults.failing_writes.clear();
-        state.faults.failing_names.clear();
+        state.faults.failing_directory_calls.clear();
     }
 
     /// The `nth` write from now fails half-way.
@@ -272,7 +274,7 @@ impl SimDisk {
     }
 
     /// Unreadable sectors can be read again.
-    pub fn heal_reads(&self) {
+    pub fn clear_read_errors(&self) {
         self.lock_state().faults.unreadable.clear();
     }
 
@@ -301,7 +303,7 @@ impl SimDisk {
     /// A file's bytes as a process would read them.
     pub fn contents(&self, name: &str) -> Option<Vec<u8>> {
         let state = self.lock_state();
-        state.names.get(name).and_then(|inode| state.inodes.get(inode)).map(|inode| inode.seen.clone())
+        state.names.get(name).and_then(|inode| state.inodes.get(inode)).map(|inode| inode.cached.clone())
     }
 
     /// The names of all files.
@@ -324,7 +326,7 @@ impl SimDisk {
         let Some(inode) = state.names.get(name).copied() else { return false };
         let Some(inode) = state.inodes.get_mut(&inode) else { return false };
         change(&mut inode.durable);
-        change(&mut inode.seen)
+        change(&mut inode.cached)
     }
 
     fn lock_state(&self) -> MutexGuard<'_, State> {
@@ -336,7 +338,7 @@ impl State {
     fn end_process(&mut self) {
         self.epoch += 1;
         self.locked = false;
-        self.faults.power_left = None;
+        self.faults.calls_until_power_loss = None;
         // Files without a name went with their last handle.
         let named: BTreeSet<u64> = self.names.values().chain(self.durable_names.values()).copied().collect();
         let in_flight: BTreeSet<u64> = self.unsynced_names.iter().filter_map(NameChange::inode).collect();
@@ -344,10 +346,10 @@ impl State {
     }
 
     /// What the platter holds once the power is back.
-    fn settle(&mut self, mut fate: impl FnMut(usize) -> Fate) {
+    fn apply_crash(&mut self, mut fate: impl FnMut(usize) -> CrashOutcome) {
         let mut number = 0;
         for change in std::mem::take(&mut self.unsynced_names) {
-            if kept_whole(fate(number)) {
+            if survives(fate(number)) {
                 change.apply(&mut self.durable_names);
             }
             number += 1;
@@ -355,12 +357,12 @@ impl State {
         self.names = self.durable_names.clone();
         for inode in self.inodes.values_mut() {
             for change in std::mem::take(&mut inode.unsynced) {
-                change.settle(&mut inode.durable, fate(number));
+                change.apply_after_crash(&mut inode.durable, fate(number));
                 number += 1;
             }
             // Most files are as they were, and comparing is cheaper than copying.
-            if inode.seen != inode.durable {
-                inode.seen.clone_from(&inode.durable);
+            if inode.cached != inode.durable {
+                inode.cached.clone_from(&inode.durable);
             }
         }
     }
@@ -370,12 +372,12 @@ impl State {
         self.durable_names = self.names.clone();
         for inode in self.inodes.values_mut() {
             inode.unsynced.clear();
-            inode.durable = inode.seen.clone();
+            inode.durable = inode.cached.clone();
         }
     }
 
     fn used(&self) -> u64 {
-        self.names.values().filter_map(|inode| self.inodes.get(inode)).map(|inode| inode.seen.len() as u64).sum()
+        self.names.values().filter_map(|inode| self.inodes.get(inode)).map(|inode| inode.cached.len() as u64).sum()
     }
 
     /// What a file is called by now.
@@ -385,15 +387,15 @@ impl State {
     }
 
     /// Counts a changing call against the power left.
-    fn change(&mut self, operation: Operation) -> Result<(), DiskError> {
-        if let Some(left) = &mut self.faults.power_left {
+    fn begin_call(&mut self, operation: Operation) -> Result<(), DiskError> {
+        if let Some(left) = &mut self.faults.calls_until_power_loss {
             if *left == 0 {
-                self.faults.refused.get_or_insert(operation);
+                self.faults.interrupted_call.get_or_insert(operation);
                 return Err(failure(DiskErrorKind::Failed, "power", "", "the power is gone"));
             }
             *left -= 1;
         }
-        let fails = operation.of_names().filter(|_| self.faults.next_name_fails());
+        let fails = operation.as_directory_call().filter(|_| self.faults.next_directory_call_fails());
         let failed = fails.map(|(call, file)| failure(DiskErrorKind::Failed, call, file, "input/output error"));
         if let Some(recording) = &mut self.recording {
             recording.push(operation);
@@ -416,7 +418,7 @@ impl State {
 
     /// Is there room for a file to be `length` bytes long?
     fn fits(&mut self, file: &SimFile, length: usize, operation: &'static str) -> Result<(), DiskError> {
-        let now = self.inode(file, operation)?.seen.len();
+        let now = self.inode(file, operation)?.cached.len();
         let more = length.saturating_sub(now) as u64;
         if more > 0 && self.used() + more > self.capacity {
             return Err(failure(DiskErrorKind::Full, operation, &file.name, "no space left on device"));
@@ -437,7 +439,7 @@ impl Disk for SimDisk {
         if state.names.contains_key(&name.0) {
             return Err(failure(DiskErrorKind::Failed, "create", &name.0, "file exists"));
         }
-        state.change(Operation::Create(name.0.clone()))?;
+        state.begin_call(Operation::Create(name.0.clone()))?;
         let inode = state.next_inode;
         state.next_inode += 1;
         state.inodes.insert(inode, Inode::default());
@@ -455,7 +457,7 @@ impl Disk for SimDisk {
     fn allocate(&self, file: &SimFile, length: u64) -> Result<(), DiskError> {
         let mut state = self.lock_state();
         let name = state.name_of(file);
-        state.change(Operation::Allocate(name, length))?;
+        state.begin_call(Operation::Allocate(name, length))?;
         let number = state.faults.allocations;
         state.faults.allocations += 1;
         if state.faults.full_allocations.remove(&number) {
@@ -464,7 +466,7 @@ impl Disk for SimDisk {
         let length = length as usize;
         state.fits(file, length, "allocate")?;
         let inode = state.inode(file, "allocate")?;
-        DataChange::Length(length).apply(&mut inode.seen);
+        DataChange::Length(length).apply(&mut inode.cached);
         inode.unsynced.push(DataChange::Length(length));
         Ok(())
     }
@@ -472,7 +474,7 @@ impl Disk for SimDisk {
     fn write_at(&self, file: &SimFile, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
         let mut state = self.lock_state();
         let name = state.name_of(file);
-        state.change(Operation::Write(name, offset, bytes.len()))?;
+        state.begin_call(Operation::Write(name, offset, bytes.len()))?;
         state.fits(file, offset as usize + bytes.len(), "write")?;
         let number = state.faults.writes;
         state.faults.writes += 1;
@@ -480,7 +482,7 @@ impl Disk for SimDisk {
         let written = if fails { bytes.get(..bytes.len() / 2).unwrap_or_default() } else { bytes };
         let inode = state.inode(file, "write")?;
         let change = DataChange::Bytes(offset as usize, written.to_vec());
-        change.apply(&mut inode.seen);
+        change.apply(&mut inode.cached);
         inode.unsynced.push(change);
         if fails {
             return Err(failure(DiskErrorKind::Failed, "write", &file.name, "input/output error"));
@@ -490,20 +492,20 @@ impl Disk for SimDisk {
 
     fn read_at(&self, file: &SimFile, offset: u64, length: usize) -> Result<Vec<u8>, DiskError> {
         let mut state = self.lock_state();
-        let end = (offset as usize).saturating_add(length).min(state.inode(file, "read")?.seen.len());
+        let end = (offset as usize).saturating_add(length).min(state.inode(file, "read")?.cached.len());
         let start = (offset as usize).min(end);
         let sectors = start / SECTOR_BYTES..=end.saturating_sub(1) / SECTOR_BYTES;
         let bad = state.faults.unreadable.range((file.inode, 0)..=(file.inode, usize::MAX));
         if end > start && bad.into_iter().any(|(_, sector)| sectors.contains(sector)) {
             return Err(failure(DiskErrorKind::Failed, "read", &file.name, "input/output error"));
         }
-        Ok(state.inode(file, "read")?.seen.get(start..end).unwrap_or_default().to_vec())
+        Ok(state.inode(file, "read")?.cached.get(start..end).unwrap_or_default().to_vec())
     }
 
     fn sync(&self, file: &SimFile) -> Result<(), DiskError> {
         let mut state = self.lock_state();
         let name = state.name_of(file);
-        state.change(Operation::Sync(name))?;
+        state.begin_call(Operation::Sync(name))?;
         let number = state.faults.syncs;
         state.faults.syncs += 1;
         let fails = state.faults.failing_syncs.remove(&number);
@@ -517,7 +519,7 @@ impl Disk for SimDisk {
     }
 
     fn len(&self, file: &SimFile) -> Result<u64, DiskError> {
-        Ok(self.lock_state().inode(file, "len")?.seen.len() as u64)
+        Ok(self.lock_state().inode(file, "len")?.cached.len() as u64)
     }
 
     fn list(&self) -> Result<Vec<FileName>, DiskError> {
@@ -529,7 +531,7 @@ impl Disk for SimDisk {
         if !state.names.contains_key(&name.0) {
             return Err(failure(DiskErrorKind::NotFound, "remove", &name.0, "no such file"));
         }
-        state.change(Operation::Remove(name.0.clone()))?;
+        state.begin_call(Operation::Remove(name.0.clone()))?;
         state.rename(NameChange::Unlink(name.0.clone()));
         Ok(())
     }
@@ -538,14 +540,14 @@ impl Disk for SimDisk {
         let mut state = self.lock_state();
         let inode = state.names.get(&from.0).copied();
         let inode = inode.ok_or_else(|| failure(DiskErrorKind::NotFound, "rename", &from.0, "no such file"))?;
-        state.change(Operation::Rename(from.0.clone(), to.0.clone()))?;
+        state.begin_call(Operation::Rename(from.0.clone(), to.0.clone()))?;
         state.rename(NameChange::Rename(from.0.clone(), to.0.clone(), inode));
         Ok(())
     }
 
     fn sync_dir(&self) -> Result<(), DiskError> {
         let mut state = self.lock_state();
-        let synced = state.change(Operation::SyncDirectory);
+        let synced = state.begin_call(Operation::SyncDirectory);
         if synced.as_ref().is_err_and(|error| error.operation == "power") {
             return synced;
         }
@@ -567,7 +569,7 @@ impl Disk for SimDisk {
         Ok(())
     }
 
-    fn identity(&self) -> Result<u64, DiskError> {
+    fn directory_id(&self) -> Result<u64, DiskError> {
         Ok(self.lock_state().directory)
     }
 }

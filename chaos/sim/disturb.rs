@@ -4,10 +4,10 @@ use super::machine::{Arming, DiskFaults};
 use super::scrub::Rotten;
 use super::station::WallClock;
 use super::swarm::{Detection, Fault};
-use super::trace::WORLD;
+use super::trace::NO_NODE;
 use super::world::{ANSWER_MARGIN, Happening, Phase, World};
 use dunlin_core::base::Time;
-use dunlin_core::node::{LayoutState, Loss};
+use dunlin_core::node::{DiskLoss, LayoutState};
 use dunlin_core::policy::Policies;
 use dunlin_core::ring::PartitionId;
 use dunlin_core::store::Durability;
@@ -49,27 +49,27 @@ impl World {
             Fault::Crash => self.crash(node),
             Fault::PowerCut => {
                 let calls = self.random.below(12);
-                self.break_disk(node, DiskFaults { calls_left: Some(calls), ..DiskFaults::default() }, 10)
+                self.break_disk(node, DiskFaults { calls_until_power_loss: Some(calls), ..DiskFaults::default() }, 10)
             }
             Fault::Pause => self.stand_still(node),
-            Fault::Wipe => self.wipe(node),
+            Fault::DiskLoss => self.wipe(node),
             Fault::SyncError => self.fail_sync(node),
-            Fault::Rot => self.rot(node),
+            Fault::Corruption => self.rot(node),
             Fault::Partition => self.partition(),
-            Fault::Clog => {
-                self.network.clog(self.now, self.swarm.nodes);
+            Fault::SlowLink => {
+                self.network.slow_down_link(self.now, self.swarm.nodes);
                 if self.random.clone().fork().chance(0.3) {
                     self.reset_connection(node);
                 }
                 true
             }
-            Fault::Mute => {
+            Fault::DropMessageKind => {
                 let until = self.now + self.long_tailed(100, 10_000);
-                let kind = self.network.mute(until);
-                self.note(WORLD, kind, until.0, 0);
+                let kind = self.network.drop_one_kind(until);
+                self.note(NO_NODE, kind, until.0, 0);
                 true
             }
-            Fault::WrongVerdict => self.mislead(node),
+            Fault::WrongDetection => self.mislead(node),
             Fault::ClockJump => self.jump(node),
             Fault::DiskFull => self.break_disk(node, DiskFaults { full: true, ..DiskFaults::default() }, 10_000),
             Fault::ReadErrors => {
@@ -129,7 +129,10 @@ impl World {
 
     fn break_disk(&mut self, node: usize, faults: DiskFaults, longest_ms: u64) -> bool {
         self.stations[node].machine.set_faults(faults);
-        if faults.calls_left.is_none() && faults.failing_sync.is_none() && faults.failing_name.is_none() {
+        if faults.calls_until_power_loss.is_none()
+            && faults.failing_sync.is_none()
+            && faults.failing_directory_call.is_none()
+        {
             let length = self.long_tailed(10, longest_ms);
             self.after(length, Happening::RepairDisk { node });
         }
@@ -193,7 +196,7 @@ impl World {
     /// What a node alone knew of these partitions is known no more.
     pub(super) fn void(&mut self, node: usize, partitions: &[PartitionId]) {
         partitions.iter().for_each(|partition| self.copies.void(node, *partition));
-        self.workload.damaged(|key, dot| {
+        self.workload.mark_orphans(|key, dot| {
             let partition = self.layout.partitioning.of(key);
             partitions.contains(&partition) && self.copies.is_orphan(partition, dot)
         });
@@ -202,7 +205,7 @@ impl World {
     /// Where disks are lost, backups are taken now and then: of running nodes, and of those that stand still. Seldom, for of
     /// three hundred one is ever restored, and each costs as much as a hundred requests.
     fn back_up(&mut self) {
-        if self.swarm.faults.contains(&Fault::Wipe) && self.backup_random.chance(0.1) {
+        if self.swarm.faults.contains(&Fault::DiskLoss) && self.backup_random.chance(0.1) {
             let node = self.backup_random.below(self.swarm.nodes as u64) as usize;
             if self.stations[node].machine.back_up() {
                 self.tally.count("backup: taken");
@@ -241,7 +244,7 @@ impl World {
     /// A new disk in place of the old one: of the layouts the node knows the first, which its configuration names.
     pub(super) fn empty_disk(&mut self, node: usize) {
         self.replace_policies(node, Policies::default());
-        let first = LayoutState::new(Arc::clone(&self.first)).after_loss(Loss::Empty);
+        let first = LayoutState::new(Arc::clone(&self.first)).after_loss(DiskLoss::Empty);
         let station = &mut self.stations[node];
         station.machine.wipe();
         station.set_back = true;
@@ -260,7 +263,7 @@ impl World {
         let failing_sync = Some(self.random.below(4));
         let faults = if self.random.clone().fork().chance(0.3) {
             // The next one: there are few.
-            DiskFaults { failing_name: Some(0), ..DiskFaults::default() }
+            DiskFaults { failing_directory_call: Some(0), ..DiskFaults::default() }
         } else {
             DiskFaults { failing_sync, ..DiskFaults::default() }
         };
@@ -285,9 +288,9 @@ impl World {
         }
         self.kill(node);
         self.stations[node].machine.end_process();
-        let rotten = self.stations[node].machine.rot(&mut self.random);
+        let rotten = self.stations[node].machine.corrupt(&mut self.random);
         if rotten && (self.swarm.scrub.is_none() || self.scrub_random.chance(0.3)) {
-            self.stations[node].machine.doubt();
+            self.stations[node].machine.verify_on_next_open();
         } else if rotten {
             self.rotten_tails.insert(node);
         }
@@ -300,7 +303,7 @@ impl World {
     pub(super) fn pause(&mut self, node: usize, length: Duration) {
         let until = self.now + length;
         self.stations[node].paused_until = until;
-        self.requests.delayed(node, until, Duration::from_secs(5) + ANSWER_MARGIN);
+        self.requests.extend_deadlines(node, until, Duration::from_secs(5) + ANSWER_MARGIN);
     }
 
     /// A process goes on before its time: what waited for that comes now.
@@ -320,7 +323,7 @@ impl World {
     fn partition(&mut self) -> bool {
         let shape = self.network.partition(self.swarm.nodes);
         self.tally.count(&format!("partition: {shape}"));
-        self.note(WORLD, shape, 0, 0);
+        self.note(NO_NODE, shape, 0, 0);
         let length = self.long_tailed(100, 30_000);
         self.after(length, Happening::Mend);
         true
@@ -385,7 +388,7 @@ impl World {
 
     /// Every fault ends, every node that comes back runs, every verdict is right.
     pub(super) fn heal(&mut self) {
-        self.note(WORLD, "heal", 0, 0);
+        self.note(NO_NODE, "heal", 0, 0);
         self.phase = Phase::Calm;
         self.network.heal();
         self.finish_slow_calls();
@@ -393,12 +396,12 @@ impl World {
         for node in 0..self.swarm.nodes {
             let station = &mut self.stations[node];
             station.machine.set_faults(DiskFaults::default());
-            station.machine.disarm();
+            station.machine.clear_pending_faults();
             station.slow_until = Time(0);
             station.clock = WallClock::Runs;
             station.wrong.clear();
             self.resume(node);
-            if self.stations[node].machine.is_dark() {
+            if self.stations[node].machine.is_powered_off() {
                 // A job in the background was cut off. Else the process would find out with its next record.
                 self.power_off(node);
             }

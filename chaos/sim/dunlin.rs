@@ -1,20 +1,22 @@
 //! The real thing: the core on its store on a simulated disk.
 
-use super::checkers::Holding;
+use super::checkers::ReplicaState;
 use super::disk::SimDisk;
-use super::machine::{Appending, Arming, Boot, DiskFaults, Machine, Maintenance, Newborn, Process, Renewing};
-use super::scrub::Scrub;
+use super::machine::{
+    AppendResult, Arming, BootOptions, DiskFaults, EmptyDisk, JobStep, Machine, Process, RotationResult,
+};
+use super::scrub::Scrubber;
 use super::stored_states::stored_states;
-use super::upkeep::{Upkeep, Working};
+use super::upkeep::{CompactionState, LogJobState};
 use dunlin_core::base::limits::MAX_EPOCH;
 use dunlin_core::base::{Key, Mutation, NodeId, Now, Random, Time, broken};
 use dunlin_core::causal::{Actor, DotSet, Outline};
-use dunlin_core::node::{Effect, Input, Node, NodeOptions, Space};
+use dunlin_core::node::{DiskSpace, Effect, Input, Node, NodeOptions};
 use dunlin_core::ring::PartitionId;
 use dunlin_core::store::{
-    AppendError, Birth, CodecOptions, Compression, Depth, Disk, Encryption, FileName, KeyLister, KeyPage, KeyQuery,
-    Linked, Log, OpenOptions, Opening, Place, Reader, Record, RenewalReason, SecretKey, Sequence, back_up, inspect,
-    open,
+    AppendError, CodecOptions, Compression, Disk, Encryption, FileName, InitialState, InspectDepth, KeyLister, KeyPage,
+    KeyQuery, Linked, Log, OpenOptions, OpenOutcome, Reader, Record, RecordLocation, RotationReason, SecretKey,
+    Sequence, back_up, inspect, open,
 };
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -45,7 +47,7 @@ pub struct DunlinMachine {
     /// What the first store on it was offered.
     first_actor: Option<u64>,
     /// What its last process was given.
-    last_boot: Option<Boot>,
+    last_boot: Option<BootOptions>,
     /// Shared with the process, which draws its read errors from it.
     read_errors: Arc<std::sync::Mutex<f64>>,
 }
@@ -56,10 +58,10 @@ struct DunlinProcess {
     reserve_bytes: u64,
     node: Node,
     log: Log<SimDisk>,
-    upkeep: Upkeep<SimDisk>,
-    scrub: Scrub<SimDisk>,
-    opening: Opening,
-    working: Working<SimDisk>,
+    compaction: CompactionState<SimDisk>,
+    scrub: Scrubber<SimDisk>,
+    opening: OpenOutcome,
+    log_job: LogJobState<SimDisk>,
     reader: Reader<SimDisk>,
     lister: KeyLister<SimDisk>,
     read_errors: Arc<std::sync::Mutex<f64>>,
@@ -106,7 +108,7 @@ impl DunlinMachine {
 
     /// Some bits flip; of every fifth file a block is overwritten by another one of it, as by a disk that writes to the wrong place,
     /// or is stale: as empty as before it was written.
-    fn damage(&self, name: &str, random: &mut Random) -> bool {
+    fn corrupt_file(&self, name: &str, random: &mut Random) -> bool {
         let flips = self.flips(name, random);
         let mut beside = random.clone().fork();
         let contents = self.disk.contents(name).unwrap_or_default();
@@ -121,7 +123,7 @@ impl DunlinMachine {
     }
 
     /// A file is gone as a whole, if that can be told from a torn write. Without the data keys nobody reads anything.
-    fn lose(&self, name: &str) -> bool {
+    fn lose_file(&self, name: &str) -> bool {
         let (lost, known) = (Arc::new(self.disk.snapshot()), last_record(&self.disk));
         lost.lose_file(name);
         let noticed = name != "keys" && last_record(&lost) >= known;
@@ -132,21 +134,21 @@ impl DunlinMachine {
     }
 
     /// The actor a store may take; broken on purpose, the machine's first one again and again.
-    fn actor_for(&mut self, boot: &Boot) -> Actor {
+    fn actor_for(&mut self, boot: &BootOptions) -> Actor {
         let first = *self.first_actor.get_or_insert(boot.actor);
         let random = if broken(Mutation::ReuseActorAfterWipe) { first } else { boot.actor };
-        Actor::drawn(boot.view.layouts.newest().epoch, random)
+        Actor::from_random(boot.view.layouts.newest().epoch, random)
     }
 
-    fn open_options(&self, boot: &Boot, fresh_actor: Actor) -> OpenOptions {
+    fn open_options(&self, boot: &BootOptions, fresh_actor: Actor) -> OpenOptions {
         OpenOptions {
             fresh_actor,
             segment_bytes: boot.segment_bytes,
             durability: boot.durability,
             boot: self.power_cycles,
-            birth: match boot.newborn {
-                Newborn::Complete => Birth::Complete,
-                Newborn::Filling => Birth::Filling,
+            initial_state: match boot.empty_disk {
+                EmptyDisk::Complete => InitialState::Complete,
+                EmptyDisk::Bootstrapping => InitialState::Filling,
             },
             codec: CodecOptions {
                 compression: if boot.seed.is_multiple_of(2) { Compression::Lz4 } else { Compression::None }.into(),
@@ -156,7 +158,7 @@ impl DunlinMachine {
     }
 
     /// Every second node is encrypted, and gets another master key now and then.
-    fn encryption(&self, boot: &Boot) -> Option<Encryption> {
+    fn encryption(&self, boot: &BootOptions) -> Option<Encryption> {
         let key = |number: u64| SecretKey::new([number as u8; 32]);
         let master_keys = (0..=self.power_cycles / POWER_CYCLES_PER_KEY).rev().map(key).collect();
         let fresh_data_key = SecretKey::new([boot.actor as u8 | 0x80; 32]);
@@ -171,14 +173,14 @@ impl DunlinMachine {
 
 /// The last record that the next opening would count, if it would cut the log; all of it if it would reset.
 fn last_record(disk: &Arc<SimDisk>) -> Sequence {
-    match inspect(disk, Depth::Frames) {
-        Ok(found) if !matches!(found.opening, Opening::Renewed { reason } if reason.resets()) => found.last,
+    match inspect(disk, InspectDepth::Frames) {
+        Ok(found) if !matches!(found.outcome, OpenOutcome::NewActor { reason } if reason.resets_clocks()) => found.last,
         _ => Sequence(u64::MAX),
     }
 }
 
 impl Machine for DunlinMachine {
-    fn boot(&mut self, boot: &Boot) -> Option<Box<dyn Process>> {
+    fn boot(&mut self, boot: &BootOptions) -> Option<Box<dyn Process>> {
         let actor = self.actor_for(boot);
         self.last_boot = Some(boot.clone());
         let opened = open(self.disk.clone(), self.open_options(boot, actor)).ok()?;
@@ -187,10 +189,10 @@ impl Machine for DunlinMachine {
             epoch: boot.epoch,
             shards: boot.shards,
             seed: boot.seed,
-            timings: boot.timings,
+            config: boot.timings,
         };
         let tables = opened.recovered.tables.iter().map(|(partition, table)| (*partition, table.clock.clone()));
-        let opening = opened.recovered.opening;
+        let opening = opened.recovered.outcome;
         let hints = opened.recovered.hints.values().map(|hint| (hint.partition, hint.dots.clone()));
         Some(Box::new(DunlinProcess {
             disk: self.disk.clone(),
@@ -198,10 +200,10 @@ impl Machine for DunlinMachine {
             recovered: tables.chain(hints).collect(),
             log: opened.log,
             node: Node::new(options, boot.view.clone(), opened.recovered),
-            upkeep: Upkeep::Resting,
-            scrub: Scrub::new(),
+            compaction: CompactionState::Idle,
+            scrub: Scrubber::new(),
             opening,
-            working: Working::Idle,
+            log_job: LogJobState::Idle,
             reader: opened.reader,
             lister: KeyLister::new(self.disk.clone()),
             read_errors: self.read_errors.clone(),
@@ -245,14 +247,14 @@ impl Machine for DunlinMachine {
         true
     }
 
-    fn rot(&mut self, random: &mut Random) -> bool {
+    fn corrupt(&mut self, random: &mut Random) -> bool {
         let names = self.disk.file_names();
         let Some(name) = random.pick(&names) else { return false };
         if random.clone().fork().fork().chance(SHARE_OF_LOST_FILES) {
-            return self.lose(name);
+            return self.lose_file(name);
         }
         let (known, before) = (last_record(&self.disk), self.disk.contents(name).unwrap_or_default());
-        let rotten = self.damage(name, random);
+        let rotten = self.corrupt_file(name, random);
         // Damage to the last answered batch cannot be told from a torn write (docs/storage-format.md, limits):
         // the store cuts it and counts as complete. What is not promised is not done.
         if last_record(&self.disk) < known {
@@ -262,7 +264,7 @@ impl Machine for DunlinMachine {
         rotten
     }
 
-    fn rot_sealed(&mut self, random: &mut Random) -> Vec<u32> {
+    fn corrupt_sealed(&mut self, random: &mut Random) -> Vec<u32> {
         let is_sealed = |name: &&String| {
             let number = name.strip_prefix("segment-").and_then(|rest| rest.strip_suffix(".log"));
             let key_file = number.map(|number| format!("keys-{number}.idx"));
@@ -275,7 +277,7 @@ impl Machine for DunlinMachine {
             // A key file is mended from its segment; what that has lost, only others have.
             let segment = name.replace("keys-", "segment-").replace(".idx", ".log");
             let name = if random.chance(0.8) { &segment } else { name };
-            if self.damage(name, random) {
+            if self.corrupt_file(name, random) {
                 let number = segment.trim_start_matches("segment-").trim_end_matches(".log");
                 rotten.push(u32::from_str_radix(number, 16).expect("the store numbers its segments"));
             }
@@ -283,14 +285,14 @@ impl Machine for DunlinMachine {
         rotten
     }
 
-    fn doubt(&mut self) {
+    fn verify_on_next_open(&mut self) {
         // Refused only if it is there already, or if the disk is full: then the damage waits for the scrub.
         let _ = self.disk.create(&FileName("doubted".into())).and_then(|_| self.disk.sync_dir());
     }
 
     fn stored_states(&self, partition: PartitionId, key: &Key, clock: DotSet) -> Option<Vec<Outline>> {
         let Some(boot) = &self.last_boot else { return Some(Vec::new()) };
-        stored_states(&self.disk, self.open_options(boot, Actor::drawn(0, boot.actor)), partition, key, clock)
+        stored_states(&self.disk, self.open_options(boot, Actor::from_random(0, boot.actor)), partition, key, clock)
     }
 
     fn faults(&self) -> DiskFaults {
@@ -301,34 +303,34 @@ impl Machine for DunlinMachine {
         if faults.full != self.faults.full {
             self.disk.set_capacity(if faults.full { self.disk.used() } else { u64::MAX });
         }
-        match faults.calls_left {
+        match faults.calls_until_power_loss {
             // Power does not come back to a process that was cut off: a job of it may hold the error for a while.
-            _ if self.disk.is_dark() => {}
+            _ if self.disk.is_powered_off() => {}
             Some(calls) => self.disk.cut_power_after(calls),
-            None if self.faults.calls_left.is_some() => self.disk.cut_power_after(u64::MAX),
+            None if self.faults.calls_until_power_loss.is_some() => self.disk.cut_power_after(u64::MAX),
             None => {}
         }
         if let Some(nth) = faults.failing_sync {
             self.disk.fail_sync(nth);
         }
-        if let Some(nth) = faults.failing_name {
-            self.disk.fail_names(nth);
+        if let Some(nth) = faults.failing_directory_call {
+            self.disk.fail_directory_call(nth);
         }
         *self.read_errors.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = faults.read_errors;
         // What is armed on this disk is not armed once more on another.
-        self.faults = DiskFaults { failing_sync: None, failing_name: None, ..faults };
+        self.faults = DiskFaults { failing_sync: None, failing_directory_call: None, ..faults };
     }
 
     fn arming(&self) -> Arming {
-        if self.disk.is_armed() { Arming::Armed } else { Arming::Safe }
+        if self.disk.has_pending_faults() { Arming::Armed } else { Arming::Safe }
     }
 
-    fn is_dark(&self) -> bool {
-        self.disk.is_dark()
+    fn is_powered_off(&self) -> bool {
+        self.disk.is_powered_off()
     }
 
-    fn disarm(&mut self) {
-        self.disk.disarm();
+    fn clear_pending_faults(&mut self) {
+        self.disk.clear_pending_faults();
     }
 }
 
@@ -341,12 +343,12 @@ impl Process for DunlinProcess {
         self.node.deadline()
     }
 
-    fn append(&mut self, records: &[Record]) -> Appending {
-        self.working.catch_up(&mut self.log);
+    fn append(&mut self, records: &[Record]) -> AppendResult {
+        self.log_job.catch_up(&mut self.log);
         match self.log.append(records) {
-            Ok(places) => Appending::Durable(places),
-            Err(AppendError::Full) => Appending::Full,
-            Err(AppendError::Poisoned(_)) => Appending::Poisoned,
+            Ok(places) => AppendResult::Durable(places),
+            Err(AppendError::Full) => AppendResult::Full,
+            Err(AppendError::Poisoned(_)) => AppendResult::Poisoned,
         }
     }
 
@@ -354,48 +356,48 @@ impl Process for DunlinProcess {
         self.log.actor()
     }
 
-    fn renew(&mut self, actor: Actor) -> Renewing {
-        match self.log.renew(actor) {
-            Ok(()) => Renewing::Renewed(self.log.actor()),
-            Err(AppendError::Full) => Renewing::Full,
-            Err(AppendError::Poisoned(_)) => Renewing::Poisoned,
+    fn rotate_actor(&mut self, actor: Actor) -> RotationResult {
+        match self.log.rotate_actor(actor) {
+            Ok(()) => RotationResult::Rotated(self.log.actor()),
+            Err(AppendError::Full) => RotationResult::Full,
+            Err(AppendError::Poisoned(_)) => RotationResult::Poisoned,
         }
     }
 
-    fn maintain(&mut self, seed: u64) -> Maintenance {
+    fn maintain(&mut self, seed: u64) -> JobStep {
         // On a thread of its own: it may come at any time between the steps of a compaction.
-        let step = if seed.is_multiple_of(2) { self.working.step(&mut self.log) } else { None };
-        step.unwrap_or_else(|| self.upkeep.step(&mut self.log, &self.node, seed))
+        let step = if seed.is_multiple_of(2) { self.log_job.step(&mut self.log) } else { None };
+        step.unwrap_or_else(|| self.compaction.step(&mut self.log, &self.node, seed))
     }
 
-    fn scrub(&mut self) -> Maintenance {
+    fn scrub(&mut self) -> JobStep {
         self.scrub.step(&mut self.log, &self.reader, &self.node)
     }
 
     fn is_sealed(&self, segment: u32) -> bool {
-        self.log.sealed_behind(segment.saturating_sub(1)) == Some(segment)
+        self.log.next_sealed_after(segment.saturating_sub(1)) == Some(segment)
     }
 
     fn scrub_rounds(&self) -> u64 {
         self.scrub.rounds()
     }
 
-    fn renewal(&self) -> Option<RenewalReason> {
+    fn rotation_reason(&self) -> Option<RotationReason> {
         match self.opening {
-            Opening::Renewed { reason } => Some(reason),
+            OpenOutcome::NewActor { reason } => Some(reason),
             _ => None,
         }
     }
 
     fn was_reset(&self) -> bool {
-        matches!(self.opening, Opening::Renewed { reason } if reason.resets())
+        matches!(self.opening, OpenOutcome::NewActor { reason } if reason.resets_clocks())
     }
 
-    fn has_set_aside(&self) -> bool {
+    fn has_quarantined_segment(&self) -> bool {
         self.disk.file_names().iter().any(|name| name.starts_with("damaged-"))
     }
 
-    fn read(&mut self, place: Place) -> Option<Record> {
+    fn read(&mut self, place: RecordLocation) -> Option<Record> {
         let share = *self.read_errors.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         if self.random.chance(share) {
             return None;
@@ -411,14 +413,14 @@ impl Process for DunlinProcess {
         self.lister.page(&self.log.key_snapshot(), query, &|partition| partitions.contains(&partition)).ok()
     }
 
-    fn space(&self) -> Space {
+    fn space(&self) -> DiskSpace {
         match self.disk.free_space() {
-            Ok((free, _)) if free < self.reserve_bytes => Space::Reserve,
-            _ => Space::Plenty,
+            Ok((free, _)) if free < self.reserve_bytes => DiskSpace::ReserveOnly,
+            _ => DiskSpace::Available,
         }
     }
 
-    fn recovered(&mut self) -> Vec<(PartitionId, DotSet)> {
+    fn take_recovered(&mut self) -> Vec<(PartitionId, DotSet)> {
         std::mem::take(&mut self.recovered)
     }
 
@@ -427,16 +429,16 @@ impl Process for DunlinProcess {
         held.iter().filter(|(target, _)| targets.contains(target)).map(|(_, (hints, _))| *hints as usize).sum()
     }
 
-    fn holding(&self, partition: PartitionId) -> Option<Holding> {
+    fn replica_state(&self, partition: PartitionId) -> Option<ReplicaState> {
         let report = self.node.partition_report(partition)?;
-        Some(Holding {
+        Some(ReplicaState {
             node: 0,
             clock_hash: report.clock.hash64(),
             complete: report.complete,
             data_hash: report.data_hash,
-            leftovers: report.leftovers,
+            residual_contexts: report.residual_contexts,
             keys: report.keys,
-            floor: report.clock.floor(),
+            gc_watermark: report.clock.gc_watermark(),
             // What a node mints before it knows its time is never sealed.
             actors: report.clock.iter().filter(|(actor, _)| actor.epoch() < MAX_EPOCH).count(),
         })
@@ -447,6 +449,6 @@ impl Process for DunlinProcess {
     }
 
     fn is_complete(&mut self) -> bool {
-        self.node.status().filling.is_empty()
+        self.node.status().bootstrapping.is_empty()
     }
 }

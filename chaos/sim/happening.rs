@@ -1,23 +1,23 @@
 //! What a run consists of: things that happen, each at its time.
 
 use super::detection::Gossip;
-use super::parcel::Parcel;
+use super::parcel::Packet;
 use super::station::Answers;
 use dunlin_core::causal::Actor;
 use dunlin_core::node::{ControlInput, Input, LayoutState};
 use dunlin_core::ring::PartitionId;
-use dunlin_core::store::{KeyQuery, Place};
+use dunlin_core::store::{KeyQuery, RecordLocation};
 
 /// Something that will happen.
 pub(super) enum Happening {
-    Deliver { to: usize, from: usize, kind: &'static str, parcel: Parcel },
+    Deliver { to: usize, from: usize, kind: &'static str, parcel: Packet },
     Tick { node: usize, boot: u64 },
     Flush { node: usize, boot: u64 },
     Flushed { node: usize, boot: u64, answers: Answers },
     Renewed { node: usize, boot: u64, before: Actor, actor: Actor },
     Maintain { node: usize, boot: u64 },
     Scrub { node: usize, boot: u64 },
-    ReadDone { node: usize, boot: u64, shard: usize, id: u64, place: Place },
+    ReadDone { node: usize, boot: u64, shard: usize, id: u64, place: RecordLocation },
     ListDone { node: usize, boot: u64, id: u64, query: KeyQuery, partitions: Vec<PartitionId> },
     Ask { node: usize, boot: u64, asked: Box<Input> },
     Overdue { request: u64 },

@@ -1,9 +1,11 @@
 //! Changes of the layout: operators who ask for them, and what each node keeps of them on its disk.
 
-use super::checkers::{Broken, Member, Removal, check_settled};
+use super::checkers::{Member, Removal, Violation, check_changes_finished};
 use super::deaths::Grave;
 use super::world::{Happening, Phase, World};
-use dunlin_core::node::{ApplyError, ControlInput, LayoutKeeper, LayoutNotice, LayoutState, LayoutTimings, Transfers};
+use dunlin_core::node::{
+    ApplyError, ControlInput, LayoutEvent, LayoutReplicator, LayoutState, LayoutTimings, TransferMode,
+};
 use dunlin_core::ring::Layout;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,9 +18,9 @@ const KEPT_AGAIN: Duration = Duration::from_secs(1);
 
 impl World {
     /// A keeper that goes on from what the node's disk has.
-    pub(super) fn keeper(&mut self, node: usize) -> LayoutKeeper {
+    pub(super) fn keeper(&mut self, node: usize) -> LayoutReplicator {
         let (me, state) = (self.layout.nodes[node].id, self.stations[node].layouts.clone());
-        LayoutKeeper::new(me, LayoutTimings::default(), state, self.layout_random.fork())
+        LayoutReplicator::new(me, LayoutTimings::default(), state, self.layout_random.fork())
     }
 
     /// One operator's change, then the next some time later.
@@ -34,25 +36,25 @@ impl World {
         }
         if self.layout_random.chance(PAUSES) {
             let (node, paused) = (self.layout_random.below(nodes) as usize, self.layout_random.chance(0.5));
-            self.order_transfers(node, if paused { Transfers::Paused } else { Transfers::Running });
+            self.order_transfers(node, if paused { TransferMode::Paused } else { TransferMode::Running });
         }
         let delay = Duration::from_micros(self.layout_random.below(mean.as_micros() as u64 * 2 + 1));
         self.after(delay, Happening::ChangeLayout);
     }
 
-    fn order_transfers(&mut self, node: usize, order: Transfers) {
-        self.note(node, "transfers", u64::from(order == Transfers::Paused), 0);
+    fn order_transfers(&mut self, node: usize, order: TransferMode) {
+        self.note(node, "transfers", u64::from(order == TransferMode::Paused), 0);
         self.tally.count(&format!("layout: transfers {order:?}"));
         self.next_change += 1;
-        self.control_later(node, ControlInput::Transfers { request: self.next_change, order });
+        self.control_later(node, ControlInput::SetTransfers { request: self.next_change, mode: order });
     }
 
     /// Operators who have paused something do not forget it.
     pub(super) fn resume_transfers(&mut self, node: usize) {
         let running = self.stations[node].running.as_ref();
         let view = running.and_then(|running| running.control.as_ref()).map(|control| control.view());
-        if self.phase == Phase::Calm && view.is_some_and(|view| view.layouts.transfers == Transfers::Paused) {
-            self.order_transfers(node, Transfers::Running);
+        if self.phase == Phase::Calm && view.is_some_and(|view| view.layouts.transfers == TransferMode::Paused) {
+            self.order_transfers(node, TransferMode::Running);
         }
     }
 
@@ -73,7 +75,7 @@ impl World {
     /// Joins, leaves, replacements, other weights, another N; never fewer nodes than copies.
     fn draw_change(&mut self, from: &Layout) -> Option<Layout> {
         if self.swarm.changes_replicas() && self.layout_random.chance(0.3) {
-            let replicas = self.layout_random.between(1, self.swarm.most_replicas as u64) as usize;
+            let replicas = self.layout_random.between(1, self.swarm.max_replicas as u64) as usize;
             let possible = replicas != from.replicas && replicas <= from.nodes.len();
             return possible.then(|| from.change(from.nodes.clone(), replicas).ok()).flatten();
         }
@@ -125,7 +127,7 @@ impl World {
 
     pub(super) fn change_answered(&mut self, node: usize, request: u64, result: &Result<(), ApplyError>) {
         self.note(node, "change answered", request, u64::from(result.is_ok()));
-        if result.is_ok() && self.network.is_divided() {
+        if result.is_ok() && self.network.is_partitioned() {
             self.tally.count("layout: change applied under a partition");
         }
         self.tally.count(match result {
@@ -140,16 +142,18 @@ impl World {
         });
     }
 
-    pub(super) fn layout_notice(&mut self, node: usize, notice: LayoutNotice) {
+    pub(super) fn layout_notice(&mut self, node: usize, notice: LayoutEvent) {
         match notice {
-            LayoutNotice::SetBack if self.stations[node].set_back => self.tally.count("layout: set back, and told so"),
-            LayoutNotice::Conflict { .. } | LayoutNotice::SetBack => {
+            LayoutEvent::RolledBack if self.stations[node].set_back => {
+                self.tally.count("layout: set back, and told so")
+            }
+            LayoutEvent::Conflict { .. } | LayoutEvent::RolledBack => {
                 self.breaks("P9 safe membership", format!("node {node}: {notice:?}"));
             }
-            LayoutNotice::Removed { .. } => self.told_to_be_dead(node),
-            LayoutNotice::Adopted { version } => self.note_layout(node, "layout: adopted", version),
-            LayoutNotice::Ended { version } => self.note_layout(node, "layout: ended", version),
-            LayoutNotice::Reading { version } => self.note_layout(node, "layout: reads go over", version),
+            LayoutEvent::Removed { .. } => self.told_to_be_dead(node),
+            LayoutEvent::Adopted { version } => self.note_layout(node, "layout: adopted", version),
+            LayoutEvent::Ended { version } => self.note_layout(node, "layout: ended", version),
+            LayoutEvent::ReadsSwitched { version } => self.note_layout(node, "layout: reads go over", version),
         }
     }
 
@@ -165,23 +169,23 @@ impl World {
     }
 
     /// P9: every change has come to its end at every node: one version alone, nothing left of what was lost.
-    pub(super) fn unfinished_changes(&self) -> Vec<Broken> {
-        if self.swarm.layout_changes.is_none() && self.swarm.seals.is_none() {
+    pub(super) fn unfinished_changes(&self) -> Vec<Violation> {
+        if self.swarm.layout_changes.is_none() && self.swarm.actor_gc_requests.is_none() {
             return Vec::new();
         }
         let newest = self.newest_layout();
         let members: Vec<Member> = (0..self.stations.len()).map(|node| self.member(node, &newest)).collect();
-        check_settled(newest.version, &members)
+        check_changes_finished(newest.version, &members)
     }
 
     fn member(&self, node: usize, newest: &Layout) -> Member {
         let (station, id) = (&self.stations[node], self.layout.nodes[node].id);
-        let removal = if station.grave == Some(Grave::Open) { Removal::Untold } else { Removal::None };
+        let removal = if station.grave == Some(Grave::Open) { Removal::NotNotified } else { Removal::None };
         let Some(running) = &station.running else { return Member { node, removal, ..Member::default() } };
         let layouts = running.control.as_ref().map(|control| &control.view().layouts);
         let live = layouts.into_iter().flat_map(|layouts| layouts.ending.iter().chain(&layouts.versions));
         let others = newest.partitioning.all().filter(|partition| !newest.is_primary(*partition, id));
-        let keys = |partition| running.process.holding(partition).map_or(0, |holding| holding.keys);
+        let keys = |partition| running.process.replica_state(partition).map_or(0, |holding| holding.keys);
         Member {
             node,
             live: live.map(|layout| layout.version).collect(),

@@ -69,16 +69,18 @@ mod toy;
 pub use cluster::identity_of;
 pub use disk::SimDisk;
 pub use dunlin::DunlinMachine;
-pub use machine::{Appending, Arming, Boot, DiskFaults, Machine, Maintenance, Newborn, Process, Renewing};
+pub use machine::{
+    AppendResult, Arming, BootOptions, DiskFaults, EmptyDisk, JobStep, Machine, Process, RotationResult,
+};
 pub use reduction::{Part, Reduction};
 pub use report::Report;
 pub use run::{run, run_reduced};
-pub use scenario::{Scenario, ScenarioError, sentences};
+pub use scenario::{Scenario, ScenarioError, example_steps};
 pub use shrink::{Shrunk, shrink};
-pub use sometimes::never_seen;
-pub use swarm::{Fault, Swarm};
-pub use tally::Tally;
-pub use trace::Voice;
+pub use sometimes::missing_coverage;
+pub use swarm::{Fault, RunConfig};
+pub use tally::Counters;
+pub use trace::Verbosity;
 pub use value::{value_of, write_of};
-pub use wear::{Size, Wear, wear};
+pub use wear::{ChurnReport, ClockSize, actor_churn};
 pub use write_set::{WriteId, WriteSet};

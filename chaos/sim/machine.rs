@@ -4,19 +4,19 @@
 //! matters; the tests have a toy, so that the harness itself can be tested against a store known to be
 //! right, and against stores known to be wrong.
 
-use super::checkers::Holding;
+use super::checkers::ReplicaState;
 use dunlin_core::base::{Key, NodeId, Now, Random, Time};
 use dunlin_core::causal::{Actor, DotSet, Outline};
-use dunlin_core::node::{Effect, Input, Space, Timings, View};
+use dunlin_core::node::{DiskSpace, Effect, Input, NodeConfig, View};
 use dunlin_core::ring::PartitionId;
-use dunlin_core::store::{Durability, KeyPage, KeyQuery, Place, Record, RenewalReason, Sequence};
+use dunlin_core::store::{Durability, KeyPage, KeyQuery, Record, RecordLocation, RotationReason, Sequence};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// A machine: its disk outlives its processes.
 pub trait Machine {
     /// Opens the disk and starts a process on it; none if the disk refuses, which stops the machine.
-    fn boot(&mut self, boot: &Boot) -> Option<Box<dyn Process>>;
+    fn boot(&mut self, boot: &BootOptions) -> Option<Box<dyn Process>>;
     /// The power is cut: what was not synced is kept, dropped or torn.
     fn crash(&mut self, random: &mut Random);
     /// The process ends, the power stays: what was written is still there.
@@ -36,13 +36,13 @@ pub trait Machine {
         false
     }
     /// Some bytes of a stopped machine's disk rot; false if there are none.
-    fn rot(&mut self, random: &mut Random) -> bool;
+    fn corrupt(&mut self, random: &mut Random) -> bool;
     /// Some bytes rot in segments that have a key file, or in that, whether the machine runs or not. Returns their numbers.
-    fn rot_sealed(&mut self, _random: &mut Random) -> Vec<u32> {
+    fn corrupt_sealed(&mut self, _random: &mut Random) -> Vec<u32> {
         Vec::new()
     }
     /// The next opening is told to verify every record.
-    fn doubt(&mut self) {}
+    fn verify_on_next_open(&mut self) {}
     /// What its disk and the clock of its process say of a key, hints included; `None` if that cannot be told.
     fn stored_states(&self, _partition: PartitionId, _key: &Key, _clock: DotSet) -> Option<Vec<Outline>> {
         None
@@ -57,16 +57,16 @@ pub trait Machine {
         Arming::Safe
     }
     /// Is the power gone, and has the process not met it yet?
-    fn is_dark(&self) -> bool {
+    fn is_powered_off(&self) -> bool {
         false
     }
     /// No sync will fail that has not yet.
-    fn disarm(&mut self) {}
+    fn clear_pending_faults(&mut self) {}
 }
 
 /// What a new process is given.
 #[derive(Debug, Clone)]
-pub struct Boot {
+pub struct BootOptions {
     /// Who it is.
     pub node: NodeId,
     /// Random, another for each process.
@@ -80,9 +80,9 @@ pub struct Boot {
     /// What it believes at first.
     pub view: Arc<View>,
     /// What an empty disk means.
-    pub newborn: Newborn,
+    pub empty_disk: EmptyDisk,
     /// The core's periods and sizes.
-    pub timings: Timings,
+    pub timings: NodeConfig,
     /// Segment size in bytes.
     pub segment_bytes: u32,
     /// What an answered append means.
@@ -91,11 +91,11 @@ pub struct Boot {
 
 /// What a store makes of an empty disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Newborn {
+pub enum EmptyDisk {
     /// The cluster is new: nothing can be missing.
     Complete,
     /// The disk replaces a lost one.
-    Filling,
+    Bootstrapping,
 }
 
 /// Whether a sync or a change of a name is about to fail.
@@ -115,11 +115,11 @@ pub struct DiskFaults {
     /// Share of reads that fail.
     pub read_errors: f64,
     /// After so many more calls that change something, every one fails.
-    pub calls_left: Option<u64>,
+    pub calls_until_power_loss: Option<u64>,
     /// The sync after so many others fails. None leaves one that was asked for earlier as it is.
     pub failing_sync: Option<u64>,
     /// The same of calls that make, change or sync names.
-    pub failing_name: Option<u64>,
+    pub failing_directory_call: Option<u64>,
 }
 
 /// A node's process with its log.
@@ -129,10 +129,10 @@ pub trait Process {
     /// As `Node::deadline`.
     fn deadline(&self) -> Time;
     /// As `Log::append`.
-    fn append(&mut self, records: &[Record]) -> Appending;
+    fn append(&mut self, records: &[Record]) -> AppendResult;
     /// As `Log::renew`.
-    fn renew(&mut self, _actor: Actor) -> Renewing {
-        Renewing::Poisoned
+    fn rotate_actor(&mut self, _actor: Actor) -> RotationResult {
+        RotationResult::Poisoned
     }
     /// As `Log::actor`.
     fn actor(&self) -> Actor {
@@ -140,12 +140,12 @@ pub trait Process {
     }
     /// One step of looking after the store, of bounded length: a compaction begun, gone on with, or ended.
     /// `seed` is another one each time.
-    fn maintain(&mut self, _seed: u64) -> Maintenance {
-        Maintenance::Idle
+    fn maintain(&mut self, _seed: u64) -> JobStep {
+        JobStep::Idle
     }
     /// One step of the scrub, of bounded length.
-    fn scrub(&mut self) -> Maintenance {
-        Maintenance::Idle
+    fn scrub(&mut self) -> JobStep {
+        JobStep::Idle
     }
     /// Is this segment among those that the scrub goes round?
     fn is_sealed(&self, _segment: u32) -> bool {
@@ -156,7 +156,7 @@ pub trait Process {
         0
     }
     /// Why its opening took a new actor, if it did.
-    fn renewal(&self) -> Option<RenewalReason> {
+    fn rotation_reason(&self) -> Option<RotationReason> {
         None
     }
     /// Did its opening void all clocks?
@@ -164,27 +164,27 @@ pub trait Process {
         false
     }
     /// Does its store keep a segment that nobody can read, for the operator?
-    fn has_set_aside(&self) -> bool {
+    fn has_quarantined_segment(&self) -> bool {
         false
     }
     /// As `Reader::read`; none on any error.
-    fn read(&mut self, place: Place) -> Option<Record>;
+    fn read(&mut self, place: RecordLocation) -> Option<Record>;
     /// The store's keys; none if they could not be read.
     fn list(&mut self, _query: &KeyQuery, _partitions: &[PartitionId]) -> Option<KeyPage> {
         None
     }
     /// What was durable when it was opened, asked once: un-synced writes that a crash kept are among it.
-    fn recovered(&mut self) -> Vec<(PartitionId, DotSet)> {
+    fn take_recovered(&mut self) -> Vec<(PartitionId, DotSet)> {
         Vec::new()
     }
     /// What its disk has room for, as a driver would find it.
-    fn space(&self) -> Space {
-        Space::Plenty
+    fn space(&self) -> DiskSpace {
+        DiskSpace::Available
     }
     /// Hints it holds for these nodes.
     fn hints(&mut self, targets: &BTreeSet<NodeId>) -> usize;
     /// What it says of a partition; none if it has none.
-    fn holding(&self, partition: PartitionId) -> Option<Holding>;
+    fn replica_state(&self, partition: PartitionId) -> Option<ReplicaState>;
     /// The durable clock of a partition.
     fn clock(&self, _partition: PartitionId) -> DotSet {
         DotSet::EMPTY
@@ -195,36 +195,36 @@ pub trait Process {
 
 /// What a step of maintenance has come to.
 #[derive(Debug)]
-pub enum Maintenance {
+pub enum JobStep {
     /// There is nothing to do for now.
     Idle,
     /// This was done, and there is more to do.
-    Done(&'static str),
+    Progress(&'static str),
     /// The same, and the node must hear of it.
-    Tell(&'static str, Box<Input>),
+    Notify(&'static str, Box<Input>),
     /// The last step of several.
-    Over(&'static str),
+    Finished(&'static str),
     /// Only another opening can repair what was found: the process is to be restarted.
-    LeftToOpening(&'static str),
+    NeedsRestart(&'static str),
     /// The process must end.
     Poisoned,
 }
 
-impl Maintenance {
+impl JobStep {
     /// What was done, if there is more to do.
     pub(super) fn unfinished(&self) -> Option<&'static str> {
         match self {
-            Maintenance::Done(step) | Maintenance::Tell(step, _) => Some(step),
-            Maintenance::Idle | Maintenance::Over(_) | Maintenance::LeftToOpening(_) | Maintenance::Poisoned => None,
+            JobStep::Progress(step) | JobStep::Notify(step, _) => Some(step),
+            JobStep::Idle | JobStep::Finished(_) | JobStep::NeedsRestart(_) | JobStep::Poisoned => None,
         }
     }
 }
 
 /// How a renewal ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Renewing {
+pub enum RotationResult {
     /// The actor from now on.
-    Renewed(Actor),
+    Rotated(Actor),
     /// No space: nothing has changed.
     Full,
     /// The process must end.
@@ -233,9 +233,9 @@ pub enum Renewing {
 
 /// How a batch ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Appending {
+pub enum AppendResult {
     /// Durable, in the batch's order.
-    Durable(Vec<(Place, Sequence)>),
+    Durable(Vec<(RecordLocation, Sequence)>),
     /// Nothing of it is in the log; later batches may be.
     Full,
     /// The process must end.

@@ -3,7 +3,7 @@
 //! A suite that passes proves little unless it is known to fail. Each deliberate fault of the core is
 //! switched on in turn and seeds are run until one of them notices.
 
-use super::{DunlinMachine, Report, Voice, run};
+use super::{DunlinMachine, Report, Verbosity, run};
 use dunlin_core::base::Mutation;
 use dunlin_core::base::mutation::activate;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -76,7 +76,7 @@ pub enum Hunt {
         /// How many seeds were run.
         runs: u64,
         /// What it said.
-        promise: String,
+        property: String,
     },
     /// None of so many seeds did.
     Survived {
@@ -92,7 +92,7 @@ pub fn hunt(mutation: Mutation, first: u64, limit: u64) -> Hunt {
         attempt(None, seed).is_none().then_some((seed, promise))
     });
     match found {
-        Some((seed, promise)) => Hunt::Caught { seed, runs: seed - first + 1, promise },
+        Some((seed, promise)) => Hunt::Caught { seed, runs: seed - first + 1, property: promise },
         None => Hunt::Survived { runs: limit },
     }
 }
@@ -101,15 +101,15 @@ pub fn hunt(mutation: Mutation, first: u64, limit: u64) -> Hunt {
 fn attempt(mutation: Option<Mutation>, seed: u64) -> Option<String> {
     activate(mutation);
     // A core that panics under a fault has noticed it, too.
-    let outcome = catch_unwind(AssertUnwindSafe(|| run(seed, &DunlinMachine::build, Voice::Quiet)));
+    let outcome = catch_unwind(AssertUnwindSafe(|| run(seed, &DunlinMachine::build, Verbosity::Quiet)));
     activate(None);
-    promise_broken(outcome.ok())
+    first_violation(outcome.ok())
 }
 
-fn promise_broken(report: Option<Report>) -> Option<String> {
+fn first_violation(report: Option<Report>) -> Option<String> {
     match report {
         None => Some("no panic".into()),
-        Some(report) => report.broken.first().map(|broken| broken.promise.to_owned()),
+        Some(report) => report.violations.first().map(|broken| broken.property.to_owned()),
     }
 }
 

@@ -1,83 +1,95 @@
 //! The network between nodes: messages are lost, late, doubled, replayed, cut off.
 
-use super::swarm::{LONGEST_DELAY, Weather};
+use super::swarm::{MAX_DELAY, NetworkFaults};
 use dunlin_core::base::{Random, Time};
 use dunlin_core::replication::Message;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// A replayed message comes this late, at most: after crashes, wipes and restarts.
-const LATEST_REPLAY: Duration = Duration::from_secs(60);
+const MAX_REPLAY_DELAY: Duration = Duration::from_secs(60);
 
 /// How much a clogged link holds back, at most.
-const LONGEST_CLOG: Duration = Duration::from_secs(5);
+const MAX_LINK_STALL: Duration = Duration::from_secs(5);
 
 /// How often something is drawn that was added later.
-const SHARE_OF_LATER: f64 = 0.2;
+const EXTRA_SHARE: f64 = 0.2;
 
 /// Among fewer nodes everyone is everyone's neighbour.
-const SMALLEST_RING: usize = 4;
+const MIN_RING_NODES: usize = 4;
 
 /// Message-level network. Links are directed and keep no order.
 pub(super) struct Network {
     random: Random,
     /// Draws what was added later, so that runs without it are what they were.
-    beside: Random,
-    weather: Weather,
+    extra_random: Random,
+    faults: NetworkFaults,
     /// Links that pass nothing.
     cuts: BTreeSet<(usize, usize)>,
     /// Links that hold everything back until then.
-    clogs: BTreeMap<(usize, usize), Time>,
+    slow_links: BTreeMap<(usize, usize), Time>,
     /// A kind of message that is lost everywhere until then.
-    muted: Option<(&'static str, Time)>,
+    dropped_kind: Option<(&'static str, Time)>,
 }
 
 /// Why a message did not come, or came more than once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Mishap {
+pub(super) enum Anomaly {
     /// Lost, cut off or muted.
     Lost,
     /// Late by more than a second.
     Late,
     /// Twice.
-    Doubled,
+    Duplicated,
     /// Again, much later.
     Replayed,
 }
 
 impl Network {
     /// A whole network under this weather.
-    pub(super) fn new(random: Random, weather: Weather) -> Self {
+    pub(super) fn new(random: Random, weather: NetworkFaults) -> Self {
         let beside = random.clone().fork();
-        Self { random, beside, weather, cuts: BTreeSet::new(), clogs: BTreeMap::new(), muted: None }
+        Self {
+            random,
+            extra_random: beside,
+            faults: weather,
+            cuts: BTreeSet::new(),
+            slow_links: BTreeMap::new(),
+            dropped_kind: None,
+        }
     }
 
     /// When a message sent now arrives: never, once, or more than once.
-    pub(super) fn route(&mut self, now: Time, link: (usize, usize), kind: &'static str) -> (Vec<Time>, Option<Mishap>) {
-        let muted = self.muted.is_some_and(|(name, until)| name == kind && now < until);
-        if muted || self.cuts.contains(&link) || self.random.chance(self.weather.loss) {
-            return (Vec::new(), Some(Mishap::Lost));
+    pub(super) fn route(
+        &mut self,
+        now: Time,
+        link: (usize, usize),
+        kind: &'static str,
+    ) -> (Vec<Time>, Option<Anomaly>) {
+        let muted = self.dropped_kind.is_some_and(|(name, until)| name == kind && now < until);
+        if muted || self.cuts.contains(&link) || self.random.chance(self.faults.loss) {
+            return (Vec::new(), Some(Anomaly::Lost));
         }
         let first = now + self.delay(now, link);
-        let mut mishap = (first.since(now) > Duration::from_secs(1)).then_some(Mishap::Late);
+        let mut mishap = (first.since(now) > Duration::from_secs(1)).then_some(Anomaly::Late);
         let mut arrivals = vec![first];
         if repeatable(kind) {
-            if self.random.chance(self.weather.duplication) {
+            if self.random.chance(self.faults.duplication) {
                 arrivals.push(now + self.delay(now, link));
-                mishap = Some(Mishap::Doubled);
+                mishap = Some(Anomaly::Duplicated);
             }
-            if self.random.chance(self.weather.replay) {
-                arrivals.push(first + self.up_to(LATEST_REPLAY));
-                mishap = Some(Mishap::Replayed);
+            if self.random.chance(self.faults.replay) {
+                arrivals.push(first + self.up_to(MAX_REPLAY_DELAY));
+                mishap = Some(Anomaly::Replayed);
             }
         }
         (arrivals, mishap)
     }
 
     fn delay(&mut self, now: Time, link: (usize, usize)) -> Duration {
-        let usual = Duration::from_micros(20) + self.up_to(self.weather.delay);
-        let tail = if self.random.chance(self.weather.tail) { self.up_to(LONGEST_DELAY) } else { Duration::ZERO };
-        let held = self.clogs.get(&link).map_or(Duration::ZERO, |until| until.since(now));
+        let usual = Duration::from_micros(20) + self.up_to(self.faults.delay);
+        let tail = if self.random.chance(self.faults.tail) { self.up_to(MAX_DELAY) } else { Duration::ZERO };
+        let held = self.slow_links.get(&link).map_or(Duration::ZERO, |until| until.since(now));
         usual + tail + held
     }
 
@@ -91,7 +103,7 @@ impl Network {
     }
 
     /// Is any link cut?
-    pub(super) fn is_divided(&self) -> bool {
+    pub(super) fn is_partitioned(&self) -> bool {
         !self.cuts.is_empty()
     }
 
@@ -104,7 +116,7 @@ impl Network {
         let left: BTreeSet<usize> = order[..half.max(1)].iter().copied().collect();
         let sides = |a: usize, b: usize| left.contains(&a) != left.contains(&b);
         let everyone = (0..nodes).flat_map(|a| (0..nodes).map(move |b| (a, b))).filter(|(a, b)| a != b);
-        let in_ring = nodes >= SMALLEST_RING && self.beside.chance(SHARE_OF_LATER);
+        let in_ring = nodes >= MIN_RING_NODES && self.extra_random.chance(EXTRA_SHARE);
         let random = &mut self.random;
         let (name, cut): (_, Vec<(usize, usize)>) = match shape {
             _ if in_ring => ("ring", everyone.filter(|(a, b)| !are_neighbours(&order, *a, *b)).collect()),
@@ -125,33 +137,33 @@ impl Network {
     }
 
     /// Holds one random link back until some time from now.
-    pub(super) fn clog(&mut self, now: Time, nodes: usize) {
+    pub(super) fn slow_down_link(&mut self, now: Time, nodes: usize) {
         let link = (self.random.below(nodes as u64) as usize, self.random.below(nodes as u64) as usize);
-        let until = now + self.up_to(LONGEST_CLOG);
-        self.clogs.insert(link, until);
+        let until = now + self.up_to(MAX_LINK_STALL);
+        self.slow_links.insert(link, until);
     }
 
     /// Loses every message of one random kind until then.
-    pub(super) fn mute(&mut self, until: Time) -> &'static str {
+    pub(super) fn drop_one_kind(&mut self, until: Time) -> &'static str {
         let mut kind = KINDS[self.random.below(KINDS.len() as u64) as usize];
-        if self.beside.chance(SHARE_OF_LATER) {
-            kind = LATER_KINDS[self.beside.below(LATER_KINDS.len() as u64) as usize];
+        if self.extra_random.chance(EXTRA_SHARE) {
+            kind = EXTRA_KINDS[self.extra_random.below(EXTRA_KINDS.len() as u64) as usize];
         }
-        self.muted = Some((kind, until));
+        self.dropped_kind = Some((kind, until));
         kind
     }
 
     /// Mends every link.
-    pub(super) fn mend(&mut self) {
+    pub(super) fn heal_partitions(&mut self) {
         self.cuts.clear();
     }
 
     /// Ends every disturbance.
     pub(super) fn heal(&mut self) {
-        self.mend();
-        self.clogs.clear();
-        self.muted = None;
-        self.weather = Weather::FAIR;
+        self.heal_partitions();
+        self.slow_links.clear();
+        self.dropped_kind = None;
+        self.faults = NetworkFaults::NONE;
     }
 }
 
@@ -186,23 +198,23 @@ const KINDS: [&str; 13] = [
 ];
 
 /// More of them, drawn beside the others.
-const LATER_KINDS: [&str; 4] = ["list", "listed", "layout", "policy"];
+const EXTRA_KINDS: [&str; 4] = ["list", "listed", "layout", "policy"];
 
 /// A message's kind, by name.
 pub(super) fn kind_of(message: &Message) -> &'static str {
     match message {
         Message::Forward { .. } => "forward",
-        Message::Forwarded { .. } => "forwarded",
+        Message::ForwardResponse { .. } => "forwarded",
         Message::Read { .. } => "read",
-        Message::ReadAnswer { .. } => "read answer",
+        Message::ReadResponse { .. } => "read answer",
         Message::Replicate { .. } => "replicate",
-        Message::Replicated { .. } => "replicated",
+        Message::ReplicateResponse { .. } => "replicated",
         Message::ClockDigest { .. } | Message::ClockQuery { .. } => "clock query",
-        Message::ClocksDiffer { .. } | Message::ClockAnswer { .. } => "clock answer",
+        Message::ClocksDiffer { .. } | Message::ClockResponse { .. } => "clock answer",
         Message::Pull { .. } => "pull",
-        Message::Pulled { .. } => "pulled",
+        Message::PullResponse { .. } => "pulled",
         Message::List { .. } => "list",
-        Message::Listed { .. } => "listed",
+        Message::ListResponse { .. } => "listed",
         Message::Layout(_) => "layout",
         Message::Policy(_) => "policy",
     }
@@ -212,15 +224,15 @@ pub(super) fn kind_of(message: &Message) -> &'static str {
 mod tests {
     use super::*;
 
-    fn foul() -> Weather {
-        Weather { loss: 0.2, duplication: 0.3, replay: 0.3, tail: 0.2, delay: Duration::from_millis(5) }
+    fn foul() -> NetworkFaults {
+        NetworkFaults { loss: 0.2, duplication: 0.3, replay: 0.3, tail: 0.2, delay: Duration::from_millis(5) }
     }
 
     #[test]
     fn foul_weather_loses_delays_doubles_and_replays() {
         let mut network = Network::new(Random::from_seed(1), foul());
         let routes: Vec<_> = (0..500).map(|_| network.route(Time(0), (0, 1), "replicate")).collect();
-        for mishap in [Mishap::Lost, Mishap::Late, Mishap::Doubled, Mishap::Replayed] {
+        for mishap in [Anomaly::Lost, Anomaly::Late, Anomaly::Duplicated, Anomaly::Replayed] {
             assert!(routes.iter().any(|(_, seen)| *seen == Some(mishap)), "{mishap:?}");
         }
         assert!(routes.iter().all(|(arrivals, _)| arrivals.iter().all(|at| *at > Time(0))));
@@ -234,17 +246,17 @@ mod tests {
 
     #[test]
     fn a_cut_link_passes_nothing_until_it_is_mended() {
-        let mut network = Network::new(Random::from_seed(3), Weather::FAIR);
+        let mut network = Network::new(Random::from_seed(3), NetworkFaults::NONE);
         network.cuts.insert((0, 1));
         assert!(network.route(Time(0), (0, 1), "read").0.is_empty());
         assert_eq!(network.route(Time(0), (1, 0), "read").0.len(), 1);
-        network.mend();
+        network.heal_partitions();
         assert_eq!(network.route(Time(0), (0, 1), "read").0.len(), 1);
     }
 
     #[test]
     fn on_a_ring_every_node_sees_a_majority_and_not_everyone() {
-        for nodes in SMALLEST_RING..10 {
+        for nodes in MIN_RING_NODES..10 {
             let order: Vec<usize> = (0..nodes).rev().collect();
             for a in 0..nodes {
                 let seen = (0..nodes).filter(|b| are_neighbours(&order, a, *b)).count();
@@ -256,7 +268,7 @@ mod tests {
     #[test]
     fn every_partition_cuts_something_and_never_a_node_from_itself() {
         for seed in 0..50 {
-            let mut network = Network::new(Random::from_seed(seed), Weather::FAIR);
+            let mut network = Network::new(Random::from_seed(seed), NetworkFaults::NONE);
             let name = network.partition(5);
             assert!(!network.cuts.is_empty() || name == "random", "{name}");
             assert!(network.cuts.iter().all(|(a, b)| a != b));

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 /// What a write does to its key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum WriteKind {
     /// Leaves a value.
     Put,
     /// Leaves nothing.
@@ -29,15 +29,15 @@ pub enum Seen {
 
 /// How a write ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fate {
+pub enum WriteStatus {
     /// Not answered yet.
-    Open,
+    Pending,
     /// Acknowledged.
     Acknowledged,
     /// Answered: nothing was written.
     NotWritten,
     /// Answered "unknown", or not at all.
-    InDoubt,
+    Indeterminate,
 }
 
 /// One write of the history.
@@ -46,7 +46,7 @@ pub struct Write {
     /// Number of its key.
     pub key: usize,
     /// Put or delete.
-    pub kind: Kind,
+    pub kind: WriteKind,
     /// What it superseded.
     pub seen: Seen,
     /// When the client sent it.
@@ -54,7 +54,7 @@ pub struct Write {
     /// When it was answered; never, if it was not.
     pub ended: Time,
     /// How it ended.
-    pub fate: Fate,
+    pub status: WriteStatus,
     /// Durable copies it asked for.
     pub copies: usize,
     /// Contexts its coordinator reads first, if it carries no token.
@@ -71,11 +71,11 @@ pub struct Oracle {
     writes: Vec<Write>,
     by_key: Vec<Vec<WriteId>>,
     /// For plain writes: see [`Oracle::excuse`].
-    excused: BTreeMap<WriteId, WriteSet>,
+    maybe_superseded: BTreeMap<WriteId, WriteSet>,
     /// When a disk was lost for good.
     losses: Vec<Time>,
     /// When a machine stopped that had not synced what it had acknowledged.
-    setbacks: Vec<Time>,
+    unsynced_crashes: Vec<Time>,
     /// Nodes that never came back.
     missing: usize,
     /// N of the layout.
@@ -97,11 +97,11 @@ impl Oracle {
     }
 
     /// Records how a write ended.
-    pub fn end(&mut self, id: WriteId, fate: Fate, at: Time) {
+    pub fn end(&mut self, id: WriteId, fate: WriteStatus, at: Time) {
         let write = &mut self.writes[id.0 as usize];
-        write.fate = fate;
-        write.ended = if fate == Fate::InDoubt { Time::NEVER } else { at };
-        if fate == Fate::Acknowledged && write.seen == Seen::Unknown {
+        write.status = fate;
+        write.ended = if fate == WriteStatus::Indeterminate { Time::NEVER } else { at };
+        if fate == WriteStatus::Acknowledged && write.seen == Seen::Unknown {
             write.seen = Seen::Claimed(WriteSet::default());
         }
     }
@@ -115,8 +115,8 @@ impl Oracle {
 
     /// A write without token has superseded an unacknowledged put which had superseded `victim`, as no disk knows any more
     /// after damage (R8). So that may be gone, and need not be.
-    pub fn excuse(&mut self, id: WriteId, victim: WriteId) {
-        self.excused.entry(id).or_default().insert(victim);
+    pub fn may_supersede(&mut self, id: WriteId, victim: WriteId) {
+        self.maybe_superseded.entry(id).or_default().insert(victim);
     }
 
     /// A disk and everything on it is gone.
@@ -133,22 +133,22 @@ impl Oracle {
 
     /// A machine stopped, and what it had acknowledged without a sync may be gone. It does not fill: reads count on it as before.
     pub fn forget_unsynced(&mut self, at: Time) {
-        self.setbacks.push(at);
+        self.unsynced_crashes.push(at);
     }
 
     /// So many nodes never come back. A majority of each key's replicas does.
-    pub fn leave_behind(&mut self, nodes: usize) {
+    pub fn set_missing_nodes(&mut self, nodes: usize) {
         self.missing = nodes;
     }
 
     /// May clients have been shown what is nowhere any more, although no disk was lost?
     pub fn has_gaps(&self) -> bool {
-        !self.setbacks.is_empty() || self.missing > 0
+        !self.unsynced_crashes.is_empty() || self.missing > 0
     }
 
     /// Was any disk lost? Then a version may have survived without the knowledge of what it superseded: it
     /// is offered as itself alone (PROTOCOL R8).
-    pub fn lost_any(&self) -> bool {
+    pub fn lost_any_disk(&self) -> bool {
         !self.losses.is_empty()
     }
 
@@ -158,7 +158,7 @@ impl Oracle {
     }
 
     /// Does the history have this write?
-    pub fn knows(&self, id: WriteId) -> bool {
+    pub fn contains(&self, id: WriteId) -> bool {
         (id.0 as usize) < self.writes.len()
     }
 
@@ -196,9 +196,9 @@ impl Oracle {
     }
 
     /// What a client knows that was shown these writes: them, and what they had seen.
-    pub fn knowledge(&self, shown: &WriteSet) -> WriteSet {
+    pub fn causal_past(&self, shown: &WriteSet) -> WriteSet {
         let mut known = shown.clone();
-        for id in shown.iter().filter(|id| self.knows(*id)) {
+        for id in shown.iter().filter(|id| self.contains(*id)) {
             if let Some(past) = self.past(id) {
                 known.union(past);
             }
@@ -209,12 +209,12 @@ impl Oracle {
     /// Acknowledged, and durable on more disks than were lost since. A write that asked for fewer copies
     /// than a majority is not promised to survive any loss: replacing a disk reads N-W+1 others with W
     /// the smallest that is in use (PROTOCOL R6), which here is the majority.
-    pub fn protected(&self, id: WriteId) -> bool {
+    pub fn must_survive(&self, id: WriteId) -> bool {
         let write = self.write(id);
         let since = |times: &[Time]| times.iter().filter(|at| **at >= write.invoked).count();
-        let lost = since(&self.losses) + since(&self.setbacks) + self.missing_copies(write);
+        let lost = since(&self.losses) + since(&self.unsynced_crashes) + self.missing_copies(write);
         let safe = lost == 0 || (write.copies > self.replicas / 2 && lost < write.copies);
-        write.fate == Fate::Acknowledged && safe
+        write.status == WriteStatus::Acknowledged && safe
     }
 
     /// Copies of a write that may be on nodes which never came back: a sloppy one may be on any nodes.
@@ -227,10 +227,12 @@ impl Oracle {
     /// everything that a delete or an expiry may have removed, and everything that these may have superseded.
     pub fn accounted(&self, key: usize, shown: &WriteSet, horizon: Time) -> WriteSet {
         let mut accounted = shown.clone();
-        let mut open: Vec<WriteId> = shown.iter().filter(|id| self.knows(*id)).collect();
+        let mut open: Vec<WriteId> = shown.iter().filter(|id| self.contains(*id)).collect();
         for id in self.possible(key, horizon) {
             let write = self.write(id);
-            if (write.kind == Kind::Delete || write.expires.is_some_and(|at| at <= horizon)) && accounted.insert(id) {
+            if (write.kind == WriteKind::Delete || write.expires.is_some_and(|at| at <= horizon))
+                && accounted.insert(id)
+            {
                 open.push(id);
             }
         }
@@ -239,7 +241,7 @@ impl Oracle {
                 Some(past) => past.clone(),
                 None => self.possible(key, horizon).collect(),
             };
-            if let Some(excused) = self.excused.get(&id) {
+            if let Some(excused) = self.maybe_superseded.get(&id) {
                 victims.union(excused);
             }
             open.extend(victims.iter().filter(|victim| accounted.insert(*victim)).collect::<Vec<_>>());
@@ -251,12 +253,12 @@ impl Oracle {
     fn possible(&self, key: usize, horizon: Time) -> impl Iterator<Item = WriteId> + '_ {
         self.of_key(key).iter().copied().filter(move |id| {
             let write = self.write(*id);
-            write.fate != Fate::NotWritten && write.invoked <= horizon
+            write.status != WriteStatus::NotWritten && write.invoked <= horizon
         })
     }
 
     /// Everything that `survivors` are known to have superseded: none of it may be live beside them.
-    pub fn dead(&self, survivors: impl Iterator<Item = WriteId>) -> WriteSet {
+    pub fn superseded_by(&self, survivors: impl Iterator<Item = WriteId>) -> WriteSet {
         let mut dead = WriteSet::default();
         for past in survivors.filter_map(|id| self.past(id)) {
             dead.union(past);
@@ -269,9 +271,9 @@ impl Oracle {
     pub fn must_cover(&self, key: usize, reads: usize, begun: Time) -> impl Iterator<Item = WriteId> + '_ {
         self.of_key(key).iter().copied().filter(move |id| {
             let write = self.write(*id);
-            let forgotten = self.setbacks.iter().any(|at| *at >= write.invoked);
+            let forgotten = self.unsynced_crashes.iter().any(|at| *at >= write.invoked);
             let meets = write.strict && write.copies + reads > self.replicas && !forgotten;
-            meets && write.ended <= begun && self.protected(*id)
+            meets && write.ended <= begun && self.must_survive(*id)
         })
     }
 }
@@ -283,11 +285,11 @@ mod tests {
     fn put(seen: Seen) -> Write {
         Write {
             key: 0,
-            kind: Kind::Put,
+            kind: WriteKind::Put,
             seen,
             invoked: Time(0),
             ended: Time::NEVER,
-            fate: Fate::Open,
+            status: WriteStatus::Pending,
             copies: 2,
             reads: 2,
             strict: true,
@@ -315,7 +317,7 @@ mod tests {
         let mut oracle = Oracle::new(1, 3);
         let a = oracle.begin(put(Seen::Exactly(set(&[]))));
         let b = oracle.begin(put(Seen::Exactly(set(&[]))));
-        oracle.begin(Write { kind: Kind::Delete, ..put(Seen::Exactly(set(&[a]))) });
+        oracle.begin(Write { kind: WriteKind::Delete, ..put(Seen::Exactly(set(&[a]))) });
         let accounted = oracle.accounted(0, &set(&[]), Time(9));
         assert!(accounted.contains(a) && !accounted.contains(b));
     }
@@ -337,8 +339,8 @@ mod tests {
     fn a_write_that_failed_for_certain_explains_nothing() {
         let mut oracle = Oracle::new(1, 3);
         let a = oracle.begin(put(Seen::Exactly(set(&[]))));
-        let b = oracle.begin(Write { kind: Kind::Delete, ..put(Seen::Exactly(set(&[a]))) });
-        oracle.end(b, Fate::NotWritten, Time(1));
+        let b = oracle.begin(Write { kind: WriteKind::Delete, ..put(Seen::Exactly(set(&[a]))) });
+        oracle.end(b, WriteStatus::NotWritten, Time(1));
         assert!(!oracle.accounted(0, &set(&[]), Time(9)).contains(a));
     }
 
@@ -350,7 +352,7 @@ mod tests {
         let late = oracle.begin(Write { invoked: Time(50), ..put(Seen::Exactly(set(&[]))) });
         let accounted = oracle.accounted(0, &set(&[b]), Time(9));
         assert!(accounted.contains(a) && !accounted.contains(late));
-        oracle.end(b, Fate::Acknowledged, Time(2));
+        oracle.end(b, WriteStatus::Acknowledged, Time(2));
         assert!(!oracle.accounted(0, &set(&[b]), Time(9)).contains(a), "its answer did not claim a");
         oracle.claim(b, a);
         assert!(oracle.accounted(0, &set(&[b]), Time(9)).contains(a));
@@ -361,24 +363,24 @@ mod tests {
         let mut oracle = Oracle::new(1, 3);
         let two = oracle.begin(put(Seen::Unknown));
         let one = oracle.begin(Write { copies: 1, ..put(Seen::Unknown) });
-        oracle.end(two, Fate::Acknowledged, Time(1));
-        oracle.end(one, Fate::Acknowledged, Time(1));
-        assert!(oracle.protected(two) && oracle.protected(one));
+        oracle.end(two, WriteStatus::Acknowledged, Time(1));
+        oracle.end(one, WriteStatus::Acknowledged, Time(1));
+        assert!(oracle.must_survive(two) && oracle.must_survive(one));
         oracle.lose_disk(Time(5));
-        assert!(oracle.protected(two) && !oracle.protected(one));
+        assert!(oracle.must_survive(two) && !oracle.must_survive(one));
         oracle.lose_disk(Time(6));
-        assert!(!oracle.protected(two));
+        assert!(!oracle.must_survive(two));
     }
 
     #[test]
     fn a_setback_takes_one_copy_and_the_promise_of_reads() {
         let mut oracle = Oracle::new(1, 3);
         let a = oracle.begin(put(Seen::Unknown));
-        oracle.end(a, Fate::Acknowledged, Time(1));
+        oracle.end(a, WriteStatus::Acknowledged, Time(1));
         oracle.forget_unsynced(Time(5));
-        assert!(oracle.protected(a) && oracle.must_cover(0, 2, Time(9)).count() == 0);
+        assert!(oracle.must_survive(a) && oracle.must_cover(0, 2, Time(9)).count() == 0);
         oracle.forget_unsynced(Time(6));
-        assert!(!oracle.protected(a));
+        assert!(!oracle.must_survive(a));
     }
 
     #[test]
@@ -387,18 +389,18 @@ mod tests {
         let strict = oracle.begin(put(Seen::Unknown));
         let sloppy = oracle.begin(Write { strict: false, ..put(Seen::Unknown) });
         let one = oracle.begin(Write { copies: 1, ..put(Seen::Unknown) });
-        [strict, sloppy, one].into_iter().for_each(|id| oracle.end(id, Fate::Acknowledged, Time(1)));
-        oracle.leave_behind(1);
-        assert!(oracle.protected(strict) && oracle.protected(sloppy) && !oracle.protected(one));
-        oracle.leave_behind(3);
-        assert!(oracle.protected(strict) && !oracle.protected(sloppy));
+        [strict, sloppy, one].into_iter().for_each(|id| oracle.end(id, WriteStatus::Acknowledged, Time(1)));
+        oracle.set_missing_nodes(1);
+        assert!(oracle.must_survive(strict) && oracle.must_survive(sloppy) && !oracle.must_survive(one));
+        oracle.set_missing_nodes(3);
+        assert!(oracle.must_survive(strict) && !oracle.must_survive(sloppy));
     }
 
     #[test]
     fn a_strict_read_must_cover_what_was_acknowledged_before_it_began() {
         let mut oracle = Oracle::new(1, 3);
         let a = oracle.begin(put(Seen::Unknown));
-        oracle.end(a, Fate::Acknowledged, Time(10));
+        oracle.end(a, WriteStatus::Acknowledged, Time(10));
         assert_eq!(oracle.must_cover(0, 2, Time(10)).collect::<Vec<_>>(), [a]);
         assert_eq!(oracle.must_cover(0, 2, Time(9)).count(), 0);
         assert_eq!(oracle.must_cover(0, 1, Time(10)).count(), 0);

@@ -1,7 +1,7 @@
 //! Names of outcomes, for traces and counters.
 
 use dunlin_core::replication::{Failure, Outcome};
-use dunlin_core::store::Reach;
+use dunlin_core::store::PageEnd;
 
 /// What an answer is called.
 pub(super) fn outcome_name(outcome: &Outcome) -> &'static str {
@@ -11,7 +11,7 @@ pub(super) fn outcome_name(outcome: &Outcome) -> &'static str {
         Outcome::Read(read) if read.state.versions.len() > 1 => "two siblings",
         Outcome::Read(_) => "found",
         Outcome::Written(_) => "written",
-        Outcome::Listed(page) if page.reach == Reach::End => "last page",
+        Outcome::Listed(page) if page.reach == PageEnd::End => "last page",
         Outcome::Listed(_) => "page",
         Outcome::PreconditionFailed { .. } => "precondition failed",
         Outcome::Failed(failure) => failure_name(failure),

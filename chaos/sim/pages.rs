@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 /// A page that a client waits for.
 #[derive(Debug, Clone)]
-pub(super) struct AskedPage {
+pub(super) struct PageRequest {
     pub client: usize,
     pub query: KeyQuery,
     pub options: Options,
@@ -21,7 +21,7 @@ pub(super) struct AskedPage {
 /// The pages asked for and not answered.
 pub(super) struct Pages {
     random: Random,
-    open: BTreeMap<u64, AskedPage>,
+    open: BTreeMap<u64, PageRequest>,
 }
 
 impl Pages {
@@ -37,12 +37,12 @@ impl Pages {
             from: text(["", "", "key-1", "key-2", "key-5", "zz"][self.random.below(6) as usize]),
             limit: [1, 2, 3, 5, 100][self.random.below(5) as usize],
         };
-        self.open.insert(request, AskedPage { client, query: query.clone(), options, begun });
+        self.open.insert(request, PageRequest { client, query: query.clone(), options, begun });
         ListCommand { query, options }
     }
 
     /// Is the answer to a page? Then nobody waits for it any more.
-    pub(super) fn answered(&mut self, request: u64) -> Option<AskedPage> {
+    pub(super) fn complete(&mut self, request: u64) -> Option<PageRequest> {
         self.open.remove(&request)
     }
 }

@@ -1,8 +1,8 @@
 //! Policies: operators who set and remove them, what each node keeps of them, and whether all agree in the end.
 
-use super::checkers::Broken;
+use super::checkers::Violation;
 use super::world::{Happening, Phase, World};
-use dunlin_core::node::{ControlInput, PolicyInput, PolicyKeeper};
+use dunlin_core::node::{ControlInput, PolicyInput, PolicyReplicator};
 use dunlin_core::policy::{Policies, PolicyError, PolicyVersion};
 use dunlin_core::replication::Message;
 use std::collections::BTreeMap;
@@ -27,12 +27,12 @@ pub(super) struct PolicyShelf {
 
 impl World {
     /// A keeper that goes on from what the node's disk has.
-    pub(super) fn policy_keeper(&mut self, node: usize) -> PolicyKeeper {
+    pub(super) fn policy_keeper(&mut self, node: usize) -> PolicyReplicator {
         let shelf = &mut self.stations[node].policies;
         shelf.saving = None;
         let random = self.layout_random.clone().fork();
         let nodes = self.layout.nodes.iter().map(|node| node.id);
-        PolicyKeeper::new(self.layout.nodes[node].id, shelf.kept.clone(), random).among(nodes)
+        PolicyReplicator::new(self.layout.nodes[node].id, shelf.kept.clone(), random).with_initial_sync(nodes)
     }
 
     /// One operator's change, then the next some time later.
@@ -100,18 +100,18 @@ impl World {
     }
 
     /// After faults end every node goes by the same policies, and by none older than it ever said.
-    pub(super) fn unequal_policies(&self) -> Vec<Broken> {
+    pub(super) fn unequal_policies(&self) -> Vec<Violation> {
         let running = self.stations.iter().filter_map(|station| {
             let control = station.running.as_ref()?.control.as_ref()?;
-            Some((&**control.policies(), &station.policies.acknowledged, control.has_compared_policies()))
+            Some((&**control.policies(), &station.policies.acknowledged, control.policies_synced()))
         });
         check_policies(&running.collect::<Vec<_>>())
     }
 }
 
 /// What each node goes by, what it has acknowledged, and whether it takes the one for all there is.
-fn check_policies(nodes: &[(&Policies, &BTreeMap<String, PolicyVersion>, bool)]) -> Vec<Broken> {
-    let broken = |what: String| Broken { promise: "P4 converges", what };
+fn check_policies(nodes: &[(&Policies, &BTreeMap<String, PolicyVersion>, bool)]) -> Vec<Violation> {
+    let broken = |what: String| Violation { property: "P4 converges", detail: what };
     let Some((first, ..)) = nodes.first() else { return Vec::new() };
     let mut found = Vec::new();
     // Where most nodes are gone for good, those that have just started have nobody to ask.

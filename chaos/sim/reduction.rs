@@ -1,9 +1,9 @@
 //! A run made smaller: what is taken away from that which a seed draws.
 
-use super::swarm::{Fault, Passage, Survivors, Swarm, Weather};
+use super::swarm::{Encoding, Fault, NetworkFaults, RunConfig, Survivors};
 use clap::Args;
 use dunlin_core::base::Random;
-use dunlin_core::node::Timings;
+use dunlin_core::node::NodeConfig;
 use dunlin_core::store::Durability;
 use std::fmt;
 use std::str::FromStr;
@@ -41,13 +41,13 @@ pub enum Part {
     /// Every class of faults.
     Faults,
     /// Whatever the network does for the whole of a run.
-    FoulNetwork,
+    NetworkFaults,
     /// Changes of the layout.
     LayoutChanges,
     /// Nodes that die for good while the layout changes.
     Deaths,
     /// Seals of dead actors.
-    Seals,
+    ActorGc,
     /// Changes of policies.
     PolicyChanges,
     /// Compaction and the log's own jobs.
@@ -61,7 +61,7 @@ pub enum Part {
     /// Deletes.
     Deletes,
     /// Whatever makes values longer than their number.
-    Fillers,
+    Padding,
     /// A limit of hints that is reached.
     HintLimit,
     /// Messages encoded as on the wire.
@@ -79,17 +79,17 @@ impl Part {
     pub fn all() -> impl Iterator<Item = Part> {
         let parts = [
             Part::Faults,
-            Part::FoulNetwork,
+            Part::NetworkFaults,
             Part::LayoutChanges,
             Part::Deaths,
-            Part::Seals,
+            Part::ActorGc,
             Part::PolicyChanges,
             Part::Compaction,
             Part::Scrub,
             Part::Listings,
             Part::Expiry,
             Part::Deletes,
-            Part::Fillers,
+            Part::Padding,
             Part::HintLimit,
             Part::Encoding,
             Part::UnsyncedWrites,
@@ -98,27 +98,27 @@ impl Part {
         parts.into_iter().chain(Fault::ALL.map(Part::Fault))
     }
 
-    fn leave_out(self, swarm: &mut Swarm) {
+    fn disable(self, swarm: &mut RunConfig) {
         match self {
             Part::Faults => swarm.faults.clear(),
-            Part::FoulNetwork => swarm.weather = Weather::FAIR,
+            Part::NetworkFaults => swarm.network = NetworkFaults::NONE,
             Part::LayoutChanges => {
                 (swarm.layout_changes, swarm.deaths) = (None, false);
-                (swarm.first_nodes, swarm.most_replicas) = (swarm.nodes, swarm.replicas);
+                (swarm.initial_nodes, swarm.max_replicas) = (swarm.nodes, swarm.replicas);
             }
             Part::Deaths => swarm.deaths = false,
-            Part::Seals => swarm.seals = None,
+            Part::ActorGc => swarm.actor_gc_requests = None,
             Part::PolicyChanges => swarm.policy_changes = None,
-            Part::Compaction => swarm.upkeep = None,
+            Part::Compaction => swarm.compaction = None,
             Part::Scrub => swarm.scrub = None,
             Part::Listings => swarm.listings = 0.0,
             Part::Expiry => swarm.expiring = 0.0,
             Part::Deletes => swarm.deletes = 0.0,
-            Part::Fillers => swarm.filler = 0,
-            Part::HintLimit => swarm.hint_bytes = Timings::default().hint_bytes,
-            Part::Encoding => swarm.passage = Passage::Direct,
+            Part::Padding => swarm.padding = 0,
+            Part::HintLimit => swarm.hint_bytes = NodeConfig::default().hint_bytes,
+            Part::Encoding => swarm.encoding = Encoding::Direct,
             Part::UnsyncedWrites => swarm.durability = Durability::Fsync,
-            Part::MissingNodes => swarm.survivors = Survivors::Everyone,
+            Part::MissingNodes => swarm.survivors = Survivors::All,
             Part::Fault(fault) => {
                 swarm.faults.remove(&fault);
             }
@@ -151,22 +151,22 @@ impl FromStr for Part {
 
 impl Reduction {
     /// Load alone, and changes of the layout if the seed has any: no fault, and a fair network.
-    pub fn undisturbed() -> Self {
-        Self { without: vec![Part::Faults, Part::FoulNetwork, Part::Scrub, Part::MissingNodes], ..Self::default() }
+    pub fn without_faults() -> Self {
+        Self { without: vec![Part::Faults, Part::NetworkFaults, Part::Scrub, Part::MissingNodes], ..Self::default() }
     }
 
     /// What is left of that which this randomness draws. The run goes on with it.
-    pub fn draw(&self, random: &mut Random) -> Swarm {
-        let mut swarm = Swarm::draw(random);
-        self.without.iter().for_each(|part| part.leave_out(&mut swarm));
+    pub fn draw(&self, random: &mut Random) -> RunConfig {
+        let mut swarm = RunConfig::draw(random);
+        self.without.iter().for_each(|part| part.disable(&mut swarm));
         let at_most = |drawn: usize, most: Option<usize>| most.map_or(drawn, |most| drawn.min(most));
-        swarm.nodes = at_most(swarm.nodes, self.nodes).max(swarm.most_replicas);
-        swarm.first_nodes = swarm.first_nodes.min(swarm.nodes);
+        swarm.nodes = at_most(swarm.nodes, self.nodes).max(swarm.max_replicas);
+        swarm.initial_nodes = swarm.initial_nodes.min(swarm.nodes);
         swarm.clients = at_most(swarm.clients, self.clients);
         swarm.keys = at_most(swarm.keys, self.keys);
         swarm.operations = at_most(swarm.operations, self.operations);
         if let Some(longest) = self.storm_ms {
-            swarm.longest_storm = swarm.longest_storm.min(Duration::from_millis(longest as u64));
+            swarm.max_safety_phase = swarm.max_safety_phase.min(Duration::from_millis(longest as u64));
         }
         (0..self.dice).for_each(|_| *random = random.fork());
         swarm
@@ -205,7 +205,7 @@ fn parse_count(text: &str) -> Result<usize, String> {
 mod tests {
     use super::*;
 
-    fn draw(reduction: &Reduction, seed: u64) -> Swarm {
+    fn draw(reduction: &Reduction, seed: u64) -> RunConfig {
         reduction.draw(&mut Random::from_seed(seed))
     }
 
@@ -223,7 +223,7 @@ mod tests {
     fn what_is_left_is_a_possible_run() {
         let reduction = Reduction { nodes: Some(1), clients: Some(1), keys: Some(2), ..Reduction::default() };
         for swarm in (0..300).map(|seed| draw(&reduction, seed)) {
-            assert!(swarm.nodes >= swarm.most_replicas && (swarm.replicas..=swarm.nodes).contains(&swarm.first_nodes));
+            assert!(swarm.nodes >= swarm.max_replicas && (swarm.replicas..=swarm.nodes).contains(&swarm.initial_nodes));
             assert!(swarm.clients == 1 && swarm.keys <= 2);
         }
     }

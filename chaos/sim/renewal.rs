@@ -1,6 +1,6 @@
 //! A new actor for a running node, in order behind the appends asked for before.
 
-use super::machine::{Arming, Renewing};
+use super::machine::{Arming, RotationResult};
 use super::station::Queued;
 use super::world::{Happening, World};
 use dunlin_core::causal::Actor;
@@ -17,15 +17,15 @@ impl World {
         let Some(running) = &mut self.stations[node].running else { return };
         let Some(Queued::Renew(actor)) = running.queue.front() else { return };
         let (actor, before) = (*actor, running.process.actor());
-        let renewing = running.process.renew(actor);
+        let renewing = running.process.rotate_actor(actor);
         self.note_strike(node, arming);
         match renewing {
-            Renewing::Renewed(actor) => {
+            RotationResult::Rotated(actor) => {
                 let delay = self.up_to(self.swarm.flush_delay / 4);
                 self.after(delay, Happening::Renewed { node, boot, before, actor });
             }
-            Renewing::Full => self.after(RENEWED_AGAIN, Happening::Flush { node, boot }),
-            Renewing::Poisoned => self.poisoned(node),
+            RotationResult::Full => self.after(RENEWED_AGAIN, Happening::Flush { node, boot }),
+            RotationResult::Poisoned => self.poisoned(node),
         }
     }
 
@@ -44,12 +44,12 @@ impl World {
             running.queue.pop_front();
             running.flushing = false;
         }
-        self.feed(node, Input::Renewed { actor });
+        self.feed(node, Input::ActorRotated { actor });
         if let Some(running) = self.stations[node].running.as_mut().filter(|_| is_damaged) {
             let void = Vec::from_iter(std::mem::take(&mut running.damaged));
             self.void(node, &void);
         }
-        self.control_later(node, ControlInput::Renewed { actor });
+        self.control_later(node, ControlInput::ActorRotated { actor });
         self.plan_flush(node);
     }
 }

@@ -1,7 +1,7 @@
 //! How a run ended, for people.
 
-use super::checkers::Broken;
-use super::tally::Tally;
+use super::checkers::Violation;
+use super::tally::Counters;
 use std::fmt;
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ pub struct Report {
     /// What it was made from.
     pub seed: u64,
     /// What did not hold; nothing if all did.
-    pub broken: Vec<Broken>,
+    pub violations: Vec<Violation>,
     /// Hash of the whole trace: the same for the same seed and the same program.
     pub trace_hash: u64,
     /// How many events.
@@ -19,13 +19,13 @@ pub struct Report {
     /// Requests that succeeded.
     pub succeeded: u64,
     /// What happened how often.
-    pub tally: Tally,
+    pub counters: Counters,
     /// The last events, a line each.
-    pub last: Vec<String>,
+    pub last_events: Vec<String>,
     /// What the run was made of.
-    pub swarm: String,
+    pub config: String,
     /// Virtual time from the first request to the end of the storm, or to the violation.
-    pub storm: Duration,
+    pub safety_phase: Duration,
     /// What makes the same run again, behind `chaos sim`.
     pub replay: String,
 }
@@ -35,22 +35,22 @@ const SHOWN_VIOLATIONS: usize = 5;
 
 impl Report {
     /// Every promise held.
-    pub fn held(&self) -> bool {
-        self.broken.is_empty()
+    pub fn passed(&self) -> bool {
+        self.violations.is_empty()
     }
 }
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Report { seed, events, succeeded, trace_hash, .. } = self;
-        if self.held() {
+        if self.passed() {
             return write!(f, "seed {seed}: held; {events} events, {succeeded} successes, trace {trace_hash:016x}");
         }
-        writeln!(f, "{}", self.swarm)?;
+        writeln!(f, "{}", self.config)?;
         writeln!(f, "last events:")?;
-        self.last.iter().try_for_each(|line| writeln!(f, "  {line}"))?;
+        self.last_events.iter().try_for_each(|line| writeln!(f, "  {line}"))?;
         writeln!(f, "seed {seed}: BROKEN after {events} events, trace {trace_hash:016x}")?;
-        for Broken { promise, what } in self.broken.iter().take(SHOWN_VIOLATIONS) {
+        for Violation { property: promise, detail: what } in self.violations.iter().take(SHOWN_VIOLATIONS) {
             writeln!(f, "  {promise}: {what}")?;
         }
         write!(f, "replay: cargo run --release -p chaos -- sim {} --loud", self.replay)

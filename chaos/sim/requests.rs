@@ -1,8 +1,8 @@
 //! Requests on their way: from a client to a node, and the answer back to whoever judges it.
 
-use super::checkers::{Unanswered, check_durable};
+use super::checkers::{RequestStatus, check_durable};
 use super::outcomes::outcome_name;
-use super::workload::{HARNESS, Wish};
+use super::workload::{ClientRequest, HARNESS};
 use super::world::{ANSWER_MARGIN, Happening, Phase, World};
 use dunlin_core::base::Key;
 use dunlin_core::node::Input;
@@ -20,8 +20,8 @@ impl World {
             Some(node) => {
                 let request = self.new_request();
                 match self.workload.next(client, request, self.now) {
-                    Wish::Command(command) => self.command(node, request, command),
-                    Wish::List(command) => self.list(node, request, command),
+                    ClientRequest::Command(command) => self.command(node, request, command),
+                    ClientRequest::List(command) => self.list(node, request, command),
                 }
             }
             None => self.after(Duration::from_millis(100), Happening::Client { client }),
@@ -59,12 +59,12 @@ impl World {
     pub(super) fn answer(&mut self, node: usize, request: u64, outcome: Outcome) {
         self.note(node, outcome_name(&outcome), request, 0);
         self.tally.count(&format!("answer: {}", outcome_name(&outcome)));
-        if let Some(broken) = self.requests.answered(request, node) {
+        if let Some(broken) = self.requests.responded(request, node) {
             self.broken.push(broken);
             return;
         }
         if let (Outcome::Written(written), Some(key)) = (&outcome, self.workload.key_of(request)) {
-            let durable_on = self.copies.of(self.layout.partitioning.of(key), &written.live);
+            let durable_on = self.copies.count(self.layout.partitioning.of(key), &written.live);
             self.broken.extend(durable_on.and_then(|nodes| check_durable(written.acks, nodes)));
         }
         // Nobody but the harness itself asks any more.
@@ -76,7 +76,7 @@ impl World {
             let states = self.stations.iter().map(|station| station.stored_states(partition, key));
             states.collect::<Option<Vec<_>>>().map(|states| states.concat())
         };
-        let (client, broken) = self.workload.answered(request, outcome, self.now, &on_disks);
+        let (client, broken) = self.workload.check_response(request, outcome, self.now, &on_disks);
         self.broken.extend(broken);
         if let Some(client) = client.filter(|client| *client != HARNESS) {
             self.go_on(client);
@@ -85,15 +85,15 @@ impl World {
 
     /// A client thinks, then asks again.
     pub(super) fn go_on(&mut self, client: usize) {
-        let delay = self.up_to(self.swarm.think);
+        let delay = self.up_to(self.swarm.think_time);
         self.after(delay, Happening::Client { client });
     }
 
     pub(super) fn overdue(&mut self, request: u64) {
-        match self.requests.overdue(request, self.now) {
-            Unanswered::Settled => {}
-            Unanswered::Later(at) => self.schedule(at, Happening::Overdue { request }),
-            Unanswered::Overdue(broken) => self.broken.push(broken),
+        match self.requests.status(request, self.now) {
+            RequestStatus::Finished => {}
+            RequestStatus::Extended(at) => self.schedule(at, Happening::Overdue { request }),
+            RequestStatus::Overdue(broken) => self.broken.push(broken),
         }
     }
 }

@@ -4,7 +4,7 @@
 use super::checkers::KnownLayouts;
 use super::disturb::MOST_LOSSES;
 use super::world::{Happening, World};
-use dunlin_core::node::Loss;
+use dunlin_core::node::DiskLoss;
 use std::time::Duration;
 
 /// Share of the lost disks, in runs that seal, with which all others are lost, too.
@@ -18,7 +18,7 @@ impl World {
     /// that the others are what they were.
     pub(super) fn goes_back(&mut self) -> bool {
         let has_backups = self.stations.iter().all(|station| station.machine.has_backup());
-        self.swarm.seals.is_some() && self.seal_random.chance(REWINDS) && has_backups
+        self.swarm.actor_gc_requests.is_some() && self.seal_random.chance(REWINDS) && has_backups
     }
 
     /// Each node to the moment of its own last backup. What clients had been told is void, and so are their tokens: the
@@ -49,7 +49,7 @@ impl World {
         self.replace_policies(node, policies);
         let station = &mut self.stations[node];
         if let Some(layouts) = station.layouts_backup.clone() {
-            station.layouts = layouts.after_loss(Loss::SetBack);
+            station.layouts = layouts.after_loss(DiskLoss::SetBack);
             station.set_back = true;
         }
     }

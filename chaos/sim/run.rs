@@ -2,15 +2,16 @@
 
 use super::WriteSet;
 use super::checkers::{
-    Broken, Holding, Leftovers, check_converged, check_honest, check_lost, check_meeting, check_resurrected_at_end,
+    ReplicaState, ResidualContexts, Violation, check_accurate_errors, check_converged, check_lost,
+    check_resurrected_at_end, check_views,
 };
-use super::cluster::layout_of;
+use super::cluster::full_layout;
 use super::machine::Machine;
 use super::reduction::Reduction;
 use super::report::Report;
 use super::station::Station;
-use super::swarm::{Detection, Survivors, Swarm};
-use super::trace::Voice;
+use super::swarm::{Detection, RunConfig, Survivors};
+use super::trace::Verbosity;
 use super::world::{Happening, World};
 use dunlin_core::base::{NodeId, Random};
 use dunlin_core::replication::{Outcome, Quorum};
@@ -37,24 +38,24 @@ const LATE_COMMAND: Duration = Duration::from_secs(6);
 pub(super) type Build<'a> = &'a dyn Fn(NodeId, &mut Random) -> Box<dyn Machine>;
 
 /// Runs a seed on machines of this make.
-pub fn run(seed: u64, build: Build<'_>, voice: Voice) -> Report {
+pub fn run(seed: u64, build: Build<'_>, voice: Verbosity) -> Report {
     run_reduced(seed, &Reduction::default(), build, voice)
 }
 
 /// Runs what is left of a seed.
-pub fn run_reduced(seed: u64, reduction: &Reduction, build: Build<'_>, voice: Voice) -> Report {
+pub fn run_reduced(seed: u64, reduction: &Reduction, build: Build<'_>, voice: Verbosity) -> Report {
     let mut random = Random::from_seed(seed);
     let swarm = reduction.draw(&mut random);
     let mut world = World::built(swarm, random, build, voice);
     let storm = world.storm();
     world.calm();
-    Report { storm, ..world.report(seed, format!("--seed {seed}{reduction}")) }
+    Report { safety_phase: storm, ..world.report(seed, format!("--seed {seed}{reduction}")) }
 }
 
 impl World {
     /// A cluster of machines of this make.
-    pub(super) fn built(swarm: Swarm, mut random: Random, build: Build<'_>, voice: Voice) -> Self {
-        let layout = layout_of(&swarm, &mut random);
+    pub(super) fn built(swarm: RunConfig, mut random: Random, build: Build<'_>, voice: Verbosity) -> Self {
+        let layout = full_layout(&swarm, &mut random);
         let machines = layout.nodes.iter().map(|node| build(node.id, &mut random)).collect();
         World::new(swarm, layout, random, machines, voice)
     }
@@ -66,11 +67,11 @@ impl World {
             trace_hash: self.trace.hash(),
             events: self.trace.events(),
             succeeded: self.workload.succeeded,
-            last: if self.broken.is_empty() { Vec::new() } else { self.trace.last_lines() },
-            swarm: format!("{:#?}", self.swarm),
-            broken: self.broken,
-            tally: self.tally,
-            storm: Duration::ZERO,
+            last_events: if self.broken.is_empty() { Vec::new() } else { self.trace.last_lines() },
+            config: format!("{:#?}", self.swarm),
+            violations: self.broken,
+            counters: self.tally,
+            safety_phase: Duration::ZERO,
             replay,
         }
     }
@@ -79,7 +80,7 @@ impl World {
     pub(super) fn storm(&mut self) -> Duration {
         self.begin();
         let begun = self.now;
-        let end = begun + self.swarm.longest_storm;
+        let end = begun + self.swarm.max_safety_phase;
         while (self.workload.remaining > 0 || !self.requests.is_empty()) && self.now < end && self.broken.is_empty() {
             let until = (self.now + LOOK).min(end);
             while self.step(until) {}
@@ -109,7 +110,7 @@ impl World {
         if self.swarm.layout_changes.is_some() {
             self.after(FIRST_MEETING, Happening::ChangeLayout);
         }
-        if self.swarm.seals.is_some() {
+        if self.swarm.actor_gc_requests.is_some() {
             self.after(FIRST_MEETING, Happening::Seal);
         }
         if self.swarm.policy_changes.is_some() {
@@ -136,7 +137,7 @@ impl World {
         if self.broken.is_empty() {
             self.read_everything();
         }
-        if self.broken.is_empty() && self.swarm.survivors == Survivors::Core {
+        if self.broken.is_empty() && self.swarm.survivors == Survivors::Quorum {
             self.write_everything();
         }
     }
@@ -164,13 +165,13 @@ impl World {
         self.tally.add("seconds to converge, summed", self.now.since(begun).as_secs());
     }
 
-    fn judge_convergence(&mut self) -> Vec<Broken> {
+    fn judge_convergence(&mut self) -> Vec<Violation> {
         let unscrubbed: Vec<usize> = self.living().into_iter().filter(|node| !self.is_scrubbed(*node)).collect();
         if !unscrubbed.is_empty() {
-            let what = format!("nodes {unscrubbed:?} have not found what has rotted");
-            return vec![Broken { promise: "P7 no corrupt bytes", what }];
+            let detail = format!("nodes {unscrubbed:?} have not found what has rotted");
+            return vec![Violation { property: "P7 no corrupt bytes", detail }];
         }
-        let partitions: Vec<Vec<Holding>> =
+        let partitions: Vec<Vec<ReplicaState>> =
             (0..self.swarm.partitions).map(|number| self.holdings(PartitionId(number))).collect();
         let missing = self.missing();
         let present = self.layout.nodes.iter().map(|node| node.id).filter(|node| !missing.contains(node)).collect();
@@ -179,9 +180,9 @@ impl World {
         // What only a node that left had seen, and nobody was ever told of, is lost with what it held.
         let gaps = self.swarm.layout_changes.is_some() || self.workload.oracle.has_gaps();
         let whole = self.losses == 0 && !gaps;
-        let leftovers = if whole { Leftovers::None } else { Leftovers::OfLostDisks };
+        let leftovers = if whole { ResidualContexts::Forbidden } else { ResidualContexts::Allowed };
         let mut broken = check_converged(&partitions, &hints, leftovers);
-        broken.extend(check_meeting(self.views(), &missing));
+        broken.extend(check_views(self.views(), &missing));
         broken.extend(self.unfinished_changes());
         broken.extend(self.judge_seals(&partitions));
         broken.extend(self.unequal_policies());
@@ -190,19 +191,19 @@ impl World {
             (0..self.swarm.nodes).filter(|node| !self.is_buried(*node) && self.stations[*node].running.is_none())
         {
             let what = format!("node {node} does not run; it was booted {} times", self.stations[node].boot);
-            broken.push(Broken { promise: "P4 converges", what });
+            broken.push(Violation { property: "P4 converges", detail: what });
         }
         broken
     }
 
-    fn holdings(&self, partition: PartitionId) -> Vec<Holding> {
+    fn holdings(&self, partition: PartitionId) -> Vec<ReplicaState> {
         let layout = self.newest_layout();
         let primaries = layout.primaries(partition);
         let nodes = self.layout.nodes.iter().enumerate().filter(|(_, node)| primaries.contains(&node.id));
         nodes
             .filter_map(|(number, _)| {
-                let holding = self.stations[number].running.as_ref()?.process.holding(partition)?;
-                Some(Holding { node: number, ..holding })
+                let holding = self.stations[number].running.as_ref()?.process.replica_state(partition)?;
+                Some(ReplicaState { node: number, ..holding })
             })
             .collect()
     }
@@ -215,7 +216,7 @@ impl World {
         for key in 0..self.swarm.keys {
             for node in self.living() {
                 let request = self.new_request();
-                let command = self.workload.last_read(key, r, request, self.now);
+                let command = self.workload.final_read(key, r, request, self.now);
                 self.command(node, request, command);
                 asked.insert(request, (key, node));
             }
@@ -244,7 +245,7 @@ impl World {
 
     fn write_last(&mut self, key: usize, node: usize) -> Option<Outcome> {
         let request = self.new_request();
-        let command = self.workload.last_write(key, request, self.now);
+        let command = self.workload.final_write(key, request, self.now);
         self.command(node, request, command);
         let until = self.now + LAST_READS;
         while !self.requests.is_empty() && self.step(until) {}
@@ -262,10 +263,10 @@ impl World {
             let answer = self.last_answers.remove(&request);
             let Some(Outcome::Read(result)) = answer else {
                 let what = format!("the last read of key {key} at node {node} ends as {answer:?}");
-                self.broken.push(Broken { promise: "P6 available", what });
+                self.broken.push(Violation { property: "P6 available", detail: what });
                 continue;
             };
-            let (shown, broken) = self.workload.shown(key, &result);
+            let (shown, broken) = self.workload.observed_values(key, &result);
             self.broken.extend(broken);
             // Between two of these reads a value may expire, late by a clock that has jumped.
             let oracle = &self.workload.oracle;
@@ -273,13 +274,13 @@ impl World {
             let (first, before) = live.entry(key).or_insert_with(|| (node, shown.clone()));
             if *before != shown {
                 let what = format!("key {key}: node {first} shows {before:?}, node {node} shows {shown:?}");
-                self.broken.push(Broken { promise: "P4 converges", what });
+                self.broken.push(Violation { property: "P4 converges", detail: what });
             }
             contexts.entry(key).or_insert(result.state.context);
         }
         self.judge_history(&live);
         for (key, context) in contexts {
-            let judged = live.get(&key).map(|(_, live)| self.workload.judge_exactly(key, live, &context));
+            let judged = live.get(&key).map(|(_, live)| self.workload.check_dots(key, live, &context));
             self.broken.extend(judged.into_iter().flatten());
         }
     }
@@ -287,20 +288,20 @@ impl World {
     /// Judges the writes by what is live, and the core by its own alarm: equal clocks over different data
     /// mean that some dot is claimed without its effect (PROTOCOL R20).
     fn judge_history(&mut self, live: &BTreeMap<usize, (usize, WriteSet)>) {
-        let alarms = self.tally.of("DataHashesDiffer");
+        let alarms = self.tally.get("DataHashesDiffer");
         if alarms > 0 && self.losses == 0 {
             let what = format!("{alarms} alarms: clocks equal, data not, and no disk was lost");
-            self.broken.push(Broken { promise: "R20 no clock without data", what });
+            self.broken.push(Violation { property: "R20 no clock without data", detail: what });
         }
-        let behind = self.tally.of("CounterBehind");
+        let behind = self.tally.get("CounterBehind");
         if behind > 0 {
             let what =
                 format!("{behind} writes that their coordinator could not do: its counter was behind its own dots");
-            self.broken.push(Broken { promise: "R9 no counter goes back", what });
+            self.broken.push(Violation { property: "R9 no counter goes back", detail: what });
         }
         let oracle = &self.workload.oracle;
         for (key, (_, live)) in live {
-            self.broken.extend(check_honest(oracle, *key, live));
+            self.broken.extend(check_accurate_errors(oracle, *key, live));
             self.broken.extend(check_lost(oracle, *key, live));
             self.broken.extend(check_resurrected_at_end(oracle, *key, live));
         }

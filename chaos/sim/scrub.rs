@@ -1,9 +1,9 @@
 //! The scrub on a node of the simulator: every step apart, so that anything may happen between two.
 
-use super::machine::Maintenance;
+use super::machine::JobStep;
 use super::world::{Happening, Phase, World};
 use dunlin_core::node::{Input, Node};
-use dunlin_core::store::{AppendError, Damage, Disk, Examination, Examined, Log, LostRecord, Reader};
+use dunlin_core::store::{AppendError, CorruptRecords, Disk, Log, LostRecord, Reader, ScrubProgress, SegmentScrub};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -17,9 +17,9 @@ const RARELY: u32 = 10;
 const CALM_STEP: Duration = Duration::from_millis(2);
 
 /// Goes round all sealed segments, and looks at those first in which a reader met damage.
-pub(super) struct Scrub<D: Disk> {
+pub(super) struct Scrubber<D: Disk> {
     /// The last segment looked at in this round.
-    behind: u32,
+    cursor: u32,
     /// Whole rounds.
     rounds: u64,
     stage: Stage<D>,
@@ -28,18 +28,18 @@ pub(super) struct Scrub<D: Disk> {
 /// How far it is with one segment.
 enum Stage<D: Disk> {
     /// With none.
-    Between,
+    Idle,
     /// It verifies.
-    Examining(Examination<D>),
+    Verifying(SegmentScrub<D>),
     /// Records are lost; which of them count?
-    Found(Examination<D>, Damage),
+    Found(SegmentScrub<D>, CorruptRecords),
     /// The node knows of these, and has to take them out.
-    Telling(Examination<D>, Damage, Vec<LostRecord>),
+    Repairing(SegmentScrub<D>, CorruptRecords, Vec<LostRecord>),
 }
 
-impl<D: Disk> Scrub<D> {
+impl<D: Disk> Scrubber<D> {
     pub(super) fn new() -> Self {
-        Scrub { behind: 0, rounds: 0, stage: Stage::Between }
+        Scrubber { cursor: 0, rounds: 0, stage: Stage::Idle }
     }
 
     pub(super) fn rounds(&self) -> u64 {
@@ -47,98 +47,105 @@ impl<D: Disk> Scrub<D> {
     }
 
     /// Goes one step on.
-    pub(super) fn step(&mut self, log: &mut Log<D>, reader: &Reader<D>, node: &Node) -> Maintenance {
-        match std::mem::replace(&mut self.stage, Stage::Between) {
-            Stage::Between => self.choose(log, reader),
-            Stage::Examining(examination) => self.examine(log, reader, examination),
+    pub(super) fn step(&mut self, log: &mut Log<D>, reader: &Reader<D>, node: &Node) -> JobStep {
+        match std::mem::replace(&mut self.stage, Stage::Idle) {
+            Stage::Idle => self.choose(log, reader),
+            Stage::Verifying(examination) => self.examine(log, reader, examination),
             Stage::Found(examination, damage) => {
                 let counting = counting(node, &damage.records);
                 if counting.is_empty() {
                     return settle(log, &examination, &damage, "scrub: damage that does not count");
                 }
-                let partitions: BTreeSet<_> = counting.iter().filter_map(LostRecord::damaged_partition).collect();
-                self.stage = Stage::Telling(examination, damage, counting);
-                Maintenance::Tell("scrub: damage told", Box::new(Input::Damaged(partitions)))
+                let partitions: BTreeSet<_> = counting.iter().filter_map(LostRecord::corrupt_partition).collect();
+                self.stage = Stage::Repairing(examination, damage, counting);
+                JobStep::Notify("scrub: damage told", Box::new(Input::Corrupted(partitions)))
             }
-            Stage::Telling(examination, damage, before) => {
+            Stage::Repairing(examination, damage, before) => {
                 let counting = counting(node, &before);
                 if counting.is_empty() {
                     return settle(log, &examination, &damage, "scrub: damage repaired");
                 }
-                self.stage = Stage::Telling(examination, damage, counting.clone());
-                Maintenance::Tell("scrub: lost records told", Box::new(Input::Lost(counting)))
+                self.stage = Stage::Repairing(examination, damage, counting.clone());
+                JobStep::Notify("scrub: lost records told", Box::new(Input::Lost(counting)))
             }
         }
     }
 
-    fn choose(&mut self, log: &mut Log<D>, reader: &Reader<D>) -> Maintenance {
-        if let Some(suspect) = reader.suspects().first() {
-            if let Some(examination) = log.examine(*suspect) {
-                self.stage = Stage::Examining(examination);
-                return Maintenance::Done("scrub: a suspect");
+    fn choose(&mut self, log: &mut Log<D>, reader: &Reader<D>) -> JobStep {
+        if let Some(suspect) = reader.suspect_segments().first() {
+            if let Some(examination) = log.begin_scrub(*suspect) {
+                self.stage = Stage::Verifying(examination);
+                return JobStep::Progress("scrub: a suspect");
             }
-            return match log.seal_off(*suspect) {
-                Ok(()) | Err(AppendError::Full) => Maintenance::Done("scrub: a suspect that is not sealed"),
-                Err(AppendError::Poisoned(_)) => Maintenance::Poisoned,
+            return match log.force_seal(*suspect) {
+                Ok(()) | Err(AppendError::Full) => JobStep::Progress("scrub: a suspect that is not sealed"),
+                Err(AppendError::Poisoned(_)) => JobStep::Poisoned,
             };
         }
-        match log.sealed_behind(self.behind) {
-            Some(segment) => match log.examine(segment) {
+        match log.next_sealed_after(self.cursor) {
+            Some(segment) => match log.begin_scrub(segment) {
                 Some(examination) => {
-                    self.behind = segment;
-                    self.stage = Stage::Examining(examination);
-                    Maintenance::Done("scrub: a segment")
+                    self.cursor = segment;
+                    self.stage = Stage::Verifying(examination);
+                    JobStep::Progress("scrub: a segment")
                 }
-                None => Maintenance::Done("scrub: waits for a compaction"),
+                None => JobStep::Progress("scrub: waits for a compaction"),
             },
             None => {
-                (self.behind, self.rounds) = (0, self.rounds + 1);
-                Maintenance::Over("scrub: a round")
+                (self.cursor, self.rounds) = (0, self.rounds + 1);
+                JobStep::Finished("scrub: a round")
             }
         }
     }
 
-    fn examine(&mut self, log: &mut Log<D>, reader: &Reader<D>, mut examination: Examination<D>) -> Maintenance {
+    fn examine(&mut self, log: &mut Log<D>, reader: &Reader<D>, mut examination: SegmentScrub<D>) -> JobStep {
         match examination.step(BUDGET_BYTES) {
-            Ok(Examined::More) => {
-                self.stage = Stage::Examining(examination);
-                Maintenance::Done("scrub: verifying")
+            Ok(ScrubProgress::More) => {
+                self.stage = Stage::Verifying(examination);
+                JobStep::Progress("scrub: verifying")
             }
-            Ok(Examined::Sound) => settle(log, &examination, &Damage::default(), "scrub: sound"),
-            Ok(Examined::KeyFileMended) => settle(log, &examination, &Damage::default(), "scrub: key file mended"),
-            Ok(Examined::Damaged(damage)) => {
+            Ok(ScrubProgress::Intact) => settle(log, &examination, &CorruptRecords::default(), "scrub: sound"),
+            Ok(ScrubProgress::KeyFileRebuilt) => {
+                settle(log, &examination, &CorruptRecords::default(), "scrub: key file mended")
+            }
+            Ok(ScrubProgress::Corrupt(damage)) => {
                 self.stage = Stage::Found(examination, damage);
-                Maintenance::Done("scrub: damage found")
+                JobStep::Progress("scrub: damage found")
             }
-            Ok(Examined::Opaque) if log.examine(examination.segment()).is_none() => {
-                Maintenance::Done("scrub: compacted meanwhile")
+            Ok(ScrubProgress::NeedsRecovery) if log.begin_scrub(examination.segment()).is_none() => {
+                JobStep::Progress("scrub: compacted meanwhile")
             }
-            Ok(Examined::Opaque) => {
-                reader.leave_to_opening(examination.segment());
-                Maintenance::LeftToOpening("scrub: left to an opening")
+            Ok(ScrubProgress::NeedsRecovery) => {
+                reader.defer_to_recovery(examination.segment());
+                JobStep::NeedsRestart("scrub: left to an opening")
             }
             // The disk is full or out of order: this segment again, later.
             Err(_) => {
-                self.behind = self.behind.min(examination.segment().saturating_sub(1));
-                Maintenance::Done("scrub: put off")
+                self.cursor = self.cursor.min(examination.segment().saturating_sub(1));
+                JobStep::Progress("scrub: put off")
             }
         }
     }
 }
 
 fn counting(node: &Node, records: &[LostRecord]) -> Vec<LostRecord> {
-    let counts = |lost: &&LostRecord| node.is_current(lost.partition, &lost.holder, lost.place);
+    let counts = |lost: &&LostRecord| node.is_current(lost.partition, &lost.owner, lost.location);
     records.iter().filter(counts).cloned().collect()
 }
 
 /// Nothing of what was found counts any more.
-fn settle<D: Disk>(log: &mut Log<D>, examination: &Examination<D>, damage: &Damage, step: &'static str) -> Maintenance {
+fn settle<D: Disk>(
+    log: &mut Log<D>,
+    examination: &SegmentScrub<D>,
+    damage: &CorruptRecords,
+    step: &'static str,
+) -> JobStep {
     if step.contains("damage") {
-        log.condemn(examination.segment());
+        log.prioritize_compaction(examination.segment());
     }
-    match log.settle(examination, damage) {
-        Ok(()) | Err(AppendError::Full) => Maintenance::Done(step),
-        Err(AppendError::Poisoned(_)) => Maintenance::Poisoned,
+    match log.resolve_corruption(examination, damage) {
+        Ok(()) | Err(AppendError::Full) => JobStep::Progress(step),
+        Err(AppendError::Poisoned(_)) => JobStep::Poisoned,
     }
 }
 
@@ -161,19 +168,19 @@ impl World {
         running.scrubbing = done.unfinished();
         self.note_strike(node, before);
         let (step, input) = match done {
-            Maintenance::Idle => return,
-            Maintenance::Poisoned => return self.poisoned(node),
-            Maintenance::LeftToOpening(step) => {
+            JobStep::Idle => return,
+            JobStep::Poisoned => return self.poisoned(node),
+            JobStep::NeedsRestart(step) => {
                 self.tally.count(step);
                 self.note(node, step, 0, 0);
                 return self.power_off(node);
             }
-            Maintenance::Over(step) => {
+            JobStep::Finished(step) => {
                 self.tally.count(step);
                 return self.plan_scrub(node, RARELY);
             }
-            Maintenance::Done(step) => (step, None),
-            Maintenance::Tell(step, input) => (step, Some(input)),
+            JobStep::Progress(step) => (step, None),
+            JobStep::Notify(step, input) => (step, Some(input)),
         };
         self.tally.count(step);
         self.note(node, step, 0, 0);
@@ -213,7 +220,7 @@ impl World {
         station.rotten = Some(Rotten { boot: station.boot, rounds: rounds + 2 });
         station.has_rotted = true;
         self.losses += 1;
-        let segments = station.machine.rot_sealed(&mut self.scrub_random);
+        let segments = station.machine.corrupt_sealed(&mut self.scrub_random);
         // A key file is there before the manifest has its segment: until then no round comes by.
         let is_sealed =
             |segment: &u32| station.running.as_ref().is_some_and(|running| running.process.is_sealed(*segment));

@@ -6,8 +6,8 @@
 use super::reduction::{Part, Reduction};
 use super::report::Report;
 use super::run::{Build, run_reduced};
-use super::swarm::Swarm;
-use super::trace::Voice;
+use super::swarm::RunConfig;
+use super::trace::Verbosity;
 use dunlin_core::base::Random;
 
 /// The smallest run that was found.
@@ -24,14 +24,14 @@ pub struct Shrunk {
 /// A size of a run.
 #[derive(Debug, Clone, Copy)]
 enum Size {
-    StormMs,
+    DurationMs,
     Operations,
     Nodes,
     Clients,
     Keys,
 }
 
-const SIZES: [Size; 5] = [Size::StormMs, Size::Operations, Size::Nodes, Size::Clients, Size::Keys];
+const SIZES: [Size; 5] = [Size::DurationMs, Size::Operations, Size::Nodes, Size::Clients, Size::Keys];
 
 /// Takes away from a run, whose reduction may be none, whatever it still breaks the same promise without. A smaller run counts as sound after
 /// `tries` throws of the dice. Each one that is found is told at once: the search may take long. None if the run breaks nothing.
@@ -42,11 +42,11 @@ pub fn shrink(
     tries: u64,
     tell: &mut dyn FnMut(&Shrunk),
 ) -> Option<Shrunk> {
-    let report = run_reduced(seed, reduction, build, Voice::Quiet);
-    let promise = report.broken.first()?.promise;
+    let report = run_reduced(seed, reduction, build, Verbosity::Quiet);
+    let promise = report.violations.first()?.property;
     let best = Shrunk { reduction: reduction.clone(), report, runs: 1 };
-    let mut search = Search { seed, build, tries, promise, best, tell };
-    while search.goes_on() {}
+    let mut search = Search { seed, build, tries, property: promise, best, on_progress: tell };
+    while search.shrink_once() {}
     Some(search.best)
 }
 
@@ -54,14 +54,14 @@ struct Search<'a> {
     seed: u64,
     build: Build<'a>,
     tries: u64,
-    promise: &'static str,
+    property: &'static str,
     best: Shrunk,
-    tell: &'a mut dyn FnMut(&Shrunk),
+    on_progress: &'a mut dyn FnMut(&Shrunk),
 }
 
 impl Search<'_> {
     /// Tries everything once; is anything gone?
-    fn goes_on(&mut self) -> bool {
+    fn shrink_once(&mut self) -> bool {
         let mut smaller = false;
         for size in SIZES {
             while self.cut(size) {
@@ -71,20 +71,20 @@ impl Search<'_> {
         for part in Part::all() {
             let mut candidate = self.best.reduction.clone();
             candidate.without.push(part);
-            smaller |= self.swarm(&candidate) != self.swarm(&self.best.reduction) && self.attempt(&candidate);
+            smaller |= self.config(&candidate) != self.config(&self.best.reduction) && self.attempt(&candidate);
         }
         smaller
     }
 
     /// To the least, by half, or by an eighth.
     fn cut(&mut self, size: Size) -> bool {
-        let now = size.of(&self.swarm(&self.best.reduction), &self.best.report);
+        let now = size.of(&self.config(&self.best.reduction), &self.best.report);
         let candidates = [1, now / 2, now.saturating_sub((now / 8).max(1))];
         candidates.into_iter().filter(|smaller| (1..now).contains(smaller)).any(|smaller| {
             let mut candidate = self.best.reduction.clone();
             *size.limit(&mut candidate) = Some(smaller);
             // As many nodes as there are copies stay.
-            self.swarm(&candidate) != self.swarm(&self.best.reduction) && self.attempt(&candidate)
+            self.config(&candidate) != self.config(&self.best.reduction) && self.attempt(&candidate)
         })
     }
 
@@ -93,26 +93,26 @@ impl Search<'_> {
         let present = self.best.reduction.dice;
         for dice in std::iter::once(present).chain((0..self.tries).filter(|dice| *dice != present)) {
             let reduction = Reduction { dice, ..candidate.clone() };
-            let report = run_reduced(self.seed, &reduction, self.build, Voice::Quiet);
+            let report = run_reduced(self.seed, &reduction, self.build, Verbosity::Quiet);
             self.best.runs += 1;
-            if report.broken.first().is_some_and(|broken| broken.promise == self.promise) {
+            if report.violations.first().is_some_and(|broken| broken.property == self.property) {
                 self.best = Shrunk { reduction, report, runs: self.best.runs };
-                (self.tell)(&self.best);
+                (self.on_progress)(&self.best);
                 return true;
             }
         }
         false
     }
 
-    fn swarm(&self, reduction: &Reduction) -> Swarm {
+    fn config(&self, reduction: &Reduction) -> RunConfig {
         reduction.draw(&mut Random::from_seed(self.seed))
     }
 }
 
 impl Size {
-    fn of(self, swarm: &Swarm, report: &Report) -> usize {
+    fn of(self, swarm: &RunConfig, report: &Report) -> usize {
         match self {
-            Size::StormMs => report.storm.as_millis() as usize,
+            Size::DurationMs => report.safety_phase.as_millis() as usize,
             Size::Operations => swarm.operations,
             Size::Nodes => swarm.nodes,
             Size::Clients => swarm.clients,
@@ -122,7 +122,7 @@ impl Size {
 
     fn limit(self, reduction: &mut Reduction) -> &mut Option<usize> {
         match self {
-            Size::StormMs => &mut reduction.storm_ms,
+            Size::DurationMs => &mut reduction.storm_ms,
             Size::Operations => &mut reduction.operations,
             Size::Nodes => &mut reduction.nodes,
             Size::Clients => &mut reduction.clients,

@@ -1,10 +1,10 @@
 //! What a range of seeds should have seen: one that never stored a hint has tested no hints.
 
-use super::tally::Tally;
+use super::tally::Counters;
 
 /// Names of counters, by the number of seeds in any range that sees them: twenty times as many, or nearly, as it takes on average. A range misses one
 /// by chance once in ten million.
-const SOMETIMES: &[(u64, &[&str])] = &[
+const EXPECTED: &[(u64, &[&str])] = &[
     (
         100,
         &[
@@ -103,9 +103,9 @@ const SOMETIMES: &[(u64, &[&str])] = &[
 ];
 
 /// What so many seeds, from any range, should have seen and have not.
-pub fn never_seen(tally: &Tally, seeds: u64) -> Vec<&'static str> {
-    let due = SOMETIMES.iter().filter(|(enough, _)| *enough <= seeds);
-    due.flat_map(|(_, names)| tally.never(names)).collect()
+pub fn missing_coverage(tally: &Counters, seeds: u64) -> Vec<&'static str> {
+    let due = EXPECTED.iter().filter(|(enough, _)| *enough <= seeds);
+    due.flat_map(|(_, names)| tally.missing(names)).collect()
 }
 
 #[cfg(test)]
@@ -114,10 +114,10 @@ mod tests {
 
     #[test]
     fn a_long_range_that_has_seen_nothing_is_reported_and_a_short_one_is_not() {
-        assert_eq!(never_seen(&Tally::default(), 99), Vec::<&str>::new());
-        let mut tally = Tally::default();
-        let all = never_seen(&tally, u64::MAX);
+        assert_eq!(missing_coverage(&Counters::default(), 99), Vec::<&str>::new());
+        let mut tally = Counters::default();
+        let all = missing_coverage(&tally, u64::MAX);
         tally.count("HintStored");
-        assert_eq!(never_seen(&tally, u64::MAX).len(), all.len() - 1);
+        assert_eq!(missing_coverage(&tally, u64::MAX).len(), all.len() - 1);
     }
 }

@@ -1,12 +1,12 @@
 //! One node of the world: a machine, perhaps a process on it, its clocks, what it believes.
 
 use super::deaths::Grave;
-use super::machine::{Appending, Machine, Process};
+use super::machine::{AppendResult, Machine, Process};
 use super::policies::PolicyShelf;
 use super::scrub::Rotten;
 use dunlin_core::base::{Key, NodeId, Now, Random, Time, WallTime};
 use dunlin_core::causal::{Actor, Outline};
-use dunlin_core::node::{Control, LayoutState, Space, StoreAnswer};
+use dunlin_core::node::{Control, DiskSpace, LayoutState, StoreResponse};
 use dunlin_core::ring::PartitionId;
 use dunlin_core::store::Record;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -89,7 +89,7 @@ pub(super) struct Running {
     /// When a sync failed in a job that the log has not taken over yet.
     pub job_failed_at: Option<Time>,
     /// What it was told last of its disk's room.
-    pub space: Space,
+    pub space: DiskSpace,
     /// The connections it was told of last.
     pub linked: Option<BTreeMap<NodeId, u64>>,
 }
@@ -114,7 +114,7 @@ pub(super) enum Queued {
 }
 
 /// Answers to storage requests: shard, number, answer.
-pub(super) type Answers = Vec<(usize, u64, StoreAnswer)>;
+pub(super) type Answers = Vec<(usize, u64, StoreResponse)>;
 
 /// How a flush went.
 pub(super) enum Flushing {
@@ -191,7 +191,7 @@ impl Running {
             scrubbing: None,
             damaged: BTreeSet::new(),
             job_failed_at: None,
-            space: Space::Plenty,
+            space: DiskSpace::Available,
             linked: None,
         }
     }
@@ -208,15 +208,14 @@ impl Running {
             .collect();
         let records: Vec<Record> = batch.iter().map(|(_, _, record)| record.clone()).collect();
         match self.process.append(&records) {
-            Appending::Durable(places) => {
-                let answered = batch
-                    .into_iter()
-                    .zip(places)
-                    .map(|((shard, id, _), (place, sequence))| (shard, id, StoreAnswer::Appended { place, sequence }));
+            AppendResult::Durable(places) => {
+                let answered = batch.into_iter().zip(places).map(|((shard, id, _), (place, sequence))| {
+                    (shard, id, StoreResponse::Appended { place, sequence })
+                });
                 Flushing::Answered(answered.collect(), records)
             }
-            Appending::Full => Flushing::Answered(self.void(batch), Vec::new()),
-            Appending::Poisoned => Flushing::Poisoned,
+            AppendResult::Full => Flushing::Answered(self.void(batch), Vec::new()),
+            AppendResult::Poisoned => Flushing::Poisoned,
         }
     }
 
@@ -231,6 +230,6 @@ impl Running {
             Queued::Renew(_) => None,
         });
         let failed = batch.into_iter().map(|(shard, id, _)| (shard, id)).chain(lost);
-        failed.map(|(shard, id)| (shard, id, StoreAnswer::AppendFailed)).collect()
+        failed.map(|(shard, id)| (shard, id, StoreResponse::AppendFailed)).collect()
     }
 }

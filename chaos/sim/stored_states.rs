@@ -16,8 +16,8 @@ pub(super) fn stored_states(
     key: &Key,
     mut clock: DotSet,
 ) -> Option<Vec<Outline>> {
-    let copy = disk.copied(disk.identity().ok()?);
-    copy.disarm();
+    let copy = disk.copied(disk.directory_id().ok()?);
+    copy.clear_pending_faults();
     copy.set_capacity(u64::MAX);
     let Opened { reader, recovered, .. } = open(Arc::new(copy), options).ok()?;
     let mut stored = Object::default();
@@ -40,7 +40,7 @@ mod tests {
     use super::*;
     use dunlin_core::base::NodeId;
     use dunlin_core::causal::{Actor, Dot, Filled};
-    use dunlin_core::store::{Birth, CodecOptions, Durability, HintBody, Record};
+    use dunlin_core::store::{CodecOptions, Durability, HintBody, InitialState, Record};
 
     const PARTITION: PartitionId = PartitionId(0);
 
@@ -50,7 +50,7 @@ mod tests {
             segment_bytes: 8192,
             durability: Durability::Fsync,
             boot: 1,
-            birth: Birth::Complete,
+            initial_state: InitialState::Complete,
             codec: CodecOptions::default(),
         }
     }
@@ -68,11 +68,11 @@ mod tests {
             let states = stored_states(&disk, options(), PARTITION, key, DotSet::EMPTY).unwrap();
             states.into_iter().map(|state| state.context).collect()
         };
-        let object = Object { versions: Default::default(), leftover: dots(&[2]) };
-        append(Body::Object { key: key.clone(), object, dots: dots(&[1]), minted: None });
+        let object = Object { versions: Default::default(), residual: dots(&[2]) };
+        append(Body::Object { key: key.clone(), object, dots: dots(&[1]), allocated: None });
         let state = Filled { versions: Default::default(), context: dots(&[3]) };
         let targets = vec![NodeId(2)];
-        append(Body::Hint(HintBody { targets, key: key.clone(), state, dots: dots(&[3]), minted: None }));
+        append(Body::Hint(HintBody { targets, key: key.clone(), state, dots: dots(&[3]), allocated: None }));
         assert_eq!(contexts(&key), [dots(&[1, 2]), dots(&[3])]);
         let other = Key::new("b").unwrap();
         assert_eq!(contexts(&other), [dots(&[1])], "of an absent key the clock speaks");

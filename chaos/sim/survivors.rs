@@ -10,8 +10,8 @@ impl World {
     /// Leaves those behind that a core can do without. After the loss of a disk everyone comes back: to fill one takes more
     /// replicas than a quorum (PROTOCOL R6).
     pub(super) fn leave_behind(&mut self) {
-        let whole = self.losses == 0 && !self.workload.oracle.lost_any();
-        if self.swarm.survivors == Survivors::Everyone || !whole {
+        let whole = self.losses == 0 && !self.workload.oracle.lost_any_disk();
+        if self.swarm.survivors == Survivors::All || !whole {
             return;
         }
         let core = self.draw_core();
@@ -22,7 +22,7 @@ impl World {
             self.note(node, "left behind", 0, 0);
             self.tally.count("calm: a node left behind");
         }
-        self.workload.oracle.leave_behind(self.swarm.nodes - core.len());
+        self.workload.oracle.set_missing_nodes(self.swarm.nodes - core.len());
         self.last_straggler = self.last_straggler.max(self.last_data_from_outside(&core));
     }
 
@@ -67,17 +67,17 @@ impl World {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{DunlinMachine, Reduction, Voice};
+    use crate::{DunlinMachine, Reduction, Verbosity};
     use dunlin_core::base::Random;
 
     /// A run of this seed at the end of its storm, if data are on their way from a node left behind; and when they arrive.
     fn with_late_data(seed: u64) -> Option<(World, Time)> {
         let mut random = Random::from_seed(seed);
         let swarm = Reduction::default().draw(&mut random);
-        if swarm.survivors == Survivors::Everyone || swarm.weather.tail == 0.0 {
+        if swarm.survivors == Survivors::All || swarm.network.tail == 0.0 {
             return None;
         }
-        let mut world = World::built(swarm, random, &DunlinMachine::build, Voice::Quiet);
+        let mut world = World::built(swarm, random, &DunlinMachine::build, Verbosity::Quiet);
         world.storm();
         world.heal();
         let core = (0..world.swarm.nodes).filter(|node| world.stations[*node].grave != Some(Grave::Missing)).collect();

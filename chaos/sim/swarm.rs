@@ -2,7 +2,7 @@
 
 use dunlin_core::base::Random;
 use dunlin_core::base::limits::DEFAULT_MAX_VALUE_BYTES;
-use dunlin_core::node::{Sealing, Timings};
+use dunlin_core::node::{ActorGcMode, NodeConfig};
 use dunlin_core::store::Durability;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,19 +17,19 @@ pub enum Fault {
     /// A process stands still and goes on with stale beliefs.
     Pause,
     /// A disk is lost; the node comes back with an empty one.
-    Wipe,
+    DiskLoss,
     /// One sync fails: nobody knows what is on the disk.
     SyncError,
     /// Bits of a stopped machine's disk flip.
-    Rot,
+    Corruption,
     /// Links are cut: one node, halves, random, a bridge, a ring, one way.
     Partition,
     /// One link delays everything for a while.
-    Clog,
+    SlowLink,
     /// One kind of message is lost everywhere for a while.
-    Mute,
+    DropMessageKind,
     /// A node believes something wrong of another.
-    WrongVerdict,
+    WrongDetection,
     /// A wall clock jumps, once or forth and back, or stands still.
     ClockJump,
     /// A disk is full for a while.
@@ -46,13 +46,13 @@ impl Fault {
         Fault::Crash,
         Fault::PowerCut,
         Fault::Pause,
-        Fault::Wipe,
+        Fault::DiskLoss,
         Fault::SyncError,
-        Fault::Rot,
+        Fault::Corruption,
         Fault::Partition,
-        Fault::Clog,
-        Fault::Mute,
-        Fault::WrongVerdict,
+        Fault::SlowLink,
+        Fault::DropMessageKind,
+        Fault::WrongDetection,
         Fault::ClockJump,
         Fault::DiskFull,
         Fault::ReadErrors,
@@ -62,7 +62,7 @@ impl Fault {
 
 /// How bad the network is for the whole of a run.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Weather {
+pub struct NetworkFaults {
     /// Messages lost, as a share.
     pub loss: f64,
     /// Messages delivered twice.
@@ -76,22 +76,22 @@ pub struct Weather {
 }
 
 /// The longest delay of a message that is not replayed: beyond every patience of the core.
-pub(super) const LONGEST_DELAY: Duration = Duration::from_secs(10);
+pub(super) const MAX_DELAY: Duration = Duration::from_secs(10);
 
 /// Whether messages pass through their encoding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Passage {
+pub enum Encoding {
     /// Handed over as they are.
     Direct,
     /// Encoded and decoded, as on the wire.
-    Encoded,
+    Wire,
 }
 
 /// Where a node's beliefs about the others come from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Detection {
     /// The world tells them, wrongly now and then.
-    Told,
+    Scripted,
     /// Every node runs its failure detector, whose messages suffer as all others do.
     Real,
 }
@@ -100,26 +100,26 @@ pub enum Detection {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Survivors {
     /// Every node.
-    Everyone,
+    All,
     /// Just enough of them that each partition has a majority of its owners.
-    Core,
+    Quorum,
 }
 
 /// A run whose clients get no further than this goes on to its end: enough is seen.
-const LONGEST_STORM: Duration = Duration::from_secs(600);
+const MAX_SAFETY_PHASE: Duration = Duration::from_secs(600);
 
 /// Longest fillers of large values: a tenth of what clients may send by default, and all of it.
-const LARGE_FILLERS: [usize; 2] = [100_000, DEFAULT_MAX_VALUE_BYTES - super::value::FRAME_BYTES];
+const LARGE_PADDINGS: [usize; 2] = [100_000, DEFAULT_MAX_VALUE_BYTES - super::value::FRAME_BYTES];
 
 /// Requests of a run with large values: the simulated disks copy each byte several times.
 const LARGE_OPERATIONS: usize = 100;
 
 /// Some tens of pages a second.
-const SLOW_FILL: u64 = 1 << 20;
+const SLOW_BOOTSTRAP_RATE: u64 = 1 << 20;
 
 /// Everything a run is made of.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Swarm {
+pub struct RunConfig {
     /// How many nodes.
     pub nodes: usize,
     /// N.
@@ -137,7 +137,7 @@ pub struct Swarm {
     /// Requests in all.
     pub operations: usize,
     /// A client's pause between two requests, at most.
-    pub think: Duration,
+    pub think_time: Duration,
     /// Share of requests that are strict.
     pub strict: f64,
     /// Share of writes without token.
@@ -151,9 +151,9 @@ pub struct Swarm {
     /// Share of requests that list keys.
     pub listings: f64,
     /// Share of requests with a quorum other than the majority.
-    pub odd_quorums: f64,
+    pub other_quorums: f64,
     /// Longest filler of a value in bytes.
-    pub filler: usize,
+    pub padding: usize,
     /// Objects in one page of a listing, and recent dots remembered: few, so that listings have several pages.
     pub page_objects: usize,
     /// Beyond these, an exchange lists.
@@ -161,29 +161,29 @@ pub struct Swarm {
     /// Segment size of the stores in bytes.
     pub segment_bytes: u32,
     /// The network.
-    pub weather: Weather,
+    pub network: NetworkFaults,
     /// Encoded or not.
-    pub passage: Passage,
+    pub encoding: Encoding,
     /// How failures are noticed.
     pub detection: Detection,
     /// Longest time from an append to its flush.
     pub flush_delay: Duration,
     /// Mean time between two steps of maintenance; none in runs without.
-    pub upkeep: Option<Duration>,
+    pub compaction: Option<Duration>,
     /// Mean time between two steps of the scrub; none in runs without.
     pub scrub: Option<Duration>,
     /// Mean time between two changes of the layout; none in runs without.
     pub layout_changes: Option<Duration>,
     /// Mean time between two requests to seal dead actors; none in runs without.
-    pub seals: Option<Duration>,
+    pub actor_gc_requests: Option<Duration>,
     /// Do nodes die for good meanwhile?
     pub deaths: bool,
     /// Mean time between two changes of a policy; none in runs without.
     pub policy_changes: Option<Duration>,
     /// The most that N becomes by such changes; N itself where none changes it.
-    pub most_replicas: usize,
+    pub max_replicas: usize,
     /// Nodes in the first layout; the others are members without partitions.
-    pub first_nodes: usize,
+    pub initial_nodes: usize,
     /// Which faults there are.
     pub faults: BTreeSet<Fault>,
     /// Mean time between two faults.
@@ -195,10 +195,10 @@ pub struct Swarm {
     /// Who comes back from the storm.
     pub survivors: Survivors,
     /// The storm ends by then, wherever the clients are.
-    pub longest_storm: Duration,
+    pub max_safety_phase: Duration,
 }
 
-impl Swarm {
+impl RunConfig {
     /// What this seed draws.
     pub fn draw(random: &mut Random) -> Self {
         let nodes = pick(random, &[1, 3, 3, 3, 3, 3, 4, 4, 5, 5, 5, 6, 7, 9]);
@@ -213,42 +213,42 @@ impl Swarm {
             skew: pick(random, &[0.0, 1.0, 2.0]),
             clients: pick(random, &[1, 2, 3, 5, 8, 12]),
             operations: pick(random, &[100, 200, 300, 400]),
-            think: Duration::from_millis(pick(random, &[20, 100, 500, 2_000])),
+            think_time: Duration::from_millis(pick(random, &[20, 100, 500, 2_000])),
             strict: pick(random, &[0.0, 0.3, 1.0, 1.0]),
             plain: pick(random, &[0.0, 0.0, 0.1, 0.5, 1.0]),
             deletes: pick(random, &[0.0, 0.1, 0.3, 0.6]),
             reads: pick(random, &[0.3, 0.5, 0.7]),
             expiring: 0.0,
             listings: 0.0,
-            odd_quorums: pick(random, &[0.0, 0.0, 0.2, 0.6]),
-            filler: pick(random, &[0, 40, 40, 500, 9_000]),
+            other_quorums: pick(random, &[0.0, 0.0, 0.2, 0.6]),
+            padding: pick(random, &[0, 40, 40, 500, 9_000]),
             page_objects: pick(random, &[1, 2, 4, 256]),
             recent_dots: pick(random, &[2, 16, 128, 128]),
             segment_bytes: pick(random, &[32 << 10, 256 << 10, 1 << 20]),
-            weather: Weather::draw(random, if faults.is_empty() { 0.0 } else { 0.7 }),
-            passage: pick(random, &[Passage::Direct, Passage::Direct, Passage::Direct, Passage::Encoded]),
-            detection: pick(random, &[Detection::Told, Detection::Real]),
+            network: NetworkFaults::draw(random, if faults.is_empty() { 0.0 } else { 0.7 }),
+            encoding: pick(random, &[Encoding::Direct, Encoding::Direct, Encoding::Direct, Encoding::Wire]),
+            detection: pick(random, &[Detection::Scripted, Detection::Real]),
             flush_delay: Duration::from_micros(pick(random, &[300, 1_000, 5_000, 50_000])),
             fault_interval: Duration::from_millis(pick(random, &[300, 1_000, 3_000, 10_000])),
-            upkeep: None,
+            compaction: None,
             scrub: None,
             layout_changes: None,
-            seals: None,
+            actor_gc_requests: None,
             deaths: false,
             policy_changes: None,
-            most_replicas: replicas,
-            first_nodes: nodes,
+            max_replicas: replicas,
+            initial_nodes: nodes,
             faults,
-            hint_bytes: Timings::default().hint_bytes,
+            hint_bytes: NodeConfig::default().hint_bytes,
             durability: Durability::Fsync,
-            survivors: Survivors::Everyone,
-            longest_storm: LONGEST_STORM,
+            survivors: Survivors::All,
+            max_safety_phase: MAX_SAFETY_PHASE,
         };
-        swarm.draw_upkeep(&mut random.clone());
+        swarm.draw_compaction(&mut random.clone());
         swarm.draw_scrub(&mut random.clone().fork());
         swarm.draw_listings(random.clone().fork());
         swarm.draw_layout_changes(random.clone().fork().fork());
-        swarm.draw_seals(random.clone().fork().fork().fork());
+        swarm.draw_actor_gc(random.clone().fork().fork().fork());
         swarm.draw_policy_changes(random.clone().fork().fork().fork().fork());
         swarm.draw_expiry(random.clone().fork().fork().fork().fork().fork());
         let mut beside = random.clone().fork().fork().fork().fork().fork().fork();
@@ -261,9 +261,9 @@ impl Swarm {
 
     /// Half of the runs compact, and have segments small enough for it. Drawn beside the stream of the others, so
     /// that a seed without is what it was before there was compaction.
-    fn draw_upkeep(&mut self, random: &mut Random) {
-        self.upkeep = pick(random, &[None, None, Some(20), Some(200)]).map(Duration::from_millis);
-        if self.upkeep.is_some() {
+    fn draw_compaction(&mut self, random: &mut Random) {
+        self.compaction = pick(random, &[None, None, Some(20), Some(200)]).map(Duration::from_millis);
+        if self.compaction.is_some() {
             self.segment_bytes = pick(random, &[4 << 10, 8 << 10, 32 << 10]);
         }
     }
@@ -271,7 +271,7 @@ impl Swarm {
     /// Most runs with rot scrub; in the others every opening after rot is told to verify. Small segments, so that
     /// something is sealed.
     fn draw_scrub(&mut self, random: &mut Random) {
-        if self.faults.contains(&Fault::Rot) {
+        if self.faults.contains(&Fault::Corruption) {
             self.scrub = pick(random, &[None, Some(2), Some(20), Some(200)]).map(Duration::from_millis);
         }
         if self.scrub.is_some() {
@@ -294,22 +294,22 @@ impl Swarm {
             return;
         }
         self.layout_changes = Some(Duration::from_millis(pick(&mut random, &[1_000, 3_000, 10_000, 30_000])));
-        self.first_nodes = random.between(self.replicas as u64, self.nodes as u64) as usize;
+        self.initial_nodes = random.between(self.replicas as u64, self.nodes as u64) as usize;
         self.detection = Detection::Real;
         if random.chance(0.3) {
-            self.most_replicas = self.replicas + 1;
+            self.max_replicas = self.replicas + 1;
             self.scrub = None;
-            self.faults.retain(|fault| !matches!(fault, Fault::Wipe | Fault::SyncError | Fault::Rot));
+            self.faults.retain(|fault| !matches!(fault, Fault::DiskLoss | Fault::SyncError | Fault::Corruption));
         }
         self.deaths = self.replicas >= 3 && !self.changes_replicas() && random.chance(0.4);
     }
 
     /// Half of the runs with real detectors seal dead actors. A disk that is lost there is the store's alone: the node
     /// keeps its layouts.
-    fn draw_seals(&mut self, mut random: Random) {
+    fn draw_actor_gc(&mut self, mut random: Random) {
         let mean = pick(&mut random, &[None, None, None, Some(1_000), Some(3_000), Some(10_000)]);
         if self.detection == Detection::Real {
-            self.seals = mean.map(Duration::from_millis);
+            self.actor_gc_requests = mean.map(Duration::from_millis);
         }
     }
 
@@ -328,8 +328,8 @@ impl Swarm {
     /// Half of the runs with faults go on with a core of the nodes. Not where layouts change or are sealed: that takes every node that
     /// nobody has declared dead.
     fn draw_survivors(&mut self, random: &mut Random) {
-        let drawn = pick(random, &[Survivors::Everyone, Survivors::Core]);
-        if !self.faults.is_empty() && self.layout_changes.is_none() && self.seals.is_none() {
+        let drawn = pick(random, &[Survivors::All, Survivors::Quorum]);
+        if !self.faults.is_empty() && self.layout_changes.is_none() && self.actor_gc_requests.is_none() {
             self.survivors = drawn;
         }
     }
@@ -337,7 +337,7 @@ impl Swarm {
     /// In one run of eight nobody waits for the disk. Not where N changes: there may be one copy of everything. Nor where dead actors
     /// are sealed: that takes stores which forget nothing (docs/decisions/0063).
     fn draw_durability(&mut self, random: &mut Random) {
-        if random.chance(0.125) && !self.changes_replicas() && self.seals.is_none() {
+        if random.chance(0.125) && !self.changes_replicas() && self.actor_gc_requests.is_none() {
             self.durability = Durability::Os;
         }
     }
@@ -345,7 +345,7 @@ impl Swarm {
     /// One run of forty has values above 9 kB.
     fn draw_large_values(&mut self, random: &mut Random) {
         if random.chance(0.025) {
-            self.filler = pick(random, &LARGE_FILLERS);
+            self.padding = pick(random, &LARGE_PADDINGS);
             self.operations = self.operations.min(LARGE_OPERATIONS);
         }
     }
@@ -359,7 +359,7 @@ impl Swarm {
 
     /// Is N changed, too?
     pub fn changes_replicas(&self) -> bool {
-        self.most_replicas > self.replicas
+        self.max_replicas > self.replicas
     }
 
     /// A tenth of the runs are calm; the others have each class with a chance of their own.
@@ -369,32 +369,43 @@ impl Swarm {
     }
 
     /// The core's, as this run has them.
-    pub fn timings(&self) -> Timings {
+    pub fn node_config(&self) -> NodeConfig {
         let (page_objects, recent_dots) = (self.page_objects, self.recent_dots);
         // Where pages are short, filling has to wait for its turn, too.
         let fill_bytes_per_second =
-            if page_objects == 1 { SLOW_FILL } else { Timings::default().fill_bytes_per_second };
+            if page_objects == 1 { SLOW_BOOTSTRAP_RATE } else { NodeConfig::default().bootstrap_bytes_per_second };
         // Where few dots are remembered, hardly a head is: writes read what they supersede, as they do where many keys are written.
-        let heads = recent_dots.saturating_sub(2).min(Timings::default().heads);
-        let (sealing, hint_bytes) = (Sealing::OnRequest, self.hint_bytes);
-        Timings { page_objects, recent_dots, heads, fill_bytes_per_second, sealing, hint_bytes, ..Timings::default() }
+        let heads = recent_dots.saturating_sub(2).min(NodeConfig::default().cached_versions);
+        let (sealing, hint_bytes) = (ActorGcMode::OnRequest, self.hint_bytes);
+        NodeConfig {
+            page_objects,
+            recent_dots,
+            cached_versions: heads,
+            bootstrap_bytes_per_second: fill_bytes_per_second,
+            actor_gc: sealing,
+            hint_bytes,
+            ..NodeConfig::default()
+        }
     }
 
     /// No fault at all: everything must succeed.
-    pub fn is_calm(&self) -> bool {
-        let everyone_stays = self.layout_changes.is_none() && self.survivors == Survivors::Everyone;
-        self.faults.is_empty() && self.weather == Weather::FAIR && everyone_stays && self.seals.is_none()
+    pub fn is_fault_free(&self) -> bool {
+        let everyone_stays = self.layout_changes.is_none() && self.survivors == Survivors::All;
+        self.faults.is_empty()
+            && self.network == NetworkFaults::NONE
+            && everyone_stays
+            && self.actor_gc_requests.is_none()
     }
 }
 
-impl Weather {
+impl NetworkFaults {
     /// Nothing lost, nothing late.
-    pub const FAIR: Weather =
-        Weather { loss: 0.0, duplication: 0.0, replay: 0.0, tail: 0.0, delay: Duration::from_millis(2) };
+    pub const NONE: NetworkFaults =
+        NetworkFaults { loss: 0.0, duplication: 0.0, replay: 0.0, tail: 0.0, delay: Duration::from_millis(2) };
 
     fn draw(random: &mut Random, foul: f64) -> Self {
         if !random.chance(foul) {
-            return Self::FAIR;
+            return Self::NONE;
         }
         Self {
             loss: pick(random, &[0.0, 0.0, 0.01, 0.1, 0.3]),
@@ -416,18 +427,18 @@ mod tests {
 
     #[test]
     fn a_seed_always_draws_the_same() {
-        let draw = |seed| format!("{:?}", Swarm::draw(&mut Random::from_seed(seed)));
+        let draw = |seed| format!("{:?}", RunConfig::draw(&mut Random::from_seed(seed)));
         assert_eq!(draw(5), draw(5));
         assert_ne!(draw(5), draw(6));
     }
 
     #[test]
     fn every_fault_is_drawn_by_some_seed_and_some_seeds_are_calm() {
-        let draws: Vec<Swarm> = (0..200).map(|seed| Swarm::draw(&mut Random::from_seed(seed))).collect();
+        let draws: Vec<RunConfig> = (0..200).map(|seed| RunConfig::draw(&mut Random::from_seed(seed))).collect();
         for fault in Fault::ALL {
             assert!(draws.iter().any(|swarm| swarm.faults.contains(&fault)), "{fault:?}");
         }
-        assert!(draws.iter().any(Swarm::is_calm));
+        assert!(draws.iter().any(RunConfig::is_fault_free));
         assert!(draws.iter().all(|swarm| swarm.replicas <= swarm.nodes && swarm.partitions.is_power_of_two()));
     }
 }

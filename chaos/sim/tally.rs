@@ -7,9 +7,9 @@ use std::fmt;
 /// Counts by name.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Tally(BTreeMap<String, u64>);
+pub struct Counters(BTreeMap<String, u64>);
 
-impl Tally {
+impl Counters {
     /// Counts one.
     pub fn count(&mut self, name: &str) {
         self.add(name, 1);
@@ -26,22 +26,22 @@ impl Tally {
     }
 
     /// How often `name` was counted.
-    pub fn of(&self, name: &str) -> u64 {
+    pub fn get(&self, name: &str) -> u64 {
         self.0.get(name).copied().unwrap_or(0)
     }
 
     /// Adds another run's counts.
-    pub fn merge(&mut self, other: &Tally) {
+    pub fn merge(&mut self, other: &Counters) {
         other.0.iter().for_each(|(name, count)| self.add(name, *count));
     }
 
     /// Names of `expected` that were never counted.
-    pub fn never<'a>(&self, expected: &[&'a str]) -> Vec<&'a str> {
-        expected.iter().copied().filter(|name| self.of(name) == 0).collect()
+    pub fn missing<'a>(&self, expected: &[&'a str]) -> Vec<&'a str> {
+        expected.iter().copied().filter(|name| self.get(name) == 0).collect()
     }
 }
 
-impl fmt::Display for Tally {
+impl fmt::Display for Counters {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.iter().try_for_each(|(name, count)| writeln!(f, "  {count:>12}  {name}"))
     }
@@ -53,11 +53,11 @@ mod tests {
 
     #[test]
     fn counts_add_up_and_gaps_show() {
-        let (mut a, mut b) = (Tally::default(), Tally::default());
+        let (mut a, mut b) = (Counters::default(), Counters::default());
         a.count("crash");
         b.add("crash", 2);
         a.merge(&b);
-        assert_eq!(a.of("crash"), 3);
-        assert_eq!(a.never(&["crash", "wipe"]), ["wipe"]);
+        assert_eq!(a.get("crash"), 3);
+        assert_eq!(a.missing(&["crash", "wipe"]), ["wipe"]);
     }
 }

@@ -3,17 +3,17 @@
 //! Every key carries its whole context, every primary is told everything again and again: too dear to
 //! ship, too simple to be wrong. What the checkers say of it is known beforehand.
 
-use super::checkers::Holding;
-use super::machine::{Appending, Boot, DiskFaults, Machine, Process};
+use super::checkers::ReplicaState;
+use super::machine::{AppendResult, BootOptions, DiskFaults, Machine, Process};
 use dunlin_core::base::{HybridTime, Key, NodeId, Now, Random, Time};
 use dunlin_core::causal::{Actor, Content, Dot, DotSet, Filled, Object, entry_hash};
-use dunlin_core::node::{Effect, Input, StoreAnswer, View};
+use dunlin_core::node::{Effect, Input, StoreResponse, View};
 use dunlin_core::replication::{
-    Claim, Command, Condition, Failure, Message, Operation, Outcome, ReadReply, ReadResult, StoreReply, Want,
+    Command, Condition, Eligibility, Failure, Message, Operation, Outcome, ReadReply, ReadResult, StoreReply, Want,
     WriteResult,
 };
 use dunlin_core::ring::PartitionId;
-use dunlin_core::store::{Body, Place, Record, Sequence};
+use dunlin_core::store::{Body, Record, RecordLocation, Sequence};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -27,15 +27,15 @@ const PUSH: Duration = Duration::from_secs(1);
 pub(super) enum Flaw {
     None,
     /// Acknowledges before anything is durable.
-    AnswersEarly,
+    RespondsEarly,
     /// A put's token covers siblings the client has not seen.
     TokenCoversAll,
     /// Reads ask nobody else.
-    ReadsAlone,
+    ReadsLocally,
     /// A time-out is answered as "nothing written".
     TimeoutAsNotWritten,
     /// A write that ran out of time is not answered.
-    NeverAnswers,
+    NeverResponds,
     /// Replicas keep what they see first.
     NeverPushes,
     /// A merge forgets what the other side has superseded.
@@ -43,7 +43,7 @@ pub(super) enum Flaw {
     /// A value loses its last byte on the disk.
     TearsValues,
     /// A put is carried out twice.
-    MintsTwice,
+    AppliesTwice,
 }
 
 pub(super) struct ToyMachine {
@@ -54,7 +54,7 @@ pub(super) struct ToyMachine {
 struct Toy {
     view: Arc<View>,
     actor: Actor,
-    minted: u64,
+    counter: u64,
     log: Rc<RefCell<Vec<Record>>>,
     durable: BTreeMap<Key, Filled>,
     pending: BTreeMap<Key, Filled>,
@@ -98,11 +98,11 @@ impl ToyMachine {
 }
 
 impl Machine for ToyMachine {
-    fn boot(&mut self, boot: &Boot) -> Option<Box<dyn Process>> {
+    fn boot(&mut self, boot: &BootOptions) -> Option<Box<dyn Process>> {
         let mut toy = Toy {
             view: boot.view.clone(),
             actor: Actor(boot.actor),
-            minted: 0,
+            counter: 0,
             log: self.log.clone(),
             durable: BTreeMap::new(),
             pending: BTreeMap::new(),
@@ -123,7 +123,7 @@ impl Machine for ToyMachine {
     }
     fn crash(&mut self, _: &mut Random) {}
     fn end_process(&mut self) {}
-    fn rot(&mut self, _: &mut Random) -> bool {
+    fn corrupt(&mut self, _: &mut Random) -> bool {
         false
     }
     fn wipe(&mut self) {
@@ -141,8 +141,8 @@ impl Process for Toy {
         match input {
             Input::Command { request, command } => self.command(now, Origin::Client(request), command, effects),
             Input::Message { from, message } => self.message(now, from, message, effects),
-            Input::Store { id, answer: StoreAnswer::Appended { .. }, .. } => self.stored(id, effects),
-            Input::Store { shard, id, answer: StoreAnswer::AppendFailed } => {
+            Input::Store { id, response: StoreResponse::Appended { .. }, .. } => self.stored(id, effects),
+            Input::Store { shard, id, response: StoreResponse::AppendFailed } => {
                 self.appends.remove(&id);
                 self.pending.clone_from(&self.durable);
                 effects.push(Effect::Resume { shard });
@@ -154,7 +154,7 @@ impl Process for Toy {
             | Input::Relocated(_)
             | Input::Space(_)
             | Input::Tick => {}
-            Input::Damaged(_) | Input::Renewed { .. } | Input::Lost(_) => {}
+            Input::Corrupted(_) | Input::ActorRotated { .. } | Input::Lost(_) => {}
         }
         self.expire(now.time, effects);
         if now.time >= self.push_at {
@@ -166,7 +166,7 @@ impl Process for Toy {
     fn deadline(&self) -> Time {
         self.jobs.values().map(|job| job.until).chain([self.push_at]).min().unwrap_or(Time::NEVER)
     }
-    fn append(&mut self, records: &[Record]) -> Appending {
+    fn append(&mut self, records: &[Record]) -> AppendResult {
         let mut log = self.log.borrow_mut();
         log.extend(records.iter().cloned());
         if self.flaw == Flaw::TearsValues {
@@ -179,28 +179,28 @@ impl Process for Toy {
                 }
             }
         }
-        let place = |at| (Place { segment: 1, offset: at as u32, length: 1 }, Sequence(at as u64));
-        Appending::Durable((log.len() - records.len()..log.len()).map(place).collect())
+        let place = |at| (RecordLocation { segment: 1, offset: at as u32, length: 1 }, Sequence(at as u64));
+        AppendResult::Durable((log.len() - records.len()..log.len()).map(place).collect())
     }
-    fn read(&mut self, place: Place) -> Option<Record> {
+    fn read(&mut self, place: RecordLocation) -> Option<Record> {
         self.log.borrow().get(place.offset as usize).cloned()
     }
     fn hints(&mut self, _: &BTreeSet<NodeId>) -> usize {
         0
     }
-    fn holding(&self, partition: PartitionId) -> Option<Holding> {
+    fn replica_state(&self, partition: PartitionId) -> Option<ReplicaState> {
         let mine: Vec<(&Key, &Filled)> =
             self.durable.iter().filter(|(key, _)| self.partition(key) == partition).collect();
         let mut clock = DotSet::default();
         mine.iter().for_each(|(_, state)| clock.union(&state.context));
-        Some(Holding {
+        Some(ReplicaState {
             node: 0,
             clock_hash: clock.hash64(),
             complete: true,
             data_hash: mine.iter().fold(0, |sum, (key, state)| sum ^ entry_hash(key, &state.versions)),
-            leftovers: 0,
+            residual_contexts: 0,
             keys: mine.len(),
-            ..Holding::default()
+            ..ReplicaState::default()
         })
     }
     fn is_complete(&mut self) -> bool {
@@ -230,7 +230,8 @@ impl Toy {
         if !primaries.contains(&self.view.me) {
             job.stage = Stage::Forwarded;
             let to = primaries.iter().find(|node| self.view.is_up(**node)).or(primaries.first()).copied();
-            let message = Message::Forward { request: number, command: job.command.clone(), claim: Claim::Any };
+            let message =
+                Message::Forward { request: number, command: job.command.clone(), eligibility: Eligibility::Any };
             effects.push(Effect::Send { to: to.into_iter().collect(), message });
             self.jobs.insert(number, job);
             return;
@@ -251,16 +252,16 @@ impl Toy {
             Message::Forward { request, command, .. } => {
                 self.command(now, Origin::Peer(from, request), command, effects)
             }
-            Message::Forwarded { request, outcome } => {
+            Message::ForwardResponse { request, outcome } => {
                 if let Some(job) = self.jobs.remove(&request) {
                     finish(job.origin, outcome, effects);
                 }
             }
             Message::Read { request, key, .. } => {
                 let reply = ReadReply::State(self.durable.get(&key).cloned().unwrap_or_default());
-                effects.push(Effect::Send { to: vec![from].into(), message: Message::ReadAnswer { request, reply } });
+                effects.push(Effect::Send { to: vec![from].into(), message: Message::ReadResponse { request, reply } });
             }
-            Message::ReadAnswer { request, reply: ReadReply::State(state) } => {
+            Message::ReadResponse { request, reply: ReadReply::State(state) } => {
                 if let Some(job) = self.jobs.get_mut(&request).filter(|job| matches!(job.stage, Stage::Gather)) {
                     job.from.insert(from);
                     job.state = std::mem::take(&mut job.state).merge(&state);
@@ -278,7 +279,7 @@ impl Toy {
                 }
                 self.append(Then::Replica(from, request, key.clone()), &key, merged, effects);
             }
-            Message::Replicated { request, .. } => {
+            Message::ReplicateResponse { request, .. } => {
                 if let Some(job) = self.jobs.get_mut(&request) {
                     job.from.insert(from);
                     self.replicated(request, effects);
@@ -298,8 +299,8 @@ impl Toy {
         self.pending.insert(key.clone(), state.clone());
         self.appends.insert(id, then);
         let state_context = state.context.clone();
-        let object = Object { versions: state.versions, leftover: state.context };
-        let body = Body::Object { key: key.clone(), object, dots: state_context, minted: None };
+        let object = Object { versions: state.versions, residual: state.context };
+        let body = Body::Object { key: key.clone(), object, dots: state_context, allocated: None };
         effects.push(Effect::Append { shard: 0, id, record: Record { partition: self.partition(key), body } });
     }
 
@@ -308,14 +309,18 @@ impl Toy {
         let replicas = self.view.layout().copies();
         let Some(job) = self.jobs.get(&number) else { return };
         let needed = job.command.options.r.of(replicas).unwrap_or(replicas);
-        let alone = self.flaw == Flaw::ReadsAlone;
+        let alone = self.flaw == Flaw::ReadsLocally;
         if job.from.len() < needed && !alone {
             return;
         }
         let Operation::Write { content, seen, condition } = job.command.operation.clone() else {
             let answers = if alone { needed } else { job.from.len() };
             let state = job.state.clone();
-            return self.finish(number, Outcome::Read(ReadResult { state, answers, replicas, hinted: 0 }), effects);
+            return self.finish(
+                number,
+                Outcome::Read(ReadResult { state, responses: answers, replicas, hinted: 0 }),
+                effects,
+            );
         };
         let live_hash = job.state.live_hash();
         let holds = match condition {
@@ -328,18 +333,18 @@ impl Toy {
         if !holds {
             return self.finish(number, Outcome::PreconditionFailed { live_hash }, effects);
         }
-        self.mint(number, content.map(|content| (content.value, content.content_type)), seen, effects);
+        self.write(number, content.map(|content| (content.value, content.content_type)), seen, effects);
     }
 
-    fn mint(
+    fn write(
         &mut self,
         number: u64,
         content: Option<(bytes::Bytes, String)>,
         seen: Option<DotSet>,
         effects: &mut Vec<Effect>,
     ) {
-        self.minted += 1;
-        let dot = Dot { actor: self.actor, counter: self.minted };
+        self.counter += 1;
+        let dot = Dot { actor: self.actor, counter: self.counter };
         let Some(job) = self.jobs.get_mut(&number) else { return };
         let key = job.command.key.clone();
         let base = self.pending.get(&key).cloned().unwrap_or_default().merge(&job.state);
@@ -354,9 +359,9 @@ impl Toy {
         let live: DotSet = content.iter().map(|_| dot).collect();
         let content = content.map(Arc::new);
         let mut state = base.update(&seen, dot, content.clone());
-        if self.flaw == Flaw::MintsTwice {
-            self.minted += 1;
-            state = state.update(&seen, Dot { counter: self.minted, ..dot }, content);
+        if self.flaw == Flaw::AppliesTwice {
+            self.counter += 1;
+            state = state.update(&seen, Dot { counter: self.counter, ..dot }, content);
         }
         let mut context = if self.flaw == Flaw::TokenCoversAll { state.context.clone() } else { seen };
         context.insert(dot);
@@ -373,7 +378,7 @@ impl Toy {
         job.from.clear();
         job.stage = Stage::Store(Box::new(result));
         self.append(Then::Own(number, key.clone()), &key, state, effects);
-        if self.flaw == Flaw::AnswersEarly {
+        if self.flaw == Flaw::RespondsEarly {
             if let Some(job) = self.jobs.get_mut(&number) {
                 job.from.extend(self.view.layout().nodes.iter().map(|node| node.id));
             }
@@ -405,8 +410,9 @@ impl Toy {
                 self.replicated(number, effects);
             }
             Then::Replica(to, request, _) if request != 0 => {
-                let reply = StoreReply::Durable { actor: self.actor, refilled: Vec::new() };
-                effects.push(Effect::Send { to: vec![to].into(), message: Message::Replicated { request, reply } });
+                let reply = StoreReply::Durable { actor: self.actor, rebuilt: Vec::new() };
+                effects
+                    .push(Effect::Send { to: vec![to].into(), message: Message::ReplicateResponse { request, reply } });
             }
             Then::Replica(..) => {}
         }
@@ -448,12 +454,12 @@ impl Toy {
             let (required, acks) = (2, job.from.len());
             let is_read = job.command.operation == Operation::Get;
             let outcome = match &job.stage {
-                _ if is_read => Outcome::Failed(Failure::ReadTimeout { required, answers: acks }),
+                _ if is_read => Outcome::Failed(Failure::ReadTimeout { required, responses: acks }),
                 Stage::Gather => Outcome::Failed(Failure::TooFewReplicas { required, reachable: acks }),
                 _ if self.flaw == Flaw::TimeoutAsNotWritten => Outcome::Failed(Failure::NotReady),
                 _ => Outcome::Failed(Failure::OutcomeUnknown { required, acks, coordinator: None }),
             };
-            if self.flaw == Flaw::NeverAnswers && !is_read {
+            if self.flaw == Flaw::NeverResponds && !is_read {
                 self.jobs.remove(&number);
             } else {
                 self.finish(number, outcome, effects);
@@ -464,9 +470,9 @@ impl Toy {
 
 fn finish(origin: Origin, outcome: Outcome, effects: &mut Vec<Effect>) {
     effects.push(match origin {
-        Origin::Client(request) => Effect::Answer { request, outcome },
+        Origin::Client(request) => Effect::Respond { request, outcome },
         Origin::Peer(to, request) => {
-            Effect::Send { to: vec![to].into(), message: Message::Forwarded { request, outcome } }
+            Effect::Send { to: vec![to].into(), message: Message::ForwardResponse { request, outcome } }
         }
     });
 }
@@ -477,18 +483,18 @@ mod tests {
     use super::super::run::run_reduced;
     use super::super::shrink::shrink;
     use super::super::swarm::Fault;
-    use super::super::trace::Voice;
-    use super::super::{Report, checkers::Broken};
+    use super::super::trace::Verbosity;
+    use super::super::{Report, checkers::Violation};
     use super::*;
 
     /// The toy keeps no hints, lists no keys, keeps one layout, and does not know when a disk is lost.
     fn toy_run(seed: u64, flaw: Flaw) -> Report {
-        run_reduced(seed, &within_its_means(), &|_, _| Box::new(ToyMachine::new(flaw)), Voice::Quiet)
+        run_reduced(seed, &within_its_means(), &|_, _| Box::new(ToyMachine::new(flaw)), Verbosity::Quiet)
     }
 
     fn within_its_means() -> Reduction {
-        let lost = [Fault::Wipe, Fault::Rot, Fault::SyncError].map(Part::Fault);
-        let without = [Part::Listings, Part::LayoutChanges, Part::Seals].into_iter().chain(lost).collect();
+        let lost = [Fault::DiskLoss, Fault::Corruption, Fault::SyncError].map(Part::Fault);
+        let without = [Part::Listings, Part::LayoutChanges, Part::ActorGc].into_iter().chain(lost).collect();
         Reduction { without, ..Reduction::default() }
     }
 
@@ -496,7 +502,7 @@ mod tests {
     fn a_store_that_keeps_the_promises_is_not_accused() {
         for seed in 0..60 {
             let report = toy_run(seed, Flaw::None);
-            assert!(report.held(), "{report}");
+            assert!(report.passed(), "{report}");
         }
     }
 
@@ -511,31 +517,31 @@ mod tests {
     #[test]
     fn every_flaw_is_found_within_a_hundred_seeds() {
         let cases = [
-            (Flaw::AnswersEarly, "P1"),
+            (Flaw::RespondsEarly, "P1"),
             (Flaw::TokenCoversAll, "P2"),
-            (Flaw::ReadsAlone, "P3"),
+            (Flaw::ReadsLocally, "P3"),
             (Flaw::TimeoutAsNotWritten, "P11"),
-            (Flaw::NeverAnswers, "answered in time"),
+            (Flaw::NeverResponds, "answered in time"),
             (Flaw::NeverPushes, "P4"),
             (Flaw::ForgetsContexts, "P5"),
             (Flaw::TearsValues, "P7"),
-            (Flaw::MintsTwice, "R18"),
+            (Flaw::AppliesTwice, "R18"),
         ];
         for (flaw, promise) in cases {
-            let broken: Vec<Broken> = (0..100).flat_map(|seed| toy_run(seed, flaw).broken).collect();
-            assert!(broken.iter().any(|broken| broken.promise.starts_with(promise)), "{flaw:?}: {broken:?}");
+            let broken: Vec<Violation> = (0..100).flat_map(|seed| toy_run(seed, flaw).violations).collect();
+            assert!(broken.iter().any(|broken| broken.property.starts_with(promise)), "{flaw:?}: {broken:?}");
         }
     }
 
     #[test]
     fn a_failing_seed_shrinks_to_what_the_flaw_needs() {
         let flaw = Flaw::TokenCoversAll;
-        let failing = (0..100).map(|seed| toy_run(seed, flaw)).find(|report| !report.held()).expect("see above");
+        let failing = (0..100).map(|seed| toy_run(seed, flaw)).find(|report| !report.passed()).expect("see above");
         let build = |_, _: &mut Random| -> Box<dyn Machine> { Box::new(ToyMachine::new(flaw)) };
         let shrunk = shrink(failing.seed, &within_its_means(), &build, 10, &mut |_| {}).expect("it fails");
-        assert_eq!(shrunk.report.broken[0].promise, failing.broken[0].promise);
-        let again = run_reduced(failing.seed, &shrunk.reduction, &build, Voice::Quiet);
-        assert_eq!((again.trace_hash, &again.broken), (shrunk.report.trace_hash, &shrunk.report.broken));
+        assert_eq!(shrunk.report.violations[0].property, failing.violations[0].property);
+        let again = run_reduced(failing.seed, &shrunk.reduction, &build, Verbosity::Quiet);
+        assert_eq!((again.trace_hash, &again.violations), (shrunk.report.trace_hash, &shrunk.report.violations));
         // Two writes that have not seen each other, and a third over one of them.
         let left = shrunk.reduction.draw(&mut Random::from_seed(failing.seed));
         assert!(left.faults.is_empty() && left.keys == 1 && left.operations <= 10, "{left:#?}");

@@ -9,7 +9,7 @@ const LAST_EVENTS: usize = 60;
 
 /// One event. Kept as numbers: only a failed run is ever printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Event {
+pub(super) struct TraceEntry {
     /// When.
     pub at: Time,
     /// Where; the highest number is "the world".
@@ -23,16 +23,16 @@ pub(super) struct Event {
 }
 
 /// A node number that means no node.
-pub(super) const WORLD: usize = usize::MAX;
+pub(super) const NO_NODE: usize = usize::MAX;
 
 /// Whether events are printed as they happen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Voice {
+pub enum Verbosity {
     /// Only a failure is printed.
     #[default]
     Quiet,
     /// Every event goes to standard output.
-    Loud,
+    Verbose,
 }
 
 /// The trace of a run. The same seed gives the same hash.
@@ -40,18 +40,18 @@ pub enum Voice {
 pub(super) struct Trace {
     hash: u64,
     events: u64,
-    last: VecDeque<Event>,
-    voice: Voice,
+    last: VecDeque<TraceEntry>,
+    verbosity: Verbosity,
 }
 
 impl Trace {
     /// An empty trace.
-    pub(super) fn new(voice: Voice) -> Self {
-        Self { voice, ..Self::default() }
+    pub(super) fn new(voice: Verbosity) -> Self {
+        Self { verbosity: voice, ..Self::default() }
     }
 
     /// Adds an event. Its label is not hashed, so rewording a label keeps the hash of every seed.
-    pub(super) fn note(&mut self, event: Event) {
+    pub(super) fn record(&mut self, event: TraceEntry) {
         let mut bytes = [0; 32];
         bytes[..8].copy_from_slice(&event.at.0.to_le_bytes());
         bytes[8..16].copy_from_slice(&(event.node as u64).to_le_bytes());
@@ -59,7 +59,7 @@ impl Trace {
         bytes[24..].copy_from_slice(&event.content.to_le_bytes());
         self.hash = xxh3_64_with_seed(&bytes, self.hash);
         self.events += 1;
-        if self.voice == Voice::Loud {
+        if self.verbosity == Verbosity::Verbose {
             println!("{}", event.line());
         }
         if self.last.len() == LAST_EVENTS {
@@ -80,13 +80,13 @@ impl Trace {
 
     /// The last events, oldest first, a line each.
     pub(super) fn last_lines(&self) -> Vec<String> {
-        self.last.iter().map(Event::line).collect()
+        self.last.iter().map(TraceEntry::line).collect()
     }
 }
 
-impl Event {
+impl TraceEntry {
     fn line(&self) -> String {
-        let node = if self.node == WORLD { "-".into() } else { self.node.to_string() };
+        let node = if self.node == NO_NODE { "-".into() } else { self.node.to_string() };
         let seconds = self.at.0 as f64 / 1e6;
         format!("{seconds:12.6} s  node {node:>2}  {:<24} {:>6}  {:016x}", self.kind, self.subject, self.content)
     }
@@ -96,22 +96,25 @@ impl Event {
 mod tests {
     use super::*;
 
-    fn event(at: u64) -> Event {
-        Event { at: Time(at), node: 1, kind: "tick", subject: 3, content: 4 }
+    fn event(at: u64) -> TraceEntry {
+        TraceEntry { at: Time(at), node: 1, kind: "tick", subject: 3, content: 4 }
     }
 
     #[test]
     fn hash_depends_on_every_numeric_field_and_on_order() {
-        let hash = |events: &[Event]| {
+        let hash = |events: &[TraceEntry]| {
             let mut trace = Trace::default();
-            events.iter().for_each(|event| trace.note(*event));
+            events.iter().for_each(|event| trace.record(*event));
             trace.hash()
         };
         let whole = hash(&[event(1), event(2)]);
         assert_eq!(whole, hash(&[event(1), event(2)]));
         assert_ne!(whole, hash(&[event(2), event(1)]));
-        for other in [Event { node: 2, ..event(2) }, Event { subject: 9, ..event(2) }, Event { content: 9, ..event(2) }]
-        {
+        for other in [
+            TraceEntry { node: 2, ..event(2) },
+            TraceEntry { subject: 9, ..event(2) },
+            TraceEntry { content: 9, ..event(2) },
+        ] {
             assert_ne!(whole, hash(&[event(1), other]));
         }
     }
@@ -119,7 +122,7 @@ mod tests {
     #[test]
     fn only_the_last_events_are_kept() {
         let mut trace = Trace::default();
-        (0..500).for_each(|at| trace.note(event(at)));
+        (0..500).for_each(|at| trace.record(event(at)));
         assert_eq!(trace.last_lines().len(), LAST_EVENTS);
         assert_eq!(trace.events(), 500);
     }

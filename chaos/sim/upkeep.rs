@@ -1,13 +1,13 @@
 //! What a node of the simulator does for its store beside batches: compaction, and the log's own jobs. Every step
 //! is apart, so that anything may happen between two.
 
-use super::checkers::Broken;
-use super::machine::{Arming, Maintenance};
+use super::checkers::Violation;
+use super::machine::{Arming, JobStep};
 use super::station::Station;
 use super::world::{Happening, World};
-use dunlin_core::node::{Input, Node, Space};
+use dunlin_core::node::{DiskSpace, Input, Node};
 use dunlin_core::store::{
-    AppendError, Compaction, CompactionError, CompactionOptions, Disk, Job, Log, Progress, Question,
+    AppendError, Compaction, CompactionError, CompactionOptions, Disk, Job, Log, Progress, RecordRef,
 };
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use std::time::Duration;
 const JOB_DONE: &str = "job: done";
 
 /// The step in which the log has found nothing wrong with it.
-const JOB_TAKEN_OVER: &str = "job: taken over";
+const JOB_COMMITTED: &str = "job: taken over";
 
 /// Bytes copied by one step: several steps to a segment.
 const BUDGET_BYTES: usize = 2048;
@@ -27,11 +27,11 @@ const LOWEST_LIVE_SHARE: f64 = 0.9;
 const RARELY: u32 = 10;
 
 /// How far the compaction of a process is.
-pub(super) enum Upkeep<D: Disk> {
+pub(super) enum CompactionState<D: Disk> {
     /// None is under way.
-    Resting,
+    Idle,
     /// It estimates and copies.
-    Stepping(Compaction<D>),
+    Copying(Compaction<D>),
     /// All is copied and durable.
     Copied(Compaction<D>),
     /// The output counts; the node is told what has moved.
@@ -40,92 +40,92 @@ pub(super) enum Upkeep<D: Disk> {
     Relocated(Compaction<D>),
 }
 
-impl<D: Disk> Upkeep<D> {
+impl<D: Disk> CompactionState<D> {
     /// Goes one step on.
-    pub(super) fn step(&mut self, log: &mut Log<D>, node: &Node, seed: u64) -> Maintenance {
-        match std::mem::replace(self, Upkeep::Resting) {
-            Upkeep::Resting => {
+    pub(super) fn step(&mut self, log: &mut Log<D>, node: &Node, seed: u64) -> JobStep {
+        match std::mem::replace(self, CompactionState::Idle) {
+            CompactionState::Idle => {
                 let options = CompactionOptions { seed, lowest_live_share: LOWEST_LIVE_SHARE };
-                *self = Upkeep::Stepping(log.begin_compaction(options));
-                Maintenance::Done("compaction: asked for")
+                *self = CompactionState::Copying(log.begin_compaction(options));
+                JobStep::Progress("compaction: asked for")
             }
-            Upkeep::Stepping(mut compaction) => {
-                let mut ask = |asked: &[Question]| {
-                    let is_current = |q: &Question| node.is_current(q.partition, &q.holder, q.place);
+            CompactionState::Copying(mut compaction) => {
+                let mut ask = |asked: &[RecordRef]| {
+                    let is_current = |q: &RecordRef| node.is_current(q.partition, &q.owner, q.location);
                     asked.iter().map(is_current).collect()
                 };
                 match compaction.step(BUDGET_BYTES, &mut ask) {
                     Ok(Progress::More) => {
                         let copies = compaction.is_copying();
-                        *self = Upkeep::Stepping(compaction);
-                        Maintenance::Done(if copies { "compaction: copying" } else { "compaction: choosing" })
+                        *self = CompactionState::Copying(compaction);
+                        JobStep::Progress(if copies { "compaction: copying" } else { "compaction: choosing" })
                     }
-                    Ok(Progress::Nothing) => Maintenance::Over("compaction: nothing worth it"),
+                    Ok(Progress::Nothing) => JobStep::Finished("compaction: nothing worth it"),
                     Ok(Progress::Copied) => {
-                        *self = Upkeep::Copied(compaction);
-                        Maintenance::Done("compaction: copied")
+                        *self = CompactionState::Copied(compaction);
+                        JobStep::Progress("compaction: copied")
                     }
                     Err(error) => abandon(log, compaction, error),
                 }
             }
-            Upkeep::Copied(compaction) => match log.install(&compaction) {
+            CompactionState::Copied(compaction) => match log.install(&compaction) {
                 Ok(()) => {
-                    *self = Upkeep::Installed(compaction);
-                    Maintenance::Done("compaction: installed")
+                    *self = CompactionState::Installed(compaction);
+                    JobStep::Progress("compaction: installed")
                 }
                 Err(AppendError::Full) => abandon(log, compaction, CompactionError::Full),
-                Err(AppendError::Poisoned(_)) => Maintenance::Poisoned,
+                Err(AppendError::Poisoned(_)) => JobStep::Poisoned,
             },
-            Upkeep::Installed(mut compaction) => match compaction.relocations() {
+            CompactionState::Installed(mut compaction) => match compaction.relocations() {
                 Ok(Some(moved)) => {
-                    *self = Upkeep::Installed(compaction);
-                    Maintenance::Tell("compaction: relocating", Box::new(Input::Relocated(moved)))
+                    *self = CompactionState::Installed(compaction);
+                    JobStep::Notify("compaction: relocating", Box::new(Input::Relocated(moved)))
                 }
                 Ok(None) => {
-                    *self = Upkeep::Relocated(compaction);
-                    Maintenance::Done("compaction: relocated")
+                    *self = CompactionState::Relocated(compaction);
+                    JobStep::Progress("compaction: relocated")
                 }
                 Err(error) => abandon(log, compaction, error),
             },
-            Upkeep::Relocated(compaction) => match log.retire(&compaction) {
-                Ok(()) if compaction.dropped_deletes() > 0 => Maintenance::Over("compaction: retired with its deletes"),
-                Ok(()) => Maintenance::Over("compaction: retired"),
+            CompactionState::Relocated(compaction) => match log.retire(&compaction) {
+                Ok(()) if compaction.dropped_deletes() > 0 => JobStep::Finished("compaction: retired with its deletes"),
+                Ok(()) => JobStep::Finished("compaction: retired"),
                 Err(AppendError::Full) => {
-                    *self = Upkeep::Relocated(compaction);
-                    Maintenance::Done("compaction: not retired, disk full")
+                    *self = CompactionState::Relocated(compaction);
+                    JobStep::Progress("compaction: not retired, disk full")
                 }
-                Err(AppendError::Poisoned(_)) => Maintenance::Poisoned,
+                Err(AppendError::Poisoned(_)) => JobStep::Poisoned,
             },
         }
     }
 }
 
 /// The log's job under way.
-pub(super) enum Working<D: Disk> {
+pub(super) enum LogJobState<D: Disk> {
     /// None.
     Idle,
     /// It is handed out.
-    Begun(Job<D>),
+    Started(Job<D>),
     /// It is done; the log does not know yet.
     Done(Job<D>),
 }
 
-impl<D: Disk> Working<D> {
+impl<D: Disk> LogJobState<D> {
     /// Goes one step on; nothing if there is nothing to do.
-    pub(super) fn step(&mut self, log: &mut Log<D>) -> Option<Maintenance> {
-        match std::mem::replace(self, Working::Idle) {
-            Working::Idle => {
-                *self = Working::Begun(log.next_job()?);
-                Some(Maintenance::Done("job: handed out"))
+    pub(super) fn step(&mut self, log: &mut Log<D>) -> Option<JobStep> {
+        match std::mem::replace(self, LogJobState::Idle) {
+            LogJobState::Idle => {
+                *self = LogJobState::Started(log.next_job()?);
+                Some(JobStep::Progress("job: handed out"))
             }
-            Working::Begun(mut job) => {
+            LogJobState::Started(mut job) => {
                 job.run();
-                *self = Working::Done(job);
-                Some(Maintenance::Done(JOB_DONE))
+                *self = LogJobState::Done(job);
+                Some(JobStep::Progress(JOB_DONE))
             }
-            Working::Done(job) => match log.finish_job(job) {
-                Ok(()) => Some(Maintenance::Done(JOB_TAKEN_OVER)),
-                Err(_) => Some(Maintenance::Poisoned),
+            LogJobState::Done(job) => match log.finish_job(job) {
+                Ok(()) => Some(JobStep::Progress(JOB_COMMITTED)),
+                Err(_) => Some(JobStep::Poisoned),
             },
         }
     }
@@ -139,32 +139,32 @@ impl<D: Disk> Working<D> {
     }
 }
 
-fn abandon<D: Disk>(log: &mut Log<D>, compaction: Compaction<D>, error: CompactionError) -> Maintenance {
+fn abandon<D: Disk>(log: &mut Log<D>, compaction: Compaction<D>, error: CompactionError) -> JobStep {
     match log.abandon(compaction, error) {
-        Ok(()) => Maintenance::Over("compaction: given up"),
-        Err(_) => Maintenance::Poisoned,
+        Ok(()) => JobStep::Finished("compaction: given up"),
+        Err(_) => JobStep::Poisoned,
     }
 }
 
 impl World {
     /// A job runs beside the log, which hears of its failed sync only when it takes the job over.
-    fn note_failed_job(&mut self, node: usize, before: Arming, done: &Maintenance) {
+    fn note_failed_job(&mut self, node: usize, before: Arming, done: &JobStep) {
         let has_struck = self.has_struck(node, before);
         let Some(running) = &mut self.stations[node].running else { return };
         match done.unfinished() {
             Some(JOB_DONE) if has_struck => running.job_failed_at = Some(self.now),
             // A log that goes on has not heard of it: whatever ends it later is another loss.
-            Some(JOB_TAKEN_OVER) => running.job_failed_at = None,
+            Some(JOB_COMMITTED) => running.job_failed_at = None,
             _ => {}
         }
     }
 
     /// A job's failed sync is a fault that has not ended until its log has heard of it, and the process has ended (seed 655).
-    pub(super) fn unheard_failures(&self) -> Vec<Broken> {
+    pub(super) fn unheard_failures(&self) -> Vec<Violation> {
         let unheard = |(node, station): (usize, &Station)| {
             let failed_at = station.running.as_ref()?.job_failed_at?;
             let what = format!("the log of node {node} has not heard of the job that failed at {failed_at:?}");
-            Some(Broken { promise: "P1 durable", what })
+            Some(Violation { property: "P1 durable", detail: what })
         };
         self.stations.iter().enumerate().filter_map(unheard).collect()
     }
@@ -181,11 +181,11 @@ impl World {
         self.note_failed_job(node, before, &done);
         self.note_strike(node, before);
         let (step, input) = match done {
-            Maintenance::Idle | Maintenance::LeftToOpening(_) => return,
-            Maintenance::Poisoned => return self.poisoned(node),
-            Maintenance::Done(step) => (step, None),
-            Maintenance::Tell(step, input) => (step, Some(input)),
-            Maintenance::Over(step) => {
+            JobStep::Idle | JobStep::NeedsRestart(_) => return,
+            JobStep::Poisoned => return self.poisoned(node),
+            JobStep::Progress(step) => (step, None),
+            JobStep::Notify(step, input) => (step, Some(input)),
+            JobStep::Finished(step) => {
                 self.tally.count(step);
                 self.note(node, step, 0, 0);
                 return self.plan_compaction(node);
@@ -205,7 +205,11 @@ impl World {
         let space = running.process.space();
         if running.space != space {
             running.space = space;
-            self.tally.count(if space == Space::Plenty { "disk: reserve left" } else { "disk: reserve reached" });
+            self.tally.count(if space == DiskSpace::Available {
+                "disk: reserve left"
+            } else {
+                "disk: reserve reached"
+            });
             self.feed(node, Input::Space(space));
         }
     }
@@ -216,7 +220,7 @@ impl World {
     }
 
     fn plan_maintenance(&mut self, node: usize, times: u32) {
-        let Some(mean) = self.swarm.upkeep else { return };
+        let Some(mean) = self.swarm.compaction else { return };
         if self.stations[node].running.is_some() {
             let longest = (mean * 2 * times).as_micros() as u64;
             let delay = Duration::from_micros(self.upkeep_random.below(longest + 1));

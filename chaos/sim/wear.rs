@@ -1,15 +1,15 @@
 //! What many lost disks and replacements do to clocks and tokens, and what a seal makes of it.
 
-use super::checkers::Broken;
-use super::cluster::layout_of;
+use super::checkers::Violation;
+use super::cluster::full_layout;
 use super::dunlin::DunlinMachine;
 use super::run::{FIRST_MEETING, LOOK};
-use super::swarm::{Detection, Passage, Survivors, Swarm, Weather};
-use super::trace::Voice;
+use super::swarm::{Detection, Encoding, NetworkFaults, RunConfig, Survivors};
+use super::trace::Verbosity;
 use super::world::World;
 use dunlin_core::base::{Key, Random};
 use dunlin_core::causal::{DotSet, Token, TokenSecret};
-use dunlin_core::node::{ControlInput, Sealing, Timings};
+use dunlin_core::node::{ActorGcMode, ControlInput, NodeConfig};
 use dunlin_core::ring::{LayoutNode, PartitionId};
 use dunlin_core::store::Durability;
 use std::collections::BTreeSet;
@@ -24,7 +24,7 @@ const BETWEEN: Duration = Duration::from_secs(4);
 
 /// The largest clock of all replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Size {
+pub struct ClockSize {
     /// Actors in it.
     pub entries: usize,
     /// How long a token is that carries it.
@@ -33,26 +33,26 @@ pub struct Size {
 
 /// How clocks and tokens fare.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Wear {
+pub struct ChurnReport {
     /// With all disks the first.
-    pub new: Size,
+    pub initial: ClockSize,
     /// After the losses.
-    pub worn: Size,
+    pub after_churn: ClockSize,
     /// After a seal.
-    pub sealed: Size,
+    pub after_gc: ClockSize,
     /// How often nodes sealed of themselves before that.
-    pub seals: u64,
+    pub automatic_rounds: u64,
     /// Promises that did not hold.
-    pub broken: Vec<Broken>,
+    pub violations: Vec<Violation>,
 }
 
 /// Four nodes and one to spare, under light load, whose nodes may seal of themselves. In turn a disk is lost, and a node is replaced by one with a new disk.
-pub fn wear(seed: u64, losses: usize, sealing: Sealing) -> Wear {
+pub fn actor_churn(seed: u64, losses: usize, sealing: ActorGcMode) -> ChurnReport {
     let mut random = Random::from_seed(seed);
     let swarm = swarm(&mut random);
-    let layout = layout_of(&swarm, &mut random);
+    let layout = full_layout(&swarm, &mut random);
     let machines = layout.nodes.iter().map(|node| DunlinMachine::build(node.id, &mut random)).collect();
-    let mut world = World::new(swarm, layout, random, machines, Voice::Quiet);
+    let mut world = World::new(swarm, layout, random, machines, Verbosity::Quiet);
     world.sealing = sealing;
     world.begin();
     // Changes are asked for here alone, and judged as in other runs.
@@ -72,41 +72,41 @@ pub fn wear(seed: u64, losses: usize, sealing: Sealing) -> Wear {
     world.go_on_for(BETWEEN * 4);
     let sealed = world.largest_clock();
     world.calm();
-    Wear { new, worn, sealed, seals, broken: world.broken }
+    ChurnReport { initial: new, after_churn: worn, after_gc: sealed, automatic_rounds: seals, violations: world.broken }
 }
 
-fn swarm(random: &mut Random) -> Swarm {
-    let drawn = Swarm::draw(random);
-    Swarm {
+fn swarm(random: &mut Random) -> RunConfig {
+    let drawn = RunConfig::draw(random);
+    RunConfig {
         nodes: 5,
         replicas: 3,
-        most_replicas: 3,
-        first_nodes: 4,
+        max_replicas: 3,
+        initial_nodes: 4,
         partitions: 2,
         shards: 2,
         keys: 8,
         clients: 4,
         operations: usize::MAX,
-        think: Duration::from_millis(300),
+        think_time: Duration::from_millis(300),
         plain: 1.0,
         deletes: 0.2,
         reads: 0.3,
         listings: 0.0,
-        odd_quorums: 0.0,
-        filler: 0,
+        other_quorums: 0.0,
+        padding: 0,
         // Not quite fair: requests may fail while a disk is lost.
-        weather: Weather { delay: Duration::from_millis(1), ..Weather::FAIR },
-        passage: Passage::Direct,
+        network: NetworkFaults { delay: Duration::from_millis(1), ..NetworkFaults::NONE },
+        encoding: Encoding::Direct,
         detection: Detection::Real,
         flush_delay: Duration::from_millis(1),
-        upkeep: None,
+        compaction: None,
         scrub: None,
         layout_changes: None,
-        seals: None,
+        actor_gc_requests: None,
         faults: BTreeSet::new(),
-        hint_bytes: Timings::default().hint_bytes,
+        hint_bytes: NodeConfig::default().hint_bytes,
         durability: Durability::Fsync,
-        survivors: Survivors::Everyone,
+        survivors: Survivors::All,
         ..drawn
     }
 }
@@ -163,9 +163,9 @@ impl World {
 
     fn seal_now(&mut self) {
         let epoch = self.newest_layout().epoch + 1;
-        self.control(0, ControlInput::Seal);
+        self.control(0, ControlInput::StartActorGc);
         let end = self.now + PATIENCE;
-        while self.now < end && !self.clocks().all(|clock| clock.floor() == epoch) {
+        while self.now < end && !self.clocks().all(|clock| clock.gc_watermark() == epoch) {
             self.go_on_for(LOOK);
         }
     }
@@ -182,11 +182,11 @@ impl World {
         })
     }
 
-    fn largest_clock(&self) -> Size {
+    fn largest_clock(&self) -> ClockSize {
         let (secret, key) = (TokenSecret::new([1; 32]), Key::new("k").expect("a short key"));
-        let size = |clock: DotSet| Size {
+        let size = |clock: DotSet| ClockSize {
             entries: clock.iter().count(),
-            token_bytes: Token { context: clock, live_hash: 0 }.seal(&secret, &key, &DotSet::EMPTY).len(),
+            token_bytes: Token { context: clock, live_hash: 0 }.sign(&secret, &key, &DotSet::EMPTY).len(),
         };
         self.clocks().map(size).max_by_key(|size| size.entries).unwrap_or_default()
     }

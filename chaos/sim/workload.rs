@@ -1,13 +1,13 @@
 //! Clients: what they ask, what they remember, what they check in every answer.
 
 use super::checkers::{
-    Broken, Listed, Shown, Superseded, check_available, check_exact, check_honest, check_listed, check_quorum,
-    check_resurrected, check_siblings, check_stale, check_torn, covers,
+    ObservedPage, ObservedRead, Superseded, Violation, check_accurate_errors, check_available, check_dots,
+    check_integrity, check_listing, check_quorum, check_resurrected, check_siblings, check_stale, covers,
 };
-use super::claims::{Claims, Learned, Link, Replicated};
-use super::oracle::{Fate, Kind, Oracle, Seen, Write};
-use super::pages::{AskedPage, Pages};
-use super::swarm::{Fault, Swarm};
+use super::claims::{CausalHistory, Learned, Link, Replicated};
+use super::oracle::{Oracle, Seen, Write, WriteKind, WriteStatus};
+use super::pages::{PageRequest, Pages};
+use super::swarm::{Fault, RunConfig};
 use super::{WriteId, WriteSet, value_of};
 use dunlin_core::base::{Key, Random, Time};
 use dunlin_core::causal::{Dot, DotSet, Filled, Outline};
@@ -32,13 +32,13 @@ const CONDITIONAL: f64 = 0.05;
 const EXPLAINED: u64 = 16;
 
 /// Longest time to live: most are over before the run is.
-const LONGEST_TTL_MS: u64 = 10_000;
+const MAX_TTL_MS: u64 = 10_000;
 
 /// The harness itself, where a client is named.
 pub(super) const HARNESS: usize = usize::MAX;
 
 /// How the harness asks at the end of a run.
-const LAST_OPTIONS: Options = Options {
+const FINAL_OPTIONS: Options = Options {
     r: Quorum::Majority,
     w: Quorum::Majority,
     sloppiness: Sloppiness::Strict,
@@ -58,7 +58,7 @@ struct Token {
 
 /// A request that a client waits for.
 #[derive(Debug, Clone)]
-struct Asked {
+struct PendingRequest {
     client: usize,
     key: usize,
     write: Option<WriteId>,
@@ -71,7 +71,7 @@ struct Asked {
 }
 
 /// What a client wishes.
-pub(super) enum Wish {
+pub(super) enum ClientRequest {
     /// Something about one key.
     Command(Command),
     /// A page of keys.
@@ -81,16 +81,16 @@ pub(super) enum Wish {
 /// All clients of a run, and their history.
 pub(super) struct Workload {
     random: Random,
-    swarm: Swarm,
+    config: RunConfig,
     /// Copies of every key: N, or the nodes if there are fewer.
     replicas: usize,
     keys: Vec<Key>,
-    open: BTreeMap<u64, Asked>,
+    open: BTreeMap<u64, PendingRequest>,
     /// Per client and key: the last token it was given.
     tokens: BTreeMap<(usize, usize), Token>,
     /// Per key: recent tokens of all clients.
     shared: BTreeMap<usize, VecDeque<Token>>,
-    claims: Claims,
+    causal: CausalHistory,
     pages: Pages,
     /// What clients were told.
     pub oracle: Oracle,
@@ -102,41 +102,41 @@ pub(super) struct Workload {
 
 impl Workload {
     /// Clients of this run.
-    pub(super) fn new(swarm: &Swarm, replicas: usize, mut random: Random) -> Self {
+    pub(super) fn new(swarm: &RunConfig, replicas: usize, mut random: Random) -> Self {
         let keys = (0..swarm.keys).map(|number| key_named(number, random.u64())).collect();
         let pages = Pages::new(random.clone().fork());
         Self {
             random,
-            swarm: swarm.clone(),
+            config: swarm.clone(),
             replicas,
             keys,
             open: BTreeMap::new(),
             tokens: BTreeMap::new(),
             shared: BTreeMap::new(),
             pages,
-            claims: Claims::default(),
+            causal: CausalHistory::default(),
             // Two quorums meet if together they are more than this.
-            oracle: Oracle::new(swarm.keys, replicas.max(swarm.most_replicas)),
+            oracle: Oracle::new(swarm.keys, replicas.max(swarm.max_replicas)),
             remaining: swarm.operations,
             succeeded: 0,
         }
     }
 
     /// What a client asks next. A write is in the history before it is sent.
-    pub(super) fn next(&mut self, client: usize, request: u64, now: Time) -> Wish {
+    pub(super) fn next(&mut self, client: usize, request: u64, now: Time) -> ClientRequest {
         self.remaining = self.remaining.saturating_sub(1);
-        if self.swarm.listings > 0.0 && self.random.chance(self.swarm.listings) {
+        if self.config.listings > 0.0 && self.random.chance(self.config.listings) {
             let options = self.draw_options();
-            return Wish::List(self.pages.next(client, request, now, options));
+            return ClientRequest::List(self.pages.next(client, request, now, options));
         }
         let key = self.draw_key();
         let explain = if request.is_multiple_of(EXPLAINED) { Explain::Yes } else { Explain::No };
         let options = Options { explain, ..self.draw_options() };
-        let is_read = self.random.chance(self.swarm.reads);
-        let mut asked = self.asked(client, key, &options, now);
+        let is_read = self.random.chance(self.config.reads);
+        let mut asked = self.pending_request(client, key, &options, now);
         let operation = if is_read { Operation::Get } else { self.write(&mut asked) };
         self.open.insert(request, asked);
-        Wish::Command(Command { key: self.keys[key].clone(), operation, options })
+        ClientRequest::Command(Command { key: self.keys[key].clone(), operation, options })
     }
 
     /// The write that an open request is for.
@@ -150,33 +150,33 @@ impl Workload {
     }
 
     /// A read of everything there is of a key, for the end of a run.
-    pub(super) fn last_read(&mut self, key: usize, r: Quorum, request: u64, now: Time) -> Command {
-        let options = Options { r, ..LAST_OPTIONS };
-        self.ask(HARNESS, key, None, options, request, now)
+    pub(super) fn final_read(&mut self, key: usize, r: Quorum, request: u64, now: Time) -> Command {
+        let options = Options { r, ..FINAL_OPTIONS };
+        self.scripted_request(HARNESS, key, None, options, request, now)
     }
 
     /// A put over what the last reads showed, for the end of a run.
-    pub(super) fn last_write(&mut self, key: usize, request: u64, now: Time) -> Command {
-        self.ask(HARNESS, key, Some(Kind::Put), LAST_OPTIONS, request, now)
+    pub(super) fn final_write(&mut self, key: usize, request: u64, now: Time) -> Command {
+        self.scripted_request(HARNESS, key, Some(WriteKind::Put), FINAL_OPTIONS, request, now)
     }
 
     /// Gives the keys these names.
-    pub(super) fn rename(&mut self, keys: Vec<Key>) {
+    pub(super) fn set_keys(&mut self, keys: Vec<Key>) {
         self.keys = keys;
     }
 
     /// What the harness itself has a client ask: a read, or a write that takes what the client was last shown of the key for seen. A client
     /// that was shown nothing writes without token.
-    pub(super) fn ask(
+    pub(super) fn scripted_request(
         &mut self,
         client: usize,
         key: usize,
-        write: Option<Kind>,
+        write: Option<WriteKind>,
         options: Options,
         request: u64,
         now: Time,
     ) -> Command {
-        let mut asked = self.asked(client, key, &options, now);
+        let mut asked = self.pending_request(client, key, &options, now);
         let operation = match write {
             None => Operation::Get,
             Some(kind) => {
@@ -189,38 +189,38 @@ impl Workload {
         Command { key: self.keys[key].clone(), operation, options }
     }
 
-    fn asked(&self, client: usize, key: usize, options: &Options, begun: Time) -> Asked {
+    fn pending_request(&self, client: usize, key: usize, options: &Options, begun: Time) -> PendingRequest {
         let count = |quorum| self.count(quorum);
         let strict = options.sloppiness == Sloppiness::Strict;
         let (copies, reads, quorums) = (count(options.w), count(options.r), [options.w, options.r]);
-        Asked { client, key, write: None, copies, reads, quorums, strict, begun }
+        PendingRequest { client, key, write: None, copies, reads, quorums, strict, begun }
     }
 
     /// How many replicas a quorum is. Where N changes, a majority of any N reaches each write of a majority, and so does
     /// "all"; of a number no more is known than that it is a majority of the largest N, or may be none.
     fn count(&self, quorum: Quorum) -> usize {
-        let most = self.swarm.most_replicas;
+        let most = self.config.max_replicas;
         let count = quorum.of(most).unwrap_or(most);
         match quorum {
-            Quorum::Count(_) if self.swarm.changes_replicas() && count <= most / 2 => 1,
-            _ if self.swarm.changes_replicas() => most / 2 + 1,
+            Quorum::Count(_) if self.config.changes_replicas() && count <= most / 2 => 1,
+            _ if self.config.changes_replicas() => most / 2 + 1,
             _ => quorum.of(self.replicas).unwrap_or(self.replicas),
         }
     }
 
     fn draw_key(&mut self) -> usize {
-        let unit = self.random.unit().powf(1.0 + self.swarm.skew);
+        let unit = self.random.unit().powf(1.0 + self.config.skew);
         ((unit * self.keys.len() as f64) as usize).min(self.keys.len() - 1)
     }
 
     fn draw_options(&mut self) -> Options {
-        let sloppiness = if self.random.chance(self.swarm.strict) { Sloppiness::Strict } else { Sloppiness::Sloppy };
+        let sloppiness = if self.random.chance(self.config.strict) { Sloppiness::Strict } else { Sloppiness::Sloppy };
         let timeout_ms = [500, 2_000, 2_000, 5_000][self.random.below(4) as usize];
         Options { r: self.draw_quorum(), w: self.draw_quorum(), sloppiness, timeout_ms, ..Options::default() }
     }
 
     fn draw_quorum(&mut self) -> Quorum {
-        if !self.random.chance(self.swarm.odd_quorums) {
+        if !self.random.chance(self.config.other_quorums) {
             return Quorum::Majority;
         }
         match self.random.below(3) {
@@ -229,10 +229,10 @@ impl Workload {
         }
     }
 
-    fn write(&mut self, asked: &mut Asked) -> Operation {
-        let kind = if self.random.chance(self.swarm.deletes) { Kind::Delete } else { Kind::Put };
-        let token = if self.random.chance(self.swarm.plain) { None } else { Some(self.draw_token(asked)) };
-        let ttl_ms = if kind == Kind::Put { self.draw_ttl() } else { None };
+    fn write(&mut self, asked: &mut PendingRequest) -> Operation {
+        let kind = if self.random.chance(self.config.deletes) { WriteKind::Delete } else { WriteKind::Put };
+        let token = if self.random.chance(self.config.plain) { None } else { Some(self.draw_token(asked)) };
+        let ttl_ms = if kind == WriteKind::Put { self.draw_ttl() } else { None };
         let content = self.begin(asked, kind, token.as_ref(), ttl_ms);
         let condition = self.draw_condition(token.as_ref());
         Operation::Write { content, seen: token.map(|token| token.context), condition }
@@ -241,8 +241,8 @@ impl Workload {
     /// Writes a write down, and makes its value if it is a put.
     fn begin(
         &mut self,
-        asked: &mut Asked,
-        kind: Kind,
+        asked: &mut PendingRequest,
+        kind: WriteKind,
         token: Option<&Token>,
         ttl_ms: Option<u64>,
     ) -> Option<NewContent> {
@@ -252,7 +252,7 @@ impl Workload {
             seen: token.map_or(Seen::Unknown, |token| Seen::Exactly(token.known.clone())),
             invoked: asked.begun,
             ended: Time::NEVER,
-            fate: Fate::Open,
+            status: WriteStatus::Pending,
             copies: asked.copies,
             reads: asked.reads,
             strict: asked.strict,
@@ -262,14 +262,14 @@ impl Workload {
         asked.write = Some(id);
         if let Some(token) = token {
             let (live, context) = (token.live.clone(), token.context.clone());
-            self.claims.sent(asked.key, id, Superseded { live, context });
+            self.causal.sent(asked.key, id, Superseded { live, context });
         }
-        (kind == Kind::Put).then(|| self.content(id, ttl_ms))
+        (kind == WriteKind::Put).then(|| self.content(id, ttl_ms))
     }
 
     /// Mostly the client's own last token; now and then somebody else's, or an older one. A client that
     /// has none has seen nothing.
-    fn draw_token(&mut self, asked: &Asked) -> Token {
+    fn draw_token(&mut self, asked: &PendingRequest) -> Token {
         let shared: Vec<&Token> = self.shared.get(&asked.key).into_iter().flatten().collect();
         if !shared.is_empty() && self.random.chance(0.3) {
             return shared[self.random.below(shared.len() as u64) as usize].clone();
@@ -290,17 +290,17 @@ impl Workload {
     }
 
     fn draw_ttl(&mut self) -> Option<u64> {
-        let expires = self.swarm.expiring > 0.0 && self.random.chance(self.swarm.expiring);
-        expires.then(|| self.random.between(1, LONGEST_TTL_MS))
+        let expires = self.config.expiring > 0.0 && self.random.chance(self.config.expiring);
+        expires.then(|| self.random.between(1, MAX_TTL_MS))
     }
 
     /// When some clock may say that it is over. The coordinator's may have been late by any amount.
     fn earliest_expiry(&self, begun: Time, ttl_ms: u64) -> Time {
-        if self.swarm.faults.contains(&Fault::ClockJump) { begun } else { begun + Duration::from_millis(ttl_ms) }
+        if self.config.faults.contains(&Fault::ClockJump) { begun } else { begun + Duration::from_millis(ttl_ms) }
     }
 
     fn content(&mut self, id: WriteId, ttl_ms: Option<u64>) -> NewContent {
-        let filler = self.random.below(self.swarm.filler as u64 + 1) as usize;
+        let filler = self.random.below(self.config.padding as u64 + 1) as usize;
         NewContent {
             value: value_of(id, filler),
             content_type: "application/octet-stream".into(),
@@ -310,72 +310,71 @@ impl Workload {
     }
 
     /// Takes an answer; returns the client that goes on, and every promise it breaks.
-    pub(super) fn answered(
+    pub(super) fn check_response(
         &mut self,
         request: u64,
         outcome: Outcome,
         now: Time,
         on_disks: OnDisks<'_>,
-    ) -> (Option<usize>, Vec<Broken>) {
-        if let Some(asked) = self.pages.answered(request) {
-            return (Some(asked.client), self.take_page(&asked, outcome, now));
+    ) -> (Option<usize>, Vec<Violation>) {
+        if let Some(asked) = self.pages.complete(request) {
+            return (Some(asked.client), self.check_page(&asked, outcome, now));
         }
         let Some(asked) = self.open.remove(&request) else { return (None, Vec::new()) };
         let sloppiness = if asked.strict { Sloppiness::Strict } else { Sloppiness::Sloppy };
         let mut broken = check_quorum(&outcome, asked.quorums, sloppiness);
-        if self.swarm.is_calm() {
+        if self.config.is_fault_free() {
             broken.extend(check_available(&outcome));
         }
         match outcome {
-            Outcome::Read(result) => broken.extend(self.take_read(&asked, &result, now)),
-            Outcome::Written(result) => broken.extend(self.take_written(&asked, result, now, on_disks)),
-            Outcome::Listed(_) | Outcome::Explained(..) => {
-                broken.push(Broken { promise: "P11 honest errors", what: "a command is answered with a page".into() })
-            }
-            Outcome::PreconditionFailed { .. } => self.end(&asked, Fate::NotWritten, now),
-            Outcome::Failed(failure) if failure.nothing_written() => self.end(&asked, Fate::NotWritten, now),
-            Outcome::Failed(_) => self.end(&asked, Fate::InDoubt, now),
+            Outcome::Read(result) => broken.extend(self.check_read(&asked, &result, now)),
+            Outcome::Written(result) => broken.extend(self.check_write(&asked, result, now, on_disks)),
+            Outcome::Listed(_) | Outcome::Explained(..) => broken
+                .push(Violation { property: "P11 honest errors", detail: "a command is answered with a page".into() }),
+            Outcome::PreconditionFailed { .. } => self.end(&asked, WriteStatus::NotWritten, now),
+            Outcome::Failed(failure) if failure.nothing_written() => self.end(&asked, WriteStatus::NotWritten, now),
+            Outcome::Failed(_) => self.end(&asked, WriteStatus::Indeterminate, now),
         }
         (Some(asked.client), broken)
     }
 
     /// The node of a request died: nobody will answer. Returns the client that goes on.
     pub(super) fn abandoned(&mut self, request: u64, now: Time) -> Option<usize> {
-        if let Some(asked) = self.pages.answered(request) {
+        if let Some(asked) = self.pages.complete(request) {
             return Some(asked.client);
         }
         let asked = self.open.remove(&request)?;
-        self.end(&asked, Fate::InDoubt, now);
+        self.end(&asked, WriteStatus::Indeterminate, now);
         Some(asked.client)
     }
 
-    fn end(&mut self, asked: &Asked, fate: Fate, now: Time) {
+    fn end(&mut self, asked: &PendingRequest, fate: WriteStatus, now: Time) {
         if let Some(write) = asked.write {
             self.oracle.end(write, fate, now);
         }
     }
 
     /// The values a read shows, as writes.
-    pub(super) fn shown(&mut self, key: usize, result: &ReadResult) -> (WriteSet, Vec<Broken>) {
+    pub(super) fn observed_values(&mut self, key: usize, result: &ReadResult) -> (WriteSet, Vec<Violation>) {
         let values = result.state.versions.iter().map(|version| version.content.value.as_ref());
-        let (writes, mut broken) = check_torn(&self.oracle, key, values);
+        let (writes, mut broken) = check_integrity(&self.oracle, key, values);
         for version in &result.state.versions {
             let Some(write) = super::write_of(&version.content.value) else { continue };
-            if self.oracle.knows(write) {
+            if self.oracle.contains(write) {
                 broken.extend(self.learn(key, write, version.dot));
             }
         }
-        broken.extend(check_honest(&self.oracle, key, &writes));
+        broken.extend(check_accurate_errors(&self.oracle, key, &writes));
         (writes, broken)
     }
 
     /// A node sends the state that these dots have made. Of a plain put that is never answered, that is the only account.
     pub(super) fn replicated(&mut self, state: &Filled, dots: &DotSet) {
         for version in state.versions.iter().filter(|version| covers(dots, version.dot)) {
-            let write = super::write_of(&version.content.value).filter(|write| self.oracle.knows(*write));
+            let write = super::write_of(&version.content.value).filter(|write| self.oracle.contains(*write));
             if let Some(write) = write.filter(|write| self.oracle.past(*write).is_none()) {
                 let sent = Replicated { live: state.live_dots(), context: state.context.clone() };
-                self.claims.replicated(self.oracle.write(write).key, write, version.dot, sent);
+                self.causal.replicated(self.oracle.write(write).key, write, version.dot, sent);
             }
         }
     }
@@ -383,22 +382,22 @@ impl Workload {
     /// A state of a key reaches a running node.
     pub(super) fn delivered(&mut self, node: usize, key: &Key, state: &Filled) {
         if let Some(key) = self.keys.iter().position(|known| known == key) {
-            self.claims.delivered(node, key, &state.context);
+            self.causal.delivered(node, key, &state.context);
         }
     }
 
     /// A replica's answer reaches a coordinator, which may repair itself from it.
-    pub(super) fn answer_delivered(&mut self, node: usize, state: &Filled) {
+    pub(super) fn read_response_delivered(&mut self, node: usize, state: &Filled) {
         let mut writes = state.versions.iter().filter_map(|version| super::write_of(&version.content.value));
-        if let Some(write) = writes.find(|write| self.oracle.knows(*write)) {
-            self.claims.delivered(node, self.oracle.write(write).key, &state.context);
+        if let Some(write) = writes.find(|write| self.oracle.contains(*write)) {
+            self.causal.delivered(node, self.oracle.write(write).key, &state.context);
         }
     }
 
     /// A node has found these dots in its log, of the keys of one partition.
     pub(super) fn recovered(&mut self, node: usize, dots: &DotSet, is_of_it: impl Fn(&Key) -> bool) {
         for (number, _) in self.keys.iter().enumerate().filter(|(_, key)| is_of_it(key)) {
-            self.claims.stored(node, number, dots);
+            self.causal.stored(node, number, dots);
         }
     }
 
@@ -406,26 +405,26 @@ impl Workload {
     pub(super) fn stored(&mut self, node: usize, record: &Record) {
         let Some((key, dots)) = written_by(record) else { return };
         if let Some(key) = self.keys.iter().position(|known| known == key) {
-            self.claims.stored(node, key, &dots);
+            self.causal.stored(node, key, &dots);
         }
     }
 
     /// A disk has lost clocks and keeps versions. `is_orphan` is asked about a dot of a key.
-    pub(super) fn damaged(&mut self, is_orphan: impl Fn(&Key, Dot) -> bool) {
-        self.claims.damaged(|key, dot| is_orphan(&self.keys[key], dot));
+    pub(super) fn mark_orphans(&mut self, is_orphan: impl Fn(&Key, Dot) -> bool) {
+        self.causal.mark_orphans(|key, dot| is_orphan(&self.keys[key], dot));
     }
 
     /// Judges in dots what is live at the end.
-    pub(super) fn judge_exactly(&self, key: usize, live: &WriteSet, context: &DotSet) -> Vec<Broken> {
-        check_exact(&self.oracle, key, &self.claims.lineage(key), live, context)
+    pub(super) fn check_dots(&self, key: usize, live: &WriteSet, context: &DotSet) -> Vec<Violation> {
+        check_dots(&self.oracle, key, &self.causal.lineage(key), live, context)
     }
 
-    fn learn(&mut self, key: usize, write: WriteId, dot: Dot) -> Option<Broken> {
-        match self.claims.learn(key, write, dot) {
-            Learned::Nothing => None,
-            Learned::SecondDot => Some(Broken {
-                promise: "R18 never sent twice",
-                what: format!("{write:?} of key {key} was minted twice, the second time as {dot:?}"),
+    fn learn(&mut self, key: usize, write: WriteId, dot: Dot) -> Option<Violation> {
+        match self.causal.learn(key, write, dot) {
+            Learned::AlreadyKnown => None,
+            Learned::SecondDot => Some(Violation {
+                property: "R18 never sent twice",
+                detail: format!("{write:?} of key {key} was minted twice, the second time as {dot:?}"),
             }),
             Learned::ClaimedBy(plain) => {
                 plain.into_iter().for_each(|by| self.oracle.claim(by, write));
@@ -434,15 +433,15 @@ impl Workload {
         }
     }
 
-    fn take_read(&mut self, asked: &Asked, result: &ReadResult, now: Time) -> Vec<Broken> {
+    fn check_read(&mut self, asked: &PendingRequest, result: &ReadResult, now: Time) -> Vec<Violation> {
         self.succeeded += 1;
-        let (writes, mut broken) = self.shown(asked.key, result);
-        let known = self.oracle.knowledge(&writes);
-        let Asked { key, reads, strict, begun, .. } = *asked;
-        let shown = Shown { key, writes, reads, strict, begun, ended: now };
+        let (writes, mut broken) = self.observed_values(asked.key, result);
+        let known = self.oracle.causal_past(&writes);
+        let PendingRequest { key, reads, strict, begun, .. } = *asked;
+        let shown = ObservedRead { key, writes, reads, strict, begun, ended: now };
         broken.extend(check_resurrected(&self.oracle, &shown));
         broken.extend(check_stale(&self.oracle, &shown));
-        if self.swarm.is_calm() {
+        if self.config.is_fault_free() {
             broken.extend(check_siblings(&self.oracle, &shown));
         }
         let state = &result.state;
@@ -452,49 +451,58 @@ impl Workload {
     }
 
     /// A page shows what is absent: it is judged as a read of each such key.
-    fn take_page(&mut self, asked: &AskedPage, outcome: Outcome, now: Time) -> Vec<Broken> {
+    fn check_page(&mut self, asked: &PageRequest, outcome: Outcome, now: Time) -> Vec<Violation> {
         let page = match outcome {
             Outcome::Listed(page) => page,
-            other if self.swarm.is_calm() => return check_available(&other).into_iter().collect(),
+            other if self.config.is_fault_free() => return check_available(&other).into_iter().collect(),
             _ => return Vec::new(),
         };
         self.succeeded += 1;
         let reads = self.count(asked.options.r);
-        check_listed(
+        check_listing(
             &self.oracle,
             &self.keys,
-            &Listed { query: &asked.query, page: &page, reads, begun: asked.begun, ended: now },
+            &ObservedPage { query: &asked.query, page: &page, reads, begun: asked.begun, ended: now },
         )
     }
 
-    fn take_written(&mut self, asked: &Asked, result: WriteResult, now: Time, on_disks: OnDisks<'_>) -> Vec<Broken> {
+    fn check_write(
+        &mut self,
+        asked: &PendingRequest,
+        result: WriteResult,
+        now: Time,
+        on_disks: OnDisks<'_>,
+    ) -> Vec<Violation> {
         self.succeeded += 1;
         let Some(id) = asked.write else {
-            return vec![Broken { promise: "P11 honest errors", what: "a read is answered \"written\"".into() }];
+            return vec![Violation { property: "P11 honest errors", detail: "a read is answered \"written\"".into() }];
         };
         let plain = self.oracle.past(id).is_none();
-        self.oracle.end(id, Fate::Acknowledged, now);
+        self.oracle.end(id, WriteStatus::Acknowledged, now);
         let dot = result.live.dots().next();
         let broken = dot.and_then(|dot| self.learn(asked.key, id, dot));
         if plain {
-            self.take_claims(asked.key, id, &result.context, on_disks);
+            self.record_claims(asked.key, id, &result.context, on_disks);
         }
-        let known = self.oracle.knowledge(&[id].into_iter().collect());
+        let known = self.oracle.causal_past(&[id].into_iter().collect());
         let live_hash = dunlin_core::causal::live_hash(result.live.dots());
         self.remember(asked, Token { context: result.context, live: result.live, live_hash, known });
         broken.into_iter().collect()
     }
 
-    fn take_claims(&mut self, key: usize, id: WriteId, context: &DotSet, on_disks: OnDisks<'_>) {
+    fn record_claims(&mut self, key: usize, id: WriteId, context: &DotSet, on_disks: OnDisks<'_>) {
         let states = || on_disks(&self.keys[key]);
-        let links =
-            if self.oracle.lost_any() { self.claims.superseded_by_unshown(key, context, states) } else { Vec::new() };
-        let claimed = self.claims.claim(key, id, context.clone()).into_iter().map(Link::Known);
+        let links = if self.oracle.lost_any_disk() {
+            self.causal.superseded_by_unobserved(key, context, states)
+        } else {
+            Vec::new()
+        };
+        let claimed = self.causal.claim(key, id, context.clone()).into_iter().map(Link::Known);
         for link in claimed.chain(links) {
             match link {
                 Link::Known(victim) | Link::Forgotten(victim) if victim == id => {}
                 Link::Known(victim) => self.oracle.claim(id, victim),
-                Link::Forgotten(victim) => self.oracle.excuse(id, victim),
+                Link::Forgotten(victim) => self.oracle.may_supersede(id, victim),
             }
         }
     }
@@ -505,7 +513,7 @@ impl Workload {
         self.shared.clear();
     }
 
-    fn remember(&mut self, asked: &Asked, token: Token) {
+    fn remember(&mut self, asked: &PendingRequest, token: Token) {
         let shared = self.shared.entry(asked.key).or_default();
         shared.push_back(token.clone());
         if shared.len() > SHARED_TOKENS {

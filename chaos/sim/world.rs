@@ -1,22 +1,22 @@
 //! The world: one queue of events in virtual time, and the nodes they happen to.
 
-use super::checkers::{Broken, KnownLayouts, Requests};
+use super::checkers::{InFlightRequests, KnownLayouts, Violation};
 use super::cluster::first_layout;
-use super::copies::Copies;
+use super::copies::DurableCopies;
 pub(super) use super::happening::Happening;
-use super::machine::{Boot, DiskFaults, Machine, Newborn};
+use super::machine::{BootOptions, DiskFaults, EmptyDisk, Machine};
 use super::network::{Network, kind_of};
-use super::parcel::{Parcel, fingerprint};
+use super::parcel::{Packet, fingerprint};
 use super::station::{Answers, Flushing, Queued, Running, Station};
-use super::swarm::Swarm;
-use super::tally::Tally;
-use super::trace::{Event, Trace, Voice, WORLD};
+use super::swarm::RunConfig;
+use super::tally::Counters;
+use super::trace::{NO_NODE, Trace, TraceEntry, Verbosity};
 use super::workload::Workload;
 use dunlin_core::base::{NodeId, Random, Time};
-use dunlin_core::node::{ControlInput, Effect, Input, LayoutState, Sealing, StoreAnswer};
+use dunlin_core::node::{ActorGcMode, ControlInput, Effect, Input, LayoutState, StoreResponse};
 use dunlin_core::replication::{Message, Outcome, ReadReply};
 use dunlin_core::ring::Layout;
-use dunlin_core::store::Place;
+use dunlin_core::store::RecordLocation;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,7 +38,7 @@ pub(super) enum Phase {
 
 /// Everything there is.
 pub(super) struct World {
-    pub(super) swarm: Swarm,
+    pub(super) swarm: RunConfig,
     /// All nodes there are, by number. In runs without changes also the layout in force.
     pub(super) layout: Arc<Layout>,
     /// The layout that the cluster begins with.
@@ -61,15 +61,15 @@ pub(super) struct World {
     /// Draws who comes back from the storm, beside the rest for the same reason.
     pub(super) core_random: Random,
     /// Whether nodes ask for seals by themselves.
-    pub(super) sealing: Sealing,
+    pub(super) sealing: ActorGcMode,
     pub(super) next_change: u64,
     pub(super) known_layouts: KnownLayouts,
     /// Nodes that a layout on some disk has declared dead since they died.
     pub(super) declared_dead: BTreeSet<NodeId>,
     pub(super) trace: Trace,
-    pub(super) tally: Tally,
-    pub(super) broken: Vec<Broken>,
-    pub(super) requests: Requests,
+    pub(super) tally: Counters,
+    pub(super) broken: Vec<Violation>,
+    pub(super) requests: InFlightRequests,
     /// Answers to what the harness itself asks, once no client does: the last reads, and what a scenario tells.
     pub(super) last_answers: BTreeMap<u64, Outcome>,
     /// Nodes on whose disks anything may have rotted while they were stopped, what is not sealed too.
@@ -78,7 +78,7 @@ pub(super) struct World {
     /// When the last message arrives that may bring a write which no running node has: a forwarded command, or what was sent by a
     /// node left behind.
     pub(super) last_straggler: Time,
-    pub(super) copies: Copies,
+    pub(super) copies: DurableCopies,
     numbers: BTreeMap<NodeId, usize>,
     pub(super) queue: BTreeMap<(Time, u64), Happening>,
     sequence: u64,
@@ -88,17 +88,17 @@ pub(super) struct World {
 impl World {
     /// A cluster at rest: nothing runs yet.
     pub(super) fn new(
-        swarm: Swarm,
+        swarm: RunConfig,
         layout: Arc<Layout>,
         mut random: Random,
         machines: Vec<Box<dyn Machine>>,
-        voice: Voice,
+        voice: Verbosity,
     ) -> Self {
         let copies = swarm.replicas.min(swarm.nodes);
         let nodes = swarm.nodes;
         let first = first_layout(&swarm, &layout);
         Self {
-            network: Network::new(random.fork(), swarm.weather),
+            network: Network::new(random.fork(), swarm.network),
             workload: Workload::new(&swarm, copies, random.fork()),
             numbers: layout.nodes.iter().enumerate().map(|(number, node)| (node.id, number)).collect(),
             stations: machines
@@ -116,20 +116,20 @@ impl World {
             layout_random: random.clone().fork().fork().fork().fork(),
             seal_random: random.clone().fork().fork().fork().fork().fork(),
             core_random: random.clone().fork().fork().fork().fork().fork().fork(),
-            sealing: Sealing::OnRequest,
+            sealing: ActorGcMode::OnRequest,
             next_change: 0,
             known_layouts: KnownLayouts::default(),
             declared_dead: BTreeSet::new(),
             random,
             trace: Trace::new(voice),
-            tally: Tally::default(),
+            tally: Counters::default(),
             broken: Vec::new(),
-            requests: Requests::default(),
+            requests: InFlightRequests::default(),
             last_answers: BTreeMap::new(),
             rotten_tails: BTreeSet::new(),
             losses: 0,
             last_straggler: Time(0),
-            copies: Copies::default(),
+            copies: DurableCopies::default(),
             queue: BTreeMap::new(),
             sequence: 0,
             next_request: 0,
@@ -151,11 +151,11 @@ impl World {
     }
 
     pub(super) fn note(&mut self, node: usize, kind: &'static str, subject: u64, content: u64) {
-        self.trace.note(Event { at: self.now, node, kind, subject, content });
+        self.trace.record(TraceEntry { at: self.now, node, kind, subject, content });
     }
 
     pub(super) fn breaks(&mut self, promise: &'static str, what: String) {
-        self.broken.push(Broken { promise, what });
+        self.broken.push(Violation { property: promise, detail: what });
     }
 
     /// Lets the next thing happen, if it happens by `until`.
@@ -195,7 +195,7 @@ impl World {
             Happening::ReadDone { node, boot, shard, id, place } => {
                 if self.is_current(node, boot) {
                     let answer = self.read(node, place);
-                    self.feed(node, Input::Store { shard, id, answer });
+                    self.feed(node, Input::Store { shard, id, response: answer });
                 }
             }
             Happening::ListDone { node, boot, id, query, partitions } => {
@@ -230,8 +230,8 @@ impl World {
             Happening::Restart { node } => self.restart(node),
             Happening::Disturb => self.disturb(),
             Happening::Mend => {
-                self.note(WORLD, "mend", 0, 0);
-                self.network.mend();
+                self.note(NO_NODE, "mend", 0, 0);
+                self.network.heal_partitions();
             }
             Happening::RepairDisk { node } => self.stations[node].machine.set_faults(DiskFaults::default()),
         }
@@ -264,13 +264,13 @@ impl World {
             self.after(Duration::from_millis(500), Happening::Restart { node });
             return;
         };
-        if let Some(reason) = process.renewal() {
+        if let Some(reason) = process.rotation_reason() {
             self.tally.count(&format!("opening: {reason:?}"));
         }
-        if process.has_set_aside() {
+        if process.has_quarantined_segment() {
             self.tally.count("opening: a segment set aside");
         }
-        for (partition, dots) in process.recovered() {
+        for (partition, dots) in process.take_recovered() {
             self.copies.recovered(node, partition, &dots);
             self.workload.recovered(node, &dots, |key| self.layout.partitioning.of(key) == partition);
         }
@@ -283,18 +283,18 @@ impl World {
         self.plan_scrub(node, 1);
     }
 
-    fn boot_of(&mut self, node: usize) -> Boot {
+    fn boot_of(&mut self, node: usize) -> BootOptions {
         let is_born = self.first.node(self.layout.nodes[node].id).is_some() && !self.stations[node].disk_lost;
-        let newborn = if is_born { Newborn::Complete } else { Newborn::Filling };
-        Boot {
+        let newborn = if is_born { EmptyDisk::Complete } else { EmptyDisk::Bootstrapping };
+        BootOptions {
             node: self.layout.nodes[node].id,
             epoch: self.random.u64(),
             actor: self.random.u64(),
             shards: self.swarm.shards,
             seed: self.random.u64(),
             view: self.first_view(node),
-            newborn,
-            timings: self.swarm.timings(),
+            empty_disk: newborn,
+            timings: self.swarm.node_config(),
             segment_bytes: self.swarm.segment_bytes,
             durability: self.swarm.durability,
         }
@@ -308,7 +308,7 @@ impl World {
         }
         self.note(node, "process ends", self.stations[node].boot, 0);
         self.stations[node].paused_until = Time(0);
-        for request in self.requests.died(node) {
+        for request in self.requests.abandon_all(node) {
             if let Some(client) = self.workload.abandoned(request, self.now) {
                 self.go_on(client);
             }
@@ -350,7 +350,7 @@ impl World {
         while let Some(input) = inputs.pop_front() {
             let now = self.stations[node].now(self.now);
             let Some(running) = &mut self.stations[node].running else { return };
-            if let Input::Damaged(partitions) = &input {
+            if let Input::Corrupted(partitions) = &input {
                 running.damaged.extend(partitions);
             }
             running.process.handle(now, input, &mut effects);
@@ -382,7 +382,7 @@ impl World {
                 self.plan_flush(node);
             }
             Effect::Read { shard, id, place, .. } => self.begin_read(node, shard, id, place, inputs),
-            Effect::Renew { actor } => {
+            Effect::RotateActor { actor } => {
                 let Some(running) = &mut self.stations[node].running else { return };
                 running.queue.push_back(Queued::Renew(actor));
                 self.note(node, "renew", 0, 0);
@@ -398,14 +398,14 @@ impl World {
                 }
                 self.note(node, "resume", shard as u64, 0);
             }
-            Effect::Answer { request, outcome } => self.answer(node, request, outcome.unfold().0),
+            Effect::Respond { request, outcome } => self.answer(node, request, outcome.split_explanation().0),
             Effect::Drained { shard, revision } => self.control_later(node, ControlInput::Drained { shard, revision }),
-            Effect::Filled { shard, revision, version } => {
-                self.control_later(node, ControlInput::Filled { shard, revision, version });
+            Effect::Bootstrapped { shard, revision, version } => {
+                self.control_later(node, ControlInput::Bootstrapped { shard, revision, version });
             }
             Effect::Closed { shard, version } => self.control_later(node, ControlInput::Closed { shard, version }),
-            Effect::Crowded { .. } => self.control_later(node, ControlInput::Crowded),
-            Effect::Notice(notice) => self.tally.count(&format!("{notice:?}")),
+            Effect::ActorGcNeeded { .. } => self.control_later(node, ControlInput::ActorGcNeeded),
+            Effect::Event(notice) => self.tally.count(&format!("{notice:?}")),
         }
     }
 
@@ -447,7 +447,7 @@ impl World {
                     self.workload.stored(node, record);
                 }
                 self.note(node, "flush", answers.len() as u64, 0);
-                if answers.iter().any(|(_, _, answer)| matches!(answer, StoreAnswer::AppendFailed)) {
+                if answers.iter().any(|(_, _, answer)| matches!(answer, StoreResponse::AppendFailed)) {
                     self.tally.count("disk: append refused");
                 }
                 let delay = self.up_to(self.swarm.flush_delay / 4);
@@ -463,7 +463,7 @@ impl World {
                 return;
             }
             self.note(node, "stored", id, shard as u64);
-            self.feed(node, Input::Store { shard, id, answer });
+            self.feed(node, Input::Store { shard, id, response: answer });
         }
         self.refuse(node);
         if let Some(running) = &mut self.stations[node].running {
@@ -476,36 +476,36 @@ impl World {
     fn refuse(&mut self, node: usize) {
         let refused = self.stations[node].running.as_mut().map(|running| std::mem::take(&mut running.refused));
         for (shard, id) in refused.unwrap_or_default() {
-            self.feed(node, Input::Store { shard, id, answer: StoreAnswer::AppendFailed });
+            self.feed(node, Input::Store { shard, id, response: StoreResponse::AppendFailed });
         }
     }
 
-    fn begin_read(&mut self, node: usize, shard: usize, id: u64, place: Place, inputs: &mut VecDeque<Input>) {
+    fn begin_read(&mut self, node: usize, shard: usize, id: u64, place: RecordLocation, inputs: &mut VecDeque<Input>) {
         self.note(node, "read", id, u64::from(place.offset));
         let slow = self.stations[node].slow_until > self.now;
         if !slow && self.random.chance(0.7) {
             let answer = self.read(node, place);
-            inputs.push_back(Input::Store { shard, id, answer });
+            inputs.push_back(Input::Store { shard, id, response: answer });
             return;
         }
         let (boot, delay) = (self.stations[node].boot, self.storage_delay(node));
         self.after(delay, Happening::ReadDone { node, boot, shard, id, place });
     }
 
-    fn read(&mut self, node: usize, place: Place) -> StoreAnswer {
+    fn read(&mut self, node: usize, place: RecordLocation) -> StoreResponse {
         let running = self.stations[node].running.as_mut();
         let record = running.and_then(|running| running.process.read(place));
         if record.is_none() {
             self.tally.count("disk: read failed");
         }
-        record.map_or(StoreAnswer::ReadFailed, |record| StoreAnswer::Read(Arc::new(record)))
+        record.map_or(StoreResponse::ReadFailed, |record| StoreResponse::Read(Arc::new(record)))
     }
 
     // -- Network
 
     pub(super) fn send(&mut self, from: usize, to: &[NodeId], message: Message) {
         let (kind, content) = (kind_of(&message), fingerprint(&message));
-        let parcel = match Parcel::pack(message, self.swarm.passage) {
+        let parcel = match Packet::pack(message, self.swarm.encoding) {
             Ok(parcel) => parcel,
             Err(what) => return self.breaks("messages survive their encoding", what),
         };
@@ -528,7 +528,7 @@ impl World {
         }
     }
 
-    fn deliver(&mut self, to: usize, from: usize, kind: &'static str, parcel: &Parcel) {
+    fn deliver(&mut self, to: usize, from: usize, kind: &'static str, parcel: &Packet) {
         if self.stations[to].running.is_none() {
             return;
         }
@@ -536,8 +536,10 @@ impl World {
         let message = parcel.unpack();
         match &message {
             Ok(Message::Replicate { key, state, .. }) => self.workload.delivered(to, key, state),
-            Ok(Message::ReadAnswer { reply: ReadReply::State(state), .. }) => self.workload.answer_delivered(to, state),
-            Ok(Message::Pulled { objects, .. }) => {
+            Ok(Message::ReadResponse { reply: ReadReply::State(state), .. }) => {
+                self.workload.read_response_delivered(to, state)
+            }
+            Ok(Message::PullResponse { objects, .. }) => {
                 objects.iter().for_each(|o| self.workload.delivered(to, &o.key, &o.state))
             }
             _ => {}

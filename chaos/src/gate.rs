@@ -14,7 +14,7 @@ const CRASH: &str = "crash: ";
 /// Break one rule of the core at a time: some seed must notice each.
 #[derive(Args)]
 #[cfg_attr(not(feature = "mutants"), allow(dead_code, reason = "read by the build that has the faults"))]
-pub(crate) struct Gate {
+pub(crate) struct MutantsCommand {
     /// Only this one.
     #[arg(long, value_parser = PossibleValuesParser::new(Mutation::ALL.iter().map(|(_, name, _)| *name)))]
     only: Option<String>,
@@ -27,7 +27,7 @@ pub(crate) struct Gate {
 }
 
 #[cfg(feature = "mutants")]
-impl Gate {
+impl MutantsCommand {
     /// Prints a line per deliberate fault; fails if one survives that a seed or a test should notice.
     pub(crate) fn run(&self) -> ExitCode {
         use dunlin_sim::mutants::{ELSEWHERE, Hunt, elsewhere, hunt};
@@ -48,7 +48,9 @@ impl Gate {
                 Some(place) if shown.contains(place) => ("-".into(), Ok(place.to_owned())),
                 Some(place) => ("-".into(), Err(format!("{place} has not passed"))),
                 None => match hunt(*mutation, self.first, self.limit) {
-                    Hunt::Caught { seed, runs, promise } => (runs.to_string(), Ok(format!("{promise} (seed {seed})"))),
+                    Hunt::Caught { seed, runs, property: promise } => {
+                        (runs.to_string(), Ok(format!("{promise} (seed {seed})")))
+                    }
                     Hunt::Survived { runs } => (runs.to_string(), Err("no seed has noticed".into())),
                 },
             };
@@ -82,7 +84,7 @@ fn passed<'a>(places: impl Iterator<Item = &'a str>) -> std::io::Result<BTreeSet
 }
 
 #[cfg(not(feature = "mutants"))]
-impl Gate {
+impl MutantsCommand {
     /// No ordinary build carries the faults: one that does is made, and asked the same.
     pub(crate) fn run(&self) -> ExitCode {
         match cargo(&["run", "--package", "chaos"]).arg("--").args(std::env::args_os().skip(1)).status() {

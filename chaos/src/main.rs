@@ -11,10 +11,10 @@ use chaos::live::{ClockedNode, Inject, Live, Scenario};
 use clap::{Parser, Subcommand};
 use dunlin_core::base::Mutation;
 use dunlin_core::ring::Partitioning;
-use dunlin_sim::crash::{Coverage, Leaving, Secrecy, enumerate, flip, golden};
-use dunlin_sim::detector::Trial;
+use dunlin_sim::crash::{Coverage, EncryptionMode, ShutdownKind, enumerate, flip, golden};
+use dunlin_sim::detector::DetectorCommand;
 use dunlin_sim::placement::{SIZE_CLASSES, measure};
-use dunlin_sim::{Part, Tally, sentences};
+use dunlin_sim::{Counters, Part, example_steps};
 use mimalloc::MiMalloc;
 use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
@@ -34,8 +34,8 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    Sim(Box<series::Series>),
-    Mutants(gate::Gate),
+    Sim(Box<series::SimCommand>),
+    Mutants(gate::MutantsCommand),
     /// Take the power from one store at every call of its disk, and judge what recovery makes of it.
     Crash {
         /// Stop after so many different states.
@@ -78,7 +78,7 @@ enum Command {
         #[arg(long)]
         dir: PathBuf,
     },
-    Detector(Trial),
+    Detector(DetectorCommand),
     #[cfg(feature = "live")]
     Live(Box<Live>),
     #[cfg(feature = "live")]
@@ -133,7 +133,7 @@ fn crash(seed: u64, states: u64, total: Option<&Path>) -> ExitCode {
     }
     if let Some(mut total) = total {
         let stretch = Stretch { first: seed, last: seed + scripts, runs: states, broken: bad, seconds: seconds as u64 };
-        if let Err(error) = total.write(stretch, &Tally::default()) {
+        if let Err(error) = total.write(stretch, &Counters::default()) {
             return fail(&error);
         }
         println!("{total}");
@@ -150,8 +150,10 @@ fn fail(error: &dyn std::fmt::Display) -> ExitCode {
 fn flips(seed: u64, all_bits_every: u64) -> ExitCode {
     let mut exit = ExitCode::SUCCESS;
     let coverage = Coverage { every: 1, all_bits_every: all_bits_every.max(1) };
-    let leavings = [Leaving::Crash, Leaving::Close];
-    for (leaving, secrecy) in leavings.into_iter().flat_map(|leaving| Secrecy::ALL.map(|secrecy| (leaving, secrecy))) {
+    let leavings = [ShutdownKind::Crash, ShutdownKind::Close];
+    for (leaving, secrecy) in
+        leavings.into_iter().flat_map(|leaving| EncryptionMode::ALL.map(|secrecy| (leaving, secrecy)))
+    {
         let begun = std::time::Instant::now();
         let (flips, broken) = flip(seed, leaving, secrecy, coverage);
         let bad = u64::from(broken.is_some());
@@ -177,7 +179,7 @@ fn placement(histories: u64, changes: u64, partitions: u32, seed: u64) -> ExitCo
         match measured(class) {
             Ok(report) => {
                 println!("{report}");
-                if !report.is_good() {
+                if !report.meets_targets() {
                     println!("  MISSES A TARGET");
                     exit = ExitCode::FAILURE;
                 }
@@ -231,7 +233,7 @@ fn list() -> ExitCode {
     text += "parts of a run (chaos sim --without), and from \"crash\" on the classes of faults:\n";
     Part::all().for_each(|part| text += &format!("  {part}\n"));
     text += "sentences of a scenario (chaos sim --scenario):\n";
-    sentences().for_each(|sentence| text += &format!("  {sentence}\n"));
+    example_steps().for_each(|sentence| text += &format!("  {sentence}\n"));
     text += "promises judged:\n";
     PROMISES.iter().for_each(|promise| text += &format!("  {promise}\n"));
     text += "deliberate faults of the core (chaos mutants):\n";

@@ -3,7 +3,9 @@
 use crate::total::{Harness, Stretch, Total, TotalError};
 use clap::Args;
 use dunlin_core::base::Random;
-use dunlin_sim::{DunlinMachine, Reduction, Report, Scenario, Shrunk, Tally, Voice, never_seen, run_reduced, shrink};
+use dunlin_sim::{
+    Counters, DunlinMachine, Reduction, Report, Scenario, Shrunk, Verbosity, missing_coverage, run_reduced, shrink,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -17,7 +19,7 @@ const SAVE_EVERY: Duration = Duration::from_secs(30);
 
 /// Run whole clusters in one thread, in virtual time, from a seed each.
 #[derive(Args)]
-pub(crate) struct Series {
+pub(crate) struct SimCommand {
     /// One seed.
     #[arg(long, required_unless_present_any = ["seeds", "scenario"], conflicts_with = "seeds")]
     seed: Option<u64>,
@@ -74,16 +76,16 @@ struct Sum {
     successes: u64,
     /// The same whatever ended first.
     traces: u64,
-    tally: Tally,
+    tally: Counters,
     /// What so many seeds should have seen.
     never_seen: Vec<&'static str>,
 }
 
-impl Series {
+impl SimCommand {
     /// Prints what was seen; fails if a promise was broken, or if a long range has never seen what it should.
     pub(crate) fn run(mut self) -> ExitCode {
         if self.undisturbed {
-            self.reduction.without.extend(Reduction::undisturbed().without);
+            self.reduction.without.extend(Reduction::without_faults().without);
         }
         if let (true, Some(seed)) = (self.shrink, self.seed) {
             return self.shrink(seed);
@@ -139,14 +141,14 @@ impl Series {
         let mut saved = Instant::now();
         for report in reports {
             sum.add(&report);
-            if !report.held() {
+            if !report.passed() {
                 print_broken(&report, self.keep_going);
             }
             if saved.elapsed() >= SAVE_EVERY {
                 saved = Instant::now();
                 total.as_mut().map_or(Ok(()), |total| total.write(sum.stretch(), &sum.tally))?;
             }
-            if !report.held() && !self.keep_going {
+            if !report.passed() && !self.keep_going {
                 break;
             }
         }
@@ -156,7 +158,7 @@ impl Series {
         }
         if self.is_whole() && (sum.broken == 0 || self.keep_going) {
             let (seen, runs) = total.as_ref().map_or((&sum.tally, sum.runs), Total::clusters_seen);
-            sum.never_seen = never_seen(seen, runs);
+            sum.never_seen = missing_coverage(seen, runs);
         }
         Ok(sum)
     }
@@ -169,13 +171,13 @@ impl Series {
 
     fn wants(&self, seed: u64) -> bool {
         let swarm = self.reduction.draw(&mut Random::from_seed(seed));
-        (!self.layout_changes || swarm.layout_changes.is_some()) && (!self.seals || swarm.seals.is_some())
+        (!self.layout_changes || swarm.layout_changes.is_some()) && (!self.seals || swarm.actor_gc_requests.is_some())
     }
 
     fn play(&self, seed: u64, scenario: Option<&Scenario>) -> Report {
-        let voice = if self.loud { Voice::Loud } else { Voice::Quiet };
+        let voice = if self.loud { Verbosity::Verbose } else { Verbosity::Quiet };
         match scenario {
-            Some(scenario) => scenario.play(seed, voice),
+            Some(scenario) => scenario.run(seed, voice),
             None => run_reduced(seed, &self.reduction, &DunlinMachine::build, voice),
         }
     }
@@ -221,17 +223,17 @@ fn in_order<I: Iterator<Item = u64>>(
 impl Sum {
     fn since(first: u64) -> Self {
         let begun = Instant::now();
-        let (tally, never_seen) = (Tally::default(), Vec::new());
+        let (tally, never_seen) = (Counters::default(), Vec::new());
         Self { begun, first, last: first, runs: 0, broken: 0, successes: 0, traces: 0, tally, never_seen }
     }
 
     fn add(&mut self, report: &Report) {
         self.last = self.last.max(report.seed);
         self.runs += 1;
-        self.broken += u64::from(!report.held());
+        self.broken += u64::from(!report.passed());
         self.successes += report.succeeded;
         self.traces = self.traces.wrapping_add(report.trace_hash);
-        self.tally.merge(&report.tally);
+        self.tally.merge(&report.counters);
     }
 
     fn stretch(&self) -> Stretch {
@@ -263,8 +265,8 @@ fn print_broken(report: &Report, briefly: bool) {
     if !briefly {
         return println!("{report}");
     }
-    for broken in report.broken.iter().take(1) {
-        println!("seed {}: {}: {}", report.seed, broken.promise, broken.what);
+    for broken in report.violations.iter().take(1) {
+        println!("seed {}: {}: {}", report.seed, broken.property, broken.detail);
     }
 }
 

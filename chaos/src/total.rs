@@ -1,6 +1,6 @@
 //! What has been run on one state of the core, over as many days as it takes.
 
-use dunlin_sim::Tally;
+use dunlin_sim::Counters;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::io::ErrorKind;
@@ -50,7 +50,7 @@ struct Record {
     clusters: Vec<Stretch>,
     stores: Vec<Stretch>,
     /// What the clusters have seen, and how often.
-    seen: Tally,
+    seen: Counters,
 }
 
 /// Why a run cannot be counted.
@@ -78,7 +78,7 @@ impl Total {
     }
 
     /// Counts what this run has come to by now, in place of what it had come to before.
-    pub(crate) fn write(&mut self, stretch: Stretch, seen: &Tally) -> Result<(), TotalError> {
+    pub(crate) fn write(&mut self, stretch: Stretch, seen: &Counters) -> Result<(), TotalError> {
         if Record::read(&self.file)? != self.filed {
             return Err(TotalError::Shared(self.file.clone()));
         }
@@ -100,7 +100,7 @@ impl Total {
 
 impl Total {
     /// What all clusters have seen, and how many they are.
-    pub(crate) fn clusters_seen(&self) -> (&Tally, u64) {
+    pub(crate) fn clusters_seen(&self) -> (&Counters, u64) {
         (&self.now.seen, self.now.clusters.iter().map(|stretch| stretch.runs).sum())
     }
 }
@@ -158,7 +158,7 @@ mod tests {
     fn runs_add_up_and_none_counts_twice() -> Result<(), TotalError> {
         let directory = tempfile::tempdir().map_err(|error| TotalError::File(PathBuf::new(), error))?;
         let file = directory.path().join("total.json");
-        let mut seen = Tally::default();
+        let mut seen = Counters::default();
         seen.count("crash");
 
         let mut total = Total::open(&file, Harness::Clusters, 0, 99)?;
@@ -166,7 +166,7 @@ mod tests {
         total.write(stretch(0, 99, 100), &seen)?;
         let mut total = Total::open(&file, Harness::Clusters, 100, 199)?;
         total.write(stretch(100, 199, 70), &seen)?;
-        assert_eq!(total.now.seen.of("crash"), 2);
+        assert_eq!(total.now.seen.get("crash"), 2);
         assert!(total.to_string().contains("170 clusters"), "{total}");
 
         assert!(matches!(Total::open(&file, Harness::Clusters, 199, 300), Err(TotalError::Counted(_))));
@@ -180,8 +180,8 @@ mod tests {
         let file = directory.path().join("total.json");
         let mut slow = Total::open(&file, Harness::Stores, 0, 9)?;
         let broken = Stretch { broken: 1, ..stretch(0, 9, 10) };
-        Total::open(&file, Harness::Clusters, 0, 9)?.write(broken.clone(), &Tally::default())?;
-        assert!(matches!(slow.write(stretch(0, 9, 10), &Tally::default()), Err(TotalError::Shared(_))));
+        Total::open(&file, Harness::Clusters, 0, 9)?.write(broken.clone(), &Counters::default())?;
+        assert!(matches!(slow.write(stretch(0, 9, 10), &Counters::default()), Err(TotalError::Shared(_))));
         assert_eq!(Record::read(&file)?.clusters, [broken]);
         Ok(())
     }
@@ -192,7 +192,7 @@ mod tests {
         let file = directory.path().join("total.json");
         let mut total = Total::open(&file, Harness::Clusters, 0, 9)?;
         total.before.core = "another".into();
-        total.write(stretch(0, 9, 10), &Tally::default())?;
+        total.write(stretch(0, 9, 10), &Counters::default())?;
         assert_eq!(Total::open(&file, Harness::Clusters, 0, 9)?.now.clusters, []);
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! `dunlin namespace`, `dunlin user`, `dunlin token`: what holds for which keys, and who may do what.
 
-use super::cluster::{Asked, columns};
+use super::cluster::{AdminArgs, columns};
 use super::exit::Failure;
 use super::login::Secret;
 use super::password::read_password;
@@ -75,7 +75,7 @@ pub(super) struct SetNamespace {
     #[arg(long, value_parser = named::<Compression>)]
     compression: Option<Compression>,
     #[command(flatten)]
-    asked: Asked,
+    asked: AdminArgs,
 }
 
 #[derive(Args)]
@@ -83,13 +83,13 @@ pub(super) struct RemoveNamespace {
     /// As `dunlin namespace list` shows it
     prefix: KeyPrefix,
     #[command(flatten)]
-    asked: Asked,
+    asked: AdminArgs,
 }
 
 #[derive(Args)]
 pub(super) struct Listed {
     #[command(flatten)]
-    asked: Asked,
+    asked: AdminArgs,
 }
 
 /// A password, from wherever it comes.
@@ -114,7 +114,7 @@ pub(super) struct AddUser {
     #[command(flatten)]
     password: PasswordArgs,
     #[command(flatten)]
-    asked: Asked,
+    asked: AdminArgs,
 }
 
 #[derive(Args)]
@@ -122,7 +122,7 @@ pub(super) struct RemoveUser {
     /// The user's name
     name: String,
     #[command(flatten)]
-    asked: Asked,
+    asked: AdminArgs,
 }
 
 #[derive(Args)]
@@ -132,7 +132,7 @@ pub(super) struct SetPassword {
     #[command(flatten)]
     password: PasswordArgs,
     #[command(flatten)]
-    asked: Asked,
+    asked: AdminArgs,
 }
 
 #[derive(Args)]
@@ -148,7 +148,7 @@ pub(super) struct CreateToken {
     #[arg(long, default_value = "")]
     note: String,
     #[command(flatten)]
-    asked: Asked,
+    asked: AdminArgs,
 }
 
 #[derive(Args)]
@@ -156,7 +156,7 @@ pub(super) struct RevokeToken {
     /// As `dunlin token list` shows it
     id: String,
     #[command(flatten)]
-    asked: Asked,
+    asked: AdminArgs,
 }
 
 impl NamespaceCommand {
@@ -167,7 +167,7 @@ impl NamespaceCommand {
                 asked.print("/admin/namespaces", |answer| table(answer, "namespaces", &NAMESPACE_COLUMNS))
             }
             Self::Remove(RemoveNamespace { prefix, asked }) => {
-                asked.ask(Method::DELETE, &namespace_path(&prefix), None)
+                asked.request(Method::DELETE, &namespace_path(&prefix), None)
             }
         }
     }
@@ -189,7 +189,7 @@ impl SetNamespace {
         let given = members.into_iter().filter(|(_, value)| !value.is_null());
         let namespace: Map<String, Value> = given.map(|(name, value)| (name.to_owned(), value)).collect();
         let namespace = Value::Object(namespace).to_string();
-        let set: Value = asked.ask(Method::PUT, &namespace_path(&prefix), Some(namespace))?;
+        let set: Value = asked.request(Method::PUT, &namespace_path(&prefix), Some(namespace))?;
         asked.show(&set, "")
     }
 }
@@ -202,7 +202,7 @@ impl UserCommand {
                 set_user(&asked, &name, &UserRequest { password, grants: Some(roles) })
             }
             Self::List(Listed { asked }) => asked.print("/admin/users", |answer| table(answer, "users", &USER_COLUMNS)),
-            Self::Remove(RemoveUser { name, asked }) => asked.ask(Method::DELETE, &user_path(&name), None),
+            Self::Remove(RemoveUser { name, asked }) => asked.request(Method::DELETE, &user_path(&name), None),
             Self::Password(SetPassword { name, password, asked }) => {
                 set_user(&asked, &name, &UserRequest { password: Some(password.read()?), grants: None })
             }
@@ -216,7 +216,7 @@ impl TokenCommand {
             Self::Create(CreateToken { roles, expires, note, asked }) => {
                 let ttl_ms = expires.map(|expires| u64::try_from(expires.as_millis()).unwrap_or(u64::MAX));
                 let request = TokenRequest { grants: roles, ttl_ms, note };
-                let token: NewToken = asked.ask(Method::POST, "/admin/tokens", Some(json!(request).to_string()))?;
+                let token: NewToken = asked.request(Method::POST, "/admin/tokens", Some(json!(request).to_string()))?;
                 asked.show(&token, &format!("{}\n", token.token))
             }
             Self::List(Listed { asked }) => {
@@ -225,7 +225,7 @@ impl TokenCommand {
             Self::Revoke(RevokeToken { id, asked }) => {
                 // A whole token has no business in a path, which is logged.
                 let id = BearerToken::parse(&id).map_or(id, |token| token.id().to_owned());
-                asked.ask(Method::DELETE, &format!("/admin/tokens/{}", escaped(id.as_bytes())), None)
+                asked.request(Method::DELETE, &format!("/admin/tokens/{}", escaped(id.as_bytes())), None)
             }
         }
     }
@@ -245,8 +245,8 @@ const NAMESPACE_COLUMNS: [&str; 8] =
 const USER_COLUMNS: [&str; 3] = ["name", "grants", "has_password"];
 const TOKEN_COLUMNS: [&str; 5] = ["id", "grants", "created_at", "expires_at", "note"];
 
-fn set_user(asked: &Asked, name: &str, request: &UserRequest) -> Result<(), Failure> {
-    asked.ask(Method::PUT, &user_path(name), Some(json!(request).to_string()))
+fn set_user(asked: &AdminArgs, name: &str, request: &UserRequest) -> Result<(), Failure> {
+    asked.request(Method::PUT, &user_path(name), Some(json!(request).to_string()))
 }
 
 fn user_path(name: &str) -> String {

@@ -1,10 +1,10 @@
 //! `dunlin backup`: a copy of a node's data, taken while the node runs or while it does not.
 
 use super::exit::Failure;
-use super::stdout::Form;
+use super::stdout::OutputFormat;
 use crate::runtime::backup::back_up;
 use crate::runtime::open_files::OpenFiles;
-use crate::store::{BackedUp, BackupError, DiskErrorKind};
+use crate::store::{BackupError, BackupSummary, DiskErrorKind};
 use serde_json::json;
 use std::path::PathBuf;
 
@@ -20,7 +20,7 @@ pub(super) struct Backup {
     #[arg(long, value_name = "DIR")]
     to: PathBuf,
     #[command(flatten)]
-    form: Form,
+    form: OutputFormat,
 }
 
 impl Backup {
@@ -28,7 +28,7 @@ impl Backup {
         // Where nothing can be linked every file is held open until it is copied.
         OpenFiles::raise();
         let done = back_up(&self.dir, &self.to).map_err(|error| self.failed(&error))?;
-        let BackedUp { linked, copied, copied_bytes, through } = done;
+        let BackupSummary { linked, copied, copied_bytes, through } = done;
         let to = self.to.display();
         let told = format!(
             "records up to {} in {to}: {linked} files linked, {copied} copied ({copied_bytes} bytes)\n",
@@ -41,7 +41,7 @@ impl Backup {
             eprintln!("linked files are the node's own, on its disk: copy {to} elsewhere");
         }
         // The copy is complete, whether or not anybody can read of it.
-        let _ = self.form.tell(&done, &told);
+        let _ = self.form.print(&done, &told);
         Ok(())
     }
 

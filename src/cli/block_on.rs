@@ -1,7 +1,7 @@
 //! Running what waits.
 
 use super::exit::Failure;
-use crate::runtime::server::EXIT_PATIENCE;
+use crate::runtime::server::SHUTDOWN_TIMEOUT;
 use std::future::Future;
 use std::io;
 
@@ -10,7 +10,7 @@ use std::io;
 pub(super) fn block_on<F: Future>(future: F) -> io::Result<F::Output> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let output = runtime.block_on(future);
-    runtime.shutdown_timeout(EXIT_PATIENCE);
+    runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     Ok(output)
 }
 

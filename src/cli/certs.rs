@@ -6,10 +6,10 @@ use super::cluster::{
 };
 use super::exit::Failure;
 use super::login::LoginArgs;
-use super::stdout::Form;
+use super::stdout::OutputFormat;
 use crate::base::{ClusterId, NodeId};
 use crate::ring::Layout;
-use crate::runtime::certificates::{Authority, CertificateError, Issued};
+use crate::runtime::certificates::{Authority, CertificateError, IssuedCertificate};
 use crate::runtime::settings::{NAME_RULE, is_name};
 use clap::Subcommand;
 use serde_json::{Value, json};
@@ -44,7 +44,7 @@ pub(super) struct Http {
     #[arg(long, value_name = "HOST,...", required = true, value_delimiter = ',')]
     hosts: Vec<String>,
     #[command(flatten)]
-    form: Form,
+    form: OutputFormat,
 }
 
 /// Issue a certificate and key to a user, in place of a password
@@ -60,7 +60,7 @@ pub(super) struct ClientCertificate {
     #[arg(long, value_name = "USER")]
     user: String,
     #[command(flatten)]
-    form: Form,
+    form: OutputFormat,
 }
 
 /// Issue a new certificate and key to a node
@@ -81,7 +81,7 @@ pub(super) struct Issue {
     #[command(flatten)]
     login: LoginArgs,
     #[command(flatten)]
-    form: Form,
+    form: OutputFormat,
 }
 
 impl CertsCommand {
@@ -89,19 +89,19 @@ impl CertsCommand {
         match self {
             Self::Issue(issue) => issue.run(),
             Self::Http(Http { dir, node, hosts, form }) => {
-                let issued = authority(&dir).and_then(|authority| told(authority.issue_http(&hosts)));
+                let issued = authority(&dir).and_then(|authority| stringify(authority.issue_http(&hosts)));
                 let home = dir.join(&node);
-                let keep = |issued| keep(&issued, &node, &home.join(HTTP_CERTIFICATE_FILE), &home.join(HTTP_KEY_FILE));
-                form.tell(&issued.and_then(keep).map_err(Failure::new)?, "")
+                let keep = |issued| save(&issued, &node, &home.join(HTTP_CERTIFICATE_FILE), &home.join(HTTP_KEY_FILE));
+                form.print(&issued.and_then(keep).map_err(Failure::new)?, "")
             }
             Self::Client(ClientCertificate { dir, user, form }) => {
                 if !is_name(&user) {
                     return Err(Failure::usage(format!("{user:?} is no name for a file; {NAME_RULE} are allowed")));
                 }
-                let issued = authority(&dir).and_then(|authority| told(authority.issue_client(&user)));
+                let issued = authority(&dir).and_then(|authority| stringify(authority.issue_client(&user)));
                 let home = dir.join(CLIENTS_DIRECTORY).join(&user);
-                let keep = |issued| keep(&issued, &user, &home.join(CERTIFICATE_FILE), &home.join(KEY_FILE));
-                form.tell(&issued.and_then(keep).map_err(Failure::new)?, "")
+                let keep = |issued| save(&issued, &user, &home.join(CERTIFICATE_FILE), &home.join(KEY_FILE));
+                form.print(&issued.and_then(keep).map_err(Failure::new)?, "")
             }
         }
     }
@@ -124,7 +124,7 @@ impl Issue {
                 }
             })
         })?;
-        self.form.tell(&self.issue(&home, layout.cluster, node).map_err(Failure::new)?, "")
+        self.form.print(&self.issue(&home, layout.cluster, node).map_err(Failure::new)?, "")
     }
 
     /// Older directories have it only beside each node's files.
@@ -134,8 +134,8 @@ impl Issue {
     }
 
     fn issue(&self, home: &Path, cluster: ClusterId, node: NodeId) -> Result<Value, String> {
-        let issued = told(authority_of(&self.dir, cluster)?.issue(node))?;
-        keep(&issued, &self.node, &home.join(CERTIFICATE_FILE), &home.join(KEY_FILE))
+        let issued = stringify(authority_of(&self.dir, cluster)?.issue(node))?;
+        save(&issued, &self.node, &home.join(CERTIFICATE_FILE), &home.join(KEY_FILE))
     }
 }
 
@@ -148,11 +148,11 @@ fn authority(directory: &Path) -> Result<Authority, String> {
 
 fn authority_of(directory: &Path, cluster: ClusterId) -> Result<Authority, String> {
     let (certificate, key) = (read(&directory.join(AUTHORITY_FILE))?, read(&directory.join(AUTHORITY_KEY_FILE))?);
-    told(Authority::from_pem(cluster, &certificate, &key))
+    stringify(Authority::from_pem(cluster, &certificate, &key))
 }
 
 /// Writes both files in place of what was there, and says for programs where they are.
-fn keep(issued: &Issued, whose: &str, certificate: &Path, key: &Path) -> Result<Value, String> {
+fn save(issued: &IssuedCertificate, whose: &str, certificate: &Path, key: &Path) -> Result<Value, String> {
     let home = certificate.parent().unwrap_or(Path::new("."));
     let mut builder = DirBuilder::new();
     builder.recursive(true).mode(0o700).create(home).map_err(|error| format!("{}: {error}", home.display()))?;
@@ -162,7 +162,7 @@ fn keep(issued: &Issued, whose: &str, certificate: &Path, key: &Path) -> Result<
     Ok(json!({"name": whose, "certificate": certificate.display().to_string(), "key": key.display().to_string()}))
 }
 
-fn told<T>(result: Result<T, CertificateError>) -> Result<T, String> {
+fn stringify<T>(result: Result<T, CertificateError>) -> Result<T, String> {
     result.map_err(|error| error.to_string())
 }
 

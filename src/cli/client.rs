@@ -31,13 +31,13 @@ pub(super) fn delete(args: &DeleteArgs) -> ExitCode {
 /// `dunlin list`
 pub(super) fn list(args: &ListArgs) -> ExitCode {
     let (mut stdout, mut stderr) = (io::stdout(), io::stderr());
-    run(async { read_enough(export::list(args, Output { stdout: &mut stdout, stderr: &mut stderr }).await) })
+    run(async { ignore_broken_pipe(export::list(args, Output { stdout: &mut stdout, stderr: &mut stderr }).await) })
 }
 
 /// `dunlin export`
 pub(super) fn export(args: &ExportArgs) -> ExitCode {
     let (mut stdout, mut stderr) = (io::stdout(), io::stderr());
-    run(async { read_enough(export::export(args, Output { stdout: &mut stdout, stderr: &mut stderr }).await) })
+    run(async { ignore_broken_pipe(export::export(args, Output { stdout: &mut stdout, stderr: &mut stderr }).await) })
 }
 
 /// `dunlin import`
@@ -53,7 +53,7 @@ pub(super) fn import(args: &ImportArgs) -> ExitCode {
 }
 
 /// Whoever reads only the first lines (`| head`) has what it wanted.
-fn read_enough(ended: io::Result<Exit>) -> io::Result<Exit> {
+fn ignore_broken_pipe(ended: io::Result<Exit>) -> io::Result<Exit> {
     match ended {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(Exit::Done),
         ended => ended,

@@ -18,7 +18,7 @@ pub(super) struct Completion {
 
 impl Completion {
     pub(super) fn run(&self) -> Result<(), Failure> {
-        stdout::tell(&String::from_utf8_lossy(&self.script()))
+        stdout::print(&String::from_utf8_lossy(&self.script()))
     }
 
     fn script(&self) -> Vec<u8> {

@@ -2,7 +2,7 @@
 
 use super::export::key_bytes;
 use super::kv::{Exit, Output};
-use super::pages::{ClusterArgs, patient, told};
+use super::pages::{ClusterArgs, describe_problem, send_with_retries};
 use crate::client::{Client, Request, StatusCode};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -16,10 +16,10 @@ use std::time::SystemTime;
 use tokio::task::{JoinError, JoinSet};
 
 /// Lines written at once: enough that one group commit takes several, few enough to leave the cluster to others.
-const LINES_AT_ONCE: usize = 32;
+const MAX_CONCURRENT_LINES: usize = 32;
 
 /// Failures that are told one by one; further ones are counted.
-const MAX_TOLD: usize = 20;
+const MAX_REPORTED_FAILURES: usize = 20;
 
 /// Write the keys of an export into a cluster, in place of what they have there
 #[derive(Debug, Clone, Args)]
@@ -56,7 +56,7 @@ type Line = (usize, Result<Written, String>);
 
 /// What became of one line.
 enum Written {
-    Whole,
+    Complete,
     /// Nothing of it is left to be written.
     Expired,
 }
@@ -76,14 +76,14 @@ pub async fn import(args: &ImportArgs, input: &mut (dyn BufRead + Send), output:
         if line.trim().is_empty() {
             continue;
         }
-        if writes.len() >= LINES_AT_ONCE {
-            summary.take(writes.join_next().await, output.stderr)?;
+        if writes.len() >= MAX_CONCURRENT_LINES {
+            summary.record(writes.join_next().await, output.stderr)?;
         }
         let (client, cluster) = (Arc::clone(&client), args.cluster.clone());
         writes.spawn(async move { (number, write(&client, &cluster, &line).await) });
     }
     while !writes.is_empty() {
-        summary.take(writes.join_next().await, output.stderr)?;
+        summary.record(writes.join_next().await, output.stderr)?;
     }
     let Summary { written, expired, failed } = summary;
     writeln!(output.stderr, "{written} keys written, {expired} expired, {failed} failed")?;
@@ -94,13 +94,13 @@ pub async fn import(args: &ImportArgs, input: &mut (dyn BufRead + Send), output:
 }
 
 impl Summary {
-    fn take(&mut self, done: Option<Result<Line, JoinError>>, stderr: &mut dyn io::Write) -> io::Result<()> {
+    fn record(&mut self, done: Option<Result<Line, JoinError>>, stderr: &mut dyn io::Write) -> io::Result<()> {
         match done {
-            Some(Ok((_, Ok(Written::Whole)))) => self.written += 1,
+            Some(Ok((_, Ok(Written::Complete)))) => self.written += 1,
             Some(Ok((_, Ok(Written::Expired)))) => self.expired += 1,
             Some(Ok((number, Err(error)))) => {
                 self.failed += 1;
-                if self.failed <= MAX_TOLD {
+                if self.failed <= MAX_REPORTED_FAILURES {
                     writeln!(stderr, "dunlin: line {number}: {error}")?;
                 }
             }
@@ -116,7 +116,7 @@ async fn write(client: &Client, cluster: &ClusterArgs, line: &str) -> Result<Wri
     let line: Value = serde_json::from_str(line).map_err(|error| format!("no JSON: {error}"))?;
     let key = key_bytes(&line).ok_or("no key")?;
     let siblings = line.get("siblings").and_then(Value::as_array).ok_or("no siblings")?;
-    let siblings: Result<Vec<Option<Sibling>>, String> = siblings.iter().map(Sibling::of).collect();
+    let siblings: Result<Vec<Option<Sibling>>, String> = siblings.iter().map(Sibling::parse).collect();
     let siblings: Vec<Sibling> = siblings?.into_iter().flatten().collect();
     let context = match siblings.len() {
         0 => return Ok(Written::Expired),
@@ -125,27 +125,27 @@ async fn write(client: &Client, cluster: &ClusterArgs, line: &str) -> Result<Wri
     };
     // Equal ones join: the newest is written last.
     for sibling in siblings.into_iter().rev() {
-        let request = cluster.knobs(sibling.into_request(&key));
+        let request = cluster.with_options(sibling.into_request(&key));
         let request = match &context {
             Some(context) => request.context(context),
             None => request,
         };
-        patient(client, request).await?;
+        send_with_retries(client, request).await?;
     }
-    Ok(Written::Whole)
+    Ok(Written::Complete)
 }
 
 /// What covers all that is there of a key now.
 async fn context_of(client: &Client, cluster: &ClusterArgs, key: &[u8]) -> Result<String, String> {
-    let answer = client.send(cluster.knobs(Request::get(key))).await.map_err(|error| error.to_string())?;
+    let answer = client.send(cluster.with_options(Request::get(key))).await.map_err(|error| error.to_string())?;
     let known = [StatusCode::OK, StatusCode::NOT_FOUND, StatusCode::CONFLICT].contains(&answer.status);
     let context = answer.context().filter(|_| known);
-    context.map(str::to_owned).ok_or_else(|| told(&answer))
+    context.map(str::to_owned).ok_or_else(|| describe_problem(&answer))
 }
 
 impl Sibling {
     /// A value of a line; none if its time is over.
-    fn of(version: &Value) -> Result<Option<Sibling>, String> {
+    fn parse(version: &Value) -> Result<Option<Sibling>, String> {
         let text = |name: &str| version.get(name).and_then(Value::as_str);
         let value =
             text("value_b64").and_then(|value| STANDARD.decode(value).ok()).ok_or("a sibling has no value_b64")?;
@@ -207,7 +207,7 @@ mod tests {
 
     #[test]
     fn what_has_expired_is_not_written_and_what_has_not_keeps_its_end() {
-        let sibling = |expires_at: &str| Sibling::of(&json!({"value_b64": "eA==", "expires_at": expires_at}));
+        let sibling = |expires_at: &str| Sibling::parse(&json!({"value_b64": "eA==", "expires_at": expires_at}));
         assert!(sibling("2001-02-03T04:05:06.789Z").unwrap().is_none());
         let ttl_ms = sibling("2096-02-29T00:00:00.500Z").unwrap().unwrap().ttl_ms.unwrap();
         let end = SystemTime::now() + std::time::Duration::from_millis(ttl_ms);
@@ -218,7 +218,7 @@ mod tests {
 
     #[test]
     fn a_line_without_what_it_needs_says_so() {
-        assert!(Sibling::of(&json!({"value": "x"})).is_err());
-        assert!(Sibling::of(&json!({"value_b64": "?"})).is_err());
+        assert!(Sibling::parse(&json!({"value": "x"})).is_err());
+        assert!(Sibling::parse(&json!({"value_b64": "?"})).is_err());
     }
 }

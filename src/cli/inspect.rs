@@ -3,12 +3,12 @@
 mod as_json;
 
 use super::exit::Failure;
-use super::stdout::Form;
+use super::stdout::OutputFormat;
 use crate::runtime::disk::RealDisk;
 use crate::runtime::encryption::{KEY_VARIABLE, encryption, key_variable};
 use crate::store::{
-    Closed, Contradiction, Depth, Encryption, Finding, FindingKind, InspectedSealed, InspectedSegment, Inspection,
-    Locked, OpenError, Opening, RenewalReason, Sequence, inspect as look, inspect_encrypted,
+    Closed, Encryption, Finding, FindingKind, Inconsistency, InspectDepth, InspectedSealed, InspectedSegment,
+    Inspection, LockedFiles, OpenError, OpenOutcome, RotationReason, Sequence, inspect as look, inspect_encrypted,
 };
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -28,20 +28,22 @@ pub(super) struct Inspect {
     #[arg(long, value_name = "FILE")]
     encryption_key_file: Vec<PathBuf>,
     #[command(flatten)]
-    form: Form,
+    form: OutputFormat,
 }
 
 impl Inspect {
     pub(super) fn run(&self) -> Result<(), Failure> {
-        let depth = if self.verify { Depth::Records } else { Depth::Frames };
+        let depth = if self.verify { InspectDepth::Records } else { InspectDepth::Frames };
         let failed = |error: &dyn fmt::Display| Failure::new(format!("{}: {error}", self.dir.display()));
         let encryption = encryption(&self.encryption_key_file, key_variable().as_deref());
         let encryption = encryption.map_err(|error| Failure::usage(error.to_string()))?;
         let report = inspect(&self.dir, encryption.as_ref(), depth).map_err(|error| failed(&error))?;
-        self.form.tell(&as_json::as_json(&report.0), &report.to_string())?;
+        self.form.print(&as_json::as_json(&report.0), &report.to_string())?;
         match depth {
-            _ if report.0.is_damaged() => Err(failed(&"damaged")),
-            Depth::Records if report.0.locked != Locked::default() => Err(failed(&"not all verified: no key is given")),
+            _ if report.0.is_corrupt() => Err(failed(&"damaged")),
+            InspectDepth::Records if report.0.locked != LockedFiles::default() => {
+                Err(failed(&"not all verified: no key is given"))
+            }
             _ => Ok(()),
         }
     }
@@ -52,8 +54,12 @@ impl Inspect {
 pub(super) struct Report(Inspection);
 
 /// Looks at a data directory, a stopped node's for preference. Changes nothing.
-pub(super) fn inspect(directory: &Path, encryption: Option<&Encryption>, depth: Depth) -> Result<Report, OpenError> {
-    let disk = Arc::new(RealDisk::open_to_read(directory)?);
+pub(super) fn inspect(
+    directory: &Path,
+    encryption: Option<&Encryption>,
+    depth: InspectDepth,
+) -> Result<Report, OpenError> {
+    let disk = Arc::new(RealDisk::open_read_only(directory)?);
     match encryption {
         Some(encryption) => inspect_encrypted(&disk, encryption, depth).map(Report),
         None => look(&disk, depth).map(Report),
@@ -63,7 +69,7 @@ pub(super) fn inspect(directory: &Path, encryption: Option<&Encryption>, depth: 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Report(inspection) = self;
-        match &inspection.identity {
+        match &inspection.manifest {
             Some(identity) => {
                 let closed = match identity.closed {
                     Closed::Cleanly => "closed cleanly",
@@ -81,7 +87,7 @@ impl fmt::Display for Report {
         }
         for sealed in &inspection.sealed {
             let InspectedSealed { segment, records, bytes, entries, key_file_bytes, data_key, .. } = sealed;
-            let (sequences, garbage, under) = (range(sealed.sequences), garbage(sealed), sealed_under(*data_key));
+            let (sequences, garbage, under) = (range(sealed.sequences), garbage(sealed), data_key_note(*data_key));
             writeln!(
                 f,
                 "segment {segment:08x}: sealed, {sequences}, {bytes} bytes in {records} frames{garbage}; key file: \
@@ -89,7 +95,7 @@ impl fmt::Display for Report {
             )?;
         }
         for InspectedSegment { segment, frames, bytes, sequences, data_key } in &inspection.segments {
-            let (sequences, under) = (range(*sequences), sealed_under(*data_key));
+            let (sequences, under) = (range(*sequences), data_key_note(*data_key));
             writeln!(f, "segment {segment:08x}: {sequences}, {bytes} bytes in {frames} frames{under}")?;
         }
         write_locked(f, inspection)?;
@@ -98,32 +104,35 @@ impl fmt::Display for Report {
             for (kind, count) in &contents.kinds {
                 writeln!(f, "{kind}: {count}")?;
             }
-            if contents.not_understood > 0 {
-                writeln!(f, "intact, not understood: {}", contents.not_understood)?;
+            if contents.undecodable > 0 {
+                writeln!(f, "intact, not understood: {}", contents.undecodable)?;
             }
         }
         for name in &inspection.quarantined {
             writeln!(f, "set aside: {name}, a segment whose header was unreadable; nothing reads it")?;
         }
         inspection.findings.iter().try_for_each(|finding| write_finding(f, finding))?;
-        inspection.contradictions.iter().try_for_each(|found| writeln!(f, "found: {}", told_contradiction(found)))?;
-        match inspection.opening {
-            Opening::New => writeln!(f, "opening it would make a new store"),
-            Opening::Kept => writeln!(f, "opening it would keep the actor"),
-            Opening::Renewed { reason } if reason.resets() => {
+        inspection
+            .inconsistencies
+            .iter()
+            .try_for_each(|found| writeln!(f, "found: {}", describe_contradiction(found)))?;
+        match inspection.outcome {
+            OpenOutcome::New => writeln!(f, "opening it would make a new store"),
+            OpenOutcome::SameActor => writeln!(f, "opening it would keep the actor"),
+            OpenOutcome::NewActor { reason } if reason.resets_clocks() => {
                 writeln!(f, "opening it would draw a new actor and fill again from the other replicas: {reason:?}")
             }
-            Opening::Renewed { reason: RenewalReason::Restored } => {
+            OpenOutcome::NewActor { reason: RotationReason::Restored } => {
                 writeln!(f, "a backup: opening it would draw a new actor and compare with the other replicas")
             }
-            Opening::Renewed { reason } => writeln!(f, "opening it would draw a new actor: {reason:?}"),
+            OpenOutcome::NewActor { reason } => writeln!(f, "opening it would draw a new actor: {reason:?}"),
         }
     }
 }
 
 /// What the key is missing for.
 fn write_locked(f: &mut fmt::Formatter<'_>, inspection: &Inspection) -> fmt::Result {
-    let Locked { segments, key_files } = inspection.locked;
+    let LockedFiles { segments, key_files } = inspection.locked;
     if segments == 0 {
         return Ok(());
     }
@@ -143,7 +152,7 @@ fn garbage(sealed: &InspectedSealed) -> String {
     sealed.current_bytes.map(|current| format!(", {} % garbage", share(current))).unwrap_or_default()
 }
 
-fn sealed_under(data_key: u8) -> String {
+fn data_key_note(data_key: u8) -> String {
     if data_key == 0 { String::new() } else { format!(", encrypted under data key {data_key}") }
 }
 
@@ -171,27 +180,27 @@ fn write_finding(f: &mut fmt::Formatter<'_>, finding: &Finding) -> fmt::Result {
     }
 }
 
-fn told_contradiction(found: &Contradiction) -> String {
+fn describe_contradiction(found: &Inconsistency) -> String {
     match found {
-        Contradiction::Manifest { segment } => {
+        Inconsistency::Manifest { segment } => {
             format!("the manifest and segment {segment:08x} count other records")
         }
-        Contradiction::KeyLine { segment, offset, key } => {
+        Inconsistency::KeyFileEntry { segment, offset, key } => {
             format!("the key file of segment {segment:08x} leads to no record of {key:?} at {offset}")
         }
-        Contradiction::Unlisted { segment, offset, key } => {
+        Inconsistency::MissingKeyFileEntry { segment, offset, key } => {
             format!("no key file leads to the record of {key:?} in segment {segment:08x} at {offset}")
         }
-        Contradiction::Checkpoint { partition } => {
+        Inconsistency::Checkpoint { partition } => {
             format!("the checkpoint and the records say different things of partition {}", partition.0)
         }
-        Contradiction::Clock { partition, dot } => {
+        Inconsistency::Clock { partition, dot } => {
             format!("the clock of partition {} does not know {dot}, which is live", partition.0)
         }
-        Contradiction::Counter { partition } => {
+        Inconsistency::Counter { partition } => {
             format!("the counter of partition {} is behind dots of its own", partition.0)
         }
-        Contradiction::Hint { sequence } => format!("the open hint {} has no record", sequence.0),
+        Inconsistency::Hint { sequence } => format!("the open hint {} has no record", sequence.0),
     }
 }
 
@@ -200,7 +209,7 @@ mod tests {
     use super::*;
     use crate::causal::{Actor, Dot, DotSet};
     use crate::ring::PartitionId;
-    use crate::store::{Birth, Body, CodecOptions, Durability, OpenOptions, Record, open};
+    use crate::store::{Body, CodecOptions, Durability, InitialState, OpenOptions, Record, open};
 
     #[test]
     fn a_report_says_what_is_there_and_what_would_happen() {
@@ -210,16 +219,16 @@ mod tests {
             segment_bytes: 4096,
             durability: Durability::Fsync,
             boot: 1,
-            birth: Birth::Complete,
+            initial_state: InitialState::Complete,
             codec: CodecOptions::default(),
         };
-        let text = || inspect(directory.path(), None, Depth::Records).unwrap().to_string();
+        let text = || inspect(directory.path(), None, InspectDepth::Records).unwrap().to_string();
         assert!(text().contains("would make a new store"));
         let mut log = open(Arc::new(RealDisk::open(directory.path()).unwrap()), options).unwrap().log;
         let dots = DotSet::from(Dot { actor: Actor(7), counter: 1 });
-        log.append(&[Record { partition: PartitionId(3), body: Body::Void { dots, minted: 1 } }]).unwrap();
+        log.append(&[Record { partition: PartitionId(3), body: Body::Void { dots, allocated: 1 } }]).unwrap();
         assert!(text().contains("in use, or not closed") && text().contains("void: 1"), "{}", text());
-        let told = as_json::as_json(&inspect(directory.path(), None, Depth::Records).unwrap().0);
+        let told = as_json::as_json(&inspect(directory.path(), None, InspectDepth::Records).unwrap().0);
         assert_eq!((&told["contents"]["kinds"]["void"], &told["records"]["last"]), (&1.into(), &1.into()));
         assert_eq!((&told["identity"]["closed_cleanly"], &told["damaged"]), (&false.into(), &false.into()));
         log.close().unwrap();

@@ -1,7 +1,7 @@
 //! `dunlin put`, `get` and `delete`.
 
 use super::login::LoginArgs;
-use crate::client::{Answer, ClientError, Request, StatusCode};
+use crate::client::{ClientError, Request, Response, StatusCode};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
@@ -137,7 +137,7 @@ pub async fn put(args: &PutArgs, input: &mut (dyn Read + Send), output: Output<'
             value
         }
     };
-    let request = args.target.knobs(Request::put(args.target.key.as_bytes(), value));
+    let request = args.target.with_options(Request::put(args.target.key.as_bytes(), value));
     let request = with_context(request, args.context.as_deref());
     let request = with(request, "ttl", args.ttl.as_deref());
     let request = match &args.content_type {
@@ -149,7 +149,7 @@ pub async fn put(args: &PutArgs, input: &mut (dyn Read + Send), output: Output<'
 
 /// Reads a value and writes its bytes, and nothing else, to stdout. Fails only if output does.
 pub async fn get(args: &GetArgs, output: Output<'_>) -> io::Result<Exit> {
-    let request = args.target.knobs(Request::get(args.target.key.as_bytes()));
+    let request = args.target.with_options(Request::get(args.target.key.as_bytes()));
     let request = with(request, "sibling", args.sibling.as_deref());
     let request = with(request, "resolve", args.resolve.as_deref());
     args.target.finish(request, output).await
@@ -157,17 +157,17 @@ pub async fn get(args: &GetArgs, output: Output<'_>) -> io::Result<Exit> {
 
 /// Deletes a key. Fails only if output does.
 pub async fn delete(args: &DeleteArgs, output: Output<'_>) -> io::Result<Exit> {
-    let request = args.target.knobs(Request::delete(args.target.key.as_bytes()));
+    let request = args.target.with_options(Request::delete(args.target.key.as_bytes()));
     args.target.finish(with_context(request, args.context.as_deref()), output).await
 }
 
 impl Target {
-    fn knobs(&self, request: Request) -> Request {
+    fn with_options(&self, request: Request) -> Request {
         let knobs = [("r", &self.r), ("w", &self.w), ("sloppy", &self.sloppy), ("timeout", &self.timeout)];
         knobs.into_iter().fold(request, |request, (name, value)| with(request, name, value.as_deref()))
     }
 
-    async fn send(&self, request: Request) -> Result<Answer, ClientError> {
+    async fn send(&self, request: Request) -> Result<Response, ClientError> {
         self.login.client([self.url.as_str()])?.send(request).await
     }
 
@@ -175,7 +175,7 @@ impl Target {
         let answer = self.send(request).await;
         match answer {
             Ok(answer) if self.json => {
-                heard(writeln!(output.stdout, "{}", as_json(&answer)))?;
+                ignore_broken_pipe(writeln!(output.stdout, "{}", as_json(&answer)))?;
                 Ok(exit_of(answer.status))
             }
             answer => finish(answer, output),
@@ -198,7 +198,7 @@ fn with_context(request: Request, context: Option<&str>) -> Request {
 }
 
 /// Prints an answer and says how the command ended; that stands also if nobody takes down what went wrong.
-fn finish(answer: Result<Answer, ClientError>, output: Output<'_>) -> io::Result<Exit> {
+fn finish(answer: Result<Response, ClientError>, output: Output<'_>) -> io::Result<Exit> {
     let Output { stdout, stderr } = output;
     let answer = match answer {
         Ok(answer) => answer,
@@ -208,7 +208,7 @@ fn finish(answer: Result<Answer, ClientError>, output: Output<'_>) -> io::Result
         }
     };
     if answer.status.is_success() {
-        heard(stdout.write_all(&answer.body).and_then(|()| stdout.flush()))?;
+        ignore_broken_pipe(stdout.write_all(&answer.body).and_then(|()| stdout.flush()))?;
         return Ok(Exit::Done);
     }
     let problem = answer.json().unwrap_or_default();
@@ -225,7 +225,7 @@ fn finish(answer: Result<Answer, ClientError>, output: Output<'_>) -> io::Result
 }
 
 /// How a command ended does not depend on how much of its answer somebody wants to read (`| head`).
-fn heard(written: io::Result<()>) -> io::Result<()> {
+fn ignore_broken_pipe(written: io::Result<()>) -> io::Result<()> {
     match written {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         written => written,
@@ -242,7 +242,7 @@ fn exit_of(status: StatusCode) -> Exit {
 }
 
 /// Named as in the results of a batch.
-fn as_json(answer: &Answer) -> Value {
+fn as_json(answer: &Response) -> Value {
     let mut told = Map::from_iter([("status".to_owned(), answer.status.as_u16().into())]);
     let headers = [
         ("context", "dunlin-context"),
@@ -293,7 +293,7 @@ mod tests {
         let mut headers = HeaderMap::new();
         headers.insert("dunlin-context", "abc".parse().unwrap());
         let status = StatusCode::from_u16(status).unwrap();
-        let answer = Answer { status, headers, body: Bytes::copy_from_slice(body.as_bytes()) };
+        let answer = Response { status, headers, body: Bytes::copy_from_slice(body.as_bytes()) };
         let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
         let exit = finish(Ok(answer), Output { stdout: &mut stdout, stderr: &mut stderr }).unwrap();
         (exit, String::from_utf8(stdout).unwrap(), String::from_utf8(stderr).unwrap())
@@ -320,7 +320,7 @@ mod tests {
     fn json_has_the_value_or_the_problem() {
         let answer = |status, body: &'static [u8]| {
             let headers = HeaderMap::from_iter([("dunlin-context".parse().unwrap(), "abc".parse().unwrap())]);
-            as_json(&Answer { status, headers, body: Bytes::from_static(body) })
+            as_json(&Response { status, headers, body: Bytes::from_static(body) })
         };
         let (ok, created) = (StatusCode::OK, StatusCode::CREATED);
         assert_eq!(answer(ok, b"v"), serde_json::json!({"status": 200, "context": "abc", "value": "v"}));

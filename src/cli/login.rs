@@ -73,7 +73,7 @@ impl LoginArgs {
         if let Some((certificate, key)) = self.certificate.as_ref().zip(self.certificate_key.as_ref()) {
             security = security.certificate(&read(certificate)?, &read(key)?)?;
         }
-        Client::secured(urls, security)
+        Client::with_security(urls, security)
     }
 }
 

@@ -90,7 +90,7 @@ pub fn run(words: impl IntoIterator<Item = OsString>, clock: WallClock) -> ExitC
     let words: Vec<OsString> = words.into_iter().collect();
     let command = match CommandLine::try_parse_from(&words) {
         Ok(line) => line.command,
-        Err(error) => return not_parsed(&words, &error).into(),
+        Err(error) => return report_parse_error(&words, &error).into(),
     };
     let result = match command {
         Command::Dev(dev) => dev.run(),
@@ -122,7 +122,7 @@ pub fn run(words: impl IntoIterator<Item = OsString>, clock: WallClock) -> ExitC
 }
 
 /// Prints help, version or what is wrong with the call.
-fn not_parsed(words: &[OsString], error: &clap::Error) -> ExitStatus {
+fn report_parse_error(words: &[OsString], error: &clap::Error) -> ExitStatus {
     // A closed standard output or error leaves nobody to tell.
     let _ = error.print();
     let client =

@@ -1,6 +1,6 @@
 //! Every setting as a flag: `--section-key VALUE`, made from the table.
 
-use crate::runtime::settings::{KNOBS, Knob, Shape};
+use crate::runtime::settings::{KNOBS, SettingSpec, Shape};
 use clap::{Arg, ArgMatches, Args, Command, Error, FromArgMatches};
 
 /// The flags given, by name, in the order of the table.
@@ -19,7 +19,7 @@ impl Args for Overrides {
 
 impl FromArgMatches for Overrides {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, Error> {
-        let given = |knob: &Knob| Some((knob.flag(), matches.get_one::<String>(&knob.flag())?.clone()));
+        let given = |knob: &SettingSpec| Some((knob.flag(), matches.get_one::<String>(&knob.flag())?.clone()));
         Ok(Self(KNOBS.iter().filter_map(given).collect()))
     }
 
@@ -30,7 +30,7 @@ impl FromArgMatches for Overrides {
 }
 
 /// Values are checked with all others, so that messages and rules are the same wherever one comes from.
-fn argument(knob: &Knob) -> Arg {
+fn argument(knob: &SettingSpec) -> Arg {
     let help = format!("{} [default: {}]", knob.doc.trim(), knob.default_literal());
     let argument = Arg::new(knob.flag()).long(knob.flag()).value_name("VALUE").help(help);
     let argument = argument.help_heading(format!("[{}]", knob.section)).hide_short_help(true);

@@ -1,7 +1,7 @@
 //! The keys of a cluster, page after page, as a client reads them.
 
 use super::login::LoginArgs;
-use crate::client::{Answer, Client, Method, Request};
+use crate::client::{Client, Method, Request, Response};
 use clap::Args;
 use serde_json::Value;
 use std::ffi::OsString;
@@ -13,7 +13,7 @@ const DEFAULT_URL: &str = "http://127.0.0.1:8101";
 
 /// How often a request that changed nothing is made again, and the pause between: a node restarts within that.
 const MAX_ATTEMPTS: u32 = 6;
-const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Which cluster, and how it is asked.
 #[derive(Debug, Clone, Args)]
@@ -60,7 +60,7 @@ impl ClusterArgs {
     }
 
     /// A request with the knobs.
-    pub(super) fn knobs(&self, request: Request) -> Request {
+    pub(super) fn with_options(&self, request: Request) -> Request {
         match &self.timeout {
             Some(timeout) => request.query("timeout", timeout),
             None => request,
@@ -71,7 +71,7 @@ impl ClusterArgs {
 impl<'a> Pages<'a> {
     /// From the first key of the range on; with values if `values` says "true".
     pub(super) fn new(client: &'a Client, cluster: &ClusterArgs, range: &RangeArgs, values: &'static str) -> Pages<'a> {
-        let request = cluster.knobs(Request::raw(Method::GET, "/kv")).query("values", values);
+        let request = cluster.with_options(Request::raw(Method::GET, "/kv")).query("values", values);
         let request = match &range.prefix {
             Some(prefix) => request.query_bytes("prefix", prefix.as_bytes()),
             None => request,
@@ -88,7 +88,7 @@ impl<'a> Pages<'a> {
             Cursor::Next(cursor) => request.query("cursor", cursor),
             Cursor::End => return Ok(None),
         };
-        let answer = patient(self.client, request.query("limit", &limit.to_string())).await?;
+        let answer = send_with_retries(self.client, request.query("limit", &limit.to_string())).await?;
         let mut page = answer.json().ok_or("the answer is no JSON: is this a Dunlin node?")?;
         self.cursor = match page.get("next").and_then(Value::as_str) {
             Some(next) => Cursor::Next(next.to_owned()),
@@ -102,13 +102,13 @@ impl<'a> Pages<'a> {
 }
 
 /// Sends a request until it succeeds, as long as trying again changes nothing.
-pub(super) async fn patient(client: &Client, request: Request) -> Result<Answer, String> {
+pub(super) async fn send_with_retries(client: &Client, request: Request) -> Result<Response, String> {
     for attempt in 1.. {
         let failed = match client.send(request.clone()).await {
             Ok(answer) if answer.status.is_success() => return Ok(answer),
             Ok(answer) => {
                 let retryable = answer.json().is_some_and(|problem| problem.get("retryable") == Some(&true.into()));
-                let told = told(&answer);
+                let told = describe_problem(&answer);
                 if !retryable {
                     return Err(told);
                 }
@@ -119,13 +119,13 @@ pub(super) async fn patient(client: &Client, request: Request) -> Result<Answer,
         if attempt >= MAX_ATTEMPTS {
             return Err(failed);
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
     Err("not tried".into())
 }
 
 /// What an answer that is no success says.
-pub(super) fn told(answer: &Answer) -> String {
+pub(super) fn describe_problem(answer: &Response) -> String {
     let problem = answer.json().unwrap_or_default();
     let text = |name: &str| problem.get(name).and_then(Value::as_str).unwrap_or_default().to_owned();
     format!("{}: {}: {}", answer.status.as_u16(), text("title"), text("detail"))

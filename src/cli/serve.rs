@@ -10,7 +10,7 @@ use crate::runtime::disk::RealDisk;
 #[cfg(feature = "otlp")]
 use crate::runtime::http::Traces;
 use crate::runtime::http::WallClock;
-use crate::runtime::join::{Candidate, Prepared, Ticket, kept_settings, prepare};
+use crate::runtime::join::{Candidate, Prepared, Ticket, load_joined_settings, prepare};
 use crate::runtime::server;
 use crate::runtime::settings::{Settings, SettingsError, Sources};
 use std::path::{Path, PathBuf};
@@ -49,28 +49,28 @@ impl Serve {
             }
             None => Sources::without_file(self.overrides.0),
         };
-        let directory = sources.read().map_err(|error| unfit(&error))?.node.data_dir;
+        let directory = sources.read().map_err(|error| invalid_settings(&error))?.node.data_dir;
         let prepared = self.join.map(|ticket| prepared(&directory, &ticket)).transpose()?;
         let candidate = match prepared {
             Some(Prepared::Candidate(candidate)) => Some(candidate),
             Some(Prepared::Member) | None => None,
         };
-        sources.beneath = match &candidate {
+        sources.fallback_file = match &candidate {
             Some(candidate) => Some(candidate.settings()),
-            None => kept_settings(&directory).map_err(|error| Failure::new(error.to_string()))?,
+            None => load_joined_settings(&directory).map_err(|error| Failure::new(error.to_string()))?,
         };
-        let settings = sources.load().map_err(|error| unfit(&error))?;
+        let settings = sources.load().map_err(|error| invalid_settings(&error))?;
         logging::start(&settings.log);
         for name in sources.unknown_variables() {
             tracing::warn!("environment variable {name} is no setting; docs/configuration.md lists them");
         }
         #[cfg(feature = "otlp")]
         let traces = Traces::start().map_err(|error| Failure::usage(format!("traces: {error}")))?;
-        let parent = if self.exit_with_parent { Parent::Followed } else { Parent::Outlived };
+        let parent = if self.exit_with_parent { Parent::ExitWith } else { Parent::Ignore };
         let joining = candidate.map(|candidate| Joining { candidate, sources, directory });
         let served = serve(settings, clock, joining, parent);
         #[cfg(feature = "otlp")]
-        traces.into_iter().for_each(Traces::end);
+        traces.into_iter().for_each(Traces::shutdown);
         served
     }
 }
@@ -86,8 +86,9 @@ impl Joining {
     /// Asks; then the settings are those it has joined with.
     async fn join(mut self, settings: &Settings) -> Result<Settings, Failure> {
         self.candidate.join(settings).await?;
-        self.sources.beneath = kept_settings(&self.directory).map_err(|error| Failure::new(error.to_string()))?;
-        self.sources.load().map_err(|error| unfit(&error))
+        self.sources.fallback_file =
+            load_joined_settings(&self.directory).map_err(|error| Failure::new(error.to_string()))?;
+        self.sources.load().map_err(|error| invalid_settings(&error))
     }
 }
 
@@ -96,13 +97,13 @@ fn prepared(directory: &Path, ticket: &str) -> Result<Prepared, Failure> {
     Ok(prepare(directory, &ticket)?)
 }
 
-fn unfit(error: &SettingsError) -> Failure {
+fn invalid_settings(error: &SettingsError) -> Failure {
     Failure::usage(format!("the node does not start with these settings:\n{error}"))
 }
 
 fn serve(mut settings: Settings, clock: WallClock, joining: Option<Joining>, parent: Parent) -> Result<(), Failure> {
     // A node that runs there keeps its file: this one will be refused.
-    let pid_file = settings.node.pid_file.clone().filter(|_| !RealDisk::is_taken(&settings.node.data_dir));
+    let pid_file = settings.node.pid_file.clone().filter(|_| !RealDisk::is_locked(&settings.node.data_dir));
     let _pid_file = pid_file.as_deref().map(PidFile::write).transpose().map_err(|error| {
         Failure::usage(format!("node.pid_file: cannot write {}: {error}", pid_file.unwrap_or_default().display()))
     })?;

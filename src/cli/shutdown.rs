@@ -11,9 +11,9 @@ const INTERRUPTED: i32 = 130;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Parent {
     /// It lives on.
-    Outlived,
+    Ignore,
     /// It ends when its standard input does, which the parent holds open.
-    Followed,
+    ExitWith,
 }
 
 /// SIGTERM and SIGINT, from the moment it is made.
@@ -50,7 +50,7 @@ pub(super) async fn requested(mut signals: Signals, parent: Parent) {
 }
 
 async fn end_of_input(parent: Parent) {
-    if parent == Parent::Outlived {
+    if parent == Parent::Ignore {
         return std::future::pending().await;
     }
     let (ended, end) = oneshot::channel();

@@ -11,13 +11,13 @@ use std::time::{Duration, Instant};
 use tokio::time::timeout;
 
 /// After so long the nodes are looked up again: some may have joined or moved.
-const MAP_AGE: Duration = Duration::from_secs(30);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 
 /// How long a node that failed is asked last: about as long as a restart takes, or others take to see it as down.
-const REST: Duration = Duration::from_secs(2);
+const FAILURE_PENALTY: Duration = Duration::from_secs(2);
 
 /// A node that does not say in this time who it is gets no requests by placement.
-const INTRODUCTION: Duration = Duration::from_secs(1);
+const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The nodes known at one time, and which of them failed lately.
 #[derive(Debug)]
@@ -26,9 +26,9 @@ pub(super) struct ClusterMap {
     nodes: Vec<Node>,
     /// None: no node has told; then any takes any request.
     placement: Option<Placement>,
-    learned_at: Instant,
+    discovered_at: Instant,
     /// Milliseconds after `learned_at` until which each node rests.
-    resting: Vec<AtomicU64>,
+    penalized_until: Vec<AtomicU64>,
     next: AtomicUsize,
 }
 
@@ -42,13 +42,13 @@ struct Node {
 
 /// What matters here of `GET /cluster`.
 #[derive(Deserialize)]
-struct Page {
-    node: Named,
+struct ClusterStatus {
+    node: NodeIdentity,
     members: Vec<Member>,
 }
 
 #[derive(Deserialize)]
-struct Named {
+struct NodeIdentity {
     id: String,
     name: String,
 }
@@ -70,7 +70,7 @@ impl ClusterMap {
     /// Asks the nodes at these URLs, and those of the map `before`, who they are and who else there is. Only who answers is in the
     /// map, besides the ones at these URLs. Fails if there is a map before and nobody answers: it is better than none. Its
     /// connections are kept if it had the same nodes.
-    pub(super) async fn learn(
+    pub(super) async fn discover(
         seeds: &[String],
         security: &Security,
         before: Option<&ClusterMap>,
@@ -85,7 +85,7 @@ impl ClusterMap {
         }
         for (asked, page) in asked.into_iter().zip(pages) {
             let is_seed = seeds.contains(&asked.url);
-            match page.filter(|page| asked.may_be(page)) {
+            match page.filter(|page| asked.matches(page)) {
                 Some(page) => {
                     nodes.push(Node { url: asked.url, name: page.node.name, id: page.node.id });
                     members.extend(page.members);
@@ -98,39 +98,43 @@ impl ClusterMap {
         // Without others there is nobody to ask.
         let pages = if others.is_empty() { Vec::new() } else { self::pages(&others, security).await? };
         let met =
-            others.into_iter().zip(pages).filter(|(other, page)| page.as_ref().is_some_and(|page| other.may_be(page)));
+            others.into_iter().zip(pages).filter(|(other, page)| page.as_ref().is_some_and(|page| other.matches(page)));
         nodes.extend(met.map(|(other, _)| other));
-        Self::of(nodes, security, before).await
+        Self::from_nodes(nodes, security, before).await
     }
 
-    async fn of(nodes: Vec<Node>, security: &Security, before: Option<&ClusterMap>) -> Result<ClusterMap, ClientError> {
+    async fn from_nodes(
+        nodes: Vec<Node>,
+        security: &Security,
+        before: Option<&ClusterMap>,
+    ) -> Result<ClusterMap, ClientError> {
         let client = match before.filter(|before| before.nodes == nodes) {
             Some(before) => Arc::clone(&before.client),
-            None => Arc::new(Client::secured(nodes.iter().map(|node| node.url.clone()), security.clone())?),
+            None => Arc::new(Client::with_security(nodes.iter().map(|node| node.url.clone()), security.clone())?),
         };
         let names: Vec<String> = nodes.iter().map(|node| node.name.clone()).collect();
         let placement = match names.iter().position(|name| !name.is_empty()) {
             Some(node) => {
-                timeout(INTRODUCTION, Placement::fetch(&client, node, &names)).await.ok().and_then(Result::ok)
+                timeout(DISCOVERY_TIMEOUT, Placement::fetch(&client, node, &names)).await.ok().and_then(Result::ok)
             }
             None => None,
         };
         let resting = nodes.iter().map(|_| AtomicU64::new(0)).collect();
         let next = AtomicUsize::new(rand::random::<u16>().into());
-        Ok(ClusterMap { client, nodes, placement, learned_at: Instant::now(), resting, next })
+        Ok(ClusterMap { client, nodes, placement, discovered_at: Instant::now(), penalized_until: resting, next })
     }
 
     pub(super) fn client(&self) -> &Client {
         &self.client
     }
 
-    pub(super) fn is_old(&self) -> bool {
-        self.learned_at.elapsed() >= MAP_AGE
+    pub(super) fn is_stale(&self) -> bool {
+        self.discovered_at.elapsed() >= REFRESH_INTERVAL
     }
 
     /// All nodes in the order in which a request for this key should be tried: who has it first, who failed lately last.
-    pub(super) fn in_order(&self, key: Option<&[u8]>) -> Vec<usize> {
-        let owners = self.placement.as_ref().zip(key).into_iter().flat_map(|(placement, key)| placement.of(key));
+    pub(super) fn attempt_order(&self, key: Option<&[u8]>) -> Vec<usize> {
+        let owners = self.placement.as_ref().zip(key).into_iter().flat_map(|(placement, key)| placement.primaries(key));
         let mut order: Vec<usize> = owners.collect();
         let first = self.next.fetch_add(1, Ordering::Relaxed);
         for turn in 0..self.nodes.len() {
@@ -140,33 +144,35 @@ impl ClusterMap {
             }
         }
         let now = self.age_ms();
-        order.sort_by_key(|node| self.resting.get(*node).is_some_and(|until| until.load(Ordering::Relaxed) > now));
+        order.sort_by_key(|node| {
+            self.penalized_until.get(*node).is_some_and(|until| until.load(Ordering::Relaxed) > now)
+        });
         order
     }
 
     /// It is asked last for a while.
-    pub(super) fn failed(&self, node: usize) {
-        let rest_ms = u64::try_from(REST.as_millis()).unwrap_or(u64::MAX);
-        if let Some(until) = self.resting.get(node) {
+    pub(super) fn record_failure(&self, node: usize) {
+        let rest_ms = u64::try_from(FAILURE_PENALTY.as_millis()).unwrap_or(u64::MAX);
+        if let Some(until) = self.penalized_until.get(node) {
             until.store(self.age_ms().saturating_add(rest_ms), Ordering::Relaxed);
         }
     }
 
     fn age_ms(&self) -> u64 {
-        u64::try_from(self.learned_at.elapsed().as_millis()).unwrap_or(u64::MAX)
+        u64::try_from(self.discovered_at.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 }
 
 impl Node {
     /// Is this page its own? Another cluster's node may listen where it did, or where it says it does.
-    fn may_be(&self, page: &Page) -> bool {
+    fn matches(&self, page: &ClusterStatus) -> bool {
         self.id.is_empty() || self.id == page.node.id
     }
 }
 
-async fn pages(nodes: &[Node], security: &Security) -> Result<Vec<Option<Page>>, ClientError> {
-    let client = Client::secured(nodes.iter().map(|node| node.url.clone()), security.clone())?;
-    let client = client.with_timeout(INTRODUCTION);
+async fn pages(nodes: &[Node], security: &Security) -> Result<Vec<Option<ClusterStatus>>, ClientError> {
+    let client = Client::with_security(nodes.iter().map(|node| node.url.clone()), security.clone())?;
+    let client = client.with_timeout(DISCOVERY_TIMEOUT);
     Ok(join_all((0..client.nodes()).map(async |node| client.fetch(node, "/cluster").await.ok())).await)
 }
 
@@ -224,14 +230,17 @@ mod tests {
         runtime.block_on(async {
             let (seeds, nobody) = ([urls[0].clone()], Security::default());
             let known = |map: &ClusterMap| map.nodes.iter().map(|node| node.url.clone()).collect::<Vec<_>>();
-            let first = ClusterMap::learn(&seeds, &nobody, None).await.unwrap();
+            let first = ClusterMap::discover(&seeds, &nobody, None).await.unwrap();
             assert_eq!(known(&first), urls);
             seed.join().unwrap();
-            let second = ClusterMap::learn(&seeds, &nobody, Some(&first)).await.unwrap();
+            let second = ClusterMap::discover(&seeds, &nobody, Some(&first)).await.unwrap();
             assert_eq!(known(&second), urls);
             other.join().unwrap();
-            assert!(ClusterMap::learn(&seeds, &nobody, Some(&second)).await.is_err(), "an old map is better than none");
-            assert!(ClusterMap::learn(&seeds, &nobody, None).await.is_ok_and(|map| map.nodes.len() == 1));
+            assert!(
+                ClusterMap::discover(&seeds, &nobody, Some(&second)).await.is_err(),
+                "an old map is better than none"
+            );
+            assert!(ClusterMap::discover(&seeds, &nobody, None).await.is_ok_and(|map| map.nodes.len() == 1));
         });
     }
 }

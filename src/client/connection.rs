@@ -1,6 +1,6 @@
 //! Connections to nodes.
 
-use super::request::{Answer, Request};
+use super::request::{Request, Response};
 use super::security::Security;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::header::{CONTENT_LENGTH, HeaderValue};
@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 /// How long an answer is waited for by default: longer than the longest time-out a request can ask for.
-pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(65);
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(65);
 
 /// How long a connection is kept unused; shorter than a node keeps it, so that it does not break just
 /// when it is wanted.
@@ -24,7 +24,7 @@ pub const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 pub const MAX_IDLE_PER_NODE: usize = 1024;
 
 /// Longest answer read: above what a node puts into one (base64 of all its siblings).
-pub const MAX_ANSWER_BYTES: usize = 64 << 20;
+pub const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
 /// A client of one cluster. Shared by reference; needs a tokio runtime.
 #[derive(Debug)]
@@ -77,11 +77,11 @@ pub enum ClientError {
 impl Client {
     /// A client of the nodes at these URLs (`http://HOST:PORT`); requests go to them in turn.
     pub fn new(urls: impl IntoIterator<Item = impl Into<String>>) -> Result<Client, ClientError> {
-        Self::secured(urls, Security::default())
+        Self::with_security(urls, Security::default())
     }
 
     /// The same, saying who it is, and believing whom it is told to.
-    pub fn secured(
+    pub fn with_security(
         urls: impl IntoIterator<Item = impl Into<String>>,
         security: Security,
     ) -> Result<Client, ClientError> {
@@ -95,7 +95,7 @@ impl Client {
             .pool_idle_timeout(IDLE_TIMEOUT)
             .pool_max_idle_per_host(MAX_IDLE_PER_NODE)
             .build(connector);
-        Ok(Client { connections, security, bases, next: AtomicUsize::new(0), timeout: ANSWER_TIMEOUT })
+        Ok(Client { connections, security, bases, next: AtomicUsize::new(0), timeout: RESPONSE_TIMEOUT })
     }
 
     /// Waits this long for answers instead of [`ANSWER_TIMEOUT`].
@@ -116,15 +116,15 @@ impl Client {
 
     /// Sends a request once and reads the whole answer. A connection from the pool that turns out to be
     /// closed before anything was written to it is replaced; nothing else is tried again.
-    pub async fn send(&self, request: Request) -> Result<Answer, ClientError> {
+    pub async fn send(&self, request: Request) -> Result<Response, ClientError> {
         self.send_within(request, self.timeout).await
     }
 
     /// The same, waiting for so long.
-    pub(super) async fn send_within(&self, request: Request, timeout: Duration) -> Result<Answer, ClientError> {
+    pub(super) async fn send_within(&self, request: Request, timeout: Duration) -> Result<Response, ClientError> {
         let turn = request.node.unwrap_or_else(|| self.next.fetch_add(1, Ordering::Relaxed));
         let base = self.bases.get(turn % self.bases.len()).cloned().unwrap_or_default();
-        match tokio::time::timeout(timeout, self.exchange(&base, request)).await {
+        match tokio::time::timeout(timeout, self.round_trip(&base, request)).await {
             Ok(answer) => answer,
             Err(_) => Err(ClientError::TimedOut { url: base, timeout_ms: timeout.as_millis() }),
         }
@@ -140,32 +140,32 @@ impl Client {
     }
 
     /// Reads a key.
-    pub async fn get(&self, key: &[u8]) -> Result<Answer, ClientError> {
+    pub async fn get(&self, key: &[u8]) -> Result<Response, ClientError> {
         self.send(Request::get(key)).await
     }
 
     /// Reads a key's headers.
-    pub async fn head(&self, key: &[u8]) -> Result<Answer, ClientError> {
+    pub async fn head(&self, key: &[u8]) -> Result<Response, ClientError> {
         self.send(Request::head(key)).await
     }
 
     /// Writes a key over what the coordinator sees.
-    pub async fn put(&self, key: &[u8], value: impl Into<bytes::Bytes>) -> Result<Answer, ClientError> {
+    pub async fn put(&self, key: &[u8], value: impl Into<bytes::Bytes>) -> Result<Response, ClientError> {
         self.send(Request::put(key, value)).await
     }
 
     /// Deletes what the coordinator sees of a key.
-    pub async fn delete(&self, key: &[u8]) -> Result<Answer, ClientError> {
+    pub async fn delete(&self, key: &[u8]) -> Result<Response, ClientError> {
         self.send(Request::delete(key)).await
     }
 
-    async fn exchange(&self, base: &str, request: Request) -> Result<Answer, ClientError> {
+    async fn round_trip(&self, base: &str, request: Request) -> Result<Response, ClientError> {
         let Request { method, path, mut headers, body, .. } = request;
         if body.is_empty() && (method == Method::PUT || method == Method::POST) {
             // hyper says nothing about an empty body; a node wants to know that it is meant (411).
             headers.insert(CONTENT_LENGTH, HeaderValue::from(0));
         }
-        self.security.sign(&mut headers);
+        self.security.add_authorization(&mut headers);
         let uri: Uri = format!("{base}{path}").parse().map_err(|_| ClientError::Request(path))?;
         let mut sent = hyper::Request::new(Full::new(body));
         *sent.method_mut() = method;
@@ -180,10 +180,10 @@ impl Client {
             }
         })?;
         let (head, body) = response.into_parts();
-        let collected = Limited::new(body, MAX_ANSWER_BYTES).collect().await;
+        let collected = Limited::new(body, MAX_RESPONSE_BYTES).collect().await;
         let body =
             collected.map_err(|error| ClientError::Broken { url: base.to_owned(), reason: error.to_string() })?;
-        Ok(Answer { status: head.status, headers: head.headers, body: body.to_bytes() })
+        Ok(Response { status: head.status, headers: head.headers, body: body.to_bytes() })
     }
 }
 

@@ -20,7 +20,7 @@ const MAX_HEADERS: usize = 64;
 const READ_BYTES: usize = 16 << 10;
 
 /// Longest answer: as [`super::MAX_ANSWER_BYTES`], for the same reason.
-const MAX_ANSWER_BYTES: usize = super::MAX_ANSWER_BYTES;
+const MAX_ANSWER_BYTES: usize = super::MAX_RESPONSE_BYTES;
 
 /// Makes lanes to the nodes of one cluster, by HTTP and HTTPS.
 #[derive(Debug, Clone)]

@@ -15,13 +15,13 @@ mod request;
 mod request_error;
 mod security;
 
-pub use cluster::{Cluster, Persistence};
-pub use connection::{ANSWER_TIMEOUT, Client, ClientError, IDLE_TIMEOUT, MAX_ANSWER_BYTES, MAX_IDLE_PER_NODE};
+pub use cluster::{Cluster, RetryPolicy};
+pub use connection::{Client, ClientError, IDLE_TIMEOUT, MAX_IDLE_PER_NODE, MAX_RESPONSE_BYTES, RESPONSE_TIMEOUT};
 pub use delivery::InDoubt;
 pub use hyper::{HeaderMap, Method, StatusCode, Uri};
 pub use lane::{Lane, LaneAnswer, Lanes};
 pub use placement::Placement;
-pub use reading::{Reading, Sibling};
-pub use request::{Answer, Request, escaped, key_path};
+pub use reading::{ReadResult, Sibling};
+pub use request::{Request, Response, escaped, key_path};
 pub use request_error::{Problem, RequestError};
 pub use security::Security;

@@ -38,7 +38,7 @@ impl Placement {
     }
 
     /// The key's primaries, the first to be asked first.
-    pub fn of(&self, key: &[u8]) -> impl Iterator<Item = usize> {
+    pub fn primaries(&self, key: &[u8]) -> impl Iterator<Item = usize> {
         let partition = Key::new(key).ok().map(|key| self.partitioning.of(&key).0 as usize);
         let nodes = partition.and_then(|partition| self.nodes.get(partition));
         nodes.into_iter().flatten().map(|node| usize::from(*node))
@@ -56,8 +56,8 @@ mod tests {
         for number in 0..64_u32 {
             let key = Key::new(number.to_le_bytes()).unwrap();
             let partition = partitioning.of(&key).0 as usize;
-            assert_eq!(placement.of(key.as_bytes()).collect::<Vec<_>>(), [partition, 9]);
+            assert_eq!(placement.primaries(key.as_bytes()).collect::<Vec<_>>(), [partition, 9]);
         }
-        assert_eq!(placement.of(b"").count(), 0, "no key");
+        assert_eq!(placement.primaries(b"").count(), 0, "no key");
     }
 }

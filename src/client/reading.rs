@@ -1,6 +1,6 @@
 //! What a key holds, as a client reads it.
 
-use super::request::Answer;
+use super::request::Response;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -11,11 +11,11 @@ use std::collections::BTreeMap;
 
 /// The values of a key: none, one, or several that were written by clients who had not seen one another's.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Reading {
+pub struct ReadResult {
     /// The newest first.
     pub siblings: Vec<Sibling>,
     /// How many more there are, too long to come with the others: each can be read by `?sibling=`.
-    pub left_out: usize,
+    pub omitted: usize,
     /// What was seen. Hand it back with a write, and exactly that is superseded.
     pub context: String,
 }
@@ -35,11 +35,11 @@ pub struct Sibling {
 #[derive(Deserialize)]
 struct Conflict {
     context: String,
-    siblings: Vec<Carried>,
+    siblings: Vec<SiblingJson>,
 }
 
 #[derive(Deserialize)]
-struct Carried {
+struct SiblingJson {
     /// None if it did not fit.
     value_b64: Option<String>,
     content_type: String,
@@ -47,20 +47,20 @@ struct Carried {
     metadata: BTreeMap<String, String>,
 }
 
-impl Reading {
+impl ReadResult {
     /// Understands the answer to a GET (200, 404 or 409); what is wrong with it otherwise.
-    pub fn of(answer: &Answer) -> Result<Reading, String> {
+    pub fn parse(answer: &Response) -> Result<ReadResult, String> {
         let context = || answer.context().unwrap_or_default().to_owned();
         match answer.status {
-            StatusCode::NOT_FOUND => Ok(Reading { siblings: Vec::new(), left_out: 0, context: context() }),
+            StatusCode::NOT_FOUND => Ok(ReadResult { siblings: Vec::new(), omitted: 0, context: context() }),
             StatusCode::CONFLICT => {
                 let conflict: Conflict = serde_json::from_slice(&answer.body).map_err(|error| error.to_string())?;
                 let all = conflict.siblings.len();
                 let siblings: Vec<Sibling> =
-                    conflict.siblings.into_iter().filter_map(Carried::sibling).collect::<Result<_, _>>()?;
-                Ok(Reading { left_out: all - siblings.len(), siblings, context: conflict.context })
+                    conflict.siblings.into_iter().filter_map(SiblingJson::sibling).collect::<Result<_, _>>()?;
+                Ok(ReadResult { omitted: all - siblings.len(), siblings, context: conflict.context })
             }
-            _ => Ok(Reading { siblings: vec![only(answer)], left_out: 0, context: context() }),
+            _ => Ok(ReadResult { siblings: vec![single_value(answer)], omitted: 0, context: context() }),
         }
     }
 
@@ -73,15 +73,15 @@ impl Reading {
     }
 }
 
-impl Carried {
+impl SiblingJson {
     fn sibling(self) -> Option<Result<Sibling, String>> {
-        let Carried { value_b64, content_type, metadata } = self;
+        let SiblingJson { value_b64, content_type, metadata } = self;
         let value = STANDARD.decode(value_b64?).map_err(|error| error.to_string());
         Some(value.map(|value| Sibling { value: value.into(), content_type, metadata }))
     }
 }
 
-fn only(answer: &Answer) -> Sibling {
+fn single_value(answer: &Response) -> Sibling {
     let text = |value: &hyper::header::HeaderValue| String::from_utf8_lossy(value.as_bytes()).into_owned();
     let named = answer
         .headers

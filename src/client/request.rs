@@ -24,7 +24,7 @@ pub struct Request {
 
 /// An answer, read whole.
 #[derive(Debug, Clone)]
-pub struct Answer {
+pub struct Response {
     /// The status.
     pub status: StatusCode,
     /// The headers.
@@ -112,7 +112,7 @@ impl Request {
     }
 }
 
-impl Answer {
+impl Response {
     /// A header as text; none if absent or no text.
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name)?.to_str().ok()

@@ -1,6 +1,6 @@
 //! Why a request has no answer, after all attempts.
 
-use super::request::Answer;
+use super::request::Response;
 use hyper::StatusCode;
 
 /// What a caller has to know: is it written, and is it worth trying again?
@@ -31,7 +31,7 @@ pub struct Problem {
 
 impl Problem {
     /// Reads one; the body as it stands if it is none.
-    pub(super) fn of(answer: &Answer) -> Problem {
+    pub(super) fn parse(answer: &Response) -> Problem {
         let members = answer.json();
         let member = |name| members.as_ref().and_then(|members| members.get(name)?.as_str().map(str::to_owned));
         let detail = member("detail").unwrap_or_else(|| String::from_utf8_lossy(&answer.body).into_owned());

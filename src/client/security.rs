@@ -79,7 +79,7 @@ impl Security {
     }
 
     /// Says who asks, unless the request does.
-    pub(super) fn sign(&self, headers: &mut HeaderMap) {
+    pub(super) fn add_authorization(&self, headers: &mut HeaderMap) {
         if let Some(authorization) = self.authorization.as_ref().filter(|_| !headers.contains_key(AUTHORIZATION)) {
             headers.insert(AUTHORIZATION, authorization.clone());
         }
@@ -128,7 +128,7 @@ mod tests {
     fn a_secret_is_sent_and_not_shown() {
         let security = Security::default().user("alice:hunter2").unwrap();
         let mut headers = HeaderMap::new();
-        security.sign(&mut headers);
+        security.add_authorization(&mut headers);
         assert_eq!(headers[AUTHORIZATION].as_bytes(), b"Basic YWxpY2U6aHVudGVyMg==");
         assert!(!format!("{security:?}{headers:?}").contains("YWxp"));
         assert!(Security::default().token("a\nb").is_err());

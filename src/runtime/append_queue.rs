@@ -5,10 +5,10 @@ use super::flusher::{Append, FlushRequest, value_bytes};
 use std::sync::mpsc::Sender;
 
 /// Most records that wait for the end of a turn: a long turn need not be over before the disk has something to do.
-const MAX_WAITING_RECORDS: usize = 256;
+const MAX_PENDING_RECORDS: usize = 256;
 
 /// Most bytes of values that do.
-const MAX_WAITING_BYTES: usize = 1 << 20;
+const MAX_PENDING_BYTES: usize = 1 << 20;
 
 /// Appends in order, and what must not overtake them.
 pub(super) struct AppendQueue {
@@ -27,13 +27,13 @@ impl AppendQueue {
     pub(super) fn push(&mut self, append: Append) {
         self.bytes += value_bytes(&append.record);
         self.waiting.push(append);
-        if self.waiting.len() >= MAX_WAITING_RECORDS || self.bytes >= MAX_WAITING_BYTES {
-            self.hand_over();
+        if self.waiting.len() >= MAX_PENDING_RECORDS || self.bytes >= MAX_PENDING_BYTES {
+            self.flush();
         }
     }
 
     /// The turn is over. A storage thread that is gone has said why; the next turn of the driver ends the process.
-    pub(super) fn hand_over(&mut self) {
+    pub(super) fn flush(&mut self) {
         if !self.waiting.is_empty() {
             self.bytes = 0;
             // A copy of the right length: a row that grew anew in each turn would be moved several times.
@@ -43,7 +43,7 @@ impl AppendQueue {
 
     /// Asks for something else, behind all appends so far. False if the storage thread is gone.
     pub(super) fn send(&mut self, request: FlushRequest) -> bool {
-        self.hand_over();
+        self.flush();
         self.flusher.send(request).is_ok()
     }
 }
@@ -66,8 +66,8 @@ mod tests {
             written_at: HybridTime(1),
             expires_at: None,
         };
-        let object = Object { versions: [Version { dot, content: content.into() }].into(), leftover: DotSet::EMPTY };
-        let body = Body::Object { key: Key::new("k").unwrap(), object, dots: DotSet::from(dot), minted: Some(id) };
+        let object = Object { versions: [Version { dot, content: content.into() }].into(), residual: DotSet::EMPTY };
+        let body = Body::Object { key: Key::new("k").unwrap(), object, dots: DotSet::from(dot), allocated: Some(id) };
         Append { shard: 0, id, record: Record { partition: PartitionId(0), body } }
     }
 
@@ -88,8 +88,8 @@ mod tests {
         assert!(come(&requests).is_empty());
         assert!(queue.send(FlushRequest::Resume { shard: 0 }));
         queue.push(append(4, 10));
-        queue.hand_over();
-        queue.hand_over();
+        queue.flush();
+        queue.flush();
         assert_eq!(come(&requests), [vec![1, 2, 3], vec![], vec![4]]);
         drop(requests);
         assert!(!queue.send(FlushRequest::Close));
@@ -99,9 +99,9 @@ mod tests {
     fn a_long_turn_hands_over_before_it_ends() {
         let (sender, requests) = channel();
         let mut queue = AppendQueue::new(sender);
-        (0..MAX_WAITING_RECORDS as u64 + 1).for_each(|id| queue.push(append(id, 10)));
-        assert_eq!(come(&requests).iter().map(Vec::len).collect::<Vec<_>>(), [MAX_WAITING_RECORDS]);
-        queue.push(append(1, MAX_WAITING_BYTES));
+        (0..MAX_PENDING_RECORDS as u64 + 1).for_each(|id| queue.push(append(id, 10)));
+        assert_eq!(come(&requests).iter().map(Vec::len).collect::<Vec<_>>(), [MAX_PENDING_RECORDS]);
+        queue.push(append(1, MAX_PENDING_BYTES));
         assert_eq!(come(&requests).iter().map(Vec::len).collect::<Vec<_>>(), [2]);
     }
 }

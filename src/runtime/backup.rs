@@ -1,9 +1,9 @@
 //! Backing up a data directory, whether its node runs or not (docs/backup.md).
 
 use super::disk::{RealDisk, kind_of};
-use super::identity::KEPT_FILES;
+use super::identity::BACKED_UP_FILES;
 use super::join::JOINED_FILES;
-use crate::store::{self, BackedUp, BackupError, DiskError, DiskErrorKind, FileName, Linked};
+use crate::store::{self, BackupError, BackupSummary, DiskError, DiskErrorKind, FileName, Linked};
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::DirBuilderExt;
@@ -11,11 +11,12 @@ use std::path::Path;
 
 /// Makes a backup of the data directory `data` in `to`, which is made if it is not there, with those above it, and must be
 /// empty. Files are linked where both are on one file system, and copied otherwise. All of it is durable when this returns.
-pub fn back_up(data: &Path, to: &Path) -> Result<BackedUp, BackupError> {
-    let source = RealDisk::open_to_read(data)?;
+pub fn back_up(data: &Path, to: &Path) -> Result<BackupSummary, BackupError> {
+    let source = RealDisk::open_read_only(data)?;
     make(data, to).map_err(|error| failure("make", to, &error))?;
     let target = RealDisk::open(to)?;
-    let beside: Vec<FileName> = KEPT_FILES.iter().chain(&JOINED_FILES).map(|name| FileName((*name).into())).collect();
+    let beside: Vec<FileName> =
+        BACKED_UP_FILES.iter().chain(&JOINED_FILES).map(|name| FileName((*name).into())).collect();
     store::back_up(&source, &target, &beside, &mut |name| link(&source, &target, name))
 }
 

@@ -1,6 +1,6 @@
 //! New certificates between nodes, taken while the node runs.
 
-use super::beat::next_beat;
+use super::beat::next_tick;
 use super::serve_error::ServeError;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -9,35 +9,35 @@ use std::time::Duration;
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The files of a node's certificate (PEM).
-pub(super) struct CertificateWatch {
+pub(super) struct CertificateWatcher {
     /// Authorities, certificate, key.
     files: [PathBuf; 3],
     /// What they held when they were last taken.
-    known: blake3::Hash,
+    loaded_digest: blake3::Hash,
 }
 
-impl CertificateWatch {
+impl CertificateWatcher {
     /// To be made before the files are first read: what changes meanwhile is seen then.
     pub(super) fn new(files: [&PathBuf; 3]) -> Self {
         let files = files.map(Clone::clone);
         let known = digest(&files);
-        Self { files, known }
+        Self { files, loaded_digest: known }
     }
 
     /// Calls `renew` whenever the files have changed, for as long as it is polled, and again until it succeeds: half of a
     /// replacement does not fit together. Each failure is told once.
-    pub(super) async fn keep_fresh(mut self, renew: impl Fn() -> Result<(), ServeError>) {
+    pub(super) async fn run(mut self, renew: impl Fn() -> Result<(), ServeError>) {
         let mut told = None;
         loop {
-            next_beat(RELOAD_INTERVAL).await;
+            next_tick(RELOAD_INTERVAL).await;
             // Three small files: a disk that takes long over them has stopped the node already.
             let found = digest(&self.files);
-            if found == self.known {
+            if found == self.loaded_digest {
                 continue;
             }
             match renew() {
                 Ok(()) => {
-                    self.known = found;
+                    self.loaded_digest = found;
                     tracing::info!("new certificates are in use between nodes");
                 }
                 Err(error) if told != Some(found) => {

@@ -33,7 +33,7 @@ pub struct Authority {
 
 /// A node's certificate and key.
 #[derive(Clone)]
-pub struct Issued {
+pub struct IssuedCertificate {
     /// The certificate (PEM).
     pub certificate_pem: String,
     /// Its key (PEM, PKCS #8). A secret.
@@ -47,21 +47,21 @@ pub struct TlsFiles {
     authorities: Vec<CertificateDer<'static>>,
     chain: Vec<CertificateDer<'static>>,
     key: Arc<PrivateKeyDer<'static>>,
-    strangers: Strangers,
+    anonymous: AnonymousPolicy,
     banned: Arc<BTreeSet<NodeId>>,
 }
 
 /// What becomes of who has no certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Strangers {
+enum AnonymousPolicy {
     Refused,
     /// They may ask to join, by this protocol and no other.
-    MayAsk(&'static [u8]),
+    AllowedFor(&'static [u8]),
 }
 
 /// A certificate made for a key that its maker has not seen.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Signed {
+pub(crate) struct SignedCertificate {
     /// The certificate (PEM).
     pub(crate) certificate_pem: String,
     /// Hash of the public key: the same key asks again.
@@ -93,13 +93,13 @@ pub enum CertificateError {
     },
     /// Another authority signed it.
     #[error("the certificate is not signed by this cluster's authority")]
-    Foreign,
+    UnknownIssuer,
     /// The key is not the certificate's.
     #[error("the key does not belong to the certificate")]
     KeyMismatch,
     /// The certificate names no node, or more than one.
     #[error("the certificate is not that of one node of one cluster")]
-    Nameless,
+    NoNodeIdentity,
     /// The certificate is another node's or another cluster's.
     #[error("the certificate is not for node {node} of cluster {cluster}")]
     WrongName {
@@ -138,21 +138,21 @@ impl Authority {
     }
 
     /// A new key and certificate for a node: for serving and for dialling, valid for 20 years.
-    pub fn issue(&self, node: NodeId) -> Result<Issued, CertificateError> {
+    pub fn issue(&self, node: NodeId) -> Result<IssuedCertificate, CertificateError> {
         let key = KeyPair::generate()?;
         let certificate_pem = self.params(node)?.signed_by(&key, &self.issuer)?.pem();
-        Ok(Issued { certificate_pem, key_pem: key.serialize_pem() })
+        Ok(IssuedCertificate { certificate_pem, key_pem: key.serialize_pem() })
     }
 
     /// A new key and certificate for HTTPS at these names and addresses. It names no node, so no peer takes it for one.
-    pub fn issue_http(&self, names: &[String]) -> Result<Issued, CertificateError> {
+    pub fn issue_http(&self, names: &[String]) -> Result<IssuedCertificate, CertificateError> {
         let mut params = CertificateParams::new(names)?;
         params.distinguished_name.push(DnType::CommonName, names.first().map_or("", String::as_str));
         self.issue_for(params, ExtendedKeyUsagePurpose::ServerAuth)
     }
 
     /// A new key and certificate by which a client of HTTPS proves that it is this user. It names no node either.
-    pub fn issue_client(&self, user: &str) -> Result<Issued, CertificateError> {
+    pub fn issue_client(&self, user: &str) -> Result<IssuedCertificate, CertificateError> {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, user);
         self.issue_for(params, ExtendedKeyUsagePurpose::ClientAuth)
@@ -162,22 +162,22 @@ impl Authority {
         &self,
         mut params: CertificateParams,
         purpose: ExtendedKeyUsagePurpose,
-    ) -> Result<Issued, CertificateError> {
+    ) -> Result<IssuedCertificate, CertificateError> {
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![purpose];
         let key = KeyPair::generate()?;
         let certificate_pem = valid_from_now(params).signed_by(&key, &self.issuer)?.pem();
-        Ok(Issued { certificate_pem, key_pem: key.serialize_pem() })
+        Ok(IssuedCertificate { certificate_pem, key_pem: key.serialize_pem() })
     }
 
     /// A certificate for the node whose signing request (DER) this is. Only the key is taken from it, which it
     /// proves to have; what the certificate says is said here.
-    pub(crate) fn sign(&self, node: NodeId, request: &[u8]) -> Result<Signed, CertificateError> {
+    pub(crate) fn sign(&self, node: NodeId, request: &[u8]) -> Result<SignedCertificate, CertificateError> {
         let request = CertificateSigningRequestParams::from_der(&CertificateSigningRequestDer::from(request))?;
         let key_hash = *blake3::hash(request.public_key.der_bytes()).as_bytes();
         let certificate_pem = self.params(node)?.signed_by(&request.public_key, &self.issuer)?.pem();
-        Ok(Signed { certificate_pem, key_hash })
+        Ok(SignedCertificate { certificate_pem, key_hash })
     }
 
     fn params(&self, node: NodeId) -> Result<CertificateParams, CertificateError> {
@@ -230,8 +230,8 @@ impl TlsFiles {
         authorities.iter().try_for_each(|root| roots.add(root.clone()))?;
         let chain = CertificateDer::pem_slice_iter(certificate.as_bytes()).collect::<Result<Vec<_>, _>>()?;
         let key = Arc::new(PrivateKeyDer::from_pem_slice(key.as_bytes())?);
-        let (roots, strangers, banned) = (Arc::new(roots), Strangers::Refused, Arc::default());
-        let tls = Self { roots, authorities, chain, key, strangers, banned };
+        let (roots, strangers, banned) = (Arc::new(roots), AnonymousPolicy::Refused, Arc::default());
+        let tls = Self { roots, authorities, chain, key, anonymous: strangers, banned };
         tls.client(b"")?;
         tls.server(b"")?;
         Ok(tls)
@@ -248,15 +248,15 @@ impl TlsFiles {
     }
 
     /// The same, but nodes of these ids are not let in, whatever their certificates say.
-    pub fn banning(mut self, nodes: impl IntoIterator<Item = NodeId>) -> Self {
+    pub fn with_banned(mut self, nodes: impl IntoIterator<Item = NodeId>) -> Self {
         self.banned = Arc::new(nodes.into_iter().collect());
         self
     }
 
     /// The same, but who has no certificate is let in to speak this protocol, and no other; the authority is shown
     /// to everybody, so that who knows only its fingerprint can tell whom it speaks to.
-    pub(crate) fn admitting_strangers(mut self, protocol: &'static [u8]) -> Self {
-        self.strangers = Strangers::MayAsk(protocol);
+    pub(crate) fn allowing_anonymous(mut self, protocol: &'static [u8]) -> Self {
+        self.anonymous = AnonymousPolicy::AllowedFor(protocol);
         self
     }
 
@@ -269,12 +269,12 @@ impl TlsFiles {
     pub(crate) fn check_signed(&self) -> Result<(), CertificateError> {
         let (Some(leaf), (node, cluster)) = (self.chain.first(), self.identity()?) else { return Ok(()) };
         let verifier = WebPkiServerVerifier::builder_with_provider(Arc::clone(&self.roots), provider()).build()?;
-        let name = ServerName::try_from(node_name(node, cluster)).map_err(|_| CertificateError::Nameless)?;
+        let name = ServerName::try_from(node_name(node, cluster)).map_err(|_| CertificateError::NoNodeIdentity)?;
         let rest = self.chain.get(1..).unwrap_or_default();
         match verifier.verify_server_cert(leaf, rest, &name, &[], UnixTime::now()) {
             Err(rustls::Error::InvalidCertificate(
                 rustls::CertificateError::UnknownIssuer | rustls::CertificateError::BadSignature,
-            )) => Err(CertificateError::Foreign),
+            )) => Err(CertificateError::UnknownIssuer),
             _ => Ok(()),
         }
     }
@@ -290,7 +290,7 @@ impl TlsFiles {
     }
 
     fn identity(&self) -> Result<(NodeId, ClusterId), CertificateError> {
-        self.chain.first().and_then(identity_of).ok_or(CertificateError::Nameless)
+        self.chain.first().and_then(identity_of).ok_or(CertificateError::NoNodeIdentity)
     }
 
     pub(crate) fn check(&self, node: NodeId, cluster: ClusterId) -> Result<(), CertificateError> {
@@ -313,9 +313,9 @@ impl TlsFiles {
     pub(crate) fn server(&self, protocol: &[u8]) -> Result<Arc<QuicServerConfig>, CertificateError> {
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(&self.roots), provider());
         let (mut protocols, mut chain) = (vec![protocol.to_vec()], self.chain.clone());
-        let verifier = match self.strangers {
-            Strangers::Refused => verifier.build()?,
-            Strangers::MayAsk(protocol) => {
+        let verifier = match self.anonymous {
+            AnonymousPolicy::Refused => verifier.build()?,
+            AnonymousPolicy::AllowedFor(protocol) => {
                 protocols.push(protocol.to_vec());
                 chain.extend(self.authorities.iter().cloned());
                 verifier.allow_unauthenticated().build()?
@@ -390,11 +390,11 @@ mod tests {
 
     const CLUSTER: ClusterId = ClusterId(0xc1);
 
-    fn der(issued: &Issued) -> CertificateDer<'static> {
+    fn der(issued: &IssuedCertificate) -> CertificateDer<'static> {
         CertificateDer::from_pem_slice(issued.certificate_pem.as_bytes()).unwrap()
     }
 
-    fn tls(ca: &Authority, issued: &Issued) -> Result<TlsFiles, CertificateError> {
+    fn tls(ca: &Authority, issued: &IssuedCertificate) -> Result<TlsFiles, CertificateError> {
         TlsFiles::from_pem(ca.certificate_pem(), &issued.certificate_pem, &issued.key_pem)
     }
 
@@ -432,7 +432,7 @@ mod tests {
         let (one, two) = (Authority::generate(CLUSTER).unwrap(), Authority::generate(CLUSTER).unwrap());
         assert!(tls(&one, &one.issue(NodeId(7)).unwrap()).unwrap().check_signed().is_ok());
         let foreign = tls(&one, &two.issue(NodeId(7)).unwrap()).unwrap().check_signed();
-        assert!(matches!(foreign, Err(CertificateError::Foreign)));
+        assert!(matches!(foreign, Err(CertificateError::UnknownIssuer)));
     }
 
     #[test]
@@ -442,7 +442,7 @@ mod tests {
         let asked = CertificateParams::new(vec![node_name(NodeId(1), CLUSTER)]).unwrap();
         let request = asked.serialize_request(&key).unwrap();
         let signed = authority.sign(NodeId(7), request.der()).unwrap();
-        let issued = Issued { certificate_pem: signed.certificate_pem, key_pem: key.serialize_pem() };
+        let issued = IssuedCertificate { certificate_pem: signed.certificate_pem, key_pem: key.serialize_pem() };
         assert_eq!(tls(&authority, &issued).unwrap().node().unwrap(), NodeId(7));
         let mut broken = request.der().to_vec();
         *broken.last_mut().unwrap() ^= 1;
@@ -455,7 +455,7 @@ mod tests {
         let mixed = Authority::from_pem(CLUSTER, one.certificate_pem(), &two.key_pem());
         assert!(matches!(mixed, Err(CertificateError::KeyMismatch)));
         let (a, b) = (one.issue(NodeId(1)).unwrap(), one.issue(NodeId(2)).unwrap());
-        let mixed = Issued { certificate_pem: a.certificate_pem, key_pem: b.key_pem };
+        let mixed = IssuedCertificate { certificate_pem: a.certificate_pem, key_pem: b.key_pem };
         assert!(tls(&one, &mixed).is_err());
     }
 }

@@ -1,9 +1,9 @@
 //! Records that are not in memory, read on threads of their own, so that nothing else waits for the device.
 
 use super::disk::RealDisk;
-use super::hot_cache::HotCache;
-use crate::node::{Reuse, StoreAnswer};
-use crate::store::{Place, ReadError, Reader, Record};
+use super::hot_cache::RecordCache;
+use crate::node::{Reuse, StoreResponse};
+use crate::store::{ReadError, Reader, Record, RecordLocation};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -14,36 +14,36 @@ const THREADS: usize = 4;
 
 /// Reads under way of one shard. A thousand at 50 us each on four threads are over in about 13 ms. Beyond, the driver
 /// reads by itself: it then waits as long as the device needs, and whoever asks it waits with it.
-const MAX_UNDER_WAY: usize = 1024;
+const MAX_IN_FLIGHT: usize = 1024;
 
 /// Longer records go to a thread even if they are in memory: copying and checking one takes as long as
 /// reading a short one from the device.
 const INLINE_BYTES: u32 = 256 << 10;
 
 /// An answered read: the shard, the read's number, the record.
-pub(super) type ReadAnswer = (usize, u64, StoreAnswer);
+pub(super) type CompletedRead = (usize, u64, StoreResponse);
 
 /// A read for one of the threads.
 #[derive(Debug)]
 struct Request {
     shard: usize,
     id: u64,
-    place: Place,
+    place: RecordLocation,
     reuse: Reuse,
 }
 
 /// Answers reads, each exactly once: at once, or later.
-pub(super) struct ColdReads {
+pub(super) struct ReadPool {
     reader: Reader<RealDisk>,
-    hot: HotCache,
+    cache: RecordCache,
     requests: Sender<Request>,
-    answers: UnboundedReceiver<(Request, StoreAnswer)>,
-    under_way: usize,
+    responses: UnboundedReceiver<(Request, StoreResponse)>,
+    in_flight: usize,
 }
 
-impl ColdReads {
+impl ReadPool {
     /// Starts the threads of one of so many shards. They end with this value.
-    pub(super) fn start(reader: Reader<RealDisk>, hot: HotCache, shards: usize) -> std::io::Result<ColdReads> {
+    pub(super) fn start(reader: Reader<RealDisk>, hot: RecordCache, shards: usize) -> std::io::Result<ReadPool> {
         let (requests, waiting) = channel();
         let (answered, answers) = unbounded_channel();
         let waiting = Arc::new(Mutex::new(waiting));
@@ -52,64 +52,69 @@ impl ColdReads {
             let thread = std::thread::Builder::new().name(format!("cold-reads-{number}"));
             thread.spawn(move || run(&reader, &waiting, &answered))?;
         }
-        Ok(ColdReads { reader, hot, requests, answers, under_way: 0 })
+        Ok(ReadPool { reader, cache: hot, requests, responses: answers, in_flight: 0 })
     }
 
     /// As [`HotCache::lend`].
-    pub(super) fn lend(&mut self, bytes: u64) {
-        self.hot.lend(bytes);
+    pub(super) fn shrink_cache_by(&mut self, bytes: u64) {
+        self.cache.shrink_by(bytes);
     }
 
     /// Begins a read. The answer, if the record is in memory; else it comes by [`Self::answered`].
-    pub(super) fn begin(&mut self, (shard, id): (usize, u64), place: Place, reuse: Reuse) -> Option<StoreAnswer> {
-        if let Some(record) = self.hot.get(place) {
-            return Some(StoreAnswer::Read(record));
+    pub(super) fn begin(
+        &mut self,
+        (shard, id): (usize, u64),
+        place: RecordLocation,
+        reuse: Reuse,
+    ) -> Option<StoreResponse> {
+        if let Some(record) = self.cache.get(place) {
+            return Some(StoreResponse::Read(record));
         }
         if place.length <= INLINE_BYTES
             && let Some(read) = self.reader.read_cached(place).transpose()
         {
-            return Some(self.taken(place, reuse, answer(read)));
+            return Some(self.cache_result(place, reuse, answer(read)));
         }
-        if self.under_way < MAX_UNDER_WAY && self.requests.send(Request { shard, id, place, reuse }).is_ok() {
-            self.under_way += 1;
+        if self.in_flight < MAX_IN_FLIGHT && self.requests.send(Request { shard, id, place, reuse }).is_ok() {
+            self.in_flight += 1;
             return None;
         }
         let read = answer(self.reader.read(place));
-        Some(self.taken(place, reuse, read))
+        Some(self.cache_result(place, reuse, read))
     }
 
     /// Shows the cache what was read, if it may be read again.
-    fn taken(&mut self, place: Place, reuse: Reuse, answer: StoreAnswer) -> StoreAnswer {
-        if let (StoreAnswer::Read(record), Reuse::Likely) = (&answer, reuse) {
-            self.hot.admit(place, record);
+    fn cache_result(&mut self, place: RecordLocation, reuse: Reuse, answer: StoreResponse) -> StoreResponse {
+        if let (StoreResponse::Read(record), Reuse::Likely) = (&answer, reuse) {
+            self.cache.admit(place, record);
         }
         answer
     }
 
-    fn handed_over(&mut self, (request, answer): (Request, StoreAnswer)) -> ReadAnswer {
-        self.under_way -= 1;
-        (request.shard, request.id, self.taken(request.place, request.reuse, answer))
+    fn complete(&mut self, (request, answer): (Request, StoreResponse)) -> CompletedRead {
+        self.in_flight -= 1;
+        (request.shard, request.id, self.cache_result(request.place, request.reuse, answer))
     }
 
     /// The next of the answers that come later. Waits for ever if none is due. Cancel-safe.
-    pub(super) async fn answered(&mut self) -> ReadAnswer {
-        match self.answers.recv().await {
-            Some(answer) => self.handed_over(answer),
+    pub(super) async fn recv(&mut self) -> CompletedRead {
+        match self.responses.recv().await {
+            Some(answer) => self.complete(answer),
             None => std::future::pending().await,
         }
     }
 
     /// The next of the answers that are here.
-    pub(super) fn answered_by_now(&mut self) -> Option<ReadAnswer> {
-        let answer = self.answers.try_recv().ok()?;
-        Some(self.handed_over(answer))
+    pub(super) fn try_recv(&mut self) -> Option<CompletedRead> {
+        let answer = self.responses.try_recv().ok()?;
+        Some(self.complete(answer))
     }
 }
 
 fn run(
     reader: &Reader<RealDisk>,
     waiting: &Mutex<Receiver<Request>>,
-    answered: &UnboundedSender<(Request, StoreAnswer)>,
+    answered: &UnboundedSender<(Request, StoreResponse)>,
 ) {
     loop {
         // One thread waits for a request, the others for their turn to.
@@ -122,12 +127,12 @@ fn run(
     }
 }
 
-fn answer(read: Result<Record, ReadError>) -> StoreAnswer {
+fn answer(read: Result<Record, ReadError>) -> StoreResponse {
     match read {
-        Ok(record) => StoreAnswer::Read(Arc::new(record)),
+        Ok(record) => StoreResponse::Read(Arc::new(record)),
         Err(error) => {
             tracing::error!(%error, "a record could not be read");
-            StoreAnswer::ReadFailed
+            StoreResponse::ReadFailed
         }
     }
 }
@@ -138,13 +143,13 @@ mod tests {
     use crate::base::{HybridTime, Key, WallTime};
     use crate::causal::{Actor, Content, Dot, DotSet, Object, Version};
     use crate::ring::PartitionId;
-    use crate::store::{Birth, Body, CodecOptions, Durability, Log, OpenOptions, Sequence, open};
+    use crate::store::{Body, CodecOptions, Durability, InitialState, Log, OpenOptions, Sequence, open};
     use std::collections::BTreeMap;
 
     struct Scene {
         directory: tempfile::TempDir,
         log: Log<RealDisk>,
-        reads: ColdReads,
+        reads: ReadPool,
     }
 
     fn scene() -> Scene {
@@ -159,14 +164,14 @@ mod tests {
             segment_bytes,
             durability: Durability::Fsync,
             boot: 1,
-            birth: Birth::Filling,
+            initial_state: InitialState::Filling,
             codec: CodecOptions::default(),
         };
         let store = open(Arc::new(RealDisk::open(directory.path()).unwrap()), options).unwrap();
         Scene {
             directory,
             log: store.log,
-            reads: ColdReads::start(store.reader, HotCache::new(cache_bytes, Arc::default()), 1).unwrap(),
+            reads: ReadPool::start(store.reader, RecordCache::new(cache_bytes, Arc::default()), 1).unwrap(),
         }
     }
 
@@ -179,30 +184,31 @@ mod tests {
             written_at: HybridTime::from_wall(WallTime(1)),
             expires_at: None,
         };
-        let object = Object { versions: [Version { dot, content: content.into() }].into(), leftover: DotSet::EMPTY };
-        let body = Body::Object { key: Key::new("k").unwrap(), object, dots: DotSet::from(dot), minted: Some(counter) };
+        let object = Object { versions: [Version { dot, content: content.into() }].into(), residual: DotSet::EMPTY };
+        let body =
+            Body::Object { key: Key::new("k").unwrap(), object, dots: DotSet::from(dot), allocated: Some(counter) };
         Record { partition: PartitionId(0), body }
     }
 
     /// What was read; none after an error.
-    fn found(answer: StoreAnswer) -> Option<Record> {
+    fn found(answer: StoreResponse) -> Option<Record> {
         match answer {
-            StoreAnswer::Read(record) => Some(Arc::unwrap_or_clone(record)),
-            StoreAnswer::ReadFailed => None,
+            StoreResponse::Read(record) => Some(Arc::unwrap_or_clone(record)),
+            StoreResponse::ReadFailed => None,
             other => panic!("no answer to a read: {other:?}"),
         }
     }
 
     impl Scene {
-        fn append(&mut self, counters: std::ops::Range<u64>, length: usize) -> Vec<(Place, Record)> {
+        fn append(&mut self, counters: std::ops::Range<u64>, length: usize) -> Vec<(RecordLocation, Record)> {
             let records: Vec<Record> = counters.map(|counter| record(counter, length)).collect();
-            let places: Vec<(Place, Sequence)> = self.log.append(&records).unwrap();
+            let places: Vec<(RecordLocation, Sequence)> = self.log.append(&records).unwrap();
             places.into_iter().map(|(place, _)| place).zip(records).collect()
         }
 
         /// Reads all of them at once: each must be answered once, with what was written. How many of the
         /// answers came later.
-        fn read_all(&mut self, written: &[(Place, Record)]) -> usize {
+        fn read_all(&mut self, written: &[(RecordLocation, Record)]) -> usize {
             let mut answers: BTreeMap<u64, Option<Record>> = BTreeMap::new();
             for (id, (place, _)) in (0u64..).zip(written) {
                 answers.extend(self.reads.begin((3, id), *place, Reuse::Likely).map(|answer| (id, found(answer))));
@@ -210,10 +216,10 @@ mod tests {
             let later = written.len() - answers.len();
             let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
             for _ in 0..later {
-                let (shard, id, answer) = runtime.block_on(self.reads.answered());
+                let (shard, id, answer) = runtime.block_on(self.reads.recv());
                 assert_eq!((shard, answers.insert(id, found(answer))), (3, None));
             }
-            assert!(self.reads.under_way == 0 && self.reads.answered_by_now().is_none());
+            assert!(self.reads.in_flight == 0 && self.reads.try_recv().is_none());
             for (id, (_, record)) in (0u64..).zip(written) {
                 assert_eq!(answers[&id].as_ref(), Some(record));
             }
@@ -245,7 +251,7 @@ mod tests {
             rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed).unwrap();
         }
         let later = scene.read_all(&written);
-        assert!(later <= MAX_UNDER_WAY);
+        assert!(later <= MAX_IN_FLIGHT);
         scene.read_all(&written);
     }
 
@@ -254,9 +260,9 @@ mod tests {
         let mut scene = scene_with(64 << 20, 1 << 20);
         let (place, _) = scene.append(1..2, 100)[0];
         assert!(scene.reads.begin((0, 1), place, Reuse::Unlikely).is_some());
-        assert_eq!(scene.reads.hot.get(place), None);
+        assert_eq!(scene.reads.cache.get(place), None);
         assert!(scene.reads.begin((0, 2), place, Reuse::Likely).is_some());
-        assert!(scene.reads.hot.get(place).is_some());
+        assert!(scene.reads.cache.get(place).is_some());
     }
 
     #[test]
@@ -288,18 +294,18 @@ mod tests {
             let mut random = crate::base::Random::from_seed(1);
             let mut pick =
                 || places[(RECORDS as f64).powf(random.below(1 << 30) as f64 / f64::from(1 << 30)) as usize - 1];
-            let picked: Vec<Place> = (0..READS).map(|_| pick()).collect();
+            let picked: Vec<RecordLocation> = (0..READS).map(|_| pick()).collect();
             // Once for the hits, which also warms; then once for the time. What is not in the page cache waits.
             let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-            let read = |reads: &mut ColdReads, place| {
+            let read = |reads: &mut ReadPool, place| {
                 let answer =
-                    reads.begin((0, 1), place, Reuse::Likely).unwrap_or_else(|| runtime.block_on(reads.answered()).2);
-                assert!(matches!(answer, StoreAnswer::Read(_)));
+                    reads.begin((0, 1), place, Reuse::Likely).unwrap_or_else(|| runtime.block_on(reads.recv()).2);
+                assert!(matches!(answer, StoreResponse::Read(_)));
             };
             let mut hits = 0u32;
             let empty = resident_kib();
             for place in &picked {
-                hits += u32::from(scene.reads.hot.get(*place).is_some());
+                hits += u32::from(scene.reads.cache.get(*place).is_some());
                 read(&mut scene.reads, *place);
             }
             let filled = resident_kib().saturating_sub(empty) >> 10;
@@ -327,7 +333,7 @@ mod tests {
     fn beyond_the_limit_the_driver_reads_by_itself() {
         let mut scene = scene();
         let written = scene.append(1..3, INLINE_BYTES as usize);
-        scene.reads.under_way = MAX_UNDER_WAY;
+        scene.reads.in_flight = MAX_IN_FLIGHT;
         let read = scene.reads.begin((0, 1), written[0].0, Reuse::Likely);
         assert_eq!(read.and_then(found).as_ref(), Some(&written[0].1));
     }
@@ -336,11 +342,11 @@ mod tests {
     fn what_cannot_be_read_is_an_error_and_never_nothing() {
         let mut scene = scene();
         let (place, _) = scene.append(1..2, 100)[0];
-        let elsewhere = Place { offset: place.offset + 8, ..place };
-        assert!(matches!(scene.reads.begin((0, 1), elsewhere, Reuse::Likely), Some(StoreAnswer::ReadFailed)));
-        let nowhere = Place { segment: 99, ..place };
+        let elsewhere = RecordLocation { offset: place.offset + 8, ..place };
+        assert!(matches!(scene.reads.begin((0, 1), elsewhere, Reuse::Likely), Some(StoreResponse::ReadFailed)));
+        let nowhere = RecordLocation { segment: 99, ..place };
         assert!(scene.reads.begin((0, 2), nowhere, Reuse::Likely).is_none());
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-        assert!(matches!(runtime.block_on(scene.reads.answered()), (0, 2, StoreAnswer::ReadFailed)));
+        assert!(matches!(runtime.block_on(scene.reads.recv()), (0, 2, StoreResponse::ReadFailed)));
     }
 }

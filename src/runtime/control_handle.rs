@@ -1,6 +1,6 @@
 //! The way from drivers and operators to the node's control, which runs on a thread of its own.
 
-use crate::node::{ApplyError, ControlInput, Transfers};
+use crate::node::{ApplyError, ControlInput, TransferMode};
 use crate::policy::PolicyError;
 use crate::ring::Layout;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ const MAX_WAITING_MESSAGES: usize = 256;
 
 /// What is put to the control.
 #[derive(Debug)]
-pub(super) enum ToControl {
+pub(super) enum ControlRequest {
     /// Something has happened.
     Input(ControlInput),
     /// An operator wants this layout.
@@ -27,7 +27,7 @@ pub(super) enum ToControl {
     /// An operator stops transfers, or lets them go on.
     Order {
         /// Which of the two.
-        order: Transfers,
+        order: TransferMode,
         /// Who is told that it is durable.
         answer: oneshot::Sender<Result<(), ApplyError>>,
     },
@@ -45,7 +45,7 @@ pub(super) enum ToControl {
 /// The sender's end. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(super) struct ControlHandle {
-    messages: mpsc::Sender<ToControl>,
+    messages: mpsc::Sender<ControlRequest>,
     /// Never lost: each shard reports a revision once. There are few of them, so that the queue stays short.
     reports: mpsc::UnboundedSender<ControlInput>,
 }
@@ -53,7 +53,7 @@ pub(super) struct ControlHandle {
 /// The control's end.
 #[derive(Debug)]
 pub(super) struct ControlInbox {
-    messages: mpsc::Receiver<ToControl>,
+    messages: mpsc::Receiver<ControlRequest>,
     reports: mpsc::UnboundedReceiver<ControlInput>,
 }
 
@@ -68,7 +68,7 @@ impl ControlHandle {
     /// A peer's message.
     pub(super) fn message(&self, message: ControlInput) {
         // Best effort, like every message.
-        let _ = self.messages.try_send(ToControl::Input(message));
+        let _ = self.messages.try_send(ControlRequest::Input(message));
     }
 
     /// A shard's report.
@@ -78,32 +78,32 @@ impl ControlHandle {
     }
 
     /// An operator stops transfers, or lets them go on; none if the control is gone.
-    pub(super) async fn order(&self, order: Transfers) -> Option<Result<(), ApplyError>> {
+    pub(super) async fn set_transfers(&self, order: TransferMode) -> Option<Result<(), ApplyError>> {
         let (answer, answered) = oneshot::channel();
-        self.messages.send(ToControl::Order { order, answer }).await.ok()?;
+        self.messages.send(ControlRequest::Order { order, answer }).await.ok()?;
         answered.await.ok()
     }
 
     /// An operator's change; none if the control is gone or has too much to do.
     pub(super) async fn apply(&self, expected: u64, layout: Layout) -> Option<Result<(), ApplyError>> {
         let (answer, answered) = oneshot::channel();
-        self.messages.send(ToControl::Apply { expected, layout: Arc::new(layout), answer }).await.ok()?;
+        self.messages.send(ControlRequest::Apply { expected, layout: Arc::new(layout), answer }).await.ok()?;
         answered.await.ok()
     }
 
     /// A policy is set, or removed; none if the control is gone.
     pub(super) async fn set_policy(&self, name: String, value: Option<String>) -> Option<Result<(), PolicyError>> {
         let (answer, answered) = oneshot::channel();
-        self.messages.send(ToControl::SetPolicy { name, value, answer }).await.ok()?;
+        self.messages.send(ControlRequest::SetPolicy { name, value, answer }).await.ok()?;
         answered.await.ok()
     }
 }
 
 impl ControlInbox {
     /// The next thing; none once nobody can send any more.
-    pub(super) async fn next(&mut self) -> Option<ToControl> {
+    pub(super) async fn next(&mut self) -> Option<ControlRequest> {
         tokio::select! {
-            Some(report) = self.reports.recv() => Some(ToControl::Input(report)),
+            Some(report) = self.reports.recv() => Some(ControlRequest::Input(report)),
             Some(message) = self.messages.recv() => Some(message),
             else => None,
         }

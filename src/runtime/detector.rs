@@ -32,10 +32,10 @@ const PENDING_FULL_SYNCS: usize = 1;
 
 /// After so long a name is looked up again, whether or not somebody is there: it may mean another node by now. One that
 /// means the whole cluster leads to others each time, so that parts which know nothing else of each other meet.
-const NAME_HOLDS: Duration = Duration::from_secs(60);
+const DNS_TTL: Duration = Duration::from_secs(60);
 
 /// What may wait for the detector; further datagrams are dropped, as any network might.
-const RECEIVED: usize = 1024;
+const RECEIVE_QUEUE: usize = 1024;
 
 /// Sending or receiving one full sync.
 const FULL_SYNC_TIMEOUT: Duration = Duration::from_secs(5);
@@ -43,7 +43,7 @@ const FULL_SYNC_TIMEOUT: Duration = Duration::from_secs(5);
 /// The detector's endpoint. Sending never waits; everything is best effort.
 pub struct DetectorEndpoint {
     network: Arc<Network>,
-    heard: mpsc::Receiver<Heard>,
+    heard: mpsc::Receiver<DetectorPacket>,
     accepting: AbortHandle,
 }
 
@@ -65,7 +65,7 @@ impl DetectorCertificates {
 /// Something another node of the cluster said. `from` is where an answer reaches it: its endpoint dials
 /// from the socket it listens on.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Heard {
+pub enum DetectorPacket {
     /// In a datagram.
     Datagram {
         /// Who sent it, by its certificate.
@@ -87,7 +87,7 @@ pub enum Heard {
 }
 
 /// What is to be said.
-enum Said {
+enum Payload {
     Datagram(Bytes),
     FullSync(Bytes),
 }
@@ -103,7 +103,7 @@ struct Network {
     counters: Arc<Counters>,
     contacts: Mutex<Contacts>,
     /// Held by those who accept: what is heard ends with them.
-    heard: mpsc::WeakSender<Heard>,
+    heard: mpsc::WeakSender<DetectorPacket>,
 }
 
 /// The addresses spoken to of late.
@@ -121,15 +121,15 @@ struct Contact {
     looked_up: Option<Instant>,
     dialling: Option<AbortHandle>,
     full_sync: Option<AbortHandle>,
-    waiting: Waiting,
+    waiting: PendingPayloads,
     /// What its operator was last told of why it is refused.
-    told: Option<&'static str>,
+    logged_advice: Option<&'static str>,
     last_used: u64,
 }
 
 /// What waits for a dial.
 #[derive(Default)]
-struct Waiting {
+struct PendingPayloads {
     datagrams: VecDeque<Bytes>,
     full_syncs: VecDeque<Bytes>,
 }
@@ -147,7 +147,7 @@ impl DetectorEndpoint {
         let node = tls.node()?;
         tls.check(node, cluster)?;
         let opened = open(address, tls, &EndpointKeys { reset_key, connection_key }, Purpose::Detection)?;
-        let (sender, heard) = mpsc::channel(RECEIVED);
+        let (sender, heard) = mpsc::channel(RECEIVE_QUEUE);
         let network = Arc::new(Network {
             endpoint: opened.endpoint,
             client: Mutex::new(opened.client),
@@ -167,7 +167,7 @@ impl DetectorEndpoint {
     }
 
     /// What comes next; none once the endpoint is closed. Cancel-safe.
-    pub async fn heard(&mut self) -> Option<Heard> {
+    pub async fn heard(&mut self) -> Option<DetectorPacket> {
         self.heard.recv().await
     }
 
@@ -183,12 +183,12 @@ impl DetectorEndpoint {
 
     /// Sends a datagram of at most [`MAX_DATAGRAM_BYTES`] to `host:port`; dials first if it must.
     pub fn send(&self, address: String, bytes: Bytes) {
-        self.network.post(address, Said::Datagram(bytes));
+        self.network.send(address, Payload::Datagram(bytes));
     }
 
     /// Sends one message of at most [`MAX_FULL_SYNC_BYTES`] over a stream of its own.
-    pub fn send_full(&self, address: String, bytes: Bytes) {
-        self.network.post(address, Said::FullSync(bytes));
+    pub fn send_full_sync(&self, address: String, bytes: Bytes) {
+        self.network.send(address, Payload::FullSync(bytes));
     }
 
     /// What it has counted.
@@ -204,9 +204,9 @@ impl DetectorEndpoint {
     }
 
     fn stop(&self) {
-        self.network.endpoint.close(Close::Stopping.code(), Close::Stopping.words());
+        self.network.endpoint.close(Close::Stopping.code(), Close::Stopping.reason());
         self.accepting.abort();
-        std::mem::take(&mut *lock(&self.network.contacts)).by_address.values().for_each(Contact::abandon);
+        std::mem::take(&mut *lock(&self.network.contacts)).by_address.values().for_each(Contact::abort_tasks);
     }
 }
 
@@ -216,11 +216,11 @@ impl Drop for DetectorEndpoint {
     }
 }
 
-impl Said {
+impl Payload {
     fn is_too_long(&self) -> bool {
         match self {
-            Said::Datagram(bytes) => bytes.len() > MAX_DATAGRAM_BYTES,
-            Said::FullSync(bytes) => bytes.len() > MAX_FULL_SYNC_BYTES,
+            Payload::Datagram(bytes) => bytes.len() > MAX_DATAGRAM_BYTES,
+            Payload::FullSync(bytes) => bytes.len() > MAX_FULL_SYNC_BYTES,
         }
     }
 }
@@ -235,7 +235,7 @@ impl Contacts {
             let oldest = oldest.map(|(address, _)| address.clone());
             if let Some(contact) = oldest.and_then(|oldest| self.by_address.remove(&oldest)) {
                 contact.connection.iter().for_each(|connection| Close::Idle.close(connection));
-                contact.abandon();
+                contact.abort_tasks();
             }
         }
         let contact = self.by_address.entry(address.into()).or_default();
@@ -251,17 +251,17 @@ impl Contact {
     }
 
     /// Never waits: datagrams go to QUIC's own bounded buffer, a full sync to a task, one at a time.
-    fn say(&mut self, said: Said, counters: &Counters) {
+    fn send(&mut self, said: Payload, counters: &Counters) {
         let Some(connection) = self.connection() else { return counters.dropped_unreachable.add(1) };
         match said {
-            Said::Datagram(bytes) => match connection.send_datagram(bytes) {
+            Payload::Datagram(bytes) => match connection.send_datagram(bytes) {
                 Ok(()) => counters.sent.add(1),
                 Err(_) => counters.dropped_unreachable.add(1),
             },
-            Said::FullSync(_) if self.full_sync.as_ref().is_some_and(|sync| !sync.is_finished()) => {
+            Payload::FullSync(_) if self.full_sync.as_ref().is_some_and(|sync| !sync.is_finished()) => {
                 counters.dropped_full.add(1);
             }
-            Said::FullSync(bytes) => {
+            Payload::FullSync(bytes) => {
                 counters.sent.add(1);
                 self.full_sync = Some(tokio::spawn(send_full_sync(connection.clone(), bytes)).abort_handle());
             }
@@ -272,21 +272,21 @@ impl Contact {
     fn connect(&mut self, connection: &Connection, counters: &Counters) {
         self.connection = Some(connection.clone());
         let waiting = std::mem::take(&mut self.waiting);
-        waiting.datagrams.into_iter().for_each(|bytes| self.say(Said::Datagram(bytes), counters));
-        waiting.full_syncs.into_iter().for_each(|bytes| self.say(Said::FullSync(bytes), counters));
+        waiting.datagrams.into_iter().for_each(|bytes| self.send(Payload::Datagram(bytes), counters));
+        waiting.full_syncs.into_iter().for_each(|bytes| self.send(Payload::FullSync(bytes), counters));
     }
 
-    fn abandon(&self) {
+    fn abort_tasks(&self) {
         self.dialling.iter().chain(&self.full_sync).for_each(AbortHandle::abort);
     }
 }
 
-impl Waiting {
+impl PendingPayloads {
     /// Keeps the newest; returns how many older ones made room.
-    fn keep(&mut self, said: Said) -> u64 {
+    fn push(&mut self, said: Payload) -> u64 {
         let (queue, bytes, limit) = match said {
-            Said::Datagram(bytes) => (&mut self.datagrams, bytes, PENDING_DATAGRAMS),
-            Said::FullSync(bytes) => (&mut self.full_syncs, bytes, PENDING_FULL_SYNCS),
+            Payload::Datagram(bytes) => (&mut self.datagrams, bytes, PENDING_DATAGRAMS),
+            Payload::FullSync(bytes) => (&mut self.full_syncs, bytes, PENDING_FULL_SYNCS),
         };
         queue.push_back(bytes);
         let dropped = queue.len().saturating_sub(limit);
@@ -296,7 +296,7 @@ impl Waiting {
 }
 
 impl Network {
-    fn post(self: &Arc<Self>, address: String, said: Said) {
+    fn send(self: &Arc<Self>, address: String, said: Payload) {
         if said.is_too_long() {
             return self.counters.dropped_too_long.add(1);
         }
@@ -304,37 +304,37 @@ impl Network {
         let contact = contacts.at(&address);
         let stands = contact.connection().is_some();
         if stands {
-            contact.say(said, &self.counters);
+            contact.send(said, &self.counters);
         } else {
-            self.counters.dropped_full.add(contact.waiting.keep(said));
+            self.counters.dropped_full.add(contact.waiting.push(said));
         }
-        let holds = stands && contact.looked_up.is_none_or(|at| at.elapsed() < NAME_HOLDS);
+        let holds = stands && contact.looked_up.is_none_or(|at| at.elapsed() < DNS_TTL);
         if !holds && contact.dialling.as_ref().is_none_or(AbortHandle::is_finished) {
-            contact.dialling = Some(tokio::spawn(Arc::clone(self).reach(address)).abort_handle());
+            contact.dialling = Some(tokio::spawn(Arc::clone(self).connect(address)).abort_handle());
         }
     }
 
     /// Finds a connection for what is to be said to an address.
-    async fn reach(self: Arc<Self>, address: String) {
+    async fn connect(self: Arc<Self>, address: String) {
         let found = match resolve(&self.endpoint, &address).await {
-            Ok(found) => self.meet_one_of(&address, found).await,
+            Ok(found) => self.connect_to_any(&address, found).await,
             Err(error) => Err(error),
         };
         let error = match found {
-            Ok(connection) => return self.found(&address, &connection),
+            Ok(connection) => return self.on_connected(&address, &connection),
             Err(error) => error,
         };
         match self.connection_to(&address) {
             // Name servers fail, too.
             Some(held) => {
                 tracing::debug!(address, %error, "looked up in vain; the connection there is kept");
-                self.found(&address, &held);
+                self.on_connected(&address, &held);
             }
-            None => self.give_up(&address, &error),
+            None => self.on_dial_failed(&address, &error),
         }
     }
 
-    fn found(&self, address: &str, connection: &Connection) {
+    fn on_connected(&self, address: &str, connection: &Connection) {
         let mut contacts = lock(&self.contacts);
         let contact = contacts.at(address);
         contact.looked_up = address.parse::<SocketAddr>().is_err().then(Instant::now);
@@ -347,19 +347,19 @@ impl Network {
 
     /// A connection to one of these that is there and not this node itself. Whoever is spoken to already costs no
     /// handshake, and while something waits it is sent there.
-    async fn meet_one_of(self: &Arc<Self>, name: &str, found: Vec<SocketAddr>) -> Result<Connection, DialError> {
-        let known = |remote: &SocketAddr| self.connection_to(&plain(*remote));
+    async fn connect_to_any(self: &Arc<Self>, name: &str, found: Vec<SocketAddr>) -> Result<Connection, DialError> {
+        let known = |remote: &SocketAddr| self.connection_to(&canonical(*remote));
         if self.connection_to(name).is_none()
             && let Some(known) = found.iter().find_map(known)
         {
             return Ok(known);
         }
         let mut last = DialError::NoAddress;
-        for remote in in_any_order(found).into_iter().take(limits::MAX_ADDRESSES_PER_DIAL) {
+        for remote in shuffled(found).into_iter().take(limits::MAX_ADDRESSES_PER_DIAL) {
             if let Some(known) = known(&remote) {
                 return Ok(known);
             }
-            match self.meet(name, remote).await {
+            match self.dial(name, remote).await {
                 Ok(connection) => return Ok(connection),
                 Err(error) => last = error,
             }
@@ -368,31 +368,31 @@ impl Network {
     }
 
     /// Dials a node and listens to it.
-    async fn meet(self: &Arc<Self>, name: &str, remote: SocketAddr) -> Result<Connection, DialError> {
+    async fn dial(self: &Arc<Self>, name: &str, remote: SocketAddr) -> Result<Connection, DialError> {
         let client = lock(&self.client).clone();
         let connection = dial_at(&self.endpoint, &client, remote, &self.name).await?;
         self.counters.connected.add(1);
         let (close, error) = match peer_of(&connection, self.cluster) {
-            Some(peer) if peer == self.node => (Close::Refused, DialError::Oneself),
-            Some(peer) if self.banned.contains(&peer) => (Close::Banned, DialError::Unwanted),
-            Some(peer) => return Ok(self.met(name, peer, connection)),
-            None => (Close::Refused, DialError::Unwanted),
+            Some(peer) if peer == self.node => (Close::Refused, DialError::OwnAddress),
+            Some(peer) if self.banned.contains(&peer) => (Close::Banned, DialError::RejectedPeer),
+            Some(peer) => return Ok(self.register(name, peer, connection)),
+            None => (Close::Refused, DialError::RejectedPeer),
         };
         close.close(&connection);
         Err(error)
     }
 
-    fn met(self: &Arc<Self>, name: &str, peer: NodeId, connection: Connection) -> Connection {
+    fn register(self: &Arc<Self>, name: &str, peer: NodeId, connection: Connection) -> Connection {
         // An answer goes to where the peer is seen, whatever name led there.
-        let seen = plain(connection.remote_address());
+        let seen = canonical(connection.remote_address());
         lock(&self.contacts).at(&seen).connect(&connection, &self.counters);
         tokio::spawn(Arc::clone(self).listen_to_dialled(name.into(), peer, connection.clone()));
         connection
     }
 
-    fn give_up(&self, address: &str, error: &DialError) {
+    fn on_dial_failed(&self, address: &str, error: &DialError) {
         tracing::debug!(address, %error, "detector dial failed");
-        if !matches!(error, DialError::Oneself) {
+        if !matches!(error, DialError::OwnAddress) {
             self.counters.failed_dials.add(1);
         }
         let mut contacts = lock(&self.contacts);
@@ -401,7 +401,7 @@ impl Network {
         let old = std::mem::take(&mut contact.waiting);
         self.counters.dropped_unreachable.add((old.datagrams.len() + old.full_syncs.len()) as u64);
         if let DialError::Connection(error) = error {
-            tell(&mut contact.told, address, Some(error));
+            log_refusal_once(&mut contact.logged_advice, address, Some(error));
         }
     }
 
@@ -409,16 +409,16 @@ impl Network {
         let Some(heard) = self.heard.upgrade() else { return };
         Arc::clone(&self).listen(peer, connection.clone(), heard).await;
         if let Some(contact) = lock(&self.contacts).by_address.get_mut(&address) {
-            tell(&mut contact.told, &address, connection.close_reason().as_ref());
+            log_refusal_once(&mut contact.logged_advice, &address, connection.close_reason().as_ref());
         }
     }
 
     /// Passes on what a peer says, until the connection ends.
-    async fn listen(self: Arc<Self>, sender: NodeId, connection: Connection, heard: mpsc::Sender<Heard>) {
+    async fn listen(self: Arc<Self>, sender: NodeId, connection: Connection, heard: mpsc::Sender<DetectorPacket>) {
         let mut syncs = JoinSet::new();
         loop {
             let said = tokio::select! {
-                datagram = connection.read_datagram() => datagram.map(Said::Datagram),
+                datagram = connection.read_datagram() => datagram.map(Payload::Datagram),
                 stream = connection.accept_uni() => match stream {
                     Ok(stream) => {
                         syncs.spawn(read_full_sync(stream));
@@ -427,7 +427,7 @@ impl Network {
                     Err(error) => Err(error),
                 },
                 Some(sync) = syncs.join_next() => match sync {
-                    Ok(Some(bytes)) => Ok(Said::FullSync(bytes)),
+                    Ok(Some(bytes)) => Ok(Payload::FullSync(bytes)),
                     _ => {
                         self.counters.malformed.add(1);
                         return Close::Malformed.close(&connection);
@@ -439,11 +439,11 @@ impl Network {
                 self.counters.malformed.add(1);
                 return Close::Malformed.close(&connection);
             }
-            let from = plain(connection.remote_address());
-            self.answer_over(&connection, &from);
+            let from = canonical(connection.remote_address());
+            self.prefer_connection(&connection, &from);
             let passed = heard.try_send(match said {
-                Said::Datagram(bytes) => Heard::Datagram { sender, from, bytes },
-                Said::FullSync(bytes) => Heard::FullSync { sender, from, bytes },
+                Payload::Datagram(bytes) => DetectorPacket::Datagram { sender, from, bytes },
+                Payload::FullSync(bytes) => DetectorPacket::FullSync { sender, from, bytes },
             });
             match passed {
                 Ok(()) => self.counters.received.add(1),
@@ -454,7 +454,7 @@ impl Network {
 
     /// Two that dialled each other at once have two connections; whoever is spoken to over one of them stays
     /// with it, and the other one ends unused.
-    fn answer_over(&self, connection: &Connection, from: &str) {
+    fn prefer_connection(&self, connection: &Connection, from: &str) {
         let mut contacts = lock(&self.contacts);
         let contact = contacts.at(from);
         if contact.connection.as_ref().is_none_or(|held| held.stable_id() != connection.stable_id()) {
@@ -464,7 +464,7 @@ impl Network {
 }
 
 /// Whoever is refused for good hears so once for each address and reason, with what to do.
-fn tell(told: &mut Option<&'static str>, address: &str, ended: Option<&quinn::ConnectionError>) {
+fn log_refusal_once(told: &mut Option<&'static str>, address: &str, ended: Option<&quinn::ConnectionError>) {
     let Some(advice) = ended.and_then(advice) else { return };
     if told.replace(advice) != Some(advice) {
         tracing::warn!(address, "refused: {advice}");
@@ -489,14 +489,14 @@ async fn send_full_sync(connection: Connection, bytes: Bytes) {
 
 /// By chance, those of the first one's family first. Resolvers put the nearest first, which is the asker itself when a name
 /// means the whole cluster; but they know which family has a route.
-fn in_any_order(mut found: Vec<SocketAddr>) -> Vec<SocketAddr> {
+fn shuffled(mut found: Vec<SocketAddr>) -> Vec<SocketAddr> {
     let of_first_family = found.first().map(SocketAddr::is_ipv4);
     found.sort_by_cached_key(|remote| (Some(remote.is_ipv4()) != of_first_family, rand::random::<u32>()));
     found
 }
 
 /// As the others write it: an IPv4 address seen by an IPv6 socket is still that IPv4 address.
-fn plain(address: SocketAddr) -> String {
+fn canonical(address: SocketAddr) -> String {
     SocketAddr::new(address.ip().to_canonical(), address.port()).to_string()
 }
 
@@ -528,12 +528,12 @@ mod tests {
         let authority = Authority::generate(CLUSTER).unwrap();
         let [one, other] = [1, 2].map(|node| endpoint(&authority, node));
         let [itself, there] = [&one, &other].map(|endpoint| endpoint.local_address().unwrap());
-        let met = one.network.meet_one_of("seeds", vec![itself, there]).await.unwrap();
+        let met = one.network.connect_to_any("seeds", vec![itself, there]).await.unwrap();
         assert_eq!(peer_of(&met, CLUSTER), Some(NodeId(2)));
-        let again = one.network.meet_one_of("seeds", vec![there, itself]).await.unwrap();
+        let again = one.network.connect_to_any("seeds", vec![there, itself]).await.unwrap();
         assert_eq!(again.stable_id(), met.stable_id(), "without another handshake");
-        let alone = one.network.meet_one_of("seeds", vec![itself]).await;
-        assert!(matches!(alone, Err(DialError::Oneself)), "{alone:?}");
+        let alone = one.network.connect_to_any("seeds", vec![itself]).await;
+        assert!(matches!(alone, Err(DialError::OwnAddress)), "{alone:?}");
     }
 
     #[tokio::test]
@@ -543,10 +543,10 @@ mod tests {
         let name = format!("localhost:{}", other.local_address().unwrap().port());
         for _ in 0..2 {
             one.send(name.clone(), Bytes::from_static(b"hello"));
-            assert!(matches!(other.heard().await, Some(Heard::Datagram { sender: NodeId(1), .. })));
+            assert!(matches!(other.heard().await, Some(DetectorPacket::Datagram { sender: NodeId(1), .. })));
             let mut contacts = lock(&one.network.contacts);
             let looked_up = &mut contacts.by_address.get_mut(&name).unwrap().looked_up;
-            *looked_up = looked_up.unwrap().checked_sub(NAME_HOLDS);
+            *looked_up = looked_up.unwrap().checked_sub(DNS_TTL);
             assert!(looked_up.is_some());
         }
         assert_eq!(one.counters().connected, 1);

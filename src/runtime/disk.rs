@@ -18,7 +18,7 @@ const ZERO_BYTES: usize = 1 << 20;
 
 /// How long others have the device to themselves between two MiB that nobody waits for: as long as it takes to write one, at 200 MiB/s. So a segment
 /// of 64 MiB is zeroed in two thirds of a second. A log that fills half a one sooner does without zeros now and then.
-const GIVEN_WAY: Duration = Duration::from_millis(5);
+const BACKGROUND_WRITE_PAUSE: Duration = Duration::from_millis(5);
 
 /// A data directory. The lock taken with [`Disk::lock`] lasts as long as this value.
 #[derive(Debug)]
@@ -27,7 +27,7 @@ pub struct RealDisk {
     directory: File,
     access: Access,
     /// Does the file system say what is in the page cache?
-    tells_cached: AtomicBool,
+    supports_nowait: AtomicBool,
 }
 
 /// What files are opened for.
@@ -52,19 +52,19 @@ impl RealDisk {
 
     /// The same, to look at files that are there and no more: of a file system that is read-only, or of a node that
     /// runs.
-    pub fn open_to_read(path: impl Into<PathBuf>) -> Result<Self, DiskError> {
+    pub fn open_read_only(path: impl Into<PathBuf>) -> Result<Self, DiskError> {
         RealDisk::open_for(Access::Read, path.into())
     }
 
     /// Does another process have this directory's lock? One that is not there is nobody's.
-    pub fn is_taken(path: &Path) -> bool {
-        let locked = RealDisk::open_to_read(path).and_then(|disk| disk.lock());
+    pub fn is_locked(path: &Path) -> bool {
+        let locked = RealDisk::open_read_only(path).and_then(|disk| disk.lock());
         locked.is_err_and(|error| error.kind == DiskErrorKind::Locked)
     }
 
     fn open_for(access: Access, path: PathBuf) -> Result<Self, DiskError> {
         let directory = File::open(&path).map_err(|error| failure("open", &path.display().to_string(), &error))?;
-        Ok(RealDisk { path, directory, access, tells_cached: AtomicBool::new(true) })
+        Ok(RealDisk { path, directory, access, supports_nowait: AtomicBool::new(true) })
     }
 
     /// The directory.
@@ -72,7 +72,7 @@ impl RealDisk {
         &self.path
     }
 
-    fn named(&self, name: &FileName) -> PathBuf {
+    fn path_of(&self, name: &FileName) -> PathBuf {
         self.path.join(&name.0)
     }
 
@@ -82,7 +82,7 @@ impl RealDisk {
 }
 
 impl RealFile {
-    fn did<T>(&self, operation: &'static str, result: io::Result<T>) -> Result<T, DiskError> {
+    fn check<T>(&self, operation: &'static str, result: io::Result<T>) -> Result<T, DiskError> {
         result.map_err(|error| failure(operation, &self.name, &error))
     }
 }
@@ -92,14 +92,14 @@ impl Disk for RealDisk {
 
     fn create(&self, name: &FileName) -> Result<RealFile, DiskError> {
         // Secrets lie beside the data, and in a backup, too.
-        let file = OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(self.named(name));
+        let file = OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(self.path_of(name));
         let file = file.map_err(|error| failure("create", &name.0, &error))?;
         Ok(RealFile { file, name: name.0.clone() })
     }
 
     fn open(&self, name: &FileName) -> Result<RealFile, DiskError> {
         let writes = self.access == Access::ReadWrite;
-        let file = OpenOptions::new().read(true).write(writes).open(self.named(name));
+        let file = OpenOptions::new().read(true).write(writes).open(self.path_of(name));
         let file = file.map_err(|error| failure("open", &name.0, &error))?;
         Ok(RealFile { file, name: name.0.clone() })
     }
@@ -113,11 +113,11 @@ impl Disk for RealDisk {
             // What was reserved of it would only fill the disk further; the error that counts is the first.
             let _ = file.file.set_len(0);
         }
-        file.did("allocate", reserved)
+        file.check("allocate", reserved)
     }
 
     fn write_at(&self, file: &RealFile, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
-        file.did("write", file.file.write_all_at(bytes, offset))
+        file.check("write", file.file.write_all_at(bytes, offset))
     }
 
     fn read_at(&self, file: &RealFile, offset: u64, length: usize) -> Result<Vec<u8>, DiskError> {
@@ -142,7 +142,7 @@ impl Disk for RealDisk {
 
     /// By `RWF_NOWAIT`. A file system that does not know it is read plainly: its reads may wait.
     fn read_cached(&self, file: &RealFile, offset: u64, length: usize) -> Result<Option<Vec<u8>>, DiskError> {
-        if !self.tells_cached.load(Ordering::Relaxed) {
+        if !self.supports_nowait.load(Ordering::Relaxed) {
             return self.read_at(file, offset, length).map(Some);
         }
         let mut bytes = vec![0; length];
@@ -152,23 +152,23 @@ impl Disk for RealDisk {
             // Part of it is at hand, or the end of the file is near: whoever may wait finds out.
             Ok(_) | Err(Errno::AGAIN | Errno::INTR) => Ok(None),
             Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => {
-                self.tells_cached.store(false, Ordering::Relaxed);
+                self.supports_nowait.store(false, Ordering::Relaxed);
                 self.read_at(file, offset, length).map(Some)
             }
             Err(error) => Err(failure("read", &file.name, &error.into())),
         }
     }
 
-    fn give_way(&self) {
-        std::thread::sleep(GIVEN_WAY);
+    fn yield_io(&self) {
+        std::thread::sleep(BACKGROUND_WRITE_PAUSE);
     }
 
     fn sync(&self, file: &RealFile) -> Result<(), DiskError> {
-        file.did("sync", file.file.sync_data())
+        file.check("sync", file.file.sync_data())
     }
 
     fn len(&self, file: &RealFile) -> Result<u64, DiskError> {
-        file.did("stat", file.file.metadata()).map(|metadata| metadata.len())
+        file.check("stat", file.file.metadata()).map(|metadata| metadata.len())
     }
 
     fn list(&self) -> Result<Vec<FileName>, DiskError> {
@@ -182,11 +182,11 @@ impl Disk for RealDisk {
     }
 
     fn remove(&self, name: &FileName) -> Result<(), DiskError> {
-        fs::remove_file(self.named(name)).map_err(|error| failure("remove", &name.0, &error))
+        fs::remove_file(self.path_of(name)).map_err(|error| failure("remove", &name.0, &error))
     }
 
     fn rename(&self, from: &FileName, to: &FileName) -> Result<(), DiskError> {
-        fs::rename(self.named(from), self.named(to)).map_err(|error| failure("rename", &from.0, &error))
+        fs::rename(self.path_of(from), self.path_of(to)).map_err(|error| failure("rename", &from.0, &error))
     }
 
     fn sync_dir(&self) -> Result<(), DiskError> {
@@ -211,7 +211,7 @@ impl Disk for RealDisk {
 
     /// Inode and birth time: a copied or restored directory differs in one of them. Where the file
     /// system knows no birth time, the inode alone has to do.
-    fn identity(&self) -> Result<u64, DiskError> {
+    fn directory_id(&self) -> Result<u64, DiskError> {
         let metadata = self.in_directory("stat", self.directory.metadata())?;
         let born = metadata.created().ok().and_then(|born| born.duration_since(UNIX_EPOCH).ok());
         let born = born.map_or(0, |born| born.as_nanos());
@@ -255,7 +255,7 @@ mod tests {
     use crate::causal::{Actor, Dot, DotSet};
     use crate::ring::PartitionId;
     use crate::store::{
-        Birth, Body, CodecOptions, Durability, OpenError, OpenOptions, Opening, Record, RenewalReason, open,
+        Body, CodecOptions, Durability, InitialState, OpenError, OpenOptions, OpenOutcome, Record, RotationReason, open,
     };
     use std::sync::Arc;
 
@@ -265,14 +265,14 @@ mod tests {
             segment_bytes: 8192,
             durability: Durability::Fsync,
             boot: 1,
-            birth: Birth::Filling,
+            initial_state: InitialState::Filling,
             codec: CodecOptions::default(),
         }
     }
 
     fn record(counter: u64) -> Record {
         let dots = DotSet::from(Dot { actor: Actor(7), counter });
-        Record { partition: PartitionId(counter as u32 % 4), body: Body::Void { dots, minted: counter } }
+        Record { partition: PartitionId(counter as u32 % 4), body: Body::Void { dots, allocated: counter } }
     }
 
     fn disk(path: &Path) -> Arc<RealDisk> {
@@ -286,7 +286,7 @@ mod tests {
         let mut expected = Vec::new();
         for round in 0..6u64 {
             let mut store = open(disk(directory.path()), options(7 + round)).unwrap();
-            assert_eq!(store.recovered.opening, if round == 0 { Opening::New } else { Opening::Kept });
+            assert_eq!(store.recovered.outcome, if round == 0 { OpenOutcome::New } else { OpenOutcome::SameActor });
             assert!(store.recovered.complete_by_default);
             assert!(!directory.path().join("genesis").exists());
             assert_eq!(store.recovered.findings, []);
@@ -334,16 +334,16 @@ mod tests {
             fs::copy(entry.path(), to.path().join(entry.file_name())).unwrap();
         }
         let copy = open(disk(to.path()), options(8)).unwrap();
-        assert_eq!(copy.recovered.opening, Opening::Renewed { reason: RenewalReason::Copied });
-        assert_eq!(copy.recovered.actor, Actor(8).timeless());
-        assert!(copy.recovered.tables.values().all(|table| !table.complete && table.minted == 0));
+        assert_eq!(copy.recovered.outcome, OpenOutcome::NewActor { reason: RotationReason::Copied });
+        assert_eq!(copy.recovered.actor, Actor(8).provisional());
+        assert!(copy.recovered.tables.values().all(|table| !table.complete && table.allocated == 0));
     }
 
     #[test]
     fn a_disk_that_is_only_looked_at_opens_files_that_cannot_be_written() {
         let directory = tempfile::tempdir().unwrap();
         fs::write(directory.path().join("a"), "abc").unwrap();
-        let disk = RealDisk::open_to_read(directory.path()).unwrap();
+        let disk = RealDisk::open_read_only(directory.path()).unwrap();
         let file = disk.open(&FileName("a".into())).unwrap();
         assert_eq!(disk.read_at(&file, 1, 9).unwrap(), b"bc");
         assert!(disk.write_at(&file, 0, b"x").is_err());
@@ -369,7 +369,7 @@ mod tests {
         assert_eq!(disk.list().unwrap(), [name("b")]);
         let (free, size) = disk.free_space().unwrap();
         assert!(free > 0 && free <= size);
-        assert_eq!(disk.identity().unwrap(), RealDisk::open(directory.path()).unwrap().identity().unwrap());
+        assert_eq!(disk.directory_id().unwrap(), RealDisk::open(directory.path()).unwrap().directory_id().unwrap());
     }
 
     /// Where the first piece of a file begins that was never written, as far as the file system tells.
@@ -383,7 +383,7 @@ mod tests {
         let options = OpenOptions { segment_bytes: 1 << 20, ..options(7) };
         let mut log = open(disk(directory.path()), options).unwrap().log;
         log.append(&(1..=10_000).map(record).collect::<Vec<_>>()).unwrap();
-        log.do_jobs().unwrap();
+        log.run_jobs().unwrap();
         for name in ["segment-00000001.log", "segment-00000002.new"] {
             let path = directory.path().join(name);
             assert_eq!(unwritten_from(&path), fs::metadata(&path).unwrap().len(), "{name}");
@@ -401,7 +401,7 @@ mod tests {
         };
         append(&mut log, 20_000);
         let mut job = log.next_job().unwrap();
-        log.hurry();
+        log.expedite_job();
         job.run();
         let unwritten = unwritten_from(&directory.path().join("segment-00000002.new"));
         assert!((1 << 20..2 << 20).contains(&unwritten), "{unwritten}");

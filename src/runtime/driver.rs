@@ -1,26 +1,26 @@
 //! The production driver: one task that owns a shard of the node and carries out what it asks for.
 
-use super::alarm::Alarm;
+use super::alarm::DeadlineTimer;
 use super::append_queue::AppendQueue;
-use super::backlog::Backlog;
-use super::cold_reads::{ColdReads, ReadAnswer};
+use super::backlog::AdmissionQueue;
+use super::cold_reads::{CompletedRead, ReadPool};
 use super::control_handle::ControlHandle;
 use super::disk::RealDisk;
-use super::flusher::{Append, FlushRequest, Flushed};
+use super::flusher::{Append, FlushRequest, FlushResponse};
 use super::http::CoreRequest;
-use super::listings::{ListAnswer, Listings};
-use super::lookout::{Lookout, is_routine};
-use super::membership::{Members, Stay};
+use super::listings::{CompletedPage, ListingPool};
+use super::lookout::{HousekeepingTimer, is_routine};
+use super::membership::{ClusterSnapshot, Lifecycle};
 use super::metrics::Metrics;
 use super::serve_error::ServeError;
-use super::space::SpaceWatch;
-use super::status::{ClusterStatus, StatusSource, holding};
-use super::status_board::StatusBoard;
+use super::space::SpaceMonitor;
+use super::status::{ClusterStatus, StatusBuilder, partition_status};
+use super::status_board::StatusAggregator;
 use super::transport::{Received, Transport};
-use super::upkeep::{Asked, Stop};
+use super::upkeep::{MaintenanceRequest, StopOnDrop};
 use crate::base::{Now, Time, WallTime};
 use crate::causal::Actor;
-use crate::node::{ControlInput, Effect, Input, Node, PolicyInput, Space, StoreAnswer, View};
+use crate::node::{ControlInput, DiskSpace, Effect, Input, Node, PolicyInput, StoreResponse, View};
 use crate::replication::{Failure, Message, Outcome};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -36,7 +36,7 @@ const MAX_TURN_INPUTS: usize = 256;
 const BUSY_FROM_INPUTS: usize = 3;
 
 /// How long the last appends may take at the end before the process leaves without a clean mark.
-const CLOSE_PATIENCE: Duration = Duration::from_secs(5);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A driver's ends of all channels.
 pub(super) struct Driver {
@@ -48,24 +48,24 @@ pub(super) struct Driver {
     pub(super) started: Instant,
     pub(super) wall_clock: fn() -> WallTime,
     pub(super) transport: Arc<Transport>,
-    pub(super) reads: ColdReads,
+    pub(super) reads: ReadPool,
     pub(super) appends: AppendQueue,
     pub(super) commands: mpsc::Receiver<CoreRequest>,
     pub(super) received: mpsc::Receiver<Received>,
-    pub(super) flushed: mpsc::UnboundedReceiver<Flushed>,
-    pub(super) members: watch::Receiver<Arc<Members>>,
-    pub(super) stay: watch::Receiver<Stay>,
+    pub(super) flushed: mpsc::UnboundedReceiver<FlushResponse>,
+    pub(super) members: watch::Receiver<Arc<ClusterSnapshot>>,
+    pub(super) stay: watch::Receiver<Lifecycle>,
     pub(super) view: Arc<View>,
-    pub(super) board: StatusBoard,
+    pub(super) board: StatusAggregator,
     /// Something may have changed what partitions hold. Looking at all of them each time was a quarter of what an idle
     /// node did.
     pub(super) holdings_stale: bool,
     /// It has shown that it fills: then a tick may change its status.
     pub(super) fills: bool,
-    pub(super) asked: mpsc::Receiver<Asked>,
-    pub(super) space: watch::Receiver<Space>,
+    pub(super) asked: mpsc::Receiver<MaintenanceRequest>,
+    pub(super) space: watch::Receiver<DiskSpace>,
     pub(super) metrics: Arc<Metrics>,
-    pub(super) backlog: Backlog,
+    pub(super) backlog: AdmissionQueue,
     /// Who waits for the answer to which command that has begun.
     pub(super) waiting: BTreeMap<u64, oneshot::Sender<Outcome>>,
     pub(super) next_request: u64,
@@ -79,25 +79,25 @@ pub(super) struct Driver {
 
 /// What concerns the node as a whole.
 pub(super) struct Lead {
-    pub(super) listings: Listings,
+    pub(super) listings: ListingPool,
     pub(super) status: watch::Sender<Arc<ClusterStatus>>,
-    pub(super) status_source: StatusSource,
+    pub(super) status_source: StatusBuilder,
     /// The threads that look after the log.
     #[expect(dead_code, reason = "their end with the driver is the signal")]
-    pub(super) upkeep: [Stop; 2],
+    pub(super) upkeep: [StopOnDrop; 2],
     /// The actor that the node has asked for last.
     pub(super) renewal: Option<Actor>,
     /// It waits for that, and the disk had no room for it.
     pub(super) renewal_due: bool,
-    pub(super) space_watch: SpaceWatch<RealDisk>,
+    pub(super) space_watch: SpaceMonitor<RealDisk>,
     /// To all drivers.
-    pub(super) space: watch::Sender<Space>,
+    pub(super) space: watch::Sender<DiskSpace>,
 }
 
 impl Lead {
     /// Tells how much room there is, if that has changed.
     fn watch_space(&mut self) {
-        if let Some(space) = self.space_watch.look() {
+        if let Some(space) = self.space_watch.poll() {
             self.space.send_replace(space);
         }
     }
@@ -109,9 +109,9 @@ impl Lead {
 }
 
 /// Why the driver ended.
-pub(super) enum Ended {
+pub(super) enum DriverExit {
     /// It was asked to, and the log is closed.
-    Cleanly,
+    Clean,
     /// The store can no longer be trusted.
     Poisoned(String),
     /// The node may not go on as the one it is.
@@ -124,7 +124,7 @@ impl Driver {
     /// Runs until `shutdown`, or until the node cannot go on. However it ends, whoever waits is answered. The first
     /// shard's driver is the last to be shut down: it closes the log, and the peers hear at once that nothing more
     /// comes from here.
-    pub(super) async fn run(mut self, shutdown: impl Future<Output = ()>) -> Ended {
+    pub(super) async fn run(mut self, shutdown: impl Future<Output = ()>) -> DriverExit {
         let ended = self.drive(shutdown).await;
         self.commands.close();
         let late = std::iter::from_fn(|| self.commands.try_recv().ok());
@@ -138,18 +138,18 @@ impl Driver {
             return ended;
         }
         let ended = match ended {
-            Ended::Cleanly => self.close_log().await,
+            DriverExit::Clean => self.close_log().await,
             ended => ended,
         };
-        self.transport.say_goodbye().await;
+        self.transport.shutdown().await;
         ended
     }
 
     /// Until `shutdown` (`Cleanly`; the log is still open), or until the node cannot go on.
-    async fn drive(&mut self, shutdown: impl Future<Output = ()>) -> Ended {
+    async fn drive(&mut self, shutdown: impl Future<Output = ()>) -> DriverExit {
         tokio::pin!(shutdown);
-        let mut lookout = Lookout::new();
-        let mut alarm = Alarm::new();
+        let mut lookout = HousekeepingTimer::new();
+        let mut alarm = DeadlineTimer::new();
         let mut inputs = Vec::new();
         self.take_members(&mut inputs);
         self.turn(&mut inputs);
@@ -157,16 +157,16 @@ impl Driver {
         loop {
             let deadline = self.deadline();
             tokio::select! {
-                () = &mut shutdown => return Ended::Cleanly,
+                () = &mut shutdown => return DriverExit::Clean,
                 Some(request) = self.commands.recv() => self.take_command(request, self.now().time, &mut inputs),
                 Some(batch) = self.received.recv() => self.take_received(batch, &mut inputs),
                 flushed = self.flushed.recv() => match flushed {
                     Some(flushed) => if let Err(why) = self.take_flushed(flushed, &mut inputs) {
-                        return Ended::Poisoned(why);
+                        return DriverExit::Poisoned(why);
                     },
-                    None => return Ended::Failed("the storage thread ended".into()),
+                    None => return DriverExit::Failed("the storage thread ended".into()),
                 },
-                answer = self.reads.answered() => take_read(answer, &mut inputs),
+                answer = self.reads.recv() => take_read(answer, &mut inputs),
                 answer = page_made(&mut self.lead) => take_page(answer, &mut inputs),
                 changed = self.members.changed() => match changed {
                     Ok(()) => {
@@ -174,30 +174,30 @@ impl Driver {
                         // Whoever has just lost its peers must not be called ready until the next tick.
                         self.publish_status();
                     }
-                    Err(_) => return Ended::Failed("the membership thread ended".into()),
+                    Err(_) => return DriverExit::Failed("the membership thread ended".into()),
                 },
                 Some(asked) = self.asked.recv() => {
                     // It takes turns of its own.
-                    lookout.stir();
+                    lookout.mark_active();
                     if let Err(why) = self.answer_upkeep(asked) {
-                        break Ended::Poisoned(why);
+                        break DriverExit::Poisoned(why);
                     }
                 }
                 lag = lookout.due() => self.look_around(lag, &mut inputs),
-                () = self.board.changed(), if lookout.rests() && self.lead.is_some() => lookout.stir(),
-                () = alarm.rings(deadline) => inputs.push(Input::Tick),
+                () = self.board.changed(), if lookout.is_idle() && self.lead.is_some() => lookout.mark_active(),
+                () = alarm.wait_until(deadline) => inputs.push(Input::Tick),
                 // The last turn has made room; whatever else is ready goes first.
                 () = tokio::task::yield_now(), if self.backlog.is_ready() => {}
             }
             if let Some(why) = self.halted.clone() {
-                return Ended::Halted(why);
+                return DriverExit::Halted(why);
             }
             if is_busy {
                 // What has reached the sockets meanwhile joins this turn. A lone client would only wait for the look.
                 tokio::task::yield_now().await;
             }
             if let Err(why) = self.take_waiting(&mut inputs) {
-                return Ended::Poisoned(why);
+                return DriverExit::Poisoned(why);
             }
             self.keep_watch(&mut lookout, &mut inputs);
             is_busy = inputs.len() >= BUSY_FROM_INPUTS;
@@ -207,10 +207,10 @@ impl Driver {
 
     /// What is done when the [`Lookout`] says so, this time so much too late.
     fn look_around(&mut self, lag: Duration, inputs: &mut Vec<Input>) {
-        self.metrics.lagged("shard", lag);
-        self.backlog.forget_gone();
-        self.reads.lend(self.node.hint_memory_bytes());
-        self.metrics.observe_commands(self.shard, self.backlog.counts());
+        self.metrics.observe_lag("shard", lag);
+        self.backlog.remove_cancelled();
+        self.reads.shrink_cache_by(self.node.hint_memory_bytes());
+        self.metrics.observe_in_flight(self.shard, self.backlog.counts());
         self.publish_status();
         if let Some(actor) = self.lead.as_mut().and_then(Lead::take_renewal) {
             self.ask_renewal(actor);
@@ -219,13 +219,13 @@ impl Driver {
     }
 
     /// Before each turn. While looks are seldom, what cannot wait for them goes with whatever wakes the driver.
-    fn keep_watch(&mut self, lookout: &mut Lookout, inputs: &mut Vec<Input>) {
-        if lookout.rests() {
+    fn keep_watch(&mut self, lookout: &mut HousekeepingTimer, inputs: &mut Vec<Input>) {
+        if lookout.is_idle() {
             // First, so that the put which ends a rest finds the disk as the first shard has last seen it.
             inputs.splice(..0, self.glance());
         }
         if !inputs.iter().all(is_routine) || self.fills || self.lead.as_ref().is_some_and(|lead| lead.renewal_due) {
-            lookout.stir();
+            lookout.mark_active();
         }
     }
 
@@ -240,7 +240,7 @@ impl Driver {
 
     /// When the node wants to be called, or somebody has waited too long; never is far away.
     fn deadline(&self) -> Instant {
-        let Time(micros) = self.node.deadline().min(self.backlog.due());
+        let Time(micros) = self.node.deadline().min(self.backlog.deadline());
         self.started + Duration::from_micros(micros)
     }
 
@@ -256,11 +256,11 @@ impl Driver {
             self.take_flushed(flushed, inputs)?;
         }
         for _ in 0..MAX_TURN_INPUTS {
-            let Some(answer) = self.reads.answered_by_now() else { break };
+            let Some(answer) = self.reads.try_recv() else { break };
             take_read(answer, inputs);
         }
         for _ in 0..MAX_TURN_INPUTS {
-            let Some(answer) = self.lead.as_mut().and_then(|lead| lead.listings.answered_by_now()) else { break };
+            let Some(answer) = self.lead.as_mut().and_then(|lead| lead.listings.try_recv()) else { break };
             take_page(answer, inputs);
         }
         for _ in 0..MAX_TURN_INPUTS {
@@ -280,24 +280,24 @@ impl Driver {
         Ok(())
     }
 
-    fn take_flushed(&mut self, flushed: Flushed, inputs: &mut Vec<Input>) -> Result<(), String> {
+    fn take_flushed(&mut self, flushed: FlushResponse, inputs: &mut Vec<Input>) -> Result<(), String> {
         match flushed {
-            Flushed::Answers(answers) => take_answers(answers, inputs),
-            Flushed::Renewed(Some(actor)) => {
+            FlushResponse::Completed(answers) => take_answers(answers, inputs),
+            FlushResponse::ActorRotated(Some(actor)) => {
                 if let Some(lead) = &mut self.lead {
                     lead.renewal_due = false;
                     tracing::info!(%actor, "this node goes on under a new actor");
-                    self.control.report(ControlInput::Renewed { actor });
+                    self.control.report(ControlInput::ActorRotated { actor });
                 }
-                inputs.push(Input::Renewed { actor });
+                inputs.push(Input::ActorRotated { actor });
             }
-            Flushed::Renewed(None) => {
+            FlushResponse::ActorRotated(None) => {
                 if let Some(lead) = &mut self.lead {
                     lead.renewal_due = true;
                 }
             }
-            Flushed::Poisoned(why) => return Err(why),
-            Flushed::Closed(_) => {}
+            FlushResponse::Poisoned(why) => return Err(why),
+            FlushResponse::Closed(_) => {}
         }
         Ok(())
     }
@@ -307,19 +307,19 @@ impl Driver {
         if let Some(lead) = &mut self.lead {
             lead.renewal = Some(actor);
         }
-        let _ = self.appends.send(FlushRequest::Renew(actor));
+        let _ = self.appends.send(FlushRequest::RotateActor(actor));
     }
 
     fn take_received(&self, received: Received, inputs: &mut Vec<Input>) {
         // Its share of the budget for bytes received and not yet handled goes with the rest of it.
         let Received { from, messages, .. } = received;
-        let is_leaving = *self.stay.borrow() != Stay::Member;
+        let is_leaving = *self.stay.borrow() != Lifecycle::Running;
         for message in messages {
             match message {
                 // Who has not heard of the goodbye yet asks another node, as nothing was written; lost here, it would be in doubt.
                 Message::Forward { request, .. } if is_leaving => {
                     let outcome = Outcome::Failed(Failure::NotReady);
-                    self.transport.send(&[from], &Message::Forwarded { request, outcome });
+                    self.transport.send(&[from], &Message::ForwardResponse { request, outcome });
                 }
                 Message::Layout(message) => self.control.message(ControlInput::Layout { from, message }),
                 Message::Policy(message) => {
@@ -339,7 +339,7 @@ impl Driver {
     fn begin(&mut self, (asked, answer): CoreRequest, now: Time, inputs: &mut Vec<Input>) {
         self.next_request += 1;
         self.waiting.insert(self.next_request, answer);
-        self.backlog.begun(self.next_request, now);
+        self.backlog.on_start(self.next_request, now);
         inputs.push(asked.into_input(self.next_request));
     }
 
@@ -367,13 +367,13 @@ impl Driver {
         let mut inputs: VecDeque<Input> = std::mem::take(taken).into();
         let mut effects = std::mem::take(&mut self.effects);
         while let Some(input) = inputs.pop_front() {
-            self.holdings_stale |= input.changes_holdings();
+            self.holdings_stale |= input.may_change_data();
             self.node.handle(now, input, &mut effects);
             for effect in effects.drain(..) {
                 self.carry_out(effect, now.time, &mut inputs);
             }
         }
-        self.appends.hand_over();
+        self.appends.flush();
         // Their room serves the next turn, but for what a burst has left.
         inputs.shrink_to(MAX_TURN_INPUTS);
         effects.shrink_to(MAX_TURN_INPUTS);
@@ -384,7 +384,7 @@ impl Driver {
         match effect {
             Effect::Send { to, message } => self.transport.send(&to, &message),
             Effect::Append { shard, id, record } => self.appends.push(Append { shard, id, record }),
-            Effect::Renew { actor } => self.ask_renewal(actor),
+            Effect::RotateActor { actor } => self.ask_renewal(actor),
             Effect::Resume { shard } => {
                 // A storage thread that is gone has said why; the next turn of the loop ends the process.
                 let _ = self.appends.send(FlushRequest::Resume { shard });
@@ -392,33 +392,33 @@ impl Driver {
             Effect::Read { shard, id, place, reuse } => {
                 // Without an answer now it comes later, like those of appends.
                 let answered = self.reads.begin((shard, id), place, reuse);
-                inputs.extend(answered.map(|answer| Input::Store { shard, id, answer }));
+                inputs.extend(answered.map(|answer| Input::Store { shard, id, response: answer }));
             }
             Effect::List { id, query, partitions } => {
                 if let Some(lead) = &self.lead {
                     lead.listings.begin(id, query, partitions);
                 }
             }
-            Effect::Answer { request, outcome } => {
-                self.backlog.ended(request, now);
+            Effect::Respond { request, outcome } => {
+                self.backlog.on_finish(request, now);
                 if let Some(waiting) = self.waiting.remove(&request) {
                     // A client that has gone away is no failure of the command.
                     let _ = waiting.send(outcome);
                 }
             }
             Effect::Drained { shard, revision } => self.control.report(ControlInput::Drained { shard, revision }),
-            Effect::Filled { shard, revision, version } => {
-                self.control.report(ControlInput::Filled { shard, revision, version });
+            Effect::Bootstrapped { shard, revision, version } => {
+                self.control.report(ControlInput::Bootstrapped { shard, revision, version });
             }
             Effect::Closed { shard, version } => self.control.report(ControlInput::Closed { shard, version }),
-            Effect::Crowded { .. } => self.control.report(ControlInput::Crowded),
-            Effect::Notice(notice) => self.metrics.count_notice(notice),
+            Effect::ActorGcNeeded { .. } => self.control.report(ControlInput::ActorGcNeeded),
+            Effect::Event(notice) => self.metrics.count_event(notice),
         }
     }
 
     /// A record that the node has not been told of would pass for a superseded one: first it takes in every
     /// answer that the storage thread has given.
-    fn answer_upkeep(&mut self, asked: Asked) -> Result<(), String> {
+    fn answer_upkeep(&mut self, asked: MaintenanceRequest) -> Result<(), String> {
         let mut inputs = Vec::new();
         while let Ok(flushed) = self.flushed.try_recv() {
             self.take_flushed(flushed, &mut inputs)?;
@@ -426,11 +426,11 @@ impl Driver {
         self.turn(&mut inputs);
         // Whoever asked may have ended meanwhile.
         match asked {
-            Asked::Current(questions, answer) => {
-                let current = questions.iter().map(|q| self.node.is_current(q.partition, &q.holder, q.place));
+            MaintenanceRequest::CheckLive(questions, answer) => {
+                let current = questions.iter().map(|q| self.node.is_current(q.partition, &q.owner, q.location));
                 let _ = answer.send(current.collect());
             }
-            Asked::Tell(input, answer) => {
+            MaintenanceRequest::Notify(input, answer) => {
                 self.turn(&mut vec![*input]);
                 let _ = answer.send(());
             }
@@ -440,64 +440,64 @@ impl Driver {
 
     fn publish_status(&mut self) {
         let (view, stale) = (&self.view, std::mem::take(&mut self.holdings_stale));
-        let held = |partition| Some(holding(partition, &self.node.partition_report(partition)?));
+        let held = |partition| Some(partition_status(partition, &self.node.partition_report(partition)?));
         let holdings = stale.then(|| view.layout().partitions_of(view.me).filter_map(held).collect());
         let status = self.node.status();
-        self.fills = !status.filling.is_empty();
+        self.fills = !status.bootstrapping.is_empty();
         self.board.put(self.shard, status, holdings);
         if let Some(lead) = &mut self.lead
-            && let Some((node, holdings)) = self.board.whole()
+            && let Some((node, holdings)) = self.board.merged()
         {
             lead.status.send_replace(Arc::new(lead.status_source.status(view, &node, holdings)));
         }
     }
 
-    async fn close_log(&mut self) -> Ended {
+    async fn close_log(&mut self) -> DriverExit {
         if !self.appends.send(FlushRequest::Close) {
-            return Ended::Failed("the storage thread ended".into());
+            return DriverExit::Failed("the storage thread ended".into());
         }
         let closed = async {
             while let Some(flushed) = self.flushed.recv().await {
                 match flushed {
-                    Flushed::Closed(Ok(())) => return Ended::Cleanly,
-                    Flushed::Closed(Err(why)) | Flushed::Poisoned(why) => return Ended::Poisoned(why),
-                    Flushed::Answers(_) | Flushed::Renewed(_) => {}
+                    FlushResponse::Closed(Ok(())) => return DriverExit::Clean,
+                    FlushResponse::Closed(Err(why)) | FlushResponse::Poisoned(why) => return DriverExit::Poisoned(why),
+                    FlushResponse::Completed(_) | FlushResponse::ActorRotated(_) => {}
                 }
             }
-            Ended::Failed("the storage thread ended".into())
+            DriverExit::Failed("the storage thread ended".into())
         };
-        match tokio::time::timeout(CLOSE_PATIENCE, closed).await {
+        match tokio::time::timeout(CLOSE_TIMEOUT, closed).await {
             Ok(ended) => ended,
-            Err(_) => Ended::Failed("the log could not be closed in time".into()),
+            Err(_) => DriverExit::Failed("the log could not be closed in time".into()),
         }
     }
 }
 
 /// The next page of keys that the store has made. Waits for ever where none is made. Cancel-safe.
-async fn page_made(lead: &mut Option<Lead>) -> ListAnswer {
+async fn page_made(lead: &mut Option<Lead>) -> CompletedPage {
     match lead {
-        Some(lead) => lead.listings.answered().await,
+        Some(lead) => lead.listings.recv().await,
         None => std::future::pending().await,
     }
 }
 
-fn take_read((shard, id, answer): ReadAnswer, inputs: &mut Vec<Input>) {
-    inputs.push(Input::Store { shard, id, answer });
+fn take_read((shard, id, answer): CompletedRead, inputs: &mut Vec<Input>) {
+    inputs.push(Input::Store { shard, id, response: answer });
 }
 
-fn take_page((id, page): ListAnswer, inputs: &mut Vec<Input>) {
+fn take_page((id, page): CompletedPage, inputs: &mut Vec<Input>) {
     inputs.push(Input::Listed { id, page });
 }
 
-fn take_answers(answers: Vec<(usize, u64, StoreAnswer)>, inputs: &mut Vec<Input>) {
-    inputs.extend(answers.into_iter().map(|(shard, id, answer)| Input::Store { shard, id, answer }));
+fn take_answers(answers: Vec<(usize, u64, StoreResponse)>, inputs: &mut Vec<Input>) {
+    inputs.extend(answers.into_iter().map(|(shard, id, answer)| Input::Store { shard, id, response: answer }));
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::base::{ClusterId, NodeId, Random};
-    use crate::node::{LayoutKeeper, LayoutState, LayoutTimings, Sharding};
+    use crate::node::{LayoutReplicator, LayoutState, LayoutTimings, Sharding};
     use crate::ring::{Layout, LayoutNode, PartitionId, Partitioning};
     use crate::runtime::certificates::{Authority, TlsFiles};
     use crate::runtime::control_handle::control_channel;
@@ -505,7 +505,7 @@ mod tests {
     use crate::runtime::http::system_wall_clock;
     use crate::runtime::settings::Sources;
     use crate::runtime::transport::TransportConfig;
-    use crate::store::{Birth, CodecOptions, Durability, OpenOptions, Opened, open};
+    use crate::store::{CodecOptions, Durability, InitialState, OpenOptions, Opened, open};
     use tokio::time::sleep;
 
     const ME: NodeId = NodeId(1);
@@ -517,17 +517,19 @@ mod tests {
     /// What is around one driver that runs. The test is its storage thread, and nobody answers for the other nodes.
     struct Scene {
         requests: std::sync::mpsc::Receiver<FlushRequest>,
-        flushed: mpsc::UnboundedSender<Flushed>,
-        asks: mpsc::Sender<Asked>,
+        flushed: mpsc::UnboundedSender<FlushResponse>,
+        asks: mpsc::Sender<MaintenanceRequest>,
         metrics: Arc<Metrics>,
     }
 
     impl Scene {
         /// Plays with this shard's driver, of two.
-        async fn play(shard: usize, birth: Birth, play: impl AsyncFnOnce(Scene)) {
+        async fn play(shard: usize, birth: InitialState, play: impl AsyncFnOnce(Scene)) {
             let directory = tempfile::tempdir().unwrap();
-            let (members, stay) =
-                (watch::Sender::new(Arc::new(Members::none(view()))), watch::Sender::new(Stay::Member));
+            let (members, stay) = (
+                watch::Sender::new(Arc::new(ClusterSnapshot::initial(view()))),
+                watch::Sender::new(Lifecycle::Running),
+            );
             let Drivers { first, others, .. } = drivers(directory.path(), birth, members.subscribe(), stay.subscribe());
             let mut all: Vec<Driver> = std::iter::once(first).chain(others).collect();
             let driver = &mut all[shard];
@@ -538,11 +540,13 @@ mod tests {
             let scene = Scene { requests, flushed, asks, metrics: Arc::clone(&driver.metrics) };
             // The driver ends when these close, and the play may drop them before it is over.
             let _open = (scene.flushed.clone(), scene.asks.clone());
-            assert!(matches!(driver.drive(play(scene)).await, Ended::Cleanly));
+            assert!(matches!(driver.drive(play(scene)).await, DriverExit::Clean));
         }
 
         async fn tell(&self, input: Input) {
-            assert!(self.asks.send(Asked::Tell(Box::new(input), std::sync::mpsc::channel().0)).await.is_ok());
+            assert!(
+                self.asks.send(MaintenanceRequest::Notify(Box::new(input), std::sync::mpsc::channel().0)).await.is_ok()
+            );
         }
 
         /// How often the driver looks around within [`A_WHILE`].
@@ -565,8 +569,8 @@ mod tests {
             while Instant::now() < end {
                 sleep(Duration::from_millis(1)).await;
                 for request in self.requests.try_iter() {
-                    if let FlushRequest::Renew(actor) = request {
-                        self.flushed.send(Flushed::Renewed(answer(actor))).unwrap();
+                    if let FlushRequest::RotateActor(actor) = request {
+                        self.flushed.send(FlushResponse::ActorRotated(answer(actor))).unwrap();
                         count += 1;
                     }
                 }
@@ -586,8 +590,8 @@ mod tests {
         };
         let layout = Layout::first(CLUSTER, Partitioning::default(), 3, (1..=3).map(node).collect()).unwrap();
         let keeper =
-            LayoutKeeper::new(ME, LayoutTimings::default(), LayoutState::new(layout.into()), Random::from_seed(1));
-        Arc::new(View::at_start(ME, &keeper))
+            LayoutReplicator::new(ME, LayoutTimings::default(), LayoutState::new(layout.into()), Random::from_seed(1));
+        Arc::new(View::initial(ME, &keeper))
     }
 
     fn transport(sharding: Sharding) -> (Transport, Vec<mpsc::Receiver<Received>>) {
@@ -608,13 +612,14 @@ mod tests {
 
     fn drivers(
         directory: &std::path::Path,
-        birth: Birth,
-        members: watch::Receiver<Arc<Members>>,
-        stay: watch::Receiver<Stay>,
+        birth: InitialState,
+        members: watch::Receiver<Arc<ClusterSnapshot>>,
+        stay: watch::Receiver<Lifecycle>,
     ) -> Drivers {
         let disk = Arc::new(RealDisk::open(directory).unwrap());
         let (fresh_actor, durability, codec) = (Actor(7), Durability::Fsync, CodecOptions::default());
-        let options = OpenOptions { fresh_actor, segment_bytes: 1 << 20, durability, boot: 1, birth, codec };
+        let options =
+            OpenOptions { fresh_actor, segment_bytes: 1 << 20, durability, boot: 1, initial_state: birth, codec };
         let Opened { log, reader, recovered } = open(Arc::clone(&disk), options).unwrap();
         let sharding = Sharding::new(Partitioning::default(), 2);
         let (transport, received) = transport(sharding);
@@ -641,9 +646,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_renewal_without_room_is_tried_again_with_each_look_and_no_oftener() {
-        Scene::play(0, Birth::Complete, async |scene| {
+        Scene::play(0, InitialState::Complete, async |scene| {
             sleep(A_WHILE).await;
-            scene.tell(Input::Damaged([].into())).await;
+            scene.tell(Input::Corrupted([].into())).await;
             let tries = scene.renewals(|_| None).await;
             assert!((9..=11).contains(&tries), "{tries}");
             assert_eq!(scene.renewals(Some).await, 1);
@@ -653,10 +658,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn what_the_upkeep_tells_ends_a_rest() {
-        Scene::play(1, Birth::Complete, async |scene| {
+        Scene::play(1, InitialState::Complete, async |scene| {
             sleep(A_WHILE).await;
             assert_eq!(scene.looks().await, 0);
-            scene.tell(Input::Damaged([PartitionId(1)].into())).await;
+            scene.tell(Input::Corrupted([PartitionId(1)].into())).await;
             assert_ne!(scene.looks().await, 0);
         })
         .await;
@@ -664,7 +669,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_shard_that_fills_does_not_rest_although_nothing_comes() {
-        Scene::play(1, Birth::Filling, async |scene| {
+        Scene::play(1, InitialState::Filling, async |scene| {
             sleep(A_WHILE).await;
             assert!(scene.looks().await >= 9);
         })

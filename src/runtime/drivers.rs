@@ -1,27 +1,27 @@
 //! A node's drivers, one for each shard, with the channels between them and the threads around them.
 
 use super::append_queue::AppendQueue;
-use super::backlog::Backlog;
-use super::cold_reads::ColdReads;
-use super::compactor::{self, Surroundings};
+use super::backlog::AdmissionQueue;
+use super::cold_reads::ReadPool;
+use super::compactor::{self, NodeLoad};
 use super::control_handle::ControlHandle;
 use super::disk::RealDisk;
 use super::driver::{Driver, Lead};
 use super::flusher::{self, FlushRequest};
-use super::hot_cache::{CacheShares, HotCache};
-use super::http::{COMMAND_QUEUE, CoreHandle, WallClock};
-use super::listings::Listings;
-use super::membership::{Members, Stay};
+use super::hot_cache::{CacheBudget, RecordCache};
+use super::http::{CoreHandle, REQUEST_QUEUE_CAPACITY, WallClock};
+use super::listings::ListingPool;
+use super::membership::{ClusterSnapshot, Lifecycle};
 use super::metrics::Metrics;
 use super::scrubber;
 use super::serve_error::ServeError;
 use super::settings::Settings;
-use super::space::SpaceWatch;
-use super::status::{ClusterStatus, StatusSource};
-use super::status_board::StatusBoard;
+use super::space::SpaceMonitor;
+use super::status::{ClusterStatus, StatusBuilder};
+use super::status_board::StatusAggregator;
 use super::transport::{Received, Transport};
-use super::upkeep::{Asks, Stop, Upkeep};
-use crate::node::{Node, NodeOptions, Sharding, Space, Timings, View};
+use super::upkeep::{MaintenanceHandle, MaintenanceSenders, StopOnDrop};
+use crate::node::{DiskSpace, Node, NodeConfig, NodeOptions, Sharding, View};
 use crate::store::{Log, Reader, Recovered};
 use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
@@ -34,8 +34,8 @@ pub(super) struct Parts<'a> {
     pub(super) epoch: u64,
     pub(super) sharding: Sharding,
     pub(super) view: Arc<View>,
-    pub(super) members: watch::Receiver<Arc<Members>>,
-    pub(super) stay: watch::Receiver<Stay>,
+    pub(super) members: watch::Receiver<Arc<ClusterSnapshot>>,
+    pub(super) stay: watch::Receiver<Lifecycle>,
     pub(super) control: ControlHandle,
     pub(super) transport: Arc<Transport>,
     /// By shard.
@@ -65,37 +65,42 @@ impl Drivers {
         let (recovered, metrics, control) = (parts.recovered, parts.metrics, parts.control);
         let shards = sharding.shards();
         let (answers, flushed): (Vec<_>, Vec<_>) = (0..shards).map(|_| mpsc::unbounded_channel()).unzip();
-        let (commands, asked_for): (Vec<_>, Vec<_>) = (0..shards).map(|_| mpsc::channel(COMMAND_QUEUE)).unzip();
-        let (asks, asked) = Asks::new(sharding);
+        let (commands, asked_for): (Vec<_>, Vec<_>) =
+            (0..shards).map(|_| mpsc::channel(REQUEST_QUEUE_CAPACITY)).unzip();
+        let (asks, asked) = MaintenanceSenders::new(sharding);
         let flusher = flusher::start(log, answers, Arc::clone(&metrics)).map_err(threads_refused)?;
         let (status_sender, status) = watch::channel(Arc::new(ClusterStatus::default()));
-        let (space_sender, space) = watch::channel(Space::Plenty);
+        let (space_sender, space) = watch::channel(DiskSpace::Available);
         let partitions = u64::from(view.layout().partitioning.count());
-        let shares = CacheShares::of(settings.storage.cache_bytes.0, partitions);
-        let timings = Timings { sealing: settings.cluster.sealing, heads: shares.heads, ..settings.repair.timings() };
-        let options = NodeOptions { node: view.me, epoch, shards, seed: rand::random(), timings };
+        let shares = CacheBudget::of(settings.storage.cache_bytes.0, partitions);
+        let timings = NodeConfig {
+            actor_gc: settings.cluster.sealing,
+            cached_versions: shares.versions,
+            ..settings.repair.timings()
+        };
+        let options = NodeOptions { node: view.me, epoch, shards, seed: rand::random(), config: timings };
         let node = Node::new(options, Arc::clone(&view), recovered);
         let started = Instant::now();
         let surroundings =
-            Surroundings { presence: node.presence(), started: started.into_std(), space: space.clone() };
+            NodeLoad { presence: node.client_activity(), started: started.into_std(), space: space.clone() };
         let mut lead = Some(Lead {
-            listings: Listings::start(Arc::clone(&disk), &flusher).map_err(threads_refused)?,
+            listings: ListingPool::start(Arc::clone(&disk), &flusher).map_err(threads_refused)?,
             status: status_sender,
-            status_source: StatusSource::new(&view, &settings.node.name),
+            status_source: StatusBuilder::new(&view, &settings.node.name),
             upkeep: start_upkeep(settings, &flusher, &asks, &reader, surroundings, &metrics)
                 .map_err(threads_refused)?,
             renewal: None,
             renewal_due: false,
-            space_watch: SpaceWatch::new(disk, settings.storage.reserve_bytes.0, Arc::clone(&metrics)),
+            space_watch: SpaceMonitor::new(disk, settings.storage.reserve_bytes.0, Arc::clone(&metrics)),
             space: space_sender,
         });
         let nodes = node.into_parts();
-        let board = StatusBoard::new(shards);
+        let board = StatusAggregator::new(shards);
         let channels = asked_for.into_iter().zip(received).zip(flushed).zip(asked);
         let mut drivers = Vec::with_capacity(shards);
         for ((shard, node), (((commands, received), flushed), asked)) in nodes.into_iter().enumerate().zip(channels) {
             // Keys are one shard's alone, so each has a cache of its own.
-            let hot = HotCache::new(shares.records_bytes / shards as u64, Arc::clone(&metrics));
+            let hot = RecordCache::new(shares.records_bytes / shards as u64, Arc::clone(&metrics));
             drivers.push(Driver {
                 node,
                 shard,
@@ -104,7 +109,7 @@ impl Drivers {
                 wall_clock: parts.clock,
                 transport: Arc::clone(&transport),
                 control: control.clone(),
-                reads: ColdReads::start(reader.clone(), hot, shards).map_err(threads_refused)?,
+                reads: ReadPool::start(reader.clone(), hot, shards).map_err(threads_refused)?,
                 appends: AppendQueue::new(flusher.clone()),
                 commands,
                 received,
@@ -118,7 +123,7 @@ impl Drivers {
                 asked,
                 space: space.clone(),
                 metrics: Arc::clone(&metrics),
-                backlog: Backlog::new(settings.limits.http().max_commands_under_way),
+                backlog: AdmissionQueue::new(settings.limits.http().max_requests_in_flight),
                 waiting: Default::default(),
                 next_request: 0,
                 effects: Vec::new(),
@@ -135,14 +140,14 @@ impl Drivers {
 fn start_upkeep(
     settings: &Settings,
     flusher: &std::sync::mpsc::Sender<FlushRequest>,
-    asks: &Asks,
+    asks: &MaintenanceSenders,
     reader: &Reader<RealDisk>,
-    surroundings: Surroundings,
+    surroundings: NodeLoad,
     metrics: &Arc<Metrics>,
-) -> std::io::Result<[Stop; 2]> {
-    let (compactor, stop_compactor) = Upkeep::new(flusher.clone(), asks.clone());
+) -> std::io::Result<[StopOnDrop; 2]> {
+    let (compactor, stop_compactor) = MaintenanceHandle::new(flusher.clone(), asks.clone());
     compactor::start(compactor, settings.storage.compaction.0, surroundings, Arc::clone(metrics))?;
-    let (scrubber, stop_scrubber) = Upkeep::new(flusher.clone(), asks.clone());
+    let (scrubber, stop_scrubber) = MaintenanceHandle::new(flusher.clone(), asks.clone());
     scrubber::start(scrubber, reader.clone(), settings.storage.scrub.0, Arc::clone(metrics))?;
     Ok([stop_compactor, stop_scrubber])
 }

@@ -16,7 +16,7 @@ const READABLE_BY_OTHERS: u32 = 0o044;
 
 /// What is wrong with a key.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum KeyProblem {
+pub enum EncryptionKeyError {
     /// A file cannot be read.
     #[error("storage.encryption_key_file: cannot read {}: {detail}", file.display())]
     Unreadable {
@@ -27,23 +27,23 @@ pub enum KeyProblem {
     },
     /// A file holds something else.
     #[error("storage.encryption_key_file: {} holds no key; 32 random bytes (not text) or 64 hexadecimal digits are expected", .0.display())]
-    NoKey(PathBuf),
+    BadFile(PathBuf),
     /// The variable holds something else. What it holds is not repeated.
     #[error("environment variable {KEY_VARIABLE}: one or two keys of 64 hexadecimal digits are expected")]
     BadVariable,
     /// Both are given.
     #[error("both storage.encryption_key_file and {KEY_VARIABLE} are given; one of them is to say the key")]
-    Twice,
+    ConflictingSources,
 }
 
 /// The keys in these files, or in the variable; none if neither is given. A variable that holds nothing is wrong: a
 /// secret that was not filled in must not make a new directory a plain one.
-pub fn encryption(files: &[PathBuf], variable: Option<&str>) -> Result<Option<Encryption>, KeyProblem> {
+pub fn encryption(files: &[PathBuf], variable: Option<&str>) -> Result<Option<Encryption>, EncryptionKeyError> {
     let master_keys = match (files.is_empty(), variable) {
         (true, None) => return Ok(None),
-        (false, Some(_)) => return Err(KeyProblem::Twice),
-        (true, Some(text)) => of_variable(text)?,
-        (false, None) => files.iter().map(of_file).collect::<Result<_, _>>()?,
+        (false, Some(_)) => return Err(EncryptionKeyError::ConflictingSources),
+        (true, Some(text)) => keys_from_variable(text)?,
+        (false, None) => files.iter().map(key_from_file).collect::<Result<_, _>>()?,
     };
     Ok(Some(Encryption { master_keys, fresh_data_key: SecretKey::new(rand::random()) }))
 }
@@ -53,23 +53,24 @@ pub fn key_variable() -> Option<String> {
     std::env::var_os(KEY_VARIABLE).map(|text| text.to_string_lossy().into_owned())
 }
 
-fn of_variable(text: &str) -> Result<Vec<SecretKey>, KeyProblem> {
+fn keys_from_variable(text: &str) -> Result<Vec<SecretKey>, EncryptionKeyError> {
     // 32 digits would be 32 bytes, too.
     let key =
         |text: &str| Some(text).filter(|text| text.len() == 64).and_then(|text| SecretKey::parse(text.as_bytes()));
     let keys: Option<Vec<SecretKey>> = text.split(',').map(|text| key(text.trim())).collect();
-    keys.filter(|keys| keys.len() <= MAX_KEYS).ok_or(KeyProblem::BadVariable)
+    keys.filter(|keys| keys.len() <= MAX_KEYS).ok_or(EncryptionKeyError::BadVariable)
 }
 
-fn of_file(file: &PathBuf) -> Result<SecretKey, KeyProblem> {
-    let unreadable = |error: std::io::Error| KeyProblem::Unreadable { file: file.clone(), detail: error.to_string() };
+fn key_from_file(file: &PathBuf) -> Result<SecretKey, EncryptionKeyError> {
+    let unreadable =
+        |error: std::io::Error| EncryptionKeyError::Unreadable { file: file.clone(), detail: error.to_string() };
     let bytes = std::fs::read(file).map_err(unreadable)?;
     let mode = std::fs::metadata(file).map_err(unreadable)?.permissions().mode();
     if mode & READABLE_BY_OTHERS != 0 {
         let (file, mode) = (file.display(), format!("{:04o}", mode & 0o7777));
         tracing::warn!(%file, mode, "the encryption key can be read by others than its owner; chmod 600 {file}");
     }
-    SecretKey::parse(&bytes).ok_or_else(|| KeyProblem::NoKey(file.clone()))
+    SecretKey::parse(&bytes).ok_or_else(|| EncryptionKeyError::BadFile(file.clone()))
 }
 
 #[cfg(test)]
@@ -93,9 +94,9 @@ mod tests {
         assert_eq!(keys(&[raw.clone(), hex], None), Ok(both.clone()));
         assert_eq!(keys(&[], Some(&format!("{digits}, {other}"))), Ok(both));
         assert!(encryption(&[], None).unwrap().is_none());
-        assert_eq!(keys(&[raw], Some(&digits)), Err(KeyProblem::Twice));
+        assert_eq!(keys(&[raw], Some(&digits)), Err(EncryptionKeyError::ConflictingSources));
         let short = file("short", b"0f0f");
-        assert_eq!(keys(std::slice::from_ref(&short), None), Err(KeyProblem::NoKey(short)));
+        assert_eq!(keys(std::slice::from_ref(&short), None), Err(EncryptionKeyError::BadFile(short)));
         let three = [digits.as_str(); 3].join(",");
         for wrong in [
             "",
@@ -108,7 +109,7 @@ mod tests {
             &format!("{digits},x"),
         ] {
             let error = encryption(&[], Some(wrong)).unwrap_err();
-            assert_eq!(error, KeyProblem::BadVariable);
+            assert_eq!(error, EncryptionKeyError::BadVariable);
             assert!(!error.to_string().contains(&digits));
         }
     }

@@ -8,7 +8,7 @@ use super::disk::RealDisk;
 use super::log_jobs::LogJobs;
 use super::metrics::Metrics;
 use crate::causal::Actor;
-use crate::node::StoreAnswer;
+use crate::node::StoreResponse;
 use crate::store::{AppendError, Body, Log, Record};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -33,9 +33,9 @@ pub(super) enum FlushRequest {
     /// The shard has noted its failed appends; those after this are new.
     Resume { shard: usize },
     /// Go on under this actor.
-    Renew(Actor),
+    RotateActor(Actor),
     /// Do this with the log, between two batches.
-    With(LogWork),
+    WithLog(LogWork),
     /// A clean end.
     Close,
 }
@@ -50,11 +50,11 @@ pub(super) struct Append {
 
 /// What it says back.
 #[derive(Debug)]
-pub(super) enum Flushed {
+pub(super) enum FlushResponse {
     /// Answers, in the order of the requests.
-    Answers(Vec<(usize, u64, StoreAnswer)>),
+    Completed(Vec<(usize, u64, StoreResponse)>),
     /// Behind the answers to all appends before the request: the actor now, or none if the disk is full.
-    Renewed(Option<Actor>),
+    ActorRotated(Option<Actor>),
     /// A write or fdatasync failed: nothing is known any more, and the process must end (PROTOCOL R17).
     Poisoned(String),
     /// The log is closed.
@@ -69,12 +69,13 @@ const JOB_POLL: Duration = Duration::from_millis(20);
 /// driver is gone.
 pub(super) fn start(
     log: Log<RealDisk>,
-    answers: Vec<UnboundedSender<Flushed>>,
+    answers: Vec<UnboundedSender<FlushResponse>>,
     metrics: Arc<Metrics>,
 ) -> std::io::Result<Sender<FlushRequest>> {
     let (sender, requests) = channel();
-    let answers = Answers(answers);
-    let flusher = Flusher { log, jobs: LogJobs::start()?, requests, answers, failing: BTreeSet::new(), metrics };
+    let answers = ShardSenders(answers);
+    let flusher =
+        Flusher { log, jobs: LogJobs::start()?, requests, shards: answers, failing: BTreeSet::new(), metrics };
     std::thread::Builder::new().name("flusher".into()).spawn(move || flusher.run())?;
     Ok(sender)
 }
@@ -84,7 +85,7 @@ struct Flusher {
     log: Log<RealDisk>,
     jobs: LogJobs,
     requests: Receiver<FlushRequest>,
-    answers: Answers,
+    shards: ShardSenders,
     /// Shards whose appends fail until they resume: what they built on is lost (PROTOCOL R3).
     failing: BTreeSet<usize>,
     metrics: Arc<Metrics>,
@@ -97,56 +98,56 @@ struct Batch {
     owners: Vec<(usize, u64)>,
     records: Vec<Record>,
     bytes: usize,
-    refused: Vec<(usize, u64, StoreAnswer)>,
-    last: Option<Last>,
+    refused: Vec<(usize, u64, StoreResponse)>,
+    barrier: Option<Barrier>,
 }
 
 /// What comes after the appends before it.
-enum Last {
-    With(LogWork),
-    Renew(Actor),
+enum Barrier {
+    WithLog(LogWork),
+    RotateActor(Actor),
     Close,
 }
 
 /// Why the thread ends.
-enum Over {
+enum Exit {
     /// It was asked to: the log is to be closed.
     Closing,
     /// The driver is gone, or has been told that nothing more is possible.
-    Ended,
+    Stopped,
 }
 
 impl Flusher {
     fn run(mut self) {
         // Recovery may have left something to do.
-        let mut going = self.tend();
+        let mut going = self.poll_jobs();
         let mut batch_yield = BatchYield::default();
         while going.is_ok() {
             going = self.next().and_then(|first| {
                 batch_yield.offer(timed_yield);
                 let batch = self.gather(first);
-                self.carry_out(batch)
+                self.execute(batch)
             });
         }
-        if let Err(Over::Closing) = going {
+        if let Err(Exit::Closing) = going {
             // A job that is lost costs the next opening a scan.
             let sealed = self.jobs.wait(&mut self.log);
             let closed = sealed.map_err(|error| error.to_string());
             let closed = closed.and_then(|()| self.log.close().map_err(|error| error.to_string()));
-            let _ = self.answers.tell_first(Flushed::Closed(closed));
+            let _ = self.shards.send_first(FlushResponse::Closed(closed));
         }
     }
 
     /// The next request. Jobs are looked after while there is none.
-    fn next(&mut self) -> Result<FlushRequest, Over> {
+    fn next(&mut self) -> Result<FlushRequest, Exit> {
         while self.jobs.under_way() {
             match self.requests.recv_timeout(JOB_POLL) {
                 Ok(request) => return Ok(request),
-                Err(RecvTimeoutError::Timeout) => self.tend()?,
-                Err(RecvTimeoutError::Disconnected) => return Err(Over::Ended),
+                Err(RecvTimeoutError::Timeout) => self.poll_jobs()?,
+                Err(RecvTimeoutError::Disconnected) => return Err(Exit::Stopped),
             }
         }
-        self.requests.recv().map_err(|_| Over::Ended)
+        self.requests.recv().map_err(|_| Exit::Stopped)
     }
 
     /// The appends that are queued, up to the limits.
@@ -163,11 +164,11 @@ impl Flusher {
                 FlushRequest::Resume { shard } => {
                     self.failing.remove(&shard);
                 }
-                FlushRequest::Renew(actor) => batch.last = Some(Last::Renew(actor)),
-                FlushRequest::With(work) => batch.last = Some(Last::With(work)),
-                FlushRequest::Close => batch.last = Some(Last::Close),
+                FlushRequest::RotateActor(actor) => batch.barrier = Some(Barrier::RotateActor(actor)),
+                FlushRequest::WithLog(work) => batch.barrier = Some(Barrier::WithLog(work)),
+                FlushRequest::Close => batch.barrier = Some(Barrier::Close),
             }
-            if batch.last.is_some() || batch.records.len() >= MAX_BATCH_RECORDS || batch.bytes >= MAX_BATCH_BYTES {
+            if batch.barrier.is_some() || batch.records.len() >= MAX_BATCH_RECORDS || batch.bytes >= MAX_BATCH_BYTES {
                 break;
             }
             next = self.requests.try_recv();
@@ -177,88 +178,88 @@ impl Flusher {
 
     fn take(&self, Append { shard, id, record }: Append, batch: &mut Batch) {
         if self.failing.contains(&shard) {
-            return batch.refused.push((shard, id, StoreAnswer::AppendFailed));
+            return batch.refused.push((shard, id, StoreResponse::AppendFailed));
         }
         batch.owners.push((shard, id));
         batch.bytes += value_bytes(&record);
         batch.records.push(record);
     }
 
-    fn carry_out(&mut self, mut batch: Batch) -> Result<(), Over> {
-        let (refused, last) = (std::mem::take(&mut batch.refused), batch.last.take());
+    fn execute(&mut self, mut batch: Batch) -> Result<(), Exit> {
+        let (refused, last) = (std::mem::take(&mut batch.refused), batch.barrier.take());
         let mut done = self.flush(batch).or_else(|error| self.poisoned(&error))?;
         done.extend(refused);
-        self.answers.answer(done)?;
+        self.shards.send_results(done)?;
         // After the answers to all appends before it: whoever asks the node afterwards finds them taken in.
         match last {
-            Some(Last::With(work)) => {
+            Some(Barrier::WithLog(work)) => {
                 work(&mut self.log);
                 if let Some(error) = self.log.failure() {
                     return self.poisoned(&AppendError::Poisoned(error.clone()));
                 }
             }
-            Some(Last::Renew(actor)) => self.renew(actor)?,
-            Some(Last::Close) => return Err(Over::Closing),
+            Some(Barrier::RotateActor(actor)) => self.rotate_actor(actor)?,
+            Some(Barrier::Close) => return Err(Exit::Closing),
             None => {}
         }
-        self.tend()
+        self.poll_jobs()
     }
 
-    fn flush(&mut self, batch: Batch) -> Result<Vec<(usize, u64, StoreAnswer)>, AppendError> {
+    fn flush(&mut self, batch: Batch) -> Result<Vec<(usize, u64, StoreResponse)>, AppendError> {
         if batch.records.is_empty() {
             return Ok(Vec::new());
         }
         while self.jobs.under_way() && self.log.is_behind() {
             self.jobs.wait(&mut self.log)?;
-            self.jobs.tend(&mut self.log)?;
+            self.jobs.poll(&mut self.log)?;
         }
         let begun = Instant::now();
         match self.log.append(&batch.records) {
             Ok(places) => {
                 self.metrics.flushed(batch.records.len(), begun.elapsed());
                 let owned = batch.owners.into_iter().zip(places);
-                let appended = |((s, id), (place, sequence))| (s, id, StoreAnswer::Appended { place, sequence });
+                let appended = |((s, id), (place, sequence))| (s, id, StoreResponse::Appended { place, sequence });
                 Ok(owned.map(appended).collect())
             }
             Err(AppendError::Full) => {
                 self.failing.extend(batch.owners.iter().map(|(shard, _)| *shard));
-                Ok(batch.owners.into_iter().map(|(shard, id)| (shard, id, StoreAnswer::AppendFailed)).collect())
+                Ok(batch.owners.into_iter().map(|(shard, id)| (shard, id, StoreResponse::AppendFailed)).collect())
             }
             Err(error) => Err(error),
         }
     }
 
-    fn renew(&mut self, actor: Actor) -> Result<(), Over> {
-        match self.log.renew(actor) {
-            Ok(()) => self.answers.tell_all(|| Flushed::Renewed(Some(self.log.actor()))),
-            Err(AppendError::Full) => self.answers.tell_first(Flushed::Renewed(None)),
+    fn rotate_actor(&mut self, actor: Actor) -> Result<(), Exit> {
+        match self.log.rotate_actor(actor) {
+            Ok(()) => self.shards.send_all(|| FlushResponse::ActorRotated(Some(self.log.actor()))),
+            Err(AppendError::Full) => self.shards.send_first(FlushResponse::ActorRotated(None)),
             Err(error) => self.poisoned(&error),
         }
     }
 
-    fn tend(&mut self) -> Result<(), Over> {
-        self.jobs.tend(&mut self.log).or_else(|error| self.poisoned(&error))
+    fn poll_jobs(&mut self) -> Result<(), Exit> {
+        self.jobs.poll(&mut self.log).or_else(|error| self.poisoned(&error))
     }
 
-    fn poisoned<T>(&self, error: &AppendError) -> Result<T, Over> {
+    fn poisoned<T>(&self, error: &AppendError) -> Result<T, Exit> {
         let why = match error {
             AppendError::Poisoned(error) => error.to_string(),
             AppendError::Full => error.to_string(),
         };
         // The driver may be gone already.
-        let _ = self.answers.tell_all(|| Flushed::Poisoned(why.clone()));
-        Err(Over::Ended)
+        let _ = self.shards.send_all(|| FlushResponse::Poisoned(why.clone()));
+        Err(Exit::Stopped)
     }
 }
 
 /// The way to the drivers, one for each shard in their order. The first is the last to end.
-struct Answers(Vec<UnboundedSender<Flushed>>);
+struct ShardSenders(Vec<UnboundedSender<FlushResponse>>);
 
-impl Answers {
+impl ShardSenders {
     /// To each shard its own.
-    fn answer(&self, done: Vec<(usize, u64, StoreAnswer)>) -> Result<(), Over> {
+    fn send_results(&self, done: Vec<(usize, u64, StoreResponse)>) -> Result<(), Exit> {
         if let [only] = self.0.as_slice() {
-            return only.send(Flushed::Answers(done)).map_err(|_| Over::Ended);
+            return only.send(FlushResponse::Completed(done)).map_err(|_| Exit::Stopped);
         }
         let mut sorted: Vec<Vec<_>> = self.0.iter().map(|_| Vec::new()).collect();
         for answer in done {
@@ -268,21 +269,21 @@ impl Answers {
         }
         for (driver, own) in self.0.iter().zip(sorted).filter(|(_, own)| !own.is_empty()) {
             // One that has ended wants no answers.
-            let _ = driver.send(Flushed::Answers(own));
+            let _ = driver.send(FlushResponse::Completed(own));
         }
-        if self.0.first().is_none_or(UnboundedSender::is_closed) { Err(Over::Ended) } else { Ok(()) }
+        if self.0.first().is_none_or(UnboundedSender::is_closed) { Err(Exit::Stopped) } else { Ok(()) }
     }
 
-    fn tell_all(&self, what: impl Fn() -> Flushed) -> Result<(), Over> {
+    fn send_all(&self, what: impl Fn() -> FlushResponse) -> Result<(), Exit> {
         for driver in self.0.iter().skip(1) {
             // One that has ended wants to know nothing.
             let _ = driver.send(what());
         }
-        self.tell_first(what())
+        self.send_first(what())
     }
 
-    fn tell_first(&self, what: Flushed) -> Result<(), Over> {
-        self.0.first().ok_or(Over::Ended)?.send(what).map_err(|_| Over::Ended)
+    fn send_first(&self, what: FlushResponse) -> Result<(), Exit> {
+        self.0.first().ok_or(Exit::Stopped)?.send(what).map_err(|_| Exit::Stopped)
     }
 }
 
@@ -302,7 +303,9 @@ mod tests {
     use crate::base::{HybridTime, Key};
     use crate::causal::{Content, Dot, DotSet, Object, Version};
     use crate::ring::PartitionId;
-    use crate::store::{Birth, CodecOptions, DEFAULT_SEGMENT_BYTES, Durability, OpenOptions, Opened, Opening, open};
+    use crate::store::{
+        CodecOptions, DEFAULT_SEGMENT_BYTES, Durability, InitialState, OpenOptions, OpenOutcome, Opened, open,
+    };
     use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
     /// Partitions of the default cluster: what a checkpoint has to say.
@@ -318,15 +321,15 @@ mod tests {
             expires_at: None,
         };
         let key = Key::new(format!("{:016x}", number.wrapping_mul(0x9e37_79b9_7f4a_7c15))).unwrap();
-        let object = Object { versions: [Version { dot, content: content.into() }].into(), leftover: DotSet::EMPTY };
-        let body = Body::Object { key, object, dots: DotSet::from(dot), minted: Some(dot.counter) };
+        let object = Object { versions: [Version { dot, content: content.into() }].into(), residual: DotSet::EMPTY };
+        let body = Body::Object { key, object, dots: DotSet::from(dot), allocated: Some(dot.counter) };
         Record { partition: PartitionId((number % PARTITIONS) as u32), body }
     }
 
     struct Scene {
         directory: tempfile::TempDir,
         requests: Sender<FlushRequest>,
-        flushed: UnboundedReceiver<Flushed>,
+        flushed: UnboundedReceiver<FlushResponse>,
     }
 
     fn opened(directory: &tempfile::TempDir, segment_bytes: u32) -> Opened<RealDisk> {
@@ -335,7 +338,7 @@ mod tests {
             segment_bytes,
             durability: Durability::Fsync,
             boot: 1,
-            birth: Birth::Complete,
+            initial_state: InitialState::Complete,
             codec: CodecOptions::default(),
         };
         open(Arc::new(RealDisk::open(directory.path()).unwrap()), options).unwrap()
@@ -359,7 +362,7 @@ mod tests {
             }
             while open > 0 {
                 match self.flushed.blocking_recv() {
-                    Some(Flushed::Answers(answers)) => open -= answers.len(),
+                    Some(FlushResponse::Completed(answers)) => open -= answers.len(),
                     other => panic!("{other:?}"),
                 }
             }
@@ -375,7 +378,7 @@ mod tests {
         }
         scene.requests.send(FlushRequest::Close).unwrap();
         let closed = std::iter::from_fn(|| scene.flushed.blocking_recv()).last();
-        assert!(matches!(closed, Some(Flushed::Closed(Ok(())))), "{closed:?}");
+        assert!(matches!(closed, Some(FlushResponse::Closed(Ok(())))), "{closed:?}");
         let left = |end: &str| {
             let names = std::fs::read_dir(scene.directory.path()).unwrap().map(|entry| entry.unwrap().file_name());
             names.filter(|name| name.to_str().unwrap().ends_with(end)).count()
@@ -388,26 +391,32 @@ mod tests {
         );
         assert_eq!(left(".new"), 0);
         let Opened { recovered, .. } = opened(&scene.directory, 1 << 16);
-        assert_eq!((recovered.opening, &recovered.findings), (Opening::Kept, &vec![]));
+        assert_eq!((recovered.outcome, &recovered.findings), (OpenOutcome::SameActor, &vec![]));
         assert_eq!(recovered.tables.values().map(|table| table.index.len()).sum::<usize>(), RECORDS as usize);
     }
 
     #[test]
     fn each_shard_hears_of_its_own_and_only_the_first_is_waited_for() {
         let ((first, mut of_first), (other, mut of_other)) = (unbounded_channel(), unbounded_channel());
-        let answers = Answers(vec![first, other]);
-        let failed = |shard, id| (shard, id, StoreAnswer::AppendFailed);
-        let ids = |flushed: Option<Flushed>| match flushed {
-            Some(Flushed::Answers(answers)) => answers.iter().map(|(shard, id, _)| (*shard, *id)).collect(),
+        let answers = ShardSenders(vec![first, other]);
+        let failed = |shard, id| (shard, id, StoreResponse::AppendFailed);
+        let ids = |flushed: Option<FlushResponse>| match flushed {
+            Some(FlushResponse::Completed(answers)) => answers.iter().map(|(shard, id, _)| (*shard, *id)).collect(),
             other => panic!("{other:?}"),
         };
-        assert!(answers.answer(vec![failed(1, 1), failed(0, 2), failed(1, 3)]).is_ok());
+        assert!(answers.send_results(vec![failed(1, 1), failed(0, 2), failed(1, 3)]).is_ok());
         let (first, other): (Vec<_>, Vec<_>) = (ids(of_first.try_recv().ok()), ids(of_other.try_recv().ok()));
         assert_eq!((first, other), (vec![(0, 2)], vec![(1, 1), (1, 3)]));
         drop(of_other);
-        assert!(answers.answer(vec![failed(1, 4)]).is_ok() && answers.tell_all(|| Flushed::Renewed(None)).is_ok());
+        assert!(
+            answers.send_results(vec![failed(1, 4)]).is_ok()
+                && answers.send_all(|| FlushResponse::ActorRotated(None)).is_ok()
+        );
         drop(of_first);
-        assert!(answers.answer(vec![failed(1, 5)]).is_err() && answers.tell_all(|| Flushed::Renewed(None)).is_err());
+        assert!(
+            answers.send_results(vec![failed(1, 5)]).is_err()
+                && answers.send_all(|| FlushResponse::ActorRotated(None)).is_err()
+        );
     }
 
     #[test]
@@ -416,7 +425,7 @@ mod tests {
         scene.append(0..400, 300);
         let Scene { directory, requests, mut flushed } = scene;
         drop(requests);
-        assert!(std::iter::from_fn(|| flushed.blocking_recv()).all(|last| matches!(last, Flushed::Answers(_))));
+        assert!(std::iter::from_fn(|| flushed.blocking_recv()).all(|last| matches!(last, FlushResponse::Completed(_))));
         drop(directory);
     }
 

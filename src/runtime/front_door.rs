@@ -1,6 +1,6 @@
 //! How a node is entered by HTTP, as its settings and files say.
 
-use super::access::{ADMIN_TOKEN_FILE, BearerToken, Gate, Openness};
+use super::access::{ADMIN_TOKEN_FILE, AnonymousAccess, Authenticator, BearerToken};
 use super::http::{HttpTls, HttpTlsFiles};
 use super::identity::{NodeIdentity, write_durably};
 use super::serve_error::ServeError;
@@ -8,12 +8,12 @@ use super::settings::Settings;
 use std::sync::Arc;
 
 /// The gate, and the token by which it knows the node's admin.
-pub(super) fn gate(settings: &Settings, identity: &NodeIdentity) -> (Arc<Gate>, BearerToken) {
-    let admin = BearerToken::draw();
-    let gate = Gate::new(&identity.policies, openness(settings), Some(admin.clone()));
+pub(super) fn gate(settings: &Settings, identity: &NodeIdentity) -> (Arc<Authenticator>, BearerToken) {
+    let admin = BearerToken::generate();
+    let gate = Authenticator::new(&identity.policies, openness(settings), Some(admin.clone()));
     // The first user may have been made while this node was away.
     let is_alone = identity.layout.nodes.iter().all(|node| node.id == identity.node);
-    (Arc::new(if is_alone { gate } else { gate.early() }), admin)
+    (Arc::new(if is_alone { gate } else { gate.unsynchronized() }), admin)
 }
 
 /// Hands out the token, and makes TLS if it is configured. Whoever can read the node's files is its admin, and so the
@@ -28,7 +28,7 @@ pub(super) fn open_front_door(settings: &Settings, admin: &BearerToken) -> Resul
 }
 
 /// Who can be reached from elsewhere knows its clients from the first moment, unless it was told otherwise.
-fn openness(settings: &Settings) -> Openness {
+fn openness(settings: &Settings) -> AnonymousAccess {
     let near = settings.node.http_address.ip().is_loopback() || settings.tls.allow_insecure_http;
-    if near && settings.tls.http_client_ca.is_none() { Openness::Open } else { Openness::Closed }
+    if near && settings.tls.http_client_ca.is_none() { AnonymousAccess::Allowed } else { AnonymousAccess::Denied }
 }

@@ -3,8 +3,8 @@
 use super::access::ADMIN_TOKEN_FILE;
 use super::join::is_join_file;
 use super::kept_addresses::ADDRESSES_FILE;
-use super::kept_layouts::{LAYOUTS_FILE, kept_layouts};
-use super::kept_policies::{POLICIES_FILE, kept_policies};
+use super::kept_layouts::{LAYOUTS_FILE, load_layouts};
+use super::kept_policies::{POLICIES_FILE, load_policies};
 use super::serve_error::ServeError;
 use super::settings::Settings;
 use crate::base::{ClusterId, NodeId, WallTime};
@@ -37,7 +37,7 @@ const INCARNATION_FILE: &str = "incarnation";
 
 /// What a backup has of these files. The others are made anew: a secret that nobody else knows, a number that
 /// the clock gives, and where the others were.
-pub(super) const KEPT_FILES: [&str; 4] = [NODE_FILE, LAYOUT_FILE, LAYOUTS_FILE, POLICIES_FILE];
+pub(super) const BACKED_UP_FILES: [&str; 4] = [NODE_FILE, LAYOUT_FILE, LAYOUTS_FILE, POLICIES_FILE];
 
 /// Bytes of the endpoints' secret: 64 for the reset key, 8 for connection ids.
 const ENDPOINT_SECRET_BYTES: usize = 72;
@@ -64,7 +64,7 @@ pub(super) struct NodeIdentity {
     /// The newest that it knows.
     pub(super) layout: Layout,
     pub(super) layouts: LayoutState,
-    pub(super) past: Past,
+    pub(super) prior_membership: PriorMembership,
     pub(super) policies: Policies,
     pub(super) reset_key: [u8; 64],
     pub(super) connection_key: u64,
@@ -74,7 +74,7 @@ pub(super) struct NodeIdentity {
 
 /// Can a node with an empty directory have been in its cluster before?
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Past {
+pub(super) enum PriorMembership {
     /// The cluster is new, or the node has an id that was drawn for it when it joined.
     None,
     /// It takes the place that the first layout names, in a cluster that is not new.
@@ -85,17 +85,17 @@ impl NodeIdentity {
     /// Reads the directory, making on its first start what it lacks.
     pub(super) fn load(settings: &Settings, wall: WallTime) -> Result<NodeIdentity, ServeError> {
         let directory = &settings.node.data_dir;
-        make(directory)?;
+        create_data_dir(directory)?;
         let (born, first) = layout(settings, directory)?;
-        let layouts = kept_layouts(directory)?.unwrap_or_else(|| LayoutState::new(Arc::new(born)));
-        let policies = kept_policies(directory)?;
+        let layouts = load_layouts(directory)?.unwrap_or_else(|| LayoutState::new(Arc::new(born)));
+        let policies = load_policies(directory)?;
         let layout = Layout::clone(layouts.newest());
         check(settings, &layout)?;
         let node = node_of(settings, &layout, directory)?;
         let forgotten = first.is_some() && !directory.join(GENESIS_FILE).exists();
-        let past = if forgotten { Past::Possible } else { Past::None };
+        let past = if forgotten { PriorMembership::Possible } else { PriorMembership::None };
         if forgotten && layout.nodes.len() == 1 && !has_store(directory)? {
-            return Err(forgotten_alone(settings, directory));
+            return Err(lost_only_replica(settings, directory));
         }
         bind_to_node(directory, node, &layout)?;
         if let Some(text) = first {
@@ -103,17 +103,26 @@ impl NodeIdentity {
         }
         let (reset_key, connection_key) = endpoint_secret(directory)?;
         let incarnation = next_incarnation(directory, wall)?;
-        Ok(NodeIdentity { node, layout, layouts, past, policies, reset_key, connection_key, incarnation })
+        Ok(NodeIdentity {
+            node,
+            layout,
+            layouts,
+            prior_membership: past,
+            policies,
+            reset_key,
+            connection_key,
+            incarnation,
+        })
     }
 }
 
 /// Whose directory it is; none if it is nobody's yet.
-pub(super) fn kept_node(directory: &Path) -> Result<Option<(NodeId, ClusterId)>, ServeError> {
+pub(super) fn load_node_id(directory: &Path) -> Result<Option<(NodeId, ClusterId)>, ServeError> {
     let path = directory.join(NODE_FILE);
     let text = match fs::read_to_string(&path) {
         Ok(text) => text,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(ServeError::of_file(&path, &error)),
+        Err(error) => return Err(ServeError::from_io(&path, &error)),
     };
     let parsed =
         text.trim().split_once(' ').and_then(|(node, cluster)| Some((node.parse().ok()?, cluster.parse().ok()?)));
@@ -122,18 +131,22 @@ pub(super) fn kept_node(directory: &Path) -> Result<Option<(NodeId, ClusterId)>,
 }
 
 /// Makes an empty directory that of a node which has joined, with the layout in force.
-pub(super) fn keep(directory: &Path, (node, cluster): (NodeId, ClusterId), layout: &str) -> Result<(), ServeError> {
+pub(super) fn save_identity(
+    directory: &Path,
+    (node, cluster): (NodeId, ClusterId),
+    layout: &str,
+) -> Result<(), ServeError> {
     write_durably(directory, LAYOUT_FILE, layout.as_bytes())?;
     write_durably(directory, NODE_FILE, format!("{node} {cluster}\n").as_bytes())
 }
 
 /// Makes the data directory if it is not there yet.
-pub(super) fn make(directory: &Path) -> Result<(), ServeError> {
+pub(super) fn create_data_dir(directory: &Path) -> Result<(), ServeError> {
     fs::create_dir_all(directory).map_err(|error| match error.kind() {
         ErrorKind::AlreadyExists | ErrorKind::NotADirectory => {
             ServeError::Refused(format!("node.data_dir {}: not a directory", directory.display()))
         }
-        _ => ServeError::of_file(directory, &error),
+        _ => ServeError::from_io(directory, &error),
     })
 }
 
@@ -146,7 +159,7 @@ fn layout(settings: &Settings, directory: &Path) -> Result<(Layout, Option<Strin
             let path = &settings.cluster.layout_file;
             (path, fs::read_to_string(path).map_err(|error| no_first_layout(directory, path, &error))?, true)
         }
-        Err(error) => return Err(ServeError::of_file(&kept, &error)),
+        Err(error) => return Err(ServeError::from_io(&kept, &error)),
     };
     let layout: Layout = serde_json::from_str(&text)
         .map_err(|error| ServeError::Refused(format!("{}: not a layout: {error}", path.display())))?;
@@ -156,7 +169,7 @@ fn layout(settings: &Settings, directory: &Path) -> Result<(Layout, Option<Strin
 /// Without either, a node would be a cluster of one, which nobody has asked for.
 fn no_first_layout(directory: &Path, path: &Path, error: &std::io::Error) -> ServeError {
     if error.kind() != ErrorKind::NotFound {
-        return ServeError::of_file(path, error);
+        return ServeError::from_io(path, error);
     }
     let (directory, path) = (directory.display(), path.display());
     ServeError::Refused(format!(
@@ -168,13 +181,13 @@ fn no_first_layout(directory: &Path, path: &Path, error: &std::io::Error) -> Ser
 
 fn has_store(directory: &Path) -> Result<bool, ServeError> {
     let entries = fs::read_dir(directory).and_then(Iterator::collect::<std::io::Result<Vec<_>>>);
-    let entries = entries.map_err(|error| ServeError::of_file(directory, &error))?;
+    let entries = entries.map_err(|error| ServeError::from_io(directory, &error))?;
     Ok(entries.iter().any(|entry| is_store_file(&FileName(entry.file_name().to_string_lossy().into_owned()))))
 }
 
 /// It would serve nothing to clients who have written much, and take writes that the other nodes, if there are any by now, never
 /// get.
-fn forgotten_alone(settings: &Settings, directory: &Path) -> ServeError {
+fn lost_only_replica(settings: &Settings, directory: &Path) -> ServeError {
     let (directory, name) = (directory.display(), &settings.node.name);
     ServeError::Refused(format!(
         "{directory} has no data, and the cluster of {name:?} is not new: its first layout has no other node to copy the data from. Put \
@@ -197,7 +210,7 @@ fn bind_to_node(directory: &Path, node: NodeId, layout: &Layout) -> Result<(), S
             text.trim()
         ))),
         Err(error) if error.kind() == ErrorKind::NotFound => write_durably(directory, NODE_FILE, ours.as_bytes()),
-        Err(error) => Err(ServeError::of_file(&path, &error)),
+        Err(error) => Err(ServeError::from_io(&path, &error)),
     }
 }
 
@@ -223,7 +236,7 @@ fn check(settings: &Settings, layout: &Layout) -> Result<(), ServeError> {
 /// has joined and owns nothing yet, or no more.
 fn node_of(settings: &Settings, layout: &Layout, directory: &Path) -> Result<NodeId, ServeError> {
     let name = &settings.node.name;
-    let node = match (layout.node_named(name), kept_node(directory)?) {
+    let node = match (layout.node_named(name), load_node_id(directory)?) {
         (Some(node), _) => node.id,
         (None, Some((node, _))) if layout.node(node).is_none() => node,
         (None, Some((node, _))) => {
@@ -261,7 +274,7 @@ fn endpoint_secret(directory: &Path) -> Result<([u8; 64], u64), ServeError> {
             write_durably(directory, ENDPOINT_SECRET_FILE, &bytes)?;
             bytes
         }
-        Err(error) => return Err(ServeError::of_file(&path, &error)),
+        Err(error) => return Err(ServeError::from_io(&path, &error)),
     };
     let split = bytes.split_first_chunk::<64>().and_then(|(reset, rest)| Some((*reset, rest.first_chunk::<8>()?)));
     let (reset, connection) = split.ok_or_else(|| {
@@ -280,7 +293,7 @@ fn next_incarnation(directory: &Path, wall: WallTime) -> Result<u64, ServeError>
     let before = match fs::read_to_string(&path) {
         Ok(text) => text.trim().parse::<u64>().unwrap_or(0),
         Err(error) if error.kind() == ErrorKind::NotFound => 0,
-        Err(error) => return Err(ServeError::of_file(&path, &error)),
+        Err(error) => return Err(ServeError::from_io(&path, &error)),
     };
     let incarnation = wall.0.max(before.saturating_add(1));
     write_durably(directory, INCARNATION_FILE, incarnation.to_string().as_bytes())?;
@@ -298,7 +311,7 @@ pub(super) fn write_durably(directory: &Path, name: &str, bytes: &[u8]) -> Resul
         let directory = rustix::fs::open(directory, OFlags::RDONLY, Mode::empty())?;
         Ok(rustix::fs::fsync(directory)?)
     };
-    written().map_err(|error| ServeError::of_file(&path, &error))
+    written().map_err(|error| ServeError::from_io(&path, &error))
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 //! places that the others have left.
 
 use super::identity::write_durably;
-use super::membership::Members;
+use super::membership::ClusterSnapshot;
 use super::serve_error::ServeError;
 use crate::base::NodeId;
 use crate::membership::MemberTable;
@@ -31,16 +31,16 @@ type Moved = BTreeMap<NodeId, String>;
 pub(super) fn last_addresses(directory: &Path, me: NodeId, layout: &Layout) -> Vec<String> {
     let others = layout.nodes.iter().filter(|node| node.id != me);
     let agreed = others.map(|node| node.membership_address.clone());
-    kept(directory).into_values().chain(agreed).collect()
+    load(directory).into_values().chain(agreed).collect()
 }
 
 /// Keeps the file true for as long as there is news of the members.
-pub(super) async fn keep_addresses(directory: PathBuf, mut members: watch::Receiver<Arc<Members>>) {
-    let mut written = kept(&directory);
+pub(super) async fn persist_addresses(directory: PathBuf, mut members: watch::Receiver<Arc<ClusterSnapshot>>) {
+    let mut written = load(&directory);
     loop {
         let moved = {
             let members = members.borrow_and_update();
-            let Members { members, view, .. } = &**members;
+            let ClusterSnapshot { members, view, .. } = &**members;
             moved(view.me, view.layouts.newest(), members, &written)
         };
         if moved == written {
@@ -50,7 +50,7 @@ pub(super) async fn keep_addresses(directory: PathBuf, mut members: watch::Recei
                 Err(_) => return,
             }
         }
-        let (place, text) = (directory.clone(), text_of(&moved));
+        let (place, text) = (directory.clone(), serialize(&moved));
         let writing = tokio::task::spawn_blocking(move || write_durably(&place, ADDRESSES_FILE, text.as_bytes()));
         let pause = match writing.await {
             Ok(Ok(())) => {
@@ -76,24 +76,24 @@ fn moved(me: NodeId, layout: &Layout, members: &MemberTable, before: &Moved) -> 
     seen.filter(|(node, last)| node.membership_address != **last).map(|(node, last)| (node.id, last.clone())).collect()
 }
 
-fn kept(directory: &Path) -> Moved {
+fn load(directory: &Path) -> Moved {
     let path = directory.join(ADDRESSES_FILE);
     match fs::read_to_string(&path) {
-        Ok(text) => understood(&text),
+        Ok(text) => parse(&text),
         Err(error) if error.kind() == ErrorKind::NotFound => Moved::new(),
         Err(error) => {
-            tracing::warn!(error = %ServeError::of_file(&path, &error), "the others' last addresses are not known");
+            tracing::warn!(error = %ServeError::from_io(&path, &error), "the others' last addresses are not known");
             Moved::new()
         }
     }
 }
 
-fn text_of(moved: &Moved) -> String {
+fn serialize(moved: &Moved) -> String {
     moved.iter().map(|(node, address)| format!("{node} {address}\n")).collect()
 }
 
 /// Lines that say something else are passed over: a wrong address is only one more to call at in vain.
-fn understood(text: &str) -> Moved {
+fn parse(text: &str) -> Moved {
     let lines = text.lines().filter_map(|line| line.split_once(' '));
     lines.filter_map(|(node, address)| Some((node.parse().ok()?, address.to_owned()))).collect()
 }
@@ -105,8 +105,8 @@ mod tests {
     #[test]
     fn what_is_written_is_read_and_nonsense_passed_over() {
         let moved = Moved::from([(NodeId(1), "localhost:7401".into()), (NodeId(7), "[::1]:9".into())]);
-        let text = text_of(&moved);
-        assert_eq!(understood(&text), moved);
-        assert_eq!(understood(&format!("nonsense\nno-id localhost:1\n{text}")), moved);
+        let text = serialize(&moved);
+        assert_eq!(parse(&text), moved);
+        assert_eq!(parse(&format!("nonsense\nno-id localhost:1\n{text}")), moved);
     }
 }

@@ -16,7 +16,7 @@ const FORMAT: u32 = 1;
 
 /// The file, as it is written.
 #[derive(Serialize)]
-struct Written<'a> {
+struct PoliciesFile<'a> {
     format: u32,
     #[serde(flatten)]
     policies: &'a Policies,
@@ -24,34 +24,34 @@ struct Written<'a> {
 
 /// What is read first.
 #[derive(Deserialize)]
-struct Numbered {
+struct FormatHeader {
     format: u32,
 }
 
 /// The policies of this directory; none if it never had any.
-pub(super) fn kept_policies(directory: &Path) -> Result<Policies, ServeError> {
+pub(super) fn load_policies(directory: &Path) -> Result<Policies, ServeError> {
     let path = directory.join(POLICIES_FILE);
     let text = match fs::read_to_string(&path) {
         Ok(text) => text,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Policies::default()),
-        Err(error) => return Err(ServeError::of_file(&path, &error)),
+        Err(error) => return Err(ServeError::from_io(&path, &error)),
     };
-    understood(&text).map_err(|why| ServeError::Refused(format!("{}: {why}", path.display())))
+    parse(&text).map_err(|why| ServeError::Refused(format!("{}: {why}", path.display())))
 }
 
 /// Makes the policies durable in place of those before.
-pub(in crate::runtime) fn keep_policies(directory: &Path, policies: &Policies) -> Result<(), ServeError> {
-    let text = text_of(policies).map_err(|error| ServeError::Failed(error.to_string()))?;
+pub(in crate::runtime) fn save_policies(directory: &Path, policies: &Policies) -> Result<(), ServeError> {
+    let text = serialize(policies).map_err(|error| ServeError::Failed(error.to_string()))?;
     write_durably(directory, POLICIES_FILE, text.as_bytes())
 }
 
-fn text_of(policies: &Policies) -> serde_json::Result<String> {
-    serde_json::to_string(&Written { format: FORMAT, policies })
+fn serialize(policies: &Policies) -> serde_json::Result<String> {
+    serde_json::to_string(&PoliciesFile { format: FORMAT, policies })
 }
 
-fn understood(text: &str) -> Result<Policies, String> {
+fn parse(text: &str) -> Result<Policies, String> {
     let not_policies = |error| format!("not the policies of a cluster: {error}");
-    let Numbered { format } = serde_json::from_str(text).map_err(not_policies)?;
+    let FormatHeader { format } = serde_json::from_str(text).map_err(not_policies)?;
     if format != FORMAT {
         return Err(format!("format {format}; this program knows format {FORMAT}: a later one has written it"));
     }
@@ -67,27 +67,27 @@ mod tests {
 
     #[test]
     fn a_file_of_format_1_says_what_it_said() {
-        let policies = understood(GOLDEN).unwrap();
+        let policies = parse(GOLDEN).unwrap();
         assert_eq!(policies.get("namespace/logs/"), Some(r#"{"ttl_ms":600000}"#));
         assert_eq!((policies.get("token/a1"), policies.version("token/a1").is_some()), (None, true));
-        assert_eq!(text_of(&policies).unwrap(), GOLDEN.trim_end());
+        assert_eq!(serialize(&policies).unwrap(), GOLDEN.trim_end());
     }
 
     #[test]
     fn a_later_format_is_told_from_nonsense() {
         let later = GOLDEN.replacen("\"format\":1", "\"format\":2", 1);
-        assert!(understood(&later).unwrap_err().contains("format 2; this program knows format 1"));
-        assert!(understood("{}").unwrap_err().contains("not the policies of a cluster"));
+        assert!(parse(&later).unwrap_err().contains("format 2; this program knows format 1"));
+        assert!(parse("{}").unwrap_err().contains("not the policies of a cluster"));
     }
 
     #[test]
     fn what_is_kept_is_found_again_and_readable_by_its_owner_alone() {
         use std::os::unix::fs::PermissionsExt;
         let directory = tempfile::tempdir().unwrap();
-        assert_eq!(kept_policies(directory.path()).unwrap(), Policies::default());
-        let policies = understood(GOLDEN).unwrap();
-        keep_policies(directory.path(), &policies).unwrap();
-        assert_eq!(kept_policies(directory.path()).unwrap(), policies);
+        assert_eq!(load_policies(directory.path()).unwrap(), Policies::default());
+        let policies = parse(GOLDEN).unwrap();
+        save_policies(directory.path(), &policies).unwrap();
+        assert_eq!(load_policies(directory.path()).unwrap(), policies);
         let mode = fs::metadata(directory.path().join(POLICIES_FILE)).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
     }

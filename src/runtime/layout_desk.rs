@@ -2,14 +2,16 @@
 
 use super::control_handle::ControlHandle;
 use super::http::CoreHandle;
-use super::membership::Members;
+use super::membership::ClusterSnapshot;
 use super::settings::Settings;
 use super::transfer_estimate::TransferEstimate;
 use crate::base::NodeId;
 use crate::membership::Identity;
-use crate::node::{ApplyError, Transfers};
+use crate::node::{ApplyError, TransferMode};
 use crate::replication::{LayoutTracker, Quorum};
-use crate::ring::{ALL_COPIES, Change, ChangeError, ChangePlan, Departure, Estimates, Layout, LayoutNode, Staged};
+use crate::ring::{
+    ALL_COPIES, Change, ChangeError, ChangePlan, Departure, Estimates, Layout, LayoutNode, StagedChanges,
+};
 use serde::{Deserialize, Serialize};
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::watch;
@@ -17,15 +19,15 @@ use tokio::sync::watch;
 /// One node's desk. What is staged lies there until it is applied, aborted or the node restarts; other nodes know nothing of
 /// it. Two operators at two desks do not get in each other's way before one of them applies: the other is told then.
 #[derive(Debug)]
-pub struct LayoutDesk {
+pub struct LayoutService {
     control: ControlHandle,
-    members: watch::Receiver<Arc<Members>>,
+    members: watch::Receiver<Arc<ClusterSnapshot>>,
     /// What this node holds, to judge sizes by.
     core: CoreHandle,
-    fill_bytes_per_second: u64,
+    bootstrap_bytes_per_second: u64,
     /// R and W of requests that do not say.
     quorums: [Quorum; 2],
-    staged: Mutex<Option<Staged>>,
+    staged: Mutex<Option<StagedChanges>>,
 }
 
 /// What an operator asks for: nodes by name or id.
@@ -92,11 +94,11 @@ pub struct LayoutReport {
     /// The version that every node has acknowledged.
     pub settled: u64,
     /// Whether data are transferred.
-    pub transfers: Transfers,
+    pub transfers: TransferMode,
     /// How far each node has come.
     pub nodes: Vec<NodeProgress>,
     /// What is staged here.
-    pub staged: Option<Staged>,
+    pub staged: Option<StagedChanges>,
 }
 
 /// How far a node has come with the layouts.
@@ -116,7 +118,7 @@ pub struct NodeProgress {
 
 /// Why a request of an operator is not done.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum DeskError {
+pub enum LayoutServiceError {
     /// No such node.
     #[error("there is no node {name:?}; there are {known}")]
     Unknown {
@@ -136,26 +138,33 @@ pub enum DeskError {
     Apply(#[from] ApplyError),
     /// The node has no room for its layouts; nothing was done.
     #[error("this node cannot keep the layouts ({0}); nothing was done, ask another")]
-    NoRoom(String),
+    DiskFull(String),
     /// It has run out of room in the middle.
     #[error("this node has no room for the layouts; what was asked may take effect when it has. Look at another node")]
     Stalled,
     /// The node is ending.
     #[error("this node is ending; ask another")]
-    Ending,
+    ShuttingDown,
 }
 
-impl LayoutDesk {
+impl LayoutService {
     /// With nothing on it. What this node holds, sizes are judged by.
     pub(super) fn new(
         control: ControlHandle,
-        members: watch::Receiver<Arc<Members>>,
+        members: watch::Receiver<Arc<ClusterSnapshot>>,
         core: CoreHandle,
         settings: &Settings,
-    ) -> LayoutDesk {
+    ) -> LayoutService {
         let (fill_bytes_per_second, defaults) = (settings.repair.fill_rate.0, &settings.defaults);
         let quorums = [defaults.r, defaults.w];
-        LayoutDesk { control, members, core, fill_bytes_per_second, quorums, staged: Mutex::new(None) }
+        LayoutService {
+            control,
+            members,
+            core,
+            bootstrap_bytes_per_second: fill_bytes_per_second,
+            quorums,
+            staged: Mutex::new(None),
+        }
     }
 
     /// The layouts as they are.
@@ -174,7 +183,7 @@ impl LayoutDesk {
     }
 
     /// Adds a change to those that are staged.
-    pub fn stage(&self, request: &ChangeRequest) -> Result<(), DeskError> {
+    pub fn stage(&self, request: &ChangeRequest) -> Result<(), LayoutServiceError> {
         let members = self.members();
         let layout = members.view.layouts.newest();
         let change = change_of(&members, layout, request)?;
@@ -182,11 +191,13 @@ impl LayoutDesk {
         | Change::Replace { old: node, declared: Departure::Dead, .. } = &change
             && *node == members.view.me
         {
-            return Err(DeskError::Alive(layout.node(*node).map(|node| node.name.clone()).unwrap_or_default()));
+            return Err(LayoutServiceError::Alive(
+                layout.node(*node).map(|node| node.name.clone()).unwrap_or_default(),
+            ));
         }
         let mut staged = self.staged();
         // What was staged on an older version is void, and is said to be when it is looked at.
-        staged.get_or_insert_with(|| Staged::on(layout)).stage(layout, change)?;
+        staged.get_or_insert_with(|| StagedChanges::on(layout)).stage(layout, change)?;
         Ok(())
     }
 
@@ -196,7 +207,7 @@ impl LayoutDesk {
     }
 
     /// What the staged changes mean.
-    pub fn plan(&self) -> Result<ChangePlan, DeskError> {
+    pub fn plan(&self) -> Result<ChangePlan, LayoutServiceError> {
         let (layout, next) = self.planned()?;
         let members = self.members();
         let (view, trackers) = (&members.view, members.trackers.iter());
@@ -205,62 +216,62 @@ impl LayoutDesk {
         let reading = view.layouts.reading();
         let nodes = [reading, &layout, &next].into_iter().flat_map(|layout| &layout.nodes).map(|node| node.id);
         let down: Vec<NodeId> = nodes.filter(|node| !view.is_up(*node)).collect();
-        let [reads, writes] = self.quorums.map(copies_asked_for);
+        let [reads, writes] = self.quorums.map(quorum_size);
         let partitions = layout.partitioning.count() as usize;
-        let estimate = TransferEstimate::of(&self.core.status().holdings, partitions, self.fill_bytes_per_second);
+        let estimate = TransferEstimate::of(&self.core.status().holdings, partitions, self.bootstrap_bytes_per_second);
         let estimates = estimate.as_ref().map(TransferEstimate::for_plan).unwrap_or_default();
         let now = Estimates { down: &down, reading: Some(reading), synced: &synced, reads, writes, ..estimates };
         Ok(ChangePlan::of(&layout, &next, &now))
     }
 
     /// Puts them in force, if the version that they were staged on still is. The number of the new version.
-    pub async fn apply(&self) -> Result<u64, DeskError> {
+    pub async fn apply(&self) -> Result<u64, LayoutServiceError> {
         let (layout, next) = self.planned()?;
         let version = next.version;
-        unless_short(self.members.clone(), self.control.apply(layout.version, next)).await?;
+        unless_disk_full(self.members.clone(), self.control.apply(layout.version, next)).await?;
         self.abort();
         Ok(version)
     }
 
     /// Stops the transfers of changes in the whole cluster, or lets them go on.
-    pub async fn order(&self, transfers: Transfers) -> Result<(), DeskError> {
-        unless_short(self.members.clone(), self.control.order(transfers)).await
+    pub async fn set_transfers(&self, transfers: TransferMode) -> Result<(), LayoutServiceError> {
+        unless_disk_full(self.members.clone(), self.control.set_transfers(transfers)).await
     }
 
-    fn planned(&self) -> Result<(Arc<Layout>, Layout), DeskError> {
+    fn planned(&self) -> Result<(Arc<Layout>, Layout), LayoutServiceError> {
         let layout = Arc::clone(self.members().view.layouts.newest());
         let staged = self.staged().clone().ok_or(ChangeError::NothingStaged)?;
         let next = staged.plan(&layout)?;
         Ok((layout, next))
     }
 
-    fn members(&self) -> Arc<Members> {
+    fn members(&self) -> Arc<ClusterSnapshot> {
         Arc::clone(&self.members.borrow())
     }
 
     /// Whoever panicked with the desk in hand has left it as it was: every change of it is one assignment.
-    fn staged(&self) -> std::sync::MutexGuard<'_, Option<Staged>> {
+    fn staged(&self) -> std::sync::MutexGuard<'_, Option<StagedChanges>> {
         self.staged.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// The control answers when its layouts are durable, and no operator is to wait for a full disk.
-async fn unless_short(
-    mut members: watch::Receiver<Arc<Members>>,
+async fn unless_disk_full(
+    mut members: watch::Receiver<Arc<ClusterSnapshot>>,
     asking: impl Future<Output = Option<Result<(), ApplyError>>>,
-) -> Result<(), DeskError> {
-    if let Some(why) = members.borrow().shortage.clone() {
-        return Err(DeskError::NoRoom(why));
+) -> Result<(), LayoutServiceError> {
+    if let Some(why) = members.borrow().persist_stall.clone() {
+        return Err(LayoutServiceError::DiskFull(why));
     }
     tokio::select! {
         biased;
-        answer = asking => Ok(answer.ok_or(DeskError::Ending)??),
-        Ok(_) = members.wait_for(|members| members.shortage.is_some()) => Err(DeskError::Stalled),
+        answer = asking => Ok(answer.ok_or(LayoutServiceError::ShuttingDown)??),
+        Ok(_) = members.wait_for(|members| members.persist_stall.is_some()) => Err(LayoutServiceError::Stalled),
     }
 }
 
 /// How many copies a quorum is of any N, as a plan wants it; none for a majority.
-fn copies_asked_for(quorum: Quorum) -> Option<usize> {
+fn quorum_size(quorum: Quorum) -> Option<usize> {
     match quorum {
         Quorum::Majority => None,
         Quorum::All => Some(ALL_COPIES),
@@ -268,7 +279,7 @@ fn copies_asked_for(quorum: Quorum) -> Option<usize> {
     }
 }
 
-fn progress(members: &Members, node: NodeId, tracker: &LayoutTracker) -> NodeProgress {
+fn progress(members: &ClusterSnapshot, node: NodeId, tracker: &LayoutTracker) -> NodeProgress {
     let LayoutTracker { acknowledged, synced, sync_acknowledged, closed: _ } = *tracker;
     let layouts = &members.view.layouts.versions;
     let known = layouts.iter().rev().find_map(|layout| layout.node(node)).map(|node| node.name.clone());
@@ -276,11 +287,15 @@ fn progress(members: &Members, node: NodeId, tracker: &LayoutTracker) -> NodePro
     NodeProgress { name: known.unwrap_or_else(|| node.to_string()), acknowledged, synced, sync_acknowledged, up }
 }
 
-fn change_of(members: &Members, layout: &Layout, request: &ChangeRequest) -> Result<Change, DeskError> {
+fn change_of(
+    members: &ClusterSnapshot,
+    layout: &Layout,
+    request: &ChangeRequest,
+) -> Result<Change, LayoutServiceError> {
     let declared = |dead: bool| if dead { Departure::Dead } else { Departure::Alive };
     Ok(match request {
         ChangeRequest::Join { node, zone, capacity } => {
-            let mut node = newcomer(members, layout, node)?;
+            let mut node = unassigned_member(members, layout, node)?;
             node.zone = zone.clone().unwrap_or(node.zone);
             node.capacity = capacity.unwrap_or(node.capacity);
             Change::Join { node }
@@ -290,7 +305,7 @@ fn change_of(members: &Members, layout: &Layout, request: &ChangeRequest) -> Res
             Change::Leave { node: leaving.map_or_else(|| owner(layout, node), Ok)?, declared: declared(*dead) }
         }
         ChangeRequest::Replace { node, by, dead } => {
-            let (old, new) = (owner(layout, node)?, newcomer(members, layout, by)?);
+            let (old, new) = (owner(layout, node)?, unassigned_member(members, layout, by)?);
             Change::Replace { old, new, declared: declared(*dead) }
         }
         ChangeRequest::Weight { node, capacity } => Change::Weight { node: owner(layout, node)?, capacity: *capacity },
@@ -300,7 +315,7 @@ fn change_of(members: &Members, layout: &Layout, request: &ChangeRequest) -> Res
 }
 
 /// A node that has left with the change before, and is still waited for.
-fn leaving(members: &Members, name: &str) -> Option<NodeId> {
+fn leaving(members: &ClusterSnapshot, name: &str) -> Option<NodeId> {
     let layouts = &members.view.layouts;
     let older = layouts.versions.iter().flat_map(|layout| &layout.nodes);
     let mut gone = older.filter(|node| layouts.newest().node(node.id).is_none());
@@ -308,17 +323,17 @@ fn leaving(members: &Members, name: &str) -> Option<NodeId> {
 }
 
 /// A node of the layout.
-fn owner(layout: &Layout, name: &str) -> Result<NodeId, DeskError> {
+fn owner(layout: &Layout, name: &str) -> Result<NodeId, LayoutServiceError> {
     let found = layout.node_named(name).or_else(|| name.parse().ok().and_then(|id| layout.node(id)));
     found.map(|node| node.id).ok_or_else(|| {
         let mut known: Vec<&str> = layout.nodes.iter().map(|node| node.name.as_str()).collect();
         known.sort_unstable();
-        DeskError::Unknown { name: name.into(), known: known.join(", ") }
+        LayoutServiceError::Unknown { name: name.into(), known: known.join(", ") }
     })
 }
 
 /// A member that is not in the layout, as it says of itself.
-fn newcomer(members: &Members, layout: &Layout, name: &str) -> Result<LayoutNode, DeskError> {
+fn unassigned_member(members: &ClusterSnapshot, layout: &Layout, name: &str) -> Result<LayoutNode, LayoutServiceError> {
     let id = name.parse::<NodeId>().ok();
     let all: Vec<&Identity> = members.members.values().map(|member| &*member.identity).collect();
     let fits = |identity: &Identity| identity.name == name || Some(identity.node) == id;
@@ -328,7 +343,7 @@ fn newcomer(members: &Members, layout: &Layout, name: &str) -> Result<LayoutNode
     let identity = found.ok_or_else(|| {
         let known: Vec<&str> = outside.iter().map(|identity| identity.name.as_str()).collect();
         let known = if known.is_empty() { "none outside the layout".into() } else { known.join(", ") };
-        DeskError::Unknown { name: name.into(), known }
+        LayoutServiceError::Unknown { name: name.into(), known }
     })?;
     Ok(LayoutNode {
         id: identity.node,
@@ -344,20 +359,21 @@ fn newcomer(members: &Members, layout: &Layout, name: &str) -> Result<LayoutNode
 mod tests {
     use super::*;
     use crate::base::Random;
-    use crate::node::{LayoutKeeper, LayoutTimings, View};
+    use crate::node::{LayoutReplicator, LayoutTimings, View};
 
     #[tokio::test]
     async fn no_operator_waits_for_a_full_disk() {
         let state = serde_json::from_str(include_str!("../../tests/golden/layouts-2.json")).unwrap();
-        let keeper = LayoutKeeper::new(NodeId(1), LayoutTimings::default(), state, Random::from_seed(1));
-        let (tell, members) = watch::channel(Arc::new(Members::none(Arc::new(View::at_start(NodeId(1), &keeper)))));
+        let keeper = LayoutReplicator::new(NodeId(1), LayoutTimings::default(), state, Random::from_seed(1));
+        let (tell, members) =
+            watch::channel(Arc::new(ClusterSnapshot::initial(Arc::new(View::initial(NodeId(1), &keeper)))));
         let done = || async { Some(Ok(())) };
-        assert!(unless_short(members.clone(), done()).await.is_ok());
+        assert!(unless_disk_full(members.clone(), done()).await.is_ok());
         let fills_the_disk = async {
-            tell.send_modify(|members| Arc::make_mut(members).shortage = Some("full".into()));
+            tell.send_modify(|members| Arc::make_mut(members).persist_stall = Some("full".into()));
             std::future::pending().await
         };
-        assert!(matches!(unless_short(members.clone(), fills_the_disk).await, Err(DeskError::Stalled)));
-        assert!(matches!(unless_short(members, done()).await, Err(DeskError::NoRoom(_))));
+        assert!(matches!(unless_disk_full(members.clone(), fills_the_disk).await, Err(LayoutServiceError::Stalled)));
+        assert!(matches!(unless_disk_full(members, done()).await, Err(LayoutServiceError::DiskFull(_))));
     }
 }

@@ -19,7 +19,7 @@ const THREADS: usize = 2;
 const MAX_ATTEMPTS: usize = 4;
 
 /// An answered request: its number, and the page if there is one.
-pub(super) type ListAnswer = (u64, Option<KeyPage>);
+pub(super) type CompletedPage = (u64, Option<KeyPage>);
 
 /// A page to be made. As many wait as the node lets be under way.
 #[derive(Debug)]
@@ -30,9 +30,9 @@ struct Request {
 }
 
 /// The driver's ends of the threads' channels. The threads end with this value.
-pub(super) struct Listings {
+pub(super) struct ListingPool {
     requests: Sender<Request>,
-    answers: UnboundedReceiver<ListAnswer>,
+    responses: UnboundedReceiver<CompletedPage>,
 }
 
 /// What a thread has.
@@ -41,12 +41,12 @@ struct Worker {
     lister: Arc<KeyLister<RealDisk>>,
     flusher: Sender<FlushRequest>,
     requests: Arc<Mutex<Receiver<Request>>>,
-    answers: UnboundedSender<ListAnswer>,
+    responses: UnboundedSender<CompletedPage>,
 }
 
-impl Listings {
+impl ListingPool {
     /// Starts the threads.
-    pub(super) fn start(disk: Arc<RealDisk>, flusher: &Sender<FlushRequest>) -> std::io::Result<Listings> {
+    pub(super) fn start(disk: Arc<RealDisk>, flusher: &Sender<FlushRequest>) -> std::io::Result<ListingPool> {
         let (requests, waiting) = channel();
         let (answered, answers) = unbounded_channel();
         let requests_waiting = Arc::new(Mutex::new(waiting));
@@ -56,11 +56,11 @@ impl Listings {
                 lister: Arc::clone(&lister),
                 flusher: flusher.clone(),
                 requests: Arc::clone(&requests_waiting),
-                answers: answered.clone(),
+                responses: answered.clone(),
             };
             std::thread::Builder::new().name(format!("listings-{number}")).spawn(move || worker.run())?;
         }
-        Ok(Listings { requests, answers })
+        Ok(ListingPool { requests, responses: answers })
     }
 
     /// Begins a page; the answer comes by [`Self::answered`].
@@ -70,16 +70,16 @@ impl Listings {
     }
 
     /// The next answer. Waits for ever if none is due. Cancel-safe.
-    pub(super) async fn answered(&mut self) -> ListAnswer {
-        match self.answers.recv().await {
+    pub(super) async fn recv(&mut self) -> CompletedPage {
+        match self.responses.recv().await {
             Some(answer) => answer,
             None => std::future::pending().await,
         }
     }
 
     /// The next of the answers that are here.
-    pub(super) fn answered_by_now(&mut self) -> Option<ListAnswer> {
-        self.answers.try_recv().ok()
+    pub(super) fn try_recv(&mut self) -> Option<CompletedPage> {
+        self.responses.try_recv().ok()
     }
 }
 
@@ -90,7 +90,7 @@ impl Worker {
             let next = self.requests.lock().unwrap_or_else(PoisonError::into_inner).recv();
             let Ok(request) = next else { return };
             let page = self.page(&request);
-            if self.answers.send((request.id, page)).is_err() {
+            if self.responses.send((request.id, page)).is_err() {
                 return;
             }
         }
@@ -118,7 +118,7 @@ impl Worker {
             // Whoever asked waits for it.
             let _ = answer.send(log.key_snapshot());
         });
-        self.flusher.send(FlushRequest::With(work)).ok()?;
+        self.flusher.send(FlushRequest::WithLog(work)).ok()?;
         answers.recv().ok()
     }
 }

@@ -6,7 +6,7 @@ use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 
 /// The storage thread's ends of the channels, of which each holds one job at most. The thread ends with this value.
 pub struct LogJobs {
-    handed_out: Sender<Job<RealDisk>>,
+    submitted: Sender<Job<RealDisk>>,
     done: Receiver<Job<RealDisk>>,
     under_way: bool,
 }
@@ -28,7 +28,7 @@ impl LogJobs {
                 }
             }
         })?;
-        Ok(LogJobs { handed_out, done, under_way: false })
+        Ok(LogJobs { submitted: handed_out, done, under_way: false })
     }
 
     /// Is there one that may be done at any moment?
@@ -38,17 +38,17 @@ impl LogJobs {
 
     /// Takes over what is done, and hands out what there is to do. Waits for nothing. A job that will not come back
     /// is as good as one that failed.
-    pub fn tend(&mut self, log: &mut Log<RealDisk>) -> Result<(), AppendError> {
+    pub fn poll(&mut self, log: &mut Log<RealDisk>) -> Result<(), AppendError> {
         match self.done.try_recv() {
             Ok(job) => {
                 self.under_way = false;
                 log.finish_job(job)?;
             }
-            Err(TryRecvError::Disconnected) => return Err(log.lose_job()),
+            Err(TryRecvError::Disconnected) => return Err(log.report_job_panic()),
             Err(TryRecvError::Empty) => {}
         }
         if let Some(job) = log.next_job() {
-            self.handed_out.send(job).map_err(|_| log.lose_job())?;
+            self.submitted.send(job).map_err(|_| log.report_job_panic())?;
             self.under_way = true;
         }
         Ok(())
@@ -59,10 +59,10 @@ impl LogJobs {
         if !std::mem::take(&mut self.under_way) {
             return Ok(());
         }
-        log.hurry();
+        log.expedite_job();
         match self.done.recv() {
             Ok(job) => log.finish_job(job),
-            Err(_) => Err(log.lose_job()),
+            Err(_) => Err(log.report_job_panic()),
         }
     }
 }
@@ -72,7 +72,7 @@ mod tests {
     use super::*;
     use crate::causal::{Actor, Dot, DotSet};
     use crate::ring::PartitionId;
-    use crate::store::{Birth, Body, CodecOptions, Durability, OpenOptions, Record, open};
+    use crate::store::{Body, CodecOptions, Durability, InitialState, OpenOptions, Record, open};
     use std::sync::Arc;
 
     /// A log with a job to do.
@@ -82,13 +82,13 @@ mod tests {
             segment_bytes: 4096,
             durability: Durability::Fsync,
             boot: 1,
-            birth: Birth::Complete,
+            initial_state: InitialState::Complete,
             codec: CodecOptions::default(),
         };
         let mut log = open(Arc::new(RealDisk::open(directory.path()).unwrap()), options).unwrap().log;
         for counter in 1..=100 {
             let dots = DotSet::from(Dot { actor: Actor(7), counter });
-            log.append(&[Record { partition: PartitionId(3), body: Body::Void { dots, minted: counter } }]).unwrap();
+            log.append(&[Record { partition: PartitionId(3), body: Body::Void { dots, allocated: counter } }]).unwrap();
         }
         log
     }
@@ -96,12 +96,12 @@ mod tests {
     #[test]
     fn a_thread_that_panicked_poisons_the_log_whether_its_job_is_waited_for_or_not() {
         type Takes = fn(&mut LogJobs, &mut Log<RealDisk>) -> Result<(), AppendError>;
-        let tend: Takes = |jobs, log| std::iter::repeat_with(|| jobs.tend(log)).find(Result::is_err).unwrap();
+        let tend: Takes = |jobs, log| std::iter::repeat_with(|| jobs.poll(log)).find(Result::is_err).unwrap();
         for take in [tend, LogJobs::wait] {
             let directory = tempfile::tempdir().unwrap();
             let mut log = log(&directory);
             let mut jobs = LogJobs::start_with(|_| panic!("as a defect would")).unwrap();
-            jobs.tend(&mut log).unwrap();
+            jobs.poll(&mut log).unwrap();
             assert!(jobs.under_way());
             assert!(matches!(take(&mut jobs, &mut log), Err(AppendError::Poisoned(_))));
             assert!(log.failure().is_some() && directory.path().join("poisoned").exists());

@@ -5,7 +5,7 @@ use crate::membership::MemberEvent;
 use std::time::Duration;
 
 /// Most changes told of in one period. A link that comes and goes, or a hundred nodes that meet, would else fill the log.
-const MOST_IN_PERIOD: u32 = 50;
+const MAX_PER_PERIOD: u32 = 50;
 
 /// How long a period lasts.
 const PERIOD: Duration = Duration::from_secs(10);
@@ -19,10 +19,10 @@ pub(super) struct MemberLog {
 
 impl MemberLog {
     /// Writes what there is to be said of this event.
-    pub(super) fn tell(&mut self, event: &MemberEvent) {
+    pub(super) fn log(&mut self, event: &MemberEvent) {
         if is_routine(event) {
             self.changes += 1;
-            if self.changes > MOST_IN_PERIOD {
+            if self.changes > MAX_PER_PERIOD {
                 return;
             }
         }
@@ -34,7 +34,7 @@ impl MemberLog {
         if now.since(self.period_began) < PERIOD {
             return;
         }
-        let untold = self.changes.saturating_sub(MOST_IN_PERIOD);
+        let untold = self.changes.saturating_sub(MAX_PER_PERIOD);
         if untold > 0 {
             tracing::warn!(untold, "more members have changed than are told of one by one");
         }
@@ -90,14 +90,14 @@ mod tests {
         let subscriber = tracing_subscriber::fmt().with_ansi(false).with_writer(move || writer.clone()).finish();
         tracing::subscriber::with_default(subscriber, || {
             let mut log = MemberLog::default();
-            (0..MOST_IN_PERIOD + 7).for_each(|_| log.tell(&MemberEvent::Suspect(NodeId(1))));
-            log.tell(&MemberEvent::Down(NodeId(1)));
+            (0..MAX_PER_PERIOD + 7).for_each(|_| log.log(&MemberEvent::Suspect(NodeId(1))));
+            log.log(&MemberEvent::Down(NodeId(1)));
             log.end_period(Time::default() + PERIOD);
-            log.tell(&MemberEvent::Alive(NodeId(1)));
+            log.log(&MemberEvent::Alive(NodeId(1)));
         });
         let page = String::from_utf8_lossy(&page.0.lock().unwrap_or_else(PoisonError::into_inner)).into_owned();
         let lines = |text| page.lines().filter(|line| line.contains(text)).count();
-        assert_eq!(lines("member suspected"), MOST_IN_PERIOD as usize);
+        assert_eq!(lines("member suspected"), MAX_PER_PERIOD as usize);
         assert_eq!((lines("member down"), lines("untold=7"), lines("member alive")), (1, 1, 1), "{page}");
     }
 }

@@ -1,17 +1,17 @@
 //! The thread of [`Control`]: its own runtime, socket and endpoint, so that load cannot starve the detector.
 
-use super::access::Gate;
-use super::control_handle::{ControlInbox, ToControl};
-use super::detector::{DetectorEndpoint, Heard};
-use super::kept_layouts::{Shortage, keep_layouts_patiently};
-use super::kept_policies::keep_policies;
+use super::access::Authenticator;
+use super::control_handle::{ControlInbox, ControlRequest};
+use super::detector::{DetectorEndpoint, DetectorPacket};
+use super::kept_layouts::{PersistStall, save_layouts_with_retry};
+use super::kept_policies::save_policies;
 use super::member_log::MemberLog;
 use super::metrics::Metrics;
 use super::serve_error::ServeError;
 use super::transport::Transport;
 use crate::base::{NodeId, Now, Random, Time, WallTime};
 use crate::membership::{DetectorInput, MemberEvent, MemberTable};
-use crate::node::{ApplyError, Control, ControlEffect, ControlInput, LayoutNotice, LayoutState, PolicyInput, View};
+use crate::node::{ApplyError, Control, ControlEffect, ControlInput, LayoutEvent, LayoutState, PolicyInput, View};
 use crate::policy::{Policies, PolicyError};
 use crate::replication::{LayoutTracker, Message};
 use std::collections::BTreeMap;
@@ -22,22 +22,22 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 
 /// How long a node that leaves goes on telling so, and finishing what others have asked of it.
-pub(super) const FAREWELL: Duration = Duration::from_secs(1);
+pub(super) const LEAVE_GRACE: Duration = Duration::from_secs(1);
 
 /// How long the node has to do with the others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Stay {
+pub(super) enum Lifecycle {
     /// It is a member.
-    Member,
+    Running,
     /// It says goodbye: nobody asks it for anything new.
     Leaving,
     /// Nobody here needs to know of the others any more.
-    Over,
+    Stopped,
 }
 
 /// Everyone known, as one snapshot.
 #[derive(Debug, Clone)]
-pub(super) struct Members {
+pub(super) struct ClusterSnapshot {
     pub(super) members: MemberTable,
     /// What requests are routed by.
     pub(super) view: Arc<View>,
@@ -46,25 +46,25 @@ pub(super) struct Members {
     /// Why this node must stop, if it must.
     pub(super) halted: Option<ServeError>,
     /// Why it cannot keep the layouts for now, if it cannot.
-    pub(super) shortage: Option<String>,
+    pub(super) persist_stall: Option<String>,
     /// Whom the cluster lets in, as far as this node knows.
     pub(super) policies: Arc<Policies>,
     /// Does it know anybody, or for certain that the cluster does not?
-    pub(super) knows_clients: bool,
+    pub(super) credentials_synced: bool,
 }
 
-impl Members {
+impl ClusterSnapshot {
     /// Nobody is known yet.
-    pub(super) fn none(view: Arc<View>) -> Self {
+    pub(super) fn initial(view: Arc<View>) -> Self {
         let knows_clients = view.layout().nodes.iter().all(|node| node.id == view.me);
         Self {
             members: MemberTable::default(),
             view,
             trackers: BTreeMap::new(),
             halted: None,
-            shortage: None,
+            persist_stall: None,
             policies: Arc::default(),
-            knows_clients,
+            credentials_synced: knows_clients,
         }
     }
 }
@@ -73,14 +73,14 @@ impl Members {
 type Saving = Option<JoinHandle<Result<(), String>>>;
 
 /// The thread's share of the node.
-pub(super) struct MembershipTask {
+pub(super) struct ControlTask {
     pub(super) control: Control,
     pub(super) endpoint: DetectorEndpoint,
     pub(super) wall_clock: fn() -> WallTime,
     /// Peers that have let this node in, with the epoch of their process.
     pub(super) links: watch::Receiver<BTreeMap<NodeId, u64>>,
-    pub(super) members: watch::Sender<Arc<Members>>,
-    pub(super) stay: watch::Receiver<Stay>,
+    pub(super) members: watch::Sender<Arc<ClusterSnapshot>>,
+    pub(super) stay: watch::Receiver<Lifecycle>,
     /// Why the node must stop, once it must.
     pub(super) halted: Option<ServeError>,
     pub(super) inbox: ControlInbox,
@@ -89,7 +89,7 @@ pub(super) struct MembershipTask {
     pub(super) directory: PathBuf,
     /// The layouts on their way to the disk, on a thread that may wait for it.
     pub(super) saving: Saving,
-    pub(super) shortage: Shortage,
+    pub(super) shortage: PersistStall,
     /// The policies on theirs.
     pub(super) saving_policies: Saving,
     /// Operators who wait, by the number of their change or order.
@@ -98,12 +98,12 @@ pub(super) struct MembershipTask {
     pub(super) policy_writers: BTreeMap<u64, oneshot::Sender<Result<(), PolicyError>>>,
     pub(super) next_change: u64,
     /// Goes by the policies.
-    pub(super) gate: Arc<Gate>,
+    pub(super) gate: Arc<Authenticator>,
     pub(super) metrics: Arc<Metrics>,
     pub(super) log: MemberLog,
 }
 
-impl MembershipTask {
+impl ControlTask {
     /// Runs as long as the node stays.
     pub(super) async fn run(mut self) {
         let started = Instant::now();
@@ -116,7 +116,7 @@ impl MembershipTask {
             // Never is far away.
             let due = started + Duration::from_micros(self.control.deadline().0);
             let next = tokio::select! {
-                _ = self.stay.wait_for(|stay| *stay >= Stay::Leaving) => break,
+                _ = self.stay.wait_for(|stay| *stay >= Lifecycle::Leaving) => break,
                 heard = self.endpoint.heard() => match heard {
                     Some(heard) => Next::Input(heard.into()),
                     None => break,
@@ -135,7 +135,7 @@ impl MembershipTask {
                 Ok(()) = shortage.changed() => Next::Publish,
                 // A new timer each time: nearly every deadline is of a ping that is answered, and must not wake the thread.
                 () = tokio::time::sleep_until(due.into()) => {
-                    self.metrics.lagged("membership", due.elapsed());
+                    self.metrics.observe_lag("membership", due.elapsed());
                     Next::Input(ControlInput::Detector(DetectorInput::Tick))
                 }
             };
@@ -151,7 +151,7 @@ impl MembershipTask {
                     self.halted = Some(ServeError::Failed(why));
                     self.publish();
                     // Whoever would stop it may be gone already.
-                    let _ = self.stay.wait_for(|stay| *stay >= Stay::Leaving).await;
+                    let _ = self.stay.wait_for(|stay| *stay >= Lifecycle::Leaving).await;
                     break;
                 }
             };
@@ -161,8 +161,8 @@ impl MembershipTask {
         self.say_goodbye(started, &mut effects).await;
         // Until then the drivers route by what it has told them. Whoever would say so may be gone already. Who ends unasked ends
         // at once: its end is how the drivers learn that the node cannot go on.
-        if *self.stay.borrow() >= Stay::Leaving {
-            let _ = self.stay.wait_for(|stay| *stay == Stay::Over).await;
+        if *self.stay.borrow() >= Lifecycle::Leaving {
+            let _ = self.stay.wait_for(|stay| *stay == Lifecycle::Stopped).await;
         }
     }
 
@@ -173,21 +173,23 @@ impl MembershipTask {
             }
         };
         // The time is up for everyone alike; whoever did not hear will find out.
-        let _ = tokio::time::timeout(FAREWELL, farewell).await;
+        let _ = tokio::time::timeout(LEAVE_GRACE, farewell).await;
     }
 
-    fn take(&mut self, asked: ToControl) -> ControlInput {
+    fn take(&mut self, asked: ControlRequest) -> ControlInput {
         match asked {
-            ToControl::Input(input) => input,
-            ToControl::Apply { expected, layout, answer } => {
+            ControlRequest::Input(input) => input,
+            ControlRequest::Apply { expected, layout, answer } => {
                 ControlInput::Apply { request: self.awaited(answer), expected, layout }
             }
-            ToControl::SetPolicy { name, value, answer } => {
+            ControlRequest::SetPolicy { name, value, answer } => {
                 self.next_change += 1;
                 self.policy_writers.insert(self.next_change, answer);
                 ControlInput::Policies(PolicyInput::Write { request: self.next_change, name, value })
             }
-            ToControl::Order { order, answer } => ControlInput::Transfers { request: self.awaited(answer), order },
+            ControlRequest::Order { order, answer } => {
+                ControlInput::SetTransfers { request: self.awaited(answer), mode: order }
+            }
         }
     }
 
@@ -207,14 +209,14 @@ impl MembershipTask {
 
     /// Off this thread: a disk that takes its time must not make the node look dead.
     fn persist(&mut self, state: LayoutState) {
-        self.saving = Some(tokio::spawn(keep_layouts_patiently(self.directory.clone(), state, self.shortage.clone())));
+        self.saving = Some(tokio::spawn(save_layouts_with_retry(self.directory.clone(), state, self.shortage.clone())));
     }
 
     /// A full disk is not waited for: meanwhile the node would let in whom the cluster has shut out.
     fn persist_policies(&mut self, policies: Arc<Policies>) {
         let directory = self.directory.clone();
         self.saving_policies = Some(tokio::task::spawn_blocking(move || {
-            keep_policies(&directory, &policies).map_err(|error| error.to_string())
+            save_policies(&directory, &policies).map_err(|error| error.to_string())
         }));
     }
 
@@ -226,8 +228,10 @@ impl MembershipTask {
         for effect in effects.drain(..) {
             match effect {
                 ControlEffect::SendDatagram { to, bytes } => self.endpoint.send(to, bytes),
-                ControlEffect::SendFullSync { to, bytes } => self.endpoint.send_full(to, bytes),
-                ControlEffect::Refused(error) => tracing::error!(%error, "the node's own identity cannot be gossiped"),
+                ControlEffect::SendFullSync { to, bytes } => self.endpoint.send_full_sync(to, bytes),
+                ControlEffect::IdentityRejected(error) => {
+                    tracing::error!(%error, "the node's own identity cannot be gossiped")
+                }
                 ControlEffect::View(_) => news = true,
                 ControlEffect::SendLayout { to, message } => self.transport.send(&to, &Message::Layout(message)),
                 ControlEffect::Persist(state) => self.persist(*state),
@@ -238,8 +242,8 @@ impl MembershipTask {
                     self.gate.publish(&policies);
                     news = true;
                 }
-                ControlEffect::PoliciesCompared => {
-                    self.gate.compared();
+                ControlEffect::PoliciesSynced => {
+                    self.gate.mark_synchronized();
                     news = true;
                 }
                 ControlEffect::PolicyWritten { request, result } => {
@@ -249,14 +253,14 @@ impl MembershipTask {
                     }
                 }
                 ControlEffect::Applied { request, result } => self.answer(request, result),
-                ControlEffect::Ordered { request } => self.answer(request, Ok(())),
-                ControlEffect::LayoutNotice(notice) => {
+                ControlEffect::TransfersSet { request } => self.answer(request, Ok(())),
+                ControlEffect::LayoutEvent(notice) => {
                     log_layout(notice);
                     self.halted = self.halted.take().or(removed(notice));
                     news = true;
                 }
                 ControlEffect::Members(events) => {
-                    events.iter().for_each(|event| self.log.tell(event));
+                    events.iter().for_each(|event| self.log.log(event));
                     self.halted = self.halted.take().or(events.iter().find_map(fatal));
                     news = true;
                 }
@@ -269,23 +273,23 @@ impl MembershipTask {
 
     fn publish(&self) {
         let (members, view) = (self.control.members().clone(), Arc::clone(self.control.view()));
-        self.members.send_replace(Arc::new(Members {
+        self.members.send_replace(Arc::new(ClusterSnapshot {
             members,
             view,
             trackers: self.control.trackers(),
             halted: self.halted.clone(),
-            shortage: self.shortage.borrow().clone(),
+            persist_stall: self.shortage.borrow().clone(),
             policies: Arc::clone(self.control.policies()),
-            knows_clients: self.control.has_compared_policies() || self.gate.rules().guarded,
+            credentials_synced: self.control.policies_synced() || self.gate.rules().requires_authentication,
         }));
     }
 }
 
-impl From<Heard> for ControlInput {
-    fn from(heard: Heard) -> Self {
+impl From<DetectorPacket> for ControlInput {
+    fn from(heard: DetectorPacket) -> Self {
         ControlInput::Detector(match heard {
-            Heard::Datagram { sender, from, bytes } => DetectorInput::Datagram { sender, from, bytes },
-            Heard::FullSync { sender, from, bytes } => DetectorInput::FullSync { sender, from, bytes },
+            DetectorPacket::Datagram { sender, from, bytes } => DetectorInput::Datagram { sender, from, bytes },
+            DetectorPacket::FullSync { sender, from, bytes } => DetectorInput::FullSync { sender, from, bytes },
         })
     }
 }
@@ -293,7 +297,7 @@ impl From<Heard> for ControlInput {
 /// What the thread has woken up for.
 enum Next {
     Input(ControlInput),
-    Asked(ToControl),
+    Asked(ControlRequest),
     /// A shortage has begun or ended.
     Publish,
     /// Layouts or policies could not be kept.
@@ -309,16 +313,18 @@ async fn saved(saving: &mut Saving, persisted: ControlInput) -> Next {
     saved.map_or_else(Next::Failed, |()| Next::Input(persisted))
 }
 
-fn log_layout(notice: LayoutNotice) {
+fn log_layout(notice: LayoutEvent) {
     match notice {
-        LayoutNotice::Adopted { version } => tracing::info!(version, "layout adopted"),
-        LayoutNotice::Reading { version } => tracing::info!(version, "reads go by this layout: its data is complete"),
-        LayoutNotice::Ended { version } => tracing::info!(version, "layout ended"),
-        LayoutNotice::Conflict { from, version } => {
+        LayoutEvent::Adopted { version } => tracing::info!(version, "layout adopted"),
+        LayoutEvent::ReadsSwitched { version } => {
+            tracing::info!(version, "reads go by this layout: its data is complete")
+        }
+        LayoutEvent::Ended { version } => tracing::info!(version, "layout ended"),
+        LayoutEvent::Conflict { from, version } => {
             tracing::error!(node = %from, version, "a node has another layout under the same number; nothing is taken from it");
         }
-        LayoutNotice::Removed { version } => tracing::error!(version, "this node was declared dead"),
-        LayoutNotice::SetBack => {
+        LayoutEvent::Removed { version } => tracing::error!(version, "this node was declared dead"),
+        LayoutEvent::RolledBack => {
             tracing::error!(
                 "other nodes remember more of this node's layouts than it does: its disk was lost, or set back"
             );
@@ -330,8 +336,8 @@ fn now(started: Instant, wall_clock: fn() -> WallTime) -> Now {
     Now { time: Time(u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX)), wall: wall_clock() }
 }
 
-fn removed(notice: LayoutNotice) -> Option<ServeError> {
-    let LayoutNotice::Removed { version } = notice else { return None };
+fn removed(notice: LayoutEvent) -> Option<ServeError> {
+    let LayoutEvent::Removed { version } = notice else { return None };
     Some(ServeError::Refused(format!(
         "this node was declared dead, and the cluster goes on without it (layout {version}). Its data are as they \
          were. To come back it joins as a new node: set its data directory aside, and begin with an empty one and a ticket \

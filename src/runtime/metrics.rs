@@ -9,9 +9,9 @@ mod transfers;
 
 use super::status::{ClusterStatus, MemberState};
 use super::transport::TransportCounters;
-use crate::node::Notice;
+use crate::node::NodeEvent;
 use crate::replication::Outcome;
-use holdings::HoldingMetrics;
+use holdings::PartitionMetrics;
 use peers::PeerMetrics;
 use process::ProcessMetrics;
 use prometheus_client::encoding::text::{encode, encode_registry};
@@ -41,19 +41,19 @@ pub struct Metrics {
     process: ProcessMetrics,
     requests: ThreadFamily<RequestLabels, Count>,
     latency: ThreadFamily<OperationLabel, Latencies>,
-    notices: ThreadFamily<NoticeLabel, Count>,
+    events: ThreadFamily<EventLabel, Count>,
     connections: Gauge,
     certificates: Family<CertificateLabel, Gauge>,
     hints: Family<TargetLabel, Gauge>,
     hint_bytes: Family<TargetLabel, Gauge>,
     members: Family<StateLabel, Gauge>,
-    partitions_filling: Gauge,
+    partitions_bootstrapping: Gauge,
     transfers: TransferMetrics,
-    holdings: HoldingMetrics,
+    holdings: PartitionMetrics,
     peers: PeerMetrics,
     quorums: QuorumMetrics,
     lag: Family<ThreadLabel, Histogram, fn() -> Histogram>,
-    commands: Family<CommandsLabels, Gauge>,
+    requests_in_flight: Family<InFlightLabels, Gauge>,
     flushes: Histogram,
     flushed_records: Counter,
     layout_version: Gauge,
@@ -63,7 +63,7 @@ pub struct Metrics {
     compactions: Counter,
     scrub_bytes: Counter,
     scrub_rounds: Counter,
-    damaged_records: Counter,
+    corrupt_records: Counter,
     repaired_records: Counter,
     restart_needed: Gauge,
     cache_hits: Counter,
@@ -97,7 +97,7 @@ struct CertificateLabel {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct NoticeLabel(Notice);
+struct EventLabel(NodeEvent);
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct TargetLabel {
@@ -110,7 +110,7 @@ struct ThreadLabel {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct CommandsLabels {
+struct InFlightLabels {
     shard: u64,
     state: &'static str,
 }
@@ -128,19 +128,19 @@ impl Metrics {
             process: ProcessMetrics::new(),
             requests: ThreadFamily::default(),
             latency: ThreadFamily::default(),
-            notices: ThreadFamily::default(),
+            events: ThreadFamily::default(),
             connections: Gauge::default(),
             certificates: Family::default(),
             hints: Family::default(),
             hint_bytes: Family::default(),
             members: Family::default(),
-            partitions_filling: Gauge::default(),
+            partitions_bootstrapping: Gauge::default(),
             transfers: TransferMetrics::default(),
-            holdings: HoldingMetrics::default(),
+            holdings: PartitionMetrics::default(),
             peers: PeerMetrics::default(),
             quorums: QuorumMetrics::default(),
             lag: Family::new_with_constructor(|| Histogram::new(LATENCY_BUCKETS)),
-            commands: Family::default(),
+            requests_in_flight: Family::default(),
             flushes: Histogram::new(LATENCY_BUCKETS),
             flushed_records: Counter::default(),
             layout_version: Gauge::default(),
@@ -150,7 +150,7 @@ impl Metrics {
             compactions: Counter::default(),
             scrub_bytes: Counter::default(),
             scrub_rounds: Counter::default(),
-            damaged_records: Counter::default(),
+            corrupt_records: Counter::default(),
             repaired_records: Counter::default(),
             restart_needed: Gauge::default(),
             cache_hits: Counter::default(),
@@ -168,11 +168,15 @@ impl Metrics {
         registry.register("http_connections", "Open client connections", self.connections.clone());
         let expiry = "When certificates expire, in seconds since 1970";
         registry.register("certificate_expiration_timestamp_seconds", expiry, self.certificates.clone());
-        registry.register("notices", "Things worth noting that the node did or met", self.notices.clone());
+        registry.register("notices", "Things worth noting that the node did or met", self.events.clone());
         registry.register("hints", "Writes held for nodes that could not be reached", self.hints.clone());
         registry.register("hint_bytes", "Size of those writes in the log", self.hint_bytes.clone());
         registry.register("members", "Members by state, as this node sees them", self.members.clone());
-        registry.register("partitions_filling", "Partitions not yet held completely", self.partitions_filling.clone());
+        registry.register(
+            "partitions_filling",
+            "Partitions not yet held completely",
+            self.partitions_bootstrapping.clone(),
+        );
         self.transfers.register(registry);
         self.holdings.register(registry);
         self.peers.register(registry);
@@ -182,7 +186,7 @@ impl Metrics {
         registry.register(
             "commands",
             "Commands of clients that a shard works on, or that wait for it",
-            self.commands.clone(),
+            self.requests_in_flight.clone(),
         );
         registry.register("flush_duration_seconds", "Time until a batch of records is durable", self.flushes.clone());
         registry.register("flushed_records", "Records made durable", self.flushed_records.clone());
@@ -200,7 +204,7 @@ impl Metrics {
             "How often the scrub has verified all that is sealed",
             self.scrub_rounds.clone(),
         );
-        registry.register("damaged_records", "Records found damaged while running", self.damaged_records.clone());
+        registry.register("damaged_records", "Records found damaged while running", self.corrupt_records.clone());
         let repaired = "Damaged records that do not count any more: their partitions fill from the other replicas";
         registry.register("repaired_records", repaired, self.repaired_records.clone());
         let restart = "1 if damage was found that only a restart repairs";
@@ -217,14 +221,14 @@ impl Metrics {
     }
 
     /// A thread woke up so late.
-    pub fn lagged(&self, thread: &'static str, late: Duration) {
+    pub fn observe_lag(&self, thread: &'static str, late: Duration) {
         self.lag.get_or_create(&ThreadLabel { thread }).observe(late.as_secs_f64());
     }
 
     /// A shard has so many commands under way, and so many that wait.
-    pub fn observe_commands(&self, shard: usize, (under_way, waiting): (usize, usize)) {
+    pub fn observe_in_flight(&self, shard: usize, (under_way, waiting): (usize, usize)) {
         for (state, count) in [("under_way", under_way), ("waiting", waiting)] {
-            self.commands.get_or_create(&CommandsLabels { shard: shard as u64, state }).set(count as i64);
+            self.requests_in_flight.get_or_create(&InFlightLabels { shard: shard as u64, state }).set(count as i64);
         }
     }
 
@@ -255,12 +259,12 @@ impl Metrics {
     }
 
     /// Records were found damaged.
-    pub fn damaged(&self, records: u64) {
-        self.damaged_records.inc_by(records);
+    pub fn count_corrupt(&self, records: u64) {
+        self.corrupt_records.inc_by(records);
     }
 
     /// Damaged records do not count any more.
-    pub fn repaired(&self, records: u64) {
+    pub fn count_repaired(&self, records: u64) {
         self.repaired_records.inc_by(records);
     }
 
@@ -270,7 +274,7 @@ impl Metrics {
     }
 
     /// A record was looked up in the cache of hot ones.
-    pub fn looked_up_in_cache(&self, lookup: Lookup) {
+    pub fn count_cache_lookup(&self, lookup: Lookup) {
         match lookup {
             Lookup::Hit => self.cache_hits.inc(),
             Lookup::Miss => self.cache_misses.inc(),
@@ -278,7 +282,7 @@ impl Metrics {
     }
 
     /// One of the caches of hot records had so many bytes, and has so many now.
-    pub fn cached(&self, before: u64, now: u64) {
+    pub fn observe_cache_resize(&self, before: u64, now: u64) {
         self.cache_bytes.inc_by(gauge(now) - gauge(before));
     }
 
@@ -294,8 +298,8 @@ impl Metrics {
     }
 
     /// Counts a notice of the core under its name in snake case.
-    pub fn count_notice(&self, notice: Notice) {
-        self.notices.count(NoticeLabel(notice));
+    pub fn count_event(&self, notice: NodeEvent) {
+        self.events.count(EventLabel(notice));
     }
 
     /// A client connection was opened.
@@ -340,7 +344,7 @@ impl Metrics {
             let count = status.members.iter().filter(|member| member.state == state).count();
             self.members.get_or_create(&StateLabel { state: state.name() }).set(gauge(count as u64));
         }
-        self.partitions_filling.set(gauge(status.partitions_filling.len() as u64));
+        self.partitions_bootstrapping.set(gauge(status.partitions_filling.len() as u64));
         self.transfers.observe(status);
         self.holdings.observe(status);
         self.layout_version.set(gauge(status.layout_version));
@@ -355,7 +359,7 @@ impl Default for Metrics {
     }
 }
 
-impl EncodeLabelSet for NoticeLabel {
+impl EncodeLabelSet for EventLabel {
     fn encode(&self, encoder: &mut LabelSetEncoder) -> std::fmt::Result {
         [("notice", snake_case(&format!("{:?}", self.0)))].encode(encoder)
     }
@@ -386,30 +390,30 @@ mod tests {
     use super::*;
     use crate::base::NodeId;
     use crate::replication::Failure;
-    use crate::runtime::status::{HintStatus, Holding};
+    use crate::runtime::status::{HintStatus, PartitionStatus};
     use std::sync::Arc;
 
     #[test]
     fn names_and_labels_are_as_documented() {
         let metrics = Metrics::new();
         metrics.record("put", 204, Duration::from_millis(2));
-        metrics.count_notice(Notice::HintStored);
-        metrics.count_notice(Notice::HintStored);
+        metrics.count_event(NodeEvent::HintStored);
+        metrics.count_event(NodeEvent::HintStored);
         metrics.connection_opened();
         metrics.certificate("peer", Some(4_000_000_000));
         for lookup in [Lookup::Hit, Lookup::Hit, Lookup::Miss] {
-            metrics.looked_up_in_cache(lookup);
+            metrics.count_cache_lookup(lookup);
         }
-        metrics.cached(0, 70);
+        metrics.observe_cache_resize(0, 70);
         metrics.count_quorum("write", &Outcome::Failed(Failure::NotReady));
         metrics.count_quorum("write", &Outcome::PreconditionFailed { live_hash: 1 });
-        metrics.lagged("shard", Duration::from_millis(2));
+        metrics.observe_lag("shard", Duration::from_millis(2));
         metrics.flushed(7, Duration::from_millis(2));
         metrics.observe_peers(&TransportCounters { dropped_full: 5, ..TransportCounters::default() });
-        let held = Holding { keys: 3, bytes: 30, leftovers: 1, gaps: 2, ..Holding::default() };
+        let held = PartitionStatus { keys: 3, bytes: 30, leftovers: 1, gaps: 2, ..PartitionStatus::default() };
         let holdings = Arc::new(vec![held.clone(), held]);
-        metrics.cached(0, 10);
-        metrics.cached(10, 7);
+        metrics.observe_cache_resize(0, 10);
+        metrics.observe_cache_resize(10, 7);
         let hints = vec![HintStatus { target: NodeId(7), count: 3, bytes: 99 }];
         let text = metrics.render(&ClusterStatus {
             hints,

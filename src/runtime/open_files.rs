@@ -25,7 +25,7 @@ pub struct OpenFiles {
 
 impl OpenFiles {
     /// The limits of this process.
-    pub fn now() -> OpenFiles {
+    pub fn current() -> OpenFiles {
         let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
         OpenFiles { soft: current, hard: maximum }
     }
@@ -33,12 +33,12 @@ impl OpenFiles {
     /// Raises the soft limit to the hard one: shells start processes with 1,024, for the sake of programs
     /// older than `poll`. If it cannot be raised it stays as it is. Returns what holds now.
     pub fn raise() -> OpenFiles {
-        let before = OpenFiles::now();
+        let before = OpenFiles::current();
         let wanted = Rlimit { current: before.hard, maximum: before.hard };
         if let Err(error) = setrlimit(Resource::Nofile, wanted) {
             tracing::warn!(%error, "the limit on open files cannot be raised");
         }
-        OpenFiles::now()
+        OpenFiles::current()
     }
 
     /// How many segments may be kept open for reading beside so many connections: half of the descriptors that nobody

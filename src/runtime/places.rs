@@ -6,38 +6,38 @@ use std::time::Duration;
 
 /// Whoever is under way so many times as long as usual waits for something else than the shard, a peer or a disk that hangs, and
 /// must not keep the others from beginning.
-const LONG: u32 = 10;
+const STALL_FACTOR: u32 = 10;
 
 /// Nobody waits for others before this: on a busy machine everything takes as long now and then.
-const LONG_FROM: Duration = Duration::from_millis(100);
+const MIN_STALL_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// A longer or shorter time than usual moves the usual one by this part: it follows within a hundred answers.
-const STEP: u32 = 16;
+const MEDIAN_STEP_DIVISOR: u32 = 16;
 
 /// This part of the places is open to all, however long commands take: the shard stays at work, and learns when they get faster.
-const OPEN_PART: usize = 4;
+const BUSY_DIVISOR: usize = 4;
 
 /// A limited number of places, by the numbers of the commands that have them.
 #[derive(Debug)]
-pub(super) struct Places {
+pub(super) struct ConcurrencyLimiter {
     limit: usize,
     taken: BTreeMap<u64, Time>,
     /// As many take longer as take less.
-    usual: Duration,
+    median_latency: Duration,
 }
 
-impl Places {
+impl ConcurrencyLimiter {
     /// So many.
     pub(super) fn new(limit: usize) -> Self {
-        Self { limit, taken: BTreeMap::new(), usual: Duration::ZERO }
+        Self { limit, taken: BTreeMap::new(), median_latency: Duration::ZERO }
     }
 
-    pub(super) fn is_free(&self) -> bool {
+    pub(super) fn has_capacity(&self) -> bool {
         self.taken.len() < self.limit
     }
 
     pub(super) fn is_busy(&self) -> bool {
-        self.taken.len() > self.limit / OPEN_PART
+        self.taken.len() > self.limit / BUSY_DIVISOR
     }
 
     pub(super) fn taken(&self) -> usize {
@@ -45,43 +45,47 @@ impl Places {
     }
 
     /// How long a command has to be given, so that hardly any is left in doubt: most take a quarter of it at most.
-    pub(super) fn needed(&self) -> Duration {
-        self.usual * 4
+    pub(super) fn min_timeout(&self) -> Duration {
+        self.median_latency * 4
     }
 
     /// A command begins. Numbers ascend.
-    pub(super) fn take(&mut self, number: u64, now: Time) {
+    pub(super) fn acquire(&mut self, number: u64, now: Time) {
         self.taken.insert(number, now);
     }
 
     /// A command has ended.
-    pub(super) fn give_back(&mut self, number: u64, now: Time) {
+    pub(super) fn release(&mut self, number: u64, now: Time) {
         if let Some(since) = self.taken.remove(&number) {
-            self.learn(now.since(since));
+            self.record_latency(now.since(since));
         }
     }
 
     /// Gives back the places of those that only wait for others.
-    pub(super) fn free_up(&mut self, now: Time) {
-        while self.due().is_some_and(|due| due <= now)
+    pub(super) fn release_stalled(&mut self, now: Time) {
+        while self.next_release().is_some_and(|due| due <= now)
             && let Some((_, since)) = self.taken.pop_first()
         {
-            self.learn(now.since(since));
+            self.record_latency(now.since(since));
         }
     }
 
     /// When the next place is free, whatever becomes of its command.
-    pub(super) fn due(&self) -> Option<Time> {
-        self.taken.first_key_value().map(|(_, since)| *since + self.patience())
+    pub(super) fn next_release(&self) -> Option<Time> {
+        self.taken.first_key_value().map(|(_, since)| *since + self.stall_timeout())
     }
 
-    fn patience(&self) -> Duration {
-        (self.usual * LONG).max(LONG_FROM)
+    fn stall_timeout(&self) -> Duration {
+        (self.median_latency * STALL_FACTOR).max(MIN_STALL_TIMEOUT)
     }
 
-    fn learn(&mut self, took: Duration) {
-        let step = self.usual / STEP + Duration::from_micros(1);
-        self.usual = if took > self.usual { self.usual + step } else { self.usual.saturating_sub(step) };
+    fn record_latency(&mut self, took: Duration) {
+        let step = self.median_latency / MEDIAN_STEP_DIVISOR + Duration::from_micros(1);
+        self.median_latency = if took > self.median_latency {
+            self.median_latency + step
+        } else {
+            self.median_latency.saturating_sub(step)
+        };
     }
 }
 
@@ -92,41 +96,45 @@ mod tests {
     const MS: u64 = 1_000;
 
     /// Each takes so many milliseconds, one after the other. Returns the next number and when it is.
-    fn run(places: &mut Places, from: u64, count: u64, took_ms: u64) -> (u64, Time) {
+    fn run(places: &mut ConcurrencyLimiter, from: u64, count: u64, took_ms: u64) -> (u64, Time) {
         for number in from..from + count {
-            places.take(number, Time(number * 1_000 * MS));
-            places.give_back(number, Time((number * 1_000 + took_ms) * MS));
+            places.acquire(number, Time(number * 1_000 * MS));
+            places.release(number, Time((number * 1_000 + took_ms) * MS));
         }
         (from + count, Time((from + count) * 1_000 * MS))
     }
 
     #[test]
     fn whoever_hangs_gives_its_place_back_before_the_others_would_wait() {
-        let mut places = Places::new(1);
+        let mut places = ConcurrencyLimiter::new(1);
         let (next, now) = run(&mut places, 0, 100, 2);
-        places.take(next, now);
-        places.free_up(now + Duration::from_millis(99));
-        assert!(!places.is_free());
-        assert_eq!(places.due(), Some(now + Duration::from_millis(100)));
-        places.free_up(now + Duration::from_millis(100));
-        assert!(places.is_free());
-        places.give_back(next, now + Duration::from_secs(2));
+        places.acquire(next, now);
+        places.release_stalled(now + Duration::from_millis(99));
+        assert!(!places.has_capacity());
+        assert_eq!(places.next_release(), Some(now + Duration::from_millis(100)));
+        places.release_stalled(now + Duration::from_millis(100));
+        assert!(places.has_capacity());
+        places.release(next, now + Duration::from_secs(2));
     }
 
     #[test]
     fn what_all_take_is_not_long() {
-        let mut places = Places::new(1);
+        let mut places = ConcurrencyLimiter::new(1);
         let (next, now) = run(&mut places, 0, 400, 90);
-        places.take(next, now);
-        places.free_up(now + Duration::from_millis(500));
-        assert!(!places.is_free() && places.needed() > Duration::from_millis(300), "{:?}", places.usual);
+        places.acquire(next, now);
+        places.release_stalled(now + Duration::from_millis(500));
+        assert!(
+            !places.has_capacity() && places.min_timeout() > Duration::from_millis(300),
+            "{:?}",
+            places.median_latency
+        );
         // They all become slower at once: it is learned from those that lose their places, too.
         for number in next + 1..next + 400 {
-            places.take(number, now);
-            places.free_up(now + Duration::from_secs(2));
+            places.acquire(number, now);
+            places.release_stalled(now + Duration::from_secs(2));
         }
-        places.take(next + 400, now);
-        places.free_up(now + Duration::from_secs(2));
-        assert!(!places.is_free(), "{:?}", places.usual);
+        places.acquire(next + 400, now);
+        places.release_stalled(now + Duration::from_secs(2));
+        assert!(!places.has_capacity(), "{:?}", places.median_latency);
     }
 }

@@ -3,15 +3,15 @@
 
 use super::disk::RealDisk;
 use super::metrics::Metrics;
-use super::upkeep::{Ended, Upkeep};
+use super::upkeep::{MaintenanceHandle, Stopped};
 use crate::node::Input;
-use crate::store::{Damage, Examination, Examined, LostRecord, Question, Reader};
+use crate::store::{CorruptRecords, LostRecord, Reader, RecordRef, ScrubProgress, SegmentScrub};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Between two looks whether a reader has met damage.
-const REST: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Verified in one step, then the pace is kept.
 const STEP_BYTES: usize = 1 << 20;
@@ -23,14 +23,14 @@ const URGENT_BYTES_PER_SECOND: u64 = 64 << 20;
 const RETRY: Duration = Duration::from_millis(100);
 
 /// Lost records told at once: bounds what the node does in one turn.
-const MAX_TOLD: usize = 1024;
+const MAX_BATCH: usize = 1024;
 
 /// A round is begun so long after the one before at the earliest: a small log is not read all the time.
-const SHORTEST_ROUND: Duration = Duration::from_secs(60);
+const MIN_ROUND_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Starts the thread. It verifies about `bytes_per_second`; with 0 only what readers have met.
 pub(super) fn start(
-    upkeep: Upkeep,
+    upkeep: MaintenanceHandle,
     reader: Reader<RealDisk>,
     bytes_per_second: u64,
     metrics: Arc<Metrics>,
@@ -45,7 +45,7 @@ pub(super) fn start(
 
 /// The thread.
 struct Scrubber {
-    upkeep: Upkeep,
+    upkeep: MaintenanceHandle,
     reader: Reader<RealDisk>,
     bytes_per_second: u64,
     metrics: Arc<Metrics>,
@@ -53,25 +53,25 @@ struct Scrubber {
 
 /// Was a segment examined?
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Looked {
-    AtAll,
-    NotYet,
+enum ScrubResult {
+    Done,
+    Skipped,
 }
 
 impl Scrubber {
-    fn run(self) -> Result<(), Ended> {
+    fn run(self) -> Result<(), Stopped> {
         let mut behind = 0;
-        let mut rested = SHORTEST_ROUND;
+        let mut rested = MIN_ROUND_INTERVAL;
         loop {
-            self.look_at_suspects()?;
-            self.upkeep.wait(REST)?;
-            rested += REST;
-            if self.bytes_per_second == 0 || rested < SHORTEST_ROUND {
+            self.scrub_suspects()?;
+            self.upkeep.wait(POLL_INTERVAL)?;
+            rested += POLL_INTERVAL;
+            if self.bytes_per_second == 0 || rested < MIN_ROUND_INTERVAL {
                 continue;
             }
-            match self.upkeep.with_log(move |log| log.sealed_behind(behind))? {
+            match self.upkeep.with_log(move |log| log.next_sealed_after(behind))? {
                 Some(segment) => {
-                    if self.examine(segment, self.bytes_per_second)? == Looked::AtAll {
+                    if self.scrub_segment(segment, self.bytes_per_second)? == ScrubResult::Done {
                         behind = segment;
                     }
                 }
@@ -83,51 +83,51 @@ impl Scrubber {
         }
     }
 
-    fn look_at_suspects(&self) -> Result<(), Ended> {
-        for segment in self.reader.suspects() {
-            self.examine(segment, self.bytes_per_second.max(URGENT_BYTES_PER_SECOND))?;
+    fn scrub_suspects(&self) -> Result<(), Stopped> {
+        for segment in self.reader.suspect_segments() {
+            self.scrub_segment(segment, self.bytes_per_second.max(URGENT_BYTES_PER_SECOND))?;
         }
         Ok(())
     }
 
-    fn examine(&self, segment: u32, bytes_per_second: u64) -> Result<Looked, Ended> {
-        let Some(mut examination) = self.upkeep.with_log(move |log| log.examine(segment))? else {
+    fn scrub_segment(&self, segment: u32, bytes_per_second: u64) -> Result<ScrubResult, Stopped> {
+        let Some(mut examination) = self.upkeep.with_log(move |log| log.begin_scrub(segment))? else {
             // Not sealed yet, compacted away, or about to count. A full disk or a failed one says so elsewhere.
-            self.upkeep.with_log(move |log| drop(log.seal_off(segment)))?;
-            return Ok(Looked::NotYet);
+            self.upkeep.with_log(move |log| drop(log.force_seal(segment)))?;
+            return Ok(ScrubResult::Skipped);
         };
         let pace = Duration::from_secs_f64(STEP_BYTES as f64 / bytes_per_second.max(1) as f64);
         let examined = loop {
             match examination.step(STEP_BYTES) {
-                Ok(Examined::More) => {}
+                Ok(ScrubProgress::More) => {}
                 Ok(examined) => break examined,
                 Err(error) => {
                     tracing::warn!(segment, %error, "a segment could not be verified");
-                    return Ok(Looked::NotYet);
+                    return Ok(ScrubResult::Skipped);
                 }
             }
             self.metrics.scrubbed(STEP_BYTES as u64);
             // A segment of many steps must not keep others waiting that a reader has met.
             self.upkeep.wait(pace)?;
         };
-        self.deal_with(examination, examined)?;
-        Ok(Looked::AtAll)
+        self.handle_result(examination, examined)?;
+        Ok(ScrubResult::Done)
     }
 
-    fn deal_with(&self, examination: Examination<RealDisk>, examined: Examined) -> Result<(), Ended> {
+    fn handle_result(&self, examination: SegmentScrub<RealDisk>, examined: ScrubProgress) -> Result<(), Stopped> {
         let segment = examination.segment();
         match examined {
-            Examined::More | Examined::Sound => self.settle(examination, Damage::default()),
-            Examined::KeyFileMended => {
-                self.metrics.damaged(1);
-                self.metrics.repaired(1);
+            ScrubProgress::More | ScrubProgress::Intact => self.settle(examination, CorruptRecords::default()),
+            ScrubProgress::KeyFileRebuilt => {
+                self.metrics.count_corrupt(1);
+                self.metrics.count_repaired(1);
                 tracing::warn!(segment, "a damaged key file was written anew");
-                self.settle(examination, Damage::default())
+                self.settle(examination, CorruptRecords::default())
             }
-            Examined::Damaged(damage) => self.repair(examination, damage),
-            Examined::Opaque => {
-                if self.upkeep.with_log(move |log| log.examine(segment).is_some())? {
-                    self.reader.leave_to_opening(segment);
+            ScrubProgress::Corrupt(damage) => self.repair(examination, damage),
+            ScrubProgress::NeedsRecovery => {
+                if self.upkeep.with_log(move |log| log.begin_scrub(segment).is_some())? {
+                    self.reader.defer_to_recovery(segment);
                     self.metrics.restart_needed();
                     tracing::error!(
                         segment,
@@ -140,38 +140,38 @@ impl Scrubber {
     }
 
     /// Has what counts of the damage replaced, and waits until nothing of it does.
-    fn repair(&self, examination: Examination<RealDisk>, damage: Damage) -> Result<(), Ended> {
+    fn repair(&self, examination: SegmentScrub<RealDisk>, damage: CorruptRecords) -> Result<(), Stopped> {
         let (segment, count) = (examination.segment(), damage.count() as u64);
-        self.metrics.damaged(count);
-        let mut counting = self.counting(damage.records.clone());
+        self.metrics.count_corrupt(count);
+        let mut counting = self.live_records(damage.records.clone());
         tracing::error!(segment, records = count, counting = counting.len(), "damaged records found");
         if !counting.is_empty() {
-            let partitions: BTreeSet<_> = counting.iter().filter_map(LostRecord::damaged_partition).collect();
-            self.upkeep.tell(&Input::Damaged(partitions))?;
+            let partitions: BTreeSet<_> = counting.iter().filter_map(LostRecord::corrupt_partition).collect();
+            self.upkeep.notify(&Input::Corrupted(partitions))?;
         }
         while !counting.is_empty() {
-            for told in counting.chunks(MAX_TOLD) {
-                self.upkeep.tell(&Input::Lost(told.to_vec()))?;
+            for told in counting.chunks(MAX_BATCH) {
+                self.upkeep.notify(&Input::Lost(told.to_vec()))?;
             }
             // Behind what the node has just appended.
             self.upkeep.with_log(|_| ())?;
-            counting = self.counting(counting);
+            counting = self.live_records(counting);
             if !counting.is_empty() {
                 self.upkeep.wait(RETRY)?;
             }
         }
-        self.upkeep.with_log(move |log| log.condemn(segment))?;
+        self.upkeep.with_log(move |log| log.prioritize_compaction(segment))?;
         self.settle(examination, damage)?;
-        self.metrics.repaired(count);
+        self.metrics.count_repaired(count);
         tracing::warn!(segment, records = count, "damaged records do not count any more; their partitions fill");
         Ok(())
     }
 
-    fn counting(&self, records: Vec<LostRecord>) -> Vec<LostRecord> {
-        let questions: Vec<Question> = records.iter().map(Question::from).collect();
+    fn live_records(&self, records: Vec<LostRecord>) -> Vec<LostRecord> {
+        let questions: Vec<RecordRef> = records.iter().map(RecordRef::from).collect();
         let mut current = Vec::with_capacity(questions.len());
-        for asked in questions.chunks(MAX_TOLD) {
-            let mut answers = self.upkeep.current(asked);
+        for asked in questions.chunks(MAX_BATCH) {
+            let mut answers = self.upkeep.check_live(asked);
             // What is not answered counts as current.
             answers.resize(asked.len(), true);
             current.extend(answers);
@@ -180,7 +180,7 @@ impl Scrubber {
     }
 
     /// If the disk is full the marker stays; the next look at the segment settles it.
-    fn settle(&self, examination: Examination<RealDisk>, damage: Damage) -> Result<(), Ended> {
-        self.upkeep.with_log(move |log| drop(log.settle(&examination, &damage)))
+    fn settle(&self, examination: SegmentScrub<RealDisk>, damage: CorruptRecords) -> Result<(), Stopped> {
+        self.upkeep.with_log(move |log| drop(log.resolve_corruption(&examination, &damage)))
     }
 }

@@ -28,7 +28,7 @@ pub enum ServeError {
 impl ServeError {
     /// A file or directory cannot be read or written. Whether starting again may help is the system's word: it does
     /// after a failed disk or with more descriptors, not without permission.
-    pub(super) fn of_file(path: &Path, error: &io::Error) -> ServeError {
+    pub(super) fn from_io(path: &Path, error: &io::Error) -> ServeError {
         let kind = kind_of(error);
         let said = format!("{}: {error}{}", path.display(), advice(kind));
         let wrong_name = matches!(
@@ -44,7 +44,7 @@ impl ServeError {
     }
 
     /// The store cannot be opened.
-    pub(super) fn of_store(directory: &Path, error: &OpenError) -> ServeError {
+    pub(super) fn from_store(directory: &Path, error: &OpenError) -> ServeError {
         let kind = match error {
             OpenError::Disk(error) | OpenError::Read(ReadError::Disk(error)) => Some(error.kind),
             _ => None,
@@ -81,10 +81,10 @@ mod tests {
     fn only_what_the_operator_has_to_mend_is_refused() {
         let refused = |errno: Errno| {
             let error = io::Error::from(errno);
-            let of_file = ServeError::of_file(Path::new("/d/node"), &error);
+            let of_file = ServeError::from_io(Path::new("/d/node"), &error);
             let disk =
                 DiskError { kind: kind_of(&error), operation: "open", file: "f".into(), detail: error.to_string() };
-            let of_store = ServeError::of_store(Path::new("/d"), &OpenError::Disk(disk));
+            let of_store = ServeError::from_store(Path::new("/d"), &OpenError::Disk(disk));
             let said = of_store.to_string();
             assert!(said.starts_with("/d: open f: ") && said.contains(&error.to_string()), "{said}");
             (matches!(of_file, ServeError::Refused(_)), matches!(of_store, ServeError::Refused(_)))
@@ -102,6 +102,6 @@ mod tests {
     #[test]
     fn a_later_version_s_file_is_refused() {
         let error = OpenError::UnknownFormat { file: "identity".into(), format: 99 };
-        assert!(matches!(ServeError::of_store(Path::new("/d"), &error), ServeError::Refused(_)));
+        assert!(matches!(ServeError::from_store(Path::new("/d"), &error), ServeError::Refused(_)));
     }
 }

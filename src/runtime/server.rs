@@ -1,23 +1,25 @@
 //! A node as a process: everything opened in order, run, and closed in order.
 
-use super::access::{AccessDesk, Gate, NamespaceCompression};
-use super::certificate_watch::CertificateWatch;
+use super::access::{AccessAdmin, Authenticator, NamespaceCompression};
+use super::certificate_watch::CertificateWatcher;
 use super::certificates::TlsFiles;
 use super::control_handle::{ControlInbox, control_channel};
 use super::detector::{DetectorCertificates, DetectorEndpoint};
 use super::disk::RealDisk;
-use super::driver::Ended;
+use super::driver::DriverExit;
 use super::drivers::{Drivers, Parts};
 use super::encryption::{encryption, key_variable};
 use super::front_door::{gate, open_front_door};
-use super::http::{self, Audit, CoreHandle, Drain, HttpAccess, HttpState, MAX_DEALT, TokenSecrets, WallClock};
+use super::http::{
+    self, Audit, CoreHandle, Drain, HttpAccess, HttpState, MAX_ASSIGNED_CONNECTIONS, TokenSecrets, WallClock,
+};
 use super::identity::NodeIdentity;
-use super::join::Desk;
-use super::kept_addresses::{keep_addresses, last_addresses};
-use super::kept_layouts::remembered;
-use super::layout_desk::LayoutDesk;
+use super::join::JoinServer;
+use super::kept_addresses::{last_addresses, persist_addresses};
+use super::kept_layouts::layouts_after_recovery;
+use super::layout_desk::LayoutService;
 use super::member_log::MemberLog;
-use super::membership::{FAREWELL, Members, MembershipTask, Stay, entropy};
+use super::membership::{ClusterSnapshot, ControlTask, LEAVE_GRACE, Lifecycle, entropy};
 use super::metrics::Metrics;
 use super::open_files::OpenFiles;
 pub use super::serve_error::ServeError;
@@ -29,8 +31,8 @@ use super::unknown_files;
 use crate::base::{ClusterId, NodeId};
 use crate::causal::{Actor, TokenSecret};
 use crate::membership::{Detector, Identity};
-use crate::node::{Control, LayoutKeeper, LayoutTimings, PolicyKeeper, Sharding, View};
-use crate::store::{self, Birth, CodecOptions, OpenError, OpenOptions, Opened, Opening, Recovered};
+use crate::node::{Control, LayoutReplicator, LayoutTimings, PolicyReplicator, Sharding, View};
+use crate::store::{self, CodecOptions, InitialState, OpenError, OpenOptions, OpenOutcome, Opened, Recovered};
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -41,7 +43,7 @@ use tokio::sync::{mpsc, watch};
 
 /// How long threads that wait for the system may hold a process at its end: a name server that does not
 /// answer may take half a minute, and nobody wants to know any more.
-pub const EXIT_PATIENCE: Duration = Duration::from_millis(200);
+pub const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Runs a node until `shutdown`. Certificates are judged by the machine's time, whatever the clock says.
 pub async fn run(settings: Settings, clock: WallClock, shutdown: impl Future<Output = ()>) -> Result<(), ServeError> {
@@ -49,7 +51,7 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: impl Future<Out
     open_files.report(settings.limits.http().max_connections);
     let identity = NodeIdentity::load(&settings, clock())?;
     let epoch: u64 = rand::random();
-    let certificates = CertificateWatch::new([&settings.tls.ca, &settings.tls.certificate, &settings.tls.key]);
+    let certificates = CertificateWatcher::new([&settings.tls.ca, &settings.tls.certificate, &settings.tls.key]);
     let tls = load_tls(&settings, identity.node, identity.layout.cluster)?;
     let disk = open_disk(&settings)?;
     unknown_files::report(&disk);
@@ -61,11 +63,11 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: impl Future<Out
     let (http, http_address) = listen(settings.node.http_address)?;
 
     let me = own_identity(&settings, &identity, recovered.actor, http_address)?;
-    let (stay, staying) = watch::channel(Stay::Member);
-    let layouts = remembered(&settings.node.data_dir, &identity, &recovered)?;
-    let keeper = LayoutKeeper::new(identity.node, LayoutTimings::default(), layouts, entropy());
-    let view = Arc::new(View::at_start(identity.node, &keeper));
-    let (members_sender, members) = watch::channel(Arc::new(Members::none(Arc::clone(&view))));
+    let (stay, staying) = watch::channel(Lifecycle::Running);
+    let layouts = layouts_after_recovery(&settings.node.data_dir, &identity, &recovered)?;
+    let keeper = LayoutReplicator::new(identity.node, LayoutTimings::default(), layouts, entropy());
+    let view = Arc::new(View::initial(identity.node, &keeper));
+    let (members_sender, members) = watch::channel(Arc::new(ClusterSnapshot::initial(Arc::clone(&view))));
     let transport = Arc::new(transport);
     let (control, inbox) = control_channel();
     let metrics = Arc::new(Metrics::new());
@@ -82,8 +84,8 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: impl Future<Out
         gate: Arc::clone(&gate),
         metrics: Arc::clone(&metrics),
     };
-    if let Some(desk) = Desk::open(&settings, (identity.node, identity.layout.cluster), members.clone())? {
-        transport.welcome(desk.guests());
+    if let Some(desk) = JoinServer::open(&settings, (identity.node, identity.layout.cluster), members.clone())? {
+        transport.set_join_handler(desk.handler());
     }
     let (thread, detector) = start_membership(&settings, &identity, &view, me, &tls, seat)?;
     let membership = MembershipThread { stay, thread };
@@ -107,9 +109,9 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: impl Future<Out
         recovered,
         metrics: Arc::clone(&metrics),
     })?;
-    let desk = Some(AccessDesk::new(control.clone(), Arc::clone(&gate)));
-    let access = HttpAccess { gate, desk, tls: http_tls, audit: Audit::default() };
-    let desk = LayoutDesk::new(control, members, drivers.core.clone(), &settings);
+    let desk = Some(AccessAdmin::new(control.clone(), Arc::clone(&gate)));
+    let access = HttpAccess { authenticator: gate, admin: desk, tls: http_tls, audit: Audit::default() };
+    let desk = LayoutService::new(control, members, drivers.core.clone(), &settings);
     let state = Arc::new(http_state(&settings, clock, drivers.core.clone(), metrics, desk, access)?);
     tracing::info!(node = %identity.node, name = settings.node.name, http = %http_address, "serving");
     serve_until(shutdown, drivers, http, state, membership).await
@@ -117,14 +119,14 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: impl Future<Out
 
 /// The membership thread, and how to end it.
 struct MembershipThread {
-    stay: watch::Sender<Stay>,
+    stay: watch::Sender<Lifecycle>,
     thread: std::thread::JoinHandle<()>,
 }
 
 impl MembershipThread {
     /// Says goodbye to the other members unless it has, and waits for it off this thread.
     async fn end(self) -> Result<(), ServeError> {
-        self.stay.send_replace(Stay::Over);
+        self.stay.send_replace(Lifecycle::Stopped);
         let joined = tokio::task::spawn_blocking(move || self.thread.join().is_ok()).await;
         match joined {
             Ok(true) => Ok(()),
@@ -143,7 +145,7 @@ async fn serve_until(
     membership: MembershipThread,
 ) -> Result<(), ServeError> {
     let Drivers { first, others, transport, .. } = drivers;
-    let (dealers, dealt): (Vec<_>, Vec<_>) = others.iter().map(|_| mpsc::channel(MAX_DEALT)).unzip();
+    let (dealers, dealt): (Vec<_>, Vec<_>) = others.iter().map(|_| mpsc::channel(MAX_ASSIGNED_CONNECTIONS)).unzip();
     let work = others.into_iter().zip(dealt).map(|(driver, dealt)| ShardWork { driver, dealt }).collect();
     let Started { threads, serving, mut failures } = ShardThreads::start(work, &state)?;
     let (stop, stopping) = tokio::sync::oneshot::channel::<()>();
@@ -159,10 +161,10 @@ async fn serve_until(
     let (stay, peers) = (membership.stay.clone(), Arc::clone(&transport));
     let mut driven = Box::pin(first.run(async move {
         let threads = threads.served().await;
-        stay.send_replace(Stay::Leaving);
-        tokio::time::sleep(FAREWELL).await;
+        stay.send_replace(Lifecycle::Leaving);
+        tokio::time::sleep(LEAVE_GRACE).await;
         // What comes from now on would find nobody: better it is not sent.
-        peers.say_goodbye().await;
+        peers.shutdown().await;
         threads.end().await;
     }));
     tokio::pin!(shutdown);
@@ -171,7 +173,7 @@ async fn serve_until(
         Some(ended) = failures.recv() => {
             // Whoever waits for the first shard is answered, and nothing more is taken.
             drop(driven);
-            transport.say_goodbye().await;
+            transport.shutdown().await;
             (ended, Asked::No)
         }
         () = &mut shutdown => {
@@ -181,16 +183,16 @@ async fn serve_until(
     };
     drop(stop);
     // The answers just given are still to be written.
-    if tokio::time::timeout(EXIT_PATIENCE, &mut served).await.is_err() {
+    if tokio::time::timeout(SHUTDOWN_TIMEOUT, &mut served).await.is_err() {
         served.abort();
     }
     let goodbye = membership.end().await;
     match (ended, asked) {
-        (Ended::Cleanly, Asked::Yes) => goodbye,
-        (Ended::Cleanly, Asked::No) => Err(ServeError::Failed("the HTTP task ended".into())),
-        (Ended::Poisoned(why), _) => Err(ServeError::StorePoisoned(why)),
-        (Ended::Halted(why), _) => Err(why),
-        (Ended::Failed(why), _) => Err(ServeError::Failed(why)),
+        (DriverExit::Clean, Asked::Yes) => goodbye,
+        (DriverExit::Clean, Asked::No) => Err(ServeError::Failed("the HTTP task ended".into())),
+        (DriverExit::Poisoned(why), _) => Err(ServeError::StorePoisoned(why)),
+        (DriverExit::Halted(why), _) => Err(why),
+        (DriverExit::Failed(why), _) => Err(ServeError::Failed(why)),
     }
 }
 
@@ -225,20 +227,20 @@ fn load_tls(settings: &Settings, node: NodeId, ours: ClusterId) -> Result<TlsFil
             "{error} ({ca}); put back the files that `dunlin cluster init`, `dunlin certs issue` or joining made together"
         ));
     }
-    Ok(files.banning(settings.cluster.banned.iter().copied()))
+    Ok(files.with_banned(settings.cluster.banned.iter().copied()))
 }
 
 /// The data endpoint of a node that can let in others is open to those who ask for that.
 fn for_data(settings: &Settings, tls: TlsFiles) -> TlsFiles {
     match settings.tls.authority_key {
-        Some(_) => tls.admitting_strangers(JOIN_PROTOCOL),
+        Some(_) => tls.allowing_anonymous(JOIN_PROTOCOL),
         None => tls,
     }
 }
 
 /// Both endpoints go by what the certificates' files say from now on. `tls` is what they said.
 async fn renew_certificates(
-    watch: CertificateWatch,
+    watch: CertificateWatcher,
     settings: Settings,
     tls: TlsFiles,
     (transport, detector): (Arc<Transport>, DetectorCertificates),
@@ -258,7 +260,7 @@ async fn renew_certificates(
         observe(expiries);
         Ok(())
     };
-    watch.keep_fresh(renew).await;
+    watch.run(renew).await;
 }
 
 fn bind_transport(
@@ -290,13 +292,13 @@ fn bind_transport(
 
 fn open_disk(settings: &Settings) -> Result<Arc<RealDisk>, ServeError> {
     let directory = &settings.node.data_dir;
-    let disk = RealDisk::open(directory).map_err(|error| ServeError::of_store(directory, &error.into()))?;
+    let disk = RealDisk::open(directory).map_err(|error| ServeError::from_store(directory, &error.into()))?;
     Ok(Arc::new(disk))
 }
 
 fn open_store(
     settings: &Settings,
-    gate: &Arc<Gate>,
+    gate: &Arc<Authenticator>,
     disk: Arc<RealDisk>,
     open_files: OpenFiles,
     epoch: u64,
@@ -306,11 +308,11 @@ fn open_store(
         .map_err(|error| ServeError::Refused(error.to_string()))?;
     let compression = NamespaceCompression { gate: Arc::clone(gate), settings: settings.storage.compression.clone() };
     let options = OpenOptions {
-        fresh_actor: Actor::drawn(epoch, rand::random()),
+        fresh_actor: Actor::from_random(epoch, rand::random()),
         segment_bytes: u32::try_from(settings.storage.segment_bytes.0).unwrap_or(u32::MAX),
         durability: settings.storage.durability,
         boot: boot(),
-        birth: Birth::Filling,
+        initial_state: InitialState::Filling,
         codec: CodecOptions { compression: Arc::new(compression), encryption },
     };
     let opened = store::open(disk, options).map_err(|error| match error {
@@ -318,9 +320,9 @@ fn open_store(
             "{}: another process has this data directory; one node, one directory",
             directory.display()
         )),
-        error => ServeError::of_store(directory, &error),
+        error => ServeError::from_store(directory, &error),
     })?;
-    opened.reader.keep_open(open_files.for_segments(settings.limits.http().max_connections));
+    opened.reader.set_max_open_segments(open_files.for_segments(settings.limits.http().max_connections));
     report(&opened.recovered);
     Ok(opened)
 }
@@ -332,10 +334,10 @@ fn boot() -> u64 {
 }
 
 fn report(recovered: &Recovered) {
-    match recovered.opening {
-        Opening::New => tracing::info!(actor = %recovered.actor, "new data directory"),
-        Opening::Kept => tracing::info!(actor = %recovered.actor, "data directory recovered"),
-        Opening::Renewed { reason } => {
+    match recovered.outcome {
+        OpenOutcome::New => tracing::info!(actor = %recovered.actor, "new data directory"),
+        OpenOutcome::SameActor => tracing::info!(actor = %recovered.actor, "data directory recovered"),
+        OpenOutcome::NewActor { reason } => {
             tracing::warn!(actor = %recovered.actor, ?reason, "data directory recovered under a new actor");
         }
     }
@@ -372,14 +374,14 @@ fn own_identity(
 /// The membership thread's ends of its channels.
 struct Seat {
     clock: WallClock,
-    members: watch::Sender<Arc<Members>>,
+    members: watch::Sender<Arc<ClusterSnapshot>>,
     links: watch::Receiver<BTreeMap<NodeId, u64>>,
-    stay: watch::Receiver<Stay>,
-    keeper: LayoutKeeper,
+    stay: watch::Receiver<Lifecycle>,
+    keeper: LayoutReplicator,
     inbox: ControlInbox,
     transport: Arc<Transport>,
     shards: usize,
-    gate: Arc<Gate>,
+    gate: Arc<Authenticator>,
     metrics: Arc<Metrics>,
 }
 
@@ -422,11 +424,11 @@ fn start_membership(
     };
     let certificates = endpoint.certificates();
     let Seat { clock, members, links, stay, keeper, inbox, transport, shards, gate, metrics } = seat;
-    tokio::spawn(keep_addresses(settings.node.data_dir.clone(), members.subscribe()));
+    tokio::spawn(persist_addresses(settings.node.data_dir.clone(), members.subscribe()));
     let nodes = identity.layout.nodes.iter().map(|node| node.id);
-    let policies = PolicyKeeper::new(view.me, identity.policies.clone(), entropy()).among(nodes);
-    let task = MembershipTask {
-        control: Control::new(view.me, keeper, policies, detector, shards).sealing(settings.cluster.sealing),
+    let policies = PolicyReplicator::new(view.me, identity.policies.clone(), entropy()).with_initial_sync(nodes);
+    let task = ControlTask {
+        control: Control::new(view.me, keeper, policies, detector, shards).with_actor_gc(settings.cluster.sealing),
         endpoint,
         wall_clock: clock,
         links,
@@ -452,7 +454,7 @@ fn start_membership(
             // As a task: whatever wakes the future that a runtime blocks on, wakes its thread by a system call, too.
             let ended = runtime.block_on(runtime.spawn(task.run()));
             ended.expect("nobody cancels it, and its panic is this thread's");
-            runtime.shutdown_timeout(EXIT_PATIENCE);
+            runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
         })
         .map_err(|error| ServeError::Failed(format!("cannot start the membership thread: {error}")))?;
     Ok((thread, certificates))
@@ -463,7 +465,7 @@ fn http_state(
     clock: WallClock,
     core: CoreHandle,
     metrics: Arc<Metrics>,
-    layouts: LayoutDesk,
+    layouts: LayoutService,
     access: HttpAccess,
 ) -> Result<HttpState, ServeError> {
     let mut secrets = settings.cluster.secret_file.iter().map(|path| token_secret(path));
@@ -487,7 +489,7 @@ fn http_state(
 }
 
 fn token_secret(path: &std::path::Path) -> Result<TokenSecret, ServeError> {
-    let bytes = std::fs::read(path).map_err(|error| ServeError::of_file(path, &error))?;
+    let bytes = std::fs::read(path).map_err(|error| ServeError::from_io(path, &error))?;
     let secret = <[u8; 32]>::try_from(bytes.as_slice()).map_err(|_| {
         let (path, found) = (path.display(), bytes.len());
         ServeError::Refused(format!("{path}: a secret has exactly 32 bytes, this file has {found}"))

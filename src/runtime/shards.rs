@@ -3,10 +3,10 @@
 //! Each has a runtime of its own, with a driver and its share of the clients' connections. They end before the first
 //! shard's driver, which closes the log behind their last appends.
 
-use super::driver::{Driver, Ended};
-use super::http::{self, Dealt, HttpState};
+use super::driver::{Driver, DriverExit};
+use super::http::{self, AssignedConnection, HttpState};
 use super::serve_error::ServeError;
-use super::server::EXIT_PATIENCE;
+use super::server::SHUTDOWN_TIMEOUT;
 use std::convert::Infallible;
 use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
@@ -26,13 +26,13 @@ pub(super) struct Started {
     /// For its own HTTP to hold until its connections are closed.
     pub(super) serving: mpsc::Sender<Infallible>,
     /// Why a thread ended that nobody has stopped.
-    pub(super) failures: mpsc::Receiver<Ended>,
+    pub(super) failures: mpsc::Receiver<DriverExit>,
 }
 
 /// What one thread runs.
 pub(super) struct ShardWork {
     pub(super) driver: Driver,
-    pub(super) dealt: mpsc::Receiver<Dealt>,
+    pub(super) dealt: mpsc::Receiver<AssignedConnection>,
 }
 
 /// A thread's share of the signals.
@@ -40,7 +40,7 @@ struct Signals {
     stop: watch::Receiver<bool>,
     running: mpsc::Sender<Infallible>,
     serving: mpsc::Sender<Infallible>,
-    failed: mpsc::Sender<Ended>,
+    failed: mpsc::Sender<DriverExit>,
 }
 
 impl ShardThreads {
@@ -82,15 +82,15 @@ impl ShardThreads {
 }
 
 /// The runtime is made on its own thread: dropped within another it would panic.
-fn run(driver: Driver, dealt: mpsc::Receiver<Dealt>, state: Arc<HttpState>, signals: Signals) {
+fn run(driver: Driver, dealt: mpsc::Receiver<AssignedConnection>, state: Arc<HttpState>, signals: Signals) {
     match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => {
             runtime.block_on(serve(driver, dealt, state, signals));
-            runtime.shutdown_timeout(EXIT_PATIENCE);
+            runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
         }
         Err(error) => {
             // Whoever was first is enough.
-            let _ = signals.failed.try_send(Ended::Failed(cannot_start(&error)));
+            let _ = signals.failed.try_send(DriverExit::Failed(cannot_start(&error)));
         }
     }
 }
@@ -99,10 +99,10 @@ fn cannot_start(error: &std::io::Error) -> String {
     format!("cannot start a shard's thread: {error}")
 }
 
-async fn serve(driver: Driver, dealt: mpsc::Receiver<Dealt>, state: Arc<HttpState>, signals: Signals) {
+async fn serve(driver: Driver, dealt: mpsc::Receiver<AssignedConnection>, state: Arc<HttpState>, signals: Signals) {
     let Signals { mut stop, running, serving, failed } = signals;
     let mut served = tokio::spawn(async move {
-        http::serve_dealt(dealt, state).await;
+        http::serve_assigned(dealt, state).await;
         drop(serving);
     });
     let ended = driver.run(async move {
@@ -110,13 +110,13 @@ async fn serve(driver: Driver, dealt: mpsc::Receiver<Dealt>, state: Arc<HttpStat
         let _ = stop.wait_for(|stop| *stop).await;
     });
     match ended.await {
-        Ended::Cleanly => {}
+        DriverExit::Clean => {}
         // Whoever was first is enough.
         why => drop(failed.try_send(why)),
     }
     drop(running);
     // The answers just given are still to be written.
-    if tokio::time::timeout(EXIT_PATIENCE, &mut served).await.is_err() {
+    if tokio::time::timeout(SHUTDOWN_TIMEOUT, &mut served).await.is_err() {
         served.abort();
     }
 }

@@ -1,46 +1,46 @@
 //! Watches the room on the disk, so that puts are refused before it is full.
 
 use super::metrics::Metrics;
-use crate::node::Space;
+use crate::node::DiskSpace;
 use crate::store::Disk;
 use std::sync::Arc;
 
 /// Puts are taken again when this much more than the reserve is free, as a share of it: a disk at the edge must
 /// not change its mind with every segment.
-const RELEASE_SHARE: u64 = 8;
+const HYSTERESIS_DIVISOR: u64 = 8;
 
 /// Compares free space with the reserve.
-pub(super) struct SpaceWatch<D> {
+pub(super) struct SpaceMonitor<D> {
     disk: Arc<D>,
     reserve_bytes: u64,
-    space: Space,
+    space: DiskSpace,
     metrics: Arc<Metrics>,
 }
 
-impl<D: Disk> SpaceWatch<D> {
+impl<D: Disk> SpaceMonitor<D> {
     /// `reserve_bytes` are kept free of puts; 0 keeps none.
     pub(super) fn new(disk: Arc<D>, reserve_bytes: u64, metrics: Arc<Metrics>) -> Self {
-        Self { disk, reserve_bytes, space: Space::Plenty, metrics }
+        Self { disk, reserve_bytes, space: DiskSpace::Available, metrics }
     }
 
     /// What there is room for, if that has changed. A file system that does not say keeps its last answer.
-    pub(super) fn look(&mut self) -> Option<Space> {
+    pub(super) fn poll(&mut self) -> Option<DiskSpace> {
         let (free, _) =
             self.disk.free_space().inspect_err(|error| tracing::warn!(%error, "free space unknown")).ok()?;
         self.metrics.disk_free(free);
         let wanted = match self.space {
-            Space::Plenty => self.reserve_bytes,
-            Space::Reserve => self.reserve_bytes.saturating_add(self.reserve_bytes / RELEASE_SHARE),
+            DiskSpace::Available => self.reserve_bytes,
+            DiskSpace::ReserveOnly => self.reserve_bytes.saturating_add(self.reserve_bytes / HYSTERESIS_DIVISOR),
         };
-        let space = if free < wanted { Space::Reserve } else { Space::Plenty };
+        let space = if free < wanted { DiskSpace::ReserveOnly } else { DiskSpace::Available };
         if space == self.space {
             return None;
         }
         match space {
-            Space::Reserve => {
+            DiskSpace::ReserveOnly => {
                 tracing::error!(free, reserve = self.reserve_bytes, "disk reserve reached: puts are refused")
             }
-            Space::Plenty => tracing::info!(free, "disk has room again: puts are taken"),
+            DiskSpace::Available => tracing::info!(free, "disk has room again: puts are taken"),
         }
         self.space = space;
         Some(space)
@@ -97,7 +97,7 @@ mod tests {
         fn lock(&self) -> Result<(), DiskError> {
             unreachable!()
         }
-        fn identity(&self) -> Result<u64, DiskError> {
+        fn directory_id(&self) -> Result<u64, DiskError> {
             unreachable!()
         }
     }
@@ -105,11 +105,17 @@ mod tests {
     #[test]
     fn puts_stop_at_the_reserve_and_go_on_well_above_it() {
         let disk = Arc::new(Free(AtomicU64::new(1000)));
-        let mut watch = SpaceWatch::new(disk.clone(), 800, Arc::new(Metrics::new()));
-        let looks = [(1000, None), (800, None), (799, Some(Space::Reserve)), (850, None), (900, Some(Space::Plenty))];
+        let mut watch = SpaceMonitor::new(disk.clone(), 800, Arc::new(Metrics::new()));
+        let looks = [
+            (1000, None),
+            (800, None),
+            (799, Some(DiskSpace::ReserveOnly)),
+            (850, None),
+            (900, Some(DiskSpace::Available)),
+        ];
         for (free, expected) in looks {
             disk.0.store(free, Ordering::Relaxed);
-            assert_eq!(watch.look(), expected, "{free} bytes free");
+            assert_eq!(watch.poll(), expected, "{free} bytes free");
         }
     }
 }

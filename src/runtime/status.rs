@@ -1,10 +1,10 @@
 //! What a node shows of itself and of the cluster as it sees it.
 
-use super::membership::Members;
+use super::membership::ClusterSnapshot;
 use crate::base::{Key, NodeId};
 use crate::causal::Actor;
 use crate::membership::Member;
-use crate::node::{Bearings, PartitionReport, Transfer, View};
+use crate::node::{LayoutFreshness, PartitionReport, Transfer, View};
 use crate::ring::PartitionId;
 use serde::{Serialize, Serializer};
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ use std::time::Duration;
 
 /// Copies without progress for so long are a reason not to be ready: a source that is down is noticed within ten
 /// seconds, and others are asked.
-const TRANSFER_PATIENCE: Duration = Duration::from_secs(60);
+const TRANSFER_STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// One instant of the cluster in the eyes of this node. The driver replaces it as a whole.
 #[derive(Debug, Clone, Default, Serialize)]
@@ -48,7 +48,7 @@ pub struct ClusterStatus {
     pub rows: Arc<Vec<PartitionRow>>,
     /// What this node holds, by partition it is a primary of.
     #[serde(skip)]
-    pub holdings: Arc<Vec<Holding>>,
+    pub holdings: Arc<Vec<PartitionStatus>>,
     /// Which node wrote under which actor, by name, as far as gossip has told.
     #[serde(skip)]
     pub actors: Arc<BTreeMap<Actor, String>>,
@@ -151,7 +151,7 @@ pub struct PartitionRow {
 
 /// One partition as this node holds it durably.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-pub struct Holding {
+pub struct PartitionStatus {
     /// Which.
     pub partition: u32,
     /// Hash of its clock, shown in hex.
@@ -235,19 +235,19 @@ impl MemberState {
 
 /// What a status is made of, beside the node's own.
 #[derive(Debug)]
-pub(super) struct StatusSource {
-    pub(super) members: Arc<Members>,
+pub(super) struct StatusBuilder {
+    pub(super) members: Arc<ClusterSnapshot>,
     node: NodeStatus,
     rows: Arc<Vec<PartitionRow>>,
     rows_version: u64,
 }
 
-impl StatusSource {
+impl StatusBuilder {
     /// The layout's rows are made once for each version: they are long.
     pub(super) fn new(view: &Arc<View>, name: &str) -> Self {
         let rows = rows_of(view);
         let node = NodeStatus { id: view.me, name: name.to_owned() };
-        let members = Arc::new(Members::none(Arc::clone(view)));
+        let members = Arc::new(ClusterSnapshot::initial(Arc::clone(view)));
         Self { members, node, rows, rows_version: view.layout().version }
     }
 
@@ -256,7 +256,7 @@ impl StatusSource {
         &mut self,
         view: &View,
         node: &crate::node::NodeStatus,
-        holdings: Arc<Vec<Holding>>,
+        holdings: Arc<Vec<PartitionStatus>>,
     ) -> ClusterStatus {
         if self.rows_version != view.layout().version {
             (self.rows, self.rows_version) = (rows_of(view), view.layout().version);
@@ -280,7 +280,7 @@ impl StatusSource {
                 .iter()
                 .map(|(target, held)| HintStatus { target: *target, count: held.0, bytes: held.1 })
                 .collect(),
-            partitions_filling: node.filling.iter().map(|partition| partition.0).collect(),
+            partitions_filling: node.bootstrapping.iter().map(|partition| partition.0).collect(),
             ready: reasons.is_empty(),
             reasons,
             rows: Arc::clone(&self.rows),
@@ -297,19 +297,20 @@ impl StatusSource {
         if up < needed {
             reasons.push(format!("{up} of {all} nodes can be reached, a quorum needs {needed}"));
         }
-        if view.layouts.bearings == Bearings::Lost {
+        if view.layouts.freshness == LayoutFreshness::Lost {
             reasons.push("its disk is new or restored, and no other node has told yet which layout holds".into());
         }
-        if !self.members.knows_clients {
+        if !self.members.credentials_synced {
             reasons.push("no other node has told yet whom the cluster lets in".into());
         }
-        reasons.extend(self.members.shortage.iter().map(|why| format!("the layouts cannot be kept: {why}")));
+        reasons.extend(self.members.persist_stall.iter().map(|why| format!("the layouts cannot be kept: {why}")));
         // What a later layout brings is asked of nobody yet.
-        let filling = node.filling.iter().filter(|partition| view.layout().is_primary(**partition, view.me)).count();
+        let filling =
+            node.bootstrapping.iter().filter(|partition| view.layout().is_primary(**partition, view.me)).count();
         if filling > 0 {
             reasons.push(format!("{filling} partitions are being copied from other replicas"));
         }
-        if node.transfer_idle >= TRANSFER_PATIENCE {
+        if node.transfer_idle >= TRANSFER_STALL_TIMEOUT {
             reasons.push(stalled(node.transfer_idle, transfers));
         }
         reasons
@@ -348,13 +349,13 @@ fn rows_of(view: &View) -> Arc<Vec<PartitionRow>> {
 }
 
 /// A partition's report as it is shown.
-pub(super) fn holding(partition: PartitionId, report: &PartitionReport) -> Holding {
-    Holding {
+pub(super) fn partition_status(partition: PartitionId, report: &PartitionReport) -> PartitionStatus {
+    PartitionStatus {
         partition: partition.0,
         clock: report.clock.hash64(),
         data: report.data_hash,
         complete: report.complete,
-        leftovers: report.leftovers,
+        leftovers: report.residual_contexts,
         gaps: report.clock.iter().map(|(_, counters)| counters.above().len()).sum(),
         keys: report.keys,
         bytes: report.bytes,
@@ -397,7 +398,7 @@ fn as_text<S: Serializer>(id: &NodeId, serializer: S) -> Result<S::Ok, S::Error>
 mod tests {
     use super::*;
     use crate::base::Random;
-    use crate::node::{LayoutKeeper, LayoutTimings};
+    use crate::node::{LayoutReplicator, LayoutTimings};
 
     fn status(partitions: usize) -> ClusterStatus {
         ClusterStatus { rows: Arc::new(vec![PartitionRow::default(); partitions]), ..ClusterStatus::default() }
@@ -422,11 +423,11 @@ mod tests {
     #[test]
     fn a_transfer_without_progress_for_a_minute_is_a_reason_not_to_be_ready() {
         let state = serde_json::from_str(include_str!("../../tests/golden/layouts-2.json")).unwrap();
-        let keeper = LayoutKeeper::new(NodeId(1), LayoutTimings::default(), state, Random::from_seed(1));
-        let view = Arc::new(View::at_start(NodeId(1), &keeper));
+        let keeper = LayoutReplicator::new(NodeId(1), LayoutTimings::default(), state, Random::from_seed(1));
+        let view = Arc::new(View::initial(NodeId(1), &keeper));
         let alarms = |seconds| {
             let node = crate::node::NodeStatus { transfer_idle: Duration::from_secs(seconds), ..Default::default() };
-            let status = StatusSource::new(&view, "a").status(&view, &node, Arc::default());
+            let status = StatusBuilder::new(&view, "a").status(&view, &node, Arc::default());
             status.reasons.iter().any(|reason| reason.starts_with("nothing has been copied"))
         };
         assert_eq!([0, 59, 60].map(alarms), [false, false, true]);

@@ -1,15 +1,15 @@
 //! What each shard shows of itself, put together.
 
-use super::status::Holding;
+use super::status::PartitionStatus;
 use crate::node::NodeStatus;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::Notify;
 
 /// Where the shards' drivers leave what they show; the first shows the whole. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(super) struct StatusBoard {
+pub(super) struct StatusAggregator {
     board: Arc<Mutex<Board>>,
-    news: Arc<Notify>,
+    notify: Arc<Notify>,
 }
 
 #[derive(Debug)]
@@ -17,29 +17,29 @@ struct Board {
     /// By shard; none before a shard has shown anything.
     parts: Vec<Option<Part>>,
     /// All that is held, by partition.
-    holdings: Arc<Vec<Holding>>,
+    holdings: Arc<Vec<PartitionStatus>>,
     holdings_stale: bool,
 }
 
 #[derive(Debug, Default)]
 struct Part {
     node: NodeStatus,
-    holdings: Vec<Holding>,
+    holdings: Vec<PartitionStatus>,
 }
 
-impl StatusBoard {
-    pub(super) fn new(shards: usize) -> StatusBoard {
+impl StatusAggregator {
+    pub(super) fn new(shards: usize) -> StatusAggregator {
         let parts = (0..shards).map(|_| None).collect();
         let board = Board { parts, holdings: Arc::default(), holdings_stale: true };
-        StatusBoard { board: Arc::new(Mutex::new(board)), news: Arc::default() }
+        StatusAggregator { board: Arc::new(Mutex::new(board)), notify: Arc::default() }
     }
 
     /// A shard shows itself; `holdings` if they may have changed.
-    pub(super) fn put(&self, shard: usize, node: NodeStatus, holdings: Option<Vec<Holding>>) {
+    pub(super) fn put(&self, shard: usize, node: NodeStatus, holdings: Option<Vec<PartitionStatus>>) {
         let mut board = self.board.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(slot) = board.parts.get_mut(shard) else { return };
         if slot.as_ref().is_none_or(|part| part.node != node) || holdings.is_some() {
-            self.news.notify_one();
+            self.notify.notify_one();
         }
         let part = slot.get_or_insert_default();
         part.node = node;
@@ -51,11 +51,11 @@ impl StatusBoard {
 
     /// Waits until a shard has shown something new. For one waiter. Cancel-safe.
     pub(super) async fn changed(&self) {
-        self.news.notified().await;
+        self.notify.notified().await;
     }
 
     /// The node as a whole; none before every shard has shown itself.
-    pub(super) fn whole(&self) -> Option<(NodeStatus, Arc<Vec<Holding>>)> {
+    pub(super) fn merged(&self) -> Option<(NodeStatus, Arc<Vec<PartitionStatus>>)> {
         let mut board = self.board.lock().unwrap_or_else(PoisonError::into_inner);
         let mut node = NodeStatus::default();
         for part in &board.parts {
@@ -64,18 +64,18 @@ impl StatusBoard {
                 let held = node.hints.entry(*target).or_default();
                 *held = (held.0 + count, held.1 + bytes);
             }
-            node.filling.extend(&part.filling);
+            node.bootstrapping.extend(&part.bootstrapping);
             for (source, transfer) in &part.transfers {
                 node.transfers.entry(*source).or_default().add(transfer);
             }
             node.transfer_idle = node.transfer_idle.max(part.transfer_idle);
-            node.leftovers += part.leftovers;
+            node.residual_contexts += part.residual_contexts;
             node.keys += part.keys;
         }
-        node.filling.sort_unstable();
+        node.bootstrapping.sort_unstable();
         if std::mem::take(&mut board.holdings_stale) {
             let all = board.parts.iter().flatten().flat_map(|part| part.holdings.iter().cloned());
-            let mut all: Vec<Holding> = all.collect();
+            let mut all: Vec<PartitionStatus> = all.collect();
             all.sort_by_key(|holding| holding.partition);
             board.holdings = Arc::new(all);
         }
@@ -90,35 +90,35 @@ mod tests {
     use crate::ring::PartitionId;
     use futures_util::FutureExt;
 
-    fn held(partition: u32) -> Holding {
-        Holding { partition, ..Holding::default() }
+    fn held(partition: u32) -> PartitionStatus {
+        PartitionStatus { partition, ..PartitionStatus::default() }
     }
 
     #[test]
     fn the_whole_is_shown_once_every_shard_has_shown_itself() {
-        let board = StatusBoard::new(2);
+        let board = StatusAggregator::new(2);
         let part = |keys, filling: u32| NodeStatus {
             hints: [(NodeId(7), (1, 10))].into(),
-            filling: vec![PartitionId(filling)],
-            leftovers: 1,
+            bootstrapping: vec![PartitionId(filling)],
+            residual_contexts: 1,
             keys,
             ..NodeStatus::default()
         };
         board.put(1, part(3, 1), Some(vec![held(1), held(3)]));
-        assert_eq!(board.whole(), None);
+        assert_eq!(board.merged(), None);
         board.put(0, part(4, 0), Some(vec![held(0), held(2)]));
-        let (node, holdings) = board.whole().unwrap();
-        assert_eq!((node.keys, node.leftovers, node.hints[&NodeId(7)]), (7, 2, (2, 20)));
-        assert_eq!(node.filling, [PartitionId(0), PartitionId(1)]);
+        let (node, holdings) = board.merged().unwrap();
+        assert_eq!((node.keys, node.residual_contexts, node.hints[&NodeId(7)]), (7, 2, (2, 20)));
+        assert_eq!(node.bootstrapping, [PartitionId(0), PartitionId(1)]);
         assert_eq!(holdings.iter().map(|holding| holding.partition).collect::<Vec<_>>(), [0, 1, 2, 3]);
         board.put(1, part(5, 1), None);
-        let (node, unchanged) = board.whole().unwrap();
+        let (node, unchanged) = board.merged().unwrap();
         assert_eq!((node.keys, Arc::ptr_eq(&holdings, &unchanged)), (9, true));
     }
 
     #[test]
     fn whoever_shows_the_whole_is_woken_by_news_alone() {
-        let board = StatusBoard::new(2);
+        let board = StatusAggregator::new(2);
         let is_news = |node: &NodeStatus, holdings| {
             board.put(1, node.clone(), holdings);
             board.changed().now_or_never().is_some()

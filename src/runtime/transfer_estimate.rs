@@ -1,6 +1,6 @@
 //! How much a change of the layout would transfer, and how fast, judged by the copies that this node holds.
 
-use super::status::Holding;
+use super::status::PartitionStatus;
 use crate::node::transfer_cost;
 use crate::ring::Estimates;
 
@@ -14,7 +14,11 @@ pub(super) struct TransferEstimate {
 impl TransferEstimate {
     /// A partition that is not held here is taken for as large as the mean of those that are. None if none is: a node
     /// that owns nothing knows no sizes.
-    pub(super) fn of(holdings: &[Holding], partitions: usize, fill_bytes_per_second: u64) -> Option<TransferEstimate> {
+    pub(super) fn of(
+        holdings: &[PartitionStatus],
+        partitions: usize,
+        fill_bytes_per_second: u64,
+    ) -> Option<TransferEstimate> {
         let held = u64::try_from(holdings.len()).ok().filter(|held| *held > 0)?;
         let (keys, total) = holdings.iter().fold((0, 0), |(keys, bytes), of| (keys + of.keys as u64, bytes + of.bytes));
         let mut bytes = vec![total / held; partitions];
@@ -31,7 +35,7 @@ impl TransferEstimate {
 
     /// As a plan wants them.
     pub(super) fn for_plan(&self) -> Estimates<'_> {
-        Estimates { bytes: Some(&self.bytes), pace: self.pace, ..Estimates::default() }
+        Estimates { bytes: Some(&self.bytes), rate: self.pace, ..Estimates::default() }
     }
 }
 
@@ -39,8 +43,8 @@ impl TransferEstimate {
 mod tests {
     use super::*;
 
-    fn held(partition: u32, keys: usize, bytes: u64) -> Holding {
-        Holding { partition, keys, bytes, ..Holding::default() }
+    fn held(partition: u32, keys: usize, bytes: u64) -> PartitionStatus {
+        PartitionStatus { partition, keys, bytes, ..PartitionStatus::default() }
     }
 
     #[test]

@@ -4,70 +4,70 @@
 use super::disk::RealDisk;
 use super::flusher::FlushRequest;
 use crate::node::{Input, Sharding};
-use crate::store::{Log, Question};
+use crate::store::{Log, RecordRef};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, sync_channel};
 use std::time::Duration;
 use tokio::sync::mpsc;
 
 /// Questions on their way to one driver: each thread waits for the answer to its own.
-const MAX_ASKED: usize = 2;
+const MAX_PENDING: usize = 2;
 
 /// What a thread wants of a driver, and where it waits for the answer.
-pub(super) enum Asked {
+pub(super) enum MaintenanceRequest {
     /// Which of these records are current?
-    Current(Vec<Question>, Sender<Vec<bool>>),
+    CheckLive(Vec<RecordRef>, Sender<Vec<bool>>),
     /// Tell the node. Answered when it has been, and what it then wants of the log is on its way.
-    Tell(Box<Input>, Sender<()>),
+    Notify(Box<Input>, Sender<()>),
 }
 
 /// The way to the drivers, one for each shard in their order.
 #[derive(Clone)]
-pub(super) struct Asks {
-    drivers: Vec<mpsc::Sender<Asked>>,
+pub(super) struct MaintenanceSenders {
+    drivers: Vec<mpsc::Sender<MaintenanceRequest>>,
     sharding: Sharding,
 }
 
-impl Asks {
-    pub(super) fn new(sharding: Sharding) -> (Asks, Vec<mpsc::Receiver<Asked>>) {
-        let (drivers, asked) = (0..sharding.shards()).map(|_| mpsc::channel(MAX_ASKED)).unzip();
-        (Asks { drivers, sharding }, asked)
+impl MaintenanceSenders {
+    pub(super) fn new(sharding: Sharding) -> (MaintenanceSenders, Vec<mpsc::Receiver<MaintenanceRequest>>) {
+        let (drivers, asked) = (0..sharding.shards()).map(|_| mpsc::channel(MAX_PENDING)).unzip();
+        (MaintenanceSenders { drivers, sharding }, asked)
     }
 }
 
 /// A thread's ends of its channels.
-pub(super) struct Upkeep {
+pub(super) struct MaintenanceHandle {
     flusher: Sender<FlushRequest>,
-    asks: Asks,
+    shards: MaintenanceSenders,
     stop: Receiver<()>,
 }
 
 /// The thread ends with this value.
-pub(super) struct Stop {
+pub(super) struct StopOnDrop {
     #[expect(dead_code, reason = "its end ends the thread")]
     stop: Sender<()>,
 }
 
 /// The other side is gone: the node ends.
-pub(super) struct Ended;
+pub(super) struct Stopped;
 
-impl Upkeep {
-    pub(super) fn new(flusher: Sender<FlushRequest>, asks: Asks) -> (Upkeep, Stop) {
+impl MaintenanceHandle {
+    pub(super) fn new(flusher: Sender<FlushRequest>, asks: MaintenanceSenders) -> (MaintenanceHandle, StopOnDrop) {
         let (stop, stopped) = std::sync::mpsc::channel();
-        (Upkeep { flusher, asks, stop: stopped }, Stop { stop })
+        (MaintenanceHandle { flusher, shards: asks, stop: stopped }, StopOnDrop { stop })
     }
 
     /// Which of these are current; no answers if a driver is gone, and then all count as current.
-    pub(super) fn current(&self, questions: &[Question]) -> Vec<bool> {
+    pub(super) fn check_live(&self, questions: &[RecordRef]) -> Vec<bool> {
         let mut current = vec![true; questions.len()];
-        for (shard, driver) in self.asks.drivers.iter().enumerate() {
-            let own = |at: &usize| questions.get(*at).is_some_and(|q| self.asks.sharding.of(q.partition) == shard);
+        for (shard, driver) in self.shards.drivers.iter().enumerate() {
+            let own = |at: &usize| questions.get(*at).is_some_and(|q| self.shards.sharding.of(q.partition) == shard);
             let places: Vec<usize> = (0..questions.len()).filter(own).collect();
-            let own: Vec<Question> = places.iter().filter_map(|at| questions.get(*at).cloned()).collect();
+            let own: Vec<RecordRef> = places.iter().filter_map(|at| questions.get(*at).cloned()).collect();
             let (answer, answers) = std::sync::mpsc::channel();
             if own.is_empty() {
                 continue;
             }
-            if driver.blocking_send(Asked::Current(own, answer)).is_err() {
+            if driver.blocking_send(MaintenanceRequest::CheckLive(own, answer)).is_err() {
                 return Vec::new();
             }
             let Ok(answers) = answers.recv() else { return Vec::new() };
@@ -82,11 +82,11 @@ impl Upkeep {
 
     /// Tells every shard, one after the other, and waits until all know. The first is told last: what it asks for,
     /// like a new actor after damage, comes behind what the others have asked for.
-    pub(super) fn tell(&self, input: &Input) -> Result<(), Ended> {
-        for driver in self.asks.drivers.iter().rev() {
+    pub(super) fn notify(&self, input: &Input) -> Result<(), Stopped> {
+        for driver in self.shards.drivers.iter().rev() {
             let (answer, answers) = std::sync::mpsc::channel();
-            driver.blocking_send(Asked::Tell(Box::new(input.clone()), answer)).map_err(|_| Ended)?;
-            answers.recv().map_err(|_| Ended)?;
+            driver.blocking_send(MaintenanceRequest::Notify(Box::new(input.clone()), answer)).map_err(|_| Stopped)?;
+            answers.recv().map_err(|_| Stopped)?;
         }
         Ok(())
     }
@@ -95,20 +95,20 @@ impl Upkeep {
     pub(super) fn with_log<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut Log<RealDisk>) -> T + Send + 'static,
-    ) -> Result<T, Ended> {
+    ) -> Result<T, Stopped> {
         let (answer, answers) = sync_channel(1);
         let work = Box::new(move |log: &mut Log<RealDisk>| {
             // Nobody waits any more only if this thread has ended.
             let _ = answer.send(work(log));
         });
-        self.flusher.send(FlushRequest::With(work)).map_err(|_| Ended)?;
-        answers.recv().map_err(|_| Ended)
+        self.flusher.send(FlushRequest::WithLog(work)).map_err(|_| Stopped)?;
+        answers.recv().map_err(|_| Stopped)
     }
 
-    pub(super) fn wait(&self, how_long: Duration) -> Result<(), Ended> {
+    pub(super) fn wait(&self, how_long: Duration) -> Result<(), Stopped> {
         match self.stop.recv_timeout(how_long) {
             Err(RecvTimeoutError::Timeout) => Ok(()),
-            Ok(()) | Err(RecvTimeoutError::Disconnected) => Err(Ended),
+            Ok(()) | Err(RecvTimeoutError::Disconnected) => Err(Stopped),
         }
     }
 }
@@ -118,17 +118,21 @@ mod tests {
     use super::*;
     use crate::base::Key;
     use crate::ring::{PartitionId, Partitioning};
-    use crate::store::{Holder, Place};
+    use crate::store::{RecordLocation, RecordOwner};
 
     /// The answer to each is whether its number is even.
-    fn question(number: u32) -> Question {
-        let holder = Holder::Key(Key::new(number.to_string()).unwrap());
-        Question { partition: PartitionId(number / 2), holder, place: Place { segment: 1, offset: number, length: 8 } }
+    fn question(number: u32) -> RecordRef {
+        let holder = RecordOwner::Key(Key::new(number.to_string()).unwrap());
+        RecordRef {
+            partition: PartitionId(number / 2),
+            owner: holder,
+            location: RecordLocation { segment: 1, offset: number, length: 8 },
+        }
     }
 
-    fn upkeep() -> (Upkeep, Stop, Vec<mpsc::Receiver<Asked>>) {
-        let (asks, asked) = Asks::new(Sharding::new(Partitioning::default(), 2));
-        let (upkeep, stop) = Upkeep::new(std::sync::mpsc::channel().0, asks);
+    fn upkeep() -> (MaintenanceHandle, StopOnDrop, Vec<mpsc::Receiver<MaintenanceRequest>>) {
+        let (asks, asked) = MaintenanceSenders::new(Sharding::new(Partitioning::default(), 2));
+        let (upkeep, stop) = MaintenanceHandle::new(std::sync::mpsc::channel().0, asks);
         (upkeep, stop, asked)
     }
 
@@ -138,13 +142,15 @@ mod tests {
         std::thread::scope(|scope| {
             for (shard, mut asked) in asked.into_iter().enumerate() {
                 scope.spawn(move || {
-                    let Some(Asked::Current(questions, answer)) = asked.blocking_recv() else { panic!("not asked") };
+                    let Some(MaintenanceRequest::CheckLive(questions, answer)) = asked.blocking_recv() else {
+                        panic!("not asked")
+                    };
                     assert!(questions.iter().all(|question| question.partition.0 as usize % 2 == shard));
-                    answer.send(questions.iter().map(|question| question.place.offset % 2 == 0).collect()).unwrap();
+                    answer.send(questions.iter().map(|question| question.location.offset % 2 == 0).collect()).unwrap();
                 });
             }
             let numbers = [5, 0, 2, 7, 1, 6, 3];
-            let current = upkeep.current(&numbers.map(question));
+            let current = upkeep.check_live(&numbers.map(question));
             assert_eq!(current, numbers.map(|number| number % 2 == 0));
         });
     }
@@ -157,14 +163,14 @@ mod tests {
             for (shard, mut asked) in asked.into_iter().enumerate() {
                 let order = &order;
                 scope.spawn(move || {
-                    let Some(Asked::Tell(_, answer)) = asked.blocking_recv() else { panic!("not told") };
+                    let Some(MaintenanceRequest::Notify(_, answer)) = asked.blocking_recv() else { panic!("not told") };
                     order.lock().unwrap().push(shard);
                     answer.send(()).unwrap();
                 });
             }
-            assert!(upkeep.tell(&Input::Tick).is_ok());
+            assert!(upkeep.notify(&Input::Tick).is_ok());
         });
         assert_eq!(*order.lock().unwrap(), [1, 0]);
-        assert!(upkeep.tell(&Input::Tick).is_err() && upkeep.current(&[question(1)]).is_empty());
+        assert!(upkeep.notify(&Input::Tick).is_err() && upkeep.check_live(&[question(1)]).is_empty());
     }
 }

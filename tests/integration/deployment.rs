@@ -1,7 +1,7 @@
 //! What operators read and deploy names only what there is: metrics, and variables of settings.
 
 use dunlin::base::NodeId;
-use dunlin::node::Notice;
+use dunlin::node::NodeEvent;
 use dunlin::replication::{Failure, Outcome};
 use dunlin::runtime::metrics::Metrics;
 use dunlin::runtime::settings::KNOBS;
@@ -26,11 +26,11 @@ fn words<'a>(text: &'a str, beginning: &str) -> BTreeSet<&'a str> {
 fn metrics() -> String {
     let metrics = Metrics::new();
     metrics.record("get", 200, Duration::from_millis(1));
-    metrics.count_notice(Notice::HintStored);
+    metrics.count_event(NodeEvent::HintStored);
     metrics.certificate("peer", Some(1));
     metrics.count_quorum("read", &Outcome::Failed(Failure::NotReady));
-    metrics.lagged("shard", Duration::from_millis(1));
-    metrics.observe_commands(0, (1, 1));
+    metrics.observe_lag("shard", Duration::from_millis(1));
+    metrics.observe_in_flight(0, (1, 1));
     metrics.observe_peers(&TransportCounters::default());
     let hints = vec![HintStatus { target: NodeId(1), count: 1, bytes: 1 }];
     let transfers = vec![TransferStatus { owner: "a".into(), ..TransferStatus::default() }];

@@ -5,7 +5,7 @@
 
 use dunlin::base::{ClusterId, NodeId, Random};
 use dunlin::ring::{
-    Change, Departure, Layout, LayoutError, LayoutNode, MAX_FALLBACKS, PartitionId, Partitioning, Staged, moves,
+    Change, Departure, Layout, LayoutError, LayoutNode, MAX_FALLBACKS, PartitionId, Partitioning, StagedChanges, moves,
 };
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
@@ -347,7 +347,7 @@ fn through_histories_of_staged_changes_tables_stay_fair_and_little_moves() {
             let nodes = (0..count).map(|place| node(place, place % zones as usize, random.between(1, 8) as u32));
             let mut layout = first(256, 3, nodes.collect());
             while layout.version < 12 {
-                let mut staged = Staged::on(&layout);
+                let mut staged = StagedChanges::on(&layout);
                 if staged.stage(&layout, any_change(&mut random, &layout, &mut born, zones)).is_err() {
                     continue;
                 }

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use dunlin::base::{ClusterId, HybridTime, Key, NodeId};
 use dunlin::causal::{Actor, Content, Dot, DotSet, Filled, Version};
 use dunlin::replication::{ClockEntry, Message};
-use dunlin::runtime::certificates::{Authority, Issued, TlsFiles, cluster_name, node_name};
-use dunlin::runtime::detector::{DetectorEndpoint, Heard};
+use dunlin::runtime::certificates::{Authority, IssuedCertificate, TlsFiles, cluster_name, node_name};
+use dunlin::runtime::detector::{DetectorEndpoint, DetectorPacket};
 use dunlin::runtime::transport::limits::{IDLE_TIMEOUT, KEEP_ALIVE, max_frame_bytes};
 use dunlin::runtime::transport::{
     Preamble, Received, StreamKind, Transport, TransportConfig, TransportCounters, TransportError,
@@ -52,7 +52,7 @@ impl Site {
     }
 
     /// A client without the transport's good manners, that trusts this cluster's nodes.
-    fn rude_client(&self, papers: Option<&Issued>, protocol: &[u8]) -> quinn::Endpoint {
+    fn rude_client(&self, papers: Option<&IssuedCertificate>, protocol: &[u8]) -> quinn::Endpoint {
         let mut roots = rustls::RootCertStore::empty();
         roots.add(CertificateDer::from_pem_slice(self.authority.certificate_pem().as_bytes()).unwrap()).unwrap();
         let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -331,20 +331,20 @@ async fn say_something(connection: &quinn::Connection) {
 }
 
 /// What the authority issued long ago.
-fn expired(authority: &Authority, node: NodeId) -> Issued {
+fn expired(authority: &Authority, node: NodeId) -> IssuedCertificate {
     let issuer = KeyPair::from_pem(&authority.key_pem()).unwrap();
     let issuer = Issuer::from_ca_cert_pem(authority.certificate_pem(), issuer).unwrap();
     let mut params = CertificateParams::new(vec![node_name(node, CLUSTER), cluster_name(CLUSTER)]).unwrap();
     (params.not_before, params.not_after) = (date_time_ymd(2020, 1, 1), date_time_ymd(2021, 1, 1));
     let key = KeyPair::generate().unwrap();
-    Issued { certificate_pem: params.signed_by(&key, &issuer).unwrap().pem(), key_pem: key.serialize_pem() }
+    IssuedCertificate { certificate_pem: params.signed_by(&key, &issuer).unwrap().pem(), key_pem: key.serialize_pem() }
 }
 
-fn self_signed(node: NodeId) -> Issued {
+fn self_signed(node: NodeId) -> IssuedCertificate {
     let names = vec![node_name(node, CLUSTER), cluster_name(CLUSTER)];
     let key = KeyPair::generate().unwrap();
     let certificate = CertificateParams::new(names).unwrap().self_signed(&key).unwrap();
-    Issued { certificate_pem: certificate.pem(), key_pem: key.serialize_pem() }
+    IssuedCertificate { certificate_pem: certificate.pem(), key_pem: key.serialize_pem() }
 }
 
 #[tokio::test]
@@ -476,7 +476,7 @@ async fn a_kick_dials_anew() {
     let (a, b) = (site.start(A).await, site.start(B).await);
     a.knows(B, &b);
     a.connected(B).await;
-    a.transport.kick(B);
+    a.transport.reconnect(B);
     a.counts(|counters| counters.connected == 2).await;
 }
 
@@ -499,7 +499,7 @@ async fn a_forgotten_peer_is_sent_nothing() {
     let (a, b) = (site.start(A).await, site.start(B).await);
     a.knows(B, &b);
     a.connected(B).await;
-    a.transport.forget(B);
+    a.transport.remove_peer(B);
     a.transport.send(&[B], &small(1));
     assert_eq!(a.transport.counters().dropped_unknown, 1);
     assert!(a.transport.connected().borrow().is_empty());
@@ -537,13 +537,16 @@ async fn detectors_exchange_datagrams_of_1100_bytes_and_full_syncs() {
     a.send(at_b.clone(), datagram.clone());
     assert_eq!(
         within(b.heard()).await,
-        Some(Heard::Datagram { sender: A, from: at_a.clone(), bytes: datagram.clone() })
+        Some(DetectorPacket::Datagram { sender: A, from: at_a.clone(), bytes: datagram.clone() })
     );
     b.send(at_a.clone(), datagram.clone());
-    assert_eq!(within(a.heard()).await, Some(Heard::Datagram { sender: B, from: at_b.clone(), bytes: datagram }));
+    assert_eq!(
+        within(a.heard()).await,
+        Some(DetectorPacket::Datagram { sender: B, from: at_b.clone(), bytes: datagram })
+    );
     let whole = Bytes::from(vec![4; dunlin::membership::MAX_FULL_SYNC_BYTES]);
-    a.send_full(at_b, whole.clone());
-    assert_eq!(within(b.heard()).await, Some(Heard::FullSync { sender: A, from: at_a, bytes: whole }));
+    a.send_full_sync(at_b, whole.clone());
+    assert_eq!(within(b.heard()).await, Some(DetectorPacket::FullSync { sender: A, from: at_a, bytes: whole }));
 }
 
 #[tokio::test]
@@ -559,7 +562,7 @@ async fn a_detector_sends_nothing_too_long_and_keeps_only_the_latest_while_it_di
     assert_eq!(a.counters().dropped_full, 4);
     for number in 4..20u8 {
         let heard = within(b.heard()).await;
-        assert!(matches!(heard, Some(Heard::Datagram { bytes, .. }) if bytes[..] == [number]));
+        assert!(matches!(heard, Some(DetectorPacket::Datagram { bytes, .. }) if bytes[..] == [number]));
     }
 }
 

@@ -1,12 +1,12 @@
 //! Every command is answered exactly once, and in time.
 
-use super::Broken;
+use super::Violation;
 use dunlin_core::base::Time;
 use std::collections::BTreeMap;
 
 /// Commands that wait for their answer.
 #[derive(Debug, Default)]
-pub struct Requests {
+pub struct InFlightRequests {
     open: BTreeMap<u64, Open>,
 }
 
@@ -18,54 +18,54 @@ struct Open {
 
 /// What is to be said of a command whose time is over.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Unanswered {
+pub enum RequestStatus {
     /// It was answered, or its node died.
-    Settled,
+    Finished,
     /// Its node was paused meanwhile: look again then.
-    Later(Time),
+    Extended(Time),
     /// It should have been answered by now.
-    Overdue(Broken),
+    Overdue(Violation),
 }
 
-impl Requests {
+impl InFlightRequests {
     /// A command is sent to a node, to be answered by `due`.
     pub fn sent(&mut self, request: u64, node: usize, due: Time) {
         self.open.insert(request, Open { node, due });
     }
 
     /// An answer comes from a node. A second one, or one that nobody asked for, is a violation.
-    pub fn answered(&mut self, request: u64, node: usize) -> Option<Broken> {
+    pub fn responded(&mut self, request: u64, node: usize) -> Option<Violation> {
         match self.open.remove(&request) {
             Some(open) if open.node == node => None,
             other => {
                 let what = format!("node {node} answers request {request}, which waits as {other:?}");
-                Some(Broken::new("exactly one answer", what))
+                Some(Violation::new("exactly one answer", what))
             }
         }
     }
 
     /// A process is gone: nobody is answered by it any more. Returns the commands it leaves open.
-    pub fn died(&mut self, node: usize) -> Vec<u64> {
+    pub fn abandon_all(&mut self, node: usize) -> Vec<u64> {
         let (gone, left) = std::mem::take(&mut self.open).into_iter().partition(|(_, open)| open.node == node);
         self.open = left;
         BTreeMap::into_keys(gone).collect()
     }
 
     /// A process stood still for some time: its commands have that much longer.
-    pub fn delayed(&mut self, node: usize, until: Time, margin: std::time::Duration) {
+    pub fn extend_deadlines(&mut self, node: usize, until: Time, margin: std::time::Duration) {
         for open in self.open.values_mut().filter(|open| open.node == node) {
             open.due = open.due.max(until + margin);
         }
     }
 
     /// Looks at a command whose time may be over.
-    pub fn overdue(&self, request: u64, now: Time) -> Unanswered {
+    pub fn status(&self, request: u64, now: Time) -> RequestStatus {
         match self.open.get(&request) {
-            None => Unanswered::Settled,
-            Some(open) if open.due > now => Unanswered::Later(open.due),
+            None => RequestStatus::Finished,
+            Some(open) if open.due > now => RequestStatus::Extended(open.due),
             Some(open) => {
                 let what = format!("request {request} at node {} is open past its time-out", open.node);
-                Unanswered::Overdue(Broken::new("answered in time", what))
+                RequestStatus::Overdue(Violation::new("answered in time", what))
             }
         }
     }
@@ -87,16 +87,16 @@ mod tests {
 
     #[test]
     fn a_second_answer_and_a_missing_one_are_reported() {
-        let mut requests = Requests::default();
+        let mut requests = InFlightRequests::default();
         requests.sent(1, 0, Time(10));
         requests.sent(2, 0, Time(10));
-        assert_eq!(requests.answered(1, 0), None);
-        assert!(requests.answered(1, 0).is_some());
-        assert_eq!(requests.overdue(1, Time(11)), Unanswered::Settled);
-        assert!(matches!(requests.overdue(2, Time(11)), Unanswered::Overdue(_)));
-        requests.delayed(0, Time(20), std::time::Duration::ZERO);
-        assert_eq!(requests.overdue(2, Time(11)), Unanswered::Later(Time(20)));
-        assert_eq!(requests.died(0), [2]);
-        assert_eq!(requests.overdue(2, Time(21)), Unanswered::Settled);
+        assert_eq!(requests.responded(1, 0), None);
+        assert!(requests.responded(1, 0).is_some());
+        assert_eq!(requests.status(1, Time(11)), RequestStatus::Finished);
+        assert!(matches!(requests.status(2, Time(11)), RequestStatus::Overdue(_)));
+        requests.extend_deadlines(0, Time(20), std::time::Duration::ZERO);
+        assert_eq!(requests.status(2, Time(11)), RequestStatus::Extended(Time(20)));
+        assert_eq!(requests.abandon_all(0), [2]);
+        assert_eq!(requests.status(2, Time(21)), RequestStatus::Finished);
     }
 }

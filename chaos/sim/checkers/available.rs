@@ -1,15 +1,15 @@
 //! P6 in its sharpest form: without faults, everything succeeds.
 
-use super::Broken;
+use super::Violation;
 use dunlin_core::replication::{Failure, Outcome};
 
 /// Judges one answer of a cluster without faults.
-pub fn check_available(outcome: &Outcome) -> Option<Broken> {
+pub fn check_available(outcome: &Outcome) -> Option<Violation> {
     match outcome {
         // A client's own doing.
         Outcome::Failed(Failure::TooManySiblings { .. }) => None,
         Outcome::Failed(failure) => {
-            Some(Broken::new("P6 available", format!("no fault is injected, yet a request failed: {failure:?}")))
+            Some(Violation::new("P6 available", format!("no fault is injected, yet a request failed: {failure:?}")))
         }
         _ => None,
     }

@@ -3,8 +3,8 @@
 //! The other judges know what clients saw of values, and let pass what none can know. This one goes by the dots and contexts of answers,
 //! which cover more than was shown. A run is sound only if both say so.
 
-use super::Broken;
-use crate::oracle::{Fate, Oracle, Seen};
+use super::Violation;
+use crate::oracle::{Oracle, Seen, WriteStatus};
 use crate::{WriteId, WriteSet};
 use dunlin_core::causal::{Dot, DotSet};
 use std::collections::BTreeMap;
@@ -28,24 +28,29 @@ pub struct Superseded {
 }
 
 /// At the end, when replicas agree that `live` is live and `seen` is seen.
-pub fn check_exact(oracle: &Oracle, key: usize, lineage: &Lineage, live: &WriteSet, seen: &DotSet) -> Vec<Broken> {
+pub fn check_dots(oracle: &Oracle, key: usize, lineage: &Lineage, live: &WriteSet, seen: &DotSet) -> Vec<Violation> {
     let lasting = lineage.dots.iter().filter(|(id, _)| oracle.write(**id).expires.is_none());
     let judged = lasting.filter_map(|(id, dot)| {
         if live.contains(*id) {
-            let by = returned(oracle, lineage, live, (*id, *dot))?;
+            let by = superseding_write(oracle, lineage, live, (*id, *dot))?;
             let what = format!("{id:?} of key {key} is live as {dot:?}, which {by:?} has superseded");
-            return Some(Broken::new("P5 no resurrection", what));
+            return Some(Violation::new("P5 no resurrection", what));
         }
-        let lost = oracle.protected(*id) && !is_replaced(oracle, key, lineage, seen, (*id, *dot));
+        let lost = oracle.must_survive(*id) && !is_replaced(oracle, key, lineage, seen, (*id, *dot));
         let what = || format!("{id:?} of key {key} is gone, and nobody who was shown {dot:?} has replaced it");
-        lost.then(|| Broken::new("P2 no silent loss", what()))
+        lost.then(|| Violation::new("P2 no silent loss", what()))
     });
     judged.collect()
 }
 
 /// The write that took effect and had superseded what is live.
-fn returned(oracle: &Oracle, lineage: &Lineage, live: &WriteSet, (id, dot): (WriteId, Dot)) -> Option<WriteId> {
-    let took_effect = |by: WriteId| oracle.protected(by) || (live.contains(by) && !oracle.lost_any());
+fn superseding_write(
+    oracle: &Oracle,
+    lineage: &Lineage,
+    live: &WriteSet,
+    (id, dot): (WriteId, Dot),
+) -> Option<WriteId> {
+    let took_effect = |by: WriteId| oracle.must_survive(by) || (live.contains(by) && !oracle.lost_any_disk());
     let mut others = lineage.superseded.iter().filter(|(by, _)| *by != id);
     others.find(|(by, superseded)| took_effect(*by) && covers(&superseded.context, dot)).map(|(by, _)| *by)
 }
@@ -54,7 +59,7 @@ fn returned(oracle: &Oracle, lineage: &Lineage, live: &WriteSet, (id, dot): (Wri
 /// answered may have replaced anything.
 fn is_replaced(oracle: &Oracle, key: usize, lineage: &Lineage, seen: &DotSet, (id, dot): (WriteId, Dot)) -> bool {
     let may_have_happened = |by: &WriteId| {
-        oracle.write(*by).fate != Fate::NotWritten && lineage.dots.get(by).is_none_or(|dot| covers(seen, *dot))
+        oracle.write(*by).status != WriteStatus::NotWritten && lineage.dots.get(by).is_none_or(|dot| covers(seen, *dot))
     };
     let mut others = lineage.superseded.iter().filter(|(by, _)| *by != id && may_have_happened(by));
     let mut unknown = oracle.of_key(key).iter().filter(|by| oracle.write(**by).seen == Seen::Unknown);
@@ -64,7 +69,7 @@ fn is_replaced(oracle: &Oracle, key: usize, lineage: &Lineage, seen: &DotSet, (i
 /// As `DotSet::contains`, which a mutation breaks. What lies below the floor has no counter of its own.
 pub fn covers(context: &DotSet, dot: Dot) -> bool {
     let named = context.of(dot.actor);
-    dot.actor.epoch() < context.floor()
+    dot.actor.epoch() < context.gc_watermark()
         || named.is_some_and(|counters| counters.ranges().any(|(low, high)| (low..=high).contains(&dot.counter)))
 }
 
@@ -72,7 +77,7 @@ pub fn covers(context: &DotSet, dot: Dot) -> bool {
 mod tests {
     use super::super::histories::{acknowledged, set};
     use super::*;
-    use crate::oracle::{Kind, Write};
+    use crate::oracle::{Write, WriteKind};
     use dunlin_core::causal::Actor;
 
     fn dots(counters: &[u64]) -> DotSet {
@@ -82,7 +87,7 @@ mod tests {
     /// Two puts, under dots 1 and 2; the second with a token that had shown `live` and covers `context`.
     fn two(live: &[u64], context: &[u64]) -> (Oracle, Lineage) {
         let mut oracle = Oracle::new(1, 3);
-        let [a, b] = [0, 10].map(|at| acknowledged(&mut oracle, at, Kind::Put, Seen::Exactly(set(&[]))));
+        let [a, b] = [0, 10].map(|at| acknowledged(&mut oracle, at, WriteKind::Put, Seen::Exactly(set(&[]))));
         let numbered = [(a, 1), (b, 2)].map(|(id, counter)| (id, Dot { actor: Actor(1), counter }));
         let superseded = Superseded { live: dots(live), context: dots(context) };
         (oracle, Lineage { dots: numbered.into(), superseded: vec![(b, superseded)] })
@@ -93,7 +98,7 @@ mod tests {
         let (oracle, lineage) = two(&[1], &[1]);
         let judge = |live: &[u32]| {
             let live = live.iter().map(|id| WriteId(*id)).collect();
-            check_exact(&oracle, 0, &lineage, &live, &dots(&[1, 2])).len()
+            check_dots(&oracle, 0, &lineage, &live, &dots(&[1, 2])).len()
         };
         assert_eq!([judge(&[1]), judge(&[0, 1]), judge(&[0])], [0, 1, 2]);
     }
@@ -101,7 +106,7 @@ mod tests {
     #[test]
     fn what_is_gone_without_having_been_shown_is_reported() {
         let judge = |(oracle, lineage): &(Oracle, Lineage), seen: &[u64]| {
-            check_exact(oracle, 0, lineage, &set(&[WriteId(1)]), &dots(seen)).len()
+            check_dots(oracle, 0, lineage, &set(&[WriteId(1)]), &dots(seen)).len()
         };
         assert_eq!(judge(&two(&[1], &[1]), &[1, 2]), 0);
         assert_eq!(judge(&two(&[], &[1]), &[1, 2]), 1, "its context claimed more than it had shown");
@@ -111,13 +116,13 @@ mod tests {
     #[test]
     fn only_an_unanswered_plain_write_may_have_replaced_anything() {
         let (mut oracle, lineage) = two(&[], &[]);
-        let judge = |oracle: &Oracle| check_exact(oracle, 0, &lineage, &set(&[WriteId(1)]), &dots(&[1, 2])).len();
-        let plain = acknowledged(&mut oracle, 20, Kind::Delete, Seen::Unknown);
+        let judge = |oracle: &Oracle| check_dots(oracle, 0, &lineage, &set(&[WriteId(1)]), &dots(&[1, 2])).len();
+        let plain = acknowledged(&mut oracle, 20, WriteKind::Delete, Seen::Unknown);
         assert_eq!(judge(&oracle), 1, "it has said what it replaced");
         let open = oracle.begin(Write { seen: Seen::Unknown, ..oracle.write(plain).clone() });
-        oracle.end(open, Fate::InDoubt, dunlin_core::base::Time(30));
+        oracle.end(open, WriteStatus::Indeterminate, dunlin_core::base::Time(30));
         assert_eq!(judge(&oracle), 0);
-        oracle.end(open, Fate::NotWritten, dunlin_core::base::Time(30));
+        oracle.end(open, WriteStatus::NotWritten, dunlin_core::base::Time(30));
         assert_eq!(judge(&oracle), 1);
     }
 }

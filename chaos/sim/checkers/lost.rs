@@ -1,19 +1,21 @@
 //! P1, P2: an acknowledged value goes only because a client superseded it.
 
-use super::Broken;
+use super::Violation;
 use crate::WriteSet;
-use crate::oracle::{Kind, Oracle};
+use crate::oracle::{Oracle, WriteKind};
 use dunlin_core::base::Time;
 
 /// At the end, when replicas agree: every acknowledged value of the key is live, or was superseded by a
 /// chain of writes that had seen it and ends in a live value or a delete.
-pub fn check_lost(oracle: &Oracle, key: usize, live: &WriteSet) -> Vec<Broken> {
+pub fn check_lost(oracle: &Oracle, key: usize, live: &WriteSet) -> Vec<Violation> {
     let accounted = oracle.accounted(key, live, Time::NEVER);
-    let acknowledged = oracle.of_key(key).iter().copied().filter(|id| oracle.protected(*id));
-    let values = acknowledged.filter(|id| oracle.write(*id).kind == Kind::Put);
+    let acknowledged = oracle.of_key(key).iter().copied().filter(|id| oracle.must_survive(*id));
+    let values = acknowledged.filter(|id| oracle.write(*id).kind == WriteKind::Put);
     values
         .filter(|id| !accounted.contains(*id))
-        .map(|id| Broken::new("P2 no silent loss", format!("{id:?} of key {key} was acknowledged; live are {live:?}")))
+        .map(|id| {
+            Violation::new("P2 no silent loss", format!("{id:?} of key {key} was acknowledged; live are {live:?}"))
+        })
         .collect()
 }
 
@@ -26,8 +28,8 @@ mod tests {
     #[test]
     fn a_vanished_value_that_nobody_had_seen_is_reported() {
         let mut oracle = Oracle::new(1, 3);
-        let a = acknowledged(&mut oracle, 0, Kind::Put, Seen::Exactly(set(&[])));
-        let b = acknowledged(&mut oracle, 5, Kind::Put, Seen::Exactly(set(&[])));
+        let a = acknowledged(&mut oracle, 0, WriteKind::Put, Seen::Exactly(set(&[])));
+        let b = acknowledged(&mut oracle, 5, WriteKind::Put, Seen::Exactly(set(&[])));
         assert_eq!(check_lost(&oracle, 0, &set(&[a, b])), []);
         assert_eq!(check_lost(&oracle, 0, &set(&[b])).len(), 1);
         assert_eq!(check_lost(&oracle, 0, &set(&[])).len(), 2);
@@ -36,9 +38,9 @@ mod tests {
     #[test]
     fn a_delete_of_something_else_is_no_excuse() {
         let mut oracle = Oracle::new(1, 3);
-        let a = acknowledged(&mut oracle, 0, Kind::Put, Seen::Exactly(set(&[])));
-        let b = acknowledged(&mut oracle, 5, Kind::Put, Seen::Exactly(set(&[])));
-        acknowledged(&mut oracle, 9, Kind::Delete, Seen::Exactly(set(&[a])));
+        let a = acknowledged(&mut oracle, 0, WriteKind::Put, Seen::Exactly(set(&[])));
+        let b = acknowledged(&mut oracle, 5, WriteKind::Put, Seen::Exactly(set(&[])));
+        acknowledged(&mut oracle, 9, WriteKind::Delete, Seen::Exactly(set(&[a])));
         assert_eq!(check_lost(&oracle, 0, &set(&[b])), []);
         assert_eq!(check_lost(&oracle, 0, &set(&[])).len(), 1);
     }

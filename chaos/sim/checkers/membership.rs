@@ -1,6 +1,6 @@
 //! P9: two layouts are never both the one of a number, and every change of the layout comes to its end.
 
-use super::Broken;
+use super::Violation;
 use dunlin_core::ring::PartitionId;
 use std::collections::BTreeMap;
 
@@ -28,37 +28,37 @@ pub enum Removal {
     #[default]
     None,
     /// It runs again, and nobody tells it.
-    Untold,
+    NotNotified,
 }
 
 impl KnownLayouts {
     /// A node keeps this one.
-    pub fn check(&mut self, node: usize, version: u64, hash: u64) -> Option<Broken> {
+    pub fn check(&mut self, node: usize, version: u64, hash: u64) -> Option<Violation> {
         let known = *self.0.entry(version).or_insert(hash);
-        (known != hash).then(|| broken(node, &format!("has another layout {version} than was there before")))
+        (known != hash).then(|| violation(node, &format!("has another layout {version} than was there before")))
     }
 }
 
 /// One version alone, the newest, is live everywhere, and nobody has what is not its own.
-pub fn check_settled(newest: u64, members: &[Member]) -> Vec<Broken> {
+pub fn check_changes_finished(newest: u64, members: &[Member]) -> Vec<Violation> {
     let mut found = Vec::new();
     for Member { node, live, foreign, removal } in members {
         if !live.is_empty() && *live != [newest] {
-            found.push(broken(*node, &format!("versions {live:?} are live, the newest is {newest}")));
+            found.push(violation(*node, &format!("versions {live:?} are live, the newest is {newest}")));
         }
-        if *removal == Removal::Untold {
-            found.push(broken(*node, "was declared dead, and nobody tells it"));
+        if *removal == Removal::NotNotified {
+            found.push(violation(*node, "was declared dead, and nobody tells it"));
         }
         let keys = foreign.iter().filter(|(_, keys)| *keys > 0);
         found.extend(keys.map(|(partition, keys)| {
-            broken(*node, &format!("{keys} keys of partition {partition}, which it does not own"))
+            violation(*node, &format!("{keys} keys of partition {partition}, which it does not own"))
         }));
     }
     found
 }
 
-fn broken(node: usize, what: &str) -> Broken {
-    Broken::new("P9 safe membership", format!("node {node}: {what}"))
+fn violation(node: usize, what: &str) -> Violation {
+    Violation::new("P9 safe membership", format!("node {node}: {what}"))
 }
 
 #[cfg(test)]
@@ -75,13 +75,13 @@ mod tests {
     #[test]
     fn a_change_that_has_not_ended_somewhere_is_reported() {
         let sound = Member { node: 1, live: vec![4], foreign: vec![(PartitionId(0), 0)], removal: Removal::None };
-        assert_eq!(check_settled(4, &[sound.clone(), Member::default()]), []);
+        assert_eq!(check_changes_finished(4, &[sound.clone(), Member::default()]), []);
         let wrong = [
             Member { live: vec![3, 4], ..sound.clone() },
             Member { live: vec![3], ..sound.clone() },
             Member { foreign: vec![(PartitionId(0), 2)], ..sound.clone() },
-            Member { removal: Removal::Untold, ..sound },
+            Member { removal: Removal::NotNotified, ..sound },
         ];
-        assert!(wrong.iter().all(|member| check_settled(4, std::slice::from_ref(member)).len() == 1));
+        assert!(wrong.iter().all(|member| check_changes_finished(4, std::slice::from_ref(member)).len() == 1));
     }
 }

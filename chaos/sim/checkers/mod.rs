@@ -19,37 +19,37 @@ mod siblings;
 mod stale;
 mod torn;
 
-pub use answered::{Requests, Unanswered};
+pub use answered::{InFlightRequests, RequestStatus};
 pub use available::check_available;
-pub use converged::{Holding, Leftovers, check_converged};
-pub use exact::{Lineage, Superseded, check_exact, covers};
-pub use honest::check_honest;
-pub use listed::{Listed, check_listed};
+pub use converged::{ReplicaState, ResidualContexts, check_converged};
+pub use exact::{Lineage, Superseded, check_dots, covers};
+pub use honest::check_accurate_errors;
+pub use listed::{ObservedPage, check_listing};
 pub use lost::check_lost;
-pub use meeting::check_meeting;
-pub use membership::{KnownLayouts, Member, Removal, check_settled};
+pub use meeting::check_views;
+pub use membership::{KnownLayouts, Member, Removal, check_changes_finished};
 pub use quorum::{check_durable, check_quorum};
 pub use resurrected::{check_resurrected, check_resurrected_at_end};
-pub use sealed::check_sealed;
+pub use sealed::check_actor_gc;
 pub use siblings::check_siblings;
 pub use stale::check_stale;
-pub use torn::check_torn;
+pub use torn::check_integrity;
 
 use super::WriteSet;
 use dunlin_core::base::Time;
 
 /// A promise that did not hold.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Broken {
+pub struct Violation {
     /// Number and name in RELIABILITY.md.
-    pub promise: &'static str,
+    pub property: &'static str,
     /// What was seen.
-    pub what: String,
+    pub detail: String,
 }
 
 /// What a successful read showed.
 #[derive(Debug, Clone)]
-pub struct Shown {
+pub struct ObservedRead {
     /// Number of the key.
     pub key: usize,
     /// The live values, by the writes that made them.
@@ -64,18 +64,18 @@ pub struct Shown {
     pub ended: Time,
 }
 
-impl Broken {
+impl Violation {
     fn new(promise: &'static str, what: String) -> Self {
-        Self { promise, what }
+        Self { property: promise, detail: what }
     }
 }
 
 #[cfg(test)]
 pub(crate) mod histories {
     //! Small histories for negative controls.
-    use super::super::oracle::{Fate, Kind, Oracle, Seen, Write};
+    use super::super::oracle::{Oracle, Seen, Write, WriteKind, WriteStatus};
     use super::super::{WriteId, WriteSet};
-    use super::Shown;
+    use super::ObservedRead;
     use dunlin_core::base::Time;
 
     pub(crate) fn set(ids: &[WriteId]) -> WriteSet {
@@ -83,26 +83,26 @@ pub(crate) mod histories {
     }
 
     /// A strict quorum write of key 0 at N=3, sent at `at`, acknowledged one microsecond later.
-    pub(crate) fn acknowledged(oracle: &mut Oracle, at: u64, kind: Kind, seen: Seen) -> WriteId {
+    pub(crate) fn acknowledged(oracle: &mut Oracle, at: u64, kind: WriteKind, seen: Seen) -> WriteId {
         let write = Write {
             key: 0,
             kind,
             seen,
             invoked: Time(at),
             ended: Time::NEVER,
-            fate: Fate::Open,
+            status: WriteStatus::Pending,
             copies: 2,
             reads: 2,
             strict: true,
             expires: None,
         };
         let id = oracle.begin(write);
-        oracle.end(id, Fate::Acknowledged, Time(at + 1));
+        oracle.end(id, WriteStatus::Acknowledged, Time(at + 1));
         id
     }
 
     /// A strict quorum read of key 0 begun at `at`.
-    pub(crate) fn read(at: u64, shown: &[WriteId]) -> Shown {
-        Shown { key: 0, writes: set(shown), reads: 2, strict: true, begun: Time(at), ended: Time(at + 1) }
+    pub(crate) fn read(at: u64, shown: &[WriteId]) -> ObservedRead {
+        ObservedRead { key: 0, writes: set(shown), reads: 2, strict: true, begun: Time(at), ended: Time(at + 1) }
     }
 }

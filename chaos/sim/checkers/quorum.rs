@@ -1,12 +1,12 @@
 //! P1: a success counts as many copies as were asked for, and a strict one no hint.
 
-use super::Broken;
+use super::Violation;
 use dunlin_core::replication::{Outcome, Quorum, Sloppiness};
 
 /// Judges what a success says of itself: W and R are of the N that it names.
-pub fn check_quorum(outcome: &Outcome, [w, r]: [Quorum; 2], sloppiness: Sloppiness) -> Vec<Broken> {
+pub fn check_quorum(outcome: &Outcome, [w, r]: [Quorum; 2], sloppiness: Sloppiness) -> Vec<Violation> {
     let (got, asked, hinted, replicas) = match outcome {
-        Outcome::Read(read) => (read.answers, r, read.hinted, read.replicas),
+        Outcome::Read(read) => (read.responses, r, read.hinted, read.replicas),
         Outcome::Written(written) => (written.acks, w, written.hinted, written.replicas),
         _ => return Vec::new(),
     };
@@ -20,13 +20,13 @@ pub fn check_quorum(outcome: &Outcome, [w, r]: [Quorum; 2], sloppiness: Sloppine
         (strict && hinted > 0, format!("a strict request counts {hinted} hints")),
         (strict && got > replicas, format!("{got} copies counted on {replicas} replicas")),
     ];
-    faults.into_iter().filter(|(wrong, _)| *wrong).map(|(_, what)| Broken::new("P1 durable", what)).collect()
+    faults.into_iter().filter(|(wrong, _)| *wrong).map(|(_, what)| Violation::new("P1 durable", what)).collect()
 }
 
 /// Judges an acknowledgement by the logs themselves: so many nodes have a durable record of the write.
-pub fn check_durable(acks: usize, durable_on: usize) -> Option<Broken> {
+pub fn check_durable(acks: usize, durable_on: usize) -> Option<Violation> {
     let what = || format!("{acks} copies counted, {durable_on} nodes have a durable record");
-    (durable_on < acks).then(|| Broken::new("P1 durable", what()))
+    (durable_on < acks).then(|| Violation::new("P1 durable", what()))
 }
 
 #[cfg(test)]
@@ -44,8 +44,9 @@ mod tests {
 
     #[test]
     fn too_few_answers_and_hints_in_a_strict_success_are_reported() {
-        let read =
-            |answers, hinted| Outcome::Read(ReadResult { state: Filled::default(), answers, replicas: 3, hinted });
+        let read = |answers, hinted| {
+            Outcome::Read(ReadResult { state: Filled::default(), responses: answers, replicas: 3, hinted })
+        };
         assert_eq!(check_quorum(&read(2, 0), [Quorum::Majority; 2], Sloppiness::Strict), []);
         assert_eq!(check_quorum(&read(1, 0), [Quorum::Majority; 2], Sloppiness::Strict).len(), 1);
         assert_eq!(check_quorum(&read(2, 1), [Quorum::Majority; 2], Sloppiness::Strict).len(), 1);

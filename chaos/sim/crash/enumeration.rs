@@ -3,12 +3,12 @@
 use super::history::{Ending, History};
 use super::model::{Model, assert_same};
 use super::script::{self, Cut};
-use super::states::States;
-use super::{Going, Scene};
+use super::states::StateCounts;
+use super::{CompactionStatus, StoreHarness};
 use crate::SimDisk;
-use crate::disk::{Fate, Operation};
+use crate::disk::{CrashOutcome, Operation};
 use dunlin_core::base::Random;
-use dunlin_core::store::{Opening, open};
+use dunlin_core::store::{OpenOutcome, open};
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -28,7 +28,7 @@ const TEARS: u64 = 4;
 
 /// A state that broke a promise.
 #[derive(Debug, Clone)]
-pub struct Broken {
+pub struct CrashViolation {
     /// The script.
     pub seed: u64,
     /// Changing calls before the power went.
@@ -41,15 +41,15 @@ pub struct Broken {
 
 /// Judges crash states of the scripts from `seed` on until there were so many, or one broke a promise. States that
 /// a process cannot tell apart, with equal answers given before, count once.
-pub fn enumerate(seed: u64, states: u64) -> (States, Option<Broken>) {
-    let mut enumeration = Enumeration { states: States::default(), seen: BTreeSet::new() };
+pub fn enumerate(seed: u64, states: u64) -> (StateCounts, Option<CrashViolation>) {
+    let mut enumeration = Enumeration { states: StateCounts::default(), seen: BTreeSet::new() };
     for seed in seed.. {
         for calls in 0.. {
             let judged = enumeration.prefix(seed, calls);
             match judged {
                 Ok(Progress::More) => {}
                 Ok(Progress::ScriptEnded) => break,
-                Err((step, what)) => return (enumeration.states, Some(Broken { seed, calls, step, what })),
+                Err((step, what)) => return (enumeration.states, Some(CrashViolation { seed, calls, step, what })),
             }
             if enumeration.states.total() >= states {
                 return (enumeration.states, None);
@@ -66,7 +66,7 @@ enum Progress {
 }
 
 struct Enumeration {
-    states: States,
+    states: StateCounts,
     /// Hashes of what was judged: the directory, and what must be in it.
     seen: BTreeSet<u64>,
 }
@@ -84,7 +84,7 @@ impl Enumeration {
             self.state(&crashed, &history, place, &mut random).map_err(broken)?;
         }
         if random.below(CUT_RECOVERIES) == 0 {
-            for fate in [Fate::Dropped, Fate::Kept, Fate::Torn(random.u64())] {
+            for fate in [CrashOutcome::Dropped, CrashOutcome::Kept, CrashOutcome::Torn(random.u64())] {
                 let fates = vec![fate; disk.unsynced()];
                 self.recoveries(&crashed(&disk, &fates), &history, &mut random).map_err(broken)?;
             }
@@ -99,12 +99,12 @@ impl Enumeration {
             let again = Arc::new(disk.snapshot());
             again.cut_power_after(inside);
             let opened = caught(|| Ok(open(again.clone(), begun.options()).map(drop)))?;
-            let place = ("recovery from a crash", place_of(again.refused().as_ref()));
+            let place = ("recovery from a crash", place_of(again.interrupted_call().as_ref()));
             for crash in crashes(random, again.unsynced()) {
                 self.state(&crashed(&again, &crash), &begun, place, random)
                     .map_err(|what| format!("recovery cut at call {inside}: {what}"))?;
             }
-            match (opened, again.refused()) {
+            match (opened, again.interrupted_call()) {
                 (Ok(()), _) => return Ok(()),
                 (Err(_), Some(_)) => {}
                 (Err(error), None) => return Err(format!("recovery failed: {error}")),
@@ -142,8 +142,8 @@ fn judge(disk: &Arc<SimDisk>, history: &History) -> Result<(), String> {
     disk.end_process();
     history.openings += 1;
     let again = open(disk.clone(), history.options()).map_err(|error| format!("does not open again: {error}"))?;
-    if again.recovered.opening != Opening::Kept {
-        return Err(format!("opened again, it is {:?}: {:?}", again.recovered.opening, again.recovered.findings));
+    if again.recovered.outcome != OpenOutcome::SameActor {
+        return Err(format!("opened again, it is {:?}: {:?}", again.recovered.outcome, again.recovered.findings));
     }
     assert_same(&store.recovered, &again.recovered, "opened again");
     disk.end_process();
@@ -153,24 +153,24 @@ fn judge(disk: &Arc<SimDisk>, history: &History) -> Result<(), String> {
 /// Writes to a recovered directory, compacts it, and crashes once more: all that was answered must be there.
 fn go_on(disk: &Arc<SimDisk>, history: &History) -> Result<(), String> {
     let mut history = begun(&begun(history));
-    let mut scene = Scene::open(disk, history.options()).map_err(|error| error.to_string())?;
+    let mut scene = StoreHarness::open(disk, history.options()).map_err(|error| error.to_string())?;
     history.go_on(&scene.store, Model::read(&scene.store));
     let failed = |error: &dyn std::fmt::Display| format!("going on: {error}");
-    let next = scene.tables.get(&dunlin_core::ring::PartitionId(0)).map_or(1, |table| table.minted + 1);
+    let next = scene.tables.get(&dunlin_core::ring::PartitionId(0)).map_or(1, |table| table.allocated + 1);
     for n in 0..3 {
         let batch = [super::model::put_by(history.actor, 0, &format!("key-{n}"), next + n, 700)];
         history.tell(0, &batch);
         scene.append(&batch).map_err(|error| failed(&error))?;
         history.acknowledge()?;
-        scene.work().map_err(|error| failed(&error))?;
+        scene.step_jobs().map_err(|error| failed(&error))?;
         for _ in 0..4 {
-            if scene.go_on().map_err(|error| failed(&error))? == Going::Over {
+            if scene.step_compaction().map_err(|error| failed(&error))? == CompactionStatus::Finished {
                 break;
             }
         }
     }
     let lasts = history.durability == dunlin_core::store::Durability::Fsync;
-    disk.crash_with(|_| if lasts { Fate::Dropped } else { Fate::Kept });
+    disk.crash_with(|_| if lasts { CrashOutcome::Dropped } else { CrashOutcome::Kept });
     history.boot += 1;
     judge(disk, &history)
 }
@@ -182,29 +182,29 @@ fn begun(history: &History) -> History {
 
 /// Nothing kept, everything kept, each change alone lost and alone kept, random subsets, and torn in several ways:
 /// what becomes of each un-synced change.
-fn crashes(random: &mut Random, unsynced: usize) -> Vec<Vec<Fate>> {
-    let all = |fate: &mut dyn FnMut(usize) -> Fate| (0..unsynced).map(fate).collect::<Vec<_>>();
-    let mut crashes = vec![all(&mut |_| Fate::Dropped), all(&mut |_| Fate::Kept)];
+fn crashes(random: &mut Random, unsynced: usize) -> Vec<Vec<CrashOutcome>> {
+    let all = |fate: &mut dyn FnMut(usize) -> CrashOutcome| (0..unsynced).map(fate).collect::<Vec<_>>();
+    let mut crashes = vec![all(&mut |_| CrashOutcome::Dropped), all(&mut |_| CrashOutcome::Kept)];
     for one in 0..unsynced {
-        crashes.push(all(&mut |at| if at == one { Fate::Dropped } else { Fate::Kept }));
-        crashes.push(all(&mut |at| if at == one { Fate::Kept } else { Fate::Dropped }));
+        crashes.push(all(&mut |at| if at == one { CrashOutcome::Dropped } else { CrashOutcome::Kept }));
+        crashes.push(all(&mut |at| if at == one { CrashOutcome::Kept } else { CrashOutcome::Dropped }));
     }
     for _ in 0..SUBSETS {
-        crashes.push(all(&mut |_| if random.chance(0.5) { Fate::Kept } else { Fate::Dropped }));
+        crashes.push(all(&mut |_| if random.chance(0.5) { CrashOutcome::Kept } else { CrashOutcome::Dropped }));
     }
     for _ in 0..TEARS {
         let seed = random.u64();
-        crashes.push(all(&mut |at| if at + 1 == unsynced { Fate::Torn(seed) } else { Fate::Kept }));
-        crashes.push(all(&mut |_| Fate::Torn(random.u64())));
+        crashes.push(all(&mut |at| if at + 1 == unsynced { CrashOutcome::Torn(seed) } else { CrashOutcome::Kept }));
+        crashes.push(all(&mut |_| CrashOutcome::Torn(random.u64())));
     }
     crashes
 }
 
-fn crashed(disk: &SimDisk, fates: &[Fate]) -> SimDisk {
+fn crashed(disk: &SimDisk, fates: &[CrashOutcome]) -> SimDisk {
     let crashed = disk.snapshot();
     // What was to fail in this life fails no more.
-    crashed.disarm();
-    crashed.crash_with(|at| fates.get(at).copied().unwrap_or(Fate::Kept));
+    crashed.clear_pending_faults();
+    crashed.crash_with(|at| fates.get(at).copied().unwrap_or(CrashOutcome::Kept));
     crashed
 }
 

@@ -1,8 +1,8 @@
 //! Every byte of every file of a small store flipped, one at a time: what is read then is right, or nothing.
 
-use super::{Harm, Hit, Leaving, Secrecy, Written};
+use super::{CorruptRange, EncryptionMode, Impact, ShutdownKind, WrittenStore};
 use dunlin_core::base::Random;
-use dunlin_core::store::{Opening, RenewalReason};
+use dunlin_core::store::{OpenOutcome, RotationReason};
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -42,9 +42,9 @@ pub struct Flips {
 }
 
 /// Flips bits of a store drawn from `seed`, one at a time; stops at the first that breaks a promise.
-pub fn flip(seed: u64, leaving: Leaving, secrecy: Secrecy, coverage: Coverage) -> (Flips, Option<String>) {
+pub fn flip(seed: u64, leaving: ShutdownKind, secrecy: EncryptionMode, coverage: Coverage) -> (Flips, Option<String>) {
     let mut random = Random::from_seed(seed);
-    let written = Written::new(&mut random, leaving, secrecy);
+    let written = WrittenStore::new(&mut random, leaving, secrecy);
     let mut flips = Flips::default();
     let disk = written.disk();
     for name in disk.file_names() {
@@ -70,20 +70,20 @@ pub fn flip(seed: u64, leaving: Leaving, secrecy: Secrecy, coverage: Coverage) -
     (flips, None)
 }
 
-fn judge(written: &Written, name: &str, at: usize, bit: u8) -> Result<Harm, String> {
+fn judge(written: &WrittenStore, name: &str, at: usize, bit: u8) -> Result<Impact, String> {
     let disk = written.disk();
     if !disk.flip_bit(name, at, bit) {
         return Err("there is no such byte".into());
     }
-    written.judge(disk, &[Hit { file: name.to_owned(), bytes: at..at + 1 }])
+    written.check(disk, &[CorruptRange { file: name.to_owned(), bytes: at..at + 1 }])
 }
 
 impl FileFlips {
-    fn count(&mut self, harm: Harm) {
+    fn count(&mut self, harm: Impact) {
         match harm.opening {
-            Opening::New | Opening::Kept => self.kept += 1,
-            Opening::Renewed { reason: RenewalReason::TornTail } => self.torn += 1,
-            Opening::Renewed { .. } => self.reset += 1,
+            OpenOutcome::New | OpenOutcome::SameActor => self.kept += 1,
+            OpenOutcome::NewActor { reason: RotationReason::TornTail } => self.torn += 1,
+            OpenOutcome::NewActor { .. } => self.reset += 1,
         }
         self.gone += harm.gone;
         self.older += harm.older;

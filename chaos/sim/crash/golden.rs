@@ -1,9 +1,9 @@
 //! Golden directories: what a version has once written, kept to show that every later one reads it.
 
 use super::model::{self, Model};
-use super::{Going, Scene, Secrecy};
+use super::{CompactionStatus, EncryptionMode, StoreHarness};
 use crate::SimDisk;
-use crate::disk::Fate;
+use crate::disk::CrashOutcome;
 use dunlin_core::causal::{Dot, DotSet};
 use dunlin_core::store::{Body, Disk, FileName, Opened};
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,10 +24,10 @@ const FRAME_FORMAT_AT: usize = 8;
 /// has made, a checkpoint, a tail. Always the same for the same program.
 pub fn make() -> (BTreeMap<String, Vec<u8>>, String) {
     let disk = Arc::new(SimDisk::new(1));
-    let mut scene = Scene::open(&disk, Secrecy::Encrypted.options(model::ACTOR)).unwrap();
+    let mut scene = StoreHarness::open(&disk, EncryptionMode::Encrypted.options(model::ACTOR)).unwrap();
     for batch in model::workload() {
         scene.append(&batch).unwrap();
-        scene.work().unwrap();
+        scene.step_jobs().unwrap();
     }
     let dropped = model::put(3, "dropped", model::dot(model::ACTOR, 1), 300);
     for record in [dropped, model::plain(3, Body::Drop), model::put(3, "kept", model::dot(model::ACTOR, 2), 300)] {
@@ -36,10 +36,10 @@ pub fn make() -> (BTreeMap<String, Vec<u8>>, String) {
     for n in 0..20 {
         let dot = model::dot(model::ACTOR, 1000 + n);
         scene.append(&[model::put(0, &format!("key-{}", n % 4), dot, 300)]).unwrap();
-        scene.work().unwrap();
-        while scene.retired == 0 && scene.go_on().unwrap() == Going::On {}
+        scene.step_jobs().unwrap();
+        while scene.retired == 0 && scene.step_compaction().unwrap() == CompactionStatus::Running {}
     }
-    disk.crash_with(|_| Fate::Dropped);
+    disk.crash_with(|_| CrashOutcome::Dropped);
     let files: BTreeMap<_, _> =
         disk.file_names().into_iter().map(|name| (name.clone(), disk.contents(&name).unwrap())).collect();
     let expected = read(&files).unwrap();
@@ -53,7 +53,7 @@ pub fn read(files: &BTreeMap<String, Vec<u8>>) -> Result<String, String> {
         let file = disk.create(&FileName(name.clone())).map_err(|error| error.to_string())?;
         disk.write_at(&file, 0, bytes).map_err(|error| error.to_string())?;
     }
-    let secrecy = if files.contains_key("keys") { Secrecy::Encrypted } else { Secrecy::Plain };
+    let secrecy = if files.contains_key("keys") { EncryptionMode::Encrypted } else { EncryptionMode::Plain };
     let opened = dunlin_core::store::open(Arc::new(disk.copied(1)), secrecy.options(model::ACTOR + 1));
     Ok(describe(&opened.map_err(|error| error.to_string())?))
 }
@@ -77,13 +77,13 @@ pub fn formats(files: &BTreeMap<String, Vec<u8>>) -> BTreeSet<(String, u32)> {
 fn describe(opened: &Opened<SimDisk>) -> String {
     let (model, recovered) = (Model::read(opened), &opened.recovered);
     let found: Vec<_> = recovered.findings.iter().map(|finding| finding.kind).collect();
-    let mut text = format!("actor {}, {:?}, found {found:?}\n", recovered.actor, recovered.opening);
+    let mut text = format!("actor {}, {:?}, found {found:?}\n", recovered.actor, recovered.outcome);
     for (id, partition) in &model.partitions {
         let clock: DotSet = partition.clock.iter().copied().collect();
         let state = if partition.filling { "filling" } else { "complete" };
         let _ = writeln!(text, "partition {}: {state}, minted {}, clock {}", id.0, partition.minted, dots(&clock));
         for (key, object) in &partition.objects {
-            let _ = writeln!(text, "  {key}: leftover {}", dots(&object.leftover));
+            let _ = writeln!(text, "  {key}: leftover {}", dots(&object.residual));
             for version in &object.versions {
                 let content = &version.content;
                 let _ = writeln!(

@@ -4,7 +4,7 @@ use super::model::Model;
 use crate::SimDisk;
 use dunlin_core::base::Random;
 use dunlin_core::causal::Actor;
-use dunlin_core::store::{Body, Durability, OpenOptions, Opened, Opening, Record, RenewalReason};
+use dunlin_core::store::{Body, Durability, OpenOptions, OpenOutcome, Opened, Record, RotationReason};
 use std::collections::BTreeSet;
 
 /// One store's life so far, as its node would remember it.
@@ -111,7 +111,7 @@ impl History {
     pub(super) fn acknowledge(&mut self) -> Result<(), String> {
         for told in self.told.get(self.acknowledged..).unwrap_or_default() {
             let dots = match &told.record.body {
-                Body::Object { dots, minted: Some(_), .. } | Body::Void { dots, .. } => dots,
+                Body::Object { dots, allocated: Some(_), .. } | Body::Void { dots, .. } => dots,
                 Body::Hint(hint) => &hint.dots,
                 _ => continue,
             };
@@ -135,16 +135,16 @@ impl History {
     /// Is this what some allowed prefix of the history amounts to?
     pub(super) fn judge(&self, opened: &Opened<SimDisk>, model: &Model, ending: Ending) -> Result<(), String> {
         let recovered = &opened.recovered;
-        let renewed = !matches!(recovered.opening, Opening::New | Opening::Kept);
+        let renewed = !matches!(recovered.outcome, OpenOutcome::New | OpenOutcome::SameActor);
         let fresh = Actor(self.fresh_actor());
-        if renewed && recovered.actor != fresh && recovered.actor != fresh.timeless() {
-            return Err(format!("{:?} under the old actor", recovered.opening));
+        if renewed && recovered.actor != fresh && recovered.actor != fresh.provisional() {
+            return Err(format!("{:?} under the old actor", recovered.outcome));
         }
-        let reset = matches!(recovered.opening, Opening::Renewed { reason } if reason.resets());
+        let reset = matches!(recovered.outcome, OpenOutcome::NewActor { reason } if reason.resets_clocks());
         if reset && self.doubt == Doubt::None {
-            return Err(format!("a mere crash was taken for {:?}: {:?}", recovered.opening, recovered.findings));
+            return Err(format!("a mere crash was taken for {:?}: {:?}", recovered.outcome, recovered.findings));
         }
-        let restarted = recovered.opening == Opening::Renewed { reason: RenewalReason::MachineRestart };
+        let restarted = recovered.outcome == OpenOutcome::NewActor { reason: RotationReason::MachineRestart };
         if restarted && (self.durability == Durability::Fsync || ending == Ending::Process) {
             return Err("nothing was at stake, and the actor was given up".into());
         }
@@ -158,7 +158,7 @@ impl History {
         let (lowest, highest) = (self.lowest(ending), self.told.len());
         Err(format!(
             "opened as {:?}, it is no prefix of {lowest}..={highest}: {model:#?}\nbut should be one up to {:#?}\n{:?}",
-            recovered.opening,
+            recovered.outcome,
             self.expected(highest, recovered.actor.0),
             recovered.findings
         ))

@@ -5,23 +5,23 @@ use dunlin_core::store::{AppendError, Job, Log};
 
 /// How a test does them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Pace {
+pub enum JobSchedule {
     /// All of them behind each batch.
-    AtOnce,
+    Immediate,
     /// One step behind each batch: other batches lie between a job's being handed out, done and taken over.
     StepByStep,
     /// None: the log does them when it must.
     Never,
 }
 
-impl Pace {
+impl JobSchedule {
     /// All of them.
-    pub const ALL: [Pace; 3] = [Pace::AtOnce, Pace::StepByStep, Pace::Never];
+    pub const ALL: [JobSchedule; 3] = [JobSchedule::Immediate, JobSchedule::StepByStep, JobSchedule::Never];
 }
 
 /// A job under way.
-pub struct Worker {
-    pace: Pace,
+pub struct JobRunner {
+    pace: JobSchedule,
     job: Option<(Job<SimDisk>, Stage)>,
 }
 
@@ -31,18 +31,18 @@ enum Stage {
     Done,
 }
 
-impl Worker {
+impl JobRunner {
     /// Nothing is under way.
-    pub fn new(pace: Pace) -> Worker {
-        Worker { pace, job: None }
+    pub fn new(pace: JobSchedule) -> JobRunner {
+        JobRunner { pace, job: None }
     }
 
     /// What there is to do behind a batch.
     pub fn step(&mut self, log: &mut Log<SimDisk>) -> Result<(), AppendError> {
         match self.pace {
-            Pace::AtOnce => log.do_jobs(),
-            Pace::StepByStep => self.one_step(log),
-            Pace::Never => Ok(()),
+            JobSchedule::Immediate => log.run_jobs(),
+            JobSchedule::StepByStep => self.one_step(log),
+            JobSchedule::Never => Ok(()),
         }
     }
 

@@ -21,9 +21,9 @@ mod script;
 mod states;
 mod written;
 
-pub use enumeration::{Broken, enumerate};
+pub use enumeration::{CrashViolation, enumerate};
 pub use flips::{Coverage, FileFlips, Flips, flip};
-pub use jobs::{Pace, Worker};
-pub use scene::{Going, Scene, Stage};
-pub use states::States;
-pub use written::{Harm, Hit, Leaving, Secrecy, Written};
+pub use jobs::{JobRunner, JobSchedule};
+pub use scene::{CompactionStatus, Stage, StoreHarness};
+pub use states::StateCounts;
+pub use written::{CorruptRange, EncryptionMode, Impact, ShutdownKind, WrittenStore};

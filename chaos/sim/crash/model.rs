@@ -5,8 +5,8 @@ use dunlin_core::base::{HybridTime, Key, NodeId};
 use dunlin_core::causal::{Actor, Content, Dot, DotSet, Filled, Object, Version};
 use dunlin_core::ring::PartitionId;
 use dunlin_core::store::{
-    Birth, Body, CodecOptions, Durability, Encryption, HintBody, Leftover, OpenOptions, Opened, PartitionTable, Place,
-    Record, Recovered, RecoveredHint, SecretKey, Sequence,
+    Body, CodecOptions, Durability, Encryption, HintBody, InitialState, OpenOptions, Opened, PartitionTable, Record,
+    RecordLocation, Recovered, RecoveredHint, ResidualContext, SecretKey, Sequence,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +20,7 @@ pub fn options(actor: u64) -> OpenOptions {
         segment_bytes: 4096,
         durability: Durability::Fsync,
         boot: 1,
-        birth: Birth::Complete,
+        initial_state: InitialState::Complete,
         codec: CodecOptions::default(),
     }
 }
@@ -54,17 +54,20 @@ fn content(dot: Dot, bytes: usize) -> Content {
 /// A put that has seen only its own dot; minted here if the workload's actor did.
 pub fn put(partition: u32, key: &str, dot: Dot, bytes: usize) -> Record {
     let versions = [Version { dot, content: content(dot, bytes).into() }].into();
-    let object = Object { versions, leftover: DotSet::EMPTY };
+    let object = Object { versions, residual: DotSet::EMPTY };
     let key = Key::new(key).unwrap();
     let minted = (dot.actor.0 == ACTOR).then_some(dot.counter);
-    Record { partition: PartitionId(partition), body: Body::Object { key, object, dots: dot.into(), minted } }
+    Record {
+        partition: PartitionId(partition),
+        body: Body::Object { key, object, dots: dot.into(), allocated: minted },
+    }
 }
 
 /// A put that has seen more than the clock.
 pub fn ahead(partition: u32, key: &str, dot: Dot, leftover: impl IntoIterator<Item = Dot>) -> Record {
     let mut record = put(partition, key, dot, 20);
     if let Body::Object { object, .. } = &mut record.body {
-        object.leftover = leftover.into_iter().collect();
+        object.residual = leftover.into_iter().collect();
     }
     record
 }
@@ -73,7 +76,7 @@ pub fn ahead(partition: u32, key: &str, dot: Dot, leftover: impl IntoIterator<It
 pub fn gone_ahead(partition: u32, key: &str, own: Dot, leftover: Dot) -> Record {
     let mut record = delete(partition, key, own);
     if let Body::Object { object, .. } = &mut record.body {
-        object.leftover = leftover.into();
+        object.residual = leftover.into();
     }
     record
 }
@@ -81,7 +84,7 @@ pub fn gone_ahead(partition: u32, key: &str, own: Dot, leftover: Dot) -> Record 
 /// A put minted by any actor.
 pub fn put_by(actor: u64, partition: u32, key: &str, counter: u64, bytes: usize) -> Record {
     let mut record = put(partition, key, dot(actor, counter), bytes);
-    if let Body::Object { minted, .. } = &mut record.body {
+    if let Body::Object { allocated: minted, .. } = &mut record.body {
         *minted = Some(counter);
     }
     record
@@ -95,7 +98,7 @@ pub fn delete_by(actor: u64, partition: u32, key: &str, counter: u64) -> Record 
 /// A delete minted here.
 pub fn delete(partition: u32, key: &str, dot: Dot) -> Record {
     let key = Key::new(key).unwrap();
-    let body = Body::Object { key, object: Object::default(), dots: dot.into(), minted: Some(dot.counter) };
+    let body = Body::Object { key, object: Object::default(), dots: dot.into(), allocated: Some(dot.counter) };
     Record { partition: PartitionId(partition), body }
 }
 
@@ -107,7 +110,7 @@ pub fn hint(partition: u32, key: &str, dot: Dot, targets: &[u64]) -> Record {
         key: Key::new(key).unwrap(),
         state,
         dots: dot.into(),
-        minted: Some(dot.counter),
+        allocated: Some(dot.counter),
     };
     Record { partition: PartitionId(partition), body: Body::Hint(body) }
 }
@@ -143,7 +146,7 @@ pub fn workload() -> Vec<Vec<Record>> {
             10 => batch.push(hint(2, "held too", mint(2), &[3])),
             11 => {
                 let burnt = mint(1);
-                batch.push(plain(1, Body::Void { dots: burnt.into(), minted: burnt.counter }));
+                batch.push(plain(1, Body::Void { dots: burnt.into(), allocated: burnt.counter }));
             }
             _ => {}
         }
@@ -190,7 +193,7 @@ impl Model {
     pub fn of_actor<'a>(actor: Actor, records: impl IntoIterator<Item = &'a Record>) -> Model {
         let own = |record: &Record| {
             let mut record = record.clone();
-            if let Body::Object { dots, minted, .. } = &mut record.body {
+            if let Body::Object { dots, allocated: minted, .. } = &mut record.body {
                 *minted = minted.filter(|_| dots.of(actor).is_some());
             }
             record
@@ -203,18 +206,18 @@ impl Model {
         let born = Partition { filling: self.born_filling, ..Partition::default() };
         let partition = self.partitions.entry(record.partition).or_insert(born);
         match &record.body {
-            Body::Object { key, object, dots, minted } => {
+            Body::Object { key, object, dots, allocated: minted } => {
                 partition.clock.extend(dots.dots());
                 partition.minted = partition.minted.max(minted.unwrap_or(0));
                 partition.objects.insert(key.clone(), object.clone());
             }
             Body::Join { dots } => partition.clock.extend(dots.dots()),
-            Body::Void { dots, minted } => {
+            Body::Void { dots, allocated: minted } => {
                 partition.clock.extend(dots.dots());
                 partition.minted = partition.minted.max(*minted);
             }
             Body::Hint(hint) => {
-                partition.minted = partition.minted.max(hint.minted.unwrap_or(0));
+                partition.minted = partition.minted.max(hint.allocated.unwrap_or(0));
                 self.hints.insert(sequence, hint.targets.iter().copied().collect());
             }
             Body::HintDone { hint, target } => {
@@ -232,7 +235,7 @@ impl Model {
         }
         let Partition { objects, clock, .. } = partition;
         objects
-            .retain(|_, object| !object.versions.is_empty() || object.leftover.dots().any(|dot| !clock.contains(&dot)));
+            .retain(|_, object| !object.versions.is_empty() || object.residual.dots().any(|dot| !clock.contains(&dot)));
     }
 
     /// What clocks may claim after damage: exactly the live versions (PROTOCOL R8).
@@ -255,13 +258,13 @@ impl Model {
     }
 
     /// The same of a store in which some sealed record may be damaged: reading it is an error.
-    pub fn read_what_is_readable(store: &Opened<SimDisk>) -> (Model, Vec<Place>) {
+    pub fn read_what_is_readable(store: &Opened<SimDisk>) -> (Model, Vec<RecordLocation>) {
         let (mut model, mut unreadable) = (Model::default(), Vec::new());
         model.born_filling = !store.recovered.complete_by_default;
         for (id, table) in &store.recovered.tables {
             let partition = model.partitions.entry(*id).or_default();
             partition.clock = table.clock.dots().collect();
-            partition.minted = table.minted;
+            partition.minted = table.allocated;
             partition.filling = !table.complete;
             let (mut hash, mut damaged) = (0, 0);
             for (_, place) in table.index.from(0) {
@@ -273,10 +276,10 @@ impl Model {
                 let Body::Object { key, object, .. } = record.body else { panic!("a slot holds {record:?}") };
                 hash ^= dunlin_core::causal::entry_hash(&key, &object.versions);
                 assert_eq!(record.partition, *id);
-                let missing = object.leftover.difference(&table.clock);
-                let leftover = table.leftovers.get(&key);
+                let missing = object.residual.difference(&table.clock);
+                let leftover = table.residuals.get(&key);
                 assert!(
-                    leftover.is_none_or(|leftover| leftover.dots.is_subset(&object.leftover)),
+                    leftover.is_none_or(|leftover| leftover.dots.is_subset(&object.residual)),
                     "{key} has not seen that"
                 );
                 let leftover = leftover.map(|leftover| leftover.dots.difference(&table.clock));
@@ -286,7 +289,7 @@ impl Model {
             assert!(damaged > 0 || hash == table.hash, "the partition's hash");
         }
         for (sequence, hint) in &store.recovered.hints {
-            let record = store.reader.read(hint.place).unwrap();
+            let record = store.reader.read(hint.location).unwrap();
             assert!(matches!(record.body, Body::Hint(body) if body.key == hint.key && body.dots == hint.dots));
             model.hints.insert(sequence.0, hint.targets.iter().copied().collect());
         }
@@ -295,10 +298,10 @@ impl Model {
 }
 
 /// What a table says but for the recent dots: only records that are scanned are recent.
-type Essence<'a> = (BTreeSet<Dot>, u64, bool, u64, Vec<(u64, Place)>, &'a BTreeMap<Key, Leftover>);
+type Essence<'a> = (BTreeSet<Dot>, u64, bool, u64, Vec<(u64, RecordLocation)>, &'a BTreeMap<Key, ResidualContext>);
 
 fn essence(table: &PartitionTable) -> Essence<'_> {
-    let PartitionTable { clock, minted, complete, hash, index, leftovers, .. } = table;
+    let PartitionTable { clock, allocated: minted, complete, hash, index, residuals: leftovers, .. } = table;
     (clock.dots().collect(), *minted, *complete, *hash, index.from(0).collect(), leftovers)
 }
 

@@ -1,12 +1,13 @@
 //! A store with what a node knows of it, and a compaction that goes on piece by piece.
 
-use super::{Pace, Worker};
+use super::{JobRunner, JobSchedule};
 use crate::SimDisk;
 use dunlin_core::base::Key;
 use dunlin_core::ring::PartitionId;
 use dunlin_core::store::{
-    AppendError, Body, Compaction, CompactionError, CompactionOptions, DiskError, Holder, Moved, OpenError,
-    OpenOptions, Opened, PartitionTable, Place, Progress, Published, Question, Record, Sequence, open,
+    AppendError, Body, Compaction, CompactionError, CompactionOptions, DiskError, OpenError, OpenOptions, Opened,
+    PartitionTable, PreviousEntry, Progress, Record, RecordLocation, RecordOwner, RecordRef, Relocation, Sequence,
+    open,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,16 +16,16 @@ use std::sync::Arc;
 const BUDGET_BYTES: usize = 1500;
 
 /// A store with what a node knows of it: where the current records are.
-pub struct Scene {
+pub struct StoreHarness {
     /// The store.
     pub store: Opened<SimDisk>,
     /// Its partitions as of the last append.
     pub tables: BTreeMap<PartitionId, PartitionTable>,
-    slots: BTreeMap<(PartitionId, Key), Published>,
+    slots: BTreeMap<(PartitionId, Key), PreviousEntry>,
     /// The compaction under way.
     pub stage: Stage,
     /// Who does the log's jobs.
-    pub jobs: Worker,
+    pub jobs: JobRunner,
     seed: u64,
     /// Segments with less than this are worth compacting.
     pub lowest_live_share: f64,
@@ -56,9 +57,9 @@ impl Stage {
     }
 }
 
-impl Scene {
+impl StoreHarness {
     /// Opens the store and takes up its tables.
-    pub fn open(disk: &Arc<SimDisk>, options: OpenOptions) -> Result<Scene, OpenError> {
+    pub fn open(disk: &Arc<SimDisk>, options: OpenOptions) -> Result<StoreHarness, OpenError> {
         let store = open(disk.clone(), options)?;
         let tables = store.recovered.tables.clone();
         let mut slots = BTreeMap::new();
@@ -68,15 +69,15 @@ impl Scene {
                     continue;
                 };
                 let entry_hash = dunlin_core::causal::entry_hash(&key, &object.versions);
-                slots.insert((*id, key), Published { place: Some(place), entry_hash });
+                slots.insert((*id, key), PreviousEntry { location: Some(place), entry_hash });
             }
         }
-        let (stage, jobs) = (Stage::Idle, Worker::new(Pace::AtOnce));
-        Ok(Scene { store, tables, slots, stage, jobs, seed: 0, lowest_live_share: 0.9, retired: 0 })
+        let (stage, jobs) = (Stage::Idle, JobRunner::new(JobSchedule::Immediate));
+        Ok(StoreHarness { store, tables, slots, stage, jobs, seed: 0, lowest_live_share: 0.9, retired: 0 })
     }
 
     /// What there is to do for the log behind a batch.
-    pub fn work(&mut self) -> Result<(), AppendError> {
+    pub fn step_jobs(&mut self) -> Result<(), AppendError> {
         self.jobs.step(&mut self.store.log)
     }
 
@@ -88,16 +89,16 @@ impl Scene {
     }
 
     /// Appends a batch and publishes it; where its records are.
-    pub fn append(&mut self, batch: &[Record]) -> Result<Vec<(Place, Sequence)>, AppendError> {
+    pub fn append(&mut self, batch: &[Record]) -> Result<Vec<(RecordLocation, Sequence)>, AppendError> {
         let places = self.store.log.append(batch)?;
         for (record, (place, _)) in batch.iter().zip(places.iter().copied()) {
             let table = self.tables.entry(record.partition).or_default();
             match &record.body {
                 Body::Object { key, .. } => {
                     let slot = self.slots.entry((record.partition, key.clone())).or_default();
-                    *slot = table.publish(record, place, slot);
+                    *slot = table.apply(record, place, slot);
                 }
-                _ => drop(table.publish(record, place, &Published::default())),
+                _ => drop(table.apply(record, place, &PreviousEntry::default())),
             }
             if record.body == Body::Drop {
                 self.slots.retain(|(partition, _), _| *partition != record.partition);
@@ -109,11 +110,11 @@ impl Scene {
     /// Does the key's slot hold anything?
     pub fn is_held(&self, partition: u32, key: &str) -> bool {
         let Ok(key) = Key::new(key) else { return false };
-        self.slots.get(&(PartitionId(partition), key)).is_some_and(|slot| slot.place.is_some())
+        self.slots.get(&(PartitionId(partition), key)).is_some_and(|slot| slot.location.is_some())
     }
 
     /// One piece of a compaction; none is under way once this says so.
-    pub fn go_on(&mut self) -> Result<Going, CompactionError> {
+    pub fn step_compaction(&mut self) -> Result<CompactionStatus, CompactionError> {
         let poisoned = |error| match error {
             AppendError::Full => CompactionError::Full,
             AppendError::Poisoned(error) => CompactionError::Failed(error),
@@ -126,7 +127,7 @@ impl Scene {
             }
             Stage::Stepping(mut compaction) => match compaction.step(BUDGET_BYTES, &mut |asked| self.answer(asked)) {
                 Ok(Progress::More) => Stage::Stepping(compaction),
-                Ok(Progress::Nothing) => return Ok(Going::Over),
+                Ok(Progress::Nothing) => return Ok(CompactionStatus::Finished),
                 Ok(Progress::Copied) => {
                     self.store.log.install(&compaction).map_err(poisoned)?;
                     Stage::Installed(compaction)
@@ -145,46 +146,48 @@ impl Scene {
             Stage::Relocated(compaction) => {
                 self.store.log.retire(&compaction).map_err(poisoned)?;
                 self.retired += 1;
-                return Ok(Going::Over);
+                return Ok(CompactionStatus::Finished);
             }
         };
-        Ok(Going::On)
+        Ok(CompactionStatus::Running)
     }
 
     /// Compacts until nothing is worth it.
     pub fn compact(&mut self) -> Result<(), CompactionError> {
         loop {
             let retired = self.retired;
-            while self.go_on()? == Going::On {}
+            while self.step_compaction()? == CompactionStatus::Running {}
             if self.retired == retired {
                 return Ok(());
             }
         }
     }
 
-    fn answer(&self, asked: &[Question]) -> Vec<bool> {
-        let is_current = |question: &Question| {
-            let Holder::Key(key) = &question.holder else { panic!("only keys have slots") };
-            self.tables.get(&question.partition).is_some_and(|table| table.index.holds(key.hash64(), question.place))
+    fn answer(&self, asked: &[RecordRef]) -> Vec<bool> {
+        let is_current = |question: &RecordRef| {
+            let RecordOwner::Key(key) = &question.owner else { panic!("only keys have slots") };
+            self.tables.get(&question.partition).is_some_and(|table| table.index.holds(key.hash64(), question.location))
         };
         asked.iter().map(is_current).collect()
     }
 
-    fn relocate(&mut self, moved: &Moved) {
-        let (Holder::Key(key), Some(table)) = (&moved.holder, self.tables.get_mut(&moved.partition)) else { return };
+    fn relocate(&mut self, moved: &Relocation) {
+        let (RecordOwner::Key(key), Some(table)) = (&moved.owner, self.tables.get_mut(&moved.partition)) else {
+            return;
+        };
         table.relocate(key, moved.from, moved.to);
         let slot = self.slots.get_mut(&(moved.partition, key.clone()));
-        if let Some(slot) = slot.filter(|slot| slot.place.is_some_and(|place| place.is(&moved.from))) {
-            slot.place = Some(moved.to);
+        if let Some(slot) = slot.filter(|slot| slot.location.is_some_and(|place| place.is_same_record(&moved.from))) {
+            slot.location = Some(moved.to);
         }
     }
 }
 
 /// Whether a compaction is under way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Going {
+pub enum CompactionStatus {
     /// There is more to do.
-    On,
+    Running,
     /// It is done, or nothing was worth it.
-    Over,
+    Finished,
 }

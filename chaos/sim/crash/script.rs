@@ -2,7 +2,7 @@
 
 use super::history::{Doubt, Ending, History};
 use super::model::{self, Model};
-use super::{Going, Pace, Scene, Worker};
+use super::{CompactionStatus, JobRunner, JobSchedule, StoreHarness};
 use crate::SimDisk;
 use crate::disk::Operation;
 use dunlin_core::base::{NodeId, Random};
@@ -58,7 +58,7 @@ pub(super) fn play(seed: u64, calls: u64) -> Result<Cut, String> {
         Err(Stop::Broken(what)) => Err(what),
         Ok(()) | Err(Stop::Power) => Ok(Cut {
             disk: player.disk.snapshot(),
-            refused: player.disk.refused(),
+            refused: player.disk.interrupted_call(),
             step: player.step,
             history: player.history,
         }),
@@ -91,7 +91,7 @@ impl Player {
     }
 
     /// Opens, now and then after openings that are cut short themselves.
-    fn open(&mut self) -> Result<Scene, Stop> {
+    fn open(&mut self) -> Result<StoreHarness, Stop> {
         while self.history.openings > 0 && self.random.chance(0.25) {
             let calls = self.random.below(24);
             if calls >= self.left {
@@ -99,8 +99,8 @@ impl Player {
             }
             self.disk.cut_power_after(calls);
             let options = self.options();
-            let opened = Scene::open(&self.disk, options);
-            self.left -= calls - self.disk.power_left().unwrap_or(0);
+            let opened = StoreHarness::open(&self.disk, options);
+            self.left -= calls - self.disk.calls_until_power_loss().unwrap_or(0);
             if let Ok(scene) = opened {
                 self.disk.cut_power_after(self.left);
                 return self.opened(scene);
@@ -109,13 +109,13 @@ impl Player {
         }
         self.disk.cut_power_after(self.left);
         let options = self.options();
-        match Scene::open(&self.disk, options) {
+        match StoreHarness::open(&self.disk, options) {
             Ok(scene) => self.opened(scene),
             Err(error) => Err(self.stopped(&error)),
         }
     }
 
-    fn opened(&mut self, scene: Scene) -> Result<Scene, Stop> {
+    fn opened(&mut self, scene: StoreHarness) -> Result<StoreHarness, Stop> {
         let model = Model::read(&scene.store);
         self.history.judge(&scene.store, &model, self.ending).map_err(Stop::Broken)?;
         self.history.go_on(&scene.store, model);
@@ -130,14 +130,14 @@ impl Player {
     }
 
     /// Steps until the life ends, and its end.
-    fn live(&mut self, mut scene: Scene) -> Result<(), Stop> {
+    fn live(&mut self, mut scene: StoreHarness) -> Result<(), Stop> {
         let mut counters = self.counters(&scene);
-        scene.jobs = Worker::new(*self.random.pick(&Pace::ALL).unwrap());
+        scene.jobs = JobRunner::new(*self.random.pick(&JobSchedule::ALL).unwrap());
         for _ in 0..self.random.between(STEPS / 3, STEPS) {
             if self.random.chance(0.4) {
                 self.step = scene.stage.next();
-                match scene.go_on() {
-                    Ok(Going::On | Going::Over) => {}
+                match scene.step_compaction() {
+                    Ok(CompactionStatus::Running | CompactionStatus::Finished) => {}
                     Err(CompactionError::Failed(error)) => return self.failed(&error),
                     Err(error) => return Err(self.stopped(&error)),
                 }
@@ -157,13 +157,13 @@ impl Player {
                 Err(AppendError::Full) => return Err(Stop::Broken("no space was ever short".into())),
             }
             self.step = "job";
-            if let Err(AppendError::Poisoned(error)) = scene.work() {
+            if let Err(AppendError::Poisoned(error)) = scene.step_jobs() {
                 return self.failed(&error);
             }
         }
         if self.random.chance(0.3) {
             self.step = "close";
-            if scene.close().is_err() && self.disk.refused().is_some() {
+            if scene.close().is_err() && self.disk.interrupted_call().is_some() {
                 return Err(Stop::Power);
             }
         }
@@ -172,7 +172,7 @@ impl Player {
 
     /// A call failed: for want of power, or because it was made to.
     fn failed(&mut self, error: &dyn std::fmt::Display) -> Result<(), Stop> {
-        if self.disk.refused().is_some() {
+        if self.disk.interrupted_call().is_some() {
             return Err(Stop::Power);
         }
         if self.history.doubt == Doubt::None {
@@ -183,7 +183,7 @@ impl Player {
     }
 
     fn stopped(&self, error: &dyn std::fmt::Display) -> Stop {
-        match self.disk.refused() {
+        match self.disk.interrupted_call() {
             Some(_) => Stop::Power,
             None => Stop::Broken(format!("{}: {error}", self.step)),
         }
@@ -196,14 +196,14 @@ impl Player {
         match self.random.below(3) {
             0 => self.disk.fail_sync(nth),
             1 => self.disk.fail_write(nth),
-            _ => self.disk.fail_names(nth),
+            _ => self.disk.fail_directory_call(nth),
         }
     }
 
     /// The end of a life, and in which step the next opening is.
     fn settle(&mut self) {
-        self.left = self.disk.power_left().unwrap_or(self.left);
-        self.disk.disarm();
+        self.left = self.disk.calls_until_power_loss().unwrap_or(self.left);
+        self.disk.clear_pending_faults();
         if self.random.chance(0.3) {
             self.history.change_master();
         }
@@ -235,12 +235,12 @@ impl Player {
         self.ending = Ending::Machine;
     }
 
-    fn counters(&self, scene: &Scene) -> BTreeMap<u32, u64> {
-        let minted = |id| scene.tables.get(&PartitionId(id)).map_or(0, |table| table.minted);
+    fn counters(&self, scene: &StoreHarness) -> BTreeMap<u32, u64> {
+        let minted = |id| scene.tables.get(&PartitionId(id)).map_or(0, |table| table.allocated);
         (0..PARTITIONS as u32).map(|id| (id, minted(id))).collect()
     }
 
-    fn draw(&mut self, scene: &Scene, counters: &mut BTreeMap<u32, u64>) -> Vec<Record> {
+    fn draw(&mut self, scene: &StoreHarness, counters: &mut BTreeMap<u32, u64>) -> Vec<Record> {
         if self.random.chance(0.15) {
             self.step = "batch";
             return (0..self.random.between(2, 5)).map(|_| self.record(scene, counters).1).collect();
@@ -251,7 +251,7 @@ impl Player {
     }
 
     /// One record of any kind, and what it is called.
-    fn record(&mut self, scene: &Scene, counters: &mut BTreeMap<u32, u64>) -> (&'static str, Record) {
+    fn record(&mut self, scene: &StoreHarness, counters: &mut BTreeMap<u32, u64>) -> (&'static str, Record) {
         let partition = self.random.below(PARTITIONS) as u32;
         let key = format!("key-{}", self.random.below(KEYS));
         // A long one now and then gets a segment of its own.
@@ -311,12 +311,12 @@ impl Player {
 
 /// With the counter of its dot, whoever the actor.
 fn minted(mut record: Record) -> Record {
-    if let Body::Object { dots, minted, .. } = &mut record.body {
+    if let Body::Object { dots, allocated: minted, .. } = &mut record.body {
         *minted = dots.dots().next().map(|dot| dot.counter);
     }
     record
 }
 
 fn void(partition: u32, burnt: Dot) -> Record {
-    model::plain(partition, Body::Void { dots: burnt.into(), minted: burnt.counter })
+    model::plain(partition, Body::Void { dots: burnt.into(), allocated: burnt.counter })
 }

@@ -5,14 +5,14 @@ use std::fmt;
 
 /// Counts of states by step and by what the interrupted call was about.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct States {
+pub struct StateCounts {
     counts: BTreeMap<(&'static str, &'static str), u64>,
     total: u64,
     /// Scripts played to their end.
     pub scripts: u64,
 }
 
-impl States {
+impl StateCounts {
     /// One more.
     pub fn count(&mut self, step: &'static str, place: &'static str) {
         *self.counts.entry((step, place)).or_default() += 1;
@@ -35,7 +35,7 @@ impl States {
     }
 }
 
-impl fmt::Display for States {
+impl fmt::Display for StateCounts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let steps: BTreeSet<&str> = self.counts.keys().map(|(step, _)| *step).collect();
         let places: BTreeSet<&str> = self.counts.keys().map(|(_, place)| *place).collect();

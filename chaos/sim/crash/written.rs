@@ -1,14 +1,14 @@
 //! A store that was written and then damaged behind its back: what it gives out must still be right, or nothing.
 
-use super::Scene;
+use super::StoreHarness;
 use super::enumeration::caught;
 use super::model::{self, Model};
 use crate::SimDisk;
-use crate::disk::Fate;
+use crate::disk::CrashOutcome;
 use dunlin_core::base::{Key, Random};
 use dunlin_core::causal::Object;
 use dunlin_core::ring::PartitionId;
-use dunlin_core::store::{Body, OpenOptions, Opened, Opening, Place, Record, open};
+use dunlin_core::store::{Body, OpenOptions, OpenOutcome, Opened, Record, RecordLocation, open};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ const ACTORS: [u64; 2] = [70, 71];
 
 /// How the store was left.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Leaving {
+pub enum ShutdownKind {
     /// The power went: there is a tail to be scanned.
     Crash,
     /// It was closed, and everything sealed.
@@ -39,29 +39,29 @@ pub enum Leaving {
 
 /// Whether the store is encrypted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Secrecy {
+pub enum EncryptionMode {
     /// It is not.
     Plain,
     /// It is.
     Encrypted,
 }
 
-impl Secrecy {
+impl EncryptionMode {
     /// Both.
-    pub const ALL: [Secrecy; 2] = [Secrecy::Plain, Secrecy::Encrypted];
+    pub const ALL: [EncryptionMode; 2] = [EncryptionMode::Plain, EncryptionMode::Encrypted];
 
     /// How such a store is opened, always under the same keys.
     pub(super) fn options(self, actor: u64) -> OpenOptions {
         match self {
-            Secrecy::Plain => model::options(actor),
-            Secrecy::Encrypted => model::encrypted(model::options(actor), &[1], 2),
+            EncryptionMode::Plain => model::options(actor),
+            EncryptionMode::Encrypted => model::encrypted(model::options(actor), &[1], 2),
         }
     }
 }
 
 /// Bytes of a file that are not as they were, or cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Hit {
+pub struct CorruptRange {
     /// The file.
     pub file: String,
     /// Which bytes.
@@ -70,9 +70,9 @@ pub struct Hit {
 
 /// What some damage came to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Harm {
+pub struct Impact {
     /// How the first opening took it.
-    pub opening: Opening,
+    pub opening: OpenOutcome,
     /// Keys whose own record was hit, or its segment's header, and that could not be read, in both openings.
     pub gone: u64,
     /// Such keys of which an older state was read, to be set right by the other replicas.
@@ -80,23 +80,23 @@ pub struct Harm {
 }
 
 /// A store, and what is in it.
-pub struct Written {
+pub struct WrittenStore {
     disk: SimDisk,
-    secrecy: Secrecy,
+    secrecy: EncryptionMode,
     /// Every record, and where it is.
-    records: Vec<(Record, Place)>,
+    records: Vec<(Record, RecordLocation)>,
     /// What they amount to.
     full: Model,
 }
 
-impl Written {
+impl WrittenStore {
     /// Writes one, drawn at random.
-    pub fn new(random: &mut Random, leaving: Leaving, secrecy: Secrecy) -> Written {
+    pub fn new(random: &mut Random, leaving: ShutdownKind, secrecy: EncryptionMode) -> WrittenStore {
         let disk = Arc::new(SimDisk::new(1));
-        let mut scene = Scene::open(&disk, secrecy.options(model::ACTOR)).unwrap();
+        let mut scene = StoreHarness::open(&disk, secrecy.options(model::ACTOR)).unwrap();
         let (mut records, mut counters) = (Vec::new(), [0u64; 2]);
         // A close seals the tail, too.
-        let sealed = if leaving == Leaving::Close { SEALED - 1 } else { SEALED };
+        let sealed = if leaving == ShutdownKind::Close { SEALED - 1 } else { SEALED };
         let mut behind = 0;
         while behind < TAIL {
             let partition = random.below(2) as u32;
@@ -110,16 +110,16 @@ impl Written {
             };
             let places = scene.append(std::slice::from_ref(&record)).unwrap();
             records.extend(places.into_iter().map(|(place, _)| (record.clone(), place)));
-            scene.work().unwrap();
+            scene.step_jobs().unwrap();
             let key_files = disk.file_names().iter().filter(|name| name.starts_with("keys-")).count();
             behind += usize::from(key_files >= sealed);
         }
-        if leaving == Leaving::Close {
+        if leaving == ShutdownKind::Close {
             scene.close().unwrap();
         }
-        disk.crash_with(|_| Fate::Dropped);
+        disk.crash_with(|_| CrashOutcome::Dropped);
         let full = Model::of(records.iter().map(|(record, _)| record));
-        Written { disk: disk.snapshot(), secrecy, records, full }
+        WrittenStore { disk: disk.snapshot(), secrecy, records, full }
     }
 
     /// The directory as it was left: a copy, to be damaged.
@@ -128,21 +128,26 @@ impl Written {
     }
 
     /// Opens a damaged copy twice, and reads everything each time.
-    pub fn judge(&self, damaged: SimDisk, hits: &[Hit]) -> Result<Harm, String> {
+    pub fn check(&self, damaged: SimDisk, hits: &[CorruptRange]) -> Result<Impact, String> {
         let disk = Arc::new(damaged);
-        let mut harm: Option<Harm> = None;
+        let mut harm: Option<Impact> = None;
         for actor in ACTORS {
             let opened = caught(|| open(disk.clone(), self.secrecy.options(actor)).map_err(|error| error.to_string()))?;
-            let harm = harm.get_or_insert(Harm { opening: opened.recovered.opening, gone: 0, older: 0 });
+            let harm = harm.get_or_insert(Impact { opening: opened.recovered.outcome, gone: 0, older: 0 });
             caught(|| self.read_everything(&opened, hits, harm))?;
             disk.end_process();
         }
-        harm.filter(|harm| harm.opening != Opening::New).ok_or_else(|| "taken for a new directory".into())
+        harm.filter(|harm| harm.opening != OpenOutcome::New).ok_or_else(|| "taken for a new directory".into())
     }
 
-    fn read_everything(&self, opened: &Opened<SimDisk>, hits: &[Hit], harm: &mut Harm) -> Result<(), String> {
+    fn read_everything(
+        &self,
+        opened: &Opened<SimDisk>,
+        hits: &[CorruptRange],
+        harm: &mut Impact,
+    ) -> Result<(), String> {
         let found = read(opened)?;
-        let mut states: BTreeMap<(PartitionId, &Key), Vec<(&Object, Place)>> = BTreeMap::new();
+        let mut states: BTreeMap<(PartitionId, &Key), Vec<(&Object, RecordLocation)>> = BTreeMap::new();
         for (record, place) in &self.records {
             let Body::Object { key, object, .. } = &record.body else { continue };
             states.entry((record.partition, key)).or_default().push((object, *place));
@@ -165,9 +170,9 @@ impl Written {
     }
 }
 
-impl Hit {
+impl CorruptRange {
     /// Is a byte of this record among them, or of the header of its segment?
-    fn concerns(&self, place: Place) -> bool {
+    fn concerns(&self, place: RecordLocation) -> bool {
         let frame = place.offset as usize..(place.offset + place.length) as usize;
         let overlaps = |other: Range<usize>| self.bytes.start < other.end && other.start < self.bytes.end;
         self.file == format!("segment-{:08x}.log", place.segment) && (overlaps(0..HEADER_BYTES) || overlaps(frame))

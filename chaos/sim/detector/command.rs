@@ -1,7 +1,7 @@
 //! The command `chaos detector`.
 
 use super::case::{Case, Connections};
-use super::figures::HEADS;
+use super::figures::TABLE_HEADER;
 use super::table;
 use super::world::World;
 use clap::{Args, ValueEnum};
@@ -17,7 +17,7 @@ const HEAL_STEP: Duration = Duration::from_millis(500);
 
 /// Watch failure detectors alone: how soon deaths are known, what that costs, who is condemned falsely.
 #[derive(Debug, Args)]
-pub struct Trial {
+pub struct DetectorCommand {
     /// How many nodes.
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(2..=16_384))]
     nodes: u32,
@@ -59,19 +59,19 @@ enum Switch {
     Off,
 }
 
-impl Trial {
+impl DetectorCommand {
     /// Runs it.
     pub fn run(&self) -> ExitCode {
         if self.table {
-            println!("{HEADS}");
-            table::cases(&self.case()).for_each(watch);
+            println!("{TABLE_HEADER}");
+            table::cases(&self.case()).for_each(run_case);
             return ExitCode::SUCCESS;
         }
         match self.partition {
-            Some(seconds) => self.divide(Duration::from_secs_f64(seconds)),
+            Some(seconds) => self.run_partition(Duration::from_secs_f64(seconds)),
             None => {
-                println!("{HEADS}");
-                watch(self.case());
+                println!("{TABLE_HEADER}");
+                run_case(self.case());
                 ExitCode::SUCCESS
             }
         }
@@ -94,33 +94,33 @@ impl Trial {
         }
     }
 
-    fn divide(&self, length: Duration) -> ExitCode {
+    fn run_partition(&self, length: Duration) -> ExitCode {
         // Nobody dies meanwhile: who is down is on the other side.
         let mut world = World::new(Case { death_every: length + HEAL_LIMIT * 2, ..self.case() });
-        world.divide(self.nodes / 2);
+        world.partition(self.nodes / 2);
         world.run(length);
         world.heal();
         let mut took = Duration::ZERO;
-        while !world.agrees() && took < HEAL_LIMIT {
+        while !world.has_converged() && took < HEAL_LIMIT {
             world.run(HEAL_STEP);
             took += HEAL_STEP;
         }
         let nodes = self.nodes;
         println!("{nodes} nodes, halves apart for {length:?}: all alive to all after {took:?}");
-        if world.agrees() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+        if world.has_converged() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
     }
 }
 
 /// Runs one case; of a long one, says every hour how it goes.
-fn watch(case: Case) {
+fn run_case(case: Case) {
     const HOUR: Duration = Duration::from_secs(3600);
     let mut left = case.length;
     let mut world = World::new(case);
     while left > HOUR {
         world.run(HOUR);
         left -= HOUR;
-        eprintln!("{}", world.figures());
+        eprintln!("{}", world.results());
     }
     world.run(left);
-    println!("{}", world.figures());
+    println!("{}", world.results());
 }

@@ -1,14 +1,14 @@
 //! What a run found.
 
 use super::case::Case;
-use super::ledger::Ledger;
+use super::ledger::DetectionLog;
 use super::wire::Traffic;
 use std::fmt;
 use std::time::Duration;
 
 /// The figures of one run.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Figures {
+pub struct Results {
     /// What was run.
     pub case: Case,
     /// How long, in virtual time.
@@ -31,9 +31,9 @@ pub struct Figures {
     pub traffic: Traffic,
 }
 
-impl Figures {
-    pub(super) fn new(case: &Case, length: Duration, ledger: &Ledger, traffic: Traffic) -> Self {
-        let times = ledger.known_after();
+impl Results {
+    pub(super) fn new(case: &Case, length: Duration, ledger: &DetectionLog, traffic: Traffic) -> Self {
+        let times = ledger.detection_times();
         let healthy = ledger.false_deaths().filter(|node| *node >= case.stalling_nodes()).count();
         Self {
             case: case.clone(),
@@ -66,7 +66,7 @@ fn percentile(sorted: &[Duration], percent: usize) -> Duration {
     sorted.get(rank.saturating_sub(1)).copied().unwrap_or_default()
 }
 
-impl fmt::Display for Figures {
+impl fmt::Display for Results {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (case, traffic) = (&self.case, &self.traffic);
         write!(
@@ -94,5 +94,5 @@ impl fmt::Display for Figures {
 }
 
 /// The heads of the columns that [`Figures`] shows.
-pub(super) const HEADS: &str = "| nodes | loss % | stalling % | up to s | Lifeguard | watched s | deaths | known by all p50 s | p99 s | missed | false deaths/h | of healthy/h | false suspicions/h | messages/node/s | payload B/node/s | with headers and acks | handshakes B/node/s |
+pub(super) const TABLE_HEADER: &str = "| nodes | loss % | stalling % | up to s | Lifeguard | watched s | deaths | known by all p50 s | p99 s | missed | false deaths/h | of healthy/h | false suspicions/h | messages/node/s | payload B/node/s | with headers and acks | handshakes B/node/s |
 |---|---|---|---|---|---|---|---|---|---|---|---|---|---|---|---|---|";

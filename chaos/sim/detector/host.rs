@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 
 /// As `runtime::detector::RECEIVED`: what a process that stands still finds when it goes on; the rest is
 /// dropped.
-const MOST_WAITING: usize = 1024;
+const MAX_QUEUED: usize = 1024;
 
 /// One node.
 #[derive(Debug)]
@@ -17,7 +17,7 @@ pub(super) struct Host {
     pub(super) process: Process,
     pub(super) links: Links,
     /// Which process this is; another has other connections.
-    pub(super) life: u32,
+    pub(super) generation: u32,
     /// Where it listens.
     pub(super) address: String,
     /// When it began.
@@ -25,7 +25,7 @@ pub(super) struct Host {
     /// When the queue will wake it.
     pub(super) tick: Time,
     pub(super) incarnation: u64,
-    waiting: VecDeque<(u32, Post)>,
+    waiting: VecDeque<(u32, Packet)>,
 }
 
 /// What a process does.
@@ -41,7 +41,7 @@ pub(super) enum Process {
 
 /// A message under way.
 #[derive(Debug, Clone)]
-pub(super) enum Post {
+pub(super) enum Packet {
     Datagram(Bytes),
     FullSync(Bytes),
 }
@@ -53,7 +53,7 @@ impl Host {
             detector,
             process: Process::Running,
             links: Links::default(),
-            life,
+            generation: life,
             address,
             since: now,
             tick: Time::NEVER,
@@ -63,29 +63,29 @@ impl Host {
     }
 
     /// It is not dead, whether or not it stands still.
-    pub(super) fn lives(&self) -> bool {
+    pub(super) fn is_alive(&self) -> bool {
         self.process != Process::Dead
     }
 
     /// Keeps a message until the process goes on.
-    pub(super) fn keep(&mut self, from: u32, post: Post) {
-        if self.waiting.len() < MOST_WAITING {
+    pub(super) fn enqueue(&mut self, from: u32, post: Packet) {
+        if self.waiting.len() < MAX_QUEUED {
             self.waiting.push_back((from, post));
         }
     }
 
     /// What was kept.
-    pub(super) fn take_waiting(&mut self) -> VecDeque<(u32, Post)> {
+    pub(super) fn take_waiting(&mut self) -> VecDeque<(u32, Packet)> {
         std::mem::take(&mut self.waiting)
     }
 }
 
-impl Post {
+impl Packet {
     /// As the detector of the receiver takes it.
     pub(super) fn input(self, sender: dunlin_core::base::NodeId, from: String) -> DetectorInput {
         match self {
-            Post::Datagram(bytes) => DetectorInput::Datagram { sender, from, bytes },
-            Post::FullSync(bytes) => DetectorInput::FullSync { sender, from, bytes },
+            Packet::Datagram(bytes) => DetectorInput::Datagram { sender, from, bytes },
+            Packet::FullSync(bytes) => DetectorInput::FullSync { sender, from, bytes },
         }
     }
 }

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 /// Deaths, and who knows of them.
 #[derive(Debug, Default)]
-pub(super) struct Ledger {
+pub(super) struct DetectionLog {
     open: BTreeMap<u32, Death>,
     /// Times from a death until everyone knew.
-    known_after: Vec<Duration>,
+    detection_times: Vec<Duration>,
     /// Deaths that somebody had not heard of when the node started again.
     missed: u64,
     /// Verdicts about living nodes: node and incarnation, since each incarnation is condemned once.
@@ -21,13 +21,13 @@ pub(super) struct Ledger {
 #[derive(Debug)]
 struct Death {
     at: Time,
-    ignorant: BTreeSet<u32>,
+    unaware: BTreeSet<u32>,
 }
 
-impl Ledger {
+impl DetectionLog {
     /// A node died; `others` live.
     pub(super) fn died(&mut self, node: u32, at: Time, others: BTreeSet<u32>) {
-        self.open.insert(node, Death { at, ignorant: others });
+        self.open.insert(node, Death { at, unaware: others });
     }
 
     /// `observer` holds `node` down. It is a false verdict if the node is not known to have died. The
@@ -37,7 +37,7 @@ impl Ledger {
             self.false_deaths.insert((node, incarnation));
             return;
         };
-        death.ignorant.remove(&observer);
+        death.unaware.remove(&observer);
         self.settle(node, now, excused);
     }
 
@@ -49,42 +49,42 @@ impl Ledger {
     }
 
     /// Somebody died or stands still: who remains may all know.
-    pub(super) fn excuse(&mut self, now: Time, excused: &BTreeSet<u32>) {
+    pub(super) fn recheck(&mut self, now: Time, excused: &BTreeSet<u32>) {
         let open: Vec<u32> = self.open.keys().copied().collect();
         open.into_iter().for_each(|node| self.settle(node, now, excused));
     }
 
     fn settle(&mut self, node: u32, now: Time, excused: &BTreeSet<u32>) {
         let Some(death) = self.open.get_mut(&node) else { return };
-        let known = death.ignorant.len() <= excused.len() && death.ignorant.is_subset(excused);
+        let known = death.unaware.len() <= excused.len() && death.unaware.is_subset(excused);
         if known && death.at != Time::NEVER {
-            self.known_after.push(now.since(death.at));
+            self.detection_times.push(now.since(death.at));
             death.at = Time::NEVER;
         }
     }
 
     /// The dead node started again.
-    pub(super) fn returned(&mut self, node: u32) {
+    pub(super) fn restarted(&mut self, node: u32) {
         if self.open.remove(&node).is_some_and(|death| death.at != Time::NEVER) {
             self.missed += 1;
         }
         // It was told of the others when it started.
         for death in self.open.values_mut() {
-            death.ignorant.remove(&node);
+            death.unaware.remove(&node);
         }
     }
 
     /// Forgets what was found so far, but not who is dead.
-    pub(super) fn begin(&mut self) {
-        self.known_after.clear();
+    pub(super) fn reset(&mut self) {
+        self.detection_times.clear();
         self.missed = 0;
         self.false_deaths.clear();
         self.false_suspicions.clear();
     }
 
     /// The times until deaths were known, shortest first.
-    pub(super) fn known_after(&self) -> Vec<Duration> {
-        let mut times = self.known_after.clone();
+    pub(super) fn detection_times(&self) -> Vec<Duration> {
+        let mut times = self.detection_times.clone();
         times.sort_unstable();
         times
     }

@@ -18,18 +18,18 @@ pub(super) struct Links(Vec<Link>);
 struct Link {
     peer: u32,
     /// Which processes speak over it.
-    lives: Lives,
+    generations: Generations,
     /// The handshake is over; never, if nobody answers.
     ready: Time,
-    heard: Time,
+    last_used: Time,
 }
 
 /// The process of the lower node and that of the higher one.
-pub(super) type Lives = (u32, u32);
+pub(super) type Generations = (u32, u32);
 
 /// What becomes of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Way {
+pub(super) enum Route {
     /// It can leave then.
     From(Time),
     /// It is lost: nobody answers, or who answers has forgotten the connection, and says so.
@@ -40,48 +40,48 @@ pub(super) enum Way {
 
 impl Links {
     /// A message for or from `peer` is to be sent.
-    pub(super) fn find(&mut self, peer: u32, lives: Lives, speaker: Speaker, hearer: Hearer, now: Time) -> Way {
-        let Some(place) = self.0.iter().position(|link| link.peer == peer) else { return Way::None };
+    pub(super) fn find(&mut self, peer: u32, lives: Generations, speaker: Sender, hearer: Peer, now: Time) -> Route {
+        let Some(place) = self.0.iter().position(|link| link.peer == peer) else { return Route::None };
         let link = &mut self.0[place];
         let limit = if link.ready == Time::NEVER { DIAL_LIMIT } else { IDLE };
         let (own_restarted, other_restarted) = match speaker {
-            Speaker::Lower => (link.lives.0 != lives.0, link.lives.1 != lives.1),
-            Speaker::Higher => (link.lives.1 != lives.1, link.lives.0 != lives.0),
+            Sender::Lower => (link.generations.0 != lives.0, link.generations.1 != lives.1),
+            Sender::Higher => (link.generations.1 != lives.1, link.generations.0 != lives.0),
         };
-        if now.since(link.heard) > limit || own_restarted {
+        if now.since(link.last_used) > limit || own_restarted {
             self.0.swap_remove(place);
-            return Way::None;
+            return Route::None;
         }
-        if link.ready == Time::NEVER || hearer == Hearer::Gone {
-            return Way::Lost;
+        if link.ready == Time::NEVER || hearer == Peer::Unreachable {
+            return Route::Lost;
         }
         if other_restarted {
             self.0.swap_remove(place);
-            return Way::Lost;
+            return Route::Lost;
         }
-        link.heard = now;
-        Way::From(link.ready)
+        link.last_used = now;
+        Route::From(link.ready)
     }
 
     /// A new connection, usable from `ready` on.
-    pub(super) fn dial(&mut self, peer: u32, lives: Lives, now: Time, ready: Time) {
-        self.0.retain(|link| now.since(link.heard) <= IDLE);
-        self.0.push(Link { peer, lives, ready, heard: now });
+    pub(super) fn dial(&mut self, peer: u32, lives: Generations, now: Time, ready: Time) {
+        self.0.retain(|link| now.since(link.last_used) <= IDLE);
+        self.0.push(Link { peer, generations: lives, ready, last_used: now });
     }
 }
 
 /// Would it hear a message?
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Hearer {
+pub(super) enum Peer {
     /// Yes, now or when it goes on.
-    There,
+    Reachable,
     /// It is dead or cut off.
-    Gone,
+    Unreachable,
 }
 
 /// Which of the two speaks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Speaker {
+pub(super) enum Sender {
     Lower,
     Higher,
 }
@@ -96,15 +96,15 @@ mod tests {
     fn a_restart_costs_its_peer_one_message() {
         let (mut links, now) = (Links::default(), Time(0));
         links.dial(7, (0, 0), now, now);
-        for speaker in [Speaker::Lower, Speaker::Higher] {
-            assert_eq!(links.find(7, (0, 0), speaker, Hearer::There, now), Way::From(now));
+        for speaker in [Sender::Lower, Sender::Higher] {
+            assert_eq!(links.find(7, (0, 0), speaker, Peer::Reachable, now), Route::From(now));
         }
-        assert_eq!(links.find(7, (0, 1), Speaker::Lower, Hearer::There, now), Way::Lost);
-        assert_eq!(links.find(7, (0, 1), Speaker::Lower, Hearer::There, now), Way::None);
+        assert_eq!(links.find(7, (0, 1), Sender::Lower, Peer::Reachable, now), Route::Lost);
+        assert_eq!(links.find(7, (0, 1), Sender::Lower, Peer::Reachable, now), Route::None);
         links.dial(7, (0, 1), now, now);
-        assert_eq!(links.find(7, (1, 1), Speaker::Lower, Hearer::There, now), Way::None);
+        assert_eq!(links.find(7, (1, 1), Sender::Lower, Peer::Reachable, now), Route::None);
         links.dial(7, (1, 1), now, now);
-        assert_eq!(links.find(7, (1, 1), Speaker::Lower, Hearer::There, now + IDLE * 2), Way::None);
+        assert_eq!(links.find(7, (1, 1), Sender::Lower, Peer::Reachable, now + IDLE * 2), Route::None);
     }
 
     /// Rule: while nobody answers a dial, messages are lost without another one.
@@ -112,7 +112,7 @@ mod tests {
     fn a_vain_dial_takes_its_time() {
         let (mut links, now) = (Links::default(), Time(0));
         links.dial(7, (0, 0), now, Time::NEVER);
-        assert_eq!(links.find(7, (0, 0), Speaker::Lower, Hearer::Gone, now + DIAL_LIMIT), Way::Lost);
-        assert_eq!(links.find(7, (0, 0), Speaker::Lower, Hearer::Gone, now + DIAL_LIMIT * 2), Way::None);
+        assert_eq!(links.find(7, (0, 0), Sender::Lower, Peer::Unreachable, now + DIAL_LIMIT), Route::Lost);
+        assert_eq!(links.find(7, (0, 0), Sender::Lower, Peer::Unreachable, now + DIAL_LIMIT * 2), Route::None);
     }
 }

@@ -26,6 +26,6 @@ mod world;
 mod tests;
 
 pub use case::{Case, Connections};
-pub use command::Trial;
-pub use figures::Figures;
+pub use command::DetectorCommand;
+pub use figures::Results;
 pub use world::World;

@@ -9,14 +9,14 @@ use std::collections::BinaryHeap;
 #[derive(Debug)]
 pub(super) struct Queue<T> {
     order: BinaryHeap<Reverse<(Time, u64, u32)>>,
-    things: Vec<Option<T>>,
+    events: Vec<Option<T>>,
     free: Vec<u32>,
     serial: u64,
 }
 
 impl<T> Default for Queue<T> {
     fn default() -> Self {
-        Self { order: BinaryHeap::new(), things: Vec::new(), free: Vec::new(), serial: 0 }
+        Self { order: BinaryHeap::new(), events: Vec::new(), free: Vec::new(), serial: 0 }
     }
 }
 
@@ -24,10 +24,10 @@ impl<T> Queue<T> {
     /// Plans something.
     pub(super) fn push(&mut self, at: Time, thing: T) {
         let place = self.free.pop().unwrap_or_else(|| {
-            self.things.push(None);
-            self.things.len() as u32 - 1
+            self.events.push(None);
+            self.events.len() as u32 - 1
         });
-        self.things[place as usize] = Some(thing);
+        self.events[place as usize] = Some(thing);
         self.serial += 1;
         self.order.push(Reverse((at, self.serial, place)));
     }
@@ -37,7 +37,7 @@ impl<T> Queue<T> {
         self.order.peek().filter(|Reverse((at, ..))| *at <= end)?;
         let Reverse((at, _, place)) = self.order.pop()?;
         self.free.push(place);
-        self.things[place as usize].take().map(|thing| (at, thing))
+        self.events[place as usize].take().map(|thing| (at, thing))
     }
 }
 

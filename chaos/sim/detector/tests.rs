@@ -20,7 +20,7 @@ fn deaths_are_known_and_nobody_is_condemned() {
         death_every: Duration::from_secs(10),
         ..Case::default()
     };
-    let figures = watched(minute).figures();
+    let figures = watched(minute).results();
     assert!(figures.deaths >= 5 && figures.missed == 0, "{figures}");
     assert!(figures.p99 <= Duration::from_secs(10), "{figures}");
     assert_eq!(figures.false_deaths, 0, "{figures}");
@@ -36,7 +36,7 @@ fn short_stalls_kill_nobody() {
         longest_stall: Duration::from_secs(2),
         ..Case::default()
     };
-    let figures = watched(stalls).figures();
+    let figures = watched(stalls).results();
     assert!(figures.false_suspicions > 0, "nobody was even suspected: {figures}");
     assert_eq!(figures.false_deaths, 0, "{figures}");
 }
@@ -47,12 +47,12 @@ fn five_minutes_of_partition_heal() {
     for (nodes, one) in [(5, 2), (50, 25), (50, 1)] {
         let hour = Duration::from_secs(3600);
         let mut world = World::new(Case { nodes, death_every: hour, seed: 3, ..Case::default() });
-        world.divide(one);
+        world.partition(one);
         world.run(Duration::from_secs(300));
-        assert!(world.wrongs_somebody(), "{nodes} nodes: the partition was not noticed");
+        assert!(world.has_false_positive(), "{nodes} nodes: the partition was not noticed");
         world.heal();
         world.run(Duration::from_secs(15));
-        assert!(world.agrees(), "{nodes} nodes, {one} of them apart");
+        assert!(world.has_converged(), "{nodes} nodes, {one} of them apart");
     }
 }
 
@@ -68,7 +68,7 @@ fn the_same_case_gives_the_same_figures() {
         seed,
         ..Case::default()
     };
-    let first = watched(case(5)).figures();
-    assert_eq!(first, watched(case(5)).figures());
-    assert_ne!(first, watched(case(6)).figures());
+    let first = watched(case(5)).results();
+    assert_eq!(first, watched(case(5)).results());
+    assert_ne!(first, watched(case(6)).results());
 }

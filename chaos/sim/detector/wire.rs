@@ -5,7 +5,7 @@ use dunlin_core::base::Random;
 use std::time::Duration;
 
 /// Around a datagram: IPv4 20, UDP 8, QUIC's short header 1 + 8 + 2, its tag 16, the frame's head 3.
-const AROUND_DATAGRAM: u64 = 58;
+const DATAGRAM_OVERHEAD: u64 = 58;
 
 /// A packet that only acknowledges: the same without a frame, and 6 for the ranges. Counted for every message,
 /// although that of a ping rides on the answer.
@@ -45,7 +45,7 @@ impl Traffic {
     pub(super) fn datagram(&mut self, bytes: usize) {
         self.messages += 1;
         self.payload += bytes as u64;
-        self.packets += bytes as u64 + AROUND_DATAGRAM + ACKNOWLEDGEMENT;
+        self.packets += bytes as u64 + DATAGRAM_OVERHEAD + ACKNOWLEDGEMENT;
     }
 
     /// Counts a message over a stream.
@@ -53,7 +53,7 @@ impl Traffic {
         let bytes = bytes as u64;
         self.messages += 1;
         self.payload += bytes;
-        self.packets += bytes + bytes.div_ceil(STREAM_PACKET) * (AROUND_DATAGRAM + ACKNOWLEDGEMENT);
+        self.packets += bytes + bytes.div_ceil(STREAM_PACKET) * (DATAGRAM_OVERHEAD + ACKNOWLEDGEMENT);
     }
 
     /// The bytes of all handshakes.

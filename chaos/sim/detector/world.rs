@@ -1,10 +1,10 @@
 //! The cluster in virtual time.
 
 use super::case::{BETWEEN_STALLS, Case, Connections, DEAD_FOR, LIVES_FOR, SHORTEST_STALL, WARM_UP};
-use super::figures::Figures;
-use super::host::{Host, Post, Process};
-use super::ledger::Ledger;
-use super::links::{Hearer, Speaker, Way};
+use super::figures::Results;
+use super::host::{Host, Packet, Process};
+use super::ledger::DetectionLog;
+use super::links::{Peer, Route, Sender};
 use super::queue::Queue;
 use super::wire::{Traffic, delay, handshake, stream_delay};
 use dunlin_core::base::{ClusterId, NodeId, Now, Random, Time, WallTime};
@@ -27,12 +27,12 @@ pub struct World {
     hosts: Vec<Host>,
     /// What every process knows when it begins: one table, shared by all until they differ.
     known: MemberTable,
-    queue: Queue<Happening>,
+    queue: Queue<Event>,
     /// Who does not run, dead or standing still.
     absent: BTreeSet<u32>,
     /// Of two nodes in different groups neither hears the other.
     side: Vec<Side>,
-    ledger: Ledger,
+    detections: DetectionLog,
     traffic: Traffic,
     /// Of the last input; kept for its memory.
     effects: Vec<DetectorEffect>,
@@ -46,13 +46,13 @@ pub(super) enum Side {
 }
 
 #[derive(Debug)]
-enum Happening {
+enum Event {
     Tick { node: u32 },
-    Arrive { from: u32, to: u32, post: Post },
+    Arrive { from: u32, to: u32, post: Packet },
     Stall { node: u32 },
-    GoOn { node: u32 },
+    Resume { node: u32 },
     Death,
-    Return { node: u32 },
+    Restart { node: u32 },
 }
 
 impl World {
@@ -69,7 +69,7 @@ impl World {
             effects: Vec::new(),
             absent: BTreeSet::new(),
             side: vec![Side::One; nodes],
-            ledger: Ledger::default(),
+            detections: DetectionLog::default(),
             traffic: Traffic::default(),
             case,
         };
@@ -82,9 +82,9 @@ impl World {
             world.plan_stall(node);
         }
         world.run(WARM_UP);
-        world.ledger.begin();
+        world.detections.reset();
         world.traffic = Traffic::default();
-        world.after(world.case.death_every, Happening::Death);
+        world.after(world.case.death_every, Event::Death);
         world
     }
 
@@ -93,18 +93,18 @@ impl World {
         let end = self.now + duration;
         while let Some((at, happening)) = self.queue.pop(end) {
             self.now = self.now.max(at);
-            self.happen(happening);
+            self.dispatch(happening);
         }
         self.now = end;
     }
 
     /// What was found so far.
-    pub fn figures(&self) -> Figures {
-        Figures::new(&self.case, self.now.since(self.begun), &self.ledger, self.traffic)
+    pub fn results(&self) -> Results {
+        Results::new(&self.case, self.now.since(self.begun), &self.detections, self.traffic)
     }
 
     /// Divides the network: so many nodes on one side, and nothing passes.
-    pub fn divide(&mut self, one: u32) {
+    pub fn partition(&mut self, one: u32) {
         for (node, side) in self.side.iter_mut().enumerate() {
             *side = if node < one as usize { Side::One } else { Side::Other };
         }
@@ -116,7 +116,7 @@ impl World {
     }
 
     /// Does everyone who runs hold all who run alive?
-    pub fn agrees(&self) -> bool {
+    pub fn has_converged(&self) -> bool {
         let running: Vec<usize> =
             (0..self.hosts.len()).filter(|node| self.hosts[*node].process == Process::Running).collect();
         running.iter().all(|viewer| {
@@ -127,10 +127,10 @@ impl World {
     }
 
     /// Does anyone hold a living node down?
-    pub fn wrongs_somebody(&self) -> bool {
+    pub fn has_false_positive(&self) -> bool {
         self.hosts.iter().filter(|host| host.process == Process::Running).any(|host| {
             let down = host.detector.members().values().filter(|member| member.state == MemberState::Down);
-            down.map(|member| number(member.node())).any(|node| self.hosts[node as usize].lives())
+            down.map(|member| number(member.node())).any(|node| self.hosts[node as usize].is_alive())
         })
     }
 
@@ -143,18 +143,18 @@ impl World {
         let me = Identity::clone(&member(node).identity);
         let mut detector =
             Detector::new(config, me, Vec::new(), self.random.fork()).expect("the texts of `member` are short");
-        detector.remember(self.known.clone());
+        detector.preload(self.known.clone());
         Host::new(detector, address(node), incarnation, life, self.now)
     }
 
-    fn happen(&mut self, happening: Happening) {
+    fn dispatch(&mut self, happening: Event) {
         match happening {
-            Happening::Tick { node } => self.tick(node),
-            Happening::Arrive { from, to, post } => self.arrive(from, to, post),
-            Happening::Stall { node } => self.stall(node),
-            Happening::GoOn { node } => self.go_on(node),
-            Happening::Death => self.kill_somebody(),
-            Happening::Return { node } => self.restart(node),
+            Event::Tick { node } => self.tick(node),
+            Event::Arrive { from, to, post } => self.arrive(from, to, post),
+            Event::Stall { node } => self.stall(node),
+            Event::Resume { node } => self.resume(node),
+            Event::Death => self.kill_random_node(),
+            Event::Restart { node } => self.restart(node),
         }
     }
 
@@ -179,17 +179,17 @@ impl World {
         let at = host.detector.deadline().max(self.now + Duration::from_micros(1));
         if at < host.tick && at != Time::NEVER {
             host.tick = at;
-            self.at(at, Happening::Tick { node });
+            self.at(at, Event::Tick { node });
         }
     }
 
-    fn arrive(&mut self, from: u32, to: u32, post: Post) {
+    fn arrive(&mut self, from: u32, to: u32, post: Packet) {
         if self.side[from as usize] != self.side[to as usize] {
             return;
         }
         match self.hosts[to as usize].process {
             Process::Running => self.handle(to, post.input(id(from), self.hosts[from as usize].address.clone())),
-            Process::Stalled => self.hosts[to as usize].keep(from, post),
+            Process::Stalled => self.hosts[to as usize].enqueue(from, post),
             Process::Dead => {}
         }
     }
@@ -202,13 +202,13 @@ impl World {
             match effect {
                 DetectorEffect::SendDatagram { to, bytes } => {
                     self.traffic.datagram(bytes.len());
-                    self.send(node, place(&to), Post::Datagram(bytes));
+                    self.send(node, node_at(&to), Packet::Datagram(bytes));
                 }
                 DetectorEffect::SendFullSync { to, bytes } => {
                     self.traffic.stream(bytes.len());
-                    self.send(node, place(&to), Post::FullSync(bytes));
+                    self.send(node, node_at(&to), Packet::FullSync(bytes));
                 }
-                DetectorEffect::Changed(events) => events.iter().for_each(|event| self.judge(node, event)),
+                DetectorEffect::Changed(events) => events.iter().for_each(|event| self.record(node, event)),
                 DetectorEffect::UpdateRefused(_) => {}
             }
         }
@@ -216,14 +216,14 @@ impl World {
         self.plan_tick(node);
     }
 
-    fn send(&mut self, from: u32, to: u32, post: Post) {
+    fn send(&mut self, from: u32, to: u32, post: Packet) {
         let Some(ready) = self.connect(from, to) else { return };
         let way = match &post {
-            Post::Datagram(_) if self.random.chance(self.case.loss) => return,
-            Post::Datagram(_) => delay(&mut self.random),
-            Post::FullSync(_) => stream_delay(&mut self.random, self.case.loss),
+            Packet::Datagram(_) if self.random.chance(self.case.loss) => return,
+            Packet::Datagram(_) => delay(&mut self.random),
+            Packet::FullSync(_) => stream_delay(&mut self.random, self.case.loss),
         };
-        self.at(ready.max(self.now) + way, Happening::Arrive { from, to, post });
+        self.at(ready.max(self.now) + way, Event::Arrive { from, to, post });
     }
 
     /// When a message can leave; never if nobody hears it.
@@ -232,14 +232,14 @@ impl World {
             return Some(self.now);
         }
         let (low, high) = (from.min(to), from.max(to));
-        let speaker = if from == low { Speaker::Lower } else { Speaker::Higher };
-        let lives = (self.hosts[low as usize].life, self.hosts[high as usize].life);
-        let is_heard = self.side[from as usize] == self.side[to as usize] && self.hosts[to as usize].lives();
-        let hearer = if is_heard { Hearer::There } else { Hearer::Gone };
+        let speaker = if from == low { Sender::Lower } else { Sender::Higher };
+        let lives = (self.hosts[low as usize].generation, self.hosts[high as usize].generation);
+        let is_heard = self.side[from as usize] == self.side[to as usize] && self.hosts[to as usize].is_alive();
+        let hearer = if is_heard { Peer::Reachable } else { Peer::Unreachable };
         match self.hosts[low as usize].links.find(high, lives, speaker, hearer, self.now) {
-            Way::From(ready) => return Some(ready),
-            Way::Lost => return None,
-            Way::None => {}
+            Route::From(ready) => return Some(ready),
+            Route::Lost => return None,
+            Route::None => {}
         }
         self.traffic.handshakes += 1;
         let took = handshake(&mut self.random, self.case.loss).filter(|_| is_heard);
@@ -248,25 +248,25 @@ impl World {
         took.map(|_| ready)
     }
 
-    fn judge(&mut self, observer: u32, event: &MemberEvent) {
+    fn record(&mut self, observer: u32, event: &MemberEvent) {
         let (MemberEvent::Suspect(of) | MemberEvent::Down(of)) = event else { return };
         let node = number(*of);
         let incarnation = self.hosts[observer as usize].detector.members().get(of).map_or(0, |held| held.incarnation);
         let host = &self.hosts[node as usize];
-        if host.lives() && incarnation < host.incarnation {
+        if host.is_alive() && incarnation < host.incarnation {
             // True of its earlier life.
             return;
         }
         match event {
-            MemberEvent::Down(_) => self.ledger.down(observer, node, incarnation, self.now, &self.absent),
-            _ => self.ledger.suspected(node, incarnation),
+            MemberEvent::Down(_) => self.detections.down(observer, node, incarnation, self.now, &self.absent),
+            _ => self.detections.suspected(node, incarnation),
         }
     }
 
     fn plan_stall(&mut self, node: u32) {
         let (shortest, longest) = BETWEEN_STALLS;
         let pause = shortest + self.up_to(longest - shortest);
-        self.after(pause, Happening::Stall { node });
+        self.after(pause, Event::Stall { node });
     }
 
     fn stall(&mut self, node: u32) {
@@ -274,13 +274,13 @@ impl World {
         let shortest = SHORTEST_STALL.min(longest);
         self.hosts[node as usize].process = Process::Stalled;
         self.absent.insert(node);
-        self.ledger.excuse(self.now, &self.absent);
+        self.detections.recheck(self.now, &self.absent);
         let length = shortest + self.up_to(longest - shortest);
-        self.after(length, Happening::GoOn { node });
+        self.after(length, Event::Resume { node });
     }
 
     /// The process finds its timers late and its messages waiting; which it looks at first is chance.
-    fn go_on(&mut self, node: u32) {
+    fn resume(&mut self, node: u32) {
         let host = &mut self.hosts[node as usize];
         host.process = Process::Running;
         let waiting = host.take_waiting();
@@ -297,37 +297,37 @@ impl World {
     }
 
     /// Kills a node that does not stall, and plans the next death.
-    fn kill_somebody(&mut self) {
-        self.after(self.case.death_every, Happening::Death);
+    fn kill_random_node(&mut self) {
+        self.after(self.case.death_every, Event::Death);
         let settled = |node: &u32| {
             let host = &self.hosts[*node as usize];
-            host.lives() && self.now.since(host.since) > LIVES_FOR
+            host.is_alive() && self.now.since(host.since) > LIVES_FOR
         };
         let healthy: Vec<u32> = (self.case.stalling_nodes()..self.case.nodes).filter(settled).collect();
         let Some(victim) = self.random.pick(&healthy).copied().filter(|_| healthy.len() > 1) else { return };
         self.hosts[victim as usize].process = Process::Dead;
         self.absent.insert(victim);
-        let living = (0..self.case.nodes).filter(|node| self.hosts[*node as usize].lives());
-        self.ledger.died(victim, self.now, living.collect());
-        self.ledger.excuse(self.now, &self.absent);
-        self.after(DEAD_FOR, Happening::Return { node: victim });
+        let living = (0..self.case.nodes).filter(|node| self.hosts[*node as usize].is_alive());
+        self.detections.died(victim, self.now, living.collect());
+        self.detections.recheck(self.now, &self.absent);
+        self.after(DEAD_FOR, Event::Restart { node: victim });
     }
 
     fn restart(&mut self, node: u32) {
-        let (life, incarnation) = (self.hosts[node as usize].life + 1, self.hosts[node as usize].incarnation);
+        let (life, incarnation) = (self.hosts[node as usize].generation + 1, self.hosts[node as usize].incarnation);
         // As wall-clock milliseconds: above all that it refuted with.
         let host = self.boot(node, incarnation + 1_000_000, life);
         self.hosts[node as usize] = host;
         self.absent.remove(&node);
-        self.ledger.returned(node);
+        self.detections.restarted(node);
         self.plan_tick(node);
     }
 
-    fn after(&mut self, pause: Duration, happening: Happening) {
+    fn after(&mut self, pause: Duration, happening: Event) {
         self.at(self.now + pause, happening);
     }
 
-    fn at(&mut self, at: Time, happening: Happening) {
+    fn at(&mut self, at: Time, happening: Event) {
         self.queue.push(at, happening);
     }
 
@@ -350,7 +350,7 @@ fn address(node: u32) -> String {
 }
 
 /// The node at an address made by [`address`].
-fn place(address: &str) -> u32 {
+fn node_at(address: &str) -> u32 {
     let host = address.split(':').next().unwrap_or_default();
     host.split('.').skip(2).filter_map(|part| part.parse::<u32>().ok()).fold(0, |place, part| place << 8 | part)
 }

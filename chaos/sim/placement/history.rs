@@ -1,24 +1,24 @@
 //! A cluster that is changed again and again, at random.
 
 use dunlin_core::base::{ClusterId, NodeId, Random};
-use dunlin_core::ring::{Change, ChangeError, Departure, Layout, LayoutNode, Partitioning, Staged};
+use dunlin_core::ring::{Change, ChangeError, Departure, Layout, LayoutNode, Partitioning, StagedChanges};
 use std::time::{Duration, Instant};
 
 /// How many nodes the clusters of a class have.
 #[derive(Debug, Clone, Copy)]
 pub struct SizeClass {
     /// Fewest.
-    pub least: usize,
+    pub min: usize,
     /// Most.
-    pub most: usize,
+    pub max: usize,
 }
 
 /// The classes that are told apart.
 pub const SIZE_CLASSES: [SizeClass; 4] = [
-    SizeClass { least: 3, most: 9 },
-    SizeClass { least: 10, most: 29 },
-    SizeClass { least: 30, most: 99 },
-    SizeClass { least: 100, most: 300 },
+    SizeClass { min: 3, max: 9 },
+    SizeClass { min: 10, max: 29 },
+    SizeClass { min: 30, max: 99 },
+    SizeClass { min: 100, max: 300 },
 ];
 
 /// What was changed.
@@ -63,7 +63,7 @@ pub struct History {
     capacities: Capacities,
     zones: u64,
     layout: Layout,
-    born: u64,
+    nodes_created: u64,
 }
 
 impl History {
@@ -75,10 +75,10 @@ impl History {
         let zones = random.between(1, 8);
         let replicas = if random.chance(0.7) { 3 } else { random.between(1, 5) as usize };
         let mut born = 0;
-        let count = random.between(class.least as u64, class.most as u64);
-        let nodes = (0..count).map(|_| newcomer(&mut random, &mut born, capacities, zones)).collect();
+        let count = random.between(class.min as u64, class.max as u64);
+        let nodes = (0..count).map(|_| new_node(&mut random, &mut born, capacities, zones)).collect();
         let layout = Layout::first(ClusterId(u128::from(seed)), partitioning, replicas, nodes)?;
-        Ok(Self { random, class, capacities, zones, layout, born })
+        Ok(Self { random, class, capacities, zones, layout, nodes_created: born })
     }
 
     /// The layout in force.
@@ -89,13 +89,13 @@ impl History {
     /// Changes one thing, or a few at once.
     pub fn change(&mut self) -> Result<Changed, ChangeError> {
         let wanted = if self.random.chance(0.25) { self.random.between(2, 4) as usize } else { 1 };
-        let mut staged = Staged::on(&self.layout);
+        let mut staged = StagedChanges::on(&self.layout);
         let (mut joined, mut left, mut kind) = (0, 0, Kind::Several);
         while staged.changes.len() < wanted {
             let (drawn, change) = self.draw();
             let size = self.layout.nodes.len() + joined - left;
-            let too_many = drawn == Kind::Join && size >= self.class.most;
-            let too_few = drawn == Kind::Leave && size <= self.class.least;
+            let too_many = drawn == Kind::Join && size >= self.class.max;
+            let too_few = drawn == Kind::Leave && size <= self.class.min;
             // What is not possible after the others is drawn again.
             if too_many || too_few || staged.stage(&self.layout, change).is_err() {
                 continue;
@@ -115,9 +115,9 @@ impl History {
         let declared = if self.random.chance(0.5) { Departure::Dead } else { Departure::Alive };
         let node = self.random.pick(&self.layout.nodes).map_or(NodeId(0), |node| node.id);
         match self.random.below(20) {
-            0..=5 => (Kind::Join, Change::Join { node: self.newcomer() }),
+            0..=5 => (Kind::Join, Change::Join { node: self.new_node() }),
             6..=9 => (Kind::Leave, Change::Leave { node, declared }),
-            10..=12 => (Kind::Replace, Change::Replace { old: node, new: self.successor(node), declared }),
+            10..=12 => (Kind::Replace, Change::Replace { old: node, new: self.replacement(node), declared }),
             13..=15 => {
                 let capacity = self.capacities.draw(&mut self.random);
                 // Where all are equal, now and then one is not.
@@ -130,8 +130,8 @@ impl History {
     }
 
     /// Mostly what it replaces over again; sometimes another machine elsewhere.
-    fn successor(&mut self, old: NodeId) -> LayoutNode {
-        let (mut new, alike) = (self.newcomer(), self.random.chance(0.8));
+    fn replacement(&mut self, old: NodeId) -> LayoutNode {
+        let (mut new, alike) = (self.new_node(), self.random.chance(0.8));
         if let Some(old) = self.layout.node(old).filter(|_| alike) {
             new.zone.clone_from(&old.zone);
             new.capacity = old.capacity;
@@ -139,8 +139,8 @@ impl History {
         new
     }
 
-    fn newcomer(&mut self) -> LayoutNode {
-        newcomer(&mut self.random, &mut self.born, self.capacities, self.zones)
+    fn new_node(&mut self) -> LayoutNode {
+        new_node(&mut self.random, &mut self.nodes_created, self.capacities, self.zones)
     }
 }
 
@@ -154,7 +154,7 @@ impl Capacities {
     }
 }
 
-fn newcomer(random: &mut Random, born: &mut u64, capacities: Capacities, zones: u64) -> LayoutNode {
+fn new_node(random: &mut Random, born: &mut u64, capacities: Capacities, zones: u64) -> LayoutNode {
     *born += 1;
     LayoutNode {
         id: NodeId(random.u64()),

@@ -10,6 +10,6 @@ mod report;
 mod shares;
 
 pub use history::{Changed, History, Kind, SIZE_CLASSES, SizeClass};
-pub use optimum::{Least, least_moves};
+pub use optimum::{Minimum, minimum_moves};
 pub use report::{Report, measure};
 pub use shares::Shares;

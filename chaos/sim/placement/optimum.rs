@@ -17,7 +17,7 @@ const COSTS: usize = 3;
 
 /// The least possible, and whether it was proved to be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Least {
+pub struct Minimum {
     /// Copies transferred by the best table found.
     pub moves: usize,
     /// Does no fair table transfer less?
@@ -25,12 +25,12 @@ pub struct Least {
 }
 
 /// The fewest copies that any fair table of `to`'s nodes would transfer, coming from `from`.
-pub fn least_moves(from: &Layout, to: &Layout) -> Least {
+pub fn minimum_moves(from: &Layout, to: &Layout) -> Minimum {
     let mut flow = Flow::of(from, to);
     loop {
-        let Some(cycle) = flow.negative_cycle() else { return Least { moves: flow.moved(), proved: true } };
-        if !flow.turn(&cycle) {
-            return Least { moves: flow.moved(), proved: false };
+        let Some(cycle) = flow.negative_cycle() else { return Minimum { moves: flow.moved(), proved: true } };
+        if !flow.augment(&cycle) {
+            return Minimum { moves: flow.moved(), proved: false };
         }
     }
 }
@@ -170,7 +170,7 @@ impl Flow {
     /// Passes one copy along every step of the cycle, or does nothing and says so. The shortest cycle can always be
     /// turned: if it passed one partition twice, it would be two shorter ones, of which one is negative. One that is not
     /// the shortest may fail.
-    fn turn(&mut self, cycle: &[usize]) -> bool {
+    fn augment(&mut self, cycle: &[usize]) -> bool {
         let mut done: Vec<(usize, usize, usize)> = Vec::new();
         let between_nodes = cycle.windows(2).map(|step| (step[0], step[1]));
         for (from, to) in between_nodes.filter(|(from, to)| *from < self.nodes && *to < self.nodes).collect::<Vec<_>>()
@@ -249,8 +249,8 @@ mod tests {
         let from = first(nodes(0..9));
         // Fair, but planned as if nothing were there: this is what the bound must see through.
         let (careless, careful) = (first(nodes(0..10)), from.change(nodes(0..10), 3).unwrap());
-        let least = least_moves(&from, &careful);
-        assert_eq!(least, least_moves(&from, &careless));
+        let least = minimum_moves(&from, &careful);
+        assert_eq!(least, minimum_moves(&from, &careless));
         assert!(least.proved && least.moves == moves(&from, &careful).len());
         assert!(moves(&from, &careless).len() > least.moves);
     }
@@ -260,6 +260,6 @@ mod tests {
         let from = Layout::first(ClusterId(1), Partitioning::new(64).unwrap(), 3, nodes(0..7)).unwrap();
         let other = Layout::first(ClusterId(1), Partitioning::new(64).unwrap(), 3, nodes(1..8)).unwrap();
         let back = other.change(nodes(0..7), 3).unwrap();
-        assert_eq!(least_moves(&from, &back), Least { moves: 0, proved: true });
+        assert_eq!(minimum_moves(&from, &back), Minimum { moves: 0, proved: true });
     }
 }

@@ -1,7 +1,7 @@
 //! What was measured of one class of clusters.
 
 use super::history::{Changed, History, Kind, SizeClass};
-use super::optimum::least_moves;
+use super::optimum::minimum_moves;
 use super::shares::{Shares, rounded_down, rounded_up};
 use dunlin_core::ring::{ChangeError, Layout, Partitioning, moves};
 use std::collections::BTreeMap;
@@ -9,10 +9,10 @@ use std::fmt;
 use std::time::Duration;
 
 /// Copies moved in all, for each that had to be.
-const MOST_MOVED: f64 = 1.05;
+const MAX_MOVEMENT_RATIO: f64 = 1.05;
 
 /// Load of the fullest node for what its share rounded up would be.
-const MOST_UNEVEN: f64 = 1.05;
+const MAX_IMBALANCE: f64 = 1.05;
 
 /// What one class of clusters showed.
 pub struct Report {
@@ -21,9 +21,9 @@ pub struct Report {
     /// For each layout, the load of the fullest node for its fair share.
     fullest: Vec<f64>,
     /// The load of any node for its share rounded up, the worst.
-    above_least: f64,
+    worst_imbalance: f64,
     /// How far any node is from its share, in partitions, the worst.
-    furthest: f64,
+    worst_deviation: f64,
     /// Nodes with less than their share rounded down, or more than it rounded up.
     unfair: u64,
     rows: u64,
@@ -37,7 +37,7 @@ pub struct Report {
 struct Movement {
     changes: u64,
     moved: u64,
-    least: u64,
+    minimum: u64,
     unproved: u64,
 }
 
@@ -52,11 +52,11 @@ pub fn measure(
     for seed in seeds {
         let mut history = History::begin(seed, class, partitioning)?;
         report.histories += 1;
-        report.judge(history.layout());
+        report.record_layout(history.layout());
         for _ in 0..changes {
             let changed = history.change()?;
-            report.judge(&changed.to);
-            report.compare(&changed);
+            report.record_layout(&changed.to);
+            report.record_change(&changed);
         }
     }
     Ok(report)
@@ -68,8 +68,8 @@ impl Report {
             class,
             histories: 0,
             fullest: Vec::new(),
-            above_least: 0.0,
-            furthest: 0.0,
+            worst_imbalance: 0.0,
+            worst_deviation: 0.0,
             unfair: 0,
             rows: 0,
             crowded_rows: 0,
@@ -78,7 +78,7 @@ impl Report {
         }
     }
 
-    fn judge(&mut self, layout: &Layout) {
+    fn record_layout(&mut self, layout: &Layout) {
         let shares = Shares::of(layout);
         let mut load = vec![0usize; layout.nodes.len()];
         let mut in_zone = vec![0usize; shares.zones.len()];
@@ -99,34 +99,37 @@ impl Report {
         let mut fullest = 0f64;
         for (&load, &share) in load.iter().zip(&shares.nodes) {
             fullest = fullest.max(load as f64 / share.max(f64::MIN_POSITIVE));
-            self.above_least = self.above_least.max(load as f64 / rounded_up(share).max(1) as f64);
-            self.furthest = self.furthest.max((load as f64 - share).abs());
+            self.worst_imbalance = self.worst_imbalance.max(load as f64 / rounded_up(share).max(1) as f64);
+            self.worst_deviation = self.worst_deviation.max((load as f64 - share).abs());
             self.unfair += u64::from(!(rounded_down(share)..=rounded_up(share)).contains(&load));
         }
         self.fullest.push(fullest);
     }
 
-    fn compare(&mut self, changed: &Changed) {
-        let least = least_moves(&changed.from, &changed.to);
+    fn record_change(&mut self, changed: &Changed) {
+        let least = minimum_moves(&changed.from, &changed.to);
         let movement = self.by_kind.entry(changed.kind).or_default();
         movement.changes += 1;
         movement.moved += moves(&changed.from, &changed.to).len() as u64;
-        movement.least += least.moves as u64;
+        movement.minimum += least.moves as u64;
         movement.unproved += u64::from(!least.proved);
         self.took.push(changed.took);
     }
 
     /// Are the targets met?
-    pub fn is_good(&self) -> bool {
+    pub fn meets_targets(&self) -> bool {
         let all = self.movement();
-        self.crowded_rows == 0 && self.above_least <= MOST_UNEVEN && all.ratio() <= MOST_MOVED && all.unproved == 0
+        self.crowded_rows == 0
+            && self.worst_imbalance <= MAX_IMBALANCE
+            && all.ratio() <= MAX_MOVEMENT_RATIO
+            && all.unproved == 0
     }
 
     fn movement(&self) -> Movement {
         self.by_kind.values().fold(Movement::default(), |sum, one| Movement {
             changes: sum.changes + one.changes,
             moved: sum.moved + one.moved,
-            least: sum.least + one.least,
+            minimum: sum.minimum + one.minimum,
             unproved: sum.unproved + one.unproved,
         })
     }
@@ -141,13 +144,13 @@ impl Report {
 
 impl Movement {
     fn ratio(self) -> f64 {
-        if self.moved == self.least { 1.0 } else { self.moved as f64 / self.least as f64 }
+        if self.moved == self.minimum { 1.0 } else { self.moved as f64 / self.minimum as f64 }
     }
 }
 
 impl fmt::Display for Movement {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { changes, moved, least, .. } = self;
+        let Self { changes, moved, minimum: least, .. } = self;
         write!(f, "{changes:>5} changes, {moved:>8} moved, least possible {least:>8}, {:.4}", self.ratio())?;
         if self.unproved > 0 { write!(f, " (of {} not proved)", self.unproved) } else { Ok(()) }
     }
@@ -155,16 +158,16 @@ impl fmt::Display for Movement {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let SizeClass { least, most } = self.class;
+        let SizeClass { min: least, max: most } = self.class;
         let worst = self.fullest.iter().copied().fold(0.0, f64::max);
         let mean = self.fullest.iter().sum::<f64>() / self.fullest.len().max(1) as f64;
         writeln!(f, "{least} to {most} nodes, {} histories, {} layouts", self.histories, self.fullest.len())?;
         writeln!(f, "  fullest node for its fair share: worst {worst:.3}, mean {mean:.3}")?;
-        writeln!(f, "  fullest node for its share rounded up: worst {:.3}", self.above_least)?;
+        writeln!(f, "  fullest node for its share rounded up: worst {:.3}", self.worst_imbalance)?;
         writeln!(
             f,
             "  furthest from the fair share: {:.3} partitions; nodes off by one or more: {}",
-            self.furthest, self.unfair
+            self.worst_deviation, self.unfair
         )?;
         writeln!(f, "  rows not as far apart as zones allow: {} of {}", self.crowded_rows, self.rows)?;
         for (kind, movement) in &self.by_kind {

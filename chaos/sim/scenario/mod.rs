@@ -10,11 +10,11 @@
 mod sentence;
 mod stage;
 
-pub use sentence::sentences;
+pub use sentence::example_steps;
 
 use super::report::Report;
-use super::trace::Voice;
-use sentence::Sentence;
+use super::trace::Verbosity;
+use sentence::Step;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -34,7 +34,7 @@ pub struct Scenario {
 struct Line {
     number: usize,
     text: String,
-    sentence: Sentence,
+    sentence: Step,
 }
 
 /// Why a file is no story.
@@ -59,10 +59,10 @@ impl Scenario {
         let told = told.filter(|(_, text)| !text.is_empty() && !text.starts_with('#'));
         let mut lines = Vec::new();
         for (number, text) in told {
-            let sentence = Sentence::parse(text).map_err(|why| wrong(number, format!("{text:?}: {why}")))?;
+            let sentence = Step::parse(text).map_err(|why| wrong(number, format!("{text:?}: {why}")))?;
             lines.push(Line { number, text: text.into(), sentence });
         }
-        let Some(&Line { sentence: Sentence::Cluster { nodes, copies }, number, .. }) = lines.first() else {
+        let Some(&Line { sentence: Step::Cluster { nodes, copies }, number, .. }) = lines.first() else {
             let first = lines.first().map_or(1, |line| line.number);
             return Err(wrong(first, "a story begins with its cluster: \"4 nodes keep 3 copies.\"".into()));
         };
@@ -72,7 +72,7 @@ impl Scenario {
         for (at, line) in lines.iter().enumerate().skip(1) {
             check_order(&lines[..at], &line.sentence, nodes).map_err(|why| wrong(line.number, why))?;
         }
-        if !lines.iter().any(|line| matches!(line.sentence, Sentence::End { .. })) {
+        if !lines.iter().any(|line| matches!(line.sentence, Step::End { .. })) {
             let last = lines.last().map_or(1, |line| line.number);
             return Err(wrong(last, "a story says how it ends: \"At the end apple is red.\"".into()));
         }
@@ -82,20 +82,19 @@ impl Scenario {
     }
 
     /// Plays it with the dice of a seed. What the story says is judged, and every promise besides.
-    pub fn play(&self, seed: u64, voice: Voice) -> Report {
+    pub fn run(&self, seed: u64, voice: Verbosity) -> Report {
         stage::play(self, seed, voice)
     }
 }
 
 /// May this sentence follow those?
-fn check_order(before: &[Line], sentence: &Sentence, nodes: usize) -> Result<(), String> {
-    let is_end = |sentence: &Sentence| matches!(sentence, Sentence::End { .. });
-    let is_setting =
-        |s: &Sentence| matches!(s, Sentence::Cluster { .. } | Sentence::Outside(_) | Sentence::Home { .. });
+fn check_order(before: &[Line], sentence: &Step, nodes: usize) -> Result<(), String> {
+    let is_end = |sentence: &Step| matches!(sentence, Step::End { .. });
+    let is_setting = |s: &Step| matches!(s, Step::Cluster { .. } | Step::Spare(_) | Step::Placement { .. });
     if let Some(stranger) = sentence.nodes().into_iter().find(|node| *node >= nodes) {
         return Err(format!("there is no node {}: there are {nodes} nodes", letter(stranger)));
     }
-    if matches!(sentence, Sentence::Cluster { .. }) {
+    if matches!(sentence, Step::Cluster { .. }) {
         return Err("the cluster has been described".into());
     }
     if before.last().is_some_and(|last| is_end(&last.sentence)) && !is_end(sentence) {
@@ -158,9 +157,12 @@ mod tests {
             ("Ann writes red to apple at a.\nAt the end apple is gone.", 3),
         ];
         for (text, line) in lies {
-            let report = parse(&format!("3 nodes keep 3 copies.\n{text}")).expect(text).play(1, Voice::Quiet);
-            let broken = report.broken.first().expect(text);
-            assert!(broken.promise == "the story" && broken.what.starts_with(&format!("line {line}: ")), "{broken:?}");
+            let report = parse(&format!("3 nodes keep 3 copies.\n{text}")).expect(text).run(1, Verbosity::Quiet);
+            let broken = report.violations.first().expect(text);
+            assert!(
+                broken.property == "the story" && broken.detail.starts_with(&format!("line {line}: ")),
+                "{broken:?}"
+            );
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// One of each kind, as they are written. Names of nodes are letters, `a` being the first; clients, keys and values are any words.
-const SENTENCES: &[&str] = &[
+const EXAMPLES: &[&str] = &[
     "4 nodes keep 3 copies.",
     "d waits outside.",
     "apple is on a, b and c.",
@@ -30,25 +30,25 @@ const SENTENCES: &[&str] = &[
 ];
 
 /// What a story may say, an example of each.
-pub fn sentences() -> impl Iterator<Item = &'static str> {
-    SENTENCES.iter().copied()
+pub fn example_steps() -> impl Iterator<Item = &'static str> {
+    EXAMPLES.iter().copied()
 }
 
 /// What is said. Nodes are numbers here.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Sentence {
+pub(super) enum Step {
     Cluster { nodes: usize, copies: usize },
-    Outside(Vec<usize>),
-    Home { key: String, nodes: Vec<usize> },
-    Ask { client: String, key: String, node: usize, wish: Wish },
-    Down(Vec<usize>),
-    Back(Vec<usize>),
+    Spare(Vec<usize>),
+    Placement { key: String, nodes: Vec<usize> },
+    Request { client: String, key: String, node: usize, action: Action },
+    Crash(Vec<usize>),
+    Restart(Vec<usize>),
     DiskLost(usize),
-    Still(Vec<usize>, Duration),
-    CutOff(Vec<usize>),
-    Healed,
+    Pause(Vec<usize>, Duration),
+    Isolate(Vec<usize>),
+    Heal,
     ClockJumps(usize, i64),
-    Pass(Duration),
+    Wait(Duration),
     Change { joins: Option<usize>, leaves: Option<usize> },
     HintFor(usize),
     NoHint,
@@ -57,73 +57,72 @@ pub(super) enum Sentence {
 
 /// What a client wants, and what must come of it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Wish {
+pub(super) enum Action {
     Write(String),
     /// It is refused, and nothing is written.
-    WriteInVain(String),
+    RejectedWrite(String),
     Delete,
     /// These values are shown.
     Read(Vec<String>),
 }
 
-impl Sentence {
+impl Step {
     /// Understands a sentence, its full stop included; otherwise says what is wrong with it.
-    pub(super) fn parse(text: &str) -> Result<Sentence, String> {
+    pub(super) fn parse(text: &str) -> Result<Step, String> {
         let text = text.strip_suffix('.').ok_or("a sentence ends with a full stop")?;
         let words: Vec<&str> = text.split_whitespace().collect();
         Ok(match words.as_slice() {
             [nodes, "nodes", "keep", copies, "copies" | "copy"] => {
-                Sentence::Cluster { nodes: count(nodes)?, copies: count(copies)? }
+                Step::Cluster { nodes: count(nodes)?, copies: count(copies)? }
             }
-            [nodes @ .., "wait" | "waits", "outside"] => Sentence::Outside(nodes_of(nodes)?),
+            [nodes @ .., "wait" | "waits", "outside"] => Step::Spare(nodes_of(nodes)?),
             ["At", "the", "end", key, "is", values @ ..] => {
-                Sentence::End { key: name(key), values: values_of(values, "gone") }
+                Step::End { key: name(key), values: values_of(values, "gone") }
             }
-            [key, "is", "on", nodes @ ..] => Sentence::Home { key: name(key), nodes: nodes_of(nodes)? },
-            [client, "writes", value, "to", key, "at", node] => ask(client, key, node, Wish::Write(name(value)))?,
+            [key, "is", "on", nodes @ ..] => Step::Placement { key: name(key), nodes: nodes_of(nodes)? },
+            [client, "writes", value, "to", key, "at", node] => ask(client, key, node, Action::Write(name(value)))?,
             [client, "cannot", "write", value, "to", key, "at", node] => {
-                ask(client, key, node, Wish::WriteInVain(name(value)))?
+                ask(client, key, node, Action::RejectedWrite(name(value)))?
             }
-            [client, "deletes", key, "at", node] => ask(client, key, node, Wish::Delete)?,
+            [client, "deletes", key, "at", node] => ask(client, key, node, Action::Delete)?,
             [client, "reads", key, "at", node, "and", "sees", values @ ..] => {
-                ask(client, key, node, Wish::Read(values_of(values, "nothing")))?
+                ask(client, key, node, Action::Read(values_of(values, "nothing")))?
             }
-            [nodes @ .., "go" | "goes", "down"] => Sentence::Down(nodes_of(nodes)?),
-            [nodes @ .., "come" | "comes", "back"] => Sentence::Back(nodes_of(nodes)?),
-            [node, "loses", "its", "disk"] => Sentence::DiskLost(node_of(node)?),
+            [nodes @ .., "go" | "goes", "down"] => Step::Crash(nodes_of(nodes)?),
+            [nodes @ .., "come" | "comes", "back"] => Step::Restart(nodes_of(nodes)?),
+            [node, "loses", "its", "disk"] => Step::DiskLost(node_of(node)?),
             [nodes @ .., "stand" | "stands", "still", "for", length, unit] => {
-                Sentence::Still(nodes_of(nodes)?, time(length, unit)?)
+                Step::Pause(nodes_of(nodes)?, time(length, unit)?)
             }
-            [nodes @ .., "is" | "are", "cut", "off"] => Sentence::CutOff(nodes_of(nodes)?),
-            ["The", "network", "heals"] => Sentence::Healed,
+            [nodes @ .., "is" | "are", "cut", "off"] => Step::Isolate(nodes_of(nodes)?),
+            ["The", "network", "heals"] => Step::Heal,
             ["The", "clock", "of", node, "jumps", back @ .., "by", length, unit] if matches!(back, [] | ["back"]) => {
                 let size = time(length, unit)?.as_millis() as i64;
-                Sentence::ClockJumps(node_of(node)?, if back.is_empty() { size } else { -size })
+                Step::ClockJumps(node_of(node)?, if back.is_empty() { size } else { -size })
             }
-            [length, unit, "pass" | "passes"] => Sentence::Pass(time(length, unit)?),
-            [node, "joins"] => Sentence::Change { joins: Some(node_of(node)?), leaves: None },
-            [node, "leaves"] => Sentence::Change { joins: None, leaves: Some(node_of(node)?) },
-            [new, "replaces", old] => Sentence::Change { joins: Some(node_of(new)?), leaves: Some(node_of(old)?) },
-            ["A", "hint", "waits", "for", node] => Sentence::HintFor(node_of(node)?),
-            ["No", "hint", "waits"] => Sentence::NoHint,
-            _ => return Err(format!("no sentence of a story. These are:\n  {}", SENTENCES.join("\n  "))),
+            [length, unit, "pass" | "passes"] => Step::Wait(time(length, unit)?),
+            [node, "joins"] => Step::Change { joins: Some(node_of(node)?), leaves: None },
+            [node, "leaves"] => Step::Change { joins: None, leaves: Some(node_of(node)?) },
+            [new, "replaces", old] => Step::Change { joins: Some(node_of(new)?), leaves: Some(node_of(old)?) },
+            ["A", "hint", "waits", "for", node] => Step::HintFor(node_of(node)?),
+            ["No", "hint", "waits"] => Step::NoHint,
+            _ => return Err(format!("no sentence of a story. These are:\n  {}", EXAMPLES.join("\n  "))),
         })
     }
 
     /// The nodes it speaks of.
     pub(super) fn nodes(&self) -> Vec<usize> {
         match self {
-            Sentence::Outside(nodes)
-            | Sentence::Home { nodes, .. }
-            | Sentence::Down(nodes)
-            | Sentence::Back(nodes)
-            | Sentence::Still(nodes, _)
-            | Sentence::CutOff(nodes) => nodes.clone(),
-            Sentence::Ask { node, .. }
-            | Sentence::DiskLost(node)
-            | Sentence::ClockJumps(node, _)
-            | Sentence::HintFor(node) => vec![*node],
-            Sentence::Change { joins, leaves } => joins.iter().chain(leaves).copied().collect(),
+            Step::Spare(nodes)
+            | Step::Placement { nodes, .. }
+            | Step::Crash(nodes)
+            | Step::Restart(nodes)
+            | Step::Pause(nodes, _)
+            | Step::Isolate(nodes) => nodes.clone(),
+            Step::Request { node, .. } | Step::DiskLost(node) | Step::ClockJumps(node, _) | Step::HintFor(node) => {
+                vec![*node]
+            }
+            Step::Change { joins, leaves } => joins.iter().chain(leaves).copied().collect(),
             _ => Vec::new(),
         }
     }
@@ -131,14 +130,14 @@ impl Sentence {
     /// The key it speaks of.
     pub(super) fn key(&self) -> Option<&str> {
         match self {
-            Sentence::Home { key, .. } | Sentence::Ask { key, .. } | Sentence::End { key, .. } => Some(key),
+            Step::Placement { key, .. } | Step::Request { key, .. } | Step::End { key, .. } => Some(key),
             _ => None,
         }
     }
 }
 
-fn ask(client: &str, key: &str, node: &str, wish: Wish) -> Result<Sentence, String> {
-    Ok(Sentence::Ask { client: name(client), key: name(key), node: node_of(node)?, wish })
+fn ask(client: &str, key: &str, node: &str, wish: Action) -> Result<Step, String> {
+    Ok(Step::Request { client: name(client), key: name(key), node: node_of(node)?, action: wish })
 }
 
 fn name(word: &str) -> String {
@@ -196,17 +195,17 @@ mod tests {
 
     #[test]
     fn every_example_is_understood_and_says_something_else() {
-        let all: Vec<Sentence> = sentences().map(|text| Sentence::parse(text).expect(text)).collect();
+        let all: Vec<Step> = example_steps().map(|text| Step::parse(text).expect(text)).collect();
         assert!(all.iter().enumerate().all(|(at, one)| !all[..at].contains(one)), "{all:?}");
     }
 
     #[test]
     fn lists_and_times_are_read_as_they_are_said() {
-        assert_eq!(Sentence::parse("b goes down."), Ok(Sentence::Down(vec![1])));
-        assert_eq!(Sentence::parse("a, b and d go down."), Ok(Sentence::Down(vec![0, 1, 3])));
-        assert_eq!(Sentence::parse("1 minute passes."), Ok(Sentence::Pass(Duration::from_secs(60))));
-        let read = |text| match Sentence::parse(text) {
-            Ok(Sentence::Ask { wish: Wish::Read(values), .. }) => values,
+        assert_eq!(Step::parse("b goes down."), Ok(Step::Crash(vec![1])));
+        assert_eq!(Step::parse("a, b and d go down."), Ok(Step::Crash(vec![0, 1, 3])));
+        assert_eq!(Step::parse("1 minute passes."), Ok(Step::Wait(Duration::from_secs(60))));
+        let read = |text| match Step::parse(text) {
+            Ok(Step::Request { action: Action::Read(values), .. }) => values,
             other => panic!("{other:?}"),
         };
         assert_eq!(read("Bob reads apple at a and sees nothing."), Vec::<String>::new());
@@ -215,7 +214,7 @@ mod tests {
 
     #[test]
     fn whoever_is_not_understood_is_told_why() {
-        let why = |text| Sentence::parse(text).unwrap_err();
+        let why = |text| Step::parse(text).unwrap_err();
         assert!(why("Bob sings.").contains("Ann writes red to apple at a."));
         assert!(why("b goes down").contains("full stop"));
         assert!(why("z goes down.").contains("\"z\""));

@@ -1,18 +1,18 @@
 //! A story carried out, sentence by sentence.
 
-use super::sentence::{Sentence, Wish};
+use super::sentence::{Action, Step};
 use super::{Line, Scenario, letter};
 use crate::WriteId;
 use crate::deaths::Grave;
 use crate::dunlin::DunlinMachine;
-use crate::oracle::Kind;
+use crate::oracle::WriteKind;
 use crate::report::Report;
 use crate::run::{FIRST_MEETING, LOOK};
-use crate::swarm::{Detection, Survivors, Swarm, Weather};
-use crate::trace::Voice;
+use crate::swarm::{Detection, NetworkFaults, RunConfig, Survivors};
+use crate::trace::Verbosity;
 use crate::world::{ANSWER_MARGIN, Phase, World};
 use dunlin_core::base::{Key, NodeId, Random};
-use dunlin_core::node::{ControlInput, Timings};
+use dunlin_core::node::{ControlInput, NodeConfig};
 use dunlin_core::replication::{Options, Outcome, Quorum};
 use dunlin_core::ring::{Layout, LayoutNode};
 use dunlin_core::store::Durability;
@@ -40,7 +40,7 @@ struct Stage<'a> {
 }
 
 /// Plays a story.
-pub(super) fn play(scenario: &Scenario, seed: u64, voice: Voice) -> Report {
+pub(super) fn play(scenario: &Scenario, seed: u64, voice: Verbosity) -> Report {
     let mut random = Random::from_seed(seed);
     let swarm = swarm(scenario, &mut random);
     let world = World::built(swarm, random, &DunlinMachine::build, voice);
@@ -58,43 +58,43 @@ pub(super) fn play(scenario: &Scenario, seed: u64, voice: Voice) -> Report {
 }
 
 /// Load and faults are the story's; all else is drawn.
-fn swarm(scenario: &Scenario, random: &mut Random) -> Swarm {
-    let drawn = Swarm::draw(random);
+fn swarm(scenario: &Scenario, random: &mut Random) -> RunConfig {
+    let drawn = RunConfig::draw(random);
     let sentences = || scenario.lines.iter().map(|line| &line.sentence);
     let outside: BTreeSet<usize> = sentences().filter_map(outside_of).flatten().copied().collect();
-    let changes = sentences().any(|sentence| matches!(sentence, Sentence::Change { .. }));
-    Swarm {
+    let changes = sentences().any(|sentence| matches!(sentence, Step::Change { .. }));
+    RunConfig {
         nodes: scenario.nodes,
         replicas: scenario.copies,
-        most_replicas: scenario.copies,
-        first_nodes: scenario.nodes - outside.len(),
+        max_replicas: scenario.copies,
+        initial_nodes: scenario.nodes - outside.len(),
         partitions: PARTITIONS,
         keys: scenario.keys.len(),
         clients: 0,
         operations: 0,
-        think: Duration::ZERO,
+        think_time: Duration::ZERO,
         listings: 0.0,
-        filler: drawn.filler.min(9_000),
+        padding: drawn.padding.min(9_000),
         // Not quite fair: requests may fail when the story breaks something.
-        weather: Weather { delay: Duration::from_millis(1), ..Weather::FAIR },
+        network: NetworkFaults { delay: Duration::from_millis(1), ..NetworkFaults::NONE },
         detection: Detection::Real,
         scrub: None,
         // None comes by itself; that there are some is for the judges.
         layout_changes: changes.then_some(Duration::MAX),
-        seals: None,
+        actor_gc_requests: None,
         deaths: false,
         policy_changes: None,
         faults: BTreeSet::new(),
-        hint_bytes: Timings::default().hint_bytes,
+        hint_bytes: NodeConfig::default().hint_bytes,
         durability: Durability::Fsync,
-        survivors: Survivors::Everyone,
+        survivors: Survivors::All,
         ..drawn
     }
 }
 
-fn outside_of(sentence: &Sentence) -> Option<&Vec<usize>> {
+fn outside_of(sentence: &Step) -> Option<&Vec<usize>> {
     match sentence {
-        Sentence::Outside(nodes) => Some(nodes),
+        Step::Spare(nodes) => Some(nodes),
         _ => None,
     }
 }
@@ -104,7 +104,7 @@ impl<'a> Stage<'a> {
     fn set(&mut self) {
         let keys = self.scenario.keys.iter().map(|key| self.key_named(key)).collect();
         match keys {
-            Ok(keys) => self.world.workload.rename(keys),
+            Ok(keys) => self.world.workload.set_keys(keys),
             Err(why) => self.world.breaks("the story", why),
         }
         self.world.start();
@@ -118,7 +118,7 @@ impl<'a> Stage<'a> {
     /// A key of this name, on the nodes that the story says.
     fn key_named(&self, name: &str) -> Result<Key, String> {
         let homes = self.scenario.lines.iter().find_map(|line| match &line.sentence {
-            Sentence::Home { key, nodes } if key == name => Some(self.ids(nodes)),
+            Step::Placement { key, nodes } if key == name => Some(self.ids(nodes)),
             _ => None,
         });
         let layout = &self.world.first;
@@ -134,39 +134,39 @@ impl<'a> Stage<'a> {
         nodes.iter().map(|node| self.world.layout.nodes[*node].id).collect()
     }
 
-    fn carry_out(&mut self, sentence: &'a Sentence) -> Result<(), String> {
+    fn carry_out(&mut self, sentence: &'a Step) -> Result<(), String> {
         let world = &mut self.world;
         match sentence {
-            Sentence::Cluster { .. } | Sentence::Outside(_) | Sentence::Home { .. } => {}
-            Sentence::Ask { client, key, node, wish } => return self.ask(client, key, *node, wish),
-            Sentence::Down(nodes) => nodes.iter().for_each(|node| {
+            Step::Cluster { .. } | Step::Spare(_) | Step::Placement { .. } => {}
+            Step::Request { client, key, node, action: wish } => return self.ask(client, key, *node, wish),
+            Step::Crash(nodes) => nodes.iter().for_each(|node| {
                 world.kill(*node);
                 world.cut_power(*node);
             }),
-            Sentence::Back(nodes) => {
+            Step::Restart(nodes) => {
                 nodes.iter().for_each(|node| world.restart(*node));
                 world.go_on_for(FIRST_MEETING);
             }
-            Sentence::DiskLost(node) => {
+            Step::DiskLost(node) => {
                 world.lose();
                 world.kill(*node);
                 world.empty_disk(*node);
             }
-            Sentence::Still(nodes, length) => nodes.iter().for_each(|node| world.pause(*node, *length)),
-            Sentence::CutOff(nodes) => world.network.isolate(nodes, world.swarm.nodes),
-            Sentence::Healed => world.network.mend(),
-            Sentence::ClockJumps(node, size_ms) => world.stations[*node].skew_ms += size_ms,
-            Sentence::Pass(length) => world.go_on_for(*length),
-            Sentence::Change { joins, leaves } => return self.change(*joins, *leaves),
-            Sentence::HintFor(node) => return self.hints(&[*node]),
-            Sentence::NoHint => {
+            Step::Pause(nodes, length) => nodes.iter().for_each(|node| world.pause(*node, *length)),
+            Step::Isolate(nodes) => world.network.isolate(nodes, world.swarm.nodes),
+            Step::Heal => world.network.heal_partitions(),
+            Step::ClockJumps(node, size_ms) => world.stations[*node].skew_ms += size_ms,
+            Step::Wait(length) => world.go_on_for(*length),
+            Step::Change { joins, leaves } => return self.change(*joins, *leaves),
+            Step::HintFor(node) => return self.hints(&[*node]),
+            Step::NoHint => {
                 let all: Vec<usize> = (0..self.scenario.nodes).collect();
                 return match self.hints(&all) {
                     Ok(()) => Err("one does".into()),
                     Err(_) => Ok(()),
                 };
             }
-            Sentence::End { key, values } => return self.end(key, values),
+            Step::End { key, values } => return self.end(key, values),
         }
         Ok(())
     }
@@ -184,29 +184,31 @@ impl<'a> Stage<'a> {
     }
 
     /// A client asks a node, and waits for the answer.
-    fn ask(&mut self, client: &'a str, key: &str, node: usize, wish: &'a Wish) -> Result<(), String> {
+    fn ask(&mut self, client: &'a str, key: &str, node: usize, wish: &'a Action) -> Result<(), String> {
         if self.world.stations[node].running.is_none() {
             return Err(format!("{} is down", letter(node)));
         }
         let (key, next) = (self.key(key), self.clients.len());
         let client = *self.clients.entry(client).or_insert(next);
         let kind = match wish {
-            Wish::Read(_) => None,
-            Wish::Delete => Some(Kind::Delete),
-            Wish::Write(_) | Wish::WriteInVain(_) => Some(Kind::Put),
+            Action::Read(_) => None,
+            Action::Delete => Some(WriteKind::Delete),
+            Action::Write(_) | Action::RejectedWrite(_) => Some(WriteKind::Put),
         };
         let (world, options) = (&mut self.world, Options::default());
         let request = world.new_request();
-        let command = world.workload.ask(client, key, kind, options, request, world.now);
-        if let (Wish::Write(value) | Wish::WriteInVain(value), Some(write)) = (wish, world.workload.write_of(request)) {
+        let command = world.workload.scripted_request(client, key, kind, options, request, world.now);
+        if let (Action::Write(value) | Action::RejectedWrite(value), Some(write)) =
+            (wish, world.workload.write_of(request))
+        {
             self.values.insert(write, value);
         }
         world.command(node, request, command);
         let outcome = self.answer_to(request, options.timeout_ms);
         match (wish, &outcome) {
-            (Wish::Read(expected), Some(Outcome::Read(_))) => self.sees(expected, &outcome),
-            (Wish::Write(_) | Wish::Delete, Some(Outcome::Written(_))) => Ok(()),
-            (Wish::WriteInVain(_), Some(Outcome::Failed(failure))) if failure.nothing_written() => Ok(()),
+            (Action::Read(expected), Some(Outcome::Read(_))) => self.sees(expected, &outcome),
+            (Action::Write(_) | Action::Delete, Some(Outcome::Written(_))) => Ok(()),
+            (Action::RejectedWrite(_), Some(Outcome::Failed(failure))) if failure.nothing_written() => Ok(()),
             _ => Err(format!("the answer is {outcome:?}")),
         }
     }
@@ -238,7 +240,7 @@ impl<'a> Stage<'a> {
         for node in self.world.living() {
             let world = &mut self.world;
             let request = world.new_request();
-            let command = world.workload.last_read(key, Quorum::All, request, world.now);
+            let command = world.workload.final_read(key, Quorum::All, request, world.now);
             let timeout_ms = command.options.timeout_ms;
             world.command(node, request, command);
             let outcome = self.answer_to(request, timeout_ms);

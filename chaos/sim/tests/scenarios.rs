@@ -1,6 +1,6 @@
 //! The stories in tests/scenarios, each with several dice.
 
-use dunlin_sim::{Scenario, Voice};
+use dunlin_sim::{Scenario, Verbosity};
 use std::path::{Path, PathBuf};
 
 /// So many runs of each.
@@ -21,8 +21,8 @@ fn every_story_is_true() {
     for path in stories {
         let scenario = Scenario::read(&path).unwrap_or_else(|error| panic!("{error}"));
         for seed in 0..SEEDS {
-            let report = scenario.play(seed, Voice::Quiet);
-            assert!(report.held(), "{report}");
+            let report = scenario.run(seed, Verbosity::Quiet);
+            assert!(report.passed(), "{report}");
         }
     }
 }
@@ -30,7 +30,7 @@ fn every_story_is_true() {
 #[test]
 fn a_story_with_the_same_dice_is_the_same() {
     let scenario = Scenario::read(&stories()[0]).unwrap_or_else(|error| panic!("{error}"));
-    let trace = |seed| scenario.play(seed, Voice::Quiet).trace_hash;
+    let trace = |seed| scenario.run(seed, Verbosity::Quiet).trace_hash;
     assert_eq!(trace(3), trace(3));
     assert_ne!(trace(3), trace(4));
 }

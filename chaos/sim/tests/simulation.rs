@@ -1,9 +1,9 @@
 //! A few seeds of the simulator on every run of the tests; many more by `chaos sim --seeds`.
 
-use dunlin_sim::{DunlinMachine, Part, Reduction, Report, Tally, Voice, never_seen, run, run_reduced};
+use dunlin_sim::{Counters, DunlinMachine, Part, Reduction, Report, Verbosity, missing_coverage, run, run_reduced};
 
 fn report(seed: u64) -> Report {
-    run(seed, &DunlinMachine::build, Voice::Quiet)
+    run(seed, &DunlinMachine::build, Verbosity::Quiet)
 }
 
 /// Seeds that failed once, with what they found. Replayed for ever.
@@ -76,7 +76,7 @@ const ONCE_BROKEN_WHOLE: &[(u64, &str)] = &[
 fn every_promise_holds_on_the_first_seeds() {
     for seed in 0..60 {
         let report = report(seed);
-        assert!(report.held(), "{report}");
+        assert!(report.passed(), "{report}");
     }
 }
 
@@ -86,12 +86,12 @@ fn every_seed_that_failed_once_holds_now() {
     let without = vec![Part::HintLimit, Part::UnsyncedWrites, Part::MissingNodes];
     let reduction = Reduction { without, ..Reduction::default() };
     for seed in ONCE_BROKEN {
-        let report = run_reduced(*seed, &reduction, &DunlinMachine::build, Voice::Quiet);
-        assert!(report.held(), "{report}");
+        let report = run_reduced(*seed, &reduction, &DunlinMachine::build, Verbosity::Quiet);
+        assert!(report.passed(), "{report}");
     }
     for (seed, found) in ONCE_BROKEN_WHOLE {
         let report = report(*seed);
-        assert!(report.held(), "{found}: {report}");
+        assert!(report.passed(), "{found}: {report}");
     }
 }
 
@@ -105,8 +105,8 @@ fn the_same_seed_gives_the_same_trace() {
 
 #[test]
 fn the_first_seeds_see_what_the_protocol_is_for() {
-    let mut tally = Tally::default();
-    (0..60).for_each(|seed| tally.merge(&report(seed).tally));
+    let mut tally = Counters::default();
+    (0..60).for_each(|seed| tally.merge(&report(seed).counters));
     // These are always the same, so they need not be as many as any others.
-    assert_eq!(never_seen(&tally, 100), Vec::<&str>::new(), "seen:\n{tally}");
+    assert_eq!(missing_coverage(&tally, 100), Vec::<&str>::new(), "seen:\n{tally}");
 }

@@ -41,7 +41,7 @@ impl WrongClock {
         [WrongClock::Ahead, WrongClock::Behind, WrongClock::Jumping, WrongClock::Strobing, WrongClock::Stuck];
 
     /// What it shows at this time, if it was started at that one.
-    fn shows(self, now: WallTime, started: WallTime) -> WallTime {
+    fn time_at(self, now: WallTime, started: WallTime) -> WallTime {
         WallTime(match self {
             WrongClock::Ahead => now.0 + CENTURY_MS,
             WrongClock::Behind => now.0.saturating_sub(SKEW_MS),
@@ -76,13 +76,13 @@ impl ClockedNode {
     /// Returns when the node ends.
     pub fn run(self) -> ExitCode {
         CLOCK.get_or_init(|| (self.clock, system_wall_clock()));
-        dunlin::cli::run(std::iter::once("dunlin".into()).chain(self.words), wrong_time)
+        dunlin::cli::run(std::iter::once("dunlin".into()).chain(self.words), skewed_time)
     }
 }
 
-fn wrong_time() -> WallTime {
+fn skewed_time() -> WallTime {
     let now = system_wall_clock();
-    CLOCK.get().map_or(now, |(clock, started)| clock.shows(now, *started))
+    CLOCK.get().map_or(now, |(clock, started)| clock.time_at(now, *started))
 }
 
 #[cfg(test)]
@@ -92,7 +92,7 @@ mod tests {
     const NOW: u64 = 1_700_000_000_000;
 
     fn shown(clock: WrongClock) -> Vec<i64> {
-        let at = |after: u64| clock.shows(WallTime(NOW + after), WallTime(NOW)).0 as i64 - (NOW + after) as i64;
+        let at = |after: u64| clock.time_at(WallTime(NOW + after), WallTime(NOW)).0 as i64 - (NOW + after) as i64;
         (0..60_000).step_by(10).map(at).collect()
     }
 

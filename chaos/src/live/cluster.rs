@@ -1,8 +1,8 @@
 //! A real cluster: processes of the shipped binary, in a directory of their own.
 
-use super::directory::{Directory, Keep};
+use super::directory::{Keep, RunDirectory};
 use super::network::{Network, next_port};
-use super::no_run::NoRun;
+use super::no_run::RunError;
 use super::operator::Operator;
 use super::process::NodeProcess;
 use super::small_disk::SmallDisk;
@@ -26,7 +26,7 @@ const SMALL_DISK_MEBIBYTES: u32 = 256;
 pub(super) const SMALL_DISK_RESERVE_BYTES: u64 = 16 << 20;
 
 /// Tries at finding two UDP ports side by side. One in two succeeds on a busy machine.
-const PORT_TRIES: usize = 100;
+const PORT_ATTEMPTS: usize = 100;
 
 /// The cluster; its processes and, unless kept, its directory go with this value.
 #[derive(Debug)]
@@ -41,20 +41,20 @@ pub(super) struct Cluster {
     /// A node's disk that can be filled up. It goes after the processes, which write.
     pub(super) small_disk: Option<SmallDisk>,
     /// The last to go.
-    directory: Directory,
+    directory: RunDirectory,
 }
 
 impl Cluster {
     /// Makes a cluster's files with `dunlin cluster init`, and room for so many more nodes; starts nothing. With
     /// randomness for them its links can be disturbed.
-    pub(super) fn make(
+    pub(super) fn create(
         binary: &Path,
         (nodes, more): (usize, usize),
         keep: Keep,
         disturbed: Option<Random>,
     ) -> Result<Cluster, String> {
         let replicas = REPLICAS.min(nodes);
-        let directory = Directory::make(keep)?;
+        let directory = RunDirectory::create(keep)?;
         // From here on the directory goes with the value, also if what follows fails.
         let http = free_tcp(nodes + more)?;
         let (nodes_to_be, binary) = (Vec::new(), binary.to_path_buf());
@@ -65,7 +65,7 @@ impl Cluster {
         let peers = free_udp_pairs(nodes)?;
         cluster.network = disturbed.map(|random| Network::start(&peers, random)).transpose()?;
         let known = cluster.network.as_ref().map_or(&peers[..], Network::fronts);
-        initialise(&cluster.binary, &home, &names, known, replicas)?;
+        init_cluster(&cluster.binary, &home, &names, known, replicas)?;
         for ((name, http), peer) in names.iter().zip(&cluster.http).zip(&peers) {
             let mut node = NodeProcess::new(name, *http, &cluster.binary, home.join(name));
             if cluster.network.is_some() {
@@ -98,7 +98,7 @@ impl Cluster {
     }
 
     /// Gives a node that was never started a small disk of its own.
-    pub(super) fn shrink_disk(&mut self, node: usize) -> Result<(), NoRun> {
+    pub(super) fn use_small_disk(&mut self, node: usize) -> Result<(), RunError> {
         let disk = SmallDisk::mount(&self.directory.path().join("disk"), SMALL_DISK_MEBIBYTES)?;
         let node = &mut self.nodes[node];
         node.set("DUNLIN_NODE_DATA_DIR", &disk.path().join("data").display().to_string());
@@ -127,12 +127,12 @@ impl Cluster {
     /// SIGKILL to these, at once; returns when they are gone.
     pub(super) fn kill(&mut self, nodes: &[usize]) -> Result<(), String> {
         nodes.iter().try_for_each(|node| self.nodes[*node].kill())?;
-        nodes.iter().try_for_each(|node| self.nodes[*node].bury())
+        nodes.iter().try_for_each(|node| self.nodes[*node].reap())
     }
 
     /// Nodes that ended by themselves since the last look, and how.
-    pub(super) fn ended(&mut self) -> Vec<String> {
-        self.nodes.iter_mut().filter_map(NodeProcess::ended).collect()
+    pub(super) fn unexpected_exits(&mut self) -> Vec<String> {
+        self.nodes.iter_mut().filter_map(NodeProcess::unexpected_exit).collect()
     }
 
     /// A client of all nodes, those included that are still to join.
@@ -163,7 +163,7 @@ pub(super) fn find_binary(named: Option<&Path>) -> Result<PathBuf, String> {
     Err(format!("there is no {}; build it with: cargo build{release} --bin dunlin", binary.display()))
 }
 
-pub(super) fn initialise(
+pub(super) fn init_cluster(
     binary: &Path,
     home: &Path,
     names: &[String],
@@ -190,7 +190,7 @@ pub(super) fn free_tcp(count: usize) -> Result<Vec<SocketAddr>, String> {
 pub(super) fn free_udp_pairs(count: usize) -> Result<Vec<SocketAddr>, String> {
     let mut held = Vec::new();
     let mut chosen = Vec::new();
-    for _ in 0..PORT_TRIES * count {
+    for _ in 0..PORT_ATTEMPTS * count {
         if chosen.len() == count {
             break;
         }
@@ -231,7 +231,7 @@ mod tests {
     #[test]
     fn a_cluster_that_cannot_be_made_leaves_nothing_behind() {
         let before = ours();
-        assert!(Cluster::make(Path::new("/bin/false"), (3, 0), Keep::Nothing, None).is_err());
+        assert!(Cluster::create(Path::new("/bin/false"), (3, 0), Keep::Nothing, None).is_err());
         assert_eq!(ours(), before);
     }
 

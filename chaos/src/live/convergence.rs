@@ -1,6 +1,6 @@
 //! Are the replicas of every partition equal?
 
-use super::probe::{Holding, Probe};
+use super::probe::{Probe, ReplicaSummary};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -9,10 +9,10 @@ pub(super) const CONVERGENCE_LIMIT: Duration = Duration::from_secs(60);
 
 /// Between two looks; more than the age of what a node shows (200 ms), so that the second of two equal
 /// looks is about the time after the first.
-const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Differences that are told in full.
-const MAX_TOLD_DIFFERENCES: usize = 5;
+const MAX_REPORTED_DIFFERENCES: usize = 5;
 
 /// All replicas are equal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,11 +25,11 @@ pub(super) struct Converged {
 }
 
 /// Waits for equality: two looks in a row must find it. An error names what differs.
-pub(super) async fn until_converged(probe: &Probe, names: &[String]) -> Result<Converged, String> {
+pub(super) async fn wait_for_convergence(probe: &Probe, names: &[String]) -> Result<Converged, String> {
     let begun = Instant::now();
     let mut first: Option<Converged> = None;
     loop {
-        let found = look(probe, names).await;
+        let found = poll_replicas(probe, names).await;
         match (found, first) {
             // The first look may have been about the time before the last writes.
             (Ok((partitions, keys)), Some(first)) => return Ok(Converged { partitions, keys, ..first }),
@@ -41,15 +41,15 @@ pub(super) async fn until_converged(probe: &Probe, names: &[String]) -> Result<C
             }
             (Err(_), _) => first = None,
         }
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-async fn look(probe: &Probe, names: &[String]) -> Result<(usize, u64), String> {
+async fn poll_replicas(probe: &Probe, names: &[String]) -> Result<(usize, u64), String> {
     let rows = probe.ring(0).await?;
     let mut holdings = BTreeMap::new();
     for (node, name) in names.iter().enumerate() {
-        let held = probe.holdings(node).await.map_err(|error| format!("{name}: {error}"))?;
+        let held = probe.partitions(node).await.map_err(|error| format!("{name}: {error}"))?;
         holdings.insert(name.clone(), held.into_iter().map(|holding| (holding.partition, holding)).collect());
     }
     compare(&rows, &holdings)
@@ -58,11 +58,12 @@ async fn look(probe: &Probe, names: &[String]) -> Result<(usize, u64), String> {
 /// Partitions and keys if all replicas of each row hold the same, completely.
 fn compare(
     rows: &BTreeMap<u32, Vec<String>>,
-    holdings: &BTreeMap<String, BTreeMap<u32, Holding>>,
+    holdings: &BTreeMap<String, BTreeMap<u32, ReplicaSummary>>,
 ) -> Result<(usize, u64), String> {
     let (mut differences, mut keys) = (Vec::new(), 0);
     for (partition, primaries) in rows {
-        let held: Vec<Option<&Holding>> = primaries.iter().map(|name| holdings.get(name)?.get(partition)).collect();
+        let held: Vec<Option<&ReplicaSummary>> =
+            primaries.iter().map(|name| holdings.get(name)?.get(partition)).collect();
         match held.first().copied().flatten() {
             Some(one) if held.iter().all(|other| *other == Some(one)) && one.complete => keys += one.keys,
             _ => differences.push(difference(*partition, primaries, &held)),
@@ -74,15 +75,15 @@ fn compare(
     if differences.is_empty() {
         return Ok((rows.len(), keys));
     }
-    let told = differences.iter().take(MAX_TOLD_DIFFERENCES).cloned().collect::<Vec<_>>().join("; ");
+    let told = differences.iter().take(MAX_REPORTED_DIFFERENCES).cloned().collect::<Vec<_>>().join("; ");
     Err(format!("{} of {} partitions: {told}", differences.len(), rows.len()))
 }
 
-fn difference(partition: u32, primaries: &[String], held: &[Option<&Holding>]) -> String {
-    let one = |(name, held): (&String, &Option<&Holding>)| match held {
+fn difference(partition: u32, primaries: &[String], held: &[Option<&ReplicaSummary>]) -> String {
+    let one = |(name, held): (&String, &Option<&ReplicaSummary>)| match held {
         None => format!("{name} does not tell"),
         Some(held) => {
-            let Holding { clock, data, keys, complete, .. } = held;
+            let ReplicaSummary { clock, data, keys, complete, .. } = held;
             format!("{name} clock {clock} data {data} keys {keys}{}", if *complete { "" } else { " incomplete" })
         }
     };
@@ -93,13 +94,13 @@ fn difference(partition: u32, primaries: &[String], held: &[Option<&Holding>]) -
 mod tests {
     use super::*;
 
-    fn holding(clock: &str, data: &str) -> Holding {
-        Holding { partition: 4, clock: clock.into(), data: data.into(), complete: true, keys: 2 }
+    fn holding(clock: &str, data: &str) -> ReplicaSummary {
+        ReplicaSummary { partition: 4, clock: clock.into(), data: data.into(), complete: true, keys: 2 }
     }
 
-    fn compared(one: Option<Holding>, other: Option<Holding>) -> Result<(usize, u64), String> {
+    fn compared(one: Option<ReplicaSummary>, other: Option<ReplicaSummary>) -> Result<(usize, u64), String> {
         let rows = BTreeMap::from([(4, vec!["a".to_string(), "b".to_string()])]);
-        let held = |holding: Option<Holding>| holding.into_iter().map(|holding| (4, holding)).collect();
+        let held = |holding: Option<ReplicaSummary>| holding.into_iter().map(|holding| (4, holding)).collect();
         compare(&rows, &BTreeMap::from([("a".into(), held(one)), ("b".into(), held(other))]))
     }
 
@@ -115,7 +116,7 @@ mod tests {
         assert!(compared(good(), Some(holding("c", "x"))).is_err());
         assert!(compared(good(), None).is_err());
         assert!(compared(None, None).is_err());
-        let incomplete = || Some(Holding { complete: false, ..holding("c", "d") });
+        let incomplete = || Some(ReplicaSummary { complete: false, ..holding("c", "d") });
         assert!(compared(incomplete(), incomplete()).is_err());
         assert!(compare(&BTreeMap::new(), &BTreeMap::new()).is_err());
     }

@@ -7,7 +7,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 /// A new directory; unless kept, it goes with this value.
 #[derive(Debug)]
-pub(super) struct Directory {
+pub(super) struct RunDirectory {
     path: PathBuf,
     keep: Keep,
 }
@@ -21,14 +21,14 @@ pub(super) enum Keep {
     Everything,
 }
 
-impl Directory {
+impl RunDirectory {
     /// Makes one that only this user can read.
-    pub(super) fn make(keep: Keep) -> Result<Directory, String> {
+    pub(super) fn create(keep: Keep) -> Result<RunDirectory, String> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
         let path = std::env::temp_dir().join(format!("dunlin-chaos-{}-{now:x}", std::process::id()));
         let made = DirBuilder::new().mode(0o700).create(&path);
         made.map_err(|error| format!("{}: {error}", path.display()))?;
-        Ok(Directory { path, keep })
+        Ok(RunDirectory { path, keep })
     }
 
     /// Where it is.
@@ -42,7 +42,7 @@ impl Directory {
     }
 }
 
-impl Drop for Directory {
+impl Drop for RunDirectory {
     fn drop(&mut self) {
         if self.keep == Keep::Everything {
             eprintln!("chaos: kept {}", self.path.display());

@@ -48,9 +48,9 @@ pub(super) enum FaultKind {
 /// All of a run, in the order in which they began.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[serde(transparent)]
-pub(super) struct Faults(pub(super) Vec<Fault>);
+pub(super) struct FaultLog(pub(super) Vec<Fault>);
 
-impl Faults {
+impl FaultLog {
     /// It begins at these nodes.
     pub(super) fn begin(&mut self, kind: FaultKind, at_ms: u64, nodes: Vec<String>) {
         self.0.extend(nodes.into_iter().map(|node| Fault { node, kind, from_ms: at_ms, to_ms: None }));
@@ -78,7 +78,7 @@ mod tests {
 
     #[test]
     fn a_fault_ends_once_and_where_it_is_mended() {
-        let mut faults = Faults::default();
+        let mut faults = FaultLog::default();
         faults.begin(FaultKind::Killed, 10, vec!["a".into(), "b".into()]);
         faults.end(&[FaultKind::Killed], 20, Some("a"));
         faults.end(&[FaultKind::Cut], 25, None);

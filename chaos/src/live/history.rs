@@ -1,6 +1,6 @@
 //! What was asked and answered, on disk, in order.
 
-use super::outcome::Seen;
+use super::outcome::Observed;
 use std::fmt::{Arguments, Display};
 use std::fs::File;
 use std::io::Write;
@@ -18,22 +18,22 @@ impl History {
     }
 
     /// A request is about to be sent. What it is called needs no escapes.
-    pub(super) fn sending(&self, at_ms: u64, request: impl Display, node: usize) {
+    pub(super) fn log_request(&self, at_ms: u64, request: impl Display, node: usize) {
         self.line(at_ms, format_args!(r#""send":"{request}","node":{}"#, node + 1));
     }
 
     /// What came of it.
-    pub(super) fn came(&self, at_ms: u64, request: impl Display, node: usize, seen: Seen) {
+    pub(super) fn log_response(&self, at_ms: u64, request: impl Display, node: usize, seen: Observed) {
         let how = match seen {
-            Seen::Status(status) => format!(r#""status":{status}"#),
-            Seen::LostAt(coordinator) => format!(r#""status":504,"coordinator":{}"#, coordinator + 1),
-            Seen::Unreachable | Seen::NoAnswer => format!(r#""error":"{seen:?}""#),
+            Observed::Status(status) => format!(r#""status":{status}"#),
+            Observed::LostAt(coordinator) => format!(r#""status":504,"coordinator":{}"#, coordinator + 1),
+            Observed::Unreachable | Observed::NoResponse => format!(r#""error":"{seen:?}""#),
         };
         self.line(at_ms, format_args!(r#""of":"{request}","node":{},{how}"#, node + 1));
     }
 
     /// Something the scenario did.
-    pub(super) fn event(&self, at_ms: u64, what: &str) {
+    pub(super) fn log_event(&self, at_ms: u64, what: &str) {
         self.line(at_ms, format_args!(r#""event":{}"#, serde_json::Value::from(what)));
     }
 
@@ -54,11 +54,11 @@ mod tests {
         let path = directory.path().join("history");
         let last = || serde_json::from_str::<Value>(std::fs::read_to_string(&path).unwrap().lines().last().unwrap());
         let history = History::create(&path).unwrap();
-        history.sending(5, "record 7", 0);
+        history.log_request(5, "record 7", 0);
         assert_eq!(last().unwrap(), json!({"at_ms": 5, "send": "record 7", "node": 1}));
-        history.came(6, "record 7", 0, Seen::LostAt(2));
+        history.log_response(6, "record 7", 0, Observed::LostAt(2));
         assert_eq!(last().unwrap(), json!({"at_ms": 6, "of": "record 7", "node": 1, "status": 504, "coordinator": 3}));
-        history.event(7, "a \"cut\"");
+        history.log_event(7, "a \"cut\"");
         assert_eq!(last().unwrap(), json!({"at_ms": 7, "event": "a \"cut\""}));
     }
 }

@@ -2,7 +2,7 @@
 
 use super::faults::{Fault, FaultKind};
 use super::report::{DisturbanceReport, Latencies, Report};
-use super::timeline::Moment;
+use super::timeline::Interval;
 use std::fmt::Write;
 
 /// Pixels from the left edge to the beginning of time: room for the names of nodes and scales.
@@ -109,7 +109,7 @@ fn events(report: &Report) -> String {
 fn timeline(report: &Report) -> String {
     let ends = report.events.iter().map(|event| event.at_ms).chain(report.timeline.iter().map(|moment| moment.to_ms));
     let scale = Scale { end_ms: ends.max().unwrap_or(0).max(1) };
-    let lines = |of: fn(&Moment) -> f64| -> Vec<(u64, f64)> {
+    let lines = |of: fn(&Interval) -> f64| -> Vec<(u64, f64)> {
         report.timeline.iter().map(|moment| (moment.to_ms, of(moment))).collect()
     };
     let writes =
@@ -279,16 +279,16 @@ fn escaped(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::live::faults::Faults;
+    use crate::live::faults::FaultLog;
     use crate::live::report::Latencies;
 
     fn report() -> Report {
         let mut report = Report { scenario: "kill-one".into(), verdict: "held", ..Report::default() };
         report.note(1_500, "SIGKILL of <node2>");
         let puts = Latencies { per_second: 900.0, p50_ms: 1.0, p99_ms: 9.0, ..Latencies::default() };
-        let moment = |at: u64| Moment { from_ms: at * 100, to_ms: at * 100 + 100, puts, ..Moment::default() };
+        let moment = |at: u64| Interval { from_ms: at * 100, to_ms: at * 100 + 100, puts, ..Interval::default() };
         report.timeline = (0..30).map(moment).collect();
-        let mut faults = Faults::default();
+        let mut faults = FaultLog::default();
         faults.begin(FaultKind::Killed, 1_500, vec!["node2".into()]);
         report.faults = faults;
         report

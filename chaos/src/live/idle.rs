@@ -10,13 +10,13 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 /// Connections made at once, and how long until the next are: a system lets only so many wait.
-const TOGETHER: (usize, Duration) = (128, Duration::from_millis(10));
+const CONNECT_BATCH: (usize, Duration) = (128, Duration::from_millis(10));
 
 /// Before a connection that was refused is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// How long it may take until all are there.
-const OPEN_LIMIT: Duration = Duration::from_secs(30);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// So many connections; those that a node closes are made anew. They end with this value.
 #[derive(Debug)]
@@ -30,14 +30,14 @@ impl IdleConnections {
     pub(super) async fn open(nodes: &[SocketAddr], count: usize) -> Result<IdleConnections, String> {
         let (open, mut tasks) = (Arc::new(AtomicUsize::new(0)), JoinSet::new());
         for (number, node) in (0..count).zip(nodes.iter().copied().cycle()) {
-            tasks.spawn(stay(node, Arc::clone(&open)));
-            if number % TOGETHER.0 == 0 {
-                sleep(TOGETHER.1).await;
+            tasks.spawn(hold_open(node, Arc::clone(&open)));
+            if number % CONNECT_BATCH.0 == 0 {
+                sleep(CONNECT_BATCH.1).await;
             }
         }
         let (begun, connections) = (Instant::now(), IdleConnections { open, _tasks: tasks });
         while connections.count() < count {
-            if begun.elapsed() >= OPEN_LIMIT {
+            if begun.elapsed() >= OPEN_TIMEOUT {
                 return Err(format!("only {} of {count} idle connections could be made", connections.count()));
             }
             sleep(RETRY_PAUSE).await;
@@ -51,7 +51,7 @@ impl IdleConnections {
     }
 }
 
-async fn stay(node: SocketAddr, open: Arc<AtomicUsize>) {
+async fn hold_open(node: SocketAddr, open: Arc<AtomicUsize>) {
     loop {
         if let Ok(mut stream) = TcpStream::connect(node).await {
             open.fetch_add(1, Ordering::Relaxed);

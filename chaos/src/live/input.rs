@@ -110,21 +110,21 @@ fn generated(prefix: &str, seed: u64, number: usize) -> Record {
     let mut random = Random::from_seed(seed ^ xxh3_64(&(number as u64).to_le_bytes()));
     let length = random.between(GENERATED_BYTES.0, GENERATED_BYTES.1);
     let body: Vec<u8> = (0..length).map(|_| random.below(256) as u8).collect();
-    Record { key: Bytes::from(format!("{prefix}record/{number}")), value: hashed(&body) }
+    Record { key: Bytes::from(format!("{prefix}record/{number}")), value: with_hash(&body) }
 }
 
 /// A value that carries its own hash.
-pub(super) fn hashed(body: &[u8]) -> Bytes {
+pub(super) fn with_hash(body: &[u8]) -> Bytes {
     [format!("{:016x}", xxh3_64(body)).as_bytes(), body].concat().into()
 }
 
 /// What stands behind the hash.
-pub(super) fn unhashed(value: &[u8]) -> &[u8] {
+pub(super) fn strip_hash(value: &[u8]) -> &[u8] {
     value.get(HASH_DIGITS..).unwrap_or_default()
 }
 
 /// Is this a whole generated value, whichever? Tells a mixed-up value from a torn one.
-pub(super) fn carries_its_hash(value: &[u8]) -> bool {
+pub(super) fn has_valid_hash(value: &[u8]) -> bool {
     value.split_at_checked(HASH_DIGITS).is_some_and(|(hash, body)| format!("{:016x}", xxh3_64(body)).as_bytes() == hash)
 }
 
@@ -212,8 +212,8 @@ mod tests {
         for number in 0..50 {
             let record = records.get(number).unwrap();
             assert_eq!(records.get(number), Some(record.clone()));
-            assert!(carries_its_hash(&record.value));
-            assert!(!carries_its_hash(&record.value[..record.value.len() - 1]));
+            assert!(has_valid_hash(&record.value));
+            assert!(!has_valid_hash(&record.value[..record.value.len() - 1]));
             assert_ne!(records.get(number + 1).map(|other| other.value), Some(record.value));
         }
         assert_eq!(records.get(50), None);

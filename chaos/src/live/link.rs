@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 /// How much a link with a limit holds back before it drops what comes, in time: a router's usual buffer.
-const MAX_WAIT: Duration = Duration::from_millis(200);
+const MAX_QUEUE_DELAY: Duration = Duration::from_millis(200);
 
 /// What Ethernet carries of UDP. Nodes probe for more, and find it on loopback in the scenarios without links.
 const MAX_DATAGRAM_BYTES: usize = 1_472;
@@ -14,29 +14,29 @@ const MAX_DATAGRAM_BYTES: usize = 1_472;
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Link {
     /// The share that does not arrive.
-    pub(super) lost: f64,
+    pub(super) loss: f64,
     /// The share that arrives twice.
-    pub(super) doubled: f64,
+    pub(super) duplication: f64,
     /// How much later all arrive.
-    pub(super) late: Duration,
+    pub(super) delay: Duration,
     /// How much later still one may arrive, by chance: they overtake one another.
-    pub(super) scattered: Duration,
+    pub(super) jitter: Duration,
     /// Bytes carried in a second. None: as many as are sent.
     pub(super) bytes_per_second: Option<u64>,
 }
 
 impl Link {
     /// Everything arrives.
-    pub(super) const SOUND: Link =
-        Link { lost: 0.0, doubled: 0.0, late: Duration::ZERO, scattered: Duration::ZERO, bytes_per_second: None };
+    pub(super) const HEALTHY: Link =
+        Link { loss: 0.0, duplication: 0.0, delay: Duration::ZERO, jitter: Duration::ZERO, bytes_per_second: None };
 
     /// Nothing arrives.
-    pub(super) const CUT: Link = Link { lost: 1.0, ..Link::SOUND };
+    pub(super) const CUT: Link = Link { loss: 1.0, ..Link::HEALTHY };
 }
 
 impl fmt::Display for Link {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Link { lost, doubled, late, scattered, bytes_per_second } = self;
+        let Link { loss: lost, duplication: doubled, delay: late, jitter: scattered, bytes_per_second } = self;
         let told = [
             (*lost > 0.0).then(|| format!("{:.0} % lost", lost * 100.0)),
             (*doubled > 0.0).then(|| format!("{:.0} % twice", doubled * 100.0)),
@@ -51,7 +51,7 @@ impl fmt::Display for Link {
 
 /// A link in use.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Road {
+pub(super) struct LinkState {
     link: Link,
     /// When all that was sent so far is through.
     free_at: Instant,
@@ -60,15 +60,15 @@ pub(super) struct Road {
 /// After how long a datagram arrives, and, if it comes twice, arrives again.
 pub(super) type Arrivals = [Option<Duration>; 2];
 
-impl Road {
+impl LinkState {
     /// Nothing is under way on it.
-    pub(super) fn new(link: Link) -> Road {
-        Road { link, free_at: Instant::now() }
+    pub(super) fn new(link: Link) -> LinkState {
+        LinkState { link, free_at: Instant::now() }
     }
 
     /// What becomes of a datagram of so many bytes that is sent now.
     pub(super) fn send(&mut self, bytes: usize, now: Instant, random: &mut Random) -> Arrivals {
-        let Link { lost, doubled, late, scattered, bytes_per_second } = self.link;
+        let Link { loss: lost, duplication: doubled, delay: late, jitter: scattered, bytes_per_second } = self.link;
         if bytes > MAX_DATAGRAM_BYTES || random.chance(lost) {
             return [None; 2];
         }
@@ -76,7 +76,7 @@ impl Road {
             None => Duration::ZERO,
             Some(rate) => {
                 let begins = self.free_at.max(now);
-                if begins - now > MAX_WAIT {
+                if begins - now > MAX_QUEUE_DELAY {
                     return [None; 2];
                 }
                 self.free_at = begins + Duration::from_secs_f64(bytes as f64 / rate as f64);
@@ -96,17 +96,18 @@ mod tests {
 
     /// What becomes of datagrams of 1,000 bytes, one every millisecond.
     fn sent(link: Link, count: u64) -> Vec<Arrivals> {
-        let (mut road, mut random, begun) = (Road::new(link), Random::from_seed(1), Instant::now());
+        let (mut road, mut random, begun) = (LinkState::new(link), Random::from_seed(1), Instant::now());
         (0..count).map(|at| road.send(1_000, begun + Duration::from_millis(at), &mut random)).collect()
     }
 
     #[test]
     fn each_fault_strikes_its_share() {
         let lost =
-            sent(Link { lost: 0.1, ..Link::SOUND }, 1_000).iter().filter(|arrivals| arrivals[0].is_none()).count();
-        let twice = sent(Link { doubled: 0.1, ..Link::SOUND }, 1_000).iter().filter(|all| all[1].is_some()).count();
+            sent(Link { loss: 0.1, ..Link::HEALTHY }, 1_000).iter().filter(|arrivals| arrivals[0].is_none()).count();
+        let twice =
+            sent(Link { duplication: 0.1, ..Link::HEALTHY }, 1_000).iter().filter(|all| all[1].is_some()).count();
         assert!((50..200).contains(&lost) && (50..200).contains(&twice), "{lost} lost, {twice} twice");
-        assert!(sent(Link::SOUND, 100).iter().all(|arrivals| *arrivals == [Some(Duration::ZERO), None]));
+        assert!(sent(Link::HEALTHY, 100).iter().all(|arrivals| *arrivals == [Some(Duration::ZERO), None]));
         assert!(sent(Link::CUT, 100).iter().all(|arrivals| *arrivals == [None; 2]));
     }
 
@@ -119,29 +120,29 @@ mod tests {
             times.windows(2).filter(|pair| pair[0] > pair[1]).count()
         };
         let late = Duration::from_millis(20);
-        assert!(overtaken(Link { scattered: late, ..Link::SOUND }) > 10);
-        assert_eq!(overtaken(Link { late, ..Link::SOUND }), 0);
+        assert!(overtaken(Link { jitter: late, ..Link::HEALTHY }) > 10);
+        assert_eq!(overtaken(Link { delay: late, ..Link::HEALTHY }), 0);
     }
 
     #[test]
     fn a_limited_link_carries_so_much_holds_some_back_and_drops_the_rest() {
         // 1,000,000 bytes come in a second, and half of them go through.
-        let all = sent(Link { bytes_per_second: Some(500_000), ..Link::SOUND }, 1_000);
+        let all = sent(Link { bytes_per_second: Some(500_000), ..Link::HEALTHY }, 1_000);
         let arrived: Vec<Duration> = all.iter().filter_map(|arrivals| arrivals[0]).collect();
         assert!((500..=605).contains(&arrived.len()), "{}", arrived.len());
-        assert!(arrived.iter().all(|after| *after <= MAX_WAIT + Duration::from_millis(3)));
+        assert!(arrived.iter().all(|after| *after <= MAX_QUEUE_DELAY + Duration::from_millis(3)));
     }
 
     #[test]
     fn a_link_is_told_in_words() {
-        assert_eq!((Link::SOUND.to_string(), Link::CUT.to_string()), ("sound".into(), "100 % lost".into()));
-        let bad = Link { doubled: 0.02, bytes_per_second: Some(1 << 20), ..Link::SOUND };
+        assert_eq!((Link::HEALTHY.to_string(), Link::CUT.to_string()), ("sound".into(), "100 % lost".into()));
+        let bad = Link { duplication: 0.02, bytes_per_second: Some(1 << 20), ..Link::HEALTHY };
         assert_eq!(bad.to_string(), "2 % twice, 1024 KiB a second");
     }
 
     #[test]
     fn a_link_carries_no_more_at_once_than_ethernet() {
-        let sent = |bytes| Road::new(Link::SOUND).send(bytes, Instant::now(), &mut Random::from_seed(1))[0];
+        let sent = |bytes| LinkState::new(Link::HEALTHY).send(bytes, Instant::now(), &mut Random::from_seed(1))[0];
         assert_eq!((sent(1_472), sent(1_473)), (Some(Duration::ZERO), None));
     }
 }

@@ -1,12 +1,12 @@
 //! Clients that write every record once, each to a random living node, and again elsewhere if that fails.
 
-use super::book::{Answered, Book, State};
-use super::fleet::{Fleet, Mark};
+use super::book::{Latency, LoadStats, RecordState};
+use super::fleet::{Attempt, NodeTracker};
 use super::history::History;
 use super::input::{Record, Records};
-use super::outcome::{Class, Doubt, Outcome, Seen};
+use super::outcome::{FailureClass, Observed, Outcome, WriteEffect};
 use dunlin::base::Random;
-use dunlin::client::{Answer, Client, ClientError, Request};
+use dunlin::client::{Client, ClientError, Request, Response};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
@@ -14,25 +14,25 @@ use tokio::task::JoinSet;
 
 /// How long a client waits for an answer: well above the time-out of a request (2 s), so that what
 /// ends here is a node that does not keep it.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long one record is tried, besides the time for which a scenario may keep it from being written: as long as a cluster may
 /// take to converge.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(60);
 
 /// Before a request that failed at a living node goes elsewhere. It doubles each time, so that they do not become a storm.
-const FIRST_PAUSE: Duration = Duration::from_millis(20);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
 
 /// Where it stops to double.
-const LONGEST_PAUSE: Duration = Duration::from_secs(2);
+const MAX_BACKOFF: Duration = Duration::from_secs(2);
 
 /// Characters of an error's body that are kept.
-const MAX_TOLD_CHARACTERS: usize = 300;
+const MAX_REPORTED_CHARACTERS: usize = 300;
 
 /// A load and its accounts, shared by its clients.
 #[derive(Debug)]
 pub(super) struct Load {
-    pub(super) fleet: Arc<Fleet>,
+    pub(super) tracker: Arc<NodeTracker>,
     pub(super) records: Arc<Records>,
     client: Client,
     history: Arc<History>,
@@ -42,7 +42,7 @@ pub(super) struct Load {
     /// Records that are done with, one way or the other.
     settled: watch::Sender<usize>,
     halted: watch::Sender<bool>,
-    patience: Duration,
+    retry_timeout: Duration,
     /// Between two records taken, by whichever clients; none if they go as fast as they can.
     interval: Option<Duration>,
     ends_at: Mutex<Option<Instant>>,
@@ -54,9 +54,9 @@ struct Inner {
     /// When the next record may be written, if that is a question of time.
     due: Instant,
     rounds: Rounds,
-    again: Vec<usize>,
+    retry_queue: Vec<usize>,
     random: Random,
-    book: Book,
+    stats: LoadStats,
 }
 
 /// How often every record is written.
@@ -71,52 +71,52 @@ impl Load {
     /// A load that takes all records as fast as it can.
     pub(super) fn new(
         client: Client,
-        fleet: Arc<Fleet>,
+        fleet: Arc<NodeTracker>,
         records: Arc<Records>,
         random: Random,
         history: Arc<History>,
     ) -> Load {
-        let (rounds, again, book) = (Rounds::One, Vec::new(), Book::default());
-        let inner = Inner { next: 0, due: Instant::now(), rounds, again, random, book };
+        let (rounds, again, book) = (Rounds::One, Vec::new(), LoadStats::default());
+        let inner = Inner { next: 0, due: Instant::now(), rounds, retry_queue: again, random, stats: book };
         Load {
-            fleet,
+            tracker: fleet,
             records,
-            client: client.with_timeout(ANSWER_TIMEOUT),
+            client: client.with_timeout(RESPONSE_TIMEOUT),
             history,
             inner: Mutex::new(inner),
             gate: watch::Sender::new(usize::MAX),
             settled: watch::Sender::new(0),
             halted: watch::Sender::new(false),
-            patience: GIVE_UP_AFTER,
+            retry_timeout: GIVE_UP_AFTER,
             interval: None,
             ends_at: Mutex::new(None),
         }
     }
 
     /// The same, with records tried for so much longer.
-    pub(super) fn more_patient(self, by: Duration) -> Load {
-        Load { patience: self.patience + by, ..self }
+    pub(super) fn with_extra_retry_time(self, by: Duration) -> Load {
+        Load { retry_timeout: self.retry_timeout + by, ..self }
     }
 
     /// The same, with at most so many records begun a second.
-    pub(super) fn paced(self, a_second: Option<u64>) -> Load {
+    pub(super) fn with_rate_limit(self, a_second: Option<u64>) -> Load {
         Load { interval: a_second.map(|count| Duration::from_secs(1) / count as u32), ..self }
     }
 
     /// Starts so many clients; they end when there is nothing left to take, or when the load is halted.
     pub(super) fn start(self: &Arc<Self>, clients: usize) -> JoinSet<()> {
-        self.start_hasty(clients, None)
+        self.start_with_timeout(clients, None)
     }
 
     /// The same, but nodes are to give requests up after so long, if it says so.
-    pub(super) fn start_hasty(self: &Arc<Self>, clients: usize, within: Option<Duration>) -> JoinSet<()> {
+    pub(super) fn start_with_timeout(self: &Arc<Self>, clients: usize, within: Option<Duration>) -> JoinSet<()> {
         self.halted.send_replace(false);
         let mut running = JoinSet::new();
         for _ in 0..clients {
             let load = Arc::clone(self);
             running.spawn(async move {
-                while let Some(record) = load.take().await {
-                    load.until_due().await;
+                while let Some(record) = load.next_record().await {
+                    load.wait_until_due().await;
                     load.put(record, within).await;
                 }
             });
@@ -125,7 +125,7 @@ impl Load {
     }
 
     /// Starts so many clients that write one record again and again, until they are dropped.
-    pub(super) fn start_on(self: &Arc<Self>, record: usize, clients: usize) -> JoinSet<()> {
+    pub(super) fn start_hot_key(self: &Arc<Self>, record: usize, clients: usize) -> JoinSet<()> {
         let mut running = JoinSet::new();
         for _ in 0..clients {
             let load = Arc::clone(self);
@@ -161,48 +161,48 @@ impl Load {
     }
 
     /// Puts what is not acknowledged back, to be tried again by the next clients.
-    pub(super) fn take_up_again(&self) {
+    pub(super) fn requeue_unacknowledged(&self) {
         let mut inner = self.inner();
-        let open = inner.book.tried().into_iter().filter(|(_, state)| *state != State::Acknowledged);
-        inner.again = open.map(|(record, _)| record).collect();
+        let open = inner.stats.attempted().into_iter().filter(|(_, state)| *state != RecordState::Acknowledged);
+        inner.retry_queue = open.map(|(record, _)| record).collect();
     }
 
     /// Writes the records again and again from here on, each with the value it has.
-    pub(super) fn go_round(&self) {
+    pub(super) fn repeat_records(&self) {
         let mut inner = self.inner();
         inner.rounds = Rounds::Endless(inner.next);
     }
 
     /// Returns when so many records are done with.
-    pub(super) async fn until_settled(&self, count: usize) {
+    pub(super) async fn wait_until_settled(&self, count: usize) {
         // The sender is in `self`.
         let _ = self.settled.subscribe().wait_for(|settled| *settled >= count).await;
     }
 
     /// Notes what happens, and returns when that was.
     pub(super) fn event(&self, what: &str) -> u64 {
-        let at_ms = self.fleet.now_ms();
-        self.history.event(at_ms, what);
+        let at_ms = self.tracker.now_ms();
+        self.history.log_event(at_ms, what);
         at_ms
     }
 
     /// These nodes are being killed: nobody is sent there any more, and failures are timed from now.
-    pub(super) fn killed(&self, nodes: &[usize]) {
-        nodes.iter().for_each(|node| self.fleet.killed(*node));
-        self.inner().book.killed(self.fleet.now_ms());
+    pub(super) fn note_kill(&self, nodes: &[usize]) {
+        nodes.iter().for_each(|node| self.tracker.mark_killed(*node));
+        self.inner().stats.note_fault(self.tracker.now_ms());
     }
 
     /// Something begins or ends that may make requests fail: failures are timed from now.
-    pub(super) fn disturbed(&self) {
-        self.inner().book.killed(self.fleet.now_ms());
+    pub(super) fn note_fault(&self) {
+        self.inner().stats.note_fault(self.tracker.now_ms());
     }
 
     /// Looks into the accounts.
-    pub(super) fn with_book<T>(&self, look: impl FnOnce(&Book) -> T) -> T {
-        look(&self.inner().book)
+    pub(super) fn with_stats<T>(&self, look: impl FnOnce(&LoadStats) -> T) -> T {
+        look(&self.inner().stats)
     }
 
-    async fn take(&self) -> Option<usize> {
+    async fn next_record(&self) -> Option<usize> {
         let (mut gate, mut halted) = (self.gate.subscribe(), self.halted.subscribe());
         loop {
             let over =
@@ -212,7 +212,7 @@ impl Load {
             }
             {
                 let mut inner = self.inner();
-                if let Some(record) = inner.again.pop() {
+                if let Some(record) = inner.retry_queue.pop() {
                     return Some(record);
                 }
                 if let Rounds::Endless(end) = inner.rounds
@@ -235,7 +235,7 @@ impl Load {
         }
     }
 
-    async fn until_due(&self) {
+    async fn wait_until_due(&self) {
         let Some(interval) = self.interval else { return };
         let due = {
             let mut inner = self.inner();
@@ -249,52 +249,52 @@ impl Load {
 
     async fn put(&self, number: usize, within: Option<Duration>) {
         let Some(record) = self.records.get(number) else { return };
-        let (begun, mut attempts, mut doubt) = (Instant::now(), 0u64, Doubt::NothingWritten);
-        let mut pause = FIRST_PAUSE;
+        let (begun, mut attempts, mut doubt) = (Instant::now(), 0u64, WriteEffect::NothingWritten);
+        let mut pause = INITIAL_BACKOFF;
         let outcome = loop {
             let Some(mark) = self.choose() else { break Err(doubt) };
             attempts += 1;
             match self.attempt(number, &record, mark, within).await {
-                Ok(latency_us) => break Ok(Answered { latency_us, node: mark.node }),
+                Ok(latency_us) => break Ok(Latency { latency_us, node: mark.node }),
                 Err((class, this)) => {
                     doubt = doubt.max(this);
                     if *self.halted.borrow() {
                         break Err(doubt);
                     }
-                    if class == Class::Rejected || begun.elapsed() >= self.patience {
-                        self.inner().book.given_up += 1;
+                    if class == FailureClass::Rejected || begun.elapsed() >= self.retry_timeout {
+                        self.inner().stats.given_up += 1;
                         break Err(doubt);
                     }
                     // Also one without a connection: this process may have too many, and others need the thread to close some.
-                    if matches!(class, Class::NotWritten | Class::Unknown | Class::Impatient) {
+                    if matches!(class, FailureClass::NotWritten | FailureClass::Unknown | FailureClass::Impatient) {
                         tokio::time::sleep(pause).await;
-                        pause = (2 * pause).min(LONGEST_PAUSE);
+                        pause = (2 * pause).min(MAX_BACKOFF);
                     }
                 }
             }
         };
         {
             let mut inner = self.inner();
-            inner.book.retried += u64::from(attempts > 1);
-            inner.book.settle(number, outcome);
+            inner.stats.retried += u64::from(attempts > 1);
+            inner.stats.record_outcome(number, outcome);
         }
         self.settled.send_modify(|settled| *settled += 1);
     }
 
-    fn choose(&self) -> Option<Mark> {
-        self.fleet.choose(&mut self.inner().random)
+    fn choose(&self) -> Option<Attempt> {
+        self.tracker.choose(&mut self.inner().random)
     }
 
     async fn attempt(
         &self,
         number: usize,
         record: &Record,
-        mark: Mark,
+        mark: Attempt,
         within: Option<Duration>,
-    ) -> Result<u32, (Class, Doubt)> {
-        self.inner().book.attempts += 1;
+    ) -> Result<u32, (FailureClass, WriteEffect)> {
+        self.inner().stats.attempts += 1;
         let name = format!("put record {number}");
-        self.history.sending(self.fleet.now_ms(), &name, mark.node);
+        self.history.log_request(self.tracker.now_ms(), &name, mark.node);
         let mut request = Request::put(&record.key, record.value.clone()).at(mark.node);
         if let Some(within) = within {
             request = request.query("timeout", &format!("{}ms", within.as_millis()));
@@ -302,15 +302,15 @@ impl Load {
         let begun = Instant::now();
         let result = self.client.send(request).await;
         let latency_us = begun.elapsed().as_micros() as u32;
-        let (seen, at_ms) = (Seen::of(&result), self.fleet.now_ms());
-        self.history.came(at_ms, &name, mark.node, seen);
-        match self.fleet.outcome(mark, seen) {
+        let (seen, at_ms) = (Observed::of(&result), self.tracker.now_ms());
+        self.history.log_response(at_ms, &name, mark.node, seen);
+        match self.tracker.outcome(mark, seen) {
             Outcome::Acknowledged => Ok(latency_us),
             Outcome::Failed(class, doubt) => {
-                let given_up = within.is_some() && matches!(seen, Seen::Status(504) | Seen::LostAt(_));
-                let class = if class == Class::Unknown && given_up { Class::Impatient } else { class };
-                let node = self.fleet.name(mark.node).to_owned();
-                self.inner().book.failed(class, mark.at_ms, node, told(&result), number);
+                let given_up = within.is_some() && matches!(seen, Observed::Status(504) | Observed::LostAt(_));
+                let class = if class == FailureClass::Unknown && given_up { FailureClass::Impatient } else { class };
+                let node = self.tracker.name(mark.node).to_owned();
+                self.inner().stats.record_failure(class, mark.at_ms, node, describe(&result), number);
                 Err((class, doubt))
             }
         }
@@ -321,11 +321,11 @@ impl Load {
     }
 }
 
-fn told(result: &Result<Answer, ClientError>) -> String {
+fn describe(result: &Result<Response, ClientError>) -> String {
     match result {
         Ok(answer) => {
             let body = String::from_utf8_lossy(&answer.body);
-            format!("{} {}", answer.status.as_u16(), body.chars().take(MAX_TOLD_CHARACTERS).collect::<String>())
+            format!("{} {}", answer.status.as_u16(), body.chars().take(MAX_REPORTED_CHARACTERS).collect::<String>())
         }
         Err(error) => error.to_string(),
     }

@@ -1,6 +1,6 @@
 //! strace, attached to a node that runs: its syncs take long, or fail.
 
-use super::inject::strace_is_there;
+use super::inject::require_strace;
 use rustix::process::{Pid, Signal, kill_process};
 use std::os::unix::process::CommandExt;
 use std::process::Stdio;
@@ -9,27 +9,27 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 
 /// How long strace may take to have all threads of a process.
-const ATTACH_LIMIT: Duration = Duration::from_secs(10);
+const ATTACH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What becomes of syncs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum SyncFault {
     /// Each takes so much longer.
-    Late(Duration),
+    Delay(Duration),
     /// Each fails with EIO, and does nothing.
-    Fails,
+    Error,
 }
 
 /// An attached strace. Dropped, it lets go.
 #[derive(Debug)]
-pub(super) struct Meddler {
+pub(super) struct SyncInjector {
     strace: Child,
 }
 
-impl Meddler {
+impl SyncInjector {
     /// Attaches to a process. An error says why that cannot be done here: there is no strace, or this user may not trace.
-    pub(super) async fn attach(process: Pid, fault: SyncFault) -> Result<Meddler, String> {
-        strace_is_there()?;
+    pub(super) async fn attach(process: Pid, fault: SyncFault) -> Result<SyncInjector, String> {
+        require_strace()?;
         let told = |error: std::io::Error| format!("strace: {error}");
         let mut command = std::process::Command::new("strace");
         command
@@ -40,10 +40,10 @@ impl Meddler {
             .stderr(Stdio::piped())
             // Ctrl-C in a terminal is for the harness alone.
             .process_group(0);
-        let mut meddler = Meddler { strace: Command::from(command).spawn().map_err(told)? };
+        let mut meddler = SyncInjector { strace: Command::from(command).spawn().map_err(told)? };
         let said = meddler.strace.stderr.take().ok_or("strace has no standard error")?;
         let mut said = BufReader::new(said).lines();
-        let first = tokio::time::timeout(ATTACH_LIMIT, said.next_line()).await;
+        let first = tokio::time::timeout(ATTACH_TIMEOUT, said.next_line()).await;
         let first = first.map_err(|_| "strace does not attach".to_owned())?.map_err(told)?.unwrap_or_default();
         // Read on, or it would wait for a reader.
         tokio::spawn(async move { while let Ok(Some(_)) = said.next_line().await {} });
@@ -64,7 +64,7 @@ impl Meddler {
     }
 }
 
-impl Drop for Meddler {
+impl Drop for SyncInjector {
     fn drop(&mut self) {
         self.signal();
     }
@@ -73,8 +73,8 @@ impl Drop for Meddler {
 impl SyncFault {
     fn injection(self) -> String {
         match self {
-            SyncFault::Late(by) => format!("--inject=fdatasync,fsync:delay_exit={}", by.as_micros()),
-            SyncFault::Fails => "--inject=fdatasync,fsync:error=EIO".into(),
+            SyncFault::Delay(by) => format!("--inject=fdatasync,fsync:delay_exit={}", by.as_micros()),
+            SyncFault::Error => "--inject=fdatasync,fsync:error=EIO".into(),
         }
     }
 }
@@ -85,7 +85,7 @@ mod tests {
 
     #[test]
     fn strace_is_told_what_to_do_to_syncs() {
-        assert!(SyncFault::Late(Duration::from_millis(50)).injection().ends_with(":delay_exit=50000"));
-        assert!(SyncFault::Fails.injection().ends_with(":error=EIO"));
+        assert!(SyncFault::Delay(Duration::from_millis(50)).injection().ends_with(":delay_exit=50000"));
+        assert!(SyncFault::Error.injection().ends_with(":error=EIO"));
     }
 }

@@ -8,10 +8,10 @@ use tokio::task::JoinSet;
 
 /// Between two looks. The system keeps the most there ever was, so that nothing between them is missed but what a process has
 /// taken just before its end.
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// What a node may have that holds nothing: the figure that issue 4 sets.
-const PROGRAM_BYTES: u64 = 64 << 20;
+const BASELINE_BYTES: u64 = 64 << 20;
 
 /// `storage.cache_bytes`, which no scenario changes.
 const CACHE_BYTES: u64 = 24 << 20;
@@ -24,18 +24,18 @@ const MAX_BODY_BYTES: u64 = 256 << 20;
 
 /// Are there so many clients that their values count?
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum UnderWay {
+pub(super) enum BodyMemory {
     /// A few hundred clients with values of some hundred bytes: no.
-    Little,
+    Negligible,
     /// Thousands.
-    Much,
+    AtLimit,
 }
 
-impl UnderWay {
+impl BodyMemory {
     /// What docs/operations.md says a node with so many keys has at most.
     pub(super) fn allowed_bytes(self, keys: u64) -> u64 {
-        let bodies = if self == UnderWay::Much { MAX_BODY_BYTES } else { 0 };
-        PROGRAM_BYTES + CACHE_BYTES + KEY_BYTES * keys + bodies
+        let bodies = if self == BodyMemory::AtLimit { MAX_BODY_BYTES } else { 0 };
+        BASELINE_BYTES + CACHE_BYTES + KEY_BYTES * keys + bodies
     }
 }
 
@@ -59,12 +59,12 @@ pub(super) struct Usage {
 
 /// Looks at a node's process as long as there is one.
 #[derive(Debug, Default)]
-pub(super) struct MemoryWatch {
+pub(super) struct MemoryMonitor {
     usage: Arc<Mutex<Usage>>,
     task: JoinSet<()>,
 }
 
-impl MemoryWatch {
+impl MemoryMonitor {
     /// The node has a new process.
     pub(super) fn follow(&mut self, process: u32) {
         self.task = JoinSet::new();
@@ -76,7 +76,7 @@ impl MemoryWatch {
                     let mut usage = usage.lock().unwrap_or_else(PoisonError::into_inner);
                     *usage = Usage { most_bytes: usage.most_bytes.max(now.most_bytes), ..now };
                 }
-                tokio::time::sleep(LOOK_INTERVAL).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         });
     }
@@ -111,7 +111,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_process_is_followed_and_the_most_is_remembered() {
-        let mut watch = MemoryWatch::default();
+        let mut watch = MemoryMonitor::default();
         watch.usage.lock().unwrap().most_bytes = u64::MAX;
         watch.follow(std::process::id());
         while watch.usage().last_bytes == 0 {

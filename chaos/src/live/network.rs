@@ -7,7 +7,7 @@
 //! Each node listens on 127.0.0.1 and tells the others to reach it at its front, for data and for membership. Who sends
 //! to a front is known by its address, since a node dials from where it listens.
 
-use super::link::{Arrivals, Link, Road};
+use super::link::{Arrivals, Link, LinkState};
 use dunlin::base::Random;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -22,29 +22,29 @@ use tokio::sync::{Semaphore, oneshot};
 const MAX_DATAGRAM_BYTES: usize = 65_536;
 
 /// Datagrams under way on links that delay, of all nodes: some seconds of heavy traffic. Further ones are lost.
-const MAX_UNDER_WAY: usize = 65_536;
+const MAX_IN_FLIGHT: usize = 65_536;
 
 /// The links between all nodes. The thread that carries their datagrams ends with this value.
 #[derive(Debug)]
 pub(super) struct Network {
     links: Arc<Links>,
     fronts: Vec<SocketAddr>,
-    _ends: oneshot::Sender<()>,
+    _shutdown: oneshot::Sender<()>,
 }
 
 #[derive(Debug)]
 struct Links {
     nodes: usize,
-    state: Mutex<(Vec<Road>, Random)>,
-    under_way: Arc<Semaphore>,
+    state: Mutex<(Vec<LinkState>, Random)>,
+    in_flight: Arc<Semaphore>,
 }
 
 impl Network {
     /// Sound links between nodes that listen at these addresses for data, and at the next port for membership. On a
     /// thread of its own: whatever else this program does must not look like a slow network.
     pub(super) fn start(nodes: &[SocketAddr], random: Random) -> Result<Network, String> {
-        let state = Mutex::new((vec![Road::new(Link::SOUND); nodes.len() * nodes.len()], random));
-        let links = Arc::new(Links { nodes: nodes.len(), state, under_way: Arc::new(Semaphore::new(MAX_UNDER_WAY)) });
+        let state = Mutex::new((vec![LinkState::new(Link::HEALTHY); nodes.len() * nodes.len()], random));
+        let links = Arc::new(Links { nodes: nodes.len(), state, in_flight: Arc::new(Semaphore::new(MAX_IN_FLIGHT)) });
         let front = |(number, node): (usize, &SocketAddr)| {
             let last = u8::try_from(number + 1).map_err(|_| "more nodes than addresses".to_owned())?;
             Ok(SocketAddr::from((Ipv4Addr::new(127, 0, 1, last), node.port())))
@@ -70,7 +70,7 @@ impl Network {
             });
         };
         std::thread::Builder::new().name("network".into()).spawn(run).map_err(failed)?;
-        Ok(Network { links, fronts, _ends: ends })
+        Ok(Network { links, fronts, _shutdown: ends })
     }
 
     /// Where the others reach each node.
@@ -87,7 +87,7 @@ impl Network {
     /// Changes the link from the one node to the other, not the one back.
     pub(super) fn set_one_way(&self, from: usize, to: usize, link: Link) {
         let (roads, _) = &mut *self.links.state.lock().unwrap_or_else(PoisonError::into_inner);
-        roads[from * self.links.nodes + to] = Road::new(link);
+        roads[from * self.links.nodes + to] = LinkState::new(link);
     }
 }
 
@@ -100,17 +100,17 @@ impl Links {
 }
 
 /// One of a node's two addresses, as the others know it.
-struct Front {
+struct Proxy {
     node: usize,
     socket: Arc<UdpSocket>,
     /// Where the node listens.
-    listens: SocketAddr,
+    node_address: SocketAddr,
 }
 
-impl Front {
+impl Proxy {
     /// Passes on what comes, for each sender by a socket of its own, so that the node can answer it.
     async fn serve(self, senders: Arc<BTreeMap<SocketAddr, usize>>, links: Arc<Links>) {
-        let mut backs: BTreeMap<SocketAddr, Way> = BTreeMap::new();
+        let mut backs: BTreeMap<SocketAddr, Route> = BTreeMap::new();
         let mut datagram = vec![0; MAX_DATAGRAM_BYTES];
         loop {
             // An error is about a datagram sent before: its receiver is not there.
@@ -121,18 +121,19 @@ impl Front {
                 Entry::Vacant(place) => {
                     let Ok(socket) = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.map(Arc::new) else { continue };
                     let back = Arc::clone(&socket);
-                    let way = |from, to, socket, address| Way { from, to, socket, address, links: Arc::clone(&links) };
-                    tokio::spawn(way(self.node, sender, Arc::clone(&self.socket), from).answers(back));
-                    place.insert(way(sender, self.node, socket, self.listens))
+                    let way =
+                        |from, to, socket, address| Route { from, to, socket, address, links: Arc::clone(&links) };
+                    tokio::spawn(way(self.node, sender, Arc::clone(&self.socket), from).relay_responses(back));
+                    place.insert(way(sender, self.node, socket, self.node_address))
                 }
             };
-            way.carry(&datagram[..length]).await;
+            way.relay(&datagram[..length]).await;
         }
     }
 }
 
 /// The way from one node's endpoint to another's.
-struct Way {
+struct Route {
     from: usize,
     to: usize,
     socket: Arc<UdpSocket>,
@@ -140,30 +141,30 @@ struct Way {
     links: Arc<Links>,
 }
 
-impl Way {
+impl Route {
     /// Carries what the node sends to this socket.
-    async fn answers(self, back: Arc<UdpSocket>) {
+    async fn relay_responses(self, back: Arc<UdpSocket>) {
         let mut datagram = vec![0; MAX_DATAGRAM_BYTES];
         loop {
             if let Ok((length, _)) = back.recv_from(&mut datagram).await {
-                self.carry(&datagram[..length]).await;
+                self.relay(&datagram[..length]).await;
             }
         }
     }
 
     /// What cannot be sent is lost, as in any network.
-    async fn carry(&self, datagram: &[u8]) {
+    async fn relay(&self, datagram: &[u8]) {
         for delay in self.links.send(self.from, self.to, datagram.len()).into_iter().flatten() {
-            self.arrive(datagram, delay).await;
+            self.deliver(datagram, delay).await;
         }
     }
 
-    async fn arrive(&self, datagram: &[u8], delay: Duration) {
+    async fn deliver(&self, datagram: &[u8], delay: Duration) {
         if delay.is_zero() {
             let _ = self.socket.send_to(datagram, self.address).await;
             return;
         }
-        let Ok(place) = Arc::clone(&self.links.under_way).try_acquire_owned() else { return };
+        let Ok(place) = Arc::clone(&self.links.in_flight).try_acquire_owned() else { return };
         let (socket, address, datagram) = (Arc::clone(&self.socket), self.address, datagram.to_vec());
         tokio::spawn(async move {
             tokio::time::sleep(delay).await;
@@ -174,13 +175,13 @@ impl Way {
 }
 
 /// Both fronts of every node.
-fn bind(nodes: &[SocketAddr], fronts: &[SocketAddr]) -> io::Result<Vec<Front>> {
+fn bind(nodes: &[SocketAddr], fronts: &[SocketAddr]) -> io::Result<Vec<Proxy>> {
     let mut bound = Vec::new();
     for (node, (listens, front)) in nodes.iter().zip(fronts).enumerate() {
         for (listens, front) in [(*listens, *front), (next_port(*listens), next_port(*front))] {
             let socket = std::net::UdpSocket::bind(front)?;
             socket.set_nonblocking(true)?;
-            bound.push(Front { node, socket: Arc::new(UdpSocket::from_std(socket)?), listens });
+            bound.push(Proxy { node, socket: Arc::new(UdpSocket::from_std(socket)?), node_address: listens });
         }
     }
     Ok(bound)
@@ -231,10 +232,10 @@ mod tests {
         network.set(1, 0, Link::CUT);
         one.send_to(b"lost", network.fronts()[1]).unwrap();
         nothing_comes();
-        network.set(0, 1, Link { doubled: 1.0, ..Link::SOUND });
+        network.set(0, 1, Link { duplication: 1.0, ..Link::HEALTHY });
         one.send_to(b"twice", network.fronts()[1]).unwrap();
         assert_eq!([heard(&two).0, heard(&two).0], [b"twice", b"twice"]);
-        network.set(0, 1, Link { late: Duration::from_millis(80), ..Link::SOUND });
+        network.set(0, 1, Link { delay: Duration::from_millis(80), ..Link::HEALTHY });
         let sent = Instant::now();
         one.send_to(b"late", network.fronts()[1]).unwrap();
         assert_eq!(heard(&two).0, b"late");

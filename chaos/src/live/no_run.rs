@@ -7,28 +7,28 @@ const SKIPPED: u8 = 77;
 
 /// Why a run gives no answer.
 #[derive(Debug)]
-pub(super) enum NoRun {
+pub(super) enum RunError {
     /// It cannot be done on this machine.
     Skipped(String),
     /// It went wrong.
     Failed(String),
 }
 
-impl From<String> for NoRun {
-    fn from(error: String) -> NoRun {
-        NoRun::Failed(error)
+impl From<String> for RunError {
+    fn from(error: String) -> RunError {
+        RunError::Failed(error)
     }
 }
 
-impl NoRun {
+impl RunError {
     /// Says why, and how the program ends.
-    pub(super) fn tell(&self) -> ExitCode {
+    pub(super) fn report(&self) -> ExitCode {
         match self {
-            NoRun::Failed(error) => {
+            RunError::Failed(error) => {
                 eprintln!("chaos: {error}");
                 ExitCode::FAILURE
             }
-            NoRun::Skipped(why) => {
+            RunError::Skipped(why) => {
                 eprintln!("chaos: skipped: {why}");
                 ExitCode::from(SKIPPED)
             }

@@ -19,12 +19,12 @@ impl Operator {
     }
 
     /// `dunlin cluster <words> --url <url>`
-    pub(super) async fn tell(&self, url: &str, words: &[&str]) -> Result<(), String> {
+    pub(super) async fn cluster_command(&self, url: &str, words: &[&str]) -> Result<(), String> {
         self.run(Command::new(&self.binary).arg("cluster").args(words).args(["--url", url])).await.map(|_| ())
     }
 
     /// A new certificate for a node of this name, in place of the one it has.
-    pub(super) async fn renew(&self, name: &str) -> Result<(), String> {
+    pub(super) async fn renew_certificate(&self, name: &str) -> Result<(), String> {
         let mut command = Command::new(&self.binary);
         command.args(["certs", "issue", "--node", name, "--dir"]).arg(&self.home);
         self.run(&mut command).await.map(|_| ())

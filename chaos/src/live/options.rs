@@ -3,7 +3,7 @@
 use super::directory::Keep;
 use super::html;
 use super::input::Records;
-use super::no_run::NoRun;
+use super::no_run::RunError;
 use super::report::{BuildReport, InputReport, Report};
 use super::scenario::{self, Scenario};
 use super::verdict::Strictness;
@@ -42,7 +42,7 @@ pub struct Live {
     #[arg(long, required_unless_present = "url")]
     pub(super) scenario: Option<Scenario>,
     /// Nodes of a cluster that exists, instead of a scenario: those that clients are to ask
-    #[arg(long, value_name = "URL,URL...", value_delimiter = ',', conflicts_with_all = OF_SCENARIOS)]
+    #[arg(long, value_name = "URL,URL...", value_delimiter = ',', conflicts_with_all = SCENARIO_FLAGS)]
     pub(super) url: Vec<String>,
     /// A bearer token for that cluster [default: DUNLIN_TOKEN, which others on this machine do not see]
     #[arg(long, conflicts_with = "scenario")]
@@ -96,7 +96,7 @@ pub struct Live {
 
 /// What says how a cluster is made or broken, or what it promises meanwhile: senseless for one that somebody else operates.
 /// A file's keys might be his.
-const OF_SCENARIOS: [&str; 6] = ["scenario", "nodes", "input", "cut", "binary", "strict"];
+const SCENARIO_FLAGS: [&str; 6] = ["scenario", "nodes", "input", "cut", "binary", "strict"];
 
 /// What other commands take from the environment.
 #[derive(Debug, Parser)]
@@ -111,26 +111,26 @@ impl Live {
         // Thousands of clients and connections to nodes, in the scenario that overloads them.
         OpenFiles::raise();
         // Chosen here, so that the replay command can name it.
-        self.seed.get_or_insert_with(seed_of_clock);
+        self.seed.get_or_insert_with(seed_from_clock);
         let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
             Ok(runtime) => runtime,
             Err(error) => return failed(&format!("cannot start the runtime: {error}")),
         };
         let ended = runtime.block_on(async {
             tokio::select! {
-                result = self.play() => Some(result),
-                () = self.given_up() => None,
+                result = self.execute() => Some(result),
+                () = self.cancelled() => None,
             }
         });
         // Dropping the run's future has ended the nodes and removed their directory.
         match ended {
             None => ExitCode::from(INTERRUPTED),
-            Some(Err(no_run)) => no_run.tell(),
-            Some(Ok(report)) => self.tell(&report),
+            Some(Err(no_run)) => no_run.report(),
+            Some(Ok(report)) => self.write_report(&report),
         }
     }
 
-    async fn play(&self) -> Result<Report, NoRun> {
+    async fn execute(&self) -> Result<Report, RunError> {
         match self.scenario {
             Some(scenario) => scenario::run(scenario, self).await,
             None => Ok(visit::run(self).await?),
@@ -138,7 +138,7 @@ impl Live {
     }
 
     /// Returns when nobody wants to hear of this run any more.
-    async fn given_up(&self) {
+    async fn cancelled(&self) {
         if self.scenario.is_none() {
             // The first time only the load ends.
             interrupted().await;
@@ -146,7 +146,7 @@ impl Live {
         interrupted().await;
     }
 
-    fn tell(&self, report: &Report) -> ExitCode {
+    fn write_report(&self, report: &Report) -> ExitCode {
         let text = match serde_json::to_string_pretty(report) {
             Ok(text) => text,
             Err(error) => return failed(&format!("cannot write the report: {error}")),
@@ -165,13 +165,13 @@ impl Live {
             return failed(&format!("{}: {error}", path.display()));
         }
         eprintln!("chaos: {}", report.summary());
-        if report.held() && report.void {
-            return NoRun::Skipped(
+        if report.passed() && report.void {
+            return RunError::Skipped(
                 "too few operations of a kind: this run proves nothing; more records, time or register clients".into(),
             )
-            .tell();
+            .report();
         }
-        if report.held() {
+        if report.passed() {
             return ExitCode::SUCCESS;
         }
         for violation in &report.violations {
@@ -182,7 +182,7 @@ impl Live {
     }
 
     /// Records made up under this prefix: as many as are wanted, or as time allows.
-    pub(super) fn generated(&self, prefix: String) -> Records {
+    pub(super) fn generate_records(&self, prefix: String) -> Records {
         let number = self.records.map_or(DEFAULT_RECORDS, |records| records as usize);
         let count = if self.duration.is_some() { ENDLESS_RECORDS } else { number };
         Records::Generated { prefix, seed: self.seed.unwrap_or(0), count }
@@ -216,11 +216,11 @@ impl Live {
         report
     }
 
-    pub(super) fn cut_length(&self) -> Duration {
+    pub(super) fn fault_duration(&self) -> Duration {
         self.cut.or(self.duration.map(|duration| duration / 3)).unwrap_or(DEFAULT_CUT)
     }
 
-    pub(super) fn keeping(&self) -> Keep {
+    pub(super) fn keep_policy(&self) -> Keep {
         if self.keep { Keep::Everything } else { Keep::Nothing }
     }
 
@@ -255,7 +255,7 @@ fn failed(error: &str) -> ExitCode {
     ExitCode::FAILURE
 }
 
-fn seed_of_clock() -> u64 {
+fn seed_from_clock() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_micros() as u64)
 }
 
@@ -337,7 +337,7 @@ mod tests {
 
     #[test]
     fn a_cut_lasts_as_long_as_told_or_a_third_of_the_run() {
-        let length = |more: &str| parse(&format!("live --scenario partition {more}")).cut_length().as_secs();
+        let length = |more: &str| parse(&format!("live --scenario partition {more}")).fault_duration().as_secs();
         assert_eq!((length(""), length("--duration 90s"), length("--duration 90s --cut 5m")), (30, 30, 300));
     }
 

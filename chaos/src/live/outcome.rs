@@ -1,12 +1,12 @@
 //! What came of a request, told apart by what it means for the promises.
 
 use super::fleet::node_of;
-use dunlin::client::{Answer, ClientError};
+use dunlin::client::{ClientError, Response};
 use serde::Serialize;
 
 /// What a client saw of one PUT.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Seen {
+pub(super) enum Observed {
     /// An answer.
     Status(u16),
     /// 504, and whom the node had passed the write on to without hearing of it again.
@@ -14,19 +14,19 @@ pub(super) enum Seen {
     /// No connection: nothing was sent.
     Unreachable,
     /// The connection broke, or nothing came in time.
-    NoAnswer,
+    NoResponse,
 }
 
 /// Was the node that had the request (the one asked, or the one it was passed on to) killed while the
 /// request was open, or down before?
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum NodeFate {
     /// It lived all the time.
-    Lived,
+    Alive,
     /// It did not.
     Killed,
     /// It was asked to end, and lived as long as it had requests.
-    Left,
+    Stopped,
 }
 
 /// What came of a PUT.
@@ -35,13 +35,13 @@ pub(super) enum Outcome {
     /// It is durable.
     Acknowledged,
     /// It failed.
-    Failed(Class, Doubt),
+    Failed(FailureClass, WriteEffect),
 }
 
 /// Kinds of failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Class {
+pub(super) enum FailureClass {
     /// It was in flight at a node that was killed: expected, and retried elsewhere.
     AtKilled,
     /// A living node answered 504 and named a killed node, which it had passed the request on to: in flight
@@ -59,40 +59,43 @@ pub(super) enum Class {
     Rejected,
 }
 
-impl Class {
+impl FailureClass {
     /// Is it explained by a kill, a restart or the client alone? Everything else failed at a living node.
-    pub(super) fn excused(self) -> bool {
-        matches!(self, Class::AtKilled | Class::PassedToKilled | Class::AtLeaving | Class::Impatient)
+    pub(super) fn is_excused(self) -> bool {
+        matches!(
+            self,
+            FailureClass::AtKilled | FailureClass::PassedToKilled | FailureClass::AtLeaving | FailureClass::Impatient
+        )
     }
 }
 
 /// May a write that failed have happened?
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Doubt {
+pub(super) enum WriteEffect {
     /// It must never appear.
     NothingWritten,
     /// It may or may not have happened.
     InDoubt,
 }
 
-impl Seen {
+impl Observed {
     /// What a client's result means.
-    pub(super) fn of(result: &Result<Answer, ClientError>) -> Seen {
+    pub(super) fn of(result: &Result<Response, ClientError>) -> Observed {
         match result {
-            Ok(answer) => lost_at(answer).map_or(Seen::Status(answer.status.as_u16()), Seen::LostAt),
+            Ok(answer) => lost_at(answer).map_or(Observed::Status(answer.status.as_u16()), Observed::LostAt),
             Err(
                 ClientError::Unreachable { .. }
                 | ClientError::Url(_)
                 | ClientError::Security(_)
                 | ClientError::Request(_),
-            ) => Seen::Unreachable,
-            Err(ClientError::Broken { .. } | ClientError::TimedOut { .. }) => Seen::NoAnswer,
+            ) => Observed::Unreachable,
+            Err(ClientError::Broken { .. } | ClientError::TimedOut { .. }) => Observed::NoResponse,
         }
     }
 }
 
 /// The node that a 504 names as the one that kept silent.
-fn lost_at(answer: &Answer) -> Option<usize> {
+fn lost_at(answer: &Response) -> Option<usize> {
     if answer.status.as_u16() != 504 || answer.code().as_deref() != Some("outcome_unknown") {
         return None;
     }
@@ -100,22 +103,32 @@ fn lost_at(answer: &Answer) -> Option<usize> {
 }
 
 /// Sorts a PUT's result. Whatever a node answered counts as its answer, even if it was killed right after.
-pub(super) fn classify(seen: Seen, fate: Fate) -> Outcome {
+pub(super) fn classify(seen: Observed, fate: NodeFate) -> Outcome {
     match (seen, fate) {
-        (Seen::Status(201 | 204), _) => Outcome::Acknowledged,
-        (Seen::Status(503) | Seen::Unreachable, Fate::Left) => Outcome::Failed(Class::AtLeaving, Doubt::NothingWritten),
-        (Seen::Status(503 | 429 | 507), _) => Outcome::Failed(Class::NotWritten, Doubt::NothingWritten),
-        (Seen::Status(504), _) => Outcome::Failed(Class::Unknown, Doubt::InDoubt),
-        (Seen::LostAt(_), Fate::Killed) => Outcome::Failed(Class::PassedToKilled, Doubt::InDoubt),
-        (Seen::LostAt(_), Fate::Lived | Fate::Left) => Outcome::Failed(Class::Unknown, Doubt::InDoubt),
+        (Observed::Status(201 | 204), _) => Outcome::Acknowledged,
+        (Observed::Status(503) | Observed::Unreachable, NodeFate::Stopped) => {
+            Outcome::Failed(FailureClass::AtLeaving, WriteEffect::NothingWritten)
+        }
+        (Observed::Status(503 | 429 | 507), _) => {
+            Outcome::Failed(FailureClass::NotWritten, WriteEffect::NothingWritten)
+        }
+        (Observed::Status(504), _) => Outcome::Failed(FailureClass::Unknown, WriteEffect::InDoubt),
+        (Observed::LostAt(_), NodeFate::Killed) => Outcome::Failed(FailureClass::PassedToKilled, WriteEffect::InDoubt),
+        (Observed::LostAt(_), NodeFate::Alive | NodeFate::Stopped) => {
+            Outcome::Failed(FailureClass::Unknown, WriteEffect::InDoubt)
+        }
         // 4xx says "not done", a bare 500 says nothing.
-        (Seen::Status(400..=499), _) => Outcome::Failed(Class::Rejected, Doubt::NothingWritten),
-        (Seen::Status(_), _) => Outcome::Failed(Class::Rejected, Doubt::InDoubt),
-        (Seen::Unreachable, Fate::Killed) => Outcome::Failed(Class::AtKilled, Doubt::NothingWritten),
-        (Seen::NoAnswer, Fate::Killed) => Outcome::Failed(Class::AtKilled, Doubt::InDoubt),
-        (Seen::Unreachable, Fate::Lived) => Outcome::Failed(Class::Unknown, Doubt::NothingWritten),
+        (Observed::Status(400..=499), _) => Outcome::Failed(FailureClass::Rejected, WriteEffect::NothingWritten),
+        (Observed::Status(_), _) => Outcome::Failed(FailureClass::Rejected, WriteEffect::InDoubt),
+        (Observed::Unreachable, NodeFate::Killed) => {
+            Outcome::Failed(FailureClass::AtKilled, WriteEffect::NothingWritten)
+        }
+        (Observed::NoResponse, NodeFate::Killed) => Outcome::Failed(FailureClass::AtKilled, WriteEffect::InDoubt),
+        (Observed::Unreachable, NodeFate::Alive) => Outcome::Failed(FailureClass::Unknown, WriteEffect::NothingWritten),
         // Who is asked to end finishes what it has.
-        (Seen::NoAnswer, Fate::Lived | Fate::Left) => Outcome::Failed(Class::Unknown, Doubt::InDoubt),
+        (Observed::NoResponse, NodeFate::Alive | NodeFate::Stopped) => {
+            Outcome::Failed(FailureClass::Unknown, WriteEffect::InDoubt)
+        }
     }
 }
 
@@ -130,24 +143,24 @@ mod tests {
             Outcome::Failed(class, _) => Some(class),
             Outcome::Acknowledged => None,
         };
-        assert_eq!(class(Seen::Status(201), Fate::Killed), None);
-        assert_eq!(class(Seen::Status(204), Fate::Lived), None);
-        assert_eq!(class(Seen::NoAnswer, Fate::Killed), Some(Class::AtKilled));
-        assert_eq!(class(Seen::Unreachable, Fate::Killed), Some(Class::AtKilled));
-        assert_eq!(class(Seen::NoAnswer, Fate::Lived), Some(Class::Unknown));
-        assert_eq!(class(Seen::Unreachable, Fate::Lived), Some(Class::Unknown));
-        assert_eq!(class(Seen::Status(504), Fate::Killed), Some(Class::Unknown));
-        assert_eq!(class(Seen::LostAt(1), Fate::Killed), Some(Class::PassedToKilled));
-        assert_eq!(class(Seen::LostAt(1), Fate::Lived), Some(Class::Unknown));
-        assert_eq!(class(Seen::Status(503), Fate::Killed), Some(Class::NotWritten));
-        assert_eq!(class(Seen::Status(507), Fate::Lived), Some(Class::NotWritten));
-        assert_eq!(class(Seen::Status(503), Fate::Left), Some(Class::AtLeaving));
-        assert_eq!(class(Seen::Unreachable, Fate::Left), Some(Class::AtLeaving));
-        assert_eq!(class(Seen::NoAnswer, Fate::Left), Some(Class::Unknown));
-        assert_eq!(class(Seen::LostAt(1), Fate::Left), Some(Class::Unknown));
-        assert_eq!(class(Seen::Status(504), Fate::Left), Some(Class::Unknown));
-        assert_eq!(class(Seen::Status(500), Fate::Killed), Some(Class::Rejected));
-        assert_eq!(class(Seen::Status(200), Fate::Lived), Some(Class::Rejected));
+        assert_eq!(class(Observed::Status(201), NodeFate::Killed), None);
+        assert_eq!(class(Observed::Status(204), NodeFate::Alive), None);
+        assert_eq!(class(Observed::NoResponse, NodeFate::Killed), Some(FailureClass::AtKilled));
+        assert_eq!(class(Observed::Unreachable, NodeFate::Killed), Some(FailureClass::AtKilled));
+        assert_eq!(class(Observed::NoResponse, NodeFate::Alive), Some(FailureClass::Unknown));
+        assert_eq!(class(Observed::Unreachable, NodeFate::Alive), Some(FailureClass::Unknown));
+        assert_eq!(class(Observed::Status(504), NodeFate::Killed), Some(FailureClass::Unknown));
+        assert_eq!(class(Observed::LostAt(1), NodeFate::Killed), Some(FailureClass::PassedToKilled));
+        assert_eq!(class(Observed::LostAt(1), NodeFate::Alive), Some(FailureClass::Unknown));
+        assert_eq!(class(Observed::Status(503), NodeFate::Killed), Some(FailureClass::NotWritten));
+        assert_eq!(class(Observed::Status(507), NodeFate::Alive), Some(FailureClass::NotWritten));
+        assert_eq!(class(Observed::Status(503), NodeFate::Stopped), Some(FailureClass::AtLeaving));
+        assert_eq!(class(Observed::Unreachable, NodeFate::Stopped), Some(FailureClass::AtLeaving));
+        assert_eq!(class(Observed::NoResponse, NodeFate::Stopped), Some(FailureClass::Unknown));
+        assert_eq!(class(Observed::LostAt(1), NodeFate::Stopped), Some(FailureClass::Unknown));
+        assert_eq!(class(Observed::Status(504), NodeFate::Stopped), Some(FailureClass::Unknown));
+        assert_eq!(class(Observed::Status(500), NodeFate::Killed), Some(FailureClass::Rejected));
+        assert_eq!(class(Observed::Status(200), NodeFate::Alive), Some(FailureClass::Rejected));
     }
 
     #[test]
@@ -156,14 +169,14 @@ mod tests {
             Outcome::Failed(_, doubt) => Some(doubt),
             Outcome::Acknowledged => None,
         };
-        for fate in [Fate::Lived, Fate::Killed] {
-            assert_eq!(doubt(Seen::Status(503), fate), Some(Doubt::NothingWritten));
-            assert_eq!(doubt(Seen::Status(507), fate), Some(Doubt::NothingWritten));
-            assert_eq!(doubt(Seen::Unreachable, fate), Some(Doubt::NothingWritten));
-            assert_eq!(doubt(Seen::Status(504), fate), Some(Doubt::InDoubt));
-            assert_eq!(doubt(Seen::LostAt(1), fate), Some(Doubt::InDoubt));
-            assert_eq!(doubt(Seen::Status(500), fate), Some(Doubt::InDoubt));
-            assert_eq!(doubt(Seen::NoAnswer, fate), Some(Doubt::InDoubt));
+        for fate in [NodeFate::Alive, NodeFate::Killed] {
+            assert_eq!(doubt(Observed::Status(503), fate), Some(WriteEffect::NothingWritten));
+            assert_eq!(doubt(Observed::Status(507), fate), Some(WriteEffect::NothingWritten));
+            assert_eq!(doubt(Observed::Unreachable, fate), Some(WriteEffect::NothingWritten));
+            assert_eq!(doubt(Observed::Status(504), fate), Some(WriteEffect::InDoubt));
+            assert_eq!(doubt(Observed::LostAt(1), fate), Some(WriteEffect::InDoubt));
+            assert_eq!(doubt(Observed::Status(500), fate), Some(WriteEffect::InDoubt));
+            assert_eq!(doubt(Observed::NoResponse, fate), Some(WriteEffect::InDoubt));
         }
     }
 
@@ -171,12 +184,12 @@ mod tests {
     fn only_a_504_of_unknown_outcome_names_who_kept_silent() {
         let seen = |status: u16, body: &'static str| {
             let status = StatusCode::from_u16(status).unwrap();
-            Seen::of(&Ok(Answer { status, headers: Default::default(), body: body.into() }))
+            Observed::of(&Ok(Response { status, headers: Default::default(), body: body.into() }))
         };
-        assert_eq!(seen(504, r#"{"code":"outcome_unknown","coordinator":"node3"}"#), Seen::LostAt(2));
-        assert_eq!(seen(504, r#"{"code":"outcome_unknown"}"#), Seen::Status(504));
-        assert_eq!(seen(504, r#"{"code":"other","coordinator":"node3"}"#), Seen::Status(504));
-        assert_eq!(seen(504, r#"{"code":"outcome_unknown","coordinator":"else"}"#), Seen::Status(504));
-        assert_eq!(seen(503, r#"{"code":"outcome_unknown","coordinator":"node3"}"#), Seen::Status(503));
+        assert_eq!(seen(504, r#"{"code":"outcome_unknown","coordinator":"node3"}"#), Observed::LostAt(2));
+        assert_eq!(seen(504, r#"{"code":"outcome_unknown"}"#), Observed::Status(504));
+        assert_eq!(seen(504, r#"{"code":"other","coordinator":"node3"}"#), Observed::Status(504));
+        assert_eq!(seen(504, r#"{"code":"outcome_unknown","coordinator":"else"}"#), Observed::Status(504));
+        assert_eq!(seen(503, r#"{"code":"outcome_unknown","coordinator":"node3"}"#), Observed::Status(503));
     }
 }

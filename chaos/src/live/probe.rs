@@ -1,7 +1,7 @@
 //! What nodes tell of themselves over HTTP.
 
 use super::report::Transferred;
-use dunlin::client::{Client, Method, Reading, Request, key_path};
+use dunlin::client::{Client, Method, ReadResult, Request, key_path};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
@@ -40,7 +40,7 @@ struct TransferView {
 
 /// One partition at one replica, of `GET /cluster/partitions`.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-pub(super) struct Holding {
+pub(super) struct ReplicaSummary {
     pub(super) partition: u32,
     pub(super) clock: String,
     pub(super) data: String,
@@ -49,8 +49,8 @@ pub(super) struct Holding {
 }
 
 #[derive(Debug, Deserialize)]
-struct HoldingsView {
-    partitions: Vec<Holding>,
+struct PartitionsView {
+    partitions: Vec<ReplicaSummary>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -149,8 +149,8 @@ impl Probe {
     }
 
     /// What the node holds.
-    pub(super) async fn holdings(&self, node: usize) -> Result<Vec<Holding>, String> {
-        Ok(self.json::<HoldingsView>(node, "/cluster/partitions").await?.partitions)
+    pub(super) async fn partitions(&self, node: usize) -> Result<Vec<ReplicaSummary>, String> {
+        Ok(self.json::<PartitionsView>(node, "/cluster/partitions").await?.partitions)
     }
 
     /// The primaries of each partition, by name.
@@ -172,7 +172,7 @@ impl Probe {
     }
 
     /// What would become of what is staged at the node.
-    pub(super) async fn planned(&self, node: usize) -> Result<PlanView, String> {
+    pub(super) async fn plan(&self, node: usize) -> Result<PlanView, String> {
         self.json(node, "/admin/layout/plan").await
     }
 
@@ -192,8 +192,8 @@ impl Probe {
         if !matches!(answer.status.as_u16(), 200 | 404 | 409) {
             return Err(format!("a read of all replicas: {}", answer.status));
         }
-        let reading = Reading::of(&answer)?;
-        Ok(reading.siblings.len() + reading.left_out)
+        let reading = ReadResult::parse(&answer)?;
+        Ok(reading.siblings.len() + reading.omitted)
     }
 
     async fn json<T: DeserializeOwned>(&self, node: usize, path: &str) -> Result<T, String> {

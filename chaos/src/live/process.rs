@@ -1,7 +1,7 @@
 //! One node's process.
 
 use super::clock::WrongClock;
-use super::memory::{MemoryWatch, Usage};
+use super::memory::{MemoryMonitor, Usage};
 use clap::ValueEnum;
 use rustix::process::{Pid, Signal, kill_process};
 use std::ffi::OsString;
@@ -14,16 +14,16 @@ use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
 /// Lines of a node's log that are shown when it ends by itself.
-const LAST_WORDS: usize = 10;
+const LOG_TAIL_LINES: usize = 10;
 
 /// SIGKILL's number: a process that ended by it while we meant to kill it was killed by us.
 const SIGKILL: i32 = 9;
 
 /// How long a node may take to end when it is asked to: it says two to three seconds.
-const STOP_LIMIT: Duration = Duration::from_secs(30);
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Between two looks whether it has.
-const STOP_INTERVAL: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A node: its files, and its process while there is one.
 #[derive(Debug)]
@@ -32,18 +32,18 @@ pub(super) struct NodeProcess {
     pub(super) http: SocketAddr,
     binary: PathBuf,
     directory: PathBuf,
-    entry: Entry,
+    join_mode: JoinMode,
     /// Settings of this run, as variables.
     environment: Vec<(&'static str, String)>,
     /// What it takes for the time; none: the machine's.
     clock: Option<WrongClock>,
     child: Option<Child>,
-    memory: MemoryWatch,
+    memory: MemoryMonitor,
 }
 
 /// How it comes to be one of the cluster.
 #[derive(Debug)]
-enum Entry {
+enum JoinMode {
     /// `cluster init` made its files.
     Configured,
     /// With a ticket, at this peer address.
@@ -58,17 +58,17 @@ impl NodeProcess {
             http,
             binary: binary.into(),
             directory,
-            entry: Entry::Configured,
+            join_mode: JoinMode::Configured,
             environment: Vec::new(),
             clock: None,
             child: None,
-            memory: MemoryWatch::default(),
+            memory: MemoryMonitor::default(),
         }
     }
 
     /// A node with an empty directory that joins with this ticket.
     pub(super) fn invited(mut self, ticket: String, peer: SocketAddr) -> NodeProcess {
-        self.entry = Entry::Invited { ticket, peer };
+        self.join_mode = JoinMode::Invited { ticket, peer };
         self
     }
 
@@ -88,13 +88,13 @@ impl NodeProcess {
     }
 
     /// Its process, if there is one.
-    pub(super) fn process(&self) -> Result<Pid, String> {
+    pub(super) fn pid(&self) -> Result<Pid, String> {
         let pid = self.child.as_ref().and_then(|child| Pid::from_raw(child.id().cast_signed()));
         pid.ok_or_else(|| format!("{} is not running", self.name))
     }
 
     /// Where its data are.
-    pub(super) fn data(&self) -> PathBuf {
+    pub(super) fn data_dir(&self) -> PathBuf {
         self.directory.join("data")
     }
 
@@ -107,7 +107,7 @@ impl NodeProcess {
             .program()
             .map_err(told)?
             .args(["serve", "--exit-with-parent", "--node-http-address", &self.http.to_string()])
-            .args(self.entry_arguments())
+            .args(self.join_arguments())
             .envs(self.environment.iter().map(|(variable, value)| (variable, value)))
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
@@ -132,7 +132,7 @@ impl NodeProcess {
     }
 
     /// Starts it again if it is not running.
-    pub(super) fn start_if_ended(&mut self) -> Result<(), String> {
+    pub(super) fn start_if_stopped(&mut self) -> Result<(), String> {
         if self.child.is_some() { Ok(()) } else { self.start() }
     }
 
@@ -143,10 +143,10 @@ impl NodeProcess {
     }
 
     /// Waits for the end of a process that was killed. An error if it had ended otherwise before.
-    pub(super) fn bury(&mut self) -> Result<(), String> {
+    pub(super) fn reap(&mut self) -> Result<(), String> {
         let Some(mut child) = self.child.take() else { return Ok(()) };
         let status = child.wait().map_err(|error| format!("{}: {error}", self.name))?;
-        if status.signal() == Some(SIGKILL) { Ok(()) } else { Err(self.last_words(&status.to_string())) }
+        if status.signal() == Some(SIGKILL) { Ok(()) } else { Err(self.exit_message(&status.to_string())) }
     }
 
     /// Is there a process, paused or not?
@@ -167,34 +167,34 @@ impl NodeProcess {
     /// Asks it to end (SIGTERM), and waits until it has. An error if it does not end well.
     pub(super) async fn stop(&mut self) -> Result<(), String> {
         self.signal(Signal::TERM)?;
-        self.until_ended(0).await
+        self.wait_for_exit(0).await
     }
 
     /// Waits until it has ended, which it is about to do by itself. An error if it does not, or ends with another status.
-    pub(super) async fn until_ended(&mut self, expected: i32) -> Result<(), String> {
+    pub(super) async fn wait_for_exit(&mut self, expected: i32) -> Result<(), String> {
         let begun = Instant::now();
-        while begun.elapsed() < STOP_LIMIT {
+        while begun.elapsed() < STOP_TIMEOUT {
             let Some(child) = &mut self.child else { break };
             if let Some(status) = child.try_wait().map_err(|error| format!("{}: {error}", self.name))? {
                 self.child = None;
                 let is_right = status.code() == Some(expected);
-                return if is_right { Ok(()) } else { Err(self.last_words(&status.to_string())) };
+                return if is_right { Ok(()) } else { Err(self.exit_message(&status.to_string())) };
             }
-            sleep(STOP_INTERVAL).await;
+            sleep(POLL_INTERVAL).await;
         }
-        Err(format!("{} did not end within {} s", self.name, STOP_LIMIT.as_secs()))
+        Err(format!("{} did not end within {} s", self.name, STOP_TIMEOUT.as_secs()))
     }
 
     fn signal(&self, signal: Signal) -> Result<(), String> {
-        let pid = self.process()?;
+        let pid = self.pid()?;
         kill_process(pid, signal).map_err(|error| format!("cannot signal {}: {error}", self.name))
     }
 
     /// Says how the process ended, if it did although nobody killed it.
-    pub(super) fn ended(&mut self) -> Option<String> {
+    pub(super) fn unexpected_exit(&mut self) -> Option<String> {
         let status = self.child.as_mut()?.try_wait().ok().flatten()?;
         self.child = None;
-        Some(self.last_words(&status.to_string()))
+        Some(self.exit_message(&status.to_string()))
     }
 
     /// What its log says of panics.
@@ -209,13 +209,13 @@ impl NodeProcess {
         format!("http://{}", self.http)
     }
 
-    fn entry_arguments(&self) -> Vec<OsString> {
-        match &self.entry {
-            Entry::Configured => vec!["--config".into(), self.directory.join("node.toml").into()],
-            Entry::Invited { ticket, peer } => {
-                let mut arguments: Vec<OsString> = vec!["--node-data-dir".into(), self.data().into()];
+    fn join_arguments(&self) -> Vec<OsString> {
+        match &self.join_mode {
+            JoinMode::Configured => vec!["--config".into(), self.directory.join("node.toml").into()],
+            JoinMode::Invited { ticket, peer } => {
+                let mut arguments: Vec<OsString> = vec!["--node-data-dir".into(), self.data_dir().into()];
                 arguments.extend(["--node-peer-address".into(), peer.to_string().into()]);
-                if !self.data().exists() {
+                if !self.data_dir().exists() {
                     arguments.extend(["--join", ticket, "--node-name", &self.name].map(OsString::from));
                 }
                 arguments
@@ -227,10 +227,10 @@ impl NodeProcess {
         self.directory.join("log")
     }
 
-    fn last_words(&self, status: &str) -> String {
+    fn exit_message(&self, status: &str) -> String {
         let log = std::fs::read_to_string(self.log()).unwrap_or_default();
         let lines: Vec<&str> = log.lines().collect();
-        let last = lines[lines.len().saturating_sub(LAST_WORDS)..].join("\n");
+        let last = lines[lines.len().saturating_sub(LOG_TAIL_LINES)..].join("\n");
         format!("{} ended by itself ({status}); its last words:\n{last}", self.name)
     }
 }

@@ -1,14 +1,14 @@
 //! What a run saw, for people and programs.
 
-use super::book::{Book, Failure, State};
+use super::book::{Failure, LoadStats, RecordState};
 use super::convergence::Converged;
-use super::faults::Faults;
+use super::faults::FaultLog;
 use super::input::Skipped;
 use super::memory::MemoryReport;
-use super::outcome::Class;
+use super::outcome::FailureClass;
 use super::registers::RegisterReport;
-use super::timeline::Moment;
-use super::verify::Reading;
+use super::timeline::Interval;
+use super::verify::ReadBack;
 use serde::Serialize;
 use std::fmt;
 use std::time::Duration;
@@ -31,9 +31,9 @@ pub struct Report {
     pub(super) input: InputReport,
     pub(super) events: Vec<Event>,
     /// What each node suffered, and when.
-    pub(super) faults: Faults,
+    pub(super) faults: FaultLog,
     /// The load from moment to moment.
-    pub(super) timeline: Vec<Moment>,
+    pub(super) timeline: Vec<Interval>,
     pub(super) puts: PutReport,
     /// Puts before and while something was broken; none if the load was not stopped for it.
     pub(super) disturbance: Option<DisturbanceReport>,
@@ -45,7 +45,7 @@ pub struct Report {
     /// Keys that were overwritten and deleted meanwhile.
     pub(super) registers: RegisterReport,
     /// What rotted, and what became of it; none if nothing was made to.
-    pub(super) rot: Option<RotReport>,
+    pub(super) rot: Option<CorruptionReport>,
     /// Changes of the layout; none if there were none.
     pub(super) layout: Option<LayoutReport>,
     /// More clients than the nodes can carry; none if there never were.
@@ -158,7 +158,7 @@ pub(super) struct HintReport {
 
 /// Damage to one node's data.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
-pub(super) struct RotReport {
+pub(super) struct CorruptionReport {
     pub(super) segments: usize,
     pub(super) bytes: u64,
     /// Records that the node found damaged, all counted.
@@ -253,7 +253,7 @@ pub(super) struct ReadReport {
 
 impl Report {
     /// Did every promise hold?
-    pub fn held(&self) -> bool {
+    pub fn passed(&self) -> bool {
         self.violations.is_empty()
     }
 
@@ -306,7 +306,7 @@ impl Report {
         self.violations.extend(found.err());
     }
 
-    pub(super) fn add_reading(&mut self, reading: Reading, expected: u64) {
+    pub(super) fn add_read_back(&mut self, reading: ReadBack, expected: u64) {
         let reads = &mut self.reads;
         reads.reads += reading.reads;
         reads.expected += expected;
@@ -314,22 +314,22 @@ impl Report {
         reads.wrong += reading.violations;
         reads.seconds += reading.seconds;
         reads.per_second = rate(reads.reads, reads.seconds);
-        let untold = reading.violations.saturating_sub(reading.told.len() as u64);
-        self.violations.extend(reading.told);
+        let untold = reading.violations.saturating_sub(reading.first_violations.len() as u64);
+        self.violations.extend(reading.first_violations);
         if untold > 0 {
             self.violations.push(format!("and {untold} more reads found something wrong"));
         }
     }
 
-    pub(super) fn set_load(&mut self, book: &Book, seconds: f64) {
+    pub(super) fn set_load(&mut self, book: &LoadStats, seconds: f64) {
         let Latencies { p50_ms, p99_ms, max_ms, .. } =
             Latencies::of(&book.latencies_us, Duration::from_secs_f64(seconds));
         self.puts = PutReport {
             acknowledged: book.acknowledged,
             requests: book.attempts,
             retried: book.retried,
-            in_doubt: book.count(State::InDoubt),
-            not_written: book.count(State::NotWritten),
+            in_doubt: book.count(RecordState::InDoubt),
+            not_written: book.count(RecordState::NotWritten),
             given_up: book.given_up,
             seconds,
             per_second: rate(book.acknowledged, seconds),
@@ -337,15 +337,15 @@ impl Report {
             p99_ms,
             max_ms,
         };
-        let other = book.other_failures();
+        let other = book.unexcused_failures();
         self.failures = FailureReport {
-            at_killed: book.failures(Class::AtKilled),
-            passed_to_killed: book.failures(Class::PassedToKilled),
-            at_leaving: book.failures(Class::AtLeaving),
-            not_written: book.failures(Class::NotWritten),
-            unknown: book.failures(Class::Unknown),
-            impatient: book.failures(Class::Impatient),
-            rejected: book.failures(Class::Rejected),
+            at_killed: book.failures(FailureClass::AtKilled),
+            passed_to_killed: book.failures(FailureClass::PassedToKilled),
+            at_leaving: book.failures(FailureClass::AtLeaving),
+            not_written: book.failures(FailureClass::NotWritten),
+            unknown: book.failures(FailureClass::Unknown),
+            impatient: book.failures(FailureClass::Impatient),
+            rejected: book.failures(FailureClass::Rejected),
             other,
             other_share: if book.attempts == 0 { 0.0 } else { other as f64 / book.attempts as f64 },
             window_ms: book.window_ms(),
@@ -358,7 +358,7 @@ impl Report {
     pub(super) fn conclude(&mut self) {
         let few = [self.puts.acknowledged, self.reads.reads].into_iter().any(|count| count < MIN_OPERATIONS);
         self.void = few || (self.register_clients > 0 && self.registers.fewest() < MIN_OPERATIONS);
-        self.verdict = match self.held() {
+        self.verdict = match self.passed() {
             false => "broken",
             true if self.void => "void",
             true => "held",
@@ -399,21 +399,21 @@ fn rate(count: u64, seconds: f64) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::live::book::Answered;
-    use crate::live::outcome::Doubt;
+    use crate::live::book::Latency;
+    use crate::live::outcome::WriteEffect;
 
     #[test]
     fn a_load_is_summed_up_with_its_failures_by_class() {
-        let mut book = Book::default();
+        let mut book = LoadStats::default();
         book.attempts = 10;
         for latency_us in 1..=100u32 {
-            book.settle(latency_us as usize, Ok(Answered { latency_us: latency_us * 1_000, node: 0 }));
+            book.record_outcome(latency_us as usize, Ok(Latency { latency_us: latency_us * 1_000, node: 0 }));
         }
-        book.settle(0, Err(Doubt::InDoubt));
-        book.killed(100);
-        book.failed(Class::AtKilled, 150, "node1".into(), "reset".into(), 3);
-        book.failed(Class::PassedToKilled, 160, "node2".into(), "504".into(), 5);
-        book.failed(Class::Unknown, 900, "node2".into(), "504".into(), 4);
+        book.record_outcome(0, Err(WriteEffect::InDoubt));
+        book.note_fault(100);
+        book.record_failure(FailureClass::AtKilled, 150, "node1".into(), "reset".into(), 3);
+        book.record_failure(FailureClass::PassedToKilled, 160, "node2".into(), "504".into(), 5);
+        book.record_failure(FailureClass::Unknown, 900, "node2".into(), "504".into(), 4);
         let mut report = Report::default();
         report.set_load(&book, 4.0);
         assert_eq!((report.puts.acknowledged, report.puts.in_doubt, report.puts.per_second), (100, 1, 25.0));
@@ -440,7 +440,7 @@ mod tests {
     fn a_run_of_few_operations_is_void_and_one_violation_breaks_it() {
         let mut report = Report::default();
         report.conclude();
-        assert_eq!((report.held(), report.verdict), (true, "void"));
+        assert_eq!((report.passed(), report.verdict), (true, "void"));
         (report.puts.acknowledged, report.reads.reads) = (1_000, 1_000);
         report.registers =
             RegisterReport { puts: 1_000, deletes: 999, reads: 1_000, additions: 1_000, ..RegisterReport::default() };
@@ -454,6 +454,6 @@ mod tests {
         assert_eq!(report.verdict, "held");
         report.violations.push("lost".into());
         report.conclude();
-        assert_eq!((report.held(), report.verdict), (false, "broken"));
+        assert_eq!((report.passed(), report.verdict), (false, "broken"));
     }
 }

@@ -10,29 +10,29 @@ use std::path::{Path, PathBuf};
 pub(super) const SEGMENT_BYTES: &str = "1MiB";
 
 /// One sealed segment in so many rots.
-const ROTTEN_ONE_IN: u64 = 3;
+const CORRUPT_ONE_IN: u64 = 3;
 
 /// Bytes changed in each.
-const BYTES_EACH: u64 = 40;
+const FLIPS_PER_SEGMENT: u64 = 40;
 
 /// What becomes of a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Decay {
+pub(super) enum Corruption {
     /// Single bits of it change.
-    Flips,
+    BitFlips,
     /// Its end is gone.
     Truncation,
 }
 
 /// What was changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Rot {
+pub(super) struct Corrupted {
     pub(super) segments: usize,
     pub(super) bytes: u64,
 }
 
 /// Changes some of the sealed segments in a node's data directory.
-pub(super) fn rot(data: &Path, decay: Decay, random: &mut Random) -> io::Result<Rot> {
+pub(super) fn corrupt_segments(data: &Path, decay: Corruption, random: &mut Random) -> io::Result<Corrupted> {
     let mut sealed: Vec<PathBuf> = Vec::new();
     for entry in read_dir(data)? {
         let name = entry?.file_name().to_string_lossy().into_owned();
@@ -40,16 +40,16 @@ pub(super) fn rot(data: &Path, decay: Decay, random: &mut Random) -> io::Result<
         sealed.extend(number.map(|number| data.join(format!("segment-{number}.log"))));
     }
     sealed.sort();
-    let mut rot = Rot { segments: 0, bytes: 0 };
+    let mut rot = Corrupted { segments: 0, bytes: 0 };
     for path in sealed {
-        if random.below(ROTTEN_ONE_IN) > 0 && rot.segments > 0 {
+        if random.below(CORRUPT_ONE_IN) > 0 && rot.segments > 0 {
             continue;
         }
         // Compaction may have taken it away this instant.
         if let Ok(file) = File::options().read(true).write(true).open(path) {
             rot.bytes += match decay {
-                Decay::Flips => change(&file, random)?,
-                Decay::Truncation => truncate(&file, random)?,
+                Corruption::BitFlips => flip_bits(&file, random)?,
+                Corruption::Truncation => truncate(&file, random)?,
             };
             rot.segments += 1;
         }
@@ -57,14 +57,14 @@ pub(super) fn rot(data: &Path, decay: Decay, random: &mut Random) -> io::Result<
     Ok(rot)
 }
 
-fn change(file: &File, random: &mut Random) -> io::Result<u64> {
+fn flip_bits(file: &File, random: &mut Random) -> io::Result<u64> {
     let length = file.metadata()?.len();
-    for _ in 0..BYTES_EACH {
+    for _ in 0..FLIPS_PER_SEGMENT {
         let (at, mut byte) = (random.below(length.max(1)), [0]);
         file.read_exact_at(&mut byte, at)?;
         file.write_all_at(&[byte[0] ^ (1 << random.below(8))], at)?;
     }
-    Ok(BYTES_EACH)
+    Ok(FLIPS_PER_SEGMENT)
 }
 
 fn truncate(file: &File, random: &mut Random) -> io::Result<u64> {
@@ -85,9 +85,9 @@ mod tests {
         for name in ["segment-00000001.log", "keys-00000001.idx", "segment-00000002.log", "identity"] {
             std::fs::write(directory.join(name), [7; 5000]).unwrap();
         }
-        let flipped = rot(&directory, Decay::Flips, &mut Random::from_seed(1)).unwrap();
-        assert_eq!(flipped, Rot { segments: 1, bytes: BYTES_EACH });
-        let truncated = rot(&directory, Decay::Truncation, &mut Random::from_seed(1)).unwrap();
+        let flipped = corrupt_segments(&directory, Corruption::BitFlips, &mut Random::from_seed(1)).unwrap();
+        assert_eq!(flipped, Corrupted { segments: 1, bytes: FLIPS_PER_SEGMENT });
+        let truncated = corrupt_segments(&directory, Corruption::Truncation, &mut Random::from_seed(1)).unwrap();
         let left = std::fs::metadata(directory.join("segment-00000001.log")).unwrap().len();
         assert_eq!((truncated.segments, truncated.bytes), (1, 5000 - left));
         let intact = |name: &str| std::fs::read(directory.join(name)).unwrap() == [7; 5000];

@@ -1,6 +1,6 @@
 //! A small file system in memory that another program can fill up. For root only.
 
-use super::no_run::NoRun;
+use super::no_run::RunError;
 use std::io::{ErrorKind, Write};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ pub(super) struct SmallDisk(PathBuf);
 
 impl SmallDisk {
     /// Mounts so many MiB at a new directory.
-    pub(super) fn mount(at: &Path, mebibytes: u32) -> Result<SmallDisk, NoRun> {
+    pub(super) fn mount(at: &Path, mebibytes: u32) -> Result<SmallDisk, RunError> {
         std::fs::create_dir(at).map_err(|error| format!("{}: {error}", at.display()))?;
         let mounted = Command::new("mount")
             .args(["-t", "tmpfs", "-o", &format!("size={mebibytes}m"), "dunlin-chaos"])
@@ -26,9 +26,9 @@ impl SmallDisk {
             Ok(output) if output.status.success() => Ok(SmallDisk(at.to_owned())),
             Ok(output) => {
                 let why = String::from_utf8_lossy(&output.stderr);
-                Err(NoRun::Skipped(format!("cannot mount a small file system: {}", why.trim())))
+                Err(RunError::Skipped(format!("cannot mount a small file system: {}", why.trim())))
             }
-            Err(error) => Err(NoRun::Skipped(format!("cannot mount a small file system: mount: {error}"))),
+            Err(error) => Err(RunError::Skipped(format!("cannot mount a small file system: mount: {error}"))),
         }
     }
 
@@ -38,7 +38,7 @@ impl SmallDisk {
     }
 
     /// The other program takes so many bytes more, or as many as there are; how many.
-    pub(super) fn take(&self, most: usize) -> Result<usize, String> {
+    pub(super) fn fill(&self, most: usize) -> Result<usize, String> {
         let told = |error: std::io::Error| format!("{}: {error}", self.ballast().display());
         let mut file = std::fs::File::options().create(true).append(true).open(self.ballast()).map_err(told)?;
         let (block, mut written) = (vec![b'b'; BLOCK_BYTES], 0);
@@ -54,7 +54,7 @@ impl SmallDisk {
     }
 
     /// It gives everything back.
-    pub(super) fn give_back(&self) -> Result<(), String> {
+    pub(super) fn free(&self) -> Result<(), String> {
         std::fs::remove_file(self.ballast()).map_err(|error| format!("{}: {error}", self.ballast().display()))
     }
 

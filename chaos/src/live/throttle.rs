@@ -6,15 +6,15 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 /// How long it stands still each time: shorter than whatever takes a node for dead.
-const STOPPED: Duration = Duration::from_millis(40);
+const STOPPED_TIME: Duration = Duration::from_millis(40);
 
 /// How long it then runs: a fifth of the time.
-const RUNS: Duration = Duration::from_millis(10);
+const RUNNING_TIME: Duration = Duration::from_millis(10);
 
 /// The turns. Dropped, the process goes on as it likes.
 #[derive(Debug)]
 pub(super) struct Throttle {
-    ends: Option<Sender<()>>,
+    shutdown: Option<Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -23,7 +23,7 @@ impl Throttle {
     pub(super) fn start(process: Pid) -> Result<Throttle, String> {
         let (ends, ended) = channel();
         let turns = move || {
-            for (signal, length) in [(Signal::STOP, STOPPED), (Signal::CONT, RUNS)].into_iter().cycle() {
+            for (signal, length) in [(Signal::STOP, STOPPED_TIME), (Signal::CONT, RUNNING_TIME)].into_iter().cycle() {
                 let signalled = kill_process(process, signal);
                 if signalled.is_err() || ended.recv_timeout(length) != Err(RecvTimeoutError::Timeout) {
                     break;
@@ -34,13 +34,13 @@ impl Throttle {
         };
         let thread = std::thread::Builder::new().name("throttle".into()).spawn(turns);
         let thread = thread.map_err(|error| format!("cannot start a thread: {error}"))?;
-        Ok(Throttle { ends: Some(ends), thread: Some(thread) })
+        Ok(Throttle { shutdown: Some(ends), thread: Some(thread) })
     }
 }
 
 impl Drop for Throttle {
     fn drop(&mut self) {
-        self.ends = None;
+        self.shutdown = None;
         if let Some(thread) = self.thread.take() {
             // It ends with the sender, and has nothing to say.
             let _ = thread.join();

@@ -1,6 +1,6 @@
 //! How the load went from moment to moment.
 
-use super::book::Book;
+use super::book::LoadStats;
 use super::load::Load;
 use super::report::Latencies;
 use super::watch::Hints;
@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Most moments that are told: what fits a screen.
-const MAX_MOMENTS: usize = 240;
+const MAX_INTERVALS: usize = 240;
 
 /// Takes samples until it goes.
 #[derive(Debug)]
@@ -35,7 +35,7 @@ struct Sample {
 
 /// A short stretch of the run.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
-pub(super) struct Moment {
+pub(super) struct Interval {
     pub(super) from_ms: u64,
     pub(super) to_ms: u64,
     pub(super) puts: Latencies,
@@ -55,8 +55,8 @@ impl Timeline {
         task.spawn(async move {
             loop {
                 tokio::time::sleep(SAMPLE_INTERVAL).await;
-                let (at_ms, hints) = (load.fleet.now_ms(), hints.borrow().now);
-                let sample = load.with_book(|book| Sample::of(book, at_ms, hints));
+                let (at_ms, hints) = (load.tracker.now_ms(), hints.borrow().now);
+                let sample = load.with_stats(|book| Sample::of(book, at_ms, hints));
                 taken.lock().unwrap_or_else(PoisonError::into_inner).push(sample);
             }
         });
@@ -64,28 +64,28 @@ impl Timeline {
     }
 
     /// The run so far, in at most [`MAX_MOMENTS`] moments of about the same length.
-    pub(super) fn moments(&self, book: &Book) -> Vec<Moment> {
+    pub(super) fn intervals(&self, book: &LoadStats) -> Vec<Interval> {
         let samples = self.samples.lock().unwrap_or_else(PoisonError::into_inner);
         moments(&samples, &book.latencies_us)
     }
 }
 
 impl Sample {
-    fn of(book: &Book, at_ms: u64, hints: Option<u64>) -> Sample {
-        let (all, failed) = (book.all_failures(), book.other_failures());
+    fn of(book: &LoadStats, at_ms: u64, hints: Option<u64>) -> Sample {
+        let (all, failed) = (book.all_failures(), book.unexcused_failures());
         Sample { at_ms, acknowledged: book.latencies_us.len(), excused: all - failed, failed, hints }
     }
 }
 
-fn moments(samples: &[Sample], latencies_us: &[u32]) -> Vec<Moment> {
-    let together = samples.len().saturating_sub(1).div_ceil(MAX_MOMENTS).max(1);
+fn moments(samples: &[Sample], latencies_us: &[u32]) -> Vec<Interval> {
+    let together = samples.len().saturating_sub(1).div_ceil(MAX_INTERVALS).max(1);
     let mut ends: Vec<&Sample> = samples.iter().step_by(together).collect();
     // The last moment may be shorter.
     ends.extend(samples.last().filter(|_| samples.len() % together != 1 && together > 1));
     let moment = |pair: &[&Sample]| {
         let [from, to] = [pair[0], pair[1]];
         let length = Duration::from_millis(to.at_ms - from.at_ms);
-        Moment {
+        Interval {
             from_ms: from.at_ms,
             to_ms: to.at_ms,
             puts: Latencies::of(&latencies_us[from.acknowledged..to.acknowledged], length),
@@ -114,7 +114,7 @@ mod tests {
             let samples: Vec<Sample> = (0..count).map(sample).collect();
             let moments = moments(&samples, &vec![1_000; count * 2]);
             let last = count - 1;
-            assert!(moments.len() <= MAX_MOMENTS + 1);
+            assert!(moments.len() <= MAX_INTERVALS + 1);
             assert_eq!(moments.iter().map(|moment| moment.puts.count).sum::<usize>(), last * 2, "{count} samples");
             assert_eq!(moments.iter().map(|moment| moment.failed).sum::<u64>(), last as u64 * 3);
             assert_eq!(moments.last().map_or(0, |moment| moment.to_ms), last as u64 * 100);

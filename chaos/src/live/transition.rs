@@ -4,27 +4,27 @@
 use super::operator::Operator;
 use super::probe::Probe;
 use super::report::{ChangeReport, Latencies, Transferred};
-use super::stage::Stage;
+use super::stage::Harness;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
 /// How long a change may take: three times as long as 200,000 keys do where they move to one node, at the usual `repair.fill_rate`.
-const CHANGE_LIMIT: Duration = Duration::from_secs(1_800);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(1_800);
 
 /// How long a node may take to use a new certificate: it looks every two seconds.
-const RENEWAL_LIMIT: Duration = Duration::from_secs(30);
+const RENEWAL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// When the certificate expires by which others know a node.
 const CERTIFICATE_EXPIRY: &str = "dunlin_certificate_expiration_timestamp_seconds{certificate=\"peer\"}";
 
 /// What an operator who was too late is told: the other's change won, or is in force already.
-const LOST: [&str; 2] = ["another change came first", "plan the change again"];
+const CONFLICT_MESSAGES: [&str; 2] = ["another change came first", "plan the change again"];
 
 /// Between two looks how far it is.
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-impl Stage {
+impl Harness {
     /// New processes join the cluster by tickets. They own nothing yet.
     pub(super) async fn join(&mut self, names: &[&str]) -> Result<(), String> {
         let operator = self.operator();
@@ -32,8 +32,8 @@ impl Stage {
             let ticket = operator.invite(name).await?;
             self.cluster.add(name, ticket)?;
         }
-        self.tell(&format!("{} join with tickets", names.join(", ")));
-        self.until_ready().await
+        self.log_event(&format!("{} join with tickets", names.join(", ")));
+        self.wait_until_ready().await
     }
 
     /// Stages all of this at a random node, applies it, and waits until every node goes by the new version alone.
@@ -41,29 +41,29 @@ impl Stage {
         let at = self.random.below(self.cluster.nodes.len() as u64) as usize;
         let (operator, url) = (self.operator(), self.cluster.nodes[at].url());
         for words in changes {
-            operator.tell(&url, words).await?;
+            operator.cluster_command(&url, words).await?;
         }
-        let planned = self.probe().planned(at).await?;
+        let planned = self.probe().plan(at).await?;
         let what = changes.iter().map(|words| words.join(" ")).collect::<Vec<_>>().join(", ");
-        self.tell(&format!("{what}: {} of {} copies move", planned.moves, planned.copies()));
+        self.log_event(&format!("{what}: {} of {} copies move", planned.moves, planned.copies()));
         let before = self.transferred().await?;
-        let (begun, first) = (Instant::now(), self.load.with_book(|book| book.latencies_us.len()));
-        operator.tell(&url, &["apply"]).await?;
-        until_alone(self.probe(), self.cluster.nodes.len(), planned.version())
+        let (begun, first) = (Instant::now(), self.load.with_stats(|book| book.latencies_us.len()));
+        operator.cluster_command(&url, &["apply"]).await?;
+        poll_layouts(self.probe(), self.cluster.nodes.len(), planned.version())
             .await
-            .map_err(|why| self.collapsed(why))?;
+            .map_err(|why| self.fail_cluster(why))?;
         let ms = begun.elapsed().as_millis() as u64;
-        let puts = self.load.with_book(|book| Latencies::of(&book.latencies_us[first..], begun.elapsed()));
+        let puts = self.load.with_stats(|book| Latencies::of(&book.latencies_us[first..], begun.elapsed()));
         let after = self.transferred().await?;
         let transferred = Transferred { objects: after.objects - before.objects, bytes: after.bytes - before.bytes };
         let (moves, copies) = (planned.moves, planned.copies());
-        let keys = self.load.with_book(|book| book.acknowledged);
+        let keys = self.load.with_stats(|book| book.acknowledged);
         let ideal = (moves as f64 * keys as f64 / planned.partitions as f64).max(1.0);
         let objects_to_ideal = transferred.objects as f64 / ideal;
         let bytes_to_ideal = transferred.bytes as f64 / (ideal * self.load.records.mean_bytes());
         let sent =
             format!("sent {objects_to_ideal:.2} times the objects that moved, {bytes_to_ideal:.2} times their bytes");
-        self.tell(&format!("layout {} alone after {ms} ms; {puts}; {sent}", planned.version()));
+        self.log_event(&format!("layout {} alone after {ms} ms; {puts}; {sent}", planned.version()));
         let change = ChangeReport { what, ms, moves, copies, transferred, objects_to_ideal, bytes_to_ideal, puts };
         self.report.layout.get_or_insert_default().changes.push(change);
         Ok(())
@@ -72,19 +72,19 @@ impl Stage {
     /// Stages this at a node and applies it there; the version that it makes.
     pub(super) async fn apply(&mut self, at: usize, words: &[&str]) -> Result<u64, String> {
         let (operator, url) = (self.operator(), self.cluster.nodes[at].url());
-        operator.tell(&url, words).await?;
-        let version = self.probe().planned(at).await?.version();
-        operator.tell(&url, &["apply"]).await?;
-        self.tell(&format!("{}: layout {version} is in force", words.join(" ")));
+        operator.cluster_command(&url, words).await?;
+        let version = self.probe().plan(at).await?.version();
+        operator.cluster_command(&url, &["apply"]).await?;
+        self.log_event(&format!("{}: layout {version} is in force", words.join(" ")));
         Ok(version)
     }
 
     /// Transfers are paused and resumed at a node: news of the layouts that moves nothing, and that every node has to keep.
     pub(super) async fn pause_and_resume(&mut self, at: usize) -> Result<(), String> {
         let (operator, url) = (self.operator(), self.cluster.nodes[at].url());
-        operator.tell(&url, &["pause"]).await?;
-        operator.tell(&url, &["resume"]).await?;
-        self.tell("transfers are paused and resumed");
+        operator.cluster_command(&url, &["pause"]).await?;
+        operator.cluster_command(&url, &["resume"]).await?;
+        self.log_event("transfers are paused and resumed");
         Ok(())
     }
 
@@ -95,10 +95,10 @@ impl Stage {
         let (asked, leaving) = ([nodes[0], nodes[1]], self.names(&nodes[1..3]));
         let (operator, urls) = (self.operator(), asked.map(|node| self.cluster.nodes[node].url()));
         for (url, name) in urls.iter().zip(&leaving) {
-            operator.tell(url, &["leave", name]).await?;
+            operator.cluster_command(url, &["leave", name]).await?;
         }
-        let version = self.probe().planned(asked[0]).await?.version();
-        let [one, other] = [&urls[0], &urls[1]].map(|url| operator.tell(url, &["apply"]));
+        let version = self.probe().plan(asked[0]).await?.version();
+        let [one, other] = [&urls[0], &urls[1]].map(|url| operator.cluster_command(url, &["apply"]));
         let (one, other) = tokio::join!(one, other);
         let (winner, told) = match (one, other) {
             (Ok(()), Err(told)) => (0, told),
@@ -107,14 +107,14 @@ impl Stage {
                 self.report.violations.push(format!("two operators were told that theirs is layout {version}"));
                 return Ok(leaving[0].clone());
             }
-            (Err(one), Err(other)) => return Err(self.collapsed(format!("no operator won: {one}; {other}"))),
+            (Err(one), Err(other)) => return Err(self.fail_cluster(format!("no operator won: {one}; {other}"))),
         };
-        if !LOST.iter().any(|answer| told.contains(answer)) {
-            return Err(self.collapsed(format!("one operator won, and the other was not told so: {told}")));
+        if !CONFLICT_MESSAGES.iter().any(|answer| told.contains(answer)) {
+            return Err(self.fail_cluster(format!("one operator won, and the other was not told so: {told}")));
         }
-        self.tell(&format!("{} leaves with layout {version}; the other operator: {told}", leaving[winner]));
+        self.log_event(&format!("{} leaves with layout {version}; the other operator: {told}", leaving[winner]));
         // What the other one has staged would come with the next change.
-        operator.tell(&urls[1 - winner], &["abort"]).await?;
+        operator.cluster_command(&urls[1 - winner], &["abort"]).await?;
         self.until_alone(version).await?;
         let owners: BTreeSet<String> = self.probe().ring(asked[0]).await?.into_values().flatten().collect();
         if owners.contains(&leaving[winner]) || !owners.contains(&leaving[1 - winner]) {
@@ -126,8 +126,8 @@ impl Stage {
     /// Waits until all nodes go by this version alone.
     pub(super) async fn until_alone(&mut self, version: u64) -> Result<(), String> {
         let begun = Instant::now();
-        until_alone(self.probe(), self.cluster.nodes.len(), version).await.map_err(|why| self.collapsed(why))?;
-        self.tell(&format!("layout {version} alone after {} ms", begun.elapsed().as_millis()));
+        poll_layouts(self.probe(), self.cluster.nodes.len(), version).await.map_err(|why| self.fail_cluster(why))?;
+        self.log_event(&format!("layout {version} alone after {} ms", begun.elapsed().as_millis()));
         Ok(())
     }
 
@@ -135,14 +135,14 @@ impl Stage {
     pub(super) async fn renew_certificate(&mut self, node: usize) -> Result<(), String> {
         let (name, begun) = (self.names(&[node]).join(""), Instant::now());
         let before = self.probe().metric(node, CERTIFICATE_EXPIRY).await?;
-        self.operator().renew(&name).await?;
+        self.operator().renew_certificate(&name).await?;
         while self.probe().metric(node, CERTIFICATE_EXPIRY).await? <= before {
-            if begun.elapsed() >= RENEWAL_LIMIT {
-                return Err(self.collapsed(format!("{name} has not taken its new certificate")));
+            if begun.elapsed() >= RENEWAL_TIMEOUT {
+                return Err(self.fail_cluster(format!("{name} has not taken its new certificate")));
             }
-            sleep(LOOK_INTERVAL).await;
+            sleep(POLL_INTERVAL).await;
         }
-        self.tell(&format!("{name} has a new certificate after {} ms", begun.elapsed().as_millis()));
+        self.log_event(&format!("{name} has a new certificate after {} ms", begun.elapsed().as_millis()));
         Ok(())
     }
 
@@ -159,7 +159,7 @@ impl Stage {
     /// Lets the load run for a while with nothing else happening, to compare with.
     pub(super) async fn rest(&mut self, length: Duration) {
         let puts = self.measure(length).await;
-        self.tell(&format!("quiet: {puts}"));
+        self.log_event(&format!("quiet: {puts}"));
         self.report.layout.get_or_insert_default().quiet.push(puts);
     }
 
@@ -169,7 +169,7 @@ impl Stage {
 }
 
 /// Waits until all nodes write and read by this version alone.
-async fn until_alone(probe: &Probe, nodes: usize, version: u64) -> Result<(), String> {
+async fn poll_layouts(probe: &Probe, nodes: usize, version: u64) -> Result<(), String> {
     let begun = Instant::now();
     loop {
         let mut behind = Vec::new();
@@ -185,9 +185,9 @@ async fn until_alone(probe: &Probe, nodes: usize, version: u64) -> Result<(), St
         if behind.is_empty() {
             return Ok(());
         }
-        if begun.elapsed() >= CHANGE_LIMIT {
-            return Err(format!("the change is not over after {} s: {}", CHANGE_LIMIT.as_secs(), behind.join("; ")));
+        if begun.elapsed() >= CHANGE_TIMEOUT {
+            return Err(format!("the change is not over after {} s: {}", CHANGE_TIMEOUT.as_secs(), behind.join("; ")));
         }
-        sleep(LOOK_INTERVAL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }

@@ -27,34 +27,34 @@ const MAX_IMPATIENT_SHARE: f64 = 0.01;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Strictness {
     /// Promise P6: a small share, for a short while.
-    Budget,
+    ShortWindow,
     /// None fails.
-    NoneFails,
+    NoFailures,
     /// A small share, at any time: whatever happens lasts, and nothing is killed.
-    Share,
+    SmallShare,
     /// The same, and those at the nodes that are not slow take little longer than before.
-    Steady,
+    SteadyLatency,
     /// None fails, and those at the nodes that are not slow take little longer than before.
-    Unnoticed,
+    SteadyLatencyNoFailures,
     /// A small share, and any may be refused (503, 429, 507): there is more to do than can be done.
     Refusals,
     /// Any may fail: there are not always enough replicas.
-    Nothing,
+    AnyFailures,
 }
 
 impl Strictness {
     /// All that this expects, and that no request fails.
     pub(super) fn without_failures(self) -> Strictness {
-        if self.limits_slowdown() { Strictness::Unnoticed } else { Strictness::NoneFails }
+        if self.limits_slowdown() { Strictness::SteadyLatencyNoFailures } else { Strictness::NoFailures }
     }
 
     fn limits_slowdown(self) -> bool {
-        matches!(self, Strictness::Steady | Strictness::Unnoticed)
+        matches!(self, Strictness::SteadyLatency | Strictness::SteadyLatencyNoFailures)
     }
 }
 
 /// The promises these numbers break.
-pub(super) fn judge(report: &Report, strictness: Strictness) -> Vec<String> {
+pub(super) fn check(report: &Report, strictness: Strictness) -> Vec<String> {
     let mut broken = Vec::new();
     broken.extend(failures(report, strictness));
     if strictness.limits_slowdown() {
@@ -63,7 +63,7 @@ pub(super) fn judge(report: &Report, strictness: Strictness) -> Vec<String> {
     broken.extend(records(report));
     broken.extend(hints(report));
     broken.extend(convergence(report));
-    broken.extend(rot(report));
+    broken.extend(corruption(report));
     broken.extend(overload(report));
     broken.extend(changes(report));
     broken.extend(memory(report));
@@ -72,7 +72,7 @@ pub(super) fn judge(report: &Report, strictness: Strictness) -> Vec<String> {
 }
 
 /// The same for a cluster that somebody else broke as he liked: only what was answered counts, not how often.
-pub(super) fn judge_visit(report: &Report) -> Vec<String> {
+pub(super) fn check_external(report: &Report) -> Vec<String> {
     let mut broken: Vec<String> = rejected(report).into_iter().chain(reads(report)).collect();
     if report.puts.acknowledged == 0 {
         broken.push("no write was acknowledged".into());
@@ -140,7 +140,7 @@ fn memory(report: &Report) -> Vec<String> {
     report.memory.nodes.iter().filter_map(excess).collect()
 }
 
-fn rot(report: &Report) -> Option<String> {
+fn corruption(report: &Report) -> Option<String> {
     let rot = report.rot?;
     let sound = rot.damaged > 0 && rot.repaired == rot.damaged;
     (!sound).then(|| format!("{} of {} damaged records were repaired", rot.repaired, rot.damaged))
@@ -151,23 +151,25 @@ fn failures(report: &Report, strictness: Strictness) -> Vec<String> {
     let mut broken: Vec<String> = rejected(report).into_iter().collect();
     let (puts, registers) = (report.puts.requests, &report.registers);
     let (counted, requests) = match strictness {
-        Strictness::Nothing => (0, puts),
+        Strictness::AnyFailures => (0, puts),
         // Of registers nobody notes which failures were refusals.
         Strictness::Refusals => (failures.other.saturating_sub(failures.not_written), puts),
-        Strictness::Budget | Strictness::NoneFails | Strictness::Share | Strictness::Steady | Strictness::Unnoticed => {
-            (failures.other + registers.failed, puts + registers.sloppy)
-        }
+        Strictness::ShortWindow
+        | Strictness::NoFailures
+        | Strictness::SmallShare
+        | Strictness::SteadyLatency
+        | Strictness::SteadyLatencyNoFailures => (failures.other + registers.failed, puts + registers.sloppy),
     };
     let share = counted as f64 / requests.max(1) as f64;
-    let in_time = failures.window_ms <= MAX_WINDOW_MS || strictness != Strictness::Budget;
-    let none_may = matches!(strictness, Strictness::NoneFails | Strictness::Unnoticed);
+    let in_time = failures.window_ms <= MAX_WINDOW_MS || strictness != Strictness::ShortWindow;
+    let none_may = matches!(strictness, Strictness::NoFailures | Strictness::SteadyLatencyNoFailures);
     if counted > 0 && (none_may || share > MAX_FAILED_SHARE || !in_time) {
         let allowed = match strictness {
-            Strictness::NoneFails | Strictness::Unnoticed => "none may".into(),
-            Strictness::Share | Strictness::Steady | Strictness::Refusals | Strictness::Nothing => {
+            Strictness::NoFailures | Strictness::SteadyLatencyNoFailures => "none may".into(),
+            Strictness::SmallShare | Strictness::SteadyLatency | Strictness::Refusals | Strictness::AnyFailures => {
                 format!("{:.1} % may", MAX_FAILED_SHARE * 100.0)
             }
-            Strictness::Budget => format!("{:.1} % may, for {MAX_WINDOW_MS} ms", MAX_FAILED_SHARE * 100.0),
+            Strictness::ShortWindow => format!("{:.1} % may, for {MAX_WINDOW_MS} ms", MAX_FAILED_SHARE * 100.0),
         };
         broken.push(format!(
             "{counted} requests ({:.3} %) failed at living nodes, the last {} ms after a kill; {allowed}",
@@ -269,12 +271,12 @@ mod tests {
     fn broken(spoil: impl Fn(&mut Report)) -> usize {
         let mut report = good();
         spoil(&mut report);
-        judge(&report, Strictness::Budget).len()
+        check(&report, Strictness::ShortWindow).len()
     }
 
     #[test]
     fn a_good_run_breaks_nothing() {
-        assert_eq!(judge(&good(), Strictness::NoneFails), Vec::<String>::new());
+        assert_eq!(check(&good(), Strictness::NoFailures), Vec::<String>::new());
     }
 
     #[test]
@@ -298,14 +300,14 @@ mod tests {
         for (number, spoil) in spoilers.iter().enumerate() {
             assert!(broken(spoil) > 0, "spoiler {number}");
         }
-        assert!(!judge(&Report::default(), Strictness::Budget).is_empty());
+        assert!(!check(&Report::default(), Strictness::ShortWindow).is_empty());
     }
 
     #[test]
     fn a_cluster_that_others_break_may_refuse_and_must_not_lie() {
         let mut report = good();
         (report.failures.other, report.puts.not_written) = (900, 7);
-        assert_eq!(judge_visit(&report), Vec::<String>::new());
+        assert_eq!(check_external(&report), Vec::<String>::new());
         let spoilers: [fn(&mut Report); 4] = [
             |report| report.failures.rejected = 1,
             |report| report.puts.acknowledged = 0,
@@ -315,7 +317,7 @@ mod tests {
         for (number, spoil) in spoilers.iter().enumerate() {
             let mut report = good();
             spoil(&mut report);
-            assert_eq!(judge_visit(&report).len(), 1, "spoiler {number}");
+            assert_eq!(check_external(&report).len(), 1, "spoiler {number}");
         }
     }
 
@@ -323,19 +325,19 @@ mod tests {
     fn the_budget_excuses_little_and_strictness_nothing() {
         let mut report = good();
         (report.failures.other, report.failures.window_ms) = (3, 2_000);
-        assert!(judge(&report, Strictness::Budget).is_empty());
-        assert_eq!(judge(&report, Strictness::NoneFails).len(), 1);
+        assert!(check(&report, Strictness::ShortWindow).is_empty());
+        assert_eq!(check(&report, Strictness::NoFailures).len(), 1);
     }
 
     #[test]
     fn a_refusal_is_excused_only_where_it_is_expected() {
         let mut report = good();
         (report.failures.other, report.failures.not_written, report.failures.window_ms) = (900, 900, 9_000);
-        let broken = |report: &Report, strictness| judge(report, strictness).len();
-        assert_eq!((broken(&report, Strictness::Refusals), broken(&report, Strictness::Nothing)), (0, 0));
-        assert_eq!((broken(&report, Strictness::Share), broken(&report, Strictness::Budget)), (1, 1));
+        let broken = |report: &Report, strictness| check(report, strictness).len();
+        assert_eq!((broken(&report, Strictness::Refusals), broken(&report, Strictness::AnyFailures)), (0, 0));
+        assert_eq!((broken(&report, Strictness::SmallShare), broken(&report, Strictness::ShortWindow)), (1, 1));
         report.failures.not_written = 800;
-        assert_eq!((broken(&report, Strictness::Refusals), broken(&report, Strictness::Nothing)), (1, 0));
+        assert_eq!((broken(&report, Strictness::Refusals), broken(&report, Strictness::AnyFailures)), (1, 0));
     }
 
     #[test]
@@ -344,25 +346,26 @@ mod tests {
         let judged = |during, gets_during| {
             let (before, gets_before) = (puts(10.0), puts(1.0));
             let felt = DisturbanceReport { before, during: puts(during), gets_before, gets_during: puts(gets_during) };
-            judge(&Report { disturbance: Some(felt), register_clients: 1, ..good() }, Strictness::Steady).len()
+            check(&Report { disturbance: Some(felt), register_clients: 1, ..good() }, Strictness::SteadyLatency).len()
         };
         assert_eq!((judged(30.0, 3.0), judged(30.1, 3.0), judged(30.0, 3.1)), (0, 1, 1));
-        assert_eq!(judge(&good(), Strictness::Steady).len(), 1, "not measured");
+        assert_eq!(check(&good(), Strictness::SteadyLatency).len(), 1, "not measured");
     }
 
     #[test]
     fn who_allows_no_failure_still_allows_no_slowdown() {
         let mut report = good();
         report.failures.other = 1;
-        let broken = |strictness: Strictness| judge(&report, strictness.without_failures()).len();
-        assert_eq!((broken(Strictness::Share), broken(Strictness::Steady)), (1, 2));
+        let broken = |strictness: Strictness| check(&report, strictness.without_failures()).len();
+        assert_eq!((broken(Strictness::SmallShare), broken(Strictness::SteadyLatency)), (1, 2));
     }
 
     #[test]
     fn a_node_with_too_much_memory_or_an_unknown_amount_is_noticed() {
         let judged = |most_bytes| {
             let nodes = [("node1".into(), Usage { most_bytes, last_bytes: 1 })].into();
-            judge(&Report { memory: MemoryReport { allowed_bytes: 100, nodes }, ..good() }, Strictness::Budget).len()
+            check(&Report { memory: MemoryReport { allowed_bytes: 100, nodes }, ..good() }, Strictness::ShortWindow)
+                .len()
         };
         assert_eq!((judged(100), judged(101), judged(0)), (0, 1, 1));
     }
@@ -374,7 +377,7 @@ mod tests {
             let overload =
                 OverloadReport { clients: 9, refused, before: puts(100.0), during: puts(during), after: puts(after) };
             let failures = FailureReport { impatient, ..FailureReport::default() };
-            judge(&Report { overload: Some(overload), failures, ..good() }, Strictness::Refusals).len()
+            check(&Report { overload: Some(overload), failures, ..good() }, Strictness::Refusals).len()
         };
         assert_eq!(judged(1, 30, 80.0, 80.0), 0);
         assert_eq!((judged(0, 0, 80.0, 80.0), judged(1, 0, 79.0, 80.0), judged(1, 0, 80.0, 79.0)), (1, 1, 1));
@@ -387,7 +390,7 @@ mod tests {
         let judged = |quiet: &[f64], during: [f64; 2]| {
             let changes = during.map(|p99_ms| ChangeReport { puts: puts(p99_ms), ..ChangeReport::default() }).into();
             let layout = LayoutReport { quiet: quiet.iter().copied().map(puts).collect(), changes };
-            judge(&Report { layout: Some(layout), ..good() }, Strictness::Share).len()
+            check(&Report { layout: Some(layout), ..good() }, Strictness::SmallShare).len()
         };
         let quiet = [10.0, 30.0, 50.0];
         assert_eq!([[30.0, 60.0], [30.1, 60.0], [30.0, 60.1]].map(|during| judged(&quiet, during)), [0, 1, 1]);

@@ -1,9 +1,9 @@
 //! Reads every record back through every node, from as many of its replicas as is asked.
 
-use super::book::State;
-use super::fleet::Fleet;
-use super::input::{Record, Records, carries_its_hash};
-use dunlin::client::{Answer, Client, ClientError, Request};
+use super::book::RecordState;
+use super::fleet::NodeTracker;
+use super::input::{Record, Records, has_valid_hash};
+use dunlin::client::{Client, ClientError, Request, Response};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
@@ -13,16 +13,16 @@ use tokio::task::JoinSet;
 const TIMEOUT: &str = "10s";
 
 /// How long the client waits: longer than the node may take.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Tries of one read: a replica may be late once, not for ever.
-const MAX_TRIES: u32 = 3;
+const MAX_ATTEMPTS: u32 = 3;
 
 /// Before a read is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// Violations told in full; beyond, they are only counted.
-const MAX_TOLD_VIOLATIONS: usize = 20;
+const MAX_REPORTED_VIOLATIONS: usize = 20;
 
 /// Between two lines of progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
@@ -42,18 +42,18 @@ enum Found {
 
 /// What all reads found.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(super) struct Reading {
+pub(super) struct ReadBack {
     pub(super) reads: u64,
     /// Reads that were tried more than once.
     pub(super) retried: u64,
     pub(super) seconds: f64,
     pub(super) violations: u64,
-    pub(super) told: Vec<String>,
+    pub(super) first_violations: Vec<String>,
 }
 
 /// From how many replicas each record is read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Of {
+pub(super) struct ReadQuorum {
     pub(super) required: usize,
     pub(super) replicas: usize,
     pub(super) agreement: Agreement,
@@ -63,47 +63,48 @@ pub(super) struct Of {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Agreement {
     /// Replicas are, or should be, equal.
-    Demanded,
+    Required,
     /// They need not be yet.
-    NotYet,
+    NotRequired,
 }
 
 /// The work of all readers.
 struct Readers {
     client: Client,
-    fleet: Arc<Fleet>,
+    tracker: Arc<NodeTracker>,
     records: Arc<Records>,
-    tried: Vec<(usize, State)>,
-    of: Of,
+    attempted: Vec<(usize, RecordState)>,
+    quorum: ReadQuorum,
     inner: Mutex<Inner>,
 }
 
 #[derive(Default)]
 struct Inner {
     next: usize,
-    reading: Reading,
+    reading: ReadBack,
     /// Records in doubt: are they there? The first node's answer.
     in_doubt: BTreeMap<usize, bool>,
-    told_at: Option<Instant>,
+    logged_at: Option<Instant>,
 }
 
 /// Reads all of these records through all nodes, so many at a time.
 pub(super) async fn read_back(
     client: Client,
-    fleet: Arc<Fleet>,
+    fleet: Arc<NodeTracker>,
     records: Arc<Records>,
-    tried: Vec<(usize, State)>,
-    of: Of,
+    tried: Vec<(usize, RecordState)>,
+    of: ReadQuorum,
     clients: usize,
-) -> Reading {
-    let client = client.with_timeout(ANSWER_TIMEOUT);
+) -> ReadBack {
+    let client = client.with_timeout(RESPONSE_TIMEOUT);
     let begun = Instant::now();
-    let readers = Arc::new(Readers { client, fleet, records, tried, of, inner: Mutex::default() });
+    let readers =
+        Arc::new(Readers { client, tracker: fleet, records, attempted: tried, quorum: of, inner: Mutex::default() });
     let mut running = JoinSet::new();
     for _ in 0..clients {
         let readers = Arc::clone(&readers);
         running.spawn(async move {
-            while let Some((node, record, state)) = readers.take() {
+            while let Some((node, record, state)) = readers.next_read() {
                 readers.check(node, record, state).await;
             }
         });
@@ -116,33 +117,33 @@ pub(super) async fn read_back(
 
 impl Readers {
     /// The next read: all records at one node, then at the next.
-    fn take(&self) -> Option<(usize, usize, State)> {
+    fn next_read(&self) -> Option<(usize, usize, RecordState)> {
         let mut inner = self.inner();
-        let (node, at) = (inner.next.checked_div(self.tried.len())?, inner.next % self.tried.len());
-        if node >= self.fleet.count() {
+        let (node, at) = (inner.next.checked_div(self.attempted.len())?, inner.next % self.attempted.len());
+        if node >= self.tracker.count() {
             return None;
         }
         inner.next += 1;
-        if inner.told_at.is_none_or(|told| told.elapsed() >= PROGRESS_INTERVAL) {
-            inner.told_at = Some(Instant::now());
+        if inner.logged_at.is_none_or(|told| told.elapsed() >= PROGRESS_INTERVAL) {
+            inner.logged_at = Some(Instant::now());
             let (reads, violations) = (inner.reading.reads, inner.reading.violations);
-            let all = self.tried.len() * self.fleet.count();
-            let seconds = self.fleet.now_ms() as f64 / 1e3;
+            let all = self.attempted.len() * self.tracker.count();
+            let seconds = self.tracker.now_ms() as f64 / 1e3;
             eprintln!("chaos: {seconds:6.1} s  {reads} of {all} reads, {violations} wrong");
         }
-        let (record, state) = self.tried[at];
+        let (record, state) = self.attempted[at];
         Some((node, record, state))
     }
 
-    async fn check(&self, node: usize, number: usize, state: State) {
+    async fn check(&self, node: usize, number: usize, state: RecordState) {
         let Some(record) = self.records.get(number) else { return };
         let mut tries = 0;
         let found = loop {
             tries += 1;
-            let required = self.of.required.to_string();
+            let required = self.quorum.required.to_string();
             let request = Request::get(&record.key).query("r", &required).query("sloppy", "false");
             let found = found(&self.client.send(request.query("timeout", TIMEOUT).at(node)).await, &record);
-            if tries == MAX_TRIES || !matches!(found, Found::Failed(_)) {
+            if tries == MAX_ATTEMPTS || !matches!(found, Found::Failed(_)) {
                 break found;
             }
             tokio::time::sleep(RETRY_PAUSE).await;
@@ -150,15 +151,18 @@ impl Readers {
         let mut inner = self.inner();
         inner.reading.reads += 1;
         inner.reading.retried += u64::from(tries > 1);
-        let wrong = judge(state, &found, self.of).err().or_else(|| {
-            let demanded = self.of.agreement == Agreement::Demanded;
+        let wrong = check_read(state, &found, self.quorum).err().or_else(|| {
+            let demanded = self.quorum.agreement == Agreement::Required;
             inner.disagreement(number, state, &found).filter(|_| demanded)
         });
         if let Some(wrong) = wrong {
             inner.reading.violations += 1;
-            if inner.reading.told.len() < MAX_TOLD_VIOLATIONS {
+            if inner.reading.first_violations.len() < MAX_REPORTED_VIOLATIONS {
                 let key = String::from_utf8_lossy(&record.key);
-                inner.reading.told.push(format!("{key} (record {number}) through {}: {wrong}", self.fleet.name(node)));
+                inner
+                    .reading
+                    .first_violations
+                    .push(format!("{key} (record {number}) through {}: {wrong}", self.tracker.name(node)));
             }
         }
     }
@@ -170,9 +174,9 @@ impl Readers {
 
 impl Inner {
     /// Two nodes that ask the same replicas see the same, also of a record in doubt.
-    fn disagreement(&mut self, record: usize, state: State, found: &Found) -> Option<String> {
+    fn disagreement(&mut self, record: usize, state: RecordState, found: &Found) -> Option<String> {
         let there = matches!(found, Found::Value { .. });
-        if state != State::InDoubt {
+        if state != RecordState::InDoubt {
             return None;
         }
         let first = *self.in_doubt.entry(record).or_insert(there);
@@ -181,14 +185,14 @@ impl Inner {
     }
 }
 
-fn found(result: &Result<Answer, ClientError>, record: &Record) -> Found {
+fn found(result: &Result<Response, ClientError>, record: &Record) -> Found {
     match result {
         Err(error) => Found::Failed(error.to_string()),
         Ok(answer) => match answer.status.as_u16() {
             200 => Found::Value {
                 equal: answer.body == record.value,
                 length: answer.body.len(),
-                whole: carries_its_hash(&answer.body),
+                whole: has_valid_hash(&answer.body),
                 acks: answer.header("dunlin-acks").unwrap_or("none told").to_owned(),
             },
             404 => Found::Nothing,
@@ -199,19 +203,19 @@ fn found(result: &Result<Answer, ClientError>, record: &Record) -> Found {
 }
 
 /// Is what was found what is promised?
-fn judge(state: State, found: &Found, of: Of) -> Result<(), String> {
+fn check_read(state: RecordState, found: &Found, of: ReadQuorum) -> Result<(), String> {
     match (state, found) {
         (_, Found::Failed(why)) => Err(format!("cannot be read: {why}")),
         (_, Found::Siblings) => Err("has siblings, though all its writes were the same".into()),
-        (State::Acknowledged, Found::Nothing) => Err("was acknowledged and is lost".into()),
-        (State::NotWritten | State::InDoubt, Found::Nothing) => Ok(()),
+        (RecordState::Acknowledged, Found::Nothing) => Err("was acknowledged and is lost".into()),
+        (RecordState::NotWritten | RecordState::InDoubt, Found::Nothing) => Ok(()),
         (_, Found::Value { equal: false, length, whole, .. }) => {
             let of = if *whole { "another record's value" } else { "no value of this run" };
             Err(format!("has other bytes than were written: {length} of them, {of}"))
         }
-        (State::NotWritten, Found::Value { .. }) => Err("was answered as not written, and is there".into()),
-        (State::Acknowledged | State::InDoubt, Found::Value { acks, .. }) => {
-            let Of { required, replicas, .. } = of;
+        (RecordState::NotWritten, Found::Value { .. }) => Err("was answered as not written, and is there".into()),
+        (RecordState::Acknowledged | RecordState::InDoubt, Found::Value { acks, .. }) => {
+            let ReadQuorum { required, replicas, .. } = of;
             let enough = (required..=replicas).any(|number| *acks == format!("{number}/{replicas}"));
             if enough { Ok(()) } else { Err(format!("was read from {acks} replicas instead of {required}/{replicas}")) }
         }
@@ -222,7 +226,7 @@ fn judge(state: State, found: &Found, of: Of) -> Result<(), String> {
 mod tests {
     use super::*;
 
-    const ALL: Of = Of { required: 3, replicas: 3, agreement: Agreement::Demanded };
+    const ALL: ReadQuorum = ReadQuorum { required: 3, replicas: 3, agreement: Agreement::Required };
 
     fn value() -> Found {
         Found::Value { equal: true, length: 5, whole: false, acks: "3/3".into() }
@@ -234,36 +238,36 @@ mod tests {
 
     #[test]
     fn what_is_promised_is_accepted() {
-        assert_eq!(judge(State::Acknowledged, &value(), ALL), Ok(()));
-        assert_eq!(judge(State::InDoubt, &value(), ALL), Ok(()));
-        assert_eq!(judge(State::InDoubt, &Found::Nothing, ALL), Ok(()));
-        assert_eq!(judge(State::NotWritten, &Found::Nothing, ALL), Ok(()));
+        assert_eq!(check_read(RecordState::Acknowledged, &value(), ALL), Ok(()));
+        assert_eq!(check_read(RecordState::InDoubt, &value(), ALL), Ok(()));
+        assert_eq!(check_read(RecordState::InDoubt, &Found::Nothing, ALL), Ok(()));
+        assert_eq!(check_read(RecordState::NotWritten, &Found::Nothing, ALL), Ok(()));
     }
 
     #[test]
     fn every_broken_promise_is_noticed() {
         let notices = |state, found: &Found, word: &str| {
-            let wrong = judge(state, found, ALL).unwrap_err();
+            let wrong = check_read(state, found, ALL).unwrap_err();
             assert!(wrong.contains(word), "{wrong}");
         };
-        notices(State::Acknowledged, &Found::Nothing, "lost");
-        notices(State::NotWritten, &value(), "not written");
-        for state in [State::Acknowledged, State::InDoubt, State::NotWritten] {
+        notices(RecordState::Acknowledged, &Found::Nothing, "lost");
+        notices(RecordState::NotWritten, &value(), "not written");
+        for state in [RecordState::Acknowledged, RecordState::InDoubt, RecordState::NotWritten] {
             notices(state, &other_value(), "other bytes");
             notices(state, &Found::Siblings, "siblings");
             notices(state, &Found::Failed("504".into()), "504");
         }
         let two = Found::Value { equal: true, length: 5, whole: false, acks: "2/3".into() };
-        notices(State::Acknowledged, &two, "2/3");
-        assert_eq!(judge(State::Acknowledged, &two, Of { required: 2, ..ALL }), Ok(()));
+        notices(RecordState::Acknowledged, &two, "2/3");
+        assert_eq!(check_read(RecordState::Acknowledged, &two, ReadQuorum { required: 2, ..ALL }), Ok(()));
     }
 
     #[test]
     fn nodes_that_disagree_about_a_record_in_doubt_are_noticed() {
         let mut inner = Inner::default();
-        assert_eq!(inner.disagreement(1, State::InDoubt, &Found::Nothing), None);
-        assert_eq!(inner.disagreement(1, State::InDoubt, &Found::Nothing), None);
-        assert!(inner.disagreement(1, State::InDoubt, &value()).is_some());
-        assert_eq!(inner.disagreement(2, State::InDoubt, &value()), None);
+        assert_eq!(inner.disagreement(1, RecordState::InDoubt, &Found::Nothing), None);
+        assert_eq!(inner.disagreement(1, RecordState::InDoubt, &Found::Nothing), None);
+        assert!(inner.disagreement(1, RecordState::InDoubt, &value()).is_some());
+        assert_eq!(inner.disagreement(2, RecordState::InDoubt, &value()), None);
     }
 }

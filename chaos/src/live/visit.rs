@@ -3,8 +3,8 @@
 //! Whoever operates it breaks what he likes while the load lasts, and mends it afterwards.
 
 use super::convergence::{CONVERGENCE_LIMIT, Converged};
-use super::directory::Directory;
-use super::fleet::Fleet;
+use super::directory::RunDirectory;
+use super::fleet::NodeTracker;
 use super::history::History;
 use super::load::Load;
 use super::options::{Live, interrupted};
@@ -12,24 +12,24 @@ use super::probe::Probe;
 use super::registers::{Disks, Registers};
 use super::report::Report;
 use super::timeline::Timeline;
-use super::verdict::judge_visit;
-use super::verify::{self, Agreement, Of, read_back};
-use super::watch::Watch;
+use super::verdict::check_external;
+use super::verify::{self, Agreement, ReadQuorum, read_back};
+use super::watch::HintMonitor;
 use dunlin::base::Random;
-use dunlin::client::{Cluster, InDoubt, Persistence, Reading, Request};
+use dunlin::client::{Cluster, InDoubt, ReadResult, Request, RetryPolicy};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 /// How long the operator has to mend the cluster once the load is over.
-const MENDING_LIMIT: Duration = Duration::from_secs(600);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Between two looks whether he has.
-const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// One run against somebody's cluster.
-struct Visit<'a> {
+struct ExternalRun<'a> {
     options: &'a Live,
     load: Arc<Load>,
     registers: Arc<Registers>,
@@ -37,30 +37,30 @@ struct Visit<'a> {
     report: Report,
     /// What all keys of this run begin with.
     prefix: String,
-    directory: Directory,
+    directory: RunDirectory,
     timeline: Timeline,
-    _watch: Watch,
+    _watch: HintMonitor,
 }
 
 /// Writes, waits until the cluster is whole, checks, and removes what was written.
 pub(super) async fn run(options: &Live) -> Result<Report, String> {
-    let mut visit = Visit::begin(options).await?;
+    let mut visit = ExternalRun::begin(options).await?;
     visit.write().await;
     if let Err(why) = visit.check().await {
-        visit.tell(&why);
+        visit.log_event(&why);
         visit.report.violations.push(format!("the run did not come to its end: {why}"));
     }
-    visit.judge();
-    if visit.report.held() {
+    visit.finish_report();
+    if visit.report.passed() {
         visit.remove().await;
     } else {
-        visit.tell(&format!("all keys are left, to be looked at: they begin with {}", visit.prefix));
+        visit.log_event(&format!("all keys are left, to be looked at: they begin with {}", visit.prefix));
     }
     Ok(visit.report)
 }
 
-impl Visit<'_> {
-    async fn begin(options: &Live) -> Result<Visit<'_>, String> {
+impl ExternalRun<'_> {
+    async fn begin(options: &Live) -> Result<ExternalRun<'_>, String> {
         let (probe, nodes) = (Probe::new(options.client()?), options.url.len());
         if let Some(why) = not_ready(&probe, &options.url).await {
             return Err(format!("{why}; every node named must be ready when the load begins"));
@@ -69,30 +69,32 @@ impl Visit<'_> {
         // New each time: what an earlier run has left must not be taken for this one's.
         let prefix = format!("chaos/{now:x}/");
         let replicas = replicas(options, &prefix).await?;
-        let directory = Directory::make(options.keeping())?;
+        let directory = RunDirectory::create(options.keep_policy())?;
         let history = Arc::new(History::create(&directory.path().join("history.ndjson"))?);
-        let fleet = Arc::new(Fleet::named(options.url.clone(), nodes));
-        let records = Arc::new(options.generated(prefix.clone()));
+        let fleet = Arc::new(NodeTracker::named(options.url.clone(), nodes));
+        let records = Arc::new(options.generate_records(prefix.clone()));
         let report = options.report(nodes, replicas, &records);
         let mut random = Random::from_seed(options.seed.unwrap_or(0));
         let registers =
             Registers::new(options.client()?, Arc::clone(&fleet), Arc::clone(&history), prefix.clone(), random.fork());
         let registers = Arc::new(registers);
-        let load = Load::new(options.client()?, fleet, records, random, history).paced(options.rate);
+        let load = Load::new(options.client()?, fleet, records, random, history).with_rate_limit(options.rate);
         let load = Arc::new(load);
-        let _watch = Watch::start(Arc::clone(&load), None);
-        let timeline = Timeline::start(Arc::clone(&load), _watch.looks());
-        let mut visit = Visit { options, load, registers, probe, report, prefix, directory, timeline, _watch };
+        let _watch = HintMonitor::start(Arc::clone(&load), None);
+        let timeline = Timeline::start(Arc::clone(&load), _watch.subscribe());
+        let mut visit = ExternalRun { options, load, registers, probe, report, prefix, directory, timeline, _watch };
         if !keeps_siblings(options, &visit.prefix).await? {
             visit.report.register_clients = 0;
-            visit.tell("a namespace has other rules for conflicts or plain writes: nothing is overwritten or deleted");
+            visit.log_event(
+                "a namespace has other rules for conflicts or plain writes: nothing is overwritten or deleted",
+            );
         }
         Ok(visit)
     }
 
     /// Until all is written, the time is up, or somebody has seen enough.
     async fn write(&mut self) {
-        self.tell(&format!("writing under {}: break what you like", self.prefix));
+        self.log_event(&format!("writing under {}: break what you like", self.prefix));
         let begun = Instant::now();
         if let Some(duration) = self.options.duration {
             self.load.end_at(Some(begun + duration));
@@ -100,74 +102,76 @@ impl Visit<'_> {
         let mut clients = self.load.start(self.options.connections as usize);
         let mut register_clients = self.registers.start(self.report.register_clients);
         tokio::select! {
-            () = all_ended(&mut clients) => {}
+            () = join_clients(&mut clients) => {}
             () = interrupted() => {
                 self.load.halt();
-                self.tell("the load ends here, checks follow; interrupted again, keys remain");
-                all_ended(&mut clients).await;
+                self.log_event("the load ends here, checks follow; interrupted again, keys remain");
+                join_clients(&mut clients).await;
             }
         }
         self.registers.halt();
-        all_ended(&mut register_clients).await;
-        self.load.with_book(|book| self.report.set_load(book, begun.elapsed().as_secs_f64()));
+        join_clients(&mut register_clients).await;
+        self.load.with_stats(|book| self.report.set_load(book, begun.elapsed().as_secs_f64()));
     }
 
     /// Waits until the cluster is whole and its nodes say the same, and reads everything from all replicas.
     async fn check(&mut self) -> Result<(), String> {
-        self.until_mended().await?;
-        self.until_alike().await?;
+        self.wait_until_ready().await?;
+        self.wait_for_convergence().await?;
         self.registers.read_back(self.options.connections as usize).await;
         let replicas = self.report.replicas;
         let reading = self.read(replicas).await?;
-        self.tell(&format!("{} reads in {:.1} s, {} wrong", reading.reads, reading.seconds, reading.violations));
-        let expected = self.load.with_book(|book| book.tried().len() * self.options.url.len());
-        self.report.add_reading(reading, expected as u64);
+        self.log_event(&format!("{} reads in {:.1} s, {} wrong", reading.reads, reading.seconds, reading.violations));
+        let expected = self.load.with_stats(|book| book.attempted().len() * self.options.url.len());
+        self.report.add_read_back(reading, expected as u64);
         Ok(())
     }
 
-    async fn until_mended(&mut self) -> Result<(), String> {
-        self.tell("the load is over; waiting until the cluster is mended");
+    async fn wait_until_ready(&mut self) -> Result<(), String> {
+        self.log_event("the load is over; waiting until the cluster is mended");
         let begun = Instant::now();
         while let Some(why) = not_ready(&self.probe, &self.options.url).await {
-            if begun.elapsed() >= MENDING_LIMIT {
-                return Err(format!("{why}, {} s after the load", MENDING_LIMIT.as_secs()));
+            if begun.elapsed() >= RECOVERY_TIMEOUT {
+                return Err(format!("{why}, {} s after the load", RECOVERY_TIMEOUT.as_secs()));
             }
-            sleep(LOOK_INTERVAL).await;
+            sleep(POLL_INTERVAL).await;
         }
-        self.tell("all nodes are ready");
+        self.log_event("all nodes are ready");
         Ok(())
     }
 
     /// Reads everything through every node from one replica, its own if it has one, until all say the same.
-    async fn until_alike(&mut self) -> Result<(), String> {
+    async fn wait_for_convergence(&mut self) -> Result<(), String> {
         let begun = Instant::now();
         loop {
             let after = begun.elapsed();
             let reading = self.read(1).await?;
             if reading.violations > 0 && after < CONVERGENCE_LIMIT {
-                sleep(LOOK_INTERVAL).await;
+                sleep(POLL_INTERVAL).await;
                 continue;
             }
             let found = if reading.violations == 0 {
                 let keys = reading.reads / self.options.url.len() as u64;
                 Ok(Converged { ms: after.as_millis() as u64, partitions: 0, keys })
             } else {
-                let told = reading.told.join("; ");
+                let told = reading.first_violations.join("; ");
                 Err(format!("nodes still differ after {} s: {told}", after.as_secs()))
             };
             match &found {
-                Ok(found) => self.tell(&format!("all nodes say the same after {} ms, {} keys", found.ms, found.keys)),
-                Err(difference) => self.tell(difference),
+                Ok(found) => {
+                    self.log_event(&format!("all nodes say the same after {} ms, {} keys", found.ms, found.keys))
+                }
+                Err(difference) => self.log_event(difference),
             }
             self.report.add_convergence(0, 0, found);
             return Ok(());
         }
     }
 
-    async fn read(&self, required: usize) -> Result<verify::Reading, String> {
-        let of = Of { required, replicas: self.report.replicas, agreement: Agreement::Demanded };
-        let (fleet, records) = (Arc::clone(&self.load.fleet), Arc::clone(&self.load.records));
-        let (tried, clients) = (self.load.with_book(|book| book.tried()), self.options.connections as usize);
+    async fn read(&self, required: usize) -> Result<verify::ReadBack, String> {
+        let of = ReadQuorum { required, replicas: self.report.replicas, agreement: Agreement::Required };
+        let (fleet, records) = (Arc::clone(&self.load.tracker), Arc::clone(&self.load.records));
+        let (tried, clients) = (self.load.with_stats(|book| book.attempted()), self.options.connections as usize);
         Ok(read_back(self.options.client()?, fleet, records, tried, of, clients).await)
     }
 
@@ -177,18 +181,18 @@ impl Visit<'_> {
             true => format!("all keys are left under {}", self.prefix),
             false => self.delete().await.unwrap_or_else(|why| format!("keys remain under {}: {why}", self.prefix)),
         };
-        self.tell(&told);
+        self.log_event(&told);
     }
 
     async fn delete(&self) -> Result<String, String> {
-        let tried = self.load.with_book(|book| book.tried());
+        let tried = self.load.with_stats(|book| book.attempted());
         let keys = tried.iter().filter_map(|(number, _)| Some(self.load.records.get(*number)?.key.to_vec()));
         let keys: Arc<Vec<Vec<u8>>> =
             Arc::new(keys.chain(self.registers.keys()).chain([first_key(&self.prefix)]).collect());
         let client = self.options.client()?;
-        let cluster = Cluster::secured(&self.options.url, client.security().clone()).await;
-        let persistence = Persistence { in_doubt: InDoubt::Repeated, ..Persistence::default() };
-        let cluster = cluster.map_err(|error| error.to_string())?.persisting(persistence);
+        let cluster = Cluster::connect_with_security(&self.options.url, client.security().clone()).await;
+        let persistence = RetryPolicy { in_doubt: InDoubt::Retry, ..RetryPolicy::default() };
+        let cluster = cluster.map_err(|error| error.to_string())?.with_retry_policy(persistence);
         let (mut deleting, clients) = (JoinSet::new(), self.options.connections as usize);
         for first in 0..clients {
             let (cluster, keys) = (cluster.clone(), Arc::clone(&keys));
@@ -205,27 +209,27 @@ impl Visit<'_> {
         if left == 0 { Ok(format!("{all} keys deleted")) } else { Err(format!("{left} of {all} could not be deleted")) }
     }
 
-    fn judge(&mut self) {
+    fn finish_report(&mut self) {
         // Who knows what happened to its disks.
-        let (registers, wrong) = self.registers.judge(Disks::Damaged, &self.directory.path().join("registers"));
+        let (registers, wrong) = self.registers.check(Disks::Corrupted, &self.directory.path().join("registers"));
         self.report.registers = registers;
-        self.report.timeline = self.load.with_book(|book| self.timeline.moments(book));
+        self.report.timeline = self.load.with_stats(|book| self.timeline.intervals(book));
         self.report.violations.extend(wrong);
-        let judged = judge_visit(&self.report);
+        let judged = check_external(&self.report);
         self.report.violations.extend(judged);
         self.report.conclude();
-        if !self.report.held() {
+        if !self.report.passed() {
             self.directory.keep();
         }
     }
 
-    fn tell(&mut self, what: &str) {
+    fn log_event(&mut self, what: &str) {
         let at_ms = self.load.event(what);
         self.report.note(at_ms, what);
     }
 }
 
-async fn all_ended(clients: &mut JoinSet<()>) {
+async fn join_clients(clients: &mut JoinSet<()>) {
     while clients.join_next().await.is_some() {}
 }
 
@@ -252,7 +256,7 @@ async fn keeps_siblings(options: &Live, prefix: &str) -> Result<bool, String> {
     for value in ["one", "other"] {
         send(Request::put(&key, value).context(&seen)).await?;
     }
-    let read = Reading::of(&send(Request::get(&key)).await?)?;
+    let read = ReadResult::parse(&send(Request::get(&key)).await?)?;
     Ok(read.siblings.len() == 2 && send(Request::delete(&key)).await?.status.is_success())
 }
 

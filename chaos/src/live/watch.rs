@@ -1,6 +1,6 @@
 //! Looks at the nodes while the load runs: how many hints they hold, and how far the load is.
 
-use super::book::Book;
+use super::book::LoadStats;
 use super::load::Load;
 use super::probe::Probe;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 /// Between two looks: as often as a node renews what it shows.
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Between two lines of progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
@@ -39,32 +39,32 @@ impl Hints {
 
 /// The watch; it ends with this value.
 #[derive(Debug)]
-pub(super) struct Watch {
+pub(super) struct HintMonitor {
     hints: Arc<watch::Sender<Hints>>,
     _task: JoinSet<()>,
 }
 
-impl Watch {
+impl HintMonitor {
     /// Starts looking. Without a probe nobody is asked for hints.
-    pub(super) fn start(load: Arc<Load>, probe: Option<Arc<Probe>>) -> Watch {
+    pub(super) fn start(load: Arc<Load>, probe: Option<Arc<Probe>>) -> HintMonitor {
         let hints = Arc::new(watch::Sender::new(Hints::default()));
         let mut task = JoinSet::new();
-        task.spawn(look(load, probe, Arc::clone(&hints)));
-        Watch { hints, _task: task }
+        task.spawn(poll_hints(load, probe, Arc::clone(&hints)));
+        HintMonitor { hints, _task: task }
     }
 
     /// What is seen from now on.
-    pub(super) fn looks(&self) -> watch::Receiver<Hints> {
+    pub(super) fn subscribe(&self) -> watch::Receiver<Hints> {
         self.hints.subscribe()
     }
 
     /// Begins to look for the most hints anew.
-    pub(super) fn forget_most(&self) {
+    pub(super) fn reset_max(&self) {
         self.hints.send_modify(|hints| hints.max = 0);
     }
 
     /// Returns once a look finds hints as wanted, and what it found; none if none does within `limit`.
-    pub(super) async fn until(&self, limit: Duration, wanted: impl Fn(&Hints) -> bool) -> Option<Hints> {
+    pub(super) async fn wait_for(&self, limit: Duration, wanted: impl Fn(&Hints) -> bool) -> Option<Hints> {
         let mut looks = self.hints.subscribe();
         let seen = async {
             loop {
@@ -80,41 +80,41 @@ impl Watch {
     }
 }
 
-async fn look(load: Arc<Load>, probe: Option<Arc<Probe>>, hints: Arc<watch::Sender<Hints>>) {
+async fn poll_hints(load: Arc<Load>, probe: Option<Arc<Probe>>, hints: Arc<watch::Sender<Hints>>) {
     let mut progress = Progress::default();
     loop {
         let now = match &probe {
             Some(probe) => total_hints(&load, probe).await,
             None => None,
         };
-        hints.send_modify(|hints| *hints = hints.after(now, load.fleet.now_ms()));
-        if progress.told_at.is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL) {
-            load.with_book(|book| progress.tell(book, load.fleet.now_ms(), now));
+        hints.send_modify(|hints| *hints = hints.after(now, load.tracker.now_ms()));
+        if progress.logged_at.is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL) {
+            load.with_stats(|book| progress.log(book, load.tracker.now_ms(), now));
         }
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// None unless the same nodes, and any, were there from the first question to the last answer.
 async fn total_hints(load: &Load, probe: &Probe) -> Option<u64> {
-    let (up, mut total) = (load.fleet.up(), 0);
+    let (up, mut total) = (load.tracker.up(), 0);
     for node in &up {
         total += probe.cluster(*node).await.ok()?.hints();
     }
-    (!up.is_empty() && load.fleet.up() == up).then_some(total)
+    (!up.is_empty() && load.tracker.up() == up).then_some(total)
 }
 
 /// What the last line said.
 #[derive(Debug, Default)]
 struct Progress {
-    told_at: Option<Instant>,
+    logged_at: Option<Instant>,
     acknowledged: u64,
     quiet: u32,
 }
 
 impl Progress {
-    fn tell(&mut self, book: &Book, at_ms: u64, hints: Option<u64>) {
-        let seconds = self.told_at.map_or(0.0, |at| at.elapsed().as_secs_f64());
+    fn log(&mut self, book: &LoadStats, at_ms: u64, hints: Option<u64>) {
+        let seconds = self.logged_at.map_or(0.0, |at| at.elapsed().as_secs_f64());
         let done = book.acknowledged - self.acknowledged;
         let rate = if seconds > 0.0 { done as f64 / seconds } else { 0.0 };
         // Phases without writes have lines of their own.
@@ -126,10 +126,10 @@ impl Progress {
                 at_ms as f64 / 1e3,
                 book.acknowledged,
                 book.retried,
-                book.other_failures(),
+                book.unexcused_failures(),
             );
         }
-        (self.told_at, self.acknowledged) = (Some(Instant::now()), book.acknowledged);
+        (self.logged_at, self.acknowledged) = (Some(Instant::now()), book.acknowledged);
     }
 }
 

@@ -3,17 +3,17 @@
 use super::faults::FaultKind;
 use super::link::Link;
 use super::network::Network;
-use super::stage::Stage;
+use super::stage::Harness;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
 /// How long both sides of a cut may take to give each other up: some times the longest suspicion.
-const APART_LIMIT: Duration = Duration::from_secs(60);
+const DETECTION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Between two looks whether they have.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-impl Stage {
+impl Harness {
     /// Fewer than half of the nodes, at random: one of three, two of five.
     pub(super) fn minority(&mut self) -> Vec<usize> {
         let nodes = self.cluster.nodes.len();
@@ -28,35 +28,35 @@ impl Stage {
     /// stay away from it.
     pub(super) fn cut_off(&mut self, side: &[usize]) -> Result<(), String> {
         if side.len() == 1 {
-            self.load.killed(side)
+            self.load.note_kill(side)
         } else {
-            self.load.disturbed()
+            self.load.note_fault()
         }
-        self.load.fleet.cut_off(side);
+        self.load.tracker.mark_cut_off(side);
         self.change_links(Link::CUT, |one, other| side.contains(&one) != side.contains(&other))?;
         let names = self.names(side);
-        let at_ms = self.tell(&format!("{} cut off from the others", names.join(", ")));
+        let at_ms = self.log_event(&format!("{} cut off from the others", names.join(", ")));
         self.report.faults.begin(FaultKind::Cut, at_ms, names);
         Ok(())
     }
 
     /// Nothing that the one node sends reaches the other, which is heard by it as before.
     pub(super) fn cut_one_way(&mut self, from: usize, to: usize) -> Result<(), String> {
-        self.load.disturbed();
+        self.load.note_fault();
         self.network()?.set_one_way(from, to, Link::CUT);
         let names = self.names(&[from, to]);
-        let at_ms = self.tell(&format!("the link from {} is cut, not the one back", names.join(" to ")));
+        let at_ms = self.log_event(&format!("the link from {} is cut, not the one back", names.join(" to ")));
         self.report.faults.begin(FaultKind::Cut, at_ms, names);
         Ok(())
     }
 
     /// Makes every link of these nodes like this.
     pub(super) fn disturb(&mut self, nodes: &[usize], link: Link) -> Result<(), String> {
-        self.load.disturbed();
+        self.load.note_fault();
         self.change_links(link, |one, other| nodes.contains(&one) || nodes.contains(&other))?;
         let names = self.names(nodes);
-        let at_ms = self.tell(&format!("links of {}: {link}", names.join(", ")));
-        let kind = if link.lost > 0.0 || link.doubled > 0.0 { FaultKind::Lossy } else { FaultKind::Slow };
+        let at_ms = self.log_event(&format!("links of {}: {link}", names.join(", ")));
+        let kind = if link.loss > 0.0 || link.duplication > 0.0 { FaultKind::Lossy } else { FaultKind::Slow };
         self.report.faults.begin(kind, at_ms, names);
         Ok(())
     }
@@ -90,9 +90,9 @@ impl Stage {
     }
 
     fn cut_where(&mut self, what: &str, which: impl Fn(usize, usize) -> bool) -> Result<(), String> {
-        self.load.disturbed();
+        self.load.note_fault();
         self.change_links(Link::CUT, which)?;
-        let at_ms = self.tell(what);
+        let at_ms = self.log_event(what);
         let all: Vec<usize> = (0..self.cluster.nodes.len()).collect();
         self.report.faults.begin(FaultKind::Cut, at_ms, self.names(&all));
         Ok(())
@@ -100,9 +100,9 @@ impl Stage {
 
     /// All links are sound again. Returns when, in the run's time.
     pub(super) fn heal(&mut self) -> Result<u64, String> {
-        self.load.disturbed();
-        self.change_links(Link::SOUND, |_, _| true)?;
-        let at_ms = self.tell("all links are sound");
+        self.load.note_fault();
+        self.change_links(Link::HEALTHY, |_, _| true)?;
+        let at_ms = self.log_event("all links are sound");
         self.report.faults.end(&[FaultKind::Cut, FaultKind::Slow, FaultKind::Lossy], at_ms, None);
         Ok(at_ms)
     }
@@ -117,15 +117,15 @@ impl Stage {
                 if alive == expected {
                     break;
                 }
-                if begun.elapsed() >= APART_LIMIT {
+                if begun.elapsed() >= DETECTION_TIMEOUT {
                     let name = &self.cluster.nodes[node].name;
                     let why = format!("{name} sees {alive} nodes alive behind a cut, not {expected}");
-                    return Err(self.collapsed(why));
+                    return Err(self.fail_cluster(why));
                 }
-                sleep(LOOK_INTERVAL).await;
+                sleep(POLL_INTERVAL).await;
             }
         }
-        self.tell(&format!("each side sees the other down after {} ms", begun.elapsed().as_millis()));
+        self.log_event(&format!("each side sees the other down after {} ms", begun.elapsed().as_millis()));
         Ok(())
     }
 

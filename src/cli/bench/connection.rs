@@ -1,12 +1,12 @@
 //! One connection's worth of load.
 
-use super::book::{Ending, Kind};
+use super::book::{WriteKind, WriteOutcome};
 use super::operation::Operation;
-use super::plan::Role;
-use super::run::Shared;
-use super::supply::{Supply, Ticket, Waited};
+use super::plan::StageRole;
+use super::run::StageState;
+use super::supply::{Scheduler, Ticket, Waited};
 use super::tally::Outcome;
-use super::value::Mark;
+use super::value::ValueTag;
 use crate::base::Random;
 use crate::client::Lane;
 use std::error::Error;
@@ -27,13 +27,13 @@ pub(super) struct Connection {
 }
 
 /// What came back.
-struct Answer {
+struct Response {
     status: u16,
     context: Option<String>,
 }
 
 /// Why no answer came.
-enum Failed {
+enum SendError {
     /// The request was never sent.
     NotSent(String),
     /// It was sent; what became of it is unknown.
@@ -44,7 +44,7 @@ enum Failed {
 #[derive(Debug, Clone, Copy)]
 enum Method {
     Get,
-    Put { bytes: usize, mark: Mark },
+    Put { bytes: usize, mark: ValueTag },
     Delete,
 }
 
@@ -55,7 +55,7 @@ impl Connection {
     }
 
     /// Sends what is due until nothing is any more.
-    pub(super) async fn run(mut self, shared: &Shared, supply: &Supply) -> Connection {
+    pub(super) async fn run(mut self, shared: &StageState, supply: &Scheduler) -> Connection {
         while let Some(ticket) = supply.next().await {
             if ticket.waited == Waited::Connection {
                 shared.tally.borrow_mut().late(ticket.due.elapsed());
@@ -72,23 +72,23 @@ impl Connection {
         self
     }
 
-    fn choose(&mut self, shared: &Shared, operation: Operation, ticket: Ticket) -> u64 {
+    fn choose(&mut self, shared: &StageState, operation: Operation, ticket: Ticket) -> u64 {
         match (shared.stage.role, operation) {
-            (Role::Prepare, _) => ticket.number,
+            (StageRole::Prepare, _) => ticket.number,
             (_, Operation::Insert) => shared.keys.borrow_mut().insert(),
             _ => shared.keys.borrow().draw(&mut self.random),
         }
     }
 
-    async fn perform(&mut self, shared: &Shared, operation: Operation, key: u64) -> Outcome {
+    async fn perform(&mut self, shared: &StageState, operation: Operation, key: u64) -> Outcome {
         let began = Instant::now();
         match operation {
-            Operation::Read => read_outcome(self.exchange(shared, key, Method::Get, None).await),
+            Operation::Read => read_outcome(self.key_request(shared, key, Method::Get, None).await),
             Operation::Update | Operation::Insert => self.put(shared, key, None, began).await,
             Operation::Delete => self.delete(shared, key).await,
             Operation::Scan => self.scan(shared, key).await,
-            Operation::ReadModifyWrite => match self.exchange(shared, key, Method::Get, None).await {
-                Ok(Answer { status: 200 | 404 | 409, context, .. }) => self.put(shared, key, context, began).await,
+            Operation::ReadModifyWrite => match self.key_request(shared, key, Method::Get, None).await {
+                Ok(Response { status: 200 | 404 | 409, context, .. }) => self.put(shared, key, context, began).await,
                 other => read_outcome(other),
             },
         }
@@ -96,42 +96,42 @@ impl Connection {
 
     /// It supersedes what was acknowledged before `began`: with a context that is when the read began, and what came between the
     /// two stays as a sibling.
-    async fn put(&mut self, shared: &Shared, key: u64, context: Option<String>, began: Instant) -> Outcome {
-        let write = shared.begin(key, Kind::Value);
+    async fn put(&mut self, shared: &StageState, key: u64, context: Option<String>, began: Instant) -> Outcome {
+        let write = shared.begin(key, WriteKind::Value);
         let bytes = shared.values.draw_bytes(&mut self.random);
-        let method = Method::Put { bytes, mark: Mark { write, key } };
-        let answer = self.exchange(shared, key, method, context.as_deref()).await;
+        let method = Method::Put { bytes, mark: ValueTag { write, key } };
+        let answer = self.key_request(shared, key, method, context.as_deref()).await;
         write_outcome(shared, key, (write, began), answer)
     }
 
-    async fn delete(&mut self, shared: &Shared, key: u64) -> Outcome {
-        let (write, began) = (shared.begin(key, Kind::Delete), Instant::now());
-        let answer = self.exchange(shared, key, Method::Delete, None).await;
+    async fn delete(&mut self, shared: &StageState, key: u64) -> Outcome {
+        let (write, began) = (shared.begin(key, WriteKind::Delete), Instant::now());
+        let answer = self.key_request(shared, key, Method::Delete, None).await;
         write_outcome(shared, key, (write, began), answer)
     }
 
-    async fn scan(&mut self, shared: &Shared, key: u64) -> Outcome {
+    async fn scan(&mut self, shared: &StageState, key: u64) -> Outcome {
         let (start, limit) = (key_text(key), shared.load.scan_length);
         let node = self.index % self.lanes.len().max(1);
         self.request.clear();
         // Writing to memory cannot fail.
         let _ = write!(self.request, "GET /kv?start={start}&limit={limit} HTTP/1.1\r\n");
-        self.address_to(shared, node);
+        self.write_common_headers(shared, node);
         self.request.extend(b"\r\n");
         match self.send(shared, node).await {
-            Ok(Answer { status: 200, .. }) => Outcome::Done,
+            Ok(Response { status: 200, .. }) => Outcome::Done,
             Ok(answer) => Outcome::Failed(answer.status.to_string()),
-            Err(Failed::NotSent(why) | Failed::Unknown(why)) => Outcome::Failed(why),
+            Err(SendError::NotSent(why) | SendError::Unknown(why)) => Outcome::Failed(why),
         }
     }
 
-    async fn exchange(
+    async fn key_request(
         &mut self,
-        shared: &Shared,
+        shared: &StageState,
         key: u64,
         method: Method,
         context: Option<&str>,
-    ) -> Result<Answer, Failed> {
+    ) -> Result<Response, SendError> {
         self.key.clear();
         put_key(&mut self.key, key);
         let node = shared.target.node_for(self.index, &self.key);
@@ -141,10 +141,10 @@ impl Connection {
             Method::Put { .. } => "PUT",
             Method::Delete => "DELETE",
         };
-        for piece in [verb.as_bytes(), b" /kv/", &self.key, shared.load.knobs.as_bytes(), b" HTTP/1.1\r\n"] {
+        for piece in [verb.as_bytes(), b" /kv/", &self.key, shared.load.query.as_bytes(), b" HTTP/1.1\r\n"] {
             self.request.extend_from_slice(piece);
         }
-        self.address_to(shared, node);
+        self.write_common_headers(shared, node);
         // Writing to memory cannot fail.
         if let Some(context) = context {
             let _ = write!(self.request, "Dunlin-Context: {context}\r\n");
@@ -159,7 +159,7 @@ impl Connection {
     }
 
     /// The lines that say who is asked, and by whom.
-    fn address_to(&mut self, shared: &Shared, node: usize) {
+    fn write_common_headers(&mut self, shared: &StageState, node: usize) {
         let Some(node) = shared.target.nodes.get(node) else { return };
         // Writing to memory cannot fail.
         let _ = write!(self.request, "Host: {}\r\n", node.host);
@@ -171,25 +171,25 @@ impl Connection {
     }
 
     /// Sends the request that is ready, once. A connection that failed is made anew for the next one.
-    async fn send(&mut self, shared: &Shared, node: usize) -> Result<Answer, Failed> {
+    async fn send(&mut self, shared: &StageState, node: usize) -> Result<Response, SendError> {
         let Some((slot, target)) = self.lanes.get_mut(node).zip(shared.target.nodes.get(node)) else {
-            return Err(Failed::NotSent("no such node".into()));
+            return Err(SendError::NotSent("no such node".into()));
         };
         let mut lane = match slot.take().filter(|lane| lane.is_open()) {
             Some(lane) => lane,
             None => {
                 let connecting = tokio::time::timeout(shared.load.timeout, shared.target.lanes.open(&target.url));
-                let connected = connecting.await.map_err(|_| Failed::NotSent("timeout of connecting".into()))?;
-                Box::new(connected.map_err(|error| Failed::NotSent(format!("connecting: {}", cause(&error))))?)
+                let connected = connecting.await.map_err(|_| SendError::NotSent("timeout of connecting".into()))?;
+                Box::new(connected.map_err(|error| SendError::NotSent(format!("connecting: {}", cause(&error))))?)
             }
         };
         let answered = tokio::time::timeout(shared.load.timeout, lane.exchange(&self.request)).await;
-        let answer = answered.map_err(|_| Failed::Unknown("timeout".into()))?;
-        let answer = answer.map_err(|error| Failed::Unknown(format!("broken: {}", error.kind())))?;
+        let answer = answered.map_err(|_| SendError::Unknown("timeout".into()))?;
+        let answer = answer.map_err(|error| SendError::Unknown(format!("broken: {}", error.kind())))?;
         let status = answer.status;
         let context = shared.wants_context().then(|| answer.context.map(str::to_owned)).flatten();
         *slot = Some(lane);
-        Ok(Answer { status, context })
+        Ok(Response { status, context })
     }
 }
 
@@ -214,26 +214,26 @@ fn put_key(out: &mut Vec<u8>, key: u64) {
     let _ = write!(out, "key{key:013}");
 }
 
-fn read_outcome(answer: Result<Answer, Failed>) -> Outcome {
+fn read_outcome(answer: Result<Response, SendError>) -> Outcome {
     match answer {
-        Ok(Answer { status: 200, .. }) => Outcome::Done,
-        Ok(Answer { status: 404, .. }) => Outcome::Miss,
-        Ok(Answer { status: 409, .. }) => Outcome::Siblings,
+        Ok(Response { status: 200, .. }) => Outcome::Done,
+        Ok(Response { status: 404, .. }) => Outcome::Miss,
+        Ok(Response { status: 409, .. }) => Outcome::Siblings,
         Ok(answer) => Outcome::Failed(answer.status.to_string()),
-        Err(Failed::NotSent(why) | Failed::Unknown(why)) => Outcome::Failed(why),
+        Err(SendError::NotSent(why) | SendError::Unknown(why)) => Outcome::Failed(why),
     }
 }
 
-fn write_outcome(shared: &Shared, key: u64, write: (u64, Instant), answer: Result<Answer, Failed>) -> Outcome {
+fn write_outcome(shared: &StageState, key: u64, write: (u64, Instant), answer: Result<Response, SendError>) -> Outcome {
     let (ending, outcome) = match answer {
-        Ok(Answer { status: 200 | 201 | 204, .. }) => (Ending::Acknowledged, Outcome::Done),
+        Ok(Response { status: 200 | 201 | 204, .. }) => (WriteOutcome::Acknowledged, Outcome::Done),
         // 504: in doubt. A server's other failures too, unless it says that nothing was written.
-        Ok(answer @ Answer { status: 500 | 502 | 504, .. }) => {
-            (Ending::InDoubt, Outcome::Failed(answer.status.to_string()))
+        Ok(answer @ Response { status: 500 | 502 | 504, .. }) => {
+            (WriteOutcome::InDoubt, Outcome::Failed(answer.status.to_string()))
         }
-        Ok(answer) => (Ending::Refused, Outcome::Failed(answer.status.to_string())),
-        Err(Failed::NotSent(why)) => (Ending::Refused, Outcome::Failed(why)),
-        Err(Failed::Unknown(why)) => (Ending::InDoubt, Outcome::Failed(why)),
+        Ok(answer) => (WriteOutcome::Refused, Outcome::Failed(answer.status.to_string())),
+        Err(SendError::NotSent(why)) => (WriteOutcome::Refused, Outcome::Failed(why)),
+        Err(SendError::Unknown(why)) => (WriteOutcome::InDoubt, Outcome::Failed(why)),
     };
     shared.end(key, write, ending);
     outcome

@@ -31,7 +31,7 @@ use super::block_on::{block_on, cannot_start};
 use super::dev::LocalCluster;
 use super::exit::Failure;
 use super::shutdown::Signals;
-use super::stdout::tell;
+use super::stdout::print;
 use crate::client::Client;
 use crate::runtime::open_files::OpenFiles;
 pub(super) use options::Bench;
@@ -51,9 +51,9 @@ impl Bench {
         let plan = self.plan().map_err(Failure::usage)?;
         let earlier = self.output.compare.as_deref().map(compare::read).transpose().map_err(Failure::usage)?;
         let report = block_on(self.measure(&plan)).map_err(|error| cannot_start(&error))?.map_err(Failure::new)?;
-        tell(&report.text())?;
+        print(&report.text())?;
         if let Some(earlier) = earlier {
-            tell(&compare::text(&report, &earlier))?;
+            print(&compare::text(&report, &earlier))?;
         }
         self.output.write(&report).map_err(Failure::new)?;
         match &report.verification {
@@ -82,7 +82,7 @@ impl Bench {
         let mut run = Run::new(plan.load.clone(), target, self.verify());
         let watched_nodes = run.servers();
         let stages = run.stages(plan).await?;
-        let verification = match run.into_book() {
+        let verification = match run.into_history() {
             Some(book) => Some(verify::verify(client, book).await?),
             None => None,
         };
@@ -91,7 +91,7 @@ impl Bench {
             format: FORMAT,
             version: env!("CARGO_PKG_VERSION").into(),
             command: command(std::env::args()),
-            machine: Machine::here(),
+            machine: Machine::current(),
             load: LoadReport {
                 nodes: urls.to_vec(),
                 living_nodes,
@@ -99,7 +99,7 @@ impl Bench {
                 connections: load.connections,
                 keys: load.keys,
                 value_size: load.sizes.text(),
-                knobs: load.knobs.clone(),
+                knobs: load.query.clone(),
                 route: format!("{:?}", self.route).to_lowercase(),
                 seed: load.seed,
             },

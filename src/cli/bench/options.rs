@@ -2,11 +2,11 @@
 
 use super::keys::Distribution;
 use super::operation::{Mix, Operation};
-use super::plan::{Load, Plan, Role, Stage, StagePace, Workload};
+use super::plan::{Load, Plan, Stage, StagePace, StageRole, Workload};
 use super::run::Verify;
 use super::supply::{Length, Pace};
 use super::target::Route;
-use super::value::{MARK_BYTES, Sizes};
+use super::value::{Sizes, TAG_BYTES};
 use crate::cli::login::LoginArgs;
 use crate::runtime::settings::parse_duration;
 use std::path::PathBuf;
@@ -119,8 +119,8 @@ impl Bench {
 
     /// What is to be run.
     pub(super) fn plan(&self) -> Result<Plan, String> {
-        if self.verify && self.value_size.from < MARK_BYTES {
-            return Err(format!("--verify needs values of at least {MARK_BYTES} bytes: --value-size {MARK_BYTES}"));
+        if self.verify && self.value_size.from < TAG_BYTES {
+            return Err(format!("--verify needs values of at least {TAG_BYTES} bytes: --value-size {TAG_BYTES}"));
         }
         if self.verify && self.no_prepare {
             return Err("--verify needs to have written all keys itself: leave out --no-prepare".into());
@@ -130,7 +130,7 @@ impl Bench {
             keys: self.keys,
             sizes: self.value_size,
             scan_length: self.scan_length,
-            knobs: self.knobs(),
+            query: self.query(),
             timeout: Duration::from_secs_f64(self.timeout),
             seed: self.seed,
         };
@@ -165,19 +165,19 @@ impl Bench {
         let closed = StagePace::Fixed(Pace::Closed);
         let mut stages = Vec::new();
         if self.warm_up > 0.0 {
-            stages.push(stage(format!("{name} warm-up"), closed, self.warm_up, Role::WarmUp));
+            stages.push(stage(format!("{name} warm-up"), closed, self.warm_up, StageRole::WarmUp));
         }
         if self.rate.is_empty() {
-            stages.push(stage(name.to_owned(), closed, self.duration, Role::Measure));
+            stages.push(stage(name.to_owned(), closed, self.duration, StageRole::Measure));
         }
         for per_second in &self.rate {
             let pace = StagePace::Fixed(Pace::Open { per_second: *per_second });
-            stages.push(stage(format!("{name} at {per_second}"), pace, self.duration, Role::Measure));
+            stages.push(stage(format!("{name} at {per_second}"), pace, self.duration, StageRole::Measure));
         }
         if self.knee {
             let shares = KNEE_SHARES.iter().map(|share| (*share, StagePace::ShareOfPeak(*share)));
             let shares = shares.map(|(share, pace)| (format!("{name} at {:.0} %", share * 100.0), pace));
-            stages.extend(shares.map(|(name, pace)| stage(name, pace, self.duration, Role::Measure)));
+            stages.extend(shares.map(|(name, pace)| stage(name, pace, self.duration, StageRole::Measure)));
         }
         stages
     }
@@ -189,11 +189,11 @@ impl Bench {
             distribution: Distribution::Uniform,
             pace: StagePace::Fixed(Pace::Closed),
             length: Length::Requests(self.keys),
-            role: Role::Prepare,
+            role: StageRole::Prepare,
         }
     }
 
-    fn knobs(&self) -> String {
+    fn query(&self) -> String {
         let knobs = [("r", &self.r), ("w", &self.w), ("sloppy", &self.sloppy)];
         let given: Vec<String> =
             knobs.iter().filter_map(|(name, value)| Some(format!("{name}={}", value.as_ref()?))).collect();

@@ -24,7 +24,7 @@ pub(super) struct Load {
     /// Keys a scan asks for, at most.
     pub(super) scan_length: u32,
     /// Parameters of every request, as in a URL: `?r=1&w=2`, or nothing.
-    pub(super) knobs: String,
+    pub(super) query: String,
     /// A request without an answer after this long has failed.
     pub(super) timeout: Duration,
     pub(super) seed: u64,
@@ -38,7 +38,7 @@ pub(super) struct Stage {
     pub(super) distribution: Distribution,
     pub(super) pace: StagePace,
     pub(super) length: Length,
-    pub(super) role: Role,
+    pub(super) role: StageRole,
 }
 
 /// How fast.
@@ -51,7 +51,7 @@ pub(super) enum StagePace {
 
 /// What a stage is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Role {
+pub(super) enum StageRole {
     /// Writes each key once, in order.
     Prepare,
     /// Its figures are thrown away.

@@ -1,8 +1,8 @@
 //! What a person sees meanwhile, on standard error.
 
 use super::report::StageReport;
-use super::run::Shared;
-use super::supply::Supply;
+use super::run::StageState;
+use super::supply::Scheduler;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use std::time::Duration;
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Prints a line each second until it is dropped.
-pub(super) async fn watch(shared: Rc<Shared>, supply: Rc<Supply>) {
+pub(super) async fn watch(shared: Rc<StageState>, supply: Rc<Scheduler>) {
     let mut ticks = tokio::time::interval_at((supply.began() + INTERVAL).into(), INTERVAL);
     loop {
         ticks.tick().await;

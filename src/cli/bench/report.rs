@@ -1,7 +1,7 @@
 //! The result of a run: for programs as JSON, for people as text.
 
 use super::progress::milliseconds;
-use super::run::{Shared, Used};
+use super::run::{StageState, StageUsage};
 use super::supply::Pace;
 use super::tally::{Latencies, Second};
 use super::verify::Verification;
@@ -112,7 +112,7 @@ impl Percentiles {
 }
 
 impl StageReport {
-    pub(super) fn new(shared: &Shared, pace: Pace, elapsed: Duration, used: &Used) -> StageReport {
+    pub(super) fn new(shared: &StageState, pace: Pace, elapsed: Duration, used: &StageUsage) -> StageReport {
         let tally = shared.tally.borrow();
         let (all, done, seconds) = (tally.all(), tally.done(), elapsed.as_secs_f64());
         let each = |seconds: f64| seconds * 1e6 / done.max(1) as f64;
@@ -196,7 +196,7 @@ impl Report {
 
 impl Machine {
     /// This one.
-    pub(super) fn here() -> Machine {
+    pub(super) fn current() -> Machine {
         let read = |path| std::fs::read_to_string(path).unwrap_or_default();
         let cpus = read("/proc/cpuinfo");
         let processor = cpus.lines().find_map(|line| line.strip_prefix("model name")?.split_once(':'));

@@ -1,14 +1,14 @@
 //! The run: stage after stage over the same connections.
 
-use super::book::{Book, Ending, Kind};
+use super::book::{WriteHistory, WriteKind, WriteOutcome};
 use super::connection::Connection;
 use super::keys::Keys;
 use super::operation::Operation;
-use super::plan::{Load, Plan, Role, Stage, StagePace};
+use super::plan::{Load, Plan, Stage, StagePace, StageRole};
 use super::progress;
 use super::report::StageReport;
-use super::supply::{Pace, Supply};
-use super::tally::Tally;
+use super::supply::{Pace, Scheduler};
+use super::tally::StageStats;
 use super::target::Target;
 use super::usage::{Processes, Usage};
 use super::value::Values;
@@ -19,14 +19,14 @@ use std::time::Instant;
 use tokio::task::{JoinHandle, spawn_local};
 
 /// What all connections share in one stage. One thread runs them all.
-pub(super) struct Shared {
+pub(super) struct StageState {
     pub(super) load: Load,
     pub(super) stage: Stage,
     pub(super) target: Rc<Target>,
     pub(super) values: Rc<Values>,
     pub(super) keys: RefCell<Keys>,
-    pub(super) tally: RefCell<Tally>,
-    book: Option<Rc<RefCell<Book>>>,
+    pub(super) tally: RefCell<StageStats>,
+    history: Option<Rc<RefCell<WriteHistory>>>,
 }
 
 /// Everything that outlives a stage.
@@ -35,7 +35,7 @@ pub(super) struct Run {
     target: Rc<Target>,
     values: Rc<Values>,
     connections: Vec<Connection>,
-    book: Option<Rc<RefCell<Book>>>,
+    history: Option<Rc<RefCell<WriteHistory>>>,
     keys: u64,
     /// Requests a second that the last closed stage reached.
     peak: f64,
@@ -49,15 +49,15 @@ pub(super) enum Verify {
     Yes,
 }
 
-impl Shared {
+impl StageState {
     /// A number for a write that begins.
-    pub(super) fn begin(&self, key: u64, kind: Kind) -> u64 {
-        self.book.as_ref().map_or(0, |book| book.borrow_mut().begin(key, kind))
+    pub(super) fn begin(&self, key: u64, kind: WriteKind) -> u64 {
+        self.history.as_ref().map_or(0, |book| book.borrow_mut().begin(key, kind))
     }
 
     /// A write has ended.
-    pub(super) fn end(&self, key: u64, (write, began): (u64, Instant), ending: Ending) {
-        if let Some(book) = &self.book {
+    pub(super) fn end(&self, key: u64, (write, began): (u64, Instant), ending: WriteOutcome) {
+        if let Some(book) = &self.history {
             book.borrow_mut().end(key, write, (began, Instant::now()), ending);
         }
     }
@@ -76,7 +76,7 @@ impl Run {
         let servers = Processes::listening_at(&target.addresses());
         let book = (verify == Verify::Yes).then(Rc::default);
         let keys = load.keys;
-        Run { load, target: Rc::new(target), values, connections, book, keys, peak: 0.0, servers }
+        Run { load, target: Rc::new(target), values, connections, history: book, keys, peak: 0.0, servers }
     }
 
     /// How many of the nodes' processes can be watched.
@@ -89,7 +89,7 @@ impl Run {
         let mut reports = Vec::new();
         for stage in &plan.stages {
             let report = self.stage(stage).await?;
-            if stage.role == Role::Measure {
+            if stage.role == StageRole::Measure {
                 reports.push(report);
             }
         }
@@ -101,20 +101,20 @@ impl Run {
             StagePace::Fixed(pace) => pace,
             StagePace::ShareOfPeak(share) => Pace::Open { per_second: (self.peak * share).max(1.0) },
         };
-        let shared = Rc::new(Shared {
+        let shared = Rc::new(StageState {
             load: self.load.clone(),
             stage: stage.clone(),
             target: Rc::clone(&self.target),
             values: Rc::clone(&self.values),
             keys: RefCell::new(Keys::new(stage.distribution, self.keys)),
             tally: RefCell::default(),
-            book: self.book.clone(),
+            history: self.history.clone(),
         });
         let before = (self.servers.usage(), Processes::own().usage());
-        let supply = Rc::new(Supply::new(pace, stage.length));
+        let supply = Rc::new(Scheduler::new(pace, stage.length));
         let running = self.start(&shared, &supply);
         let watcher = spawn_local(progress::watch(Rc::clone(&shared), Rc::clone(&supply)));
-        supply.keep_time().await.map_err(|error| format!("the open loop's timer: {error}"))?;
+        supply.release_on_schedule().await.map_err(|error| format!("the open loop's timer: {error}"))?;
         for connection in running {
             self.connections.push(connection.await.map_err(|error| format!("a connection's task: {error}"))?);
         }
@@ -122,15 +122,16 @@ impl Run {
         watcher.abort();
         self.keys = shared.keys.borrow().count();
         let after = (self.servers.usage(), Processes::own().usage());
-        let report = StageReport::new(&shared, pace, elapsed, &Used { before, after, servers: self.servers.len() });
-        if pace == Pace::Closed && stage.role == Role::Measure {
+        let report =
+            StageReport::new(&shared, pace, elapsed, &StageUsage { before, after, servers: self.servers.len() });
+        if pace == Pace::Closed && stage.role == StageRole::Measure {
             self.peak = report.per_second;
         }
         progress::ended(&report);
         Ok(report)
     }
 
-    fn start(&mut self, shared: &Rc<Shared>, supply: &Rc<Supply>) -> Vec<JoinHandle<Connection>> {
+    fn start(&mut self, shared: &Rc<StageState>, supply: &Rc<Scheduler>) -> Vec<JoinHandle<Connection>> {
         let connections = self.connections.drain(..);
         let run = |connection: Connection| {
             let (shared, supply) = (Rc::clone(shared), Rc::clone(supply));
@@ -140,19 +141,19 @@ impl Run {
     }
 
     /// What was acknowledged, if it is to be verified.
-    pub(super) fn into_book(self) -> Option<Book> {
-        self.book.map(|book| book.take())
+    pub(super) fn into_history(self) -> Option<WriteHistory> {
+        self.history.map(|book| book.take())
     }
 }
 
 /// What was used, before and after.
-pub(super) struct Used {
+pub(super) struct StageUsage {
     before: (Usage, Usage),
     after: (Usage, Usage),
     servers: usize,
 }
 
-impl Used {
+impl StageUsage {
     /// Processor seconds of all nodes; none if they cannot be seen.
     pub(super) fn server_cpu_seconds(&self) -> Option<f64> {
         (self.servers > 0).then_some(self.after.0.cpu_seconds - self.before.0.cpu_seconds)

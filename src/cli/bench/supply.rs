@@ -32,7 +32,7 @@ pub(super) enum Length {
 
 /// Hands out requests.
 #[derive(Debug)]
-pub(super) struct Supply {
+pub(super) struct Scheduler {
     pace: Pace,
     length: Length,
     began: Instant,
@@ -59,9 +59,9 @@ pub(super) enum Waited {
     Request,
 }
 
-impl Supply {
-    pub(super) fn new(pace: Pace, length: Length) -> Supply {
-        Supply { pace, length, began: Instant::now(), taken: Cell::new(0), due: Semaphore::new(0) }
+impl Scheduler {
+    pub(super) fn new(pace: Pace, length: Length) -> Scheduler {
+        Scheduler { pace, length, began: Instant::now(), taken: Cell::new(0), due: Semaphore::new(0) }
     }
 
     pub(super) fn began(&self) -> Instant {
@@ -96,7 +96,7 @@ impl Supply {
     }
 
     /// Lets requests become due, until all are. A closed loop needs nobody for that.
-    pub(super) async fn keep_time(&self) -> io::Result<()> {
+    pub(super) async fn release_on_schedule(&self) -> io::Result<()> {
         let Pace::Open { per_second } = self.pace else { return Ok(()) };
         let (mut timer, count, mut released) = (FineTimer::new()?, self.count(per_second), 0);
         loop {
@@ -135,7 +135,7 @@ mod tests {
 
     #[test]
     fn a_closed_loop_ends_with_its_count() {
-        let supply = Supply::new(Pace::Closed, Length::Requests(3));
+        let supply = Scheduler::new(Pace::Closed, Length::Requests(3));
         let numbers = run(async {
             let mut numbers = Vec::new();
             while let Some(ticket) = supply.next().await {
@@ -148,7 +148,7 @@ mod tests {
 
     #[test]
     fn an_open_loop_makes_requests_due_whatever_becomes_of_them() {
-        let supply = Supply::new(Pace::Open { per_second: 10_000.0 }, Length::Lasting(Duration::from_millis(20)));
+        let supply = Scheduler::new(Pace::Open { per_second: 10_000.0 }, Length::Lasting(Duration::from_millis(20)));
         let tickets = run(async {
             let take = async {
                 let mut tickets = Vec::new();
@@ -158,7 +158,7 @@ mod tests {
                 }
                 tickets
             };
-            tokio::join!(take, async { supply.keep_time().await.unwrap() }).0
+            tokio::join!(take, async { supply.release_on_schedule().await.unwrap() }).0
         });
         assert_eq!(tickets.len(), 200);
         let spaced = |pair: &[Ticket]| pair[1].due - pair[0].due;

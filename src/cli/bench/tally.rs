@@ -19,7 +19,7 @@ pub(super) type Latencies = Histogram<u64>;
 
 /// Everything counted in one stage.
 #[derive(Debug, Default)]
-pub(super) struct Tally {
+pub(super) struct StageStats {
     pub(super) operations: BTreeMap<Operation, Latencies>,
     /// Reads of keys that have no value. Their latencies count.
     pub(super) misses: u64,
@@ -56,7 +56,7 @@ pub(super) enum Outcome {
     Failed(String),
 }
 
-impl Tally {
+impl StageStats {
     pub(super) fn record(&mut self, operation: Operation, latency: Duration, outcome: Outcome) {
         match outcome {
             Outcome::Failed(how) => {
@@ -133,7 +133,7 @@ mod tests {
 
     #[test]
     fn failures_are_counted_by_kind_and_have_no_latency() {
-        let mut tally = Tally::default();
+        let mut tally = StageStats::default();
         tally.record(Operation::Read, Duration::from_micros(100), Outcome::Done);
         tally.record(Operation::Read, Duration::from_micros(300), Outcome::Miss);
         tally.record(Operation::Update, Duration::from_secs(9), Outcome::Failed("503".into()));

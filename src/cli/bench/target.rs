@@ -48,12 +48,12 @@ pub(super) struct Node {
 /// What matters here of `GET /cluster`.
 #[derive(Deserialize)]
 struct Cluster {
-    node: Named,
+    node: NodeName,
     members: Vec<Member>,
 }
 
 #[derive(Deserialize)]
-struct Named {
+struct NodeName {
     name: String,
 }
 
@@ -72,8 +72,8 @@ impl Target {
     /// Looks the nodes up. `client` is one of the same nodes.
     pub(super) async fn find(urls: &[String], route: Route, client: &Client) -> Result<Target, String> {
         let mut nodes = urls.iter().map(|url| Node::at(url)).collect::<Result<Vec<Node>, String>>()?;
-        reach(&nodes).await?;
-        let living_addresses = told_cluster(client, CLUSTER_TIMEOUT).await.map(Cluster::living);
+        check_reachable(&nodes).await?;
+        let living_addresses = fetch_cluster(client, CLUSTER_TIMEOUT).await.map(Cluster::living);
         nodes.iter_mut().for_each(|node| node.authorization = client.security().authorization().cloned());
         let lanes = Lanes::new(urls, client.security()).map_err(|error| error.to_string())?;
         let placement = match route {
@@ -85,7 +85,7 @@ impl Target {
 
     /// The node that a connection's request for a key goes to.
     pub(super) fn node_for(&self, connection: usize, key: &[u8]) -> usize {
-        let placed = self.placement.as_ref().and_then(|placement| placement.of(key).next());
+        let placed = self.placement.as_ref().and_then(|placement| placement.primaries(key).next());
         placed.unwrap_or(connection % self.nodes.len().max(1))
     }
 
@@ -127,7 +127,7 @@ impl Node {
 }
 
 /// What the first node that answers in time says. One that stands still takes connections all the same.
-async fn told_cluster(client: &Client, patience: Duration) -> Option<Cluster> {
+async fn fetch_cluster(client: &Client, patience: Duration) -> Option<Cluster> {
     for node in 0..client.nodes() {
         if let Ok(Ok(cluster)) = timeout(patience, client.fetch(node, "/cluster")).await {
             return Some(cluster);
@@ -137,7 +137,7 @@ async fn told_cluster(client: &Client, patience: Duration) -> Option<Cluster> {
 }
 
 /// One node must take connections: a run in which every request fails measures nothing.
-async fn reach(nodes: &[Node]) -> Result<(), String> {
+async fn check_reachable(nodes: &[Node]) -> Result<(), String> {
     let mut asked = JoinSet::new();
     for address in nodes.iter().map(|node| node.address) {
         asked.spawn(async move { (address, timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await) });
@@ -187,8 +187,8 @@ mod tests {
     async fn one_node_that_takes_connections_is_enough_and_none_is_told() {
         let (closed, open) = (ReservedPort::at(0).unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
         let nodes = [closed.address(), open.local_addr().unwrap()].map(|at| Node::at(&format!("http://{at}")).unwrap());
-        assert_eq!(reach(&nodes).await, Ok(()));
-        let error = reach(&nodes[..1]).await.unwrap_err();
+        assert_eq!(check_reachable(&nodes).await, Ok(()));
+        let error = check_reachable(&nodes[..1]).await.unwrap_err();
         assert!(error.starts_with("no node takes connections: 127.0.0.1:"), "{error}");
     }
 
@@ -197,7 +197,7 @@ mod tests {
         let frozen = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
         let urls = frozen.each_ref().map(|listener| format!("http://{}", listener.local_addr().unwrap()));
         let client = Client::new(&urls).unwrap().with_timeout(Duration::from_secs(3_600));
-        let told = timeout(Duration::from_secs(60), told_cluster(&client, Duration::from_millis(10))).await;
+        let told = timeout(Duration::from_secs(60), fetch_cluster(&client, Duration::from_millis(10))).await;
         assert!(told.expect("waits as long as the client does").is_none());
     }
 

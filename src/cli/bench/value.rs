@@ -10,7 +10,7 @@ const POOL_BYTES: usize = 1 << 20;
 pub(super) const MAX_VALUE_BYTES: usize = 16 << 20;
 
 /// A mark's length: two numbers and a checksum in hexadecimal digits.
-pub(super) const MARK_BYTES: usize = 16 + 16 + 8;
+pub(super) const TAG_BYTES: usize = 16 + 16 + 8;
 
 /// How long values are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub(super) struct Values {
 
 /// What a value says of itself: which write it is, and of which key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Mark {
+pub(super) struct ValueTag {
     pub(super) write: u64,
     pub(super) key: u64,
 }
@@ -66,11 +66,11 @@ impl Values {
     }
 
     /// Appends a value to a request; it begins with the mark as far as it is long enough.
-    pub(super) fn put(&self, out: &mut Vec<u8>, bytes: usize, mark: Mark, random: &mut Random) {
+    pub(super) fn put(&self, out: &mut Vec<u8>, bytes: usize, mark: ValueTag, random: &mut Random) {
         let begin = out.len();
         let at = random.below(POOL_BYTES as u64) as usize;
         out.extend(self.pool.get(at..at + bytes).unwrap_or_default());
-        if let Some(head) = out.get_mut(begin..begin + MARK_BYTES) {
+        if let Some(head) = out.get_mut(begin..begin + TAG_BYTES) {
             head.copy_from_slice(mark.text().as_bytes());
         }
     }
@@ -81,12 +81,12 @@ impl Values {
     }
 }
 
-impl Mark {
+impl ValueTag {
     /// Reads a value's mark; none if it has none, or a torn one.
-    pub(super) fn read(value: &[u8]) -> Option<Mark> {
-        let text = std::str::from_utf8(value.get(..MARK_BYTES)?).ok()?;
+    pub(super) fn read(value: &[u8]) -> Option<ValueTag> {
+        let text = std::str::from_utf8(value.get(..TAG_BYTES)?).ok()?;
         let number = |range| u64::from_str_radix(text.get(range)?, 16).ok();
-        let mark = Mark { write: number(0..16)?, key: number(16..32)? };
+        let mark = ValueTag { write: number(0..16)?, key: number(16..32)? };
         (mark.text() == text).then_some(mark)
     }
 
@@ -104,15 +104,15 @@ mod tests {
     fn a_value_says_whose_it_is_and_a_torn_one_does_not() {
         let mut random = Random::from_seed(1);
         let values = Values::new("100".parse().unwrap(), &mut random);
-        let (mut value, mark) = (Vec::new(), Mark { write: 1 << 40, key: 7 });
+        let (mut value, mark) = (Vec::new(), ValueTag { write: 1 << 40, key: 7 });
         values.put(&mut value, 100, mark, &mut random);
-        assert_eq!((value.len(), Mark::read(&value)), (100, Some(mark)));
-        for at in 0..MARK_BYTES {
+        assert_eq!((value.len(), ValueTag::read(&value)), (100, Some(mark)));
+        for at in 0..TAG_BYTES {
             let mut torn = value.clone();
             torn[at] ^= 1;
-            assert_eq!(Mark::read(&torn), None, "{at}");
+            assert_eq!(ValueTag::read(&torn), None, "{at}");
         }
-        assert_eq!(Mark::read(&value[..MARK_BYTES - 1]), None);
+        assert_eq!(ValueTag::read(&value[..TAG_BYTES - 1]), None);
     }
 
     #[test]

@@ -1,8 +1,8 @@
 //! After the run: every key that was written is read, and what was acknowledged must be there.
 
-use super::book::{Book, Found, Wrong};
+use super::book::{Found, Violation, WriteHistory};
 use super::connection::key_text;
-use super::value::Mark;
+use super::value::ValueTag;
 use crate::client::{Client, Request, StatusCode};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -16,7 +16,7 @@ use tokio::task::spawn_local;
 const READERS: usize = 32;
 
 /// Wrong keys that are named.
-const SHOWN_WRONG: usize = 10;
+const MAX_EXAMPLES: usize = 10;
 
 /// Shows all values of a key, however many there are.
 const SIBLINGS: &str = "application/vnd.dunlin.siblings+json";
@@ -46,16 +46,16 @@ struct Sibling {
 
 struct Shared {
     client: Client,
-    book: Book,
+    history: WriteHistory,
     keys: Vec<u64>,
     next: Cell<usize>,
     result: RefCell<Verification>,
 }
 
 /// Reads all keys of the book from the client's nodes in turn, from a quorum each; needs a `LocalSet`.
-pub(super) async fn verify(client: Client, book: Book) -> Result<Verification, String> {
+pub(super) async fn verify(client: Client, book: WriteHistory) -> Result<Verification, String> {
     let keys = book.keys().collect();
-    let shared = Rc::new(Shared { client, book, keys, next: Cell::default(), result: RefCell::default() });
+    let shared = Rc::new(Shared { client, history: book, keys, next: Cell::default(), result: RefCell::default() });
     let readers: Vec<_> = (0..READERS).map(|_| spawn_local(read_some(Rc::clone(&shared)))).collect();
     for reader in readers {
         reader.await.map_err(|error| error.to_string())?;
@@ -65,12 +65,12 @@ pub(super) async fn verify(client: Client, book: Book) -> Result<Verification, S
 
 async fn read_some(shared: Rc<Shared>) {
     while let Some(key) = shared.keys.get(shared.next.replace(shared.next.get() + 1)).copied() {
-        let judged = read(&shared.client, key).await.and_then(|found| judge(&shared.book, key, &found));
+        let judged = read(&shared.client, key).await.and_then(|found| check(&shared.history, key, &found));
         let mut result = shared.result.borrow_mut();
         result.keys += 1;
         if let Err(what) = judged {
             result.wrong += 1;
-            if result.examples.len() < SHOWN_WRONG {
+            if result.examples.len() < MAX_EXAMPLES {
                 result.examples.push(format!("{}: {what}", key_text(key)));
             }
         }
@@ -93,7 +93,7 @@ fn found_in(envelope: &[u8], key: u64) -> Result<Found, String> {
         (None, Some(encoded)) => STANDARD.decode(encoded).ok(),
         (None, None) => None,
     };
-    let mark = |sibling| bytes(sibling).and_then(|value| Mark::read(&value)).filter(|mark| mark.key == key);
+    let mark = |sibling| bytes(sibling).and_then(|value| ValueTag::read(&value)).filter(|mark| mark.key == key);
     let marks: Option<Vec<u64>> = envelope.siblings.into_iter().map(|sibling| Some(mark(sibling)?.write)).collect();
     match marks {
         None => Err("a value that was never written to it".into()),
@@ -102,10 +102,10 @@ fn found_in(envelope: &[u8], key: u64) -> Result<Found, String> {
     }
 }
 
-fn judge(book: &Book, key: u64, found: &Found) -> Result<(), String> {
-    book.judge(key, found).map_err(|wrong| match wrong {
-        Wrong::Lost => "an acknowledged write is lost".into(),
-        Wrong::Stale => "a value older than an acknowledged one".into(),
+fn check(book: &WriteHistory, key: u64, found: &Found) -> Result<(), String> {
+    book.check(key, found).map_err(|wrong| match wrong {
+        Violation::Lost => "an acknowledged write is lost".into(),
+        Violation::Stale => "a value older than an acknowledged one".into(),
     })
 }
 
@@ -115,7 +115,7 @@ mod tests {
     use crate::base::Random;
     use crate::cli::bench::value::Values;
 
-    fn envelope(marks: &[Mark]) -> Vec<u8> {
+    fn envelope(marks: &[ValueTag]) -> Vec<u8> {
         let mut random = Random::from_seed(1);
         let values = Values::new("60".parse().unwrap(), &mut random);
         let encoded = marks.iter().map(|mark| {
@@ -128,7 +128,7 @@ mod tests {
 
     #[test]
     fn all_values_of_a_key_are_seen() {
-        let mark = |write| Mark { write, key: 5 };
+        let mark = |write| ValueTag { write, key: 5 };
         assert_eq!(found_in(&envelope(&[]), 5), Ok(Found::Absent));
         assert_eq!(found_in(&envelope(&[mark(3), mark(9)]), 5), Ok(Found::Values(vec![3, 9])));
         assert!(found_in(&envelope(&[mark(3)]), 6).is_err(), "another key's");

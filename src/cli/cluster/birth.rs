@@ -36,7 +36,7 @@ pub(in crate::cli) const DATA_DIRECTORY: &str = "data";
 /// store takes it away when it first opens.
 const GENESIS_FILE: &str = "genesis";
 
-const EVERYBODY_READS: u32 = 0o644;
+const WORLD_READABLE: u32 = 0o644;
 const OWNER_ONLY: u32 = 0o600;
 const OWNER_ONLY_DIRECTORY: u32 = 0o700;
 
@@ -51,32 +51,32 @@ pub(in crate::cli) fn create(plan: &Plan, directory: &Path) -> Result<(), String
         let home = directory.join(&node.name);
         let issued = authority.issue(node.id).map_err(|error| error.to_string())?;
         make_directory(&home)?;
-        write(&home.join(NODE_FILE), EVERYBODY_READS, node_file(node, plan).as_bytes())?;
-        write(&home.join(AUTHORITY_FILE), EVERYBODY_READS, authority.certificate_pem().as_bytes())?;
-        write(&home.join(CERTIFICATE_FILE), EVERYBODY_READS, issued.certificate_pem.as_bytes())?;
+        write(&home.join(NODE_FILE), WORLD_READABLE, node_file(node, plan).as_bytes())?;
+        write(&home.join(AUTHORITY_FILE), WORLD_READABLE, authority.certificate_pem().as_bytes())?;
+        write(&home.join(CERTIFICATE_FILE), WORLD_READABLE, issued.certificate_pem.as_bytes())?;
         write(&home.join(KEY_FILE), OWNER_ONLY, issued.key_pem.as_bytes())?;
         write(&home.join(SECRET_FILE), OWNER_ONLY, &secret)?;
         if !node.https_names.is_empty() {
             let issued = authority.issue_http(&node.https_names).map_err(|error| error.to_string())?;
-            write(&home.join(HTTP_CERTIFICATE_FILE), EVERYBODY_READS, issued.certificate_pem.as_bytes())?;
+            write(&home.join(HTTP_CERTIFICATE_FILE), WORLD_READABLE, issued.certificate_pem.as_bytes())?;
             write(&home.join(HTTP_KEY_FILE), OWNER_ONLY, issued.key_pem.as_bytes())?;
         }
-        write(&home.join(LAYOUT_FILE), EVERYBODY_READS, layout.as_bytes())?;
+        write(&home.join(LAYOUT_FILE), WORLD_READABLE, layout.as_bytes())?;
         if plan.issuer.as_ref() == Some(&node.name) {
             write(&home.join(AUTHORITY_KEY_FILE), OWNER_ONLY, authority.key_pem().as_bytes())?;
         }
         make_directory(&home.join(DATA_DIRECTORY))?;
         let genesis = format!("{}\n", plan.cluster);
-        write(&home.join(DATA_DIRECTORY).join(GENESIS_FILE), EVERYBODY_READS, genesis.as_bytes())?;
+        write(&home.join(DATA_DIRECTORY).join(GENESIS_FILE), WORLD_READABLE, genesis.as_bytes())?;
         sync_directory(&home.join(DATA_DIRECTORY))?;
         sync_directory(&home)?;
     }
     if let Some(issuer) = &plan.issuer {
-        write(&directory.join(ISSUER_FILE), EVERYBODY_READS, format!("{issuer}\n").as_bytes())?;
+        write(&directory.join(ISSUER_FILE), WORLD_READABLE, format!("{issuer}\n").as_bytes())?;
     }
-    write(&directory.join(LAYOUT_FILE), EVERYBODY_READS, layout.as_bytes())?;
+    write(&directory.join(LAYOUT_FILE), WORLD_READABLE, layout.as_bytes())?;
     write(&directory.join(AUTHORITY_KEY_FILE), OWNER_ONLY, authority.key_pem().as_bytes())?;
-    write(&directory.join(AUTHORITY_FILE), EVERYBODY_READS, authority.certificate_pem().as_bytes())?;
+    write(&directory.join(AUTHORITY_FILE), WORLD_READABLE, authority.certificate_pem().as_bytes())?;
     sync_directory(directory)
 }
 
@@ -86,11 +86,11 @@ pub(in crate::cli) fn replace_file(path: &Path, contents: &str) -> Result<(), St
     fresh.push(".new");
     let fresh = Path::new(&fresh);
     let is_key = path.file_name().is_some_and(|name| name.as_encoded_bytes().ends_with(KEY_FILE.as_bytes()));
-    let mode = if is_key { OWNER_ONLY } else { EVERYBODY_READS };
+    let mode = if is_key { OWNER_ONLY } else { WORLD_READABLE };
     // Left over from an attempt that was interrupted, if it is there.
     let _ = fs::remove_file(fresh);
     write(fresh, mode, contents.as_bytes())?;
-    fs::rename(fresh, path).map_err(told(path))
+    fs::rename(fresh, path).map_err(path_error(path))
 }
 
 fn node_file(node: &PlannedNode, plan: &Plan) -> String {
@@ -109,14 +109,14 @@ fn empty_directory(path: &Path) -> Result<(), String> {
             Some(_) => Err(format!("{} is not empty, and nothing is overwritten", path.display())),
         },
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            DirBuilder::new().recursive(true).mode(OWNER_ONLY_DIRECTORY).create(path).map_err(told(path))
+            DirBuilder::new().recursive(true).mode(OWNER_ONLY_DIRECTORY).create(path).map_err(path_error(path))
         }
-        Err(error) => Err(told(path)(error)),
+        Err(error) => Err(path_error(path)(error)),
     }
 }
 
 fn make_directory(path: &Path) -> Result<(), String> {
-    DirBuilder::new().mode(OWNER_ONLY_DIRECTORY).create(path).map_err(told(path))
+    DirBuilder::new().mode(OWNER_ONLY_DIRECTORY).create(path).map_err(path_error(path))
 }
 
 /// Writes a file that must not exist yet, durably.
@@ -126,13 +126,13 @@ fn write(path: &Path, mode: u32, contents: &[u8]) -> Result<(), String> {
         file.write_all(contents)?;
         file.sync_all()
     };
-    whole().map_err(told(path))
+    whole().map_err(path_error(path))
 }
 
 fn sync_directory(path: &Path) -> Result<(), String> {
-    File::open(path).and_then(|directory| directory.sync_all()).map_err(told(path))
+    File::open(path).and_then(|directory| directory.sync_all()).map_err(path_error(path))
 }
 
-fn told(path: &Path) -> impl Fn(io::Error) -> String {
+fn path_error(path: &Path) -> impl Fn(io::Error) -> String {
     move |error| format!("{}: {error}", path.display())
 }

@@ -1,10 +1,10 @@
 //! `dunlin cluster join`, `leave`, `replace`, `weight`, `zone`, `replicas`, `plan`, `apply`, `abort`, `layout`.
 
-use super::show::Asked;
+use super::show::AdminArgs;
 use super::show_plan::{plan_table, staged_table};
 use crate::cli::exit::Failure;
 use crate::client::Method;
-use crate::node::Transfers;
+use crate::node::TransferMode;
 use crate::ring::ChangePlan;
 use crate::runtime::layout_desk::{ChangeRequest, LayoutReport, NodeProgress};
 use serde_json::Value;
@@ -21,7 +21,7 @@ pub(in crate::cli) struct Join {
     #[arg(long)]
     capacity: Option<u32>,
     #[command(flatten)]
-    asked: Asked,
+    asked: AdminArgs,
 }
 
 /// Let a node give up all its partitions (staged until `apply`)
@@ -33,7 +33,7 @@ pub(in crate::cli) struct Leave {
     #[arg(long)]
     dead: bool,
     #[command(flatten)]
-    asked: Asked,
+    asked: AdminArgs,
 }
 
 /// Let a member take a node's place (staged until `apply`)
@@ -47,7 +47,7 @@ pub(in crate::cli) struct Replace {
     #[arg(long)]
     dead: bool,
     #[command(flatten)]
-    asked: Asked,
+    asked: AdminArgs,
 }
 
 /// Change a node's share of the data (staged until `apply`)
@@ -58,7 +58,7 @@ pub(in crate::cli) struct Weight {
     /// Its share relative to the others', at least 1
     capacity: u32,
     #[command(flatten)]
-    asked: Asked,
+    asked: AdminArgs,
 }
 
 /// Change a node's zone (staged until `apply`)
@@ -69,7 +69,7 @@ pub(in crate::cli) struct Zone {
     /// What fails together with it: rack, room, region
     zone: String,
     #[command(flatten)]
-    asked: Asked,
+    asked: AdminArgs,
 }
 
 /// Change how many copies there are of everything (staged until `apply`)
@@ -78,49 +78,49 @@ pub(in crate::cli) struct Replicas {
     /// Copies of everything (N)
     replicas: usize,
     #[command(flatten)]
-    asked: Asked,
+    asked: AdminArgs,
 }
 
 /// Show what the staged changes mean: what moves, how even it is, what may fail meanwhile
 #[derive(clap::Args)]
 pub(in crate::cli) struct ShowPlan {
     #[command(flatten)]
-    asked: Asked,
+    asked: AdminArgs,
 }
 
 /// Put the staged changes in force
 #[derive(clap::Args)]
 pub(in crate::cli) struct Apply {
     #[command(flatten)]
-    asked: Asked,
+    asked: AdminArgs,
 }
 
 /// Forget the staged changes
 #[derive(clap::Args)]
 pub(in crate::cli) struct Abort {
     #[command(flatten)]
-    asked: Asked,
+    asked: AdminArgs,
 }
 
 /// Stop all filling of replicas in the whole cluster, new, moved and damaged ones; requests are served as before
 #[derive(clap::Args)]
 pub(in crate::cli) struct Pause {
     #[command(flatten)]
-    asked: Asked,
+    asked: AdminArgs,
 }
 
 /// Let the filling of replicas go on
 #[derive(clap::Args)]
 pub(in crate::cli) struct Resume {
     #[command(flatten)]
-    asked: Asked,
+    asked: AdminArgs,
 }
 
 /// Show the layouts in force, how far each node has come with them, and what is staged
 #[derive(clap::Args)]
 pub(in crate::cli) struct ShowLayout {
     #[command(flatten)]
-    asked: Asked,
+    asked: AdminArgs,
 }
 
 impl Join {
@@ -162,14 +162,14 @@ impl Replicas {
 
 impl ShowPlan {
     pub(super) fn run(self) -> Result<(), Failure> {
-        let plan: ChangePlan = self.asked.ask(Method::GET, "/admin/layout/plan", None)?;
+        let plan: ChangePlan = self.asked.request(Method::GET, "/admin/layout/plan", None)?;
         self.asked.show(&plan, &plan_table(&plan))
     }
 }
 
 impl Apply {
     pub(super) fn run(self) -> Result<(), Failure> {
-        let answer: Value = self.asked.ask(Method::POST, "/admin/layout/apply", Some(String::new()))?;
+        let answer: Value = self.asked.request(Method::POST, "/admin/layout/apply", Some(String::new()))?;
         let version = answer.get("layout_version").map(Value::to_string).unwrap_or_default();
         let text = format!("layout {version} is in force; `dunlin cluster layout` shows how far its data are\n");
         self.asked.show(&answer, &text)
@@ -178,21 +178,21 @@ impl Apply {
 
 impl Abort {
     pub(super) fn run(self) -> Result<(), Failure> {
-        let answer: Value = self.asked.ask(Method::DELETE, "/admin/layout/changes", None)?;
+        let answer: Value = self.asked.request(Method::DELETE, "/admin/layout/changes", None)?;
         self.asked.show(&answer, "nothing is staged\n")
     }
 }
 
 impl Pause {
     pub(super) fn run(self) -> Result<(), Failure> {
-        let answer: Value = self.asked.ask(Method::POST, "/admin/layout/pause", Some(String::new()))?;
+        let answer: Value = self.asked.request(Method::POST, "/admin/layout/pause", Some(String::new()))?;
         self.asked.show(&answer, "transfers pause until `dunlin cluster resume`\n")
     }
 }
 
 impl Resume {
     pub(super) fn run(self) -> Result<(), Failure> {
-        let answer: Value = self.asked.ask(Method::POST, "/admin/layout/resume", Some(String::new()))?;
+        let answer: Value = self.asked.request(Method::POST, "/admin/layout/resume", Some(String::new()))?;
         self.asked.show(&answer, "transfers go on\n")
     }
 }
@@ -204,21 +204,21 @@ impl ShowLayout {
     }
 }
 
-fn stage(asked: &Asked, request: &ChangeRequest) -> Result<(), Failure> {
+fn stage(asked: &AdminArgs, request: &ChangeRequest) -> Result<(), Failure> {
     let body = serde_json::to_string(request).map_err(|error| Failure::new(error.to_string()))?;
-    let _: Value = asked.ask(Method::POST, "/admin/layout/changes", Some(body))?;
+    let _: Value = asked.request(Method::POST, "/admin/layout/changes", Some(body))?;
     let report = report(asked)?;
     let staged = report.staged.as_ref().map(|staged| staged_table(staged, &report.layout)).unwrap_or_default();
     let text = format!("{staged}`dunlin cluster plan` shows what it means, `apply` puts it in force\n");
     asked.show(&report.staged, &text)
 }
 
-fn report(asked: &Asked) -> Result<LayoutReport, Failure> {
-    asked.ask(Method::GET, "/admin/layout", None)
+fn report(asked: &AdminArgs) -> Result<LayoutReport, Failure> {
+    asked.request(Method::GET, "/admin/layout", None)
 }
 
 /// Whom a change waits for in vain, and what can be done.
-fn waited_for(report: &LayoutReport) -> String {
+fn blocking_nodes(report: &LayoutReport) -> String {
     let newest = report.layout.version;
     let silent = report.nodes.iter().filter(|node| !node.up && node.sync_acknowledged < newest);
     let line = |node: &NodeProgress| {
@@ -249,9 +249,9 @@ fn layout_table(report: &LayoutReport) -> String {
         report.layout.version,
         live.join(" and "),
         report.reading,
-        if report.transfers == Transfers::Paused { "; transfers pause" } else { "" },
+        if report.transfers == TransferMode::Paused { "; transfers pause" } else { "" },
         super::columns::columns(&rows),
-        waited_for(report),
+        blocking_nodes(report),
         staged.unwrap_or_else(|| "nothing is staged at this node\n".into()),
     )
 }

@@ -4,7 +4,7 @@ use super::birth::create;
 use super::plan::{Plan, PlannedNode};
 use crate::base::NodeId;
 use crate::cli::exit::Failure;
-use crate::cli::stdout::Form;
+use crate::cli::stdout::OutputFormat;
 use crate::membership::MAX_ZONE_BYTES;
 use crate::ring::Partitioning;
 use crate::runtime::settings::{HostPort, HostPortError, NAME_RULE, is_name};
@@ -45,7 +45,7 @@ pub(in crate::cli) struct Init {
     #[arg(long, value_name = "DIR")]
     dir: PathBuf,
     #[command(flatten)]
-    form: Form,
+    form: OutputFormat,
 }
 
 impl Init {
@@ -64,7 +64,7 @@ impl Init {
         if let Some(issuer) = &plan.issuer {
             eprintln!("{issuer} has a copy, to let in further nodes: dunlin cluster invite --dir {directory}");
         }
-        self.form.tell(&self.as_json(&plan), &format!("{}\n", plan.cluster))
+        self.form.print(&self.as_json(&plan), &format!("{}\n", plan.cluster))
     }
 
     fn as_json(&self, plan: &Plan) -> Value {

@@ -5,7 +5,7 @@ use crate::base::NodeId;
 use crate::cli::block_on::{block_on, cannot_start};
 use crate::cli::exit::Failure;
 use crate::cli::login::LoginArgs;
-use crate::cli::stdout::Form;
+use crate::cli::stdout::OutputFormat;
 use crate::client::{Method, Request, StatusCode};
 use crate::membership::MAX_ZONE_BYTES;
 use crate::ring::Layout;
@@ -50,11 +50,11 @@ pub(in crate::cli) struct Invite {
     #[command(flatten)]
     login: LoginArgs,
     #[command(flatten)]
-    form: Form,
+    form: OutputFormat,
 }
 
 /// A node as a ticket needs it.
-struct Known {
+struct Member {
     name: String,
     id: NodeId,
     address: String,
@@ -97,7 +97,7 @@ impl Invite {
             "issuer_address": issuer.address,
             "valid_seconds": self.expires.as_secs(),
         });
-        self.form.tell(&told, &format!("{ticket}\n"))
+        self.form.print(&told, &format!("{ticket}\n"))
     }
 
     fn layout(&self) -> Result<Layout, String> {
@@ -112,7 +112,7 @@ impl Invite {
         Ok((read(&self.dir.join(AUTHORITY_FILE))?, read(&self.dir.join(AUTHORITY_KEY_FILE))?))
     }
 
-    fn issuer<'a>(&self, known: &'a [Known]) -> Result<&'a Known, String> {
+    fn issuer<'a>(&self, known: &'a [Member]) -> Result<&'a Member, String> {
         let name = match &self.issuer {
             Some(name) => name.clone(),
             None => read(&self.dir.join(ISSUER_FILE)).map(|name| name.trim().to_owned()).map_err(|_| {
@@ -128,8 +128,8 @@ impl Invite {
     }
 }
 
-fn nodes(layout: &Layout) -> Vec<Known> {
-    let known = layout.nodes.iter().map(|node| Known {
+fn nodes(layout: &Layout) -> Vec<Member> {
+    let known = layout.nodes.iter().map(|node| Member {
         name: node.name.clone(),
         id: node.id,
         address: node.address.clone(),
@@ -144,7 +144,7 @@ pub(in crate::cli) fn member_id(url: &str, login: &LoginArgs, name: &str) -> Res
 }
 
 /// The members that one node sees alive.
-fn members(url: &str, login: &LoginArgs) -> Result<Vec<Known>, Failure> {
+fn members(url: &str, login: &LoginArgs) -> Result<Vec<Member>, Failure> {
     let failed = |error: String| Failure::new(format!("{url}/cluster: {error}"));
     let client = login.client([url]).map_err(|error| failed(error.to_string()))?;
     let answer = block_on(client.send(Request::raw(Method::GET, "/cluster"))).map_err(|error| cannot_start(&error))?;
@@ -157,7 +157,7 @@ fn members(url: &str, login: &LoginArgs) -> Result<Vec<Known>, Failure> {
     let alive = members.iter().filter(|member| member.get("state").and_then(Value::as_str) == Some("alive"));
     let known = |member: &Value| {
         let text = |path: &str| member.pointer(path).and_then(Value::as_str).map(str::to_owned);
-        Some(Known {
+        Some(Member {
             name: text("/name")?,
             id: text("/id")?.parse().ok()?,
             address: text("/addresses/peer")?,

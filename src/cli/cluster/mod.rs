@@ -23,7 +23,7 @@ pub(super) use birth::{
 pub(super) use columns::columns;
 pub(super) use invite::member_id;
 pub(super) use plan::{Plan, PlannedNode};
-pub(super) use show::Asked;
+pub(super) use show::AdminArgs;
 
 /// Make and operate a cluster
 ///

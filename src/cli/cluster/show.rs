@@ -4,7 +4,7 @@ use super::columns::columns;
 use crate::cli::block_on::{block_on, cannot_start};
 use crate::cli::exit::Failure;
 use crate::cli::login::LoginArgs;
-use crate::cli::stdout::Form;
+use crate::cli::stdout::OutputFormat;
 use crate::client::{Method, Request, StatusCode, key_path};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -13,14 +13,14 @@ use std::fmt::Write;
 
 /// Whom to ask, and how to print it.
 #[derive(clap::Args)]
-pub(in crate::cli) struct Asked {
+pub(in crate::cli) struct AdminArgs {
     /// A node's HTTP address
     #[arg(long, env = "DUNLIN_URL", default_value = "http://127.0.0.1:8101", value_name = "URL")]
     url: String,
     #[command(flatten)]
     login: LoginArgs,
     #[command(flatten)]
-    form: Form,
+    form: OutputFormat,
 }
 
 /// Show members, their states, hints held and what is being copied, as one node sees it
@@ -30,7 +30,7 @@ pub(in crate::cli) struct Status {
     #[arg(long)]
     ready: bool,
     #[command(flatten)]
-    asked: Asked,
+    asked: AdminArgs,
 }
 
 /// Show which nodes hold which partitions, or who is asked about a key
@@ -39,7 +39,7 @@ pub(in crate::cli) struct Ring {
     /// A key; without it, every partition
     key: Option<String>,
     #[command(flatten)]
-    asked: Asked,
+    asked: AdminArgs,
 }
 
 impl Status {
@@ -64,19 +64,19 @@ impl Ring {
     }
 }
 
-impl Asked {
+impl AdminArgs {
     pub(in crate::cli) fn print(&self, path: &str, table: fn(&Value) -> String) -> Result<(), Failure> {
-        let answer: Value = self.ask(Method::GET, path, None)?;
-        self.form.tell(&answer, &table(&answer))
+        let answer: Value = self.request(Method::GET, path, None)?;
+        self.form.print(&answer, &table(&answer))
     }
 
     /// As JSON if that is wanted, else as text.
     pub(in crate::cli) fn show(&self, answer: &impl Serialize, text: &str) -> Result<(), Failure> {
-        self.form.tell(answer, text)
+        self.form.print(answer, text)
     }
 
     /// Asks the node; its answer is read as what is wanted.
-    pub(in crate::cli) fn ask<T: DeserializeOwned>(
+    pub(in crate::cli) fn request<T: DeserializeOwned>(
         &self,
         method: Method,
         path: &str,

@@ -2,14 +2,17 @@
 
 use super::columns::columns;
 use crate::base::NodeId;
-use crate::ring::{Change, ChangePlan, Departure, Harm, Held, Layout, Loss, NodePlan, PartitionId, Staged, Step};
+use crate::ring::{
+    BeforeAfter, Change, ChangePlan, Departure, FailureImpact, Impact, Layout, NodePlan, Ownership, PartitionId,
+    StagedChanges,
+};
 use std::fmt::{Display, Write};
 
 /// Most partitions named one by one; of more, the first and how many there are.
 const NAMED_PARTITIONS: usize = 16;
 
 /// What is staged, in order. `layout` is the one it is staged on: it knows the names of its nodes.
-pub(super) fn staged_table(staged: &Staged, layout: &Layout) -> String {
+pub(super) fn staged_table(staged: &StagedChanges, layout: &Layout) -> String {
     if staged.changes.is_empty() {
         return format!("nothing is staged on layout {}\n", staged.base);
     }
@@ -23,7 +26,7 @@ pub(super) fn staged_table(staged: &Staged, layout: &Layout) -> String {
 }
 
 /// Names of nodes in force and of those that join.
-fn name_in<'a>(staged: &'a Staged, layout: &'a Layout) -> impl Fn(NodeId) -> String + 'a {
+fn name_in<'a>(staged: &'a StagedChanges, layout: &'a Layout) -> impl Fn(NodeId) -> String + 'a {
     let newcomer = |change: &'a Change| match change {
         Change::Join { node } | Change::Replace { new: node, .. } => Some(node),
         _ => None,
@@ -112,8 +115,8 @@ fn node_rows(plan: &ChangePlan) -> String {
     let header = ["NODE", "ZONE", "CAPACITY", "PARTITIONS", "FAIR SHARE", "RECEIVES", "SENDS", "DROPS", ""];
     let mut rows = vec![header.map(String::from).to_vec()];
     for node in &plan.nodes {
-        let partitions = |held: Option<Held>| held.map_or_else(|| "-".into(), |held| held.partitions.to_string());
-        let share = |held: Option<Held>| held.map_or_else(|| "-".into(), |held| format!("{:.1}", held.share));
+        let partitions = |held: Option<Ownership>| held.map_or_else(|| "-".into(), |held| held.partitions.to_string());
+        let share = |held: Option<Ownership>| held.map_or_else(|| "-".into(), |held| format!("{:.1}", held.share));
         rows.push(vec![
             node.name.clone(),
             node.zone.clone(),
@@ -123,13 +126,13 @@ fn node_rows(plan: &ChangePlan) -> String {
             with_size(node.receives, node.bytes_in),
             with_size(node.sends, node.bytes_out),
             node.drops.to_string(),
-            what_becomes_of(node).into(),
+            node_change(node).into(),
         ]);
     }
     columns(&rows)
 }
 
-fn what_becomes_of(node: &NodePlan) -> &'static str {
+fn node_change(node: &NodePlan) -> &'static str {
     match (node.held.before, node.held.after) {
         (None, Some(_)) => "joins",
         (Some(_), None) if node.dead => "leaves, declared dead",
@@ -167,7 +170,7 @@ fn losses(plan: &ChangePlan) -> String {
     let anyway = if plan.stopped.is_harmless() {
         String::new()
     } else {
-        let Loss { before, during, after } = &plan.stopped;
+        let FailureImpact { before, during, after } = &plan.stopped;
         let (before, during, after) = (harm(before), harm(during), harm(after));
         format!("partitions that are stopped anyway: now {before}; during the change {during}; after it {after}\n")
     };
@@ -175,7 +178,7 @@ fn losses(plan: &ChangePlan) -> String {
         return format!("{anyway}the loss of any one node or zone stops nothing more, before, during or after\n");
     }
     let mut rows = vec![["LOSS OF", "BEFORE", "DURING", "AFTER"].map(String::from).to_vec()];
-    for (name, Loss { before, during, after }) in harmful {
+    for (name, FailureImpact { before, during, after }) in harmful {
         rows.push(vec![name, harm(before), harm(during), harm(after)]);
     }
     let (table, others) = (columns(&rows), harmless.len());
@@ -184,7 +187,7 @@ fn losses(plan: &ChangePlan) -> String {
     )
 }
 
-fn harm(harm: &Harm) -> String {
+fn harm(harm: &Impact) -> String {
     let parts = [(harm.reads, "not readable"), (harm.writes, "not writeable")];
     let mut told: Vec<String> =
         parts.iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("{count} {what}")).collect();
@@ -222,7 +225,7 @@ fn first_of(partitions: &[PartitionId]) -> String {
     format!("{}{rest}", first.join(", "))
 }
 
-fn arrow<T: Copy + Display + PartialEq>(step: Step<T>) -> String {
+fn arrow<T: Copy + Display + PartialEq>(step: BeforeAfter<T>) -> String {
     if step.before == step.after { step.after.to_string() } else { format!("{} -> {}", step.before, step.after) }
 }
 
@@ -288,7 +291,7 @@ mod tests {
     #[test]
     fn staged_changes_are_told_by_name_and_in_order() {
         let layout = layout();
-        let mut staged = Staged::on(&layout);
+        let mut staged = StagedChanges::on(&layout);
         assert_eq!(staged_table(&staged, &layout), "nothing is staged on layout 1\n");
         let changes = [
             Change::Join { node: node(9, "d", "z") },
@@ -304,11 +307,11 @@ mod tests {
     #[test]
     fn a_plan_tells_what_moves_and_what_a_loss_would_stop() {
         let layout = layout();
-        let mut staged = Staged::on(&layout);
+        let mut staged = StagedChanges::on(&layout);
         staged.stage(&layout, Change::Join { node: node(9, "d", "z") }).unwrap();
         let next = staged.plan(&layout).unwrap();
         let bytes = vec![1 << 20; 16];
-        let estimates = Estimates { bytes: Some(&bytes), pace: Some(1 << 20), ..Estimates::default() };
+        let estimates = Estimates { bytes: Some(&bytes), rate: Some(1 << 20), ..Estimates::default() };
         let plan = ChangePlan::of(&layout, &next, &estimates);
         let text = plan_table(&plan);
         assert_names(&text, &["layout 1 -> 2, 16 partitions", "copies of each: 2 (wanted: 2)", "joins"]);
@@ -325,7 +328,7 @@ mod tests {
     #[test]
     fn what_the_dead_take_with_them_is_told() {
         let layout = layout();
-        let mut staged = Staged::on(&layout);
+        let mut staged = StagedChanges::on(&layout);
         for id in [1, 2] {
             staged.stage(&layout, Change::Leave { node: NodeId(id), declared: Departure::Dead }).unwrap();
         }

@@ -44,7 +44,7 @@ impl DevNode {
 }
 
 /// The cluster's directory; a temporary one goes with this value.
-pub(super) struct Home {
+pub(super) struct DevDirectory {
     directory: PathBuf,
     keep: Keep,
     /// Kept for its nodes while they start, or are down.
@@ -57,17 +57,17 @@ enum Keep {
     WhileRunning,
 }
 
-impl Home {
+impl DevDirectory {
     /// The directory that was named, or a new temporary one.
     pub(super) fn open(named: Option<PathBuf>) -> Result<Self, String> {
         if let Some(directory) = named {
-            fs::create_dir_all(&directory).map_err(told(&directory))?;
-            let directory = directory.canonicalize().map_err(told(&directory))?;
+            fs::create_dir_all(&directory).map_err(path_error(&directory))?;
+            let directory = directory.canonicalize().map_err(path_error(&directory))?;
             return Ok(Self { directory, keep: Keep::Always, ports: Vec::new() });
         }
         let name = format!("dunlin-dev-{:016x}", rand::random::<u64>());
         let directory = std::env::temp_dir().join(name);
-        DirBuilder::new().mode(0o700).create(&directory).map_err(told(&directory))?;
+        DirBuilder::new().mode(0o700).create(&directory).map_err(path_error(&directory))?;
         Ok(Self { directory, keep: Keep::WhileRunning, ports: Vec::new() })
     }
 
@@ -82,7 +82,7 @@ impl Home {
             }
             (found, _) => found,
         };
-        if (0..found).any(|index| RealDisk::is_taken(&self.node_directory(index).join(DATA_DIRECTORY))) {
+        if (0..found).any(|index| RealDisk::is_locked(&self.node_directory(index).join(DATA_DIRECTORY))) {
             return Err(format!("the cluster in {directory} is running; end it first, or name another directory"));
         }
         self.ports = http_ports(count, http_port)?;
@@ -106,7 +106,7 @@ impl Home {
     fn node(&mut self, index: usize, http: SocketAddr) -> Result<DevNode, String> {
         let node = DevNode { name: node_name(index), directory: self.node_directory(index), http };
         let file = node.file();
-        let text = fs::read_to_string(&file).map_err(told(&file))?;
+        let text = fs::read_to_string(&file).map_err(path_error(&file))?;
         let settings = Sources { file: file.clone(), text: text.clone(), ..Sources::default() }.load();
         let settings = settings.map_err(|error| error.to_string())?;
         if settings.node.http_address != http {
@@ -123,7 +123,7 @@ impl Home {
     }
 }
 
-impl Drop for Home {
+impl Drop for DevDirectory {
     fn drop(&mut self) {
         if self.keep == Keep::WhileRunning
             && let Err(error) = fs::remove_dir_all(&self.directory)
@@ -188,7 +188,7 @@ fn http_ports(count: usize, first: u16) -> Result<Vec<ReservedPort>, String> {
     listeners.into_iter().map(reserve).collect()
 }
 
-fn told(path: &Path) -> impl Fn(std::io::Error) -> String {
+fn path_error(path: &Path) -> impl Fn(std::io::Error) -> String {
     move |error| format!("{}: {error}", path.display())
 }
 
@@ -199,7 +199,7 @@ mod tests {
     #[test]
     fn a_cluster_is_found_again_with_its_peers_and_other_http_ports() {
         let directory = tempfile::tempdir().unwrap();
-        let home = || Home::open(Some(directory.path().into())).unwrap();
+        let home = || DevDirectory::open(Some(directory.path().into())).unwrap();
         let settings = |node: &DevNode| Sources::of_process(&node.file(), Vec::new()).unwrap().load().unwrap();
         let first = home().prepare(Some(2), 0).unwrap();
         let before: Vec<_> = first.iter().map(settings).collect();
@@ -225,13 +225,13 @@ mod tests {
     fn a_directory_with_something_else_in_it_is_refused() {
         let directory = tempfile::tempdir().unwrap();
         fs::write(directory.path().join("letter"), "dear").unwrap();
-        let mut home = Home::open(Some(directory.path().into())).unwrap();
+        let mut home = DevDirectory::open(Some(directory.path().into())).unwrap();
         assert!(home.prepare(None, 0).unwrap_err().contains("is not empty"));
     }
 
     #[test]
     fn a_temporary_directory_goes_at_the_end() {
-        let mut home = Home::open(None).unwrap();
+        let mut home = DevDirectory::open(None).unwrap();
         let directory = home.directory.clone();
         home.prepare(Some(1), 0).unwrap();
         drop(home);

@@ -1,6 +1,6 @@
 //! A cluster for somebody else's use: started, used, stopped, removed.
 
-use super::directory::{DevNode, Home};
+use super::directory::{DevDirectory, DevNode};
 use super::process::Processes;
 use super::readiness;
 
@@ -9,13 +9,13 @@ pub(in crate::cli) struct LocalCluster {
     nodes: Vec<DevNode>,
     processes: Processes,
     #[expect(dead_code, reason = "its end removes the directory")]
-    home: Home,
+    home: DevDirectory,
 }
 
 impl LocalCluster {
     /// Starts it on ports that the kernel picks, and waits until every node sees every other.
     pub(in crate::cli) async fn start(nodes: usize) -> Result<LocalCluster, String> {
-        let mut home = Home::open(None)?;
+        let mut home = DevDirectory::open(None)?;
         let nodes = home.prepare(Some(nodes), 0)?;
         let client = readiness::client(&nodes)?;
         let mut processes = Processes::start(&nodes)?;
@@ -27,7 +27,7 @@ impl LocalCluster {
             None => Ok(LocalCluster { nodes, processes, home }),
             Some(exited) => {
                 processes.stop().await;
-                Err(exited.with_last_words())
+                Err(exited.with_log_tail())
             }
         }
     }

@@ -15,7 +15,7 @@ mod strays;
 use super::block_on::{block_on, cannot_start};
 use super::exit::Failure;
 use super::shutdown::Signals;
-use directory::{DevNode, Home};
+use directory::{DevDirectory, DevNode};
 pub(super) use local::LocalCluster;
 use process::{Exited, Processes};
 use std::io::Write;
@@ -43,7 +43,7 @@ pub(super) struct Dev {
 
 impl Dev {
     pub(super) fn run(self) -> Result<(), Failure> {
-        let mut home = Home::open(self.data).map_err(Failure::new)?;
+        let mut home = DevDirectory::open(self.data).map_err(Failure::new)?;
         let nodes = home.prepare(self.nodes.map(|nodes| nodes as usize), self.http_port).map_err(Failure::new)?;
         block_on(supervise(&nodes)).map_err(|error| cannot_start(&error))?.map_err(Failure::new)
     }
@@ -55,14 +55,14 @@ async fn supervise(nodes: &[DevNode]) -> Result<(), String> {
     let client = readiness::client(nodes)?;
     let mut processes = Processes::start(nodes)?;
     let ended = tokio::select! {
-        () = signals.next() => Ended::Asked,
-        exited = processes.next_exit() => Ended::Early(exited),
-        () = readiness::wait(&client, nodes) => Ended::Ready,
+        () = signals.next() => Startup::Interrupted,
+        exited = processes.next_exit() => Startup::NodeExited(exited),
+        () = readiness::wait(&client, nodes) => Startup::Ready,
     };
     let result = match ended {
-        Ended::Asked => Ok(()),
-        Ended::Early(exited) => Err(exited.with_last_words()),
-        Ended::Ready => {
+        Startup::Interrupted => Ok(()),
+        Startup::NodeExited(exited) => Err(exited.with_log_tail()),
+        Startup::Ready => {
             announce(nodes);
             watch(&mut processes, &mut signals).await;
             Ok(())
@@ -75,10 +75,10 @@ async fn supervise(nodes: &[DevNode]) -> Result<(), String> {
 }
 
 /// How the time before readiness ended.
-enum Ended {
+enum Startup {
     Ready,
-    Asked,
-    Early(Exited),
+    Interrupted,
+    NodeExited(Exited),
 }
 
 /// Reports nodes that die, until a signal comes.
@@ -86,7 +86,7 @@ async fn watch(processes: &mut Processes, signals: &mut Signals) {
     loop {
         tokio::select! {
             () = signals.next() => return,
-            exited = processes.next_exit() => eprintln!("dunlin dev: {}", exited.with_advice()),
+            exited = processes.next_exit() => eprintln!("dunlin dev: {}", exited.with_restart_command()),
         }
     }
 }

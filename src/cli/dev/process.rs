@@ -10,16 +10,16 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 /// How long a node may take to end by itself; then it is killed. Well above a last fsync.
-pub(super) const STOP_LIMIT: Duration = Duration::from_secs(15);
+pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Lines of a dead node's log that are shown.
-const LAST_WORDS: usize = 10;
+const LOG_TAIL_LINES: usize = 10;
 
 /// The processes of one local cluster.
 pub(super) struct Processes {
     exits: mpsc::Receiver<Exited>,
     stop: watch::Sender<bool>,
-    keepers: JoinSet<()>,
+    monitors: JoinSet<()>,
 }
 
 /// A node's process that ended although nobody asked it to.
@@ -39,9 +39,9 @@ impl Processes {
         let mut keepers = JoinSet::new();
         for node in nodes {
             let child = spawn(node).map_err(|error| format!("cannot start {}: {error}", node.name))?;
-            keepers.spawn(keep(node.clone(), child, stopped.clone(), report.clone()));
+            keepers.spawn(monitor(node.clone(), child, stopped.clone(), report.clone()));
         }
-        Ok(Self { exits, stop, keepers })
+        Ok(Self { exits, stop, monitors: keepers })
     }
 
     /// The next process that ends by itself; never, once all have.
@@ -55,7 +55,7 @@ impl Processes {
     /// Stops all that still run, and waits for it.
     pub(super) async fn stop(mut self) {
         self.stop.send_replace(true);
-        while self.keepers.join_next().await.is_some() {}
+        while self.monitors.join_next().await.is_some() {}
     }
 }
 
@@ -75,7 +75,7 @@ fn spawn(node: &DevNode) -> std::io::Result<Child> {
 }
 
 /// Owns a process until it ends, by itself or because all shall.
-async fn keep(node: DevNode, mut child: Child, mut stopped: watch::Receiver<bool>, report: mpsc::Sender<Exited>) {
+async fn monitor(node: DevNode, mut child: Child, mut stopped: watch::Receiver<bool>, report: mpsc::Sender<Exited>) {
     // `wait` would close it, and the node would end as if its parent had.
     let input = child.stdin.take();
     tokio::select! {
@@ -85,25 +85,25 @@ async fn keep(node: DevNode, mut child: Child, mut stopped: watch::Receiver<bool
             // Nobody listens once all are being stopped.
             let _ = report.send(exited).await;
         }
-        () = until(&mut stopped) => end(&node, &mut child).await,
+        () = stop_requested(&mut stopped) => terminate(&node, &mut child).await,
     }
     drop(input);
 }
 
 /// Returns once all shall stop, or nobody is left who could say so.
-async fn until(stopped: &mut watch::Receiver<bool>) {
+async fn stop_requested(stopped: &mut watch::Receiver<bool>) {
     // The guard it returns must not be held over an await.
     let _ = stopped.wait_for(|stop| *stop).await;
 }
 
-async fn end(node: &DevNode, child: &mut Child) {
+async fn terminate(node: &DevNode, child: &mut Child) {
     let pid = child.id().and_then(|id| rustix::process::Pid::from_raw(id.cast_signed()));
     if let Some(pid) = pid {
         // It may have ended this instant; `wait` tells.
         let _ = rustix::process::kill_process(pid, rustix::process::Signal::TERM);
     }
-    if tokio::time::timeout(STOP_LIMIT, child.wait()).await.is_err() {
-        eprintln!("dunlin dev: {} did not end within {STOP_LIMIT:?}; it is killed", node.name);
+    if tokio::time::timeout(STOP_TIMEOUT, child.wait()).await.is_err() {
+        eprintln!("dunlin dev: {} did not end within {STOP_TIMEOUT:?}; it is killed", node.name);
         if let Err(error) = child.kill().await {
             eprintln!("dunlin dev: {}: {error}", node.name);
         }
@@ -116,15 +116,15 @@ fn log_of(node: &DevNode) -> PathBuf {
 
 impl Exited {
     /// For a node that died before the cluster was ready: with the end of its log.
-    pub(super) fn with_last_words(&self) -> String {
+    pub(super) fn with_log_tail(&self) -> String {
         let log = std::fs::read_to_string(&self.log).unwrap_or_default();
         let lines: Vec<&str> = log.lines().collect();
-        let last = lines.get(lines.len().saturating_sub(LAST_WORDS)..).unwrap_or_default();
+        let last = lines.get(lines.len().saturating_sub(LOG_TAIL_LINES)..).unwrap_or_default();
         format!("{} ended before the cluster was ready ({}):\n{}", self.name, self.status, last.join("\n"))
     }
 
     /// For a node that died later: how to start it again.
-    pub(super) fn with_advice(&self) -> String {
+    pub(super) fn with_restart_command(&self) -> String {
         let (name, status) = (&self.name, &self.status);
         format!("{name} ended ({status}); start it again with: dunlin serve --config {}", self.file.display())
     }

@@ -1,7 +1,7 @@
 //! When a local cluster can be used: every node says so, and sees every other.
 
 use super::directory::DevNode;
-use crate::client::{Answer, Client, ClientError, Method, Request, StatusCode};
+use crate::client::{Client, ClientError, Method, Request, Response, StatusCode};
 use hyper::header::AUTHORIZATION;
 use serde::Deserialize;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How long one answer may take: a node that is starting answers at once or not at all.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Between two reports of what is still missing.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
@@ -30,7 +30,7 @@ struct MemberView {
 /// A client of all of them, in their order.
 pub(super) fn client(nodes: &[DevNode]) -> Result<Client, String> {
     let client = Client::new(nodes.iter().map(DevNode::url)).map_err(|error| error.to_string())?;
-    Ok(client.with_timeout(ANSWER_TIMEOUT))
+    Ok(client.with_timeout(RESPONSE_TIMEOUT))
 }
 
 /// Returns when all nodes are ready and see each other; until then it tells, now and then, what is missing.
@@ -65,7 +65,7 @@ async fn is_ready(client: &Client, index: usize, node: &DevNode) -> Result<(), S
     if alive == nodes { Ok(()) } else { Err(format!("sees {alive} of {nodes} nodes alive")) }
 }
 
-async fn get(client: &Client, index: usize, node: &DevNode, path: &str) -> Result<Answer, String> {
+async fn get(client: &Client, index: usize, node: &DevNode, path: &str) -> Result<Response, String> {
     // A cluster that was given users lets in nobody unknown.
     let token = std::fs::read_to_string(node.admin_token_file()).unwrap_or_default();
     let request = Request::raw(Method::GET, path).at(index).header(AUTHORIZATION, &format!("Bearer {}", token.trim()));

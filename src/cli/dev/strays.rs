@@ -1,14 +1,14 @@
 //! Nodes of the cluster that somebody started again by hand.
 
 use super::directory::DevNode;
-use super::process::STOP_LIMIT;
+use super::process::STOP_TIMEOUT;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 /// Between two looks whether a process has ended.
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Asks all of them to end, and waits for it. They are part of the cluster; left alone, they would
 /// outlive it, perhaps without the directory they run in.
@@ -22,11 +22,11 @@ pub(super) async fn stop(nodes: &[DevNode]) {
     for (node, pid) in &found {
         let ended = async {
             while stray(node) == Some(*pid) {
-                sleep(LOOK_INTERVAL).await;
+                sleep(POLL_INTERVAL).await;
             }
         };
-        if timeout(STOP_LIMIT, ended).await.is_err() {
-            eprintln!("dunlin dev: {} did not end within {STOP_LIMIT:?}; it is left alone", node.name);
+        if timeout(STOP_TIMEOUT, ended).await.is_err() {
+            eprintln!("dunlin dev: {} did not end within {STOP_TIMEOUT:?}; it is left alone", node.name);
         }
     }
 }

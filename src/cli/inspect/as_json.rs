@@ -1,13 +1,15 @@
 //! An inspection for programs.
 
-use super::told_contradiction;
-use crate::store::{Closed, Durability, InspectedSealed, InspectedSegment, Inspection, Locked, Opening, Sequence};
+use super::describe_contradiction;
+use crate::store::{
+    Closed, Durability, InspectedSealed, InspectedSegment, Inspection, LockedFiles, OpenOutcome, Sequence,
+};
 use serde_json::{Value, json};
 
 /// All of it, segments by their numbers.
 pub(super) fn as_json(inspection: &Inspection) -> Value {
-    let Locked { segments: locked_segments, key_files: locked_key_files } = inspection.locked;
-    let identity = inspection.identity.as_ref().map(|identity| {
+    let LockedFiles { segments: locked_segments, key_files: locked_key_files } = inspection.locked;
+    let identity = inspection.manifest.as_ref().map(|identity| {
         let durability = match identity.durability {
             Durability::Fsync => "fsync",
             Durability::Os => "os",
@@ -15,17 +17,17 @@ pub(super) fn as_json(inspection: &Inspection) -> Value {
         let closed = identity.closed == Closed::Cleanly;
         json!({"actor": identity.actor.to_string(), "durability": durability, "closed_cleanly": closed})
     });
-    let (opening, reason) = match inspection.opening {
-        Opening::New => ("new", None),
-        Opening::Kept => ("kept", None),
-        Opening::Renewed { reason } => ("renewed", Some(reason)),
+    let (opening, reason) = match inspection.outcome {
+        OpenOutcome::New => ("new", None),
+        OpenOutcome::SameActor => ("kept", None),
+        OpenOutcome::NewActor { reason } => ("renewed", Some(reason)),
     };
     let contents = inspection.contents.as_ref().map(|contents| {
-        let (partitions, not_understood) = (contents.partitions.len(), contents.not_understood);
+        let (partitions, not_understood) = (contents.partitions.len(), contents.undecodable);
         json!({"partitions": partitions, "kinds": contents.kinds, "not_understood": not_understood})
     });
     json!({
-        "damaged": inspection.is_damaged(),
+        "damaged": inspection.is_corrupt(),
         "identity": identity,
         "opening": {"actor": opening, "reason": reason},
         "records": {"last": inspection.last, "durable": inspection.durable, "lost": inspection.lost},
@@ -36,7 +38,7 @@ pub(super) fn as_json(inspection: &Inspection) -> Value {
         "locked": {"segments": locked_segments, "key_files": locked_key_files},
         "findings": inspection.findings,
         "contents": contents,
-        "contradictions": inspection.contradictions.iter().map(told_contradiction).collect::<Vec<_>>(),
+        "contradictions": inspection.inconsistencies.iter().map(describe_contradiction).collect::<Vec<_>>(),
     })
 }
 

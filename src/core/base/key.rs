@@ -10,15 +10,15 @@ use std::sync::Arc;
 
 /// A client's key. Never normalised; cheap to clone. No file name is ever built from one.
 #[derive(Clone)]
-pub struct Key(Kept);
+pub struct Key(Repr);
 
 /// Longest key that lies in place. With it a key is three words.
-const SHORT_KEY_BYTES: usize = 22;
+const MAX_INLINE_BYTES: usize = 22;
 
 /// Most keys are short, and every request copies its own a dozen times.
 #[derive(Clone)]
-enum Kept {
-    Short(u8, [u8; SHORT_KEY_BYTES]),
+enum Repr {
+    Short(u8, [u8; MAX_INLINE_BYTES]),
     Long(Arc<[u8]>),
 }
 
@@ -39,12 +39,12 @@ impl Key {
         let bytes = bytes.as_ref();
         match bytes.len() {
             0 => Err(KeyError::Empty),
-            length if length <= SHORT_KEY_BYTES => {
-                let mut short = [0; SHORT_KEY_BYTES];
+            length if length <= MAX_INLINE_BYTES => {
+                let mut short = [0; MAX_INLINE_BYTES];
                 short.iter_mut().zip(bytes).for_each(|(to, from)| *to = *from);
-                Ok(Self(Kept::Short(length as u8, short)))
+                Ok(Self(Repr::Short(length as u8, short)))
             }
-            length if length <= MAX_KEY_BYTES => Ok(Self(Kept::Long(bytes.into()))),
+            length if length <= MAX_KEY_BYTES => Ok(Self(Repr::Long(bytes.into()))),
             long => Err(KeyError::TooLong(long)),
         }
     }
@@ -52,8 +52,8 @@ impl Key {
     /// The bytes.
     pub fn as_bytes(&self) -> &[u8] {
         match &self.0 {
-            Kept::Short(length, short) => short.get(..usize::from(*length)).unwrap_or_default(),
-            Kept::Long(long) => long,
+            Repr::Short(length, short) => short.get(..usize::from(*length)).unwrap_or_default(),
+            Repr::Long(long) => long,
         }
     }
 
@@ -129,7 +129,7 @@ mod tests {
     #[test]
     fn keys_are_their_bytes_wherever_these_lie() {
         assert_eq!(size_of::<Key>(), 24);
-        let texts: Vec<Vec<u8>> = (1..=2 * SHORT_KEY_BYTES as u8)
+        let texts: Vec<Vec<u8>> = (1..=2 * MAX_INLINE_BYTES as u8)
             .flat_map(|length| [0, 255, length].map(|byte| vec![byte; length.into()]))
             .collect();
         for one in &texts {

@@ -16,9 +16,9 @@ pub const MAX_EPOCH: u64 = (1 << 20) - 1;
 pub const MAX_VALUE_BYTES: usize = 3 << 20;
 
 /// What a version may have besides its value: type and metadata, with room for their encoding.
-pub const MAX_DESCRIPTION_BYTES: usize = 64 << 10;
+pub const MAX_VERSION_OVERHEAD_BYTES: usize = 64 << 10;
 
-const _: () = assert!(MAX_SIBLINGS * (MAX_VALUE_BYTES + MAX_DESCRIPTION_BYTES) <= MAX_OBJECT_BYTES);
+const _: () = assert!(MAX_SIBLINGS * (MAX_VALUE_BYTES + MAX_VERSION_OVERHEAD_BYTES) <= MAX_OBJECT_BYTES);
 
 /// Default for the largest value: one record is written, sent and cached whole.
 pub const DEFAULT_MAX_VALUE_BYTES: usize = 1 << 20;

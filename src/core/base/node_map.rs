@@ -4,15 +4,15 @@ use super::NodeId;
 use smallvec::SmallVec;
 
 /// So many lie in place: the usual three replicas, and one that is about to take another's seat.
-const USUAL_NODES: usize = 4;
+const INLINE_NODES: usize = 4;
 
 /// A map, ascending by node, that allocates nothing for the replicas of one key. It is searched from its beginning: not for
 /// all members of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NodeMap<V>(SmallVec<[(NodeId, V); USUAL_NODES]>);
+pub struct NodeMap<V>(SmallVec<[(NodeId, V); INLINE_NODES]>);
 
 /// Nodes in some order, any number of them; the replicas of one key lie in place.
-pub type Nodes = SmallVec<[NodeId; USUAL_NODES]>;
+pub type Nodes = SmallVec<[NodeId; INLINE_NODES]>;
 
 impl<V> NodeMap<V> {
     /// How many nodes.

@@ -16,10 +16,10 @@ pub struct Actor(pub u64);
 
 impl Actor {
     /// Nobody: its dots are those that a seal adds (docs/causality.md).
-    pub const SEAL: Actor = Actor(0);
+    pub const GC_WATERMARK: Actor = Actor(0);
 
     /// A fresh actor of this epoch, made of 64 random bits.
-    pub fn drawn(epoch: u64, random: u64) -> Actor {
+    pub fn from_random(epoch: u64, random: u64) -> Actor {
         let low = random & ((1 << RANDOM_BITS) - 1);
         Actor(epoch.min(MAX_EPOCH) << RANDOM_BITS | low.max(1))
     }
@@ -27,16 +27,16 @@ impl Actor {
     /// What a store of this actor goes on under when older epochs than this one are sealed. Everyone can tell it from the
     /// actor before, and nobody else comes to have it: so whoever has it has forgotten nothing since.
     pub fn successor(self, epoch: u64) -> Actor {
-        Actor::drawn(epoch, xxhash_rust::xxh3::xxh3_64_with_seed(&self.0.to_le_bytes(), epoch))
+        Actor::from_random(epoch, xxhash_rust::xxh3::xxh3_64_with_seed(&self.0.to_le_bytes(), epoch))
     }
 
     /// The same random bits in the last epoch, which is never sealed: for who cannot know which it is.
-    pub fn timeless(self) -> Actor {
-        Actor::drawn(MAX_EPOCH, self.0)
+    pub fn provisional(self) -> Actor {
+        Actor::from_random(MAX_EPOCH, self.0)
     }
 
     /// Is it of the last epoch?
-    pub fn is_timeless(self) -> bool {
+    pub fn is_provisional(self) -> bool {
         self.epoch() == MAX_EPOCH
     }
 

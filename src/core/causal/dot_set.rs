@@ -24,7 +24,7 @@ pub struct DotSet {
 }
 
 /// Room for three actors with two ranges each, when a set is hashed.
-const USUAL_WORDS: usize = 3 * 6;
+const INLINE_WORDS: usize = 3 * 6;
 
 /// So many actors are added one by one: each moves all those behind it. More are sorted in.
 const FEW_ACTORS: usize = 64;
@@ -50,47 +50,47 @@ impl DotSet {
     }
 
     /// The set of the seal dots of this epoch: every dot of an older one.
-    pub fn sealed(epoch: u64) -> DotSet {
+    pub fn from_gc_watermark(epoch: u64) -> DotSet {
         let mut set = DotSet::default();
-        set.insert_all(Actor::SEAL, &Intervals::up_to(epoch));
+        set.insert_all(Actor::GC_WATERMARK, &Intervals::up_to(epoch));
         set
     }
 
     /// Every dot of an epoch below this is in; 0 if no epoch is sealed.
-    pub fn floor(&self) -> u64 {
+    pub fn gc_watermark(&self) -> u64 {
         // The least of all actors.
-        self.entries.first().filter(|(actor, _)| *actor == Actor::SEAL).map_or(0, |(_, seals)| seals.base())
+        self.entries.first().filter(|(actor, _)| *actor == Actor::GC_WATERMARK).map_or(0, |(_, seals)| seals.base())
     }
 
     /// The set with its floor at this epoch at most. It claims less: what was below the old floor has no entry.
-    pub fn lowered(mut self, epoch: u64) -> DotSet {
-        if self.entries.first().is_some_and(|(actor, seals)| *actor == Actor::SEAL && seals.highest() > epoch) {
-            self.entries.retain(|(actor, _)| *actor != Actor::SEAL);
-            self.insert_all(Actor::SEAL, &Intervals::up_to(epoch));
+    pub fn cap_gc_watermark(mut self, epoch: u64) -> DotSet {
+        if self.entries.first().is_some_and(|(actor, seals)| *actor == Actor::GC_WATERMARK && seals.highest() > epoch) {
+            self.entries.retain(|(actor, _)| *actor != Actor::GC_WATERMARK);
+            self.insert_all(Actor::GC_WATERMARK, &Intervals::up_to(epoch));
         }
         self
     }
 
     /// The set without these dots. If the floor covers one of them, it claims nothing below any more but what has a name.
     pub fn without(&self, left_out: &DotSet) -> DotSet {
-        if left_out.entries.iter().any(|(actor, _)| self.is_below_floor(*actor)) {
-            return self.clone().lowered(0).difference(left_out);
+        if left_out.entries.iter().any(|(actor, _)| self.is_below_watermark(*actor)) {
+            return self.clone().cap_gc_watermark(0).difference(left_out);
         }
         self.difference(left_out)
     }
 
     /// The dots of epochs below this one that are in by name, seal dots left out.
     pub fn older_than(&self, epoch: u64) -> DotSet {
-        let older = self.entries.iter().filter(|(actor, _)| *actor != Actor::SEAL && actor.epoch() < epoch);
+        let older = self.entries.iter().filter(|(actor, _)| *actor != Actor::GC_WATERMARK && actor.epoch() < epoch);
         DotSet { entries: older.cloned().collect() }
     }
 
     /// Is this dot in?
     pub fn contains(&self, dot: Dot) -> bool {
-        self.is_below_floor(dot.actor) && dot.counter > 0 || self.contains_by_name(dot)
+        self.is_below_watermark(dot.actor) && dot.counter > 0 || self.contains_explicitly(dot)
     }
 
-    fn contains_by_name(&self, dot: Dot) -> bool {
+    fn contains_explicitly(&self, dot: Dot) -> bool {
         self.of(dot.actor).is_some_and(|counters| {
             if broken(Mutation::BaseOverclaim) {
                 return dot.counter <= counters.highest();
@@ -100,8 +100,8 @@ impl DotSet {
     }
 
     /// Are all dots of this actor in, whatever it has minted?
-    fn is_below_floor(&self, actor: Actor) -> bool {
-        actor != Actor::SEAL && actor.epoch() < self.floor()
+    fn is_below_watermark(&self, actor: Actor) -> bool {
+        actor != Actor::GC_WATERMARK && actor.epoch() < self.gc_watermark()
     }
 
     /// The counters of one actor that are in by name: none if it lies below the floor.
@@ -113,9 +113,9 @@ impl DotSet {
     /// Adds a dot.
     pub fn insert(&mut self, dot: Dot) {
         let is_new = || self.of(dot.actor).is_none_or(|own| !own.contains(dot.counter));
-        if dot.counter > 0 && !self.is_below_floor(dot.actor) && is_new() {
+        if dot.counter > 0 && !self.is_below_watermark(dot.actor) && is_new() {
             self.entry(dot.actor).insert(dot.counter);
-            self.forget_below_floor(dot.actor);
+            self.prune_below_watermark(dot.actor);
         }
     }
 
@@ -132,17 +132,17 @@ impl DotSet {
     pub fn insert_all(&mut self, actor: Actor, counters: &Intervals) {
         // Nearly always there is nothing new, and then the entries stay shared.
         let is_new = || self.of(actor).is_none_or(|own| !counters.is_subset(own));
-        if !counters.is_empty() && !self.is_below_floor(actor) && is_new() {
+        if !counters.is_empty() && !self.is_below_watermark(actor) && is_new() {
             self.entry(actor).union(counters);
-            self.forget_below_floor(actor);
+            self.prune_below_watermark(actor);
         }
     }
 
     /// What was added to this actor may have raised the floor.
-    fn forget_below_floor(&mut self, added: Actor) {
-        if added == Actor::SEAL {
-            let floor = self.floor();
-            self.entries.retain(|(actor, _)| *actor == Actor::SEAL || actor.epoch() >= floor);
+    fn prune_below_watermark(&mut self, added: Actor) {
+        if added == Actor::GC_WATERMARK {
+            let floor = self.gc_watermark();
+            self.entries.retain(|(actor, _)| *actor == Actor::GC_WATERMARK || actor.epoch() >= floor);
         }
     }
 
@@ -165,7 +165,7 @@ impl DotSet {
     }
 
     /// The dots of these ranges, which may be in any order.
-    fn of_ranges(mut ranges: Vec<(Actor, (u64, u64))>) -> Self {
+    fn from_ranges(mut ranges: Vec<(Actor, (u64, u64))>) -> Self {
         ranges.sort_unstable();
         let mut set = Self::default();
         for of_one in ranges.chunk_by(|(one, _), (other, _)| one == other) {
@@ -178,7 +178,7 @@ impl DotSet {
     /// Every dot of `self` is in `other`.
     pub fn is_subset(&self, other: &DotSet) -> bool {
         let within = |(actor, counters): &(Actor, Intervals)| {
-            other.is_below_floor(*actor) || other.of(*actor).is_some_and(|theirs| counters.is_subset(theirs))
+            other.is_below_watermark(*actor) || other.of(*actor).is_some_and(|theirs| counters.is_subset(theirs))
         };
         self.entries.iter().all(within)
     }
@@ -192,26 +192,27 @@ impl DotSet {
         if other.is_empty() {
             return self.clone();
         }
-        let left =
-            self.entries.iter().filter(|(actor, _)| !other.is_below_floor(*actor)).filter_map(|(actor, counters)| {
+        let left = self.entries.iter().filter(|(actor, _)| !other.is_below_watermark(*actor)).filter_map(
+            |(actor, counters)| {
                 let left = other.of(*actor).map_or_else(|| counters.clone(), |theirs| counters.difference(theirs));
                 (!left.is_empty()).then_some((*actor, left))
-            });
+            },
+        );
         DotSet { entries: left.collect() }
     }
 
     /// What `other` lacks of `self`, and in a few ranges: the [difference](Self::difference) has one for each gap of `other`.
     /// Where that makes many, all that `self` has of the actor is taken instead. Added to `other` both make the same set.
-    pub fn beyond(&self, other: &DotSet) -> DotSet {
-        let above = self.entries.iter().filter(|(actor, _)| !other.is_below_floor(*actor));
+    pub fn compact_difference(&self, other: &DotSet) -> DotSet {
+        let above = self.entries.iter().filter(|(actor, _)| !other.is_below_watermark(*actor));
         let left = above.filter_map(|(actor, counters)| {
             let left = match other.of(*actor) {
                 None => counters.clone(),
                 // A floor of its own would claim more than what is lacking, once `other` is void.
-                Some(theirs) if *actor == Actor::SEAL => counters.difference(theirs),
+                Some(theirs) if *actor == Actor::GC_WATERMARK => counters.difference(theirs),
                 Some(theirs) => {
                     let most = counters.ranges().count().max(FEW_GAPS);
-                    counters.difference_in(most, theirs).unwrap_or_else(|| counters.clone())
+                    counters.bounded_difference(most, theirs).unwrap_or_else(|| counters.clone())
                 }
             };
             (!left.is_empty()).then_some((*actor, left))
@@ -222,19 +223,21 @@ impl DotSet {
     /// A dot of `self` that is missing in `other`: the last, so that it comes late where dots come in order.
     pub fn last_missing_in(&self, other: &DotSet) -> Option<Dot> {
         let nothing = Intervals::default();
-        self.entries.iter().rev().filter(|(actor, _)| !other.is_below_floor(*actor)).find_map(|(actor, counters)| {
-            let counter = counters.last_missing_in(other.of(*actor).unwrap_or(&nothing))?;
-            Some(Dot { actor: *actor, counter })
-        })
+        self.entries.iter().rev().filter(|(actor, _)| !other.is_below_watermark(*actor)).find_map(
+            |(actor, counters)| {
+                let counter = counters.last_missing_in(other.of(*actor).unwrap_or(&nothing))?;
+                Some(Dot { actor: *actor, counter })
+            },
+        )
     }
 
     /// Is each dot in one of these two? `few` has but a few.
-    pub fn is_within(&self, most: &DotSet, few: &DotSet) -> bool {
+    pub fn is_subset_of_union(&self, most: &DotSet, few: &DotSet) -> bool {
         let nothing = Intervals::default();
         self.entries.iter().all(|(actor, counters)| {
             let theirs = most.of(*actor).unwrap_or(&nothing);
             let rest = || few.of(*actor).is_some_and(|few| counters.difference(few).is_subset(theirs));
-            most.is_below_floor(*actor) || counters.is_subset(theirs) || rest()
+            most.is_below_watermark(*actor) || counters.is_subset(theirs) || rest()
         })
     }
 
@@ -261,7 +264,7 @@ impl DotSet {
     /// A hash of the set, the same on every node.
     pub fn hash64(&self) -> u64 {
         // The state for a stream is much larger than what most sets come to.
-        let mut words: SmallVec<[[u8; 8]; USUAL_WORDS]> = SmallVec::new();
+        let mut words: SmallVec<[[u8; 8]; INLINE_WORDS]> = SmallVec::new();
         for (actor, counters) in self.iter() {
             words.push(actor.0.to_le_bytes());
             for (start, end) in counters.ranges() {
@@ -282,7 +285,7 @@ impl DotSet {
             }
         };
         #[expect(clippy::indexing_slicing, reason = "found or inserted at this very place")]
-        &mut self.entries.changeable()[at].1
+        &mut self.entries.make_mut()[at].1
     }
 }
 
@@ -331,14 +334,14 @@ impl<'de> Visitor<'de> for WireEntries {
             counters.insert_range(1, base);
             if set.entries.last().is_some_and(|(last, _)| *last >= actor) {
                 late.extend(counters.ranges().map(|range| (actor, range)));
-            } else if !counters.is_empty() && !set.is_below_floor(actor) {
+            } else if !counters.is_empty() && !set.is_below_watermark(actor) {
                 // The seal dots are the least: no entry is there yet when they raise the floor.
                 set.entries.insert(set.entries.len(), (actor, counters));
             }
         }
         if !late.is_empty() {
             late.extend(set.iter().flat_map(|(actor, counters)| counters.ranges().map(move |range| (actor, range))));
-            set = DotSet::of_ranges(late);
+            set = DotSet::from_ranges(late);
         }
         Ok(set)
     }
@@ -420,9 +423,10 @@ mod tests {
 
     impl Floored {
         fn built(&self) -> DotSet {
-            let named = self.dots.iter().map(|(epoch, low, c)| Dot { actor: Actor::drawn(*epoch, *low), counter: *c });
+            let named =
+                self.dots.iter().map(|(epoch, low, c)| Dot { actor: Actor::from_random(*epoch, *low), counter: *c });
             let mut set: DotSet = named.collect();
-            set.union(&DotSet::sealed(self.floor));
+            set.union(&DotSet::from_gc_watermark(self.floor));
             set
         }
 
@@ -432,7 +436,7 @@ mod tests {
 
         /// What a set says of everything there is.
         fn seen(&self, set: &DotSet) -> BTreeSet<(u64, u64, u64)> {
-            let of = |(epoch, low, counter)| Dot { actor: Actor::drawn(epoch, low), counter };
+            let of = |(epoch, low, counter)| Dot { actor: Actor::from_random(epoch, low), counter };
             universe().filter(|dot| set.contains(of(*dot))).collect()
         }
     }
@@ -456,7 +460,7 @@ mod tests {
             prop_assert_eq!(naive(&union), &a | &b);
             prop_assert_eq!(naive(&x.difference(&y)), &a - &b);
             prop_assert_eq!(x.is_subset(&y), a.is_subset(&b));
-            prop_assert_eq!(x.is_within(&y, &built(&c)), a.is_subset(&(&b | &c)));
+            prop_assert_eq!(x.is_subset_of_union(&y, &built(&c)), a.is_subset(&(&b | &c)));
             prop_assert_eq!(x.len(), a.len() as u64);
             prop_assert_eq!(x.hash64() == y.hash64(), a == b);
         }
@@ -464,8 +468,8 @@ mod tests {
         #[test]
         fn a_dot_set_with_a_floor_is_a_set(a in floored(), b in floored(), dot in (0..EPOCHS, 1u64..3, 1u64..5)) {
             let (x, y) = (a.built(), b.built());
-            let dot = Dot { actor: Actor::drawn(dot.0, dot.1), counter: dot.2 };
-            prop_assert_eq!((a.seen(&x), x.floor()), (a.all(), a.floor));
+            let dot = Dot { actor: Actor::from_random(dot.0, dot.1), counter: dot.2 };
+            prop_assert_eq!((a.seen(&x), x.gc_watermark()), (a.all(), a.floor));
             let mut union = x.clone();
             union.union(&y);
             let both = Floored { floor: a.floor.max(b.floor), dots: &a.dots | &b.dots };
@@ -497,7 +501,7 @@ mod tests {
         #[test]
         fn what_is_beyond_makes_up_for_it_too_and_claims_no_more(a in floored(), b in floored()) {
             let (x, y) = (a.built(), b.built());
-            let (left, beyond) = (x.difference(&y), x.beyond(&y));
+            let (left, beyond) = (x.difference(&y), x.compact_difference(&y));
             prop_assert!(left.is_subset(&beyond) && beyond.is_subset(&x));
             prop_assert_eq!(beyond.is_empty(), left.is_empty());
             prop_assert_eq!(x.last_missing_in(&y), left.dots().last());
@@ -515,15 +519,15 @@ mod tests {
                 (1..=last).step_by(step).map(|counter| Dot { actor: Actor(1), counter }).collect::<DotSet>()
             });
             let left = seen.difference(&clock);
-            prop_assert_eq!(seen.beyond(&clock), if left.ranges() > FEW_GAPS + 1 { seen } else { left });
+            prop_assert_eq!(seen.compact_difference(&clock), if left.ranges() > FEW_GAPS + 1 { seen } else { left });
         }
 
         #[test]
         fn whatever_passes_the_wire_lies_above_the_floor(a in floored(), reversed in any::<bool>()) {
             let set = a.built();
             prop_assert_eq!(&rmp_serde::from_slice::<DotSet>(&rmp_serde::to_vec(&set).unwrap()).unwrap(), &set);
-            let named = a.dots.iter().map(|(epoch, low, c)| (Actor::drawn(*epoch, *low), 0, vec![(*c, *c)]));
-            let mut entries: Vec<WireEntry> = named.chain([(Actor::SEAL, a.floor, Vec::new())]).collect();
+            let named = a.dots.iter().map(|(epoch, low, c)| (Actor::from_random(*epoch, *low), 0, vec![(*c, *c)]));
+            let mut entries: Vec<WireEntry> = named.chain([(Actor::GC_WATERMARK, a.floor, Vec::new())]).collect();
             if reversed {
                 entries.reverse();
             }
@@ -542,8 +546,8 @@ mod tests {
 
         #[test]
         fn a_lowered_floor_claims_no_more(a in floored(), epoch in 0..=EPOCHS) {
-            let (set, lowered) = (a.built(), a.built().lowered(epoch));
-            prop_assert!(lowered.is_subset(&set) && lowered.floor() == a.floor.min(epoch));
+            let (set, lowered) = (a.built(), a.built().cap_gc_watermark(epoch));
+            prop_assert!(lowered.is_subset(&set) && lowered.gc_watermark() == a.floor.min(epoch));
             prop_assert_eq!(lowered == set, a.floor <= epoch);
         }
 

@@ -12,14 +12,14 @@ use std::sync::Arc;
 pub(super) type Entry = (Actor, Intervals);
 
 /// As many are kept in one piece as most clocks have: one of each replica.
-const USUAL_ENTRIES: usize = 3;
+const INLINE_ENTRIES: usize = 3;
 
 /// One entry lies in place: the set of a single write takes no allocation. Several are shared by all copies until one of
 /// these changes: a partition's clock is part of every context that is read, sent or compared.
 #[derive(Debug, Clone)]
 pub(super) enum Entries {
     One(Option<Entry>),
-    Several(Arc<SmallVec<[Entry; USUAL_ENTRIES]>>),
+    Several(Arc<SmallVec<[Entry; INLINE_ENTRIES]>>),
 }
 
 impl Entries {
@@ -33,14 +33,14 @@ impl Entries {
     pub(super) fn prefetch(&self) {
         if let Entries::Several(several) = self {
             black_box(Arc::strong_count(several));
-            if several.len() == USUAL_ENTRIES {
-                black_box(several.iter().take(USUAL_ENTRIES).fold(0, |all, (actor, _)| all | actor.0));
+            if several.len() == INLINE_ENTRIES {
+                black_box(several.iter().take(INLINE_ENTRIES).fold(0, |all, (actor, _)| all | actor.0));
             }
         }
     }
 
     /// All of them, one of which is about to change.
-    pub(super) fn changeable(&mut self) -> &mut [Entry] {
+    pub(super) fn make_mut(&mut self) -> &mut [Entry] {
         match self {
             Entries::One(one) => one.as_mut_slice(),
             Entries::Several(several) => Arc::make_mut(several).as_mut_slice(),
@@ -140,7 +140,7 @@ mod tests {
         let before = of(&[1, 2]);
         let mut copy = before.clone();
         assert!(copy.are_shared_with(&before));
-        copy.changeable()[0].1.insert(2);
+        copy.make_mut()[0].1.insert(2);
         assert_eq!((before.len(), &before, before == copy), (2, &of(&[1, 2]), false));
         copy.insert(1, entry(9));
         copy.retain(|(actor, _)| actor.0 > 1);
@@ -150,7 +150,7 @@ mod tests {
     #[test]
     fn what_is_equal_does_not_depend_on_how_it_came_to_be() {
         let mut grown = Entries::default();
-        assert_eq!((grown.len(), grown.changeable().len()), (0, 0));
+        assert_eq!((grown.len(), grown.make_mut().len()), (0, 0));
         grown.insert(0, entry(2));
         assert_eq!(grown, of(&[2]));
         grown.insert(0, entry(1));

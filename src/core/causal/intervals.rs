@@ -133,11 +133,11 @@ impl Intervals {
 
     /// The counters of `self` that are not in `other`.
     pub fn difference(&self, other: &Intervals) -> Intervals {
-        self.difference_in(usize::MAX, other).unwrap_or_default()
+        self.bounded_difference(usize::MAX, other).unwrap_or_default()
     }
 
     /// The same, if it has no more ranges than so many.
-    pub fn difference_in(&self, most: usize, other: &Intervals) -> Option<Intervals> {
+    pub fn bounded_difference(&self, most: usize, other: &Intervals) -> Option<Intervals> {
         let mut left = Intervals::default();
         for (start, end) in self.ranges() {
             let mut next = other.base.checked_add(1).map(|above| above.max(start));
@@ -246,8 +246,8 @@ mod tests {
             prop_assert_eq!(a.difference(&b).counters().collect::<BTreeSet<_>>(), &na - &nb);
             prop_assert_eq!(a.last_missing_in(&b), (&na - &nb).last().copied());
             let few = a.difference(&b).ranges().count();
-            prop_assert_eq!(a.difference_in(few, &b), Some(a.difference(&b)));
-            prop_assert_eq!(few.checked_sub(1).and_then(|fewer| a.difference_in(fewer, &b)), None);
+            prop_assert_eq!(a.bounded_difference(few, &b), Some(a.difference(&b)));
+            prop_assert_eq!(few.checked_sub(1).and_then(|fewer| a.bounded_difference(fewer, &b)), None);
             prop_assert!(a.is_subset(&union) && b.is_subset(&union));
         }
     }

@@ -42,11 +42,11 @@ pub type Versions<C = Arc<Content>> = SmallVec<[Version<C>; 1]>;
 #[derive(Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Object {
     /// Live versions, ascending by dot.
-    #[serde(deserialize_with = "one_by_one")]
+    #[serde(deserialize_with = "deserialize_versions")]
     pub versions: Versions,
     /// What this key has seen and the clock has not. Beside a clock full of gaps it has dots of the clock, too, to stay
     /// short ([`DotSet::beyond`]). Nearly always empty.
-    pub leftover: DotSet,
+    pub residual: DotSet,
 }
 
 /// A key's state as used and sent: *filled*, with its whole context.
@@ -54,14 +54,16 @@ pub struct Object {
 #[serde(bound(deserialize = "C: Deserialize<'de>"))]
 pub struct Filled<C = Arc<Content>> {
     /// Live versions, ascending by dot.
-    #[serde(deserialize_with = "one_by_one")]
+    #[serde(deserialize_with = "deserialize_versions")]
     pub versions: Versions<C>,
     /// Every dot this state has seen; covers the dots of its versions.
     pub context: DotSet,
 }
 
 /// Makes room for what comes and not for what is announced: a peer may announce anything.
-fn one_by_one<'de, D: Deserializer<'de>, C: Deserialize<'de>>(deserializer: D) -> Result<Versions<C>, D::Error> {
+fn deserialize_versions<'de, D: Deserializer<'de>, C: Deserialize<'de>>(
+    deserializer: D,
+) -> Result<Versions<C>, D::Error> {
     struct OneByOne<C>(PhantomData<C>);
     impl<'de, C: Deserialize<'de>> Visitor<'de> for OneByOne<C> {
         type Value = Versions<C>;
@@ -86,7 +88,7 @@ fn one_by_one<'de, D: Deserializer<'de>, C: Deserialize<'de>>(deserializer: D) -
 }
 
 /// Nearly always one, for which the general way is long.
-fn copy_of<C: Clone>(versions: &Versions<C>) -> Versions<C> {
+fn clone_versions<C: Clone>(versions: &Versions<C>) -> Versions<C> {
     match versions.as_slice() {
         [one] => Versions::from_buf([one.clone()]),
         versions => versions.iter().cloned().collect(),
@@ -95,13 +97,13 @@ fn copy_of<C: Clone>(versions: &Versions<C>) -> Versions<C> {
 
 impl Clone for Object {
     fn clone(&self) -> Self {
-        Object { versions: copy_of(&self.versions), leftover: self.leftover.clone() }
+        Object { versions: clone_versions(&self.versions), residual: self.residual.clone() }
     }
 }
 
 impl<C: Clone> Clone for Filled<C> {
     fn clone(&self) -> Self {
-        Filled { versions: copy_of(&self.versions), context: self.context.clone() }
+        Filled { versions: clone_versions(&self.versions), context: self.context.clone() }
     }
 }
 
@@ -129,14 +131,14 @@ pub fn bytes_of_all<'a>(versions: impl IntoIterator<Item = &'a Version>) -> usiz
 impl Object {
     /// Nothing to store: no live version, nothing seen beyond the clock.
     pub fn is_empty(&self) -> bool {
-        self.versions.is_empty() && self.leftover.is_empty()
+        self.versions.is_empty() && self.residual.is_empty()
     }
 
     /// The state with its context: the clock, the leftover and the live dots. `clock` must be the
     /// partition clock of the same instant as the object (PROTOCOL R1).
     pub fn fill(self, clock: &DotSet) -> Filled {
         let mut context = clock.clone();
-        context.union(&self.leftover);
+        context.union(&self.residual);
         context.insert_each(self.versions.iter().map(|v| v.dot));
         Filled { versions: self.versions, context }
     }
@@ -152,12 +154,12 @@ impl Filled {
     /// The state to store beside `clock`. A leftover that is all that stays has the whole context but its floor: it may outlive the
     /// clock, and a delete that no other replica has must not then work without its dot (decision 0067).
     pub fn strip(self, clock: &DotSet) -> Object {
-        let mut leftover = self.context.beyond(clock);
+        let mut leftover = self.context.compact_difference(clock);
         if self.versions.is_empty() && !leftover.is_empty() && !broken(Mutation::DeleteForgetsDot) {
-            let minted = self.context.iter().filter(|(actor, _)| *actor != Actor::SEAL);
+            let minted = self.context.iter().filter(|(actor, _)| *actor != Actor::GC_WATERMARK);
             minted.for_each(|(actor, counters)| leftover.insert_all(actor, counters));
         }
-        Object { versions: self.versions, leftover }
+        Object { versions: self.versions, residual: leftover }
     }
 
     /// The state without its values.

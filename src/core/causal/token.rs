@@ -16,7 +16,7 @@ const FORMAT: u8 = 1;
 const TAG_BYTES: usize = 16;
 
 /// Room for the clock of three replicas with a few gaps, and the tag.
-const USUAL_BYTES: usize = 96;
+const TYPICAL_BYTES: usize = 96;
 
 /// The context a client has seen, with the hash of the live dots it was shown.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -70,7 +70,7 @@ impl Token {
     /// limit, other intervals are dropped, never rounded up (PROTOCOL R14): an under-claim gives at
     /// worst a passing false sibling. Of very many siblings some are left out, too: they outlive the write, and the
     /// next one covers them.
-    pub fn seal(&self, secret: &TokenSecret, key: &Key, shown: &DotSet) -> String {
+    pub fn sign(&self, secret: &TokenSecret, key: &Key, shown: &DotSet) -> String {
         let whole = self.encode(secret, key);
         if whole.len() <= MAX_TOKEN_BYTES {
             return whole;
@@ -96,7 +96,7 @@ impl Token {
     }
 
     /// Reads a client's text; the first of `secrets` that verifies counts (two during a rotation).
-    pub fn open(secrets: &[TokenSecret], key: &Key, text: &str) -> Result<Token, TokenError> {
+    pub fn verify(secrets: &[TokenSecret], key: &Key, text: &str) -> Result<Token, TokenError> {
         if text.len() > MAX_TOKEN_BYTES {
             return Err(TokenError::Malformed);
         }
@@ -116,7 +116,7 @@ impl Token {
     }
 
     fn encode(&self, secret: &TokenSecret, key: &Key) -> String {
-        let mut body = Vec::with_capacity(USUAL_BYTES);
+        let mut body = Vec::with_capacity(TYPICAL_BYTES);
         body.push(FORMAT);
         body.extend(self.live_hash.to_le_bytes());
         put_varint(&mut body, self.context.iter().count() as u64);
@@ -213,28 +213,28 @@ mod tests {
         fn a_token_comes_back_for_its_key_alone(context in contexts(), live_hash in any::<u64>()) {
             let (secret, other) = (TokenSecret::new([1; 32]), TokenSecret::new([2; 32]));
             let token = Token { context, live_hash };
-            let text = token.seal(&secret, &key("a"), &DotSet::EMPTY);
-            prop_assert_eq!(Token::open(&[other.clone(), secret.clone()], &key("a"), &text), Ok(token));
-            prop_assert_eq!(Token::open(std::slice::from_ref(&secret), &key("b"), &text), Err(TokenError::Forged));
-            prop_assert_eq!(Token::open(&[other], &key("a"), &text), Err(TokenError::Forged));
+            let text = token.sign(&secret, &key("a"), &DotSet::EMPTY);
+            prop_assert_eq!(Token::verify(&[other.clone(), secret.clone()], &key("a"), &text), Ok(token));
+            prop_assert_eq!(Token::verify(std::slice::from_ref(&secret), &key("b"), &text), Err(TokenError::Forged));
+            prop_assert_eq!(Token::verify(&[other], &key("a"), &text), Err(TokenError::Forged));
         }
 
         #[test]
         fn one_changed_character_is_refused(context in contexts(), at in any::<prop::sample::Index>()) {
             let secret = TokenSecret::new([1; 32]);
-            let text = Token { context, live_hash: 1 }.seal(&secret, &key("a"), &DotSet::EMPTY);
+            let text = Token { context, live_hash: 1 }.sign(&secret, &key("a"), &DotSet::EMPTY);
             let mut bytes = text.clone().into_bytes();
             let at = at.index(bytes.len());
             bytes[at] = if bytes[at] == b'A' { b'B' } else { b'A' };
             let forged = String::from_utf8(bytes).unwrap();
             let secrets = [secret];
-            prop_assert!(Token::open(&secrets, &key("a"), &forged).is_err());
-            prop_assert!(Token::open(&secrets, &key("a"), &text[..at]).is_err());
+            prop_assert!(Token::verify(&secrets, &key("a"), &forged).is_err());
+            prop_assert!(Token::verify(&secrets, &key("a"), &text[..at]).is_err());
         }
 
         #[test]
         fn any_text_is_refused_without_a_panic(text in ".{0,80}", bytes in prop::collection::vec(any::<u8>(), 0..80)) {
-            prop_assert!(Token::open(&[TokenSecret::new([1; 32])], &key("a"), &text).is_err());
+            prop_assert!(Token::verify(&[TokenSecret::new([1; 32])], &key("a"), &text).is_err());
             let _ = decode(&bytes);
         }
     }
@@ -244,16 +244,16 @@ mod tests {
         let secret = TokenSecret::new([1; 32]);
         let dot = |actor| Dot { actor: Actor(actor), counter: u64::MAX / 2 + actor };
         let shown: DotSet = (1..=MAX_SIBLINGS as u64).map(dot).collect();
-        let text = Token { context: shown.clone(), live_hash: 1 }.seal(&secret, &key("a"), &shown);
-        let opened = Token::open(&[secret], &key("a"), &text).unwrap();
+        let text = Token { context: shown.clone(), live_hash: 1 }.sign(&secret, &key("a"), &shown);
+        let opened = Token::verify(&[secret], &key("a"), &text).unwrap();
         assert!(opened.context.len() >= 20 && opened.context.is_subset(&shown), "{}", opened.context.len());
     }
 
     #[test]
     fn a_token_taken_unverified_is_noticed() {
         let text =
-            Token { context: DotSet::EMPTY, live_hash: 1 }.seal(&TokenSecret::new([2; 32]), &key("a"), &DotSet::EMPTY);
-        let open = || Token::open(&[TokenSecret::new([1; 32])], &key("a"), &text);
+            Token { context: DotSet::EMPTY, live_hash: 1 }.sign(&TokenSecret::new([2; 32]), &key("a"), &DotSet::EMPTY);
+        let open = || Token::verify(&[TokenSecret::new([1; 32])], &key("a"), &text);
         assert_eq!(open(), Err(TokenError::Forged));
         crate::base::mutation::activate(Some(Mutation::TokenNotVerified));
         let opened = open();
@@ -267,8 +267,8 @@ mod tests {
         let dot = |actor, counter| Dot { actor: Actor(actor), counter };
         let context: DotSet = (1..2000).map(|c| dot(c % 3, c * 5)).chain((1..9).map(|c| dot(7, c))).collect();
         let shown = DotSet::from(dot(1, 9995));
-        let text = Token { context: context.clone(), live_hash: 3 }.seal(&secret, &key("a"), &shown);
-        let token = Token::open(&[secret], &key("a"), &text).unwrap();
+        let text = Token { context: context.clone(), live_hash: 3 }.sign(&secret, &key("a"), &shown);
+        let token = Token::verify(&[secret], &key("a"), &text).unwrap();
         assert!(text.len() <= MAX_TOKEN_BYTES && token.context.is_subset(&context));
         assert!(shown.is_subset(&token.context) && token.context.contains(dot(7, 8)));
     }

@@ -19,7 +19,7 @@ pub(super) struct Circle(Vec<NodeId>);
 
 /// What a neighbour is there for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Bond {
+pub(super) enum Proximity {
     /// Both watch each other, and accuse each other if they must.
     Near,
     /// It is told news. Its silence is left to its own near ones.
@@ -30,7 +30,7 @@ impl Circle {
     /// Of members in any order.
     pub(super) fn new(members: impl Iterator<Item = NodeId>) -> Self {
         let mut members: Vec<NodeId> = members.collect();
-        members.sort_unstable_by_key(|node| place(*node));
+        members.sort_unstable_by_key(|node| position(*node));
         Self(members)
     }
 
@@ -41,7 +41,7 @@ impl Circle {
 
     /// Adds a member; false if it was there.
     pub(super) fn insert(&mut self, node: NodeId) -> bool {
-        let found = self.find(place(node));
+        let found = self.find(position(node));
         found.is_err_and(|at| {
             self.0.insert(at, node);
             true
@@ -50,7 +50,7 @@ impl Circle {
 
     /// Takes a member away; false if it was not there.
     pub(super) fn remove(&mut self, node: NodeId) -> bool {
-        let found = self.find(place(node));
+        let found = self.find(position(node));
         found.is_ok_and(|at| {
             self.0.remove(at);
             true
@@ -59,7 +59,7 @@ impl Circle {
 
     /// The near neighbours of a member: everyone, if there are no more.
     pub(super) fn near(&self, node: NodeId) -> impl Iterator<Item = NodeId> {
-        let (Ok(at) | Err(at)) = self.find(place(node));
+        let (Ok(at) | Err(at)) = self.find(position(node));
         let others = self.len().saturating_sub(1);
         let before = NEAR.min(others / 2);
         let after = NEAR.min(others - before);
@@ -67,12 +67,12 @@ impl Circle {
     }
 
     /// All neighbours of a member.
-    pub(super) fn neighbours(&self, node: NodeId) -> Vec<(NodeId, Bond)> {
-        let mut found: Vec<(NodeId, Bond)> = self.near(node).map(|near| (near, Bond::Near)).collect();
+    pub(super) fn neighbours(&self, node: NodeId) -> Vec<(NodeId, Proximity)> {
+        let mut found: Vec<(NodeId, Proximity)> = self.near(node).map(|near| (near, Proximity::Near)).collect();
         for link in 0..FAR as u64 {
             let (Ok(at) | Err(at)) = self.find(xxh3_64(&[node.0.to_le_bytes(), link.to_le_bytes()].concat()));
             let far = self.step(at, 0).filter(|far| *far != node && found.iter().all(|(known, _)| known != far));
-            found.extend(far.map(|far| (far, Bond::Far)));
+            found.extend(far.map(|far| (far, Proximity::Far)));
         }
         found
     }
@@ -82,13 +82,13 @@ impl Circle {
     }
 
     fn find(&self, wanted: u64) -> Result<usize, usize> {
-        self.0.binary_search_by_key(&wanted, |node| place(*node))
+        self.0.binary_search_by_key(&wanted, |node| position(*node))
     }
 }
 
 /// Ids may be alike; their places are spread: a multiplication by an odd number is a permutation, and by
 /// this one, the golden ratio's, it takes equal steps far apart.
-fn place(node: NodeId) -> u64 {
+fn position(node: NodeId) -> u64 {
     node.0.wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
 

@@ -16,7 +16,7 @@ pub enum Lifeguard {
 /// Up to so many members each down one is retried at the pauses set here. In a larger cluster, where as
 /// many more retry it, and as many more may be down, the pauses are as many times longer: what a node
 /// sends, and what a dead one is sent, stays the same.
-const RETRY_CROWD: usize = 8;
+const RETRY_SCALE_MEMBERS: usize = 8;
 
 /// Timings and fan-outs. The defaults find a killed node of a small cluster suspect within about one
 /// second and down within about two.
@@ -51,7 +51,7 @@ pub struct DetectorConfig {
 }
 
 /// A zero duration would make the detector spin; this is the least any of them counts as.
-const SHORTEST: Duration = Duration::from_millis(1);
+const MIN_DURATION: Duration = Duration::from_millis(1);
 
 impl Default for DetectorConfig {
     fn default() -> Self {
@@ -72,7 +72,7 @@ impl Default for DetectorConfig {
 
 impl DetectorConfig {
     /// The same with no duration below a millisecond.
-    pub(super) fn sane(mut self) -> Self {
+    pub(super) fn clamped(mut self) -> Self {
         for duration in [
             &mut self.probe_interval,
             &mut self.ping_timeout,
@@ -80,15 +80,15 @@ impl DetectorConfig {
             &mut self.retry_base,
             &mut self.retry_cap,
         ] {
-            *duration = (*duration).max(SHORTEST);
+            *duration = (*duration).max(MIN_DURATION);
         }
         self
     }
 
     /// The pause after the `attempt`-th unanswered try: doubling up to the cap, less up to a quarter by
     /// chance, so that nodes cut off together do not all call at once. `members` are all that are known.
-    pub(super) fn retry_pause(&self, attempt: u32, members: usize, random: &mut Random) -> Duration {
-        let crowds = u32::try_from(members.div_ceil(RETRY_CROWD).max(1)).unwrap_or(u32::MAX);
+    pub(super) fn retry_delay(&self, attempt: u32, members: usize, random: &mut Random) -> Duration {
+        let crowds = u32::try_from(members.div_ceil(RETRY_SCALE_MEMBERS).max(1)).unwrap_or(u32::MAX);
         let whole = self.retry_base.saturating_mul(1 << attempt.min(16)).min(self.retry_cap).saturating_mul(crowds);
         let micros = u64::try_from(whole.as_micros()).unwrap_or(u64::MAX);
         Duration::from_micros(random.between(micros - micros / 4, micros))
@@ -104,7 +104,7 @@ mod tests {
     fn retries_double_up_to_the_cap() {
         let (config, mut random) = (DetectorConfig::default(), Random::from_seed(1));
         for attempt in [0, 1, 2, 9, u32::MAX] {
-            let pause = config.retry_pause(attempt, 5, &mut random);
+            let pause = config.retry_delay(attempt, 5, &mut random);
             let whole = config.retry_base.saturating_mul(1 << attempt.min(4)).min(config.retry_cap);
             assert!(pause <= whole && pause * 4 >= whole * 3, "attempt {attempt}: {pause:?}");
         }
@@ -114,7 +114,7 @@ mod tests {
     #[test]
     fn a_larger_cluster_retries_as_often_in_all() {
         let (config, mut random) = (DetectorConfig::default(), Random::from_seed(1));
-        let pause = config.retry_pause(u32::MAX, 10 * RETRY_CROWD, &mut random);
+        let pause = config.retry_delay(u32::MAX, 10 * RETRY_SCALE_MEMBERS, &mut random);
         assert!(pause <= config.retry_cap * 10 && pause * 4 >= config.retry_cap * 30, "{pause:?}");
     }
 }

@@ -9,7 +9,7 @@ use super::member::{MAX_INCARNATION, MAX_MEMBERS, Member, MemberState};
 use super::record::Record;
 use super::relay::Relays;
 use super::roster::{Lacks, Merged, Roster, events};
-use super::rumours::Rumours;
+use super::rumours::GossipQueue;
 use super::schedule::{Schedule, Timer};
 use super::suspicion::Suspicion;
 use super::table::MemberTable;
@@ -24,7 +24,7 @@ pub struct Detector {
     pub(super) random: Random,
     pub(super) phase: Phase,
     pub(super) roster: Roster,
-    pub(super) rumours: Rumours,
+    pub(super) rumours: GossipQueue,
     pub(super) schedule: Schedule,
     /// The neighbours, for as long as it runs.
     pub(super) watch: Watch,
@@ -120,10 +120,10 @@ impl Detector {
         let own = Member { identity: me.into(), incarnation, state: MemberState::Alive };
         let seeds = seeds.into_iter().take(MAX_MEMBERS).map(|address| Seed { address, attempts: 0 });
         Ok(Self {
-            config: config.sane(),
+            config: config.clamped(),
             phase: Phase::New,
             roster: Roster::new(own),
-            rumours: Rumours::default(),
+            rumours: GossipQueue::default(),
             schedule: Schedule::default(),
             watch: Watch::default(),
             relays: Relays::default(),
@@ -143,7 +143,7 @@ impl Detector {
     /// Takes in members known before, all at once and without a word: as if each had been heard of long
     /// ago. For a detector that has handled nothing yet. Shares the memory of `members`, and
     /// takes all of them, so they should be fewer than [`super::MAX_MEMBERS`].
-    pub fn remember(&mut self, members: MemberTable) {
+    pub fn preload(&mut self, members: MemberTable) {
         self.roster.extend(members);
     }
 
@@ -178,7 +178,7 @@ impl Detector {
     pub fn deadline(&self) -> Time {
         match self.phase {
             Phase::New => Time(0),
-            Phase::Running => self.schedule.first().min(self.watch.first()),
+            Phase::Running => self.schedule.deadline().min(self.watch.deadline()),
             Phase::Left | Phase::Silent => Time::NEVER,
         }
     }
@@ -189,7 +189,7 @@ impl Detector {
     }
 
     /// How much this node doubts itself: 0, not at all, to 8. Its probes take so many times longer.
-    pub fn self_doubt(&self) -> u32 {
+    pub fn health_score(&self) -> u32 {
         self.health.score()
     }
 
@@ -204,7 +204,7 @@ impl Detector {
         let held = self.roster.get(node);
         if held.is_some_and(|held| record.repeats(held)) {
             if let Some(source) = turn.source {
-                self.rumours.heard_from(source, record);
+                self.rumours.received_from(source, record);
             }
             // Most of what is heard: gossip says everything many times.
             return self.confirm(node, record.incarnation, record.accuser, turn);
@@ -235,7 +235,7 @@ impl Detector {
                 if before.as_ref().is_some_and(|before| before.state.is_reachable()) != record.state.is_reachable() {
                     turn.neighbours = Neighbours::Moved;
                 }
-                if let Some(contact) = self.roster.met(record.node()) {
+                if let Some(contact) = self.roster.existing_contact(record.node()) {
                     contact.lacks = Lacks::Nothing;
                 }
                 self.pass_on(before.as_deref(), record, accuser, turn);
@@ -247,9 +247,9 @@ impl Detector {
     /// Begins a rumour, brief if those who hear it know whom it means.
     fn pass_on(&mut self, before: Option<&Member>, after: &Member, accuser: Option<NodeId>, turn: &Turn<'_>) {
         let is_introduced = before.is_some_and(|before| before.identity == after.identity);
-        let record = match is_introduced && !self.rumours.introduces(after.node()) {
+        let record = match is_introduced && !self.rumours.has_full_record(after.node()) {
             true => Record::brief(after, accuser),
-            false => Record::whole(after, accuser),
+            false => Record::full(after, accuser),
         };
         self.rumours.insert(&record, turn.source, turn.now);
     }
@@ -301,10 +301,10 @@ impl Detector {
 
     fn expect_return(&mut self, node: NodeId, turn: &Turn<'_>) {
         self.absolve(node);
-        if let Some(contact) = self.roster.met(node) {
+        if let Some(contact) = self.roster.existing_contact(node) {
             contact.attempts = 0;
         }
-        let pause = self.config.retry_pause(0, self.roster.members().len(), &mut self.random);
+        let pause = self.config.retry_delay(0, self.roster.members().len(), &mut self.random);
         self.arm(Timer::Retry(node), turn.now + pause);
     }
 

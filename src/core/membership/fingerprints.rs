@@ -29,7 +29,7 @@ impl Fingerprints {
     /// Adds a record, or takes away one that was added before: it is the same.
     pub(super) fn toggle(&mut self, member: &Member) {
         if let Some(bucket) = self.0.get_mut(bucket_of(member.node())) {
-            *bucket ^= xxh3_64(&encode_one(&Record::whole(member, None)));
+            *bucket ^= xxh3_64(&encode_one(&Record::full(member, None)));
         }
     }
 
@@ -71,7 +71,7 @@ mod tests {
         (0..200).rev().for_each(|node| there.toggle(&alive(node)));
         assert_eq!(here, there);
         there.toggle(&alive(70));
-        there.toggle(&alive(70).judged(MemberState::Down));
+        there.toggle(&alive(70).with_state(MemberState::Down));
         assert_eq!(here.differing(&there), [70 % BUCKETS]);
         assert_eq!(Fingerprints::from_bytes(&there.to_bytes()), Some(there));
         assert_eq!(Fingerprints::from_bytes(&[0; 8 * BUCKETS + 1]), None);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// The worst score: timeouts of nine times their length. More would leave a slow node without any
 /// probes, and so without a way to find that it is well again.
-const WORST: u32 = 8;
+const MAX_SCORE: u32 = 8;
 
 /// 0 when all is well. A node whose own probes fail, whose relays are silent, or who is suspected, is
 /// likelier slow itself than surrounded by slow ones: it waits longer before it accuses anyone.
@@ -16,7 +16,7 @@ pub(super) struct Health {
 impl Health {
     /// Something went wrong that may be this node's own fault.
     pub(super) fn worsen(&mut self, by: u32) {
-        self.score = self.score.saturating_add(by).min(WORST);
+        self.score = self.score.saturating_add(by).min(MAX_SCORE);
     }
 
     /// Something went well.

@@ -59,7 +59,7 @@ pub enum IdentityError {
     },
     /// An update named another node or another cluster.
     #[error("a node's id and cluster id never change")]
-    NotMine,
+    IdChanged,
 }
 
 impl Identity {
@@ -80,9 +80,9 @@ impl Identity {
     }
 
     /// May `next` replace this identity: the same node of the same cluster, within the limits?
-    pub(super) fn may_become(&self, next: &Identity) -> Result<(), IdentityError> {
+    pub(super) fn check_update(&self, next: &Identity) -> Result<(), IdentityError> {
         if (next.node, next.cluster) != (self.node, self.cluster) {
-            return Err(IdentityError::NotMine);
+            return Err(IdentityError::IdChanged);
         }
         next.check()
     }
@@ -114,7 +114,7 @@ mod tests {
     #[test]
     fn an_update_never_changes_who_a_node_is() {
         let me = identity(1);
-        assert_eq!(me.may_become(&identity(2)), Err(IdentityError::NotMine));
-        assert_eq!(me.may_become(&Identity { capacity: 9, ..me.clone() }), Ok(()));
+        assert_eq!(me.check_update(&identity(2)), Err(IdentityError::IdChanged));
+        assert_eq!(me.check_update(&Identity { capacity: 9, ..me.clone() }), Ok(()));
     }
 }

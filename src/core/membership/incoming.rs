@@ -40,7 +40,7 @@ impl Channel {
     }
 
     fn carries(self, kind: MessageKind) -> bool {
-        let is_sync = matches!(kind, MessageKind::SyncRequest | MessageKind::SyncAnswer);
+        let is_sync = matches!(kind, MessageKind::SyncRequest | MessageKind::SyncResponse);
         is_sync == (self == Channel::Stream)
     }
 }
@@ -82,7 +82,7 @@ impl Detector {
             return self.answer_full_sync(from, asked, theirs, turn);
         }
         // Who knew of someone unknown here may know of more than fitted into one answer.
-        if message.header.kind == MessageKind::SyncAnswer && self.roster.members().len() > known_before {
+        if message.header.kind == MessageKind::SyncResponse && self.roster.members().len() > known_before {
             self.request_full_sync(sender, turn);
         }
         let refuted = self.roster.own().incarnation != own_before;
@@ -96,8 +96,8 @@ impl Detector {
     fn note(&mut self, header: &Header) {
         let me = self.roster.own().node();
         if let Some(contact) = self.roster.contact(header.sender) {
-            contact.holds = header.holds.filter(|_| header.addressee == Some(me));
-            contact.says = Some(header.incarnation.min(MAX_INCARNATION));
+            contact.known_incarnation = header.known_incarnation.filter(|_| header.addressee == Some(me));
+            contact.claimed_incarnation = Some(header.incarnation.min(MAX_INCARNATION));
         }
     }
 
@@ -109,7 +109,7 @@ impl Detector {
             MessageKind::ForwardedAck(target) => self.probe_answered(target, sequence, turn.now),
             MessageKind::Nack(target) => self.relay_lives(target, sequence),
             MessageKind::PingRequest(target) => self.ping_for(header, target, from.clone(), turn),
-            MessageKind::News | MessageKind::SyncRequest | MessageKind::SyncAnswer => {}
+            MessageKind::Gossip | MessageKind::SyncRequest | MessageKind::SyncResponse => {}
         }
         // Whoever believed this node gone hears the refutation now, not at the next probe.
         if refuted.is_some() {
@@ -122,13 +122,13 @@ impl Detector {
         if let Some(relay) = self.relays.take(sequence, node) {
             self.schedule.cancel(Timer::Nack(sequence));
             let kind = MessageKind::ForwardedAck(relay.target);
-            self.send(relay.address, Some(relay.asker), kind, relay.sequence, turn);
+            self.send(relay.address, Some(relay.requester), kind, relay.sequence, turn);
         }
     }
 
     fn relay_lives(&mut self, target: NodeId, sequence: u64) {
         let probe = self.watch.get_mut(target).and_then(|neighbour| neighbour.probe.as_mut());
-        probe.into_iter().filter(|probe| probe.sequence() == sequence).for_each(Probe::relay_lives);
+        probe.into_iter().filter(|probe| probe.sequence() == sequence).for_each(Probe::on_nack);
     }
 
     /// Pings `target` for the sender, at the address known here: nobody can make this node send to an
@@ -137,7 +137,7 @@ impl Detector {
         if target == self.roster.own().node() || self.roster.get(target).is_none() {
             return;
         }
-        let relay = Relay { asker: header.sender, address, sequence: header.sequence, target };
+        let relay = Relay { requester: header.sender, address, sequence: header.sequence, target };
         let sequence = self.next_sequence();
         if self.relays.insert(sequence, relay, turn.now, self.config.ping_timeout * RELAY_TIMEOUTS) {
             self.send_to_member(target, MessageKind::Ping, sequence, turn);

@@ -15,13 +15,13 @@ pub const MAX_DATAGRAM_BYTES: usize = 1100;
 
 /// Largest message of a full sync: a bucket of the largest cluster, 256 records of at most 512 bytes, and
 /// the header. Whoever lacks more asks again.
-pub const MAX_FULL_SYNC_BYTES: usize = MAX_MEMBERS / BUCKETS * LARGEST_RECORD + 1024;
+pub const MAX_FULL_SYNC_BYTES: usize = MAX_MEMBERS / BUCKETS * MAX_RECORD_BYTES + 1024;
 
 /// No record is larger, encoded: room for it at once instead of by doubling.
-const LARGEST_RECORD: usize = 512;
+const MAX_RECORD_BYTES: usize = 512;
 
 /// Most messages are no longer: a header and a little news.
-const USUAL_MESSAGE: usize = 256;
+const TYPICAL_MESSAGE_BYTES: usize = 256;
 
 /// The format of all messages; another one is refused.
 pub(super) const FORMAT: u8 = 3;
@@ -37,7 +37,7 @@ pub(super) enum MessageKind {
     Ack,
     /// What I have just heard; no answer is wanted.
     #[serde(rename = "w")]
-    News,
+    Gossip,
     /// Ping this member for me.
     #[serde(rename = "r")]
     PingRequest(NodeId),
@@ -52,7 +52,7 @@ pub(super) enum MessageKind {
     SyncRequest,
     /// What I hold where we differ, as much as fits. Streams only.
     #[serde(rename = "s")]
-    SyncAnswer,
+    SyncResponse,
 }
 
 /// The first part of every message.
@@ -72,7 +72,7 @@ pub(super) struct Header {
     pub(super) addressee: Option<NodeId>,
     /// The incarnation of the addressee that the sender holds. If that is not the addressee's newest,
     /// its next message brings its record.
-    pub(super) holds: Option<u64>,
+    pub(super) known_incarnation: Option<u64>,
 }
 
 /// A message that came, decoded and checked.
@@ -133,14 +133,14 @@ pub(super) struct MessageWriter {
 impl MessageWriter {
     /// Begins with the header, of at most 80 bytes.
     pub(super) fn new(header: &Header, limit: usize) -> Self {
-        let mut bytes = Vec::with_capacity(USUAL_MESSAGE);
+        let mut bytes = Vec::with_capacity(TYPICAL_MESSAGE_BYTES);
         bytes.push(FORMAT);
         encode_into(&mut bytes, header);
         Self { bytes, limit }
     }
 
     /// Bytes still free.
-    pub(super) fn room(&self) -> usize {
+    pub(super) fn remaining(&self) -> usize {
         self.limit.saturating_sub(self.bytes.len())
     }
 
@@ -151,7 +151,7 @@ impl MessageWriter {
 
     /// Appends a record or a body encoded before, if it fits.
     pub(super) fn push_encoded(&mut self, record: &[u8]) -> bool {
-        let fits = record.len() <= self.room();
+        let fits = record.len() <= self.remaining();
         if fits {
             self.bytes.extend_from_slice(record);
         }
@@ -166,7 +166,7 @@ impl MessageWriter {
 
 /// One value as MessagePack; structs are arrays.
 pub(super) fn encode_one<T: Serialize>(value: &T) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(LARGEST_RECORD);
+    let mut bytes = Vec::with_capacity(MAX_RECORD_BYTES);
     encode_into(&mut bytes, value);
     bytes
 }
@@ -213,7 +213,7 @@ pub(super) mod tests {
             sender: NodeId(1),
             incarnation: 1,
             addressee: None,
-            holds: None,
+            known_incarnation: None,
         }
     }
 
@@ -237,7 +237,7 @@ pub(super) mod tests {
     }
 
     fn whole(member: &Member) -> Record {
-        Record::whole(member, Some(NodeId(u64::MAX)))
+        Record::full(member, Some(NodeId(u64::MAX)))
     }
 
     /// Rule: the largest header and the two largest records, the addressee's and the sender's own, fit
@@ -251,15 +251,15 @@ pub(super) mod tests {
             sender: NodeId(u64::MAX),
             incarnation: u64::MAX,
             addressee: Some(NodeId(u64::MAX)),
-            holds: Some(u64::MAX),
+            known_incarnation: Some(u64::MAX),
         };
         let mut writer = MessageWriter::new(&header, MAX_DATAGRAM_BYTES);
-        assert!(MAX_DATAGRAM_BYTES - writer.room() <= 100);
+        assert!(MAX_DATAGRAM_BYTES - writer.remaining() <= 100);
         let addressee = whole(&largest_record());
         // Nobody calls itself suspect, so its own record has no accuser.
-        let own = Record::whole(&largest_record().judged(MemberState::Alive), Some(NodeId(u64::MAX)));
-        assert!(writer.push(&addressee) && writer.push(&own), "{} left", writer.room());
-        assert!(encode_one(&addressee).len() <= LARGEST_RECORD);
+        let own = Record::full(&largest_record().with_state(MemberState::Alive), Some(NodeId(u64::MAX)));
+        assert!(writer.push(&addressee) && writer.push(&own), "{} left", writer.remaining());
+        assert!(encode_one(&addressee).len() <= MAX_RECORD_BYTES);
     }
 
     /// Rule: what is written is what is read.

@@ -1,6 +1,6 @@
 //! How a detector looks after its neighbours: whoever is silent for too long is pinged, then also by others.
 
-use super::circle::Bond;
+use super::circle::Proximity;
 use super::detector::{Detector, Neighbours, Phase, Turn};
 use super::message::MessageKind;
 use super::probe::{Next, Probe};
@@ -55,7 +55,7 @@ impl Detector {
         }
         let step = self.health.scale(self.config.ping_timeout) / 2;
         while let Some(neighbour) = self.watch.due(turn.now) {
-            let (node, bond) = (neighbour.node, neighbour.bond);
+            let (node, bond) = (neighbour.node, neighbour.proximity);
             neighbour.wait_until(turn.now + step);
             match neighbour.probe.as_mut().map(|probe| (probe.next(), probe.sequence())) {
                 None => {
@@ -68,12 +68,12 @@ impl Detector {
         }
     }
 
-    fn insist(&mut self, node: NodeId, bond: Bond, next: Next, sequence: u64, turn: &mut Turn<'_>) {
+    fn insist(&mut self, node: NodeId, bond: Proximity, next: Next, sequence: u64, turn: &mut Turn<'_>) {
         match next {
             Next::Ping => self.send_to_member(node, MessageKind::Ping, sequence, turn),
-            Next::AskOthers => {
+            Next::PingIndirectly => {
                 self.send_to_member(node, MessageKind::Ping, sequence, turn);
-                if bond == Bond::Near {
+                if bond == Proximity::Near {
                     self.ask_others(node, sequence, turn);
                 }
             }
@@ -91,7 +91,7 @@ impl Detector {
         if let Some(probe) = self.watch.get_mut(target).and_then(|neighbour| neighbour.probe.as_mut())
             && !others.is_empty()
         {
-            probe.asked(others.len() as u32);
+            probe.set_relays(others.len() as u32);
         }
         for other in others {
             self.send_to_member(other, MessageKind::PingRequest(target), sequence, turn);
@@ -99,12 +99,12 @@ impl Detector {
     }
 
     /// Nobody reached it: it is suspect, and hears so at once, to refute. A far one is not judged.
-    fn give_up(&mut self, node: NodeId, bond: Bond, turn: &mut Turn<'_>) {
+    fn give_up(&mut self, node: NodeId, bond: Proximity, turn: &mut Turn<'_>) {
         let patience = self.patience(self.watch.neighbours().len());
         let Some(neighbour) = self.watch.get_mut(node) else { return };
         neighbour.wait_until(turn.now + patience);
-        let doubts = neighbour.probe.take().map_or(0, |probe| probe.doubts());
-        if bond == Bond::Near {
+        let doubts = neighbour.probe.take().map_or(0, |probe| probe.health_penalty());
+        if bond == Proximity::Near {
             self.worsen_health(doubts);
             self.accuse(node, turn);
             self.retry(node, turn);

@@ -1,13 +1,13 @@
 //! How a detector fills its messages.
 
-use super::circle::Bond;
+use super::circle::Proximity;
 use super::detector::{Detector, News, Phase, Turn};
 use super::event::DetectorEffect;
 use super::member::{Member, MemberState};
 use super::message::{Header, MAX_DATAGRAM_BYTES, MessageKind, MessageWriter};
 use super::record::Record;
 use super::roster::{Contact, Lacks};
-use super::rumours::Spread;
+use super::rumours::SendLimits;
 use super::suspicion::{Suspicion, doublings};
 use crate::base::{NodeId, Time};
 use std::time::Duration;
@@ -56,7 +56,7 @@ impl Detector {
         sequence: u64,
         turn: &mut Turn<'_>,
     ) {
-        let contact = addressee.and_then(|node| self.roster.met(node)).copied().unwrap_or_default();
+        let contact = addressee.and_then(|node| self.roster.existing_contact(node)).copied().unwrap_or_default();
         let member = addressee.and_then(|node| self.roster.get(node));
         let holds = member.filter(|_| contact.lacks == Lacks::Nothing).map(|member| member.incarnation);
         let mut writer = MessageWriter::new(&self.header(addressee, holds, kind, sequence), MAX_DATAGRAM_BYTES);
@@ -85,25 +85,25 @@ impl Detector {
             }
             self.passed_on = Some(turn.now);
         }
-        let mut told: Vec<(NodeId, Bond)> =
-            self.watch.neighbours().iter().map(|neighbour| (neighbour.node, neighbour.bond)).collect();
+        let mut told: Vec<(NodeId, Proximity)> =
+            self.watch.neighbours().iter().map(|neighbour| (neighbour.node, neighbour.proximity)).collect();
         self.random.shuffle(&mut told);
         // Those across the circle first: they bring it where it is not yet.
-        told.sort_by_key(|(_, bond)| *bond == Bond::Near);
+        told.sort_by_key(|(_, bond)| *bond == Proximity::Near);
         if self.phase == Phase::Running {
             told.truncate(NEWS_FANOUT);
         }
         for (node, _) in told {
             let sequence = self.next_sequence();
-            self.send_to_member(node, MessageKind::News, sequence, turn);
+            self.send_to_member(node, MessageKind::Gossip, sequence, turn);
         }
     }
 
-    fn spread(&self, now: Time) -> Spread {
+    fn spread(&self, now: Time) -> SendLimits {
         let (members, neighbours) = (self.roster.circle().len(), self.watch.neighbours().len());
         let strangers = if neighbours + 1 < members { MOST_STRANGERS } else { 0 };
         let sends = SENDS_PER_DOUBLING * doublings(members);
-        Spread { now, sends: sends.min(MOST_SENDS), hearers: neighbours + strangers }
+        SendLimits { now, sends: sends.min(MOST_SENDS), recipients: neighbours + strangers }
     }
 
     /// `holds` is the addressee's incarnation as this node holds it.
@@ -122,7 +122,7 @@ impl Detector {
             sender: own.node(),
             incarnation: own.incarnation,
             addressee,
-            holds,
+            known_incarnation: holds,
         }
     }
 
@@ -130,21 +130,21 @@ impl Detector {
     /// refutes; and this node's record unless the addressee said that it holds it.
     fn must_hear(&self, addressee: Option<&Member>, contact: Contact) -> Vec<Record> {
         let mut records = Vec::new();
-        let is_outbid = |member: &Member| contact.says.is_some_and(|says| says < member.incarnation);
+        let is_outbid = |member: &Member| contact.claimed_incarnation.is_some_and(|says| says < member.incarnation);
         if let Some(member) = addressee.filter(|member| member.state != MemberState::Alive || is_outbid(member)) {
             let accuser = self.suspicions.get(&member.node()).and_then(Suspicion::accuser);
             // An earlier life, or a rival, may have had another identity.
-            records.push(match contact.says.is_none() || is_outbid(member) {
-                true => Record::whole(member, accuser),
+            records.push(match contact.claimed_incarnation.is_none() || is_outbid(member) {
+                true => Record::full(member, accuser),
                 false => Record::brief(member, accuser),
             });
         }
         let own = self.roster.own();
-        match contact.holds {
+        match contact.known_incarnation {
             Some(held) if held == own.incarnation => {}
             // Of this life, and of the identity it has now.
             Some(held) if (self.described..own.incarnation).contains(&held) => records.push(Record::brief(own, None)),
-            Some(_) | None => records.push(Record::whole(own, None)),
+            Some(_) | None => records.push(Record::full(own, None)),
         }
         records
     }
@@ -175,13 +175,13 @@ mod tests {
 
     /// A message of the peer, at its incarnation 3.
     fn header(kind: MessageKind, holds: Option<u64>) -> Header {
-        Header { kind, sender: PEER, incarnation: 3, addressee: Some(NodeId(1)), holds, ..ping() }
+        Header { kind, sender: PEER, incarnation: 3, addressee: Some(NodeId(1)), known_incarnation: holds, ..ping() }
     }
 
     /// What the detector sends back to the peer.
     fn replies(detector: &mut Detector, header: &Header, records: &[Member]) -> Vec<Message> {
         let mut writer = MessageWriter::new(header, MAX_DATAGRAM_BYTES);
-        assert!(records.iter().all(|member| writer.push(&Record::whole(member, None))));
+        assert!(records.iter().all(|member| writer.push(&Record::full(member, None))));
         let input = DetectorInput::Datagram { sender: header.sender, from: "peer".into(), bytes: writer.finish() };
         let mut effects = Vec::new();
         detector.handle(Now::default(), input, &mut effects);
@@ -220,7 +220,7 @@ mod tests {
     #[test]
     fn a_refutation_goes_back_at_once() {
         let mut detector = detector();
-        let verdict = detector.roster.own().judged(MemberState::Down);
+        let verdict = detector.roster.own().with_state(MemberState::Down);
         let sent = replies(&mut detector, &header(MessageKind::Ack, Some(7)), &[peer_at(3), verdict]);
         assert_eq!(sent[0].header.kind, MessageKind::Ping);
         assert!(told(&sent[0]).contains(&(NodeId(1), 8)));

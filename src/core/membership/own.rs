@@ -58,7 +58,7 @@ impl Detector {
         if identity == *own.identity {
             return;
         }
-        match own.identity.may_become(&identity) {
+        match own.identity.check_update(&identity) {
             Err(error) => turn.effects.push(DetectorEffect::UpdateRefused(error)),
             Ok(()) => {
                 turn.events.push(MemberEvent::IdentityChanged(own.node()));
@@ -72,7 +72,7 @@ impl Detector {
         if self.phase == Phase::Left {
             return;
         }
-        let own = self.roster.own().judged(MemberState::Left);
+        let own = self.roster.own().with_state(MemberState::Left);
         turn.events.push(MemberEvent::Left(own.node()));
         self.announce(own, turn);
         self.phase = Phase::Left;
@@ -85,8 +85,8 @@ impl Detector {
         if own.identity != self.roster.own().identity {
             self.described = own.incarnation;
         }
-        let is_known = self.described < own.incarnation && !self.rumours.introduces(own.node());
-        let record = if is_known { Record::brief(&own, None) } else { Record::whole(&own, None) };
+        let is_known = self.described < own.incarnation && !self.rumours.has_full_record(own.node());
+        let record = if is_known { Record::brief(&own, None) } else { Record::full(&own, None) };
         self.rumours.insert(&record, None, turn.now);
         self.roster.set_own(own);
         turn.news = News::Own;

@@ -5,7 +5,7 @@
 const PINGS: u32 = 4;
 
 /// Pings without an answer after which others are asked.
-const ALONE: u32 = 2;
+const DIRECT_PINGS: u32 = 2;
 
 /// A probe of a neighbour: pings, then also those of others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,7 +22,7 @@ pub(super) enum Next {
     /// Ping it again.
     Ping,
     /// The same, and ask others.
-    AskOthers,
+    PingIndirectly,
     /// Nobody reached it.
     GiveUp,
 }
@@ -38,24 +38,24 @@ impl Probe {
         self.pings += 1;
         match self.pings {
             pings if pings > PINGS => Next::GiveUp,
-            pings if pings == ALONE + 1 => Next::AskOthers,
+            pings if pings == DIRECT_PINGS + 1 => Next::PingIndirectly,
             _ => Next::Ping,
         }
     }
 
     /// So many relays were asked.
-    pub(super) fn asked(&mut self, relays: u32) {
+    pub(super) fn set_relays(&mut self, relays: u32) {
         self.silent_relays = Some(relays);
     }
 
     /// A relay says that it lives and that the target has not answered it.
-    pub(super) fn relay_lives(&mut self) {
+    pub(super) fn on_nack(&mut self) {
         self.silent_relays = self.silent_relays.map(|silent| silent.saturating_sub(1));
     }
 
     /// How much a failure says against this node itself: a silent relay is as suspicious as a silent
     /// target. Where nobody could be asked, the failure alone.
-    pub(super) fn doubts(&self) -> u32 {
+    pub(super) fn health_penalty(&self) -> u32 {
         self.silent_relays.unwrap_or(1)
     }
 
@@ -73,7 +73,7 @@ mod tests {
     #[test]
     fn others_are_asked_halfway() {
         let mut probe = Probe::new(1);
-        assert_eq!([(); 4].map(|()| probe.next()), [Next::Ping, Next::AskOthers, Next::Ping, Next::GiveUp]);
+        assert_eq!([(); 4].map(|()| probe.next()), [Next::Ping, Next::PingIndirectly, Next::Ping, Next::GiveUp]);
     }
 
     /// Rule: a failure speaks against this node as far as relays are silent too; if there was nobody to ask,
@@ -81,11 +81,11 @@ mod tests {
     #[test]
     fn silent_relays_are_doubts() {
         let mut probe = Probe::new(1);
-        assert_eq!(probe.doubts(), 1);
-        probe.asked(2);
-        probe.relay_lives();
-        assert_eq!(probe.doubts(), 1);
-        probe.relay_lives();
-        assert_eq!(probe.doubts(), 0);
+        assert_eq!(probe.health_penalty(), 1);
+        probe.set_relays(2);
+        probe.on_nack();
+        assert_eq!(probe.health_penalty(), 1);
+        probe.on_nack();
+        assert_eq!(probe.health_penalty(), 0);
     }
 }

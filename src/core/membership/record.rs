@@ -23,7 +23,7 @@ pub(super) struct Record {
 pub(super) enum Subject {
     /// With all it says of itself.
     #[serde(rename = "w")]
-    Whole(Arc<Identity>),
+    Full(Arc<Identity>),
     /// For those who hold the identity with this hash; others cannot use the record.
     #[serde(rename = "b")]
     Brief(NodeId, u64),
@@ -31,8 +31,8 @@ pub(super) enum Subject {
 
 impl Record {
     /// All of `member`.
-    pub(super) fn whole(member: &Member, accuser: Option<NodeId>) -> Self {
-        Self::of(Subject::Whole(Arc::clone(&member.identity)), member, accuser)
+    pub(super) fn full(member: &Member, accuser: Option<NodeId>) -> Self {
+        Self::of(Subject::Full(Arc::clone(&member.identity)), member, accuser)
     }
 
     /// `member` for those who know its identity.
@@ -48,7 +48,7 @@ impl Record {
     /// The member's node.
     pub(super) fn node(&self) -> NodeId {
         match &self.subject {
-            Subject::Whole(identity) => identity.node,
+            Subject::Full(identity) => identity.node,
             Subject::Brief(node, _) => *node,
         }
     }
@@ -64,7 +64,7 @@ impl Record {
     pub(super) fn resolve(&self, held: Option<&Member>) -> Option<Member> {
         let (incarnation, state) = (self.incarnation, self.state);
         let identity = match &self.subject {
-            Subject::Whole(identity) => Arc::clone(identity),
+            Subject::Full(identity) => Arc::clone(identity),
             Subject::Brief(_, hash) => {
                 let held = held?;
                 let newer = (incarnation, state) > (held.incarnation, held.state);
@@ -80,7 +80,7 @@ impl Record {
     /// Is it within its limits, and of this cluster as far as it says?
     pub(super) fn is_valid(&self, cluster: ClusterId) -> bool {
         let described = match &self.subject {
-            Subject::Whole(identity) => identity.cluster == cluster && identity.check().is_ok(),
+            Subject::Full(identity) => identity.cluster == cluster && identity.check().is_ok(),
             Subject::Brief(..) => true,
         };
         described && self.incarnation < MAX_INCARNATION
@@ -110,23 +110,23 @@ mod tests {
         assert_eq!(Record::brief(&raised, None).resolve(Some(&held())), Some(raised.clone()));
         assert_eq!(Record::brief(&moved, None).resolve(Some(&held())), None);
         assert_eq!(Record::brief(&raised, None).resolve(None), None);
-        assert_eq!(Record::whole(&moved, None).resolve(Some(&held())), Some(moved));
+        assert_eq!(Record::full(&moved, None).resolve(Some(&held())), Some(moved));
     }
 
     /// Rule: a brief record repeats whatever is as new or newer; one with an identity may bring another one.
     #[test]
     fn only_a_brief_record_of_nothing_newer_repeats() {
-        let suspect = held().judged(MemberState::Suspect);
+        let suspect = held().with_state(MemberState::Suspect);
         assert!(Record::brief(&held(), None).repeats(&held()));
         assert!(Record::brief(&held(), None).repeats(&suspect));
         assert!(!Record::brief(&suspect, None).repeats(&held()));
-        assert!(!Record::whole(&held(), None).repeats(&held()));
+        assert!(!Record::full(&held(), None).repeats(&held()));
     }
 
     /// Rule: only suspicion has an accuser.
     #[test]
     fn only_a_suspect_has_an_accuser() {
-        let suspect = held().judged(MemberState::Suspect);
+        let suspect = held().with_state(MemberState::Suspect);
         assert_eq!(Record::brief(&suspect, Some(NodeId(2))).accuser, Some(NodeId(2)));
         assert_eq!(Record::brief(&held(), Some(NodeId(2))).accuser, None);
     }

@@ -12,7 +12,7 @@ const MAX_RELAYS: usize = 256;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Relay {
     /// Who asked.
-    pub(super) asker: NodeId,
+    pub(super) requester: NodeId,
     /// Where the asker is.
     pub(super) address: String,
     /// The asker's number of the probe.
@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     fn relay() -> Relay {
-        Relay { asker: NodeId(1), address: "a".into(), sequence: 7, target: NodeId(2) }
+        Relay { requester: NodeId(1), address: "a".into(), sequence: 7, target: NodeId(2) }
     }
 
     /// Rule: only the target's own answer is passed on, and once.

@@ -24,9 +24,9 @@ pub(super) struct Roster {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Contact {
     /// The incarnation of this node that the other said it holds.
-    pub(super) holds: Option<u64>,
+    pub(super) known_incarnation: Option<u64>,
     /// The other's own incarnation as it last said itself.
-    pub(super) says: Option<u64>,
+    pub(super) claimed_incarnation: Option<u64>,
     /// Unanswered retries since it went down.
     pub(super) attempts: u32,
     /// Is its identity missing, or not the one it has now?
@@ -111,7 +111,7 @@ impl Roster {
     }
 
     /// The same, but only if there was any contact: few of thousands ever speak to each other.
-    pub(super) fn met(&mut self, node: NodeId) -> Option<&mut Contact> {
+    pub(super) fn existing_contact(&mut self, node: NodeId) -> Option<&mut Contact> {
         self.contacts.get_mut(&node)
     }
 
@@ -223,7 +223,7 @@ mod tests {
             assert_eq!(roster.merge(&alive(node)), Merged::Changed(None));
         }
         assert_eq!(roster.merge(&alive(u64::MAX)), Merged::Full);
-        let down = alive(5).judged(MemberState::Down);
+        let down = alive(5).with_state(MemberState::Down);
         assert_eq!(roster.merge(&down), Merged::Changed(Some(Box::new(alive(5)))));
     }
 

@@ -53,7 +53,7 @@ impl Detector {
     /// Suspects a member, or confirms that it is suspect.
     pub(super) fn accuse(&mut self, node: NodeId, turn: &mut Turn<'_>) {
         let Some(held) = self.roster.get(node).filter(|member| member.state.is_reachable()) else { return };
-        let (was, verdict) = (held.state, held.judged(MemberState::Suspect));
+        let (was, verdict) = (held.state, held.with_state(MemberState::Suspect));
         self.learn(&verdict, Some(self.roster.own().node()), turn);
         if was == MemberState::Alive {
             turn.news = News::Own;
@@ -64,14 +64,14 @@ impl Detector {
     fn nack(&mut self, sequence: u64, turn: &mut Turn<'_>) {
         if let Some(relay) = self.relays.get(sequence).cloned() {
             let kind = MessageKind::Nack(relay.target);
-            self.send(relay.address, Some(relay.asker), kind, relay.sequence, turn);
+            self.send(relay.address, Some(relay.requester), kind, relay.sequence, turn);
         }
     }
 
     /// A suspect's time is over.
     fn condemn(&mut self, node: NodeId, turn: &mut Turn<'_>) {
         let held = self.roster.get(node).filter(|member| member.state == MemberState::Suspect);
-        if let Some(verdict) = held.map(|member| member.judged(MemberState::Down)) {
+        if let Some(verdict) = held.map(|member| member.with_state(MemberState::Down)) {
             self.learn(&verdict, None, turn);
             turn.news = News::Own;
         }
@@ -94,7 +94,7 @@ impl Detector {
             contact.attempts = contact.attempts.saturating_add(1);
             contact.attempts
         });
-        self.config.retry_pause(attempt, self.roster.members().len(), &mut self.random)
+        self.config.retry_delay(attempt, self.roster.members().len(), &mut self.random)
     }
 
     /// Pings a seed unless a reachable member lives there; for ever, so that clusters find each other
@@ -107,7 +107,7 @@ impl Detector {
         let attempt = seed.attempts;
         seed.attempts = if found { 0 } else { attempt.saturating_add(1) };
         // A member that is lost is called by itself; this is for who may take its address.
-        let pause = self.config.retry_pause(if found { u32::MAX } else { attempt }, 1, &mut self.random);
+        let pause = self.config.retry_delay(if found { u32::MAX } else { attempt }, 1, &mut self.random);
         let address = seed.address.clone();
         self.arm(Timer::Seed(place), turn.now + pause);
         if !found {

@@ -29,7 +29,7 @@ pub(super) struct Schedule {
 
 impl Schedule {
     /// When the first timer is due, or [`Time::NEVER`].
-    pub(super) fn first(&self) -> Time {
+    pub(super) fn deadline(&self) -> Time {
         self.by_time.first().map_or(Time::NEVER, |(at, _)| *at)
     }
 
@@ -82,8 +82,8 @@ mod tests {
         schedule.set(Timer::Seed(1), Time(5));
         schedule.set(Timer::FullSync, Time(7));
         schedule.set(Timer::Seed(1), Time(9));
-        assert_eq!(schedule.first(), Time(7));
+        assert_eq!(schedule.deadline(), Time(7));
         assert_eq!(schedule.take_due(Time(9)), [Timer::FullSync, Timer::Seed(1)]);
-        assert_eq!(schedule.first(), Time::NEVER);
+        assert_eq!(schedule.deadline(), Time::NEVER);
     }
 }

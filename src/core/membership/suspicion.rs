@@ -20,7 +20,7 @@ const FIFTHS_PER_DOUBLING: u32 = 4;
 const CONFIRMATIONS: usize = 3;
 
 /// Lifeguard: an unconfirmed suspicion takes so many times the shortest.
-const LONGEST: u32 = 3;
+const MAX_MULTIPLIER: u32 = 3;
 
 /// One suspicion under way.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -48,7 +48,7 @@ impl Suspicion {
             Lifeguard::On => CONFIRMATIONS.min(reachable.saturating_sub(2)),
             Lifeguard::Off => 0,
         };
-        let limits = Limits { shortest, longest: shortest.saturating_mul(LONGEST), wanted };
+        let limits = Limits { shortest, longest: shortest.saturating_mul(MAX_MULTIPLIER), wanted };
         Self { since: now, limits, accusers: accuser.into_iter().collect() }
     }
 

@@ -51,7 +51,7 @@ impl Detector {
         let mut buckets = self.roster.members().fingerprints().differing(theirs);
         let first = self.random.below(buckets.len() as u64) as usize;
         buckets.rotate_left(first);
-        let header = self.header(Some(asker), self.holds(asker), MessageKind::SyncAnswer, sequence);
+        let header = self.header(Some(asker), self.holds(asker), MessageKind::SyncResponse, sequence);
         let mut writer = MessageWriter::new(&header, MAX_FULL_SYNC_BYTES);
         let mut members: Vec<(usize, &Member)> = Vec::new();
         for member in self.roster.members().values() {
@@ -61,7 +61,7 @@ impl Detector {
         members.sort_by_key(|(place, _)| *place);
         for (_, member) in members {
             let accuser = self.suspicions.get(&member.node()).and_then(Suspicion::accuser);
-            if !writer.push(&Record::whole(member, accuser)) {
+            if !writer.push(&Record::full(member, accuser)) {
                 break;
             }
         }

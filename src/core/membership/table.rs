@@ -143,7 +143,7 @@ mod tests {
     fn a_clone_shares_what_neither_changes() {
         let before: MemberTable = (0..3 * PAGE as u64).map(alive).collect();
         let mut after = before.clone();
-        let down = alive(1).judged(MemberState::Down);
+        let down = alive(1).with_state(MemberState::Down);
         assert_eq!(after.insert(down.clone()), Some(alive(1)));
         assert_eq!((before.get(&NodeId(1)), after.get(&NodeId(1))), (Some(&alive(1)), Some(&down)));
         let shared = before.pages.iter().zip(&after.pages).filter(|(a, b)| Arc::ptr_eq(a, b)).count();
@@ -157,7 +157,7 @@ mod tests {
     #[test]
     fn a_table_holds_no_more_than_the_limit() {
         let limit = MAX_MEMBERS as u64;
-        let down = alive(7).judged(MemberState::Down);
+        let down = alive(7).with_state(MemberState::Down);
         let table: MemberTable = (0..limit + 5).map(alive).chain([down.clone()]).collect();
         assert_eq!((table.len(), table.get(&NodeId(7))), (MAX_MEMBERS, Some(&down)));
     }

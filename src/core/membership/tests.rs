@@ -179,9 +179,9 @@ impl World {
 
     /// Makes `hearer` believe `state` of a node.
     fn slander(&mut self, hearer: u64, of: u64, state: MemberState) {
-        let slander = self.host(hearer).detector.members().get(&NodeId(of)).unwrap().judged(state);
+        let slander = self.host(hearer).detector.members().get(&NodeId(of)).unwrap().with_state(state);
         let mut writer = MessageWriter::new(&ping(), MAX_DATAGRAM_BYTES);
-        assert!(writer.push(&Record::whole(&slander, None)));
+        assert!(writer.push(&Record::full(&slander, None)));
         let bytes = writer.finish();
         self.input(&address(hearer), DetectorInput::Datagram { sender: NodeId(1), from: address(1), bytes });
     }
@@ -527,7 +527,7 @@ fn a_death_makes_nobody_doubt_itself() {
     world.kill(4);
     world.run(seconds(20));
     for node in 0..4 {
-        assert_eq!(world.host(node).detector.self_doubt(), 0, "node {node}");
+        assert_eq!(world.host(node).detector.health_score(), 0, "node {node}");
     }
 }
 
@@ -538,10 +538,10 @@ fn a_node_cut_off_doubts_itself() {
     let mut world = World::settled(22, 10);
     world.partition(&[3]);
     world.run(seconds(10));
-    assert!(world.host(3).detector.self_doubt() >= 4, "{}", world.host(3).detector.self_doubt());
+    assert!(world.host(3).detector.health_score() >= 4, "{}", world.host(3).detector.health_score());
     world.cut.clear();
     world.run(seconds(30));
-    assert_eq!(world.host(3).detector.self_doubt(), 0);
+    assert_eq!(world.host(3).detector.health_score(), 0);
 }
 
 /// Rule (Lifeguard): a process that notices that it slept doubts itself, for a while.
@@ -552,9 +552,9 @@ fn a_node_that_slept_doubts_itself() {
     world.run(milliseconds(900));
     world.set(2, Process::Up);
     world.run(milliseconds(1));
-    assert!(world.host(2).detector.self_doubt() > 0);
+    assert!(world.host(2).detector.health_score() > 0);
     world.run(seconds(20));
-    assert_eq!(world.host(2).detector.self_doubt(), 0);
+    assert_eq!(world.host(2).detector.health_score(), 0);
 }
 
 /// Rule: whoever lacks more than fits one answer of a full sync asks again at once.
@@ -562,7 +562,7 @@ fn a_node_that_slept_doubts_itself() {
 fn a_newcomer_takes_in_more_than_one_answer_holds() {
     let mut world = World::new(24, 1);
     let absent = |node| Member { identity: identity(node).into(), incarnation: 1, state: MemberState::Down };
-    world.hosts.get_mut(&address(0)).unwrap().detector.remember((10..3000).map(absent).collect());
+    world.hosts.get_mut(&address(0)).unwrap().detector.preload((10..3000).map(absent).collect());
     world.boot(identity(1), 1);
     let knows_all = |world: &World| world.host(1).detector.members().len() == 2992;
     let took = world.run_until(seconds(3), knows_all);
@@ -682,10 +682,10 @@ fn foreign_and_broken_messages_are_counted_and_change_nothing() {
 #[test]
 fn nobody_speaks_in_the_name_of_another() {
     let mut world = World::settled(18, 3);
-    let slander = world.host(0).detector.members().get(&NodeId(2)).unwrap().judged(MemberState::Down);
-    for (kind, stream) in [(MessageKind::Ping, false), (MessageKind::SyncAnswer, true)] {
+    let slander = world.host(0).detector.members().get(&NodeId(2)).unwrap().with_state(MemberState::Down);
+    for (kind, stream) in [(MessageKind::Ping, false), (MessageKind::SyncResponse, true)] {
         let mut writer = MessageWriter::new(&Header { kind, ..ping() }, MAX_DATAGRAM_BYTES);
-        assert!(writer.push(&Record::whole(&slander, None)));
+        assert!(writer.push(&Record::full(&slander, None)));
         let (sender, from, bytes) = (NodeId(2), address(2), writer.finish());
         let input = match stream {
             true => DetectorInput::FullSync { sender, from, bytes },

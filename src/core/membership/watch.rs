@@ -1,6 +1,6 @@
 //! The neighbours of this node, and when each must be looked after.
 
-use super::circle::Bond;
+use super::circle::Proximity;
 use super::probe::Probe;
 use crate::base::{NodeId, Random, Time};
 use std::time::Duration;
@@ -9,7 +9,7 @@ use std::time::Duration;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Neighbour {
     pub(super) node: NodeId,
-    pub(super) bond: Bond,
+    pub(super) proximity: Proximity,
     /// When it is pinged, or pinged again, unless it is heard of.
     due: Time,
     /// It has been silent for too long.
@@ -23,13 +23,19 @@ pub(super) struct Watch(Vec<Neighbour>);
 impl Watch {
     /// These are the neighbours now. What is known of those that remain is kept; new ones are due within
     /// `patience`, at random, so that nodes that begin together do not ping in step.
-    pub(super) fn set(&mut self, neighbours: &[(NodeId, Bond)], now: Time, patience: Duration, random: &mut Random) {
+    pub(super) fn set(
+        &mut self,
+        neighbours: &[(NodeId, Proximity)],
+        now: Time,
+        patience: Duration,
+        random: &mut Random,
+    ) {
         let known = std::mem::take(&mut self.0);
         self.0.extend(neighbours.iter().map(|(node, bond)| match known.iter().find(|known| known.node == *node) {
-            Some(known) => Neighbour { bond: *bond, ..*known },
+            Some(known) => Neighbour { proximity: *bond, ..*known },
             None => {
                 let due = now + patience.mul_f64(random.unit());
-                Neighbour { node: *node, bond: *bond, due, probe: None }
+                Neighbour { node: *node, proximity: *bond, due, probe: None }
             }
         }));
     }
@@ -45,7 +51,7 @@ impl Watch {
     }
 
     /// When the first must be looked after, or [`Time::NEVER`].
-    pub(super) fn first(&self) -> Time {
+    pub(super) fn deadline(&self) -> Time {
         self.0.iter().map(|neighbour| neighbour.due).min().unwrap_or(Time::NEVER)
     }
 

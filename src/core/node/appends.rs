@@ -2,13 +2,13 @@
 
 use super::replica::Loaded;
 use super::shard::{Shard, Turn};
-use super::{Effect, Notice};
+use super::{Effect, NodeEvent};
 use crate::base::limits::MAX_OBJECT_BYTES;
 use crate::base::{Key, Mutation, NodeId, broken};
 use crate::causal::{Actor, DotSet, Filled, Object, Version, bytes_of_all};
 use crate::replication::{Failure, Message, Refusal, StoreReply};
 use crate::ring::PartitionId;
-use crate::store::{Body, Place, Published, Record, Sequence};
+use crate::store::{Body, PreviousEntry, Record, RecordLocation, Sequence};
 use std::collections::VecDeque;
 
 /// Appends not yet answered, oldest first. The driver answers them in this order.
@@ -63,7 +63,7 @@ impl Shard {
         turn: &mut Turn<'_>,
         partition: PartitionId,
         body: Body,
-        slot: Published,
+        slot: PreviousEntry,
         after: After,
     ) {
         let id = self.number();
@@ -88,23 +88,24 @@ impl Shard {
         if let Some(void) = self.replica(partition).take_void() {
             let void = match void {
                 // Who owns nothing of it claims nothing of it: only the counter is for certain.
-                Body::Void { minted, .. } if !owned => Body::Void { dots: DotSet::EMPTY, minted },
+                Body::Void { allocated: minted, .. } if !owned => Body::Void { dots: DotSet::EMPTY, allocated: minted },
                 void => void,
             };
-            self.append(turn, partition, void, Published::default(), After::Nothing);
+            self.append(turn, partition, void, PreviousEntry::default(), After::Nothing);
         }
     }
 
-    pub(super) fn appended(&mut self, turn: &mut Turn<'_>, id: u64, place: Place, sequence: Sequence) {
+    pub(super) fn appended(&mut self, turn: &mut Turn<'_>, id: u64, place: RecordLocation, sequence: Sequence) {
         // Answers to appends voided since are no news: their records were never published.
         if self.appends.queue.front().is_none_or(|append| append.id != id) {
             return;
         }
         let Some(Append { id, record, after, actor }) = self.appends.queue.pop_front() else { return };
         let partition = record.partition;
-        let (recent_dots, heads, renewed) = (self.timings.recent_dots, self.timings.heads, actor != self.me.actor);
+        let (recent_dots, heads, renewed) =
+            (self.timings.recent_dots, self.timings.cached_versions, actor != self.me.actor);
         let replica = self.replica(partition);
-        let (minted, hash) = (replica.table.minted, replica.table.hash);
+        let (minted, hash) = (replica.table.allocated, replica.table.hash);
         replica.publish(&record, place);
         if let Body::Object { key, object, .. } = &record.body
             && object.versions.is_empty()
@@ -114,7 +115,7 @@ impl Shard {
         }
         if renewed {
             // The counter is that of the actor of now.
-            replica.table.minted = minted;
+            replica.table.allocated = minted;
         }
         replica.table.forget_recent(recent_dots);
         replica.keep_heads(heads);
@@ -122,7 +123,7 @@ impl Shard {
             Body::Hint(hint) => {
                 self.hints.durable(id, sequence, partition, hint, place);
                 self.watch_hints(turn.now.time);
-                turn.notice(Notice::HintStored);
+                turn.notice(NodeEvent::HintStored);
                 // Its sender may not have known the newest layout.
                 if hint.targets.iter().any(|target| !self.view.layouts.newest().is_primary(partition, *target)) {
                     self.inherit_hints(turn);
@@ -130,9 +131,9 @@ impl Shard {
             }
             Body::Object { key, object, .. } => self.expiry.published(key, object),
             Body::HintDone { hint, target } => self.hints.done(*hint, *target),
-            Body::Complete => turn.notice(Notice::PartitionCompleted),
-            Body::Reset { .. } => turn.notice(Notice::PartitionVoided),
-            Body::Drop => turn.notice(Notice::PartitionDropped),
+            Body::Complete => turn.notice(NodeEvent::PartitionCompleted),
+            Body::Reset { .. } => turn.notice(NodeEvent::PartitionReset),
+            Body::Drop => turn.notice(NodeEvent::PartitionDropped),
             _ => {}
         }
         self.after_durable(turn, partition, after);
@@ -144,7 +145,7 @@ impl Shard {
             After::Coordinated { write } => self.coordinated(turn, write),
             After::Replied { to, request, actor } => self.reply_durable(turn, to, request, actor),
             After::Joined { session } => self.joined(turn, partition, session),
-            After::HintDone => turn.notice(Notice::HintDrained),
+            After::HintDone => turn.notice(NodeEvent::HintDelivered),
             After::HintKept { request } => self.hint_kept(turn, request),
         }
     }
@@ -152,7 +153,7 @@ impl Shard {
     /// An append failed, and with it every later one of this shard. Pending becomes durable again.
     pub(super) fn append_failed(&mut self, turn: &mut Turn<'_>, id: u64) {
         let Some(at) = self.appends.queue.iter().position(|append| append.id == id) else { return };
-        turn.notice(Notice::AppendFailed);
+        turn.notice(NodeEvent::AppendFailed);
         if broken(Mutation::AppendFailMiddle) {
             if let Some(failed) = self.appends.queue.remove(at) {
                 self.refuse(turn, failed.after);
@@ -191,18 +192,18 @@ impl Shard {
     fn reply_durable(&mut self, turn: &mut Turn<'_>, to: NodeId, request: u64, actor: Actor) {
         if request != 0 && self.view.layouts.declared_dead(to) {
             // It came before the verdict; nobody has waited for it since.
-            return self.reply_refused(turn, to, request, Refusal::NotMine);
+            return self.reply_refused(turn, to, request, Refusal::NotOwner);
         }
         if request != 0 {
             let refilled = self.refilled(turn.now.time);
-            let reply = StoreReply::Durable { actor, refilled };
-            turn.send(&[to], Message::Replicated { request, reply });
+            let reply = StoreReply::Durable { actor, rebuilt: refilled };
+            turn.send(&[to], Message::ReplicateResponse { request, reply });
         }
     }
 
     pub(super) fn reply_refused(&mut self, turn: &mut Turn<'_>, to: NodeId, request: u64, refusal: Refusal) {
         if request != 0 {
-            turn.send(&[to], Message::Replicated { request, reply: StoreReply::Refused(refusal) });
+            turn.send(&[to], Message::ReplicateResponse { request, reply: StoreReply::Refused(refusal) });
         }
     }
 
@@ -216,7 +217,7 @@ impl Shard {
         partition: PartitionId,
         apply: Apply,
         object: Object,
-        slot: Published,
+        slot: PreviousEntry,
     ) -> Applied {
         let Apply { key, state, dots, after } = apply;
         let listed = self.listed(partition, key.hash64());
@@ -241,12 +242,12 @@ impl Shard {
             return Applied::Taken;
         }
         if bytes_of_all(&merged.versions) > MAX_OBJECT_BYTES {
-            turn.notice(Notice::ObjectTooLarge);
+            turn.notice(NodeEvent::ObjectTooLarge);
             self.refuse(turn, after);
             return Applied::TooLarge;
         }
         if merged.versions.len() > before.versions.len() && merged.versions.len() > 1 {
-            turn.notice(Notice::SiblingsMade);
+            turn.notice(NodeEvent::SiblingsCreated);
         }
         // It shares the pending clock, which would be copied for the one dot more.
         drop(before);
@@ -266,17 +267,18 @@ impl Shard {
 /// superseded: nobody can tell the two apart. Likewise a delete of which `state` has seen all, by its floor, and has a
 /// sealed version all the same: no owner had that delete.
 fn yielding_to_floor(object: Object, state: &Filled) -> Object {
-    let floor = state.context.floor();
+    let floor = state.context.gc_watermark();
     let is_old = |version: &Version| version.dot.actor.epoch() < floor;
     let is_taken = |version: &Version| is_old(version) && !state.has(version.dot);
-    let is_sealed =
-        |seen: &DotSet| seen.floor() < floor && seen.is_subset(&state.context) && state.versions.iter().any(is_old);
+    let is_sealed = |seen: &DotSet| {
+        seen.gc_watermark() < floor && seen.is_subset(&state.context) && state.versions.iter().any(is_old)
+    };
     let yields =
-        if object.versions.is_empty() { is_sealed(&object.leftover) } else { object.versions.iter().any(is_taken) };
+        if object.versions.is_empty() { is_sealed(&object.residual) } else { object.versions.iter().any(is_taken) };
     if !yields || broken(Mutation::SealKeepsLeftover) {
         return object;
     }
-    Object { leftover: DotSet::EMPTY, ..object }
+    Object { residual: DotSet::EMPTY, ..object }
 }
 
 /// What became of a state to merge.
@@ -308,7 +310,7 @@ mod tests {
     #[test]
     fn a_delete_yields_only_to_a_sealed_version_that_has_seen_all_of_it() {
         let [old, new, unseen] =
-            [(1, 1), (2, 1), (2, 2)].map(|(epoch, counter)| Dot { actor: Actor::drawn(epoch, 7), counter });
+            [(1, 1), (2, 1), (2, 2)].map(|(epoch, counter)| Dot { actor: Actor::from_random(epoch, 7), counter });
         let yields = |leftover: [Dot; 2], live: Dot| {
             let content = Content {
                 value: "v".into(),
@@ -317,11 +319,11 @@ mod tests {
                 written_at: HybridTime(0),
                 expires_at: None,
             };
-            let mut context = DotSet::sealed(2);
+            let mut context = DotSet::from_gc_watermark(2);
             context.insert(new);
             let state = Filled { versions: [Version { dot: live, content: content.into() }].into(), context };
-            let delete = Object { versions: Default::default(), leftover: leftover.into_iter().collect() };
-            yielding_to_floor(delete, &state).leftover == DotSet::EMPTY
+            let delete = Object { versions: Default::default(), residual: leftover.into_iter().collect() };
+            yielding_to_floor(delete, &state).residual == DotSet::EMPTY
         };
         assert!(yields([old, new], old));
         assert!(!yields([old, unseen], old));

@@ -14,7 +14,7 @@ use super::timers::Timer;
 use crate::base::{Mutation, NodeId, broken};
 use crate::causal::DotSet;
 use crate::ring::PartitionId;
-use crate::store::{Body, Published};
+use crate::store::{Body, PreviousEntry};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -86,7 +86,7 @@ impl Shard {
             }
         }
         self.forget_ended_versions(turn);
-        if self.view.layouts.sealed_meanwhile() {
+        if self.view.layouts.missed_actor_gc() {
             self.give_up_hints(turn);
         }
         self.timers.set(turn.now.time, Timer::Fill);
@@ -108,7 +108,7 @@ impl Shard {
         match layouts.owned_since(partition, me) {
             None => Holding::Lost,
             Some(_) if broken(Mutation::GainedCountsAtOnce) => Holding::Kept,
-            Some(since) if since > layouts.acknowledged || layouts.owned_again(partition, me) => Holding::Gained,
+            Some(since) if since > layouts.acknowledged || layouts.regained(partition, me) => Holding::Gained,
             Some(_) => Holding::Kept,
         }
     }
@@ -120,7 +120,7 @@ impl Shard {
         self.fill_soundly(partition);
         self.void_writes(turn, partition);
         let body = Body::Reset { clock: DotSet::EMPTY };
-        self.append(turn, partition, body, Published::default(), After::Nothing);
+        self.append(turn, partition, body, PreviousEntry::default(), After::Nothing);
     }
 
     /// A partition that was gained did not count before either.
@@ -225,7 +225,7 @@ impl Shard {
         if drained && settled && self.change.filled != layouts.newest().version && self.is_filled() {
             self.change.filled = layouts.newest().version;
             let (revision, version) = (layouts.revision, layouts.newest().version);
-            turn.effects.push(Effect::Filled { shard: self.me.shard, revision, version });
+            turn.effects.push(Effect::Bootstrapped { shard: self.me.shard, revision, version });
         }
         self.drop_lost(turn);
         if !drained || self.change.filled != layouts.newest().version || !self.change.lost.is_empty() {
@@ -311,7 +311,7 @@ impl Shard {
             if owned || (replica.table.index.is_empty() && replica.is_settled()) {
                 self.change.lost.remove(&partition);
             } else if replica.may_drop() {
-                self.append(turn, partition, Body::Drop, Published::default(), After::Nothing);
+                self.append(turn, partition, Body::Drop, PreviousEntry::default(), After::Nothing);
             }
         }
     }

@@ -4,7 +4,7 @@
 //! way. Or it never comes: its coordinator gave the partition up, nobody had acknowledged it, and one replica had pulled what it did. So
 //! what is still unequal under the same clock when it is compared again is listed, too.
 
-use super::Notice;
+use super::NodeEvent;
 use super::shard::Turn;
 use crate::base::NodeId;
 use crate::replication::ClockReport;
@@ -38,12 +38,12 @@ impl Suspects {
             let Some(compared) = asked.get(&report.partition).filter(|asked| asked.clock_hash == clock_hash) else {
                 continue;
             };
-            let certain = !compared.leftovers && !report.leftovers;
+            let certain = !compared.leftovers && !report.has_residuals;
             if certain {
-                turn.notice(Notice::DataHashesDiffer);
+                turn.notice(NodeEvent::DataHashesDiffer);
             }
             // Without leftovers the peer has nothing to teach that this node does not know. It lists this one.
-            let stays = report.leftovers && self.0.insert((report.partition, peer), clock_hash) == Some(clock_hash);
+            let stays = report.has_residuals && self.0.insert((report.partition, peer), clock_hash) == Some(clock_hash);
             if certain || stays {
                 unequal.insert(report.partition);
             }
@@ -66,11 +66,11 @@ mod tests {
         let [own, theirs] = leftovers;
         let asked = [(PARTITION, Compared { clock_hash: asked_with, leftovers: own })].into();
         let clock = DotSet::default();
-        let report = ClockReport { partition: PARTITION, clock, complete: true, leftovers: theirs, voids: 0 };
+        let report = ClockReport { partition: PARTITION, clock, complete: true, has_residuals: theirs, resets: 0 };
         let mut effects = Vec::new();
         let now = Now { time: Time(1), wall: WallTime(1) };
         let unequal = suspects.unequal(&mut Turn { now, effects: &mut effects }, NodeId(7), &asked, &[report]);
-        (unequal.contains(&PARTITION), effects.iter().any(|effect| matches!(effect, Effect::Notice(_))))
+        (unequal.contains(&PARTITION), effects.iter().any(|effect| matches!(effect, Effect::Event(_))))
     }
 
     #[test]

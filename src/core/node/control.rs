@@ -1,10 +1,10 @@
 //! Who is there, who owns what, and what is agreed on: the detector's verdicts, the standing connections, the layouts and
 //! the policies.
 
-use super::seal_proposer::{OWN_REQUEST, SealProposer, Sealing};
+use super::seal_proposer::{ActorGcMode, ActorGcProposer, INTERNAL_REQUEST};
 use super::{
-    ApplyError, LayoutEffect, LayoutInput, LayoutKeeper, LayoutNotice, LayoutState, PeerState, PolicyEffect,
-    PolicyInput, PolicyKeeper, Transfers, View,
+    ApplyError, LayoutEffect, LayoutEvent, LayoutInput, LayoutReplicator, LayoutState, PeerState, PolicyEffect,
+    PolicyInput, PolicyReplicator, TransferMode, View,
 };
 use crate::base::{NodeId, Now, Time};
 use crate::causal::Actor;
@@ -24,16 +24,16 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub struct Control {
     detector: Detector,
-    keeper: LayoutKeeper,
-    policies: PolicyKeeper,
+    layouts: LayoutReplicator,
+    policies: PolicyReplicator,
     progress: Vec<ShardProgress>,
     links: BTreeMap<NodeId, u64>,
     view: Arc<View>,
     from_detector: Vec<DetectorEffect>,
-    from_keeper: Vec<LayoutEffect>,
-    seals: SealProposer,
+    from_layouts: Vec<LayoutEffect>,
+    actor_gc: ActorGcProposer,
     /// Under which the store goes on, if that has changed.
-    renewed: Option<Actor>,
+    rotated_actor: Option<Actor>,
     from_policies: Vec<PolicyEffect>,
 }
 
@@ -43,7 +43,7 @@ struct ShardProgress {
     /// The last revision that it has reported as drained.
     drained: u64,
     /// The last version it is filled in, and the revision under which that was seen.
-    filled: (u64, u64),
+    bootstrapped: (u64, u64),
     /// The last version that it has closed.
     closed: u64,
 }
@@ -73,11 +73,11 @@ pub enum ControlInput {
     },
     /// An operator stops the transfers of changes in the whole cluster, or lets them go on. Answered by
     /// [`ControlEffect::Ordered`] once that is durable.
-    Transfers {
+    SetTransfers {
         /// The driver's number, unique while it is open.
         request: u64,
         /// Which of the two.
-        order: Transfers,
+        mode: TransferMode,
     },
     /// The one answer to [`ControlEffect::Persist`].
     Persisted,
@@ -91,7 +91,7 @@ pub enum ControlInput {
         revision: u64,
     },
     /// As [`super::Effect::Filled`] says.
-    Filled {
+    Bootstrapped {
         /// Which shard.
         shard: usize,
         /// Under which revision.
@@ -107,15 +107,15 @@ pub enum ControlInput {
         version: u64,
     },
     /// As [`super::Effect::Crowded`] says.
-    Crowded,
+    ActorGcNeeded,
     /// The store goes on under this actor: gossip tells everyone.
-    Renewed {
+    ActorRotated {
         /// The new one.
         actor: Actor,
     },
     /// Propose that older epochs are sealed, as soon as their dots are level: the next version of the layout, which moves nothing.
     /// Not answered; nothing happens if another change is under way.
-    Seal,
+    StartActorGc,
 }
 
 /// What [`Control`] asks of its driver.
@@ -158,7 +158,7 @@ pub enum ControlEffect {
     /// These are in force. Only the newest count.
     Policies(Arc<Policies>),
     /// As [`PolicyEffect::Compared`] says.
-    PoliciesCompared,
+    PoliciesSynced,
     /// Answers a [`PolicyInput::Write`].
     PolicyWritten {
         /// As in the input.
@@ -174,7 +174,7 @@ pub enum ControlEffect {
         result: Result<(), ApplyError>,
     },
     /// Answers an [`ControlInput::Transfers`].
-    Ordered {
+    TransfersSet {
         /// As in the input.
         request: u64,
     },
@@ -183,34 +183,40 @@ pub enum ControlEffect {
     /// The members changed in these ways; [`Control::members`] shows how they are now.
     Members(Vec<MemberEvent>),
     /// Something about layouts, for logs and metrics.
-    LayoutNotice(LayoutNotice),
+    LayoutEvent(LayoutEvent),
     /// What this node says of itself cannot be gossiped.
-    Refused(crate::membership::IdentityError),
+    IdentityRejected(crate::membership::IdentityError),
 }
 
 impl Control {
     /// Knows nobody yet. `detector` and the keepers must be this node's; it has so many shards.
-    pub fn new(me: NodeId, keeper: LayoutKeeper, policies: PolicyKeeper, detector: Detector, shards: usize) -> Self {
-        let view = Arc::new(View::at_start(me, &keeper));
+    pub fn new(
+        me: NodeId,
+        keeper: LayoutReplicator,
+        policies: PolicyReplicator,
+        detector: Detector,
+        shards: usize,
+    ) -> Self {
+        let view = Arc::new(View::initial(me, &keeper));
         let progress = vec![ShardProgress::default(); shards.max(1)];
         Self {
             detector,
-            keeper,
+            layouts: keeper,
             policies,
             progress,
             links: BTreeMap::new(),
             view,
             from_detector: Vec::new(),
-            from_keeper: Vec::new(),
+            from_layouts: Vec::new(),
             from_policies: Vec::new(),
-            seals: SealProposer::new(Sealing::Never),
-            renewed: None,
+            actor_gc: ActorGcProposer::new(ActorGcMode::Never),
+            rotated_actor: None,
         }
     }
 
     /// The same, with another rule for when dead actors are sealed.
-    pub fn sealing(mut self, sealing: Sealing) -> Self {
-        self.seals = SealProposer::new(sealing);
+    pub fn with_actor_gc(mut self, sealing: ActorGcMode) -> Self {
+        self.actor_gc = ActorGcProposer::new(sealing);
         self
     }
 
@@ -225,85 +231,93 @@ impl Control {
             ControlInput::Apply { request, expected, layout } => {
                 to_keeper = LayoutInput::Apply { request, expected, layout };
             }
-            ControlInput::Transfers { request, order } => to_keeper = LayoutInput::Transfers { request, order },
+            ControlInput::SetTransfers { request, mode: order } => {
+                to_keeper = LayoutInput::SetTransfers { request, mode: order }
+            }
             ControlInput::Persisted => to_keeper = LayoutInput::Persisted,
             ControlInput::Policies(input) => to_policies = input,
             ControlInput::Drained { shard, revision } => to_keeper = self.drained(shard, revision),
-            ControlInput::Filled { shard, revision, version } => to_keeper = self.filled(shard, revision, version),
-            ControlInput::Closed { shard, version } => to_keeper = self.closed(shard, version),
-            ControlInput::Renewed { actor } => {
-                self.renewed = Some(actor);
-                self.tell_identity(now, effects);
+            ControlInput::Bootstrapped { shard, revision, version } => {
+                to_keeper = self.bootstrapped(shard, revision, version)
             }
-            ControlInput::Crowded => to_keeper = self.seals.crowded(now.time, &self.view, self.detector.members()),
-            ControlInput::Seal => to_keeper = self.seals.propose(now.time, &self.view, self.detector.members()),
+            ControlInput::Closed { shard, version } => to_keeper = self.closed(shard, version),
+            ControlInput::ActorRotated { actor } => {
+                self.rotated_actor = Some(actor);
+                self.update_identity(now, effects);
+            }
+            ControlInput::ActorGcNeeded => {
+                to_keeper = self.actor_gc.propose_if_due(now.time, &self.view, self.detector.members())
+            }
+            ControlInput::StartActorGc => {
+                to_keeper = self.actor_gc.propose(now.time, &self.view, self.detector.members())
+            }
         }
-        self.detect(now, to_detector, effects);
+        self.run_detector(now, to_detector, effects);
         if !self.peers().eq(self.view.peers.iter().map(|(node, state)| (*node, *state))) {
             let peers: BTreeMap<NodeId, PeerState> = self.peers().collect();
             let up = |(node, state): (&NodeId, &PeerState)| matches!(state, PeerState::Up { .. }).then_some(*node);
             let up: BTreeSet<NodeId> = peers.iter().filter_map(up).collect();
-            self.show(View { peers, ..(*self.view).clone() }, effects);
-            self.agree(now, PolicyInput::Peers(up.clone()), effects);
-            self.keep(now, LayoutInput::Peers(up), effects);
+            self.publish_view(View { peers, ..(*self.view).clone() }, effects);
+            self.run_policies(now, PolicyInput::Peers(up.clone()), effects);
+            self.run_layouts(now, LayoutInput::Peers(up), effects);
         }
-        self.keep(now, to_keeper, effects);
-        self.agree(now, to_policies, effects);
+        self.run_layouts(now, to_keeper, effects);
+        self.run_policies(now, to_policies, effects);
     }
 
-    fn detect(&mut self, now: Now, input: DetectorInput, effects: &mut Vec<ControlEffect>) {
+    fn run_detector(&mut self, now: Now, input: DetectorInput, effects: &mut Vec<ControlEffect>) {
         let mut from_detector = std::mem::take(&mut self.from_detector);
         self.detector.handle(now, input, &mut from_detector);
         effects.extend(from_detector.drain(..).map(ControlEffect::from));
         self.from_detector = from_detector;
     }
 
-    fn keep(&mut self, now: Now, input: LayoutInput, effects: &mut Vec<ControlEffect>) {
-        let mut from_keeper = std::mem::take(&mut self.from_keeper);
-        self.keeper.handle(now, input, &mut from_keeper);
+    fn run_layouts(&mut self, now: Now, input: LayoutInput, effects: &mut Vec<ControlEffect>) {
+        let mut from_keeper = std::mem::take(&mut self.from_layouts);
+        self.layouts.handle(now, input, &mut from_keeper);
         for effect in from_keeper.drain(..) {
             match effect {
                 LayoutEffect::Send { to, message } => effects.push(ControlEffect::SendLayout { to, message }),
                 LayoutEffect::Persist(state) => effects.push(ControlEffect::Persist(Box::new(state))),
                 // Whoever proposes of itself tries again later.
-                LayoutEffect::Applied { request: OWN_REQUEST, .. } => {}
+                LayoutEffect::Applied { request: INTERNAL_REQUEST, .. } => {}
                 LayoutEffect::Applied { request, result } => effects.push(ControlEffect::Applied { request, result }),
-                LayoutEffect::Ordered { request } => effects.push(ControlEffect::Ordered { request }),
-                LayoutEffect::Notice(notice) => effects.push(ControlEffect::LayoutNotice(notice)),
+                LayoutEffect::TransfersSet { request } => effects.push(ControlEffect::TransfersSet { request }),
+                LayoutEffect::Event(notice) => effects.push(ControlEffect::LayoutEvent(notice)),
                 LayoutEffect::Live(layouts) => {
-                    self.show(View { layouts, ..(*self.view).clone() }, effects);
-                    self.tell_identity(now, effects);
+                    self.publish_view(View { layouts, ..(*self.view).clone() }, effects);
+                    self.update_identity(now, effects);
                 }
             }
         }
-        self.from_keeper = from_keeper;
-        let confirmation = self.keeper.confirmation();
+        self.from_layouts = from_keeper;
+        let confirmation = self.layouts.confirmation();
         if confirmation != self.view.confirmation {
-            self.show(View { confirmation, ..(*self.view).clone() }, effects);
+            self.publish_view(View { confirmation, ..(*self.view).clone() }, effects);
         }
     }
 
-    fn agree(&mut self, now: Now, input: PolicyInput, effects: &mut Vec<ControlEffect>) {
+    fn run_policies(&mut self, now: Now, input: PolicyInput, effects: &mut Vec<ControlEffect>) {
         let mut from_policies = std::mem::take(&mut self.from_policies);
         self.policies.handle(now, input, &mut from_policies);
         effects.extend(from_policies.drain(..).map(ControlEffect::from));
         self.from_policies = from_policies;
     }
 
-    fn show(&mut self, view: View, effects: &mut Vec<ControlEffect>) {
+    fn publish_view(&mut self, view: View, effects: &mut Vec<ControlEffect>) {
         self.view = Arc::new(view);
         effects.push(ControlEffect::View(Arc::clone(&self.view)));
     }
 
     /// Gossip says which version each node goes by, and under which actor.
-    fn tell_identity(&mut self, now: Now, effects: &mut Vec<ControlEffect>) {
+    fn update_identity(&mut self, now: Now, effects: &mut Vec<ControlEffect>) {
         let newest = Arc::clone(self.view.layouts.newest());
         let own = self.detector.members().get(&self.view.me).map(|member| Identity::clone(&member.identity));
         let Some(own) = own else { return };
-        let actor = self.renewed.map_or(own.actor, |actor| actor.0);
+        let actor = self.rotated_actor.map_or(own.actor, |actor| actor.0);
         if own.layout_version != newest.version || own.actor != actor {
             let identity = Identity { layout_version: newest.version, layout_hash: newest.hash(), actor, ..own };
-            self.detect(now, DetectorInput::UpdateIdentity(identity), effects);
+            self.run_detector(now, DetectorInput::UpdateIdentity(identity), effects);
         }
     }
 
@@ -319,11 +333,11 @@ impl Control {
     }
 
     /// What all shards are filled in, by the last of them.
-    fn filled(&mut self, shard: usize, revision: u64, version: u64) -> LayoutInput {
+    fn bootstrapped(&mut self, shard: usize, revision: u64, version: u64) -> LayoutInput {
         if let Some(progress) = self.progress.get_mut(shard) {
-            progress.filled = (version, revision);
+            progress.bootstrapped = (version, revision);
         }
-        if self.progress.iter().all(|progress| progress.filled.0 == version) {
+        if self.progress.iter().all(|progress| progress.bootstrapped.0 == version) {
             return LayoutInput::Complete { revision, version };
         }
         LayoutInput::Tick
@@ -340,7 +354,7 @@ impl Control {
 
     /// When to call `handle` with a tick at the latest.
     pub fn deadline(&self) -> Time {
-        self.detector.deadline().min(self.keeper.deadline()).min(self.policies.deadline())
+        self.detector.deadline().min(self.layouts.deadline()).min(self.policies.deadline())
     }
 
     /// Everyone known, this node included.
@@ -350,7 +364,7 @@ impl Control {
 
     /// How far the nodes of the live layouts have come, as far as this one knows.
     pub fn trackers(&self) -> BTreeMap<NodeId, LayoutTracker> {
-        self.keeper.trackers()
+        self.layouts.trackers()
     }
 
     /// The policies in force here.
@@ -359,8 +373,8 @@ impl Control {
     }
 
     /// As [`PolicyKeeper::is_compared`] says.
-    pub fn has_compared_policies(&self) -> bool {
-        self.policies.is_compared()
+    pub fn policies_synced(&self) -> bool {
+        self.policies.is_synced()
     }
 
     /// Whom this node takes for up, and the layouts it goes by.
@@ -376,8 +390,8 @@ impl Control {
     /// The suspect may still answer, so it counts as up.
     fn state_of(&self, node: NodeId, state: MemberState) -> PeerState {
         match (state, self.links.get(&node)) {
-            (MemberState::Alive | MemberState::Suspect, Some(epoch)) => PeerState::Up { epoch: *epoch },
-            (MemberState::Left, Some(epoch)) => PeerState::Leaving { epoch: *epoch },
+            (MemberState::Alive | MemberState::Suspect, Some(epoch)) => PeerState::Up { boot_id: *epoch },
+            (MemberState::Left, Some(epoch)) => PeerState::Leaving { boot_id: *epoch },
             _ => PeerState::Down,
         }
     }
@@ -389,7 +403,7 @@ impl From<DetectorEffect> for ControlEffect {
             DetectorEffect::SendDatagram { to, bytes } => ControlEffect::SendDatagram { to, bytes },
             DetectorEffect::SendFullSync { to, bytes } => ControlEffect::SendFullSync { to, bytes },
             DetectorEffect::Changed(events) => ControlEffect::Members(events),
-            DetectorEffect::UpdateRefused(error) => ControlEffect::Refused(error),
+            DetectorEffect::UpdateRefused(error) => ControlEffect::IdentityRejected(error),
         }
     }
 }
@@ -399,8 +413,8 @@ impl From<PolicyEffect> for ControlEffect {
         match effect {
             PolicyEffect::Send { to, message } => ControlEffect::SendPolicy { to, message },
             PolicyEffect::Persist(policies) => ControlEffect::PersistPolicies(policies),
-            PolicyEffect::InForce(policies) => ControlEffect::Policies(policies),
-            PolicyEffect::Compared => ControlEffect::PoliciesCompared,
+            PolicyEffect::Publish(policies) => ControlEffect::Policies(policies),
+            PolicyEffect::Synced => ControlEffect::PoliciesSynced,
             PolicyEffect::Written { request, result } => ControlEffect::PolicyWritten { request, result },
         }
     }

@@ -4,12 +4,12 @@ use super::counting::Counting;
 use super::dating::OwnTime;
 use super::listings::{Listings, Scope};
 use super::shard::{Identity, Minting, Shard, Shared, Turn};
-use super::{Effect, Input, Presence, Timings, Transfer, View};
+use super::{ClientActivity, Effect, Input, NodeConfig, Transfer, View};
 use crate::base::{Key, NodeId, Now, Random, Time};
 use crate::causal::{Actor, DotSet};
 use crate::replication::Message;
 use crate::ring::{PartitionId, Partitioning};
-use crate::store::{Holder, Opening, Place, Recovered, RenewalReason};
+use crate::store::{OpenOutcome, RecordLocation, RecordOwner, Recovered, RotationReason};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +28,7 @@ pub struct Node {
     sharding: Sharding,
     listings: Listings,
     counting: Counting,
-    presence: Presence,
+    client_activity: ClientActivity,
     view: Arc<View>,
     /// The epoch for which a new actor was asked last.
     followed: Option<u64>,
@@ -62,7 +62,7 @@ pub struct NodeOptions {
     /// For its random choices.
     pub seed: u64,
     /// Periods and patiences.
-    pub timings: Timings,
+    pub config: NodeConfig,
 }
 
 /// A node as operators see it.
@@ -71,13 +71,13 @@ pub struct NodeStatus {
     /// Hints and their bytes held for each target.
     pub hints: BTreeMap<NodeId, (u64, u64)>,
     /// Partitions that do not count towards R yet.
-    pub filling: Vec<PartitionId>,
+    pub bootstrapping: Vec<PartitionId>,
     /// What came to them, by source.
     pub transfers: BTreeMap<NodeId, Transfer>,
     /// For how long nothing has, although something should.
     pub transfer_idle: Duration,
     /// Keys that have seen dots their clock has not.
-    pub leftovers: usize,
+    pub residual_contexts: usize,
     /// Keys held.
     pub keys: usize,
 }
@@ -92,7 +92,7 @@ pub struct PartitionReport {
     /// Its data hash (PROTOCOL R20).
     pub data_hash: u64,
     /// Keys with a leftover.
-    pub leftovers: usize,
+    pub residual_contexts: usize,
     /// Keys held, deletes that are not covered yet included.
     pub keys: usize,
     /// Their records in the log, by lengths as the index rounds them.
@@ -108,22 +108,22 @@ impl Node {
         if recovered.complete_by_default {
             counting.set_all();
         }
-        let presence = Presence::default();
+        let presence = ClientActivity::default();
         let shared = Shared { counting: counting.clone(), presence: presence.clone() };
         let mut shards: Vec<Shard> = (0..shards)
             .map(|shard| {
                 let (node, epoch) = (options.node, options.epoch);
                 let me = Identity { node, actor: recovered.actor, epoch, shard, shards };
-                Shard::new(me, options.timings, Arc::clone(&view), shared.clone(), random.fork())
+                Shard::new(me, options.config, Arc::clone(&view), shared.clone(), random.fork())
             })
             .collect();
         let count = shards.len();
         for shard in &mut shards {
             shard.complete_by_default = recovered.complete_by_default;
         }
-        let restored = recovered.opening == Opening::Renewed { reason: RenewalReason::Restored };
+        let restored = recovered.outcome == OpenOutcome::NewActor { reason: RotationReason::Restored };
         // So it was in an earlier process, and what it began to fill then may not be full.
-        let timeless = restored || recovered.actor.is_timeless();
+        let timeless = restored || recovered.actor.is_provisional();
         for (partition, table) in recovered.tables {
             if let Some(shard) = shards.get_mut(partition.0 as usize % count) {
                 if timeless && !table.complete {
@@ -139,21 +139,21 @@ impl Node {
         }
         let listings = Listings::new(options.node, &mut random);
         let sharding = Sharding::new(view.layout().partitioning, count);
-        Self { shards, offset: 0, sharding, listings, counting, presence, view, followed: None }
+        Self { shards, offset: 0, sharding, listings, counting, client_activity: presence, view, followed: None }
     }
 
     /// Its shards, each to be driven by itself: each has all that is about it, and only that, told by its driver as
     /// [`Sharding`] says; what is of no one shard, all are told. The first has the listings and asks for new actors; whoever tells of damage tells it
     /// last, since nobody may mint any more under the old one when it asks.
     pub fn into_parts(self) -> Vec<Node> {
-        let Node { shards, sharding, listings, counting, presence, view, .. } = self;
+        let Node { shards, sharding, listings, counting, client_activity: presence, view, .. } = self;
         let mut listings = Some(listings);
         let part = |(offset, shard): (usize, Shard)| Node {
             offset,
             sharding,
             listings: listings.take().unwrap_or_else(|| Listings::none(shard.me.node)),
             counting: counting.clone(),
-            presence: presence.clone(),
+            client_activity: presence.clone(),
             view: Arc::clone(&view),
             followed: None,
             shards: vec![shard],
@@ -162,8 +162,8 @@ impl Node {
     }
 
     /// Whether clients are served here, for whoever works beside it.
-    pub fn presence(&self) -> Presence {
-        self.presence.clone()
+    pub fn client_activity(&self) -> ClientActivity {
+        self.client_activity.clone()
     }
 
     /// These inputs are about to be handled: what they need is fetched into the processor's cache. Changes nothing, and may be left out.
@@ -173,7 +173,7 @@ impl Node {
 
     /// Something happened. Returns promptly and cannot fail; what is to be done is pushed to `effects`.
     pub fn handle(&mut self, now: Now, input: Input, effects: &mut Vec<Effect>) {
-        self.presence.note(now.time, &input);
+        self.client_activity.note(now.time, &input);
         let turn = &mut Turn { now, effects };
         match input {
             Input::View(view) => self.change_view(turn, &view),
@@ -183,12 +183,12 @@ impl Node {
                     shard.handle(turn, Input::Relocated(own.cloned().collect()));
                 }
             }
-            Input::Damaged(partitions) => self.damaged(turn, &partitions),
-            Input::Renewed { actor } => {
+            Input::Corrupted(partitions) => self.damaged(turn, &partitions),
+            Input::ActorRotated { actor } => {
                 if self.leads() {
-                    turn.notice(super::Notice::ActorRenewed);
+                    turn.notice(super::NodeEvent::ActorRotated);
                 }
-                self.shards.iter_mut().for_each(|shard| shard.handle(turn, Input::Renewed { actor }));
+                self.shards.iter_mut().for_each(|shard| shard.handle(turn, Input::ActorRotated { actor }));
             }
             Input::Lost(lost) => {
                 for shard in &mut self.shards {
@@ -210,7 +210,7 @@ impl Node {
                 let (listings, scope) = &mut self.listings();
                 listings.serve(turn, scope, (from, request), query, partitions, layout);
             }
-            Input::Message { from, message: Message::Listed { request, page, refused } } => {
+            Input::Message { from, message: Message::ListResponse { request, page, refused } } => {
                 let (listings, scope) = &mut self.listings();
                 listings.answered(turn, scope, (from, request), page, &refused);
             }
@@ -248,10 +248,10 @@ impl Node {
             return;
         };
         let knows_its_time = self.shards.first().is_some_and(|shard| shard.dating.time() == OwnTime::Known);
-        let outdated = me.actor.epoch() < epoch || (knows_its_time && me.actor.is_timeless());
+        let outdated = me.actor.epoch() < epoch || (knows_its_time && me.actor.is_provisional());
         if self.leads() && outdated && self.followed < Some(epoch) {
             self.followed = Some(epoch);
-            turn.effects.push(Effect::Renew { actor: me.actor.successor(epoch) });
+            turn.effects.push(Effect::RotateActor { actor: me.actor.successor(epoch) });
         }
     }
 
@@ -269,14 +269,14 @@ impl Node {
         self.followed = None;
         for shard in &mut self.shards {
             let own = partitions.iter().filter(|partition| self.sharding.of(**partition) == shard.me.shard);
-            shard.handle(turn, Input::Damaged(own.copied().collect()));
+            shard.handle(turn, Input::Corrupted(own.copied().collect()));
         }
         if self.leads()
             && let Some(shard) = self.shards.first_mut()
         {
-            let actor = Actor::drawn(self.view.layouts.newest().epoch, shard.random.u64());
-            let actor = if shard.is_timeless() { actor.timeless() } else { actor };
-            turn.effects.push(Effect::Renew { actor });
+            let actor = Actor::from_random(self.view.layouts.newest().epoch, shard.random.u64());
+            let actor = if shard.is_timeless() { actor.provisional() } else { actor };
+            turn.effects.push(Effect::RotateActor { actor });
         }
     }
 
@@ -313,25 +313,25 @@ impl Node {
                 let held = status.hints.entry(*target).or_default();
                 *held = (held.0 + count, held.1 + bytes);
             }
-            status.filling.extend(shard.filling());
+            status.bootstrapping.extend(shard.filling());
             let transfers = &shard.exchange.filling.transfers;
             for (source, transfer) in transfers.sources() {
                 status.transfers.entry(*source).or_default().add(transfer);
             }
             status.transfer_idle = status.transfer_idle.max(transfers.idle());
             for (_, replica) in shard.replicas.iter() {
-                status.leftovers += replica.table.leftovers.len();
+                status.residual_contexts += replica.table.residuals.len();
                 status.keys += replica.table.index.len();
             }
         }
-        status.filling.sort_unstable();
+        status.bootstrapping.sort_unstable();
         status
     }
 
     /// Does a key's slot or an open hint name this place? Compaction copies only such records, and deletes, which
     /// no slot names. A record whose append this node has not been told of is named by nothing yet: ask only
     /// about segments that ended before an answer which this node has handled.
-    pub fn is_current(&self, partition: PartitionId, holder: &Holder, place: Place) -> bool {
+    pub fn is_current(&self, partition: PartitionId, holder: &RecordOwner, place: RecordLocation) -> bool {
         self.shard_of(partition).is_some_and(|shard| shard.is_current(partition, holder, place))
     }
 
@@ -343,7 +343,7 @@ impl Node {
             clock: table.clock.clone(),
             complete: replica.is_whole(),
             data_hash: table.hash,
-            leftovers: table.leftovers.len(),
+            residual_contexts: table.residuals.len(),
             keys: table.index.len(),
             bytes: table.index.record_bytes(),
         })
@@ -384,7 +384,7 @@ impl Sharding {
             Input::Message { message, .. } => self.route_message(message),
             Input::List { .. } | Input::Listed { .. } => Route::One(0),
             Input::View(_) | Input::Relocated(_) | Input::Space(_) | Input::Tick => Route::All,
-            Input::Damaged(_) | Input::Renewed { .. } | Input::Lost(_) => Route::All,
+            Input::Corrupted(_) | Input::ActorRotated { .. } | Input::Lost(_) => Route::All,
         }
     }
 
@@ -394,14 +394,14 @@ impl Sharding {
             Message::Forward { command, .. } => self.of_key(&command.key),
             Message::Read { key, .. } | Message::Replicate { key, .. } => self.of_key(key),
             Message::Pull { partition, .. } => self.of(*partition),
-            Message::Forwarded { request, .. }
-            | Message::ReadAnswer { request, .. }
-            | Message::Replicated { request, .. } => self.of_number(*request),
-            Message::ClockAnswer { session, .. } | Message::Pulled { session, .. } => self.of_number(*session),
+            Message::ForwardResponse { request, .. }
+            | Message::ReadResponse { request, .. }
+            | Message::ReplicateResponse { request, .. } => self.of_number(*request),
+            Message::ClockResponse { session, .. } | Message::PullResponse { session, .. } => self.of_number(*session),
             // Where two nodes have not as many shards, another one's digest is compared, and differs.
             Message::ClockDigest { session, .. } | Message::ClocksDiffer { session } => self.of_number(*session),
             Message::ClockQuery { .. } => return Route::All,
-            Message::List { .. } | Message::Listed { .. } | Message::Layout(_) | Message::Policy(_) => 0,
+            Message::List { .. } | Message::ListResponse { .. } | Message::Layout(_) | Message::Policy(_) => 0,
         })
     }
 

@@ -15,7 +15,7 @@ use super::shard::{Minting, Shard, Turn};
 use crate::base::Key;
 use crate::causal::{Actor, DotSet, Object};
 use crate::ring::PartitionId;
-use crate::store::{Body, Holder, LostRecord, Place, Published, Sequence};
+use crate::store::{Body, LostRecord, PreviousEntry, RecordLocation, RecordOwner, Sequence};
 use std::collections::BTreeSet;
 
 impl Shard {
@@ -51,38 +51,44 @@ impl Shard {
             self.dating.claims_nothing(partition);
             self.forget_leaving(partition);
             self.void_writes(turn, partition);
-            self.append(turn, partition, reset, Published::default(), After::Nothing);
+            self.append(turn, partition, reset, PreviousEntry::default(), After::Nothing);
         }
     }
 
     /// Takes lost records out of the tables: an empty record of each key, so that no older one can be taken for the
     /// newest at an opening.
     pub(super) fn bury(&mut self, turn: &mut Turn<'_>, lost: &[LostRecord]) {
-        for LostRecord { partition, holder, place, entry_hash } in lost {
+        for LostRecord { partition, owner: holder, location: place, entry_hash } in lost {
             if self.minting == Minting::Stopped || !self.is_current(*partition, holder, *place) {
                 continue;
             }
             match holder {
-                Holder::Key(key) => self.bury_key(turn, *partition, key, (*place, *entry_hash)),
-                Holder::Hint(sequence) => self.bury_hint(turn, *partition, *sequence),
+                RecordOwner::Key(key) => self.bury_key(turn, *partition, key, (*place, *entry_hash)),
+                RecordOwner::Hint(sequence) => self.bury_hint(turn, *partition, *sequence),
             }
         }
     }
 
-    fn bury_key(&mut self, turn: &mut Turn<'_>, partition: PartitionId, key: &Key, (place, entry_hash): (Place, u64)) {
+    fn bury_key(
+        &mut self,
+        turn: &mut Turn<'_>,
+        partition: PartitionId,
+        key: &Key,
+        (place, entry_hash): (RecordLocation, u64),
+    ) {
         let replica = self.replica(partition);
         // A record on its way replaces the lost one without this, or fails, and is then told again.
         if replica.is_damaged() || replica.pending_object(key).is_some() {
             return;
         }
-        let body = Body::Object { key: key.clone(), object: Object::default(), dots: DotSet::EMPTY, minted: None };
-        self.append(turn, partition, body, Published { place: Some(place), entry_hash }, After::Nothing);
+        let body = Body::Object { key: key.clone(), object: Object::default(), dots: DotSet::EMPTY, allocated: None };
+        self.append(turn, partition, body, PreviousEntry { location: Some(place), entry_hash }, After::Nothing);
     }
 
     /// A hint that cannot be read is a copy lost: nothing is left to hand over.
     fn bury_hint(&mut self, turn: &mut Turn<'_>, partition: PartitionId, hint: Sequence) {
         for target in self.hints.targets_of(hint) {
-            self.append(turn, partition, Body::HintDone { hint, target }, Published::default(), After::Nothing);
+            self.append(turn, partition, Body::HintDone { hint, target }, PreviousEntry::default(), After::Nothing);
         }
     }
 }

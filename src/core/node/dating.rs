@@ -9,7 +9,7 @@
 //! its partitions are filled such a node mints under the last epoch, which never is; the actor is on the disk, so a restart
 //! knows it, too.
 
-use super::Sealing;
+use super::ActorGcMode;
 use super::shard::{Shard, Turn};
 use crate::base::{Mutation, NodeId, broken};
 use crate::causal::{Actor, DotSet};
@@ -65,13 +65,14 @@ impl Shard {
     /// has, and know that one to have superseded what the others still show: merged, both would go. So its clock becomes
     /// void before anything is taken from anybody, and each version speaks for itself.
     pub(super) fn date(&mut self, turn: &mut Turn<'_>, from: NodeId, source: Actor, report: &ClockReport) {
-        let epoch = if source.is_timeless() { 0 } else { source.epoch() };
-        self.dating.heard = self.dating.heard.max(Some(epoch.max(report.clock.floor())));
+        let epoch = if source.is_provisional() { 0 } else { source.epoch() };
+        self.dating.heard = self.dating.heard.max(Some(epoch.max(report.clock.gc_watermark())));
         let partition = report.partition;
         if !self.fills_from_backup(partition) {
             return;
         }
-        if report.clock.floor() > self.replica(partition).pending_clock().floor() && !broken(Mutation::SealedOverBackup)
+        if report.clock.gc_watermark() > self.replica(partition).pending_clock().gc_watermark()
+            && !broken(Mutation::SealedOverBackup)
         {
             return self.give_up(turn, partition);
         }
@@ -89,7 +90,7 @@ impl Shard {
     /// May the partition take writes? What a backup takes before it knows its time would count as lost with its clock. A complete
     /// owner knows it; where all have come from backups, they know it together.
     pub(super) fn is_dated(&self, partition: PartitionId) -> bool {
-        let unsealed = self.timings.sealing == Sealing::Never;
+        let unsealed = self.timings.actor_gc == ActorGcMode::Never;
         if unsealed || !self.fills_from_backup(partition) || broken(Mutation::BackupUndated) {
             return true;
         }
@@ -103,12 +104,12 @@ impl Shard {
     /// supersede what nobody had seen.
     pub(super) fn is_of_later(&self, seen: &DotSet) -> bool {
         let epoch = self.view.layouts.newest().epoch.min(self.me.actor.epoch());
-        seen.floor() > epoch && !broken(Mutation::ContextOfLater)
+        seen.gc_watermark() > epoch && !broken(Mutation::ContextOfLater)
     }
 
     /// Does the node mint in the last epoch, since it does not know its own?
     pub(super) fn is_timeless(&self) -> bool {
-        self.me.actor.is_timeless()
+        self.me.actor.is_provisional()
     }
 
     /// To be called now and then: a node of the last epoch knows its time once all that it owns counts, everyone goes by the
@@ -119,7 +120,7 @@ impl Shard {
             return;
         }
         let layouts = &self.view.layouts;
-        let alone = layouts.counted().into_iter().all(|node| node == self.me.node);
+        let alone = layouts.active_members().into_iter().all(|node| node == self.me.node);
         let is_newest = self.dating.heard.map_or(alone, |heard| heard <= layouts.newest().epoch);
         let mut own = layouts.newest().partitioning.all().filter(|partition| self.is_replica(*partition));
         let whole = own.all(|partition| self.counting.counts(partition));

@@ -4,7 +4,7 @@ use crate::base::Nodes;
 use crate::causal::Actor;
 use crate::replication::{Message, Outcome};
 use crate::ring::PartitionId;
-use crate::store::{KeyQuery, Place, Record};
+use crate::store::{KeyQuery, Record, RecordLocation};
 
 /// One thing to do.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,7 +33,7 @@ pub enum Effect {
         /// The request's number within the shard.
         id: u64,
         /// Where.
-        place: Place,
+        place: RecordLocation,
         /// Whether it is worth keeping in memory.
         reuse: Reuse,
     },
@@ -54,7 +54,7 @@ pub enum Effect {
     },
     /// Go on under this actor, which is fresh, durably: `Log::renew`, in order behind all appends asked for so far. Answered
     /// by `Input::Renewed`, if the disk is full then as soon as it has room; the last of several may stand for all.
-    Renew {
+    RotateActor {
         /// The actor.
         actor: Actor,
     },
@@ -68,7 +68,7 @@ pub enum Effect {
     },
     /// All partitions that this shard owns by the version count towards R (PROTOCOL R6). Said once for each newest
     /// version.
-    Filled {
+    Bootstrapped {
         /// Which shard.
         shard: usize,
         /// The revision under which that was seen; it is settled.
@@ -85,19 +85,19 @@ pub enum Effect {
         version: u64,
     },
     /// Some clock has so many entries that sealing dead actors is worth it. Said again and again while it is so.
-    Crowded {
+    ActorGcNeeded {
         /// Which shard.
         shard: usize,
     },
     /// Answer a client, exactly once per command.
-    Answer {
+    Respond {
         /// The command's number.
         request: u64,
         /// How it ended.
         outcome: Outcome,
     },
     /// Something worth counting or logging.
-    Notice(Notice),
+    Event(NodeEvent),
 }
 
 /// What is to be expected of a record that is read.
@@ -112,22 +112,22 @@ pub enum Reuse {
 /// What logs, metrics and coverage counters are made of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[allow(missing_docs, reason = "the name says what happened; metrics carry the help text")]
-pub enum Notice {
+pub enum NodeEvent {
     CommandForwarded,
     FallbackCoordinated,
     HintStored,
     HintRefused,
-    HintDrained,
+    HintDelivered,
     ReadRepaired,
     ReadHedged,
-    ReadAnsweredSame,
-    ExchangeStarted,
-    ExchangeByDots,
-    ExchangeByListing,
-    ExchangeAborted,
-    ExchangeJoined,
+    ReadUnchanged,
+    AntiEntropyStarted,
+    AntiEntropyByDots,
+    AntiEntropyFullSync,
+    AntiEntropyAborted,
+    AntiEntropyCompleted,
     PartitionCompleted,
-    SiblingsMade,
+    SiblingsCreated,
     /// Another replica's siblings of a key do not fit one record together with this one's. Until a client
     /// settles them the replicas differ.
     ObjectTooLarge,
@@ -142,13 +142,13 @@ pub enum Notice {
     /// The keys of a partition that this node no longer owns are gone.
     PartitionDropped,
     /// A hint for a node that is no owner any more goes to all owners (PROTOCOL R5).
-    HintInherited,
+    HintRedirected,
     /// All dots of older epochs count as seen in a partition from here on (PROTOCOL R10).
-    PartitionSealed,
+    ActorsCollected,
     /// Records were lost while the node ran, or older epochs are to be sealed: it mints under a new actor from here on.
-    ActorRenewed,
+    ActorRotated,
     /// A key's versions whose time is over are removed from all replicas (PROTOCOL R16).
     VersionExpired,
     /// A partition's clock was made void because records of it are lost; it fills from the other replicas.
-    PartitionVoided,
+    PartitionReset,
 }

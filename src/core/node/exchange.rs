@@ -7,7 +7,7 @@
 //! A dot enters the clock only with its effect, or in the session's one join record, which follows every
 //! object of the session in the log. A session cut short joins nothing.
 
-use super::Notice;
+use super::NodeEvent;
 use super::appends::{After, Apply};
 use super::clock_digests::AskedBy;
 use super::comparison::{Compared, Suspects};
@@ -23,7 +23,7 @@ use crate::base::{Key, Mutation, NodeId, Time, broken};
 use crate::causal::{Actor, DotSet, Filled, Versions};
 use crate::replication::{Clients, ClockEntry, ClockNeed, ClockReport, Message, PulledObject};
 use crate::ring::PartitionId;
-use crate::store::{Body, Place, Published};
+use crate::store::{Body, PreviousEntry, RecordLocation};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -82,7 +82,7 @@ struct Session {
     /// Keys the current batch named.
     named: BTreeSet<Key>,
     /// Where named keys were found: such a slot holds no other key.
-    found: BTreeSet<Place>,
+    found: BTreeSet<RecordLocation>,
     /// What the current batch, a listing's, covers: set until its objects are applied.
     unchecked: Option<HashRange>,
     /// What it covers, once the own keys in it are looked at.
@@ -178,7 +178,7 @@ impl Shard {
         self.tend_seals(turn);
         self.tell_the_time();
         self.pull_waiting(turn);
-        let interval = self.timings.exchange_interval;
+        let interval = self.timings.anti_entropy_interval;
         let jitter = Duration::from_micros(self.random.below(interval.as_micros() as u64 / 4 + 1));
         self.timers.set(turn.now.time + interval + jitter, Timer::Exchange);
     }
@@ -220,13 +220,13 @@ impl Shard {
             let uncovered = self.is_uncovered(*partition);
             let replica = self.replica(*partition);
             let enough = (replica.table.complete || listed) && !uncovered;
-            let need = if enough { ClockNeed::Difference } else { ClockNeed::Listing };
+            let need = if enough { ClockNeed::IfDifferent } else { ClockNeed::Always };
             let (table, clock_hash) = (&replica.table, replica.shown_clock().hash64());
             // What fills has data and a clock that need not belong together yet.
             let data_hash = replica.is_whole().then_some(table.hash);
             // Of these alone a report of an equal clock says that the data differ: others are reported in any case.
-            if need == ClockNeed::Difference && data_hash.is_some() {
-                asked.insert(*partition, Compared { clock_hash, leftovers: !table.leftovers.is_empty() });
+            if need == ClockNeed::IfDifferent && data_hash.is_some() {
+                asked.insert(*partition, Compared { clock_hash, leftovers: !table.residuals.is_empty() });
             }
             clocks.push(ClockEntry { partition: *partition, clock_hash, data_hash, need });
         }
@@ -287,7 +287,7 @@ impl Shard {
             return;
         }
         // Seal dots are of no key: they come with a join.
-        let missing = report.clock.difference(replica.pending_clock()).lowered(0);
+        let missing = report.clock.difference(replica.pending_clock()).cap_gc_watermark(0);
         let wanted = match (replica.table.complete, report.complete) {
             (false, _) => self.wanted_to_fill(peer, &report, &missing),
             // A damaged source offers its versions without what they had superseded (PROTOCOL R8). Taken here,
@@ -300,19 +300,25 @@ impl Shard {
         // What waits is asked for again in the next round.
         let waits = self.replica(partition).table.complete && !self.may_repair(turn.now.time);
         let Some(need) = wanted.filter(|_| !waits) else { return };
-        let ClockReport { clock, complete, voids, .. } = report;
+        let ClockReport { clock, complete, resets: voids, .. } = report;
         let listing = matches!(need, Need::Listing | Need::Data);
         let id = self.number();
-        turn.notice(Notice::ExchangeStarted);
-        turn.notice(if listing { Notice::ExchangeByListing } else { Notice::ExchangeByDots });
+        turn.notice(NodeEvent::AntiEntropyStarted);
+        turn.notice(if listing { NodeEvent::AntiEntropyFullSync } else { NodeEvent::AntiEntropyByDots });
         if broken(Mutation::JoinFirst) {
-            self.append(turn, partition, Body::Join { dots: missing.clone() }, Published::default(), After::Nothing);
+            self.append(
+                turn,
+                partition,
+                Body::Join { dots: missing.clone() },
+                PreviousEntry::default(),
+                After::Nothing,
+            );
         }
         let session = Session {
             peer,
             source,
             voids,
-            leftovers: report.leftovers && need != Need::Data,
+            leftovers: report.has_residuals && need != Need::Data,
             source_state: if complete { SourceState::Complete } else { SourceState::Filling },
             partition,
             clock,
@@ -327,7 +333,7 @@ impl Shard {
             progress_at: turn.now.time,
         };
         self.exchange.sessions.insert(id, session);
-        self.timers.set(turn.now.time + self.timings.session_patience, Timer::Session(id));
+        self.timers.set(turn.now.time + self.timings.session_timeout, Timer::Session(id));
         self.pull_in_turn(turn, id);
     }
 
@@ -348,7 +354,10 @@ impl Shard {
         let (pull, dots) = (self.number(), shown.unwrap_or(dots));
         self.exchange.pulls.insert(pull, id);
         self.peers.asked(peer, turn.now.time);
-        turn.send(&[peer], Message::Pull { session: pull, partition, dots, listing_from, filling });
+        turn.send(
+            &[peer],
+            Message::Pull { session: pull, partition, dots, full_sync_from: listing_from, bootstrapping: filling },
+        );
     }
 
     pub(super) fn pulled(&mut self, turn: &mut Turn<'_>, from: NodeId, pull: u64, source: (Actor, u64), batch: Batch) {
@@ -358,7 +367,7 @@ impl Shard {
         let voided = session.voids != batch.voids && !broken(Mutation::SessionOutlivesVoid);
         let ended = match () {
             () if session.source != source => Some(TransferError::Restarted),
-            () if voided => Some(TransferError::ClockVoid),
+            () if voided => Some(TransferError::ClockReset),
             () if batch.failed => Some(TransferError::Unreadable),
             () => None,
         };
@@ -395,12 +404,12 @@ impl Shard {
             left = left.difference(&object.dots);
         }
         if !batch.unplaced.is_empty() {
-            turn.notice(Notice::ExchangeByListing);
+            turn.notice(NodeEvent::AntiEntropyFullSync);
             session.mode = Mode::Listing(0);
         } else if left.is_empty() || broken(Mutation::JoinOnBudget) {
             session.stage = Stage::Received;
         } else if left == *wanted {
-            return self.fail_session(turn, id, TransferError::NoHeadway);
+            return self.fail_session(turn, id, TransferError::NoProgress);
         } else {
             session.mode = Mode::Dots(left);
         }
@@ -411,7 +420,7 @@ impl Shard {
         let Some(session) = self.exchange.sessions.get_mut(&id) else { return };
         let range = HashRange { from, next: batch.next };
         if batch.next.is_some_and(|next| next <= from) {
-            return self.fail_session(turn, id, TransferError::NoHeadway);
+            return self.fail_session(turn, id, TransferError::NoProgress);
         }
         match batch.next {
             Some(next) if !broken(Mutation::JoinOnBudget) => session.mode = Mode::Listing(next),
@@ -444,7 +453,7 @@ impl Shard {
     }
 
     /// An object of a session was looked for, and its key's record lies here.
-    pub(super) fn object_found(&mut self, id: u64, place: Option<Place>) {
+    pub(super) fn object_found(&mut self, id: u64, place: Option<RecordLocation>) {
         if let Some(session) = self.exchange.sessions.get_mut(&id) {
             session.found.extend(place);
         }
@@ -458,7 +467,7 @@ impl Shard {
         let (partition, found) = (session.partition, session.found.clone());
         let replica = self.replica(partition);
         let in_range = replica.table.index.from(range.from).take_while(|(hash, _)| range.ends_behind(*hash));
-        let (mut slots, mut rest): (Vec<(u64, Place)>, Option<u64>) = (Vec::new(), None);
+        let (mut slots, mut rest): (Vec<(u64, RecordLocation)>, Option<u64>) = (Vec::new(), None);
         for (hash, place) in in_range {
             if slots.len() >= MAX_LOOKED_AT && slots.last().is_none_or(|(last, _)| *last != hash) {
                 rest = Some(hash);
@@ -503,7 +512,7 @@ impl Shard {
     /// clock says of it and holds nothing.
     pub(super) fn absent_checked(&mut self, turn: &mut Turn<'_>, partition: PartitionId, id: u64, key: Option<Key>) {
         let Some(session) = self.exchange.sessions.get(&id) else { return };
-        let Some(key) = key else { return self.fail_session(turn, id, TransferError::OwnStore) };
+        let Some(key) = key else { return self.fail_session(turn, id, TransferError::LocalStore) };
         let covered = session.checked.is_some_and(|range| range.covers(key.hash64()));
         if !covered || session.named.contains(&key) {
             return self.session_applied(turn, id);
@@ -538,7 +547,7 @@ impl Shard {
                 let clock = self.joinable(partition, clock, brought);
                 let dots = clock.difference(self.replica(partition).pending_clock());
                 let after = After::Joined { session: id };
-                self.append(turn, partition, Body::Join { dots }, Published::default(), after);
+                self.append(turn, partition, Body::Join { dots }, PreviousEntry::default(), after);
             }
             Stage::Joining => {}
         }
@@ -547,7 +556,7 @@ impl Shard {
     /// The join is durable: the session has done its work.
     pub(super) fn joined(&mut self, turn: &mut Turn<'_>, partition: PartitionId, id: u64) {
         let Some(session) = self.exchange.sessions.remove(&id) else { return };
-        turn.notice(Notice::ExchangeJoined);
+        turn.notice(NodeEvent::AntiEntropyCompleted);
         let full = matches!(session.mode, Mode::Listing(_)) || session.need == Need::Rest;
         if full && !self.replica(partition).table.complete {
             self.source_joined(turn, partition, session.peer, session.source_state);
@@ -559,11 +568,11 @@ impl Shard {
         let Some(session) = self.exchange.sessions.get(&id) else { return };
         let waits = self.exchange.filling.waits(id);
         let progress_at = if waits { turn.now.time } else { session.progress_at };
-        let due = progress_at + self.timings.session_patience;
+        let due = progress_at + self.timings.session_timeout;
         if due <= turn.now.time && session.stage != Stage::Joining {
-            return self.fail_session(turn, id, TransferError::NoAnswer);
+            return self.fail_session(turn, id, TransferError::Timeout);
         }
-        self.timers.set(due.max(turn.now.time + self.timings.exchange_interval), Timer::Session(id));
+        self.timers.set(due.max(turn.now.time + self.timings.anti_entropy_interval), Timer::Session(id));
     }
 
     /// Ends a session without a join: only what was applied stays.
@@ -571,7 +580,7 @@ impl Shard {
         if self.exchange.sessions.remove(&id).is_some() {
             self.exchange.pulls.retain(|_, session| *session != id);
             self.exchange.filling.forget_session(id);
-            turn.notice(Notice::ExchangeAborted);
+            turn.notice(NodeEvent::AntiEntropyAborted);
             // Its page may have been what others waited for.
             self.pull_waiting(turn);
         }

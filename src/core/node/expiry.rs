@@ -7,16 +7,16 @@
 //!
 //! Readers hide them at once; this gives their space back.
 
-use super::Notice;
+use super::NodeEvent;
 use super::appends::{After, Apply};
 use super::loads::{Look, UpdateStep};
 use super::shard::{Origin, Shard, Turn};
 use super::timers::Timer;
 use crate::base::{Key, Mutation, NodeId, Now, Time, WallTime, broken};
 use crate::causal::{DotSet, Filled, Object};
-use crate::replication::{Claim, Command, Condition, Operation, Options};
+use crate::replication::{Command, Condition, Eligibility, Operation, Options};
 use crate::ring::PartitionId;
-use crate::store::Place;
+use crate::store::RecordLocation;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -216,7 +216,7 @@ impl Shard {
             }
             let index = &self.replica(partition).table.index;
             let mut bytes = 0;
-            let fits = |(_, place): &(u64, Place)| {
+            let fits = |(_, place): &(u64, RecordLocation)| {
                 let before = bytes;
                 bytes += place.length as usize;
                 before < keys * SWEPT_BYTES_PER_KEY
@@ -251,7 +251,7 @@ impl Shard {
         if expired.is_empty() {
             return;
         }
-        turn.notice(Notice::VersionExpired);
+        turn.notice(NodeEvent::VersionExpired);
         if broken(Mutation::ExpiryDropsLocally) {
             state.versions.retain(|version| !expired.contains(version.dot));
             let apply = Apply { key: key.clone(), state, dots: DotSet::EMPTY, after: After::Nothing };
@@ -259,7 +259,12 @@ impl Shard {
         }
         let seen = (!broken(Mutation::ExpiryTakesAll)).then_some(expired);
         let operation = Operation::Write { content: None, seen, condition: Condition::Always };
-        self.begin_write(turn, Origin::Own, Command { key, operation, options: Options::default() }, Claim::Complete);
+        self.begin_write(
+            turn,
+            Origin::Own,
+            Command { key, operation, options: Options::default() },
+            Eligibility::Complete,
+        );
     }
 }
 

@@ -6,7 +6,7 @@ use super::Effect;
 use super::shard::{Origin, Shard, Turn};
 use crate::base::{NodeId, Time};
 use crate::causal::Filled;
-use crate::replication::{Asked, Explain, Explanation, Failure, Message, Options, Outcome, Part, Said};
+use crate::replication::{CallKind, CallResult, Explain, Explanation, Failure, Message, Options, Outcome, ReplicaCall};
 use std::collections::BTreeMap;
 
 /// Most parts of an account: with more, the header that carries it were too long for clients and proxies.
@@ -35,19 +35,19 @@ impl Accounts {
             return;
         }
         match message {
-            Message::ReadAnswer { request, reply } => self.answered(*request, from, reply.into(), now),
-            Message::Replicated { request, reply } => self.answered(*request, from, reply.into(), now),
+            Message::ReadResponse { request, reply } => self.answered(*request, from, reply.into(), now),
+            Message::ReplicateResponse { request, reply } => self.answered(*request, from, reply.into(), now),
             _ => {}
         }
     }
 
     /// What a node said to what it was last asked.
-    fn answered(&mut self, id: u64, node: NodeId, said: Said, now: Time) {
+    fn answered(&mut self, id: u64, node: NodeId, said: CallResult, now: Time) {
         let Some(account) = self.0.get_mut(&id) else { return };
         let after_us = account.after_us(now);
-        let open = |part: &&mut Part| part.node == node && part.answered_us.is_none();
-        if let Some(part) = account.explanation.parts.iter_mut().rev().find(open) {
-            (part.answered_us, part.said) = (Some(after_us), said);
+        let open = |part: &&mut ReplicaCall| part.node == node && part.responded_us.is_none();
+        if let Some(part) = account.explanation.calls.iter_mut().rev().find(open) {
+            (part.responded_us, part.result) = (Some(after_us), said);
         }
     }
 
@@ -59,37 +59,37 @@ impl Accounts {
     /// The coordinator has read its own state.
     pub(super) fn found(&mut self, id: u64, state: &Filled, now: Time) {
         if !self.0.is_empty() {
-            self.own(id, Asked::State, Said::versions(state.versions.iter().map(|version| version.dot)), now);
+            self.own(id, CallKind::State, CallResult::versions(state.versions.iter().map(|version| version.dot)), now);
         }
     }
 
     /// The coordinator's own record is durable.
     pub(super) fn stored(&mut self, id: u64, now: Time) {
-        self.own(id, Asked::Copy, Said::Stored, now);
+        self.own(id, CallKind::Copy, CallResult::Stored, now);
     }
 
-    fn own(&mut self, id: u64, asked: Asked, said: Said, now: Time) {
+    fn own(&mut self, id: u64, asked: CallKind, said: CallResult, now: Time) {
         let Some(account) = self.0.get_mut(&id) else { return };
         let (node, after_us) = (account.explanation.coordinator, account.after_us(now));
-        let part = Part { node, asked, asked_us: 0, answered_us: Some(after_us), said };
-        account.explanation.parts.push(part);
+        let part = ReplicaCall { node, kind: asked, sent_us: 0, responded_us: Some(after_us), result: said };
+        account.explanation.calls.push(part);
     }
 
     /// The effects of a turn: what was asked of others, and outcomes, which take their account along.
     fn look_at(&mut self, effects: &mut [Effect], now: Time) {
         for effect in effects {
             match effect {
-                Effect::Answer { request, outcome } => self.finish(Origin::Client { request: *request }, outcome, now),
-                Effect::Send { to, message: Message::Forwarded { request, outcome } } => {
+                Effect::Respond { request, outcome } => self.finish(Origin::Client { request: *request }, outcome, now),
+                Effect::Send { to, message: Message::ForwardResponse { request, outcome } } => {
                     if let Some(node) = to.first().copied() {
                         self.finish(Origin::Peer { node, request: *request }, outcome, now);
                     }
                 }
                 Effect::Send { to, message: Message::Read { request, .. } } => {
-                    self.asked(*request, to, &Asked::State, now);
+                    self.asked(*request, to, &CallKind::State, now);
                 }
                 Effect::Send { to, message: Message::Replicate { request, hint_for, .. } } => {
-                    let asked = if hint_for.is_empty() { Asked::Copy } else { Asked::Hint(hint_for.clone()) };
+                    let asked = if hint_for.is_empty() { CallKind::Copy } else { CallKind::Hint(hint_for.clone()) };
                     self.asked(*request, to, &asked, now);
                 }
                 _ => {}
@@ -97,18 +97,18 @@ impl Accounts {
         }
     }
 
-    fn asked(&mut self, id: u64, nodes: &[NodeId], asked: &Asked, now: Time) {
+    fn asked(&mut self, id: u64, nodes: &[NodeId], asked: &CallKind, now: Time) {
         let Some(account) = self.0.get_mut(&id) else { return };
         let asked_us = account.after_us(now);
-        let room = MAX_PARTS.saturating_sub(account.explanation.parts.len());
-        let parts = nodes.iter().take(room).map(|node| Part {
+        let room = MAX_PARTS.saturating_sub(account.explanation.calls.len());
+        let parts = nodes.iter().take(room).map(|node| ReplicaCall {
             node: *node,
-            asked: asked.clone(),
-            asked_us,
-            answered_us: None,
-            said: Said::Nothing,
+            kind: asked.clone(),
+            sent_us: asked_us,
+            responded_us: None,
+            result: CallResult::Nothing,
         });
-        account.explanation.parts.extend(parts);
+        account.explanation.calls.extend(parts);
     }
 
     fn finish(&mut self, origin: Origin, outcome: &mut Outcome, now: Time) {
@@ -135,7 +135,7 @@ impl Shard {
     /// A read or a write begins: keeps an account of it if one is wanted.
     pub(super) fn explain(&mut self, turn: &Turn<'_>, id: u64, origin: Origin, options: &Options) {
         if options.explain == Explain::Yes {
-            let explanation = Explanation { coordinator: self.me.node, took_us: 0, parts: Vec::new() };
+            let explanation = Explanation { coordinator: self.me.node, took_us: 0, calls: Vec::new() };
             self.accounts.0.insert(id, Account { origin, began: turn.now.time, explanation });
         }
     }

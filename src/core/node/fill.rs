@@ -8,12 +8,12 @@ use super::replica::Replica;
 use super::shard::{Shard, Turn};
 use super::timers::Timer;
 use super::transfer::TransferProgress;
-use super::{Bearings, Transfers};
+use super::{LayoutFreshness, TransferMode};
 use crate::base::{Mutation, NodeId, Time, broken};
 use crate::causal::{DotSet, bytes_of_all};
 use crate::replication::{Clients, ClockReport, PulledObject};
 use crate::ring::PartitionId;
-use crate::store::{Body, Published};
+use crate::store::{Body, PreviousEntry};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
@@ -215,7 +215,7 @@ impl Shard {
             return None;
         }
         // One that fills as well and has sealed less may come from an older backup: it has to take the floor from here first.
-        if !complete && report.clock.floor() < self.replica(partition).pending_clock().floor() {
+        if !complete && report.clock.gc_watermark() < self.replica(partition).pending_clock().gc_watermark() {
             return None;
         }
         if !complete {
@@ -226,7 +226,7 @@ impl Shard {
         if listed_as == Some(SourceState::Complete) || (listed_as.is_some() && !complete) {
             return Some(Need::Dots).filter(|_| !missing.is_empty());
         }
-        if !complete || report.leftovers || !self.exchange.filling.lacks_dots_alone(partition) {
+        if !complete || report.has_residuals || !self.exchange.filling.lacks_dots_alone(partition) {
             return Some(Need::Listing);
         }
         // Also where it lacks none: by the pull the source learns of this disk, and refuses what it acknowledged before
@@ -259,7 +259,7 @@ impl Shard {
 
     /// Has an operator stopped all filling?
     pub(super) fn fills_pause(&self) -> bool {
-        self.view.layouts.transfers == Transfers::Paused
+        self.view.layouts.transfers == TransferMode::Paused
     }
 
     /// With whom to exchange a filling partition next.
@@ -273,7 +273,7 @@ impl Shard {
 
     pub(super) fn complete_if_pulled(&mut self, turn: &mut Turn<'_>, partition: PartitionId) {
         if !self.replica(partition).table.complete && self.has_pulled_enough(partition) {
-            self.append(turn, partition, Body::Complete, Published::default(), After::Nothing);
+            self.append(turn, partition, Body::Complete, PreviousEntry::default(), After::Nothing);
         }
     }
 
@@ -288,7 +288,9 @@ impl Shard {
         let needed = if broken(Mutation::OneSource) { 1 } else { owners.len() - majority + 1 };
         let Some(pulled) = self.exchange.filling.pulled.get(&partition) else {
             // Without bearings there may be owners that this node has forgotten.
-            return others.is_empty() && self.view.layouts.bearings == Bearings::Known && self.may_fill(partition);
+            return others.is_empty()
+                && self.view.layouts.freshness == LayoutFreshness::Known
+                && self.may_fill(partition);
         };
         let complete = others.iter().filter(|node| pulled.get(node) == Some(&SourceState::Complete)).count();
         complete >= needed || others.iter().all(|node| pulled.contains_key(node))
@@ -311,11 +313,11 @@ impl Shard {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::Presence;
+    use crate::node::ClientActivity;
 
     #[test]
     fn what_is_listed_again_is_no_progress() {
-        let mut filling = Filling::new(Pace::new(1 << 20, Presence::default()));
+        let mut filling = Filling::new(Pace::new(1 << 20, ClientActivity::default()));
         let (at, page) = (|seconds: u64| Time(seconds * 1_000_000), (NodeId(1), PartitionId(0)));
         filling.taken(at(1), page, Some(0), &[]);
         filling.taken(at(40), page, Some(0), &[]);

@@ -3,9 +3,9 @@
 use super::peers::Work;
 use super::shard::{Origin, Shard, Turn};
 use super::timers::Timer;
-use super::{Notice, View};
+use super::{NodeEvent, View};
 use crate::base::{NodeId, Time};
-use crate::replication::{Claim, Command, Failure, Message, Outcome, Sloppiness};
+use crate::replication::{Command, Eligibility, Failure, Message, Outcome, Sloppiness};
 use std::time::Duration;
 
 /// A command in another node's hands. A write is tried on a further primary only when the one before
@@ -20,7 +20,7 @@ pub(super) struct Forward {
     untried: Vec<NodeId>,
     /// Those that said they are not ready, to be asked once more if nobody is.
     filling: Vec<NodeId>,
-    claim: Claim,
+    claim: Eligibility,
     here: Here,
 }
 
@@ -55,8 +55,8 @@ impl Shard {
         untried.reverse();
         let Some(to) = untried.pop() else { return self.coordinate_without_primaries(turn, origin, command) };
         let deadline = turn.now.time + Duration::from_millis(command.options.timeout_ms);
-        turn.notice(Notice::CommandForwarded);
-        let (filling, claim) = (Vec::new(), Claim::Complete);
+        turn.notice(NodeEvent::CommandForwarded);
+        let (filling, claim) = (Vec::new(), Eligibility::Complete);
         let forward = Forward { origin, command, deadline, to, untried, filling, claim, here };
         self.send_forward(turn, forward);
     }
@@ -68,7 +68,7 @@ impl Shard {
         let mut command = forward.command.clone();
         command.options.timeout_ms = forward.deadline.since(turn.now.time).as_millis() as u64;
         self.peers.asked_for(forward.to, Work::Forward, id, turn.now.time);
-        turn.send(&[forward.to], Message::Forward { request: id, command, claim: forward.claim });
+        turn.send(&[forward.to], Message::Forward { request: id, command, eligibility: forward.claim });
         self.forwards.insert(id, forward);
     }
 
@@ -115,14 +115,14 @@ impl Shard {
     /// No complete primary could be reached: a filling one may coordinate (PROTOCOL R6).
     fn no_complete_primary(&mut self, turn: &mut Turn<'_>, mut forward: Forward, outcome: Outcome) {
         let partition = self.view.layout().partitioning.of(&forward.command.key);
-        if forward.claim == Claim::Any || forward.filling.is_empty() {
+        if forward.claim == Eligibility::Any || forward.filling.is_empty() {
             return turn.answer(forward.origin, outcome);
         }
         if forward.here == Here::Able && self.is_replica(partition) {
             forward.command.options.timeout_ms = forward.deadline.since(turn.now.time).as_millis() as u64;
             return self.coordinate_without_primaries(turn, forward.origin, forward.command);
         }
-        forward.claim = Claim::Any;
+        forward.claim = Eligibility::Any;
         forward.untried = std::mem::take(&mut forward.filling);
         let Some(next) = forward.next(&self.view) else { return turn.answer(forward.origin, outcome) };
         forward.to = next;

@@ -2,7 +2,7 @@
 
 use crate::base::{HybridTime, Key};
 use crate::causal::{Content, Dot, DotSet, Object, Version};
-use crate::store::Place;
+use crate::store::RecordLocation;
 use smallvec::SmallVec;
 use std::hint::black_box;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ pub(super) struct Heads {
 pub(super) struct Head {
     pub(super) key: Key,
     /// Its record's.
-    pub(super) place: Place,
+    pub(super) place: RecordLocation,
     pub(super) dot: Dot,
     pub(super) written_at: HybridTime,
 }
@@ -98,7 +98,7 @@ impl Blank {
     /// The key's object with nothing for a value: good for deciding and for outlines, never to be stored or shown.
     pub(super) fn object_of(&mut self, head: &Head, leftover: DotSet) -> Object {
         Arc::make_mut(&mut self.0).written_at = head.written_at;
-        Object { versions: [Version { dot: head.dot, content: Arc::clone(&self.0) }].into(), leftover }
+        Object { versions: [Version { dot: head.dot, content: Arc::clone(&self.0) }].into(), residual: leftover }
     }
 }
 
@@ -117,7 +117,7 @@ mod tests {
     fn head(number: u64) -> Head {
         Head {
             key: Key::new(number.to_be_bytes()).unwrap(),
-            place: Place { segment: 1, offset: number as u32 * 8, length: 8 },
+            place: RecordLocation { segment: 1, offset: number as u32 * 8, length: 8 },
             dot: Dot { actor: Actor(1), counter: number },
             written_at: HybridTime(number),
         }

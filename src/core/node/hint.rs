@@ -3,7 +3,7 @@
 use crate::base::{Key, NodeId};
 use crate::causal::{DotSet, Outline};
 use crate::ring::PartitionId;
-use crate::store::Place;
+use crate::store::RecordLocation;
 use smallvec::SmallVec;
 use std::collections::BTreeSet;
 
@@ -21,7 +21,7 @@ pub(super) struct Hint {
     /// The oldest epoch among the writes that it is a hint of.
     epoch: u32,
     pub(super) outline: Outline,
-    pub(super) place: Place,
+    pub(super) place: RecordLocation,
 }
 
 #[derive(Debug)]
@@ -40,7 +40,7 @@ impl Hint {
         targets: &[NodeId],
         dots: &DotSet,
         outline: Outline,
-        place: Place,
+        place: RecordLocation,
     ) -> Hint {
         let epoch = dots.iter().map(|(actor, _)| actor.epoch()).min();
         let epoch = epoch.and_then(|epoch| u32::try_from(epoch).ok()).unwrap_or(0);

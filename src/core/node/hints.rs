@@ -1,7 +1,7 @@
 //! Writes held for primaries that could not be reached. A hint is a copy: it goes only when its target
 //! says that it is durable there (PROTOCOL R5).
 
-use super::Notice;
+use super::NodeEvent;
 use super::appends::{After, Apply};
 use super::hint::Hint;
 use super::loads::{HintUse, Look, UpdateStep};
@@ -12,7 +12,7 @@ use crate::base::{Key, Mutation, NodeId, Time, broken};
 use crate::causal::{Filled, Outline};
 use crate::replication::{Message, Refusal, StoreReply};
 use crate::ring::PartitionId;
-use crate::store::{Body, HintBody, Place, Published, RecoveredHint, Sequence};
+use crate::store::{Body, HintBody, PreviousEntry, RecordLocation, RecoveredHint, Sequence};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -154,7 +154,7 @@ impl Hints {
         sequence: Sequence,
         partition: PartitionId,
         hint: &HintBody,
-        place: Place,
+        place: RecordLocation,
     ) {
         self.appended.remove(&append);
         let HintBody { key, targets, dots, state, .. } = hint;
@@ -163,7 +163,7 @@ impl Hints {
 
     /// A hint that the store had when it opened.
     pub(super) fn recover(&mut self, sequence: Sequence, hint: RecoveredHint) {
-        let RecoveredHint { partition, targets, key, dots, outline, place } = hint;
+        let RecoveredHint { partition, targets, key, dots, outline, location: place } = hint;
         self.hold(sequence, Hint::new(partition, key, &targets, &dots, outline, place));
     }
 
@@ -177,7 +177,7 @@ impl Hints {
     }
 
     /// Where an open hint's record lies.
-    pub(super) fn place_of(&self, sequence: Sequence) -> Option<Place> {
+    pub(super) fn place_of(&self, sequence: Sequence) -> Option<RecordLocation> {
         self.hints.get(&sequence).map(|hint| hint.place)
     }
 
@@ -187,8 +187,8 @@ impl Hints {
     }
 
     /// Compaction has copied a hint's record.
-    pub(super) fn relocate(&mut self, sequence: Sequence, from: Place, to: Place) {
-        if let Some(hint) = self.hints.get_mut(&sequence).filter(|hint| hint.place.is(&from)) {
+    pub(super) fn relocate(&mut self, sequence: Sequence, from: RecordLocation, to: RecordLocation) {
+        if let Some(hint) = self.hints.get_mut(&sequence).filter(|hint| hint.place.is_same_record(&from)) {
             self.held.discount(hint);
             hint.place = to;
             self.held.count(hint);
@@ -265,7 +265,7 @@ impl Shard {
 
     /// Sends what can be sent, and looks again later if anything is left.
     pub(super) fn drain_hints(&mut self, turn: &mut Turn<'_>) {
-        let (now, patience) = (turn.now.time, self.timings.hint_patience);
+        let (now, patience) = (turn.now.time, self.timings.hint_timeout);
         if std::mem::take(&mut self.hints.disinherited) {
             self.inherit_hints(turn);
         }
@@ -342,7 +342,7 @@ impl Shard {
     pub(super) fn hint_answered(&mut self, turn: &mut Turn<'_>, from: NodeId, request: u64, reply: &StoreReply) {
         let Some((sequence, target, _)) = self.hints.draining.get(&request).copied() else { return };
         // What is sealed there is there, or nowhere.
-        let done = matches!(reply, StoreReply::Durable { .. } | StoreReply::Refused(Refusal::Sealed));
+        let done = matches!(reply, StoreReply::Durable { .. } | StoreReply::Refused(Refusal::Collected));
         if target != from || !done {
             return;
         }
@@ -371,7 +371,7 @@ impl Shard {
             hint.inherit(newest.primaries(hint.partition));
             held.count(hint);
             if hint.orphans().next().is_some() {
-                turn.notice(Notice::HintInherited);
+                turn.notice(NodeEvent::HintRedirected);
             }
             for orphan in hint.orphans() {
                 if let Some(queue) = queues.get_mut(&orphan) {
@@ -415,7 +415,7 @@ impl Shard {
     }
 
     fn hint_done(&mut self, turn: &mut Turn<'_>, partition: PartitionId, hint: Sequence, target: NodeId) {
-        self.append(turn, partition, Body::HintDone { hint, target }, Published::default(), After::HintDone);
+        self.append(turn, partition, Body::HintDone { hint, target }, PreviousEntry::default(), After::HintDone);
     }
 
     /// This node has become an owner of what it holds a hint of.

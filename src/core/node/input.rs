@@ -1,11 +1,11 @@
 //! Everything that can happen to a node.
 
-use super::{Bearings, Confirmation, LayoutKeeper, LiveLayouts};
+use super::{Confirmation, LayoutFreshness, LayoutReplicator, LiveLayouts};
 use crate::base::{Mutation, NodeId, broken};
 use crate::causal::Actor;
 use crate::replication::{Command, ListCommand, Message, Sloppiness};
 use crate::ring::{Layout, PartitionId};
-use crate::store::{KeyPage, LostRecord, Moved, Place, Record, Sequence};
+use crate::store::{KeyPage, LostRecord, Record, RecordLocation, Relocation, Sequence};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -47,16 +47,16 @@ pub enum Input {
         /// The request's number within the shard.
         id: u64,
         /// How it ended.
-        answer: StoreAnswer,
+        response: StoreResponse,
     },
     /// Compaction has copied these records. When this returns, nothing in memory names their old places any
     /// more; reads that were under way may still fail there, and are made again.
-    Relocated(Vec<Moved>),
+    Relocated(Vec<Relocation>),
     /// Records that count are lost: keys of these partitions, or hints. At once the partitions do not count any
     /// more, and nothing is minted before the answer to [`super::Effect::Renew`] (PROTOCOL R8).
-    Damaged(BTreeSet<PartitionId>),
+    Corrupted(BTreeSet<PartitionId>),
     /// The store goes on under this actor. Comes behind the answers to all appends made before it was asked.
-    Renewed {
+    ActorRotated {
         /// Fresh: nothing has been minted under it.
         actor: Actor,
     },
@@ -65,7 +65,7 @@ pub enum Input {
     /// [`super::Node::is_current`] denies them all.
     Lost(Vec<LostRecord>),
     /// The disk's space has changed.
-    Space(Space),
+    Space(DiskSpace),
     /// The routing snapshot has changed.
     View(Arc<View>),
     /// The deadline the node named has come.
@@ -74,22 +74,22 @@ pub enum Input {
 
 /// What the disk has room for. Told by the driver, so a little late: a disk may be full before it is noticed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Space {
+pub enum DiskSpace {
     /// Anything.
     #[default]
-    Plenty,
+    Available,
     /// Only the reserve is left: it is kept for deletes, repair and compaction. Puts are refused before a dot
     /// is minted (PROTOCOL R3).
-    Reserve,
+    ReserveOnly,
 }
 
 /// How a storage request ended. Appends are answered in the order they were made.
 #[derive(Debug, Clone)]
-pub enum StoreAnswer {
+pub enum StoreResponse {
     /// The record is durable.
     Appended {
         /// Where it lies.
-        place: Place,
+        place: RecordLocation,
         /// Its rank.
         sequence: Sequence,
     },
@@ -122,12 +122,12 @@ pub enum PeerState {
     Up {
         /// The random number of its process. Another one than before: that process has taken the requests it
         /// had with it.
-        epoch: u64,
+        boot_id: u64,
     },
     /// It has said goodbye and is still connected: it finishes what it has begun, and is asked for nothing new.
     Leaving {
         /// As for one that is up.
-        epoch: u64,
+        boot_id: u64,
     },
     /// Believed down: skipped, hinted for.
     Down,
@@ -135,10 +135,12 @@ pub enum PeerState {
 
 impl Input {
     /// Can it change what the node durably holds, or answers for? What clients and peers ask for does not, before it is appended.
-    pub fn changes_holdings(&self) -> bool {
+    pub fn may_change_data(&self) -> bool {
         match self {
-            Input::Store { answer, .. } => matches!(answer, StoreAnswer::Appended { .. } | StoreAnswer::AppendFailed),
-            Input::View(_) | Input::Damaged(_) | Input::Renewed { .. } | Input::Lost(_) => true,
+            Input::Store { response: answer, .. } => {
+                matches!(answer, StoreResponse::Appended { .. } | StoreResponse::AppendFailed)
+            }
+            Input::View(_) | Input::Corrupted(_) | Input::ActorRotated { .. } | Input::Lost(_) => true,
             Input::Command { .. } | Input::List { .. } | Input::Message { .. } | Input::Listed { .. } => false,
             Input::Relocated(_) | Input::Space(_) | Input::Tick => false,
         }
@@ -147,7 +149,7 @@ impl Input {
 
 impl View {
     /// What a process begins with: the layouts of its keeper, and no peers.
-    pub fn at_start(me: NodeId, keeper: &LayoutKeeper) -> Self {
+    pub fn initial(me: NodeId, keeper: &LayoutReplicator) -> Self {
         View { me, layouts: Arc::clone(keeper.live()), peers: BTreeMap::new(), confirmation: keeper.confirmation() }
     }
 
@@ -162,20 +164,23 @@ impl View {
     /// Is this node worth asking? Oneself always is.
     pub fn is_up(&self, node: NodeId) -> bool {
         let is_up = || matches!(self.peers.get(&node), Some(PeerState::Up { .. }));
-        node == self.me || (self.layouts.bearings == Bearings::Known && is_up())
+        node == self.me || (self.layouts.freshness == LayoutFreshness::Known && is_up())
     }
 
     /// May this node's copy be among the `required` of a read? With more than one a peer is asked, which refuses a node declared dead.
     /// The only copy always may: nobody else can answer, and who declares it dead gives its data up.
     pub(super) fn trusts_own_copy(&self, required: usize, sloppiness: Sloppiness) -> bool {
         let is_the_only = || self.layout().copies() == 1;
-        self.confirmation == Confirmation::Given || required > 1 || is_the_only() || sloppiness == Sloppiness::Sloppy
+        self.confirmation == Confirmation::Confirmed
+            || required > 1
+            || is_the_only()
+            || sloppiness == Sloppiness::Sloppy
     }
 
     /// The process of a peer that may still answer.
-    pub(super) fn epoch_of(&self, node: NodeId) -> Option<u64> {
+    pub(super) fn boot_id_of(&self, node: NodeId) -> Option<u64> {
         match self.peers.get(&node) {
-            Some(PeerState::Up { epoch } | PeerState::Leaving { epoch }) => Some(*epoch),
+            Some(PeerState::Up { boot_id: epoch } | PeerState::Leaving { boot_id: epoch }) => Some(*epoch),
             Some(PeerState::Down) | None => None,
         }
     }

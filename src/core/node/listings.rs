@@ -5,7 +5,7 @@ use super::counting::Counting;
 use super::shard::{Origin, Turn};
 use super::{Effect, View};
 use crate::base::{NodeId, Random, Time};
-use crate::replication::{Cover, Failure, ListCommand, MAX_PAGE_KEYS, Message, Outcome};
+use crate::replication::{Failure, ListCommand, ListingTally, MAX_PAGE_KEYS, Message, Outcome};
 use crate::ring::PartitionId;
 use crate::store::{KeyPage, KeyQuery};
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,7 +42,7 @@ struct Listing {
     request: u64,
     query: KeyQuery,
     patience: Duration,
-    cover: Cover,
+    cover: ListingTally,
 }
 
 /// One question to one node.
@@ -129,9 +129,9 @@ impl Listings {
         query.limit = query.limit.clamp(1, MAX_PAGE_KEYS);
         let timeout = Duration::from_millis(options.timeout_ms);
         let layout = scope.view.layout();
-        let mut cover = Cover::new(Arc::clone(layout), required);
+        let mut cover = ListingTally::new(Arc::clone(layout), required);
         if !scope.view.trusts_own_copy(required, options.sloppiness) {
-            cover.unfit(self.me, &layout.partitioning.all().collect::<Vec<_>>());
+            cover.mark_unavailable(self.me, &layout.partitioning.all().collect::<Vec<_>>());
         }
         let listing = Listing { request, query, patience: timeout / PATIENCE_SHARE, cover };
         let id = self.number();
@@ -151,7 +151,7 @@ impl Listings {
         layout: u64,
     ) {
         let (asker, layouts) = (Asker::Peer { node, request }, &scope.view.layouts);
-        if layouts.declared_dead(node) || layouts.is_behind(node, layout) {
+        if layouts.declared_dead(node) || layouts.is_stale_non_member(node, layout) {
             return self.hand_over(turn, scope, asker, None, partitions);
         }
         self.list_here(turn, scope, asker, query, partitions);
@@ -181,7 +181,7 @@ impl Listings {
 
     /// Who is up has changed. A process that is gone has taken its questions with it.
     pub(super) fn view_changed(&mut self, turn: &mut Turn<'_>, scope: &Scope<'_>, before: &View) {
-        let gone = |ask: &Ask| before.epoch_of(ask.node) != scope.view.epoch_of(ask.node);
+        let gone = |ask: &Ask| before.boot_id_of(ask.node) != scope.view.boot_id_of(ask.node);
         let lost: Vec<u64> = self.asks.iter().filter(|(_, ask)| gone(ask)).map(|(number, _)| *number).collect();
         for ask in lost {
             self.ask_answered(turn, scope, ask, None, &[]);
@@ -195,9 +195,9 @@ impl Listings {
             match due {
                 Due::Deadline(id) => {
                     if let Some(listing) = self.close(id) {
-                        let (required, answers) = (listing.cover.required(), listing.cover.answers());
+                        let (required, answers) = (listing.cover.required(), listing.cover.responses());
                         let origin = Origin::Client { request: listing.request };
-                        turn.fail(origin, Failure::ReadTimeout { required, answers });
+                        turn.fail(origin, Failure::ReadTimeout { required, responses: answers });
                     }
                 }
                 Due::Late(ask) => self.ask_late(turn, scope, ask),
@@ -223,7 +223,7 @@ impl Listings {
             }
         };
         for (node, partitions) in &asks {
-            listing.cover.asked(*node, partitions);
+            listing.cover.mark_requested(*node, partitions);
         }
         let layout = listing.cover.layout().version;
         let (query, late_at) = (listing.query.clone(), turn.now.time + listing.patience);
@@ -248,7 +248,7 @@ impl Listings {
         self.late.insert(*node);
         let id = *listing;
         if let Some(listing) = self.open.get_mut(&id) {
-            listing.cover.late(*node, partitions);
+            listing.cover.mark_late(*node, partitions);
         }
         self.ask_missing(turn, scope, id);
     }
@@ -266,10 +266,10 @@ impl Listings {
         match page {
             Some(page) => {
                 self.late.remove(&node);
-                listing.cover.answer(node, &partitions, page);
-                listing.cover.unfit(node, refused);
+                listing.cover.add_response(node, &partitions, page);
+                listing.cover.mark_unavailable(node, refused);
             }
-            None => listing.cover.unfit(node, &partitions),
+            None => listing.cover.mark_unavailable(node, &partitions),
         }
         if !listing.cover.is_complete() {
             return self.ask_missing(turn, scope, id);
@@ -309,7 +309,7 @@ impl Listings {
     ) {
         match asker {
             Asker::Own { ask } => self.ask_answered(turn, scope, ask, page, &refused),
-            Asker::Peer { node, request } => turn.send(&[node], Message::Listed { request, page, refused }),
+            Asker::Peer { node, request } => turn.send(&[node], Message::ListResponse { request, page, refused }),
         }
     }
 

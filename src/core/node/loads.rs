@@ -6,13 +6,13 @@
 
 use super::appends::{Applied, Apply};
 use super::shard::{Shard, Turn};
-use super::{Effect, Notice, Reuse, TransferError};
+use super::{Effect, NodeEvent, Reuse, TransferError};
 use crate::base::limits::MAX_WAITING_PER_KEY;
 use crate::base::{Key, Mutation, NodeId, broken};
 use crate::causal::{Filled, Object, entry_hash, live_hash};
-use crate::replication::{Failure, Known, Message, ReadReply, Refusal, Want};
+use crate::replication::{Failure, KnownState, Message, ReadReply, Refusal, Want};
 use crate::ring::PartitionId;
-use crate::store::{Body, Place, Published, Record, Sequence};
+use crate::store::{Body, PreviousEntry, Record, RecordLocation, Sequence};
 
 use super::appends::After;
 use super::heads::Head;
@@ -76,7 +76,7 @@ pub(super) enum UpdateStep {
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Look {
     /// Answers a peer's read.
-    Serve { to: NodeId, request: u64, known: Option<Known>, want: Want },
+    Serve { to: NodeId, request: u64, known: Option<KnownState>, want: Want },
     /// The reading coordinator's own answer.
     Own { read: u64 },
     /// An object of a pull.
@@ -116,13 +116,13 @@ impl Shard {
     pub(super) fn update(&mut self, turn: &mut Turn<'_>, partition: PartitionId, key: &Key, step: UpdateStep) {
         if let Some(waiting) = self.updating.get_mut(key) {
             if waiting.len() >= MAX_WAITING_PER_KEY {
-                turn.notice(Notice::Overloaded);
+                turn.notice(NodeEvent::Overloaded);
                 return self.refuse_step(turn, &step, Failure::Overloaded, Refusal::Overloaded);
             }
             return waiting.push(step);
         }
         match self.pending(partition, key) {
-            Loaded::Known(object) => self.run_update(turn, partition, step, object, Published::default()),
+            Loaded::Known(object) => self.run_update(turn, partition, step, object, PreviousEntry::default()),
             Loaded::OnDisk(candidates) => {
                 if let Some((object, slot)) = self.superseded(partition, key, &step) {
                     return self.run_update(turn, partition, step, object, slot);
@@ -134,7 +134,7 @@ impl Shard {
     }
 
     /// The key's object without values, if the step supersedes whatever there is: then nothing has to be read.
-    fn superseded(&mut self, partition: PartitionId, key: &Key, step: &UpdateStep) -> Option<(Object, Published)> {
+    fn superseded(&mut self, partition: PartitionId, key: &Key, step: &UpdateStep) -> Option<(Object, PreviousEntry)> {
         let replica = self.replicas.get(partition)?;
         let head = replica.head(key)?;
         let goes = match step {
@@ -144,7 +144,7 @@ impl Shard {
             }
         };
         let object = goes.then(|| replica.outlined(head, &mut self.blank))?;
-        let slot = Published { place: Some(head.place), entry_hash: entry_hash(key, &object.versions) };
+        let slot = PreviousEntry { location: Some(head.place), entry_hash: entry_hash(key, &object.versions) };
         Some((object, slot))
     }
 
@@ -154,11 +154,11 @@ impl Shard {
         partition: PartitionId,
         step: UpdateStep,
         object: Object,
-        slot: Published,
+        slot: PreviousEntry,
     ) {
         if !self.is_replica(partition) {
             // Given up since the step began: behind the record that voids the clock, nothing may enter it.
-            return self.refuse_step(turn, &step, Failure::NotReady, Refusal::NotMine);
+            return self.refuse_step(turn, &step, Failure::NotReady, Refusal::NotOwner);
         }
         match step {
             UpdateStep::Coordinate { write } => self.mint(turn, write, object, slot),
@@ -169,11 +169,11 @@ impl Shard {
             // What comes of a session that has ended may lie behind a record that voids the clock.
             UpdateStep::Pulled { session, .. } if !self.exchange.runs(session) => {}
             UpdateStep::Pulled { session, apply } => {
-                self.object_found(session, slot.place);
+                self.object_found(session, slot.location);
                 match self.apply(turn, partition, apply, object, slot) {
                     Applied::Taken => self.session_applied(turn, session),
                     // Its clock must not be joined without the object (PROTOCOL R2).
-                    Applied::TooLarge => self.fail_session(turn, session, TransferError::OwnStore),
+                    Applied::TooLarge => self.fail_session(turn, session, TransferError::LocalStore),
                 }
             }
         }
@@ -195,7 +195,13 @@ impl Shard {
     }
 
     /// Shows whatever key lies in a slot to `look`.
-    pub(super) fn look_slot(&mut self, turn: &mut Turn<'_>, partition: PartitionId, slot: (u64, Place), look: Look) {
+    pub(super) fn look_slot(
+        &mut self,
+        turn: &mut Turn<'_>,
+        partition: PartitionId,
+        slot: (u64, RecordLocation),
+        look: Look,
+    ) {
         self.load(turn, partition, Purpose::Slot { hash: slot.0, look }, [slot.1].into());
     }
 
@@ -203,7 +209,7 @@ impl Shard {
         &mut self,
         turn: &mut Turn<'_>,
         partition: PartitionId,
-        hint: (Sequence, Place),
+        hint: (Sequence, RecordLocation),
         use_: HintUse,
     ) {
         let (sequence, place) = hint;
@@ -277,7 +283,7 @@ impl Shard {
         turn: &mut Turn<'_>,
         partition: PartitionId,
         key: &Key,
-        found: Option<(Place, Arc<Record>)>,
+        found: Option<(RecordLocation, Arc<Record>)>,
     ) {
         // All keys of before count for nothing by now.
         let found = found.filter(|_| !self.replica(partition).is_dropping());
@@ -291,10 +297,10 @@ impl Shard {
         let (object, slot) = match found {
             Some((place, record)) => {
                 let object = object_of(record);
-                let slot = Published { place: Some(place), entry_hash: entry_hash(key, &object.versions) };
+                let slot = PreviousEntry { location: Some(place), entry_hash: entry_hash(key, &object.versions) };
                 (object, slot)
             }
-            None => (Object::default(), Published::default()),
+            None => (Object::default(), PreviousEntry::default()),
         };
         for step in self.updating.remove(key).unwrap_or_default() {
             // A step before this one may have appended: then the pending state is the newer.
@@ -312,7 +318,7 @@ impl Shard {
             // Damage was found since the look began: the answer would count towards R.
             match look {
                 Look::Serve { to, request, .. } => {
-                    return turn.send(&[to], Message::ReadAnswer { request, reply: ReadReply::Filling });
+                    return turn.send(&[to], Message::ReadResponse { request, reply: ReadReply::NotReady });
                 }
                 Look::Own { read } => return self.own_read(turn, read, None),
                 Look::Pull { .. } | Look::Absent { .. } | Look::HandOn => {}
@@ -361,13 +367,15 @@ impl Shard {
             }
             Purpose::Hint { sequence, use_ } => {
                 let place = self.hints.place_of(*sequence);
-                if let Some(place) = place.filter(|place| candidates.get(tried).is_none_or(|read| !read.is(place))) {
+                if let Some(place) =
+                    place.filter(|place| candidates.get(tried).is_none_or(|read| !read.is_same_record(place)))
+                {
                     return self.load_hint(turn, partition, (*sequence, place), *use_);
                 }
             }
             _ => {}
         }
-        turn.notice(Notice::ReadFailed);
+        turn.notice(NodeEvent::ReadFailed);
         if broken(Mutation::NotFoundOnReadError) {
             match purpose {
                 Purpose::Update(key) => return self.updates_loaded(turn, partition, &key, None),
@@ -386,7 +394,7 @@ impl Shard {
         }
     }
 
-    fn has_moved(&self, partition: PartitionId, key: &Key, candidates: &[Place]) -> bool {
+    fn has_moved(&self, partition: PartitionId, key: &Key, candidates: &[RecordLocation]) -> bool {
         let index = self.replicas.get(partition).map(|replica| &replica.table.index);
         index.is_some_and(|index| !index.candidates(key.hash64()).eq(candidates.iter().copied()))
     }
@@ -404,7 +412,7 @@ impl Shard {
                 self.reply_refused(turn, *to, *request, refusal);
             }
             UpdateStep::Apply(_) => {}
-            UpdateStep::Pulled { session, .. } => self.fail_session(turn, *session, TransferError::OwnStore),
+            UpdateStep::Pulled { session, .. } => self.fail_session(turn, *session, TransferError::LocalStore),
         }
     }
 }

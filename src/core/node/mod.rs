@@ -70,15 +70,15 @@ mod tests;
 
 pub use self::control::{Control, ControlEffect, ControlInput};
 pub use self::core::{Node, NodeOptions, NodeStatus, PartitionReport, Route, Sharding};
-pub use effect::{Effect, Notice, Reuse};
-pub use input::{Input, PeerState, Space, StoreAnswer, View};
+pub use effect::{Effect, NodeEvent, Reuse};
+pub use input::{DiskSpace, Input, PeerState, StoreResponse, View};
 pub use layouts::{
-    ApplyError, Bearings, Confirmation, LayoutEffect, LayoutInput, LayoutKeeper, LayoutNotice, LayoutState,
-    LayoutStateError, LayoutTimings, LiveLayouts, Loss, MAX_LIVE_LAYOUTS, Transfers,
+    ApplyError, Confirmation, DiskLoss, LayoutEffect, LayoutEvent, LayoutFreshness, LayoutInput, LayoutReplicator,
+    LayoutState, LayoutStateError, LayoutTimings, LiveLayouts, MAX_LIVE_LAYOUTS, TransferMode,
 };
 pub use pace::transfer_cost;
-pub use policies::{PolicyEffect, PolicyInput, PolicyKeeper};
-pub use presence::Presence;
-pub use seal_proposer::Sealing;
-pub use timings::Timings;
+pub use policies::{PolicyEffect, PolicyInput, PolicyReplicator};
+pub use presence::ClientActivity;
+pub use seal_proposer::ActorGcMode;
+pub use timings::NodeConfig;
 pub use transfer::{Transfer, TransferError};

@@ -1,6 +1,6 @@
 //! How fast replicas fill, and hints are handed over: clients come first.
 
-use super::Presence;
+use super::ClientActivity;
 use crate::base::Time;
 use crate::replication::Clients;
 use std::time::Duration;
@@ -32,21 +32,21 @@ pub(super) struct Pace {
     bytes_per_second: u64,
     free_at: Time,
     /// Who is served here.
-    presence: Presence,
+    presence: ClientActivity,
     /// When a source last said that it serves clients.
     served_elsewhere: Option<Time>,
 }
 
 impl Pace {
     /// At so many bytes a second, at least one.
-    pub(super) fn new(bytes_per_second: u64, presence: Presence) -> Self {
+    pub(super) fn new(bytes_per_second: u64, presence: ClientActivity) -> Self {
         let bytes_per_second = bytes_per_second.max(1);
         Self { bytes_per_second, free_at: Time::default(), presence, served_elsewhere: None }
     }
 
     /// Who is served at a source.
     pub(super) fn source_serves(&mut self, now: Time, clients: Clients) {
-        if clients == Clients::Served {
+        if clients == Clients::Active {
             self.served_elsewhere = Some(now);
         }
     }
@@ -54,7 +54,7 @@ impl Pace {
     /// How many bytes a second now.
     fn rate(&self, now: Time) -> u64 {
         let elsewhere = self.served_elsewhere.is_some_and(|at| now.since(at) < SERVED_FOR);
-        if elsewhere || self.presence.clients(now) == Clients::Served {
+        if elsewhere || self.presence.clients(now) == Clients::Active {
             return self.bytes_per_second;
         }
         self.bytes_per_second.saturating_mul(QUIET_FACTOR)
@@ -84,7 +84,7 @@ mod tests {
 
     /// Of a node that serves clients for the next second.
     fn pace_beside_clients(bytes_per_second: u64, now: Time) -> Pace {
-        let presence = Presence::default();
+        let presence = ClientActivity::default();
         presence.note(now, &wish_of_a_client());
         Pace::new(bytes_per_second, presence)
     }
@@ -103,11 +103,11 @@ mod tests {
 
     #[test]
     fn while_no_client_comes_more_is_taken() {
-        let mut pace = Pace::new(1_000, Presence::default());
+        let mut pace = Pace::new(1_000, ClientActivity::default());
         pace.spend(Time(0), 800);
         assert_eq!(pace.busy_until(Time(0)), Some(Time(50_000)), "none has ever come");
-        pace.source_serves(Time(0), Clients::Absent);
-        pace.source_serves(Time(100_000), Clients::Served);
+        pace.source_serves(Time(0), Clients::Idle);
+        pace.source_serves(Time(100_000), Clients::Active);
         pace.spend(Time(1_000_000), 100);
         assert_eq!(pace.busy_until(Time(1_000_000)), Some(Time(1_100_000)));
         pace.spend(Time(1_100_000), 800);

@@ -2,7 +2,7 @@
 
 use crate::base::Key;
 use crate::causal::Object;
-use crate::store::Published;
+use crate::store::PreviousEntry;
 use std::collections::BTreeMap;
 
 /// There is seldom more than one, and that lies in place: a map takes two kilobytes for its first entry, which are cold by the
@@ -19,7 +19,7 @@ pub(super) struct PendingKey {
     /// As of the latest of them.
     pub(super) object: Object,
     /// What the durable state holds for it.
-    pub(super) slot: Published,
+    pub(super) slot: PreviousEntry,
     appended: usize,
 }
 
@@ -39,7 +39,7 @@ impl PendingKeys {
     }
 
     /// One more record is on its way. `slot` counts only if it is the key's first.
-    pub(super) fn append(&mut self, key: &Key, object: Object, slot: Published) {
+    pub(super) fn append(&mut self, key: &Key, object: Object, slot: PreviousEntry) {
         if let Some(pending) = self.get_mut(key) {
             (pending.object, pending.appended) = (object, pending.appended + 1);
         } else if self.one.is_none() {
@@ -50,7 +50,7 @@ impl PendingKeys {
     }
 
     /// The key's oldest record is durable, and has made `slot` of what the durable state holds.
-    pub(super) fn publish(&mut self, key: &Key, slot: Published) {
+    pub(super) fn publish(&mut self, key: &Key, slot: PreviousEntry) {
         let Some(pending) = self.get_mut(key) else { return };
         (pending.slot, pending.appended) = (slot, pending.appended - 1);
         if pending.appended == 0 && self.one.take_if(|(own, _)| own == key).is_none() {
@@ -87,9 +87,9 @@ mod tests {
             // Records on their way, and the steps that set object and slot.
             let mut model: BTreeMap<Key, (usize, u64, u64)> = BTreeMap::new();
             for (step, (key, appends)) in (1..).zip(steps) {
-                let (key, slot) = (Key::new([key]).unwrap(), Published { place: None, entry_hash: step });
+                let (key, slot) = (Key::new([key]).unwrap(), PreviousEntry { location: None, entry_hash: step });
                 if appends {
-                    pending.append(&key, Object { leftover: DotSet::sealed(step), ..Object::default() }, slot);
+                    pending.append(&key, Object { residual: DotSet::from_gc_watermark(step), ..Object::default() }, slot);
                     let (count, _, slot) = model.get(&key).copied().unwrap_or((0, 0, step));
                     model.insert(key, (count + 1, step, slot));
                 } else {
@@ -100,7 +100,7 @@ mod tests {
                 prop_assert_eq!((pending.keys(), pending.is_empty()), (model.keys().collect(), model.is_empty()));
                 for (key, (_, object, slot)) in &model {
                     let found = pending.get(key).unwrap();
-                    prop_assert_eq!((found.object.leftover.floor(), found.slot.entry_hash), (*object, *slot));
+                    prop_assert_eq!((found.object.residual.gc_watermark(), found.slot.entry_hash), (*object, *slot));
                 }
             }
         }

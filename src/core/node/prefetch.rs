@@ -5,7 +5,7 @@
 
 use super::replica::Replica;
 use super::shard::Shard;
-use super::{Input, StoreAnswer};
+use super::{Input, StoreResponse};
 use crate::base::Key;
 use crate::replication::Message;
 use smallvec::SmallVec;
@@ -19,7 +19,7 @@ impl Shard {
     pub(super) fn prefetch(&self, inputs: &[Input]) {
         let mut appended = self.appends.keys();
         let keys = inputs.iter().filter_map(|input| match input {
-            Input::Store { answer: StoreAnswer::Appended { .. }, .. } => appended.next().flatten(),
+            Input::Store { response: StoreResponse::Appended { .. }, .. } => appended.next().flatten(),
             input => self.key_of(input),
         });
         let layout = self.view.layout();
@@ -39,7 +39,7 @@ impl Shard {
         match input {
             Input::Command { command, .. } => Some(&command.key),
             Input::Message { message: Message::Read { key, .. } | Message::Replicate { key, .. }, .. } => Some(key),
-            Input::Message { message: Message::ReadAnswer { request, .. }, .. } => {
+            Input::Message { message: Message::ReadResponse { request, .. }, .. } => {
                 self.writes.get(request).map(|write| &write.key)
             }
             _ => None,

@@ -13,12 +13,12 @@ const QUIET_AFTER: Duration = Duration::from_secs(1);
 /// When a client last wanted something of any shard of this node. Shared by all its shards, and by the threads that
 /// look after its store.
 #[derive(Debug, Clone, Default)]
-pub struct Presence {
+pub struct ClientActivity {
     /// Microseconds, one more than the instant; 0 for never.
     came: Arc<AtomicU64>,
 }
 
-impl Presence {
+impl ClientActivity {
     /// Takes note of an input, if somebody waits for what it begins.
     pub(super) fn note(&self, now: Time, input: &Input) {
         if is_of_a_client(input) {
@@ -29,8 +29,8 @@ impl Presence {
     /// Are clients served at this instant?
     pub fn clients(&self, now: Time) -> Clients {
         match self.came.load(Ordering::Relaxed).checked_sub(1) {
-            Some(came) if now.since(Time(came)) < QUIET_AFTER => Clients::Served,
-            _ => Clients::Absent,
+            Some(came) if now.since(Time(came)) < QUIET_AFTER => Clients::Active,
+            _ => Clients::Idle,
         }
     }
 }
@@ -64,15 +64,15 @@ mod tests {
 
     #[test]
     fn clients_are_there_for_a_second_after_what_they_wanted() {
-        let presence = Presence::default();
+        let presence = ClientActivity::default();
         let seconds = |seconds: u64| Time(seconds * 1_000_000);
-        assert_eq!(presence.clients(seconds(5)), Clients::Absent);
+        assert_eq!(presence.clients(seconds(5)), Clients::Idle);
         let outcome = Outcome::Failed(Failure::NotReady);
-        let message = Message::Forwarded { request: 1, outcome };
+        let message = Message::ForwardResponse { request: 1, outcome };
         presence.clone().note(seconds(5), &Input::Message { from: NodeId(1), message });
-        assert_eq!(presence.clients(seconds(5)), Clients::Absent, "an answer is none");
+        assert_eq!(presence.clients(seconds(5)), Clients::Idle, "an answer is none");
         presence.clone().note(seconds(5), &wish_of_a_client());
-        assert_eq!(presence.clients(Time(5_999_999)), Clients::Served);
-        assert_eq!(presence.clients(seconds(6)), Clients::Absent);
+        assert_eq!(presence.clients(Time(5_999_999)), Clients::Active);
+        assert_eq!(presence.clients(seconds(6)), Clients::Idle);
     }
 }

@@ -7,7 +7,7 @@ use crate::base::{Key, Mutation, NodeId, Time, broken};
 use crate::causal::{Actor, DotSet, Filled, Object};
 use crate::replication::{ClockEntry, ClockNeed, ClockReport, Message, PulledObject};
 use crate::ring::PartitionId;
-use crate::store::Place;
+use crate::store::RecordLocation;
 use std::collections::BTreeMap;
 
 /// Bytes of records after which an answer ends, by lengths as the index rounds them. One record more may
@@ -57,20 +57,20 @@ impl Shard {
             let clock = replica.shown_clock().clone();
             let (table, complete, voids) = (&replica.table, replica.is_whole(), replica.voids());
             let equal = clock.hash64() == entry.clock_hash;
-            let leftovers = !table.leftovers.is_empty();
+            let leftovers = !table.residuals.is_empty();
             // Reported though the clocks may be equal: the asker lists, and what one of the two has superseded goes.
             let unequal = complete && entry.data_hash.is_some_and(|hash| hash != table.hash);
-            if !equal || unequal || entry.need == ClockNeed::Listing {
+            if !equal || unequal || entry.need == ClockNeed::Always {
                 // Of a replica that fills most keys have leftovers, and nobody lists it who is whole.
                 if leftovers && (complete || entry.data_hash.is_none()) {
-                    replica.shown_clocks.show(clock.hash64(), table.leftovers.keys(), turn.now.time);
+                    replica.shown_clocks.show(clock.hash64(), table.residuals.keys(), turn.now.time);
                 }
                 let partition = entry.partition;
-                reports.push(ClockReport { partition, clock, complete, leftovers, voids });
+                reports.push(ClockReport { partition, clock, complete, has_residuals: leftovers, resets: voids });
             }
         }
         let source = (self.me.actor, self.me.epoch);
-        turn.send(&[from], Message::ClockAnswer { session, source, clocks: reports, wall: turn.now.wall });
+        turn.send(&[from], Message::ClockResponse { session, source, clocks: reports, wall: turn.now.wall });
     }
 
     pub(super) fn serve_pull(
@@ -134,7 +134,7 @@ impl Shard {
     /// Whole groups of slots only, for an index does not tell the keys of a group apart: every key from
     /// `from` up to the next group is in the answer, and perhaps some before `from`.
     fn pull_listing(&mut self, turn: &mut Turn<'_>, id: u64, partition: PartitionId, from: u64, clock: &DotSet) {
-        let mut slots: Vec<(u64, Place)> = Vec::new();
+        let mut slots: Vec<(u64, RecordLocation)> = Vec::new();
         let (mut next, mut bytes, page_objects) = (None, 0, self.timings.page_objects);
         for (hash, place) in self.replica(partition).table.index.from(from) {
             let whole = slots.last().is_none_or(|(last, _)| *last != hash);
@@ -204,15 +204,15 @@ impl Shard {
             }));
         }
         let voids = self.replica(job.partition).voids();
-        let message = Message::Pulled {
+        let message = Message::PullResponse {
             session: job.asker.session,
             partition: job.partition,
             source: (self.me.actor, self.me.epoch),
             objects: job.objects,
-            unplaced: job.unplaced,
+            unknown_dots: job.unplaced,
             next: job.next,
             failed: job.failed,
-            voids,
+            resets: voids,
             clients: self.presence.clients(turn.now.time),
         };
         turn.send(&[job.asker.node], message);

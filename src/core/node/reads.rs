@@ -1,6 +1,6 @@
 //! The coordinator of a read: ask R, hedge, merge, answer, repair.
 
-use super::Notice;
+use super::NodeEvent;
 use super::appends::{After, Apply};
 use super::loads::{Look, UpdateStep};
 use super::peers::Work;
@@ -148,7 +148,7 @@ impl Shard {
         let Some(read) = self.reads.get(&id) else { return };
         let own = usize::from(read.own == OwnState::OnItsWay);
         let awaited = own + read.asked.keys().filter(|node| !read.tally.has(**node)).count();
-        let missing = read.tally.required().saturating_sub(read.tally.answers() + awaited);
+        let missing = read.tally.required().saturating_sub(read.tally.responses() + awaited);
         if missing > 0 && !read.unasked.is_empty() {
             return self.ask_replicas(turn, id, missing);
         }
@@ -156,7 +156,7 @@ impl Shard {
             && awaited == 0
             && let Some(read) = self.end_read(id)
         {
-            let (required, reachable) = (read.tally.required(), read.tally.answers());
+            let (required, reachable) = (read.tally.required(), read.tally.responses());
             turn.fail(read.origin, Failure::TooFewReplicas { required, reachable });
         }
     }
@@ -170,9 +170,9 @@ impl Shard {
         let Some(asked_at) = read.asked.get(&from).copied() else { return };
         self.peers.in_time(from, Want::Values, asked_at, turn.now.time);
         if matches!(reply, ReadReply::Same | ReadReply::SameVersions { .. }) {
-            turn.notice(Notice::ReadAnsweredSame);
+            turn.notice(NodeEvent::ReadUnchanged);
         }
-        if !read.tally.answer(from, reply) {
+        if !read.tally.add_response(from, reply) {
             read.asked.remove(&from);
             return self.ask_missing(turn, id);
         }
@@ -185,7 +185,7 @@ impl Shard {
 
     pub(super) fn hedge_read(&mut self, turn: &mut Turn<'_>, id: u64) {
         if self.reads.get(&id).is_some_and(|read| !read.unasked.is_empty()) {
-            turn.notice(Notice::ReadHedged);
+            turn.notice(NodeEvent::ReadHedged);
             self.ask_replicas(turn, id, 1);
         }
     }
@@ -196,9 +196,9 @@ impl Shard {
             return;
         }
         let Some(read) = self.end_read(id) else { return };
-        let (state, behind) = (read.tally.merged(), read.tally.behind());
-        let (answers, replicas) = (read.tally.answers(), read.layout.primaries(read.partition).len());
-        let result = ReadResult { state: state.clone(), answers, replicas, hinted: read.hinted };
+        let (state, behind) = (read.tally.merged(), read.tally.stale_nodes());
+        let (answers, replicas) = (read.tally.responses(), read.layout.primaries(read.partition).len());
+        let result = ReadResult { state: state.clone(), responses: answers, replicas, hinted: read.hinted };
         turn.answer(read.origin, Outcome::Read(result));
         if !behind.is_empty() {
             self.repair(turn, &read, state, &behind);
@@ -222,7 +222,7 @@ impl Shard {
         if others.is_empty() && own.is_empty() {
             return;
         }
-        turn.notice(Notice::ReadRepaired);
+        turn.notice(NodeEvent::ReadRepaired);
         let (key, state, dots) = (key.clone(), state.clone(), DotSet::EMPTY);
         if !own.is_empty() {
             let apply = Apply { key: key.clone(), state: state.clone(), dots: dots.clone(), after: After::Nothing };
@@ -233,8 +233,8 @@ impl Shard {
 
     pub(super) fn read_overdue(&mut self, turn: &mut Turn<'_>, id: u64) {
         if let Some(read) = self.end_read(id) {
-            let (required, answers) = (read.tally.required(), read.tally.answers());
-            turn.fail(read.origin, Failure::ReadTimeout { required, answers });
+            let (required, answers) = (read.tally.required(), read.tally.responses());
+            turn.fail(read.origin, Failure::ReadTimeout { required, responses: answers });
         }
     }
 }

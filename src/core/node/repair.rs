@@ -10,7 +10,7 @@ use crate::causal::{DotSet, bytes_of_all};
 impl Shard {
     /// May one more session begin that repairs? What is under way has to be paid for before the next round.
     pub(super) fn may_repair(&self, now: Time) -> bool {
-        self.exchange.repair.busy_until(now + self.timings.exchange_interval).is_none()
+        self.exchange.repair.busy_until(now + self.timings.anti_entropy_interval).is_none()
     }
 
     /// A page is asked for: of these dots, or of a listing if there are none. Several dots may be one object's.

@@ -7,7 +7,7 @@ use super::recent_deletes::RecentDeletes;
 use super::shown_clocks::ShownClocks;
 use crate::base::{Key, Mutation, broken};
 use crate::causal::{Actor, Dot, DotSet, Filled, Intervals, Object};
-use crate::store::{Body, PartitionTable, Place, Published, Record};
+use crate::store::{Body, PartitionTable, PreviousEntry, Record, RecordLocation};
 use smallvec::SmallVec;
 use std::hint::black_box;
 
@@ -68,12 +68,12 @@ pub(super) enum Loaded {
 }
 
 /// Where a key's record may lie. Nearly always one.
-pub(super) type Candidates = SmallVec<[Place; 1]>;
+pub(super) type Candidates = SmallVec<[RecordLocation; 1]>;
 
 impl Replica {
     /// `mark` tells others whether it counts.
     pub(super) fn new(table: PartitionTable, mark: Mark) -> Self {
-        let (pending_clock, minted) = (table.clock.clone(), table.minted);
+        let (pending_clock, minted) = (table.clock.clone(), table.allocated);
         let replica = Self { table, pending_clock, minted, mark, ..Self::default() };
         replica.show();
         replica
@@ -125,7 +125,7 @@ impl Replica {
 
     /// The object that this is the head of, with nothing for a value.
     pub(super) fn outlined(&self, head: &Head, blank: &mut Blank) -> Object {
-        let leftover = self.table.leftovers.get(&head.key).map(|leftover| (*leftover.dots).clone());
+        let leftover = self.table.residuals.get(&head.key).map(|leftover| (*leftover.dots).clone());
         blank.object_of(head, leftover.unwrap_or_default())
     }
 
@@ -203,7 +203,7 @@ impl Replica {
 
     /// The store goes on under a new actor, which has minted nothing. Dots that the old one has burnt stay gaps.
     pub(super) fn renew(&mut self) {
-        self.table.minted = 0;
+        self.table.allocated = 0;
         self.minted = 0;
         self.burnt = DotSet::EMPTY;
     }
@@ -254,27 +254,27 @@ impl Replica {
         if self.burnt.is_empty() {
             return None;
         }
-        Some(Body::Void { dots: std::mem::take(&mut self.burnt), minted: self.minted })
+        Some(Body::Void { dots: std::mem::take(&mut self.burnt), allocated: self.minted })
     }
 
     /// The new state of `key`, stripped, as the record to append.
     pub(super) fn object_body(&self, key: &Key, state: Filled, dots: DotSet, minted: Option<u64>) -> Body {
         let dots = if broken(Mutation::NoClockOnDelete) && state.versions.is_empty() { DotSet::EMPTY } else { dots };
-        let object = if state.context.is_within(&self.pending_clock, &dots) {
+        let object = if state.context.is_subset_of_union(&self.pending_clock, &dots) {
             // Nearly always: the record brings what its clock lacks.
-            Object { versions: state.versions, leftover: DotSet::EMPTY }
+            Object { versions: state.versions, residual: DotSet::EMPTY }
         } else {
             let mut clock = self.pending_clock.clone();
             clock.union(&dots);
             state.strip(&clock)
         };
-        Body::Object { key: key.clone(), object, dots, minted }
+        Body::Object { key: key.clone(), object, dots, allocated: minted }
     }
 
     /// Plays a record into the pending state. `slot` is what the durable state holds for its key.
-    pub(super) fn append(&mut self, body: &Body, slot: Published) {
+    pub(super) fn append(&mut self, body: &Body, slot: PreviousEntry) {
         self.appended += 1;
-        let slot = if self.is_dropping() { Published::default() } else { slot };
+        let slot = if self.is_dropping() { PreviousEntry::default() } else { slot };
         match body {
             Body::Object { key, object, dots, .. } => {
                 self.pending_clock.union(dots);
@@ -302,7 +302,7 @@ impl Replica {
     }
 
     /// The oldest appended record is durable: it becomes visible to readers.
-    pub(super) fn publish(&mut self, record: &Record, place: Place) {
+    pub(super) fn publish(&mut self, record: &Record, place: RecordLocation) {
         self.appended = self.appended.saturating_sub(1);
         match record.body {
             Body::Reset { .. } => {
@@ -321,11 +321,11 @@ impl Replica {
             _ => {}
         }
         let Some(key) = record.body.slot_key() else {
-            self.table.publish(record, place, &Published::default());
+            self.table.apply(record, place, &PreviousEntry::default());
             return self.show();
         };
         let before = self.keys.get(key).map(|pending| pending.slot.clone()).unwrap_or_default();
-        let now = self.table.publish(record, place, &before);
+        let now = self.table.apply(record, place, &before);
         if let Body::Object { object, .. } = &record.body
             && let [version] = object.versions.as_slice()
         {
@@ -336,10 +336,10 @@ impl Replica {
     }
 
     /// Compaction has copied a key's durable record.
-    pub(super) fn relocate(&mut self, key: &Key, from: Place, to: Place) {
+    pub(super) fn relocate(&mut self, key: &Key, from: RecordLocation, to: RecordLocation) {
         self.table.relocate(key, from, to);
         let slot = self.keys.get_mut(key).map(|pending| &mut pending.slot);
-        if let Some(place) = slot.and_then(|slot| slot.place.as_mut()).filter(|place| place.is(&from)) {
+        if let Some(place) = slot.and_then(|slot| slot.location.as_mut()).filter(|place| place.is_same_record(&from)) {
             *place = to;
         }
     }
@@ -356,7 +356,7 @@ impl Replica {
         self.keys = PendingKeys::default();
         self.pending_clock = self.table.clock.clone();
         let mut lost = Intervals::default();
-        lost.insert_range(self.table.minted + 1, self.minted);
+        lost.insert_range(self.table.allocated + 1, self.minted);
         self.burnt = DotSet::default();
         self.burnt.insert_all(actor, &lost);
     }

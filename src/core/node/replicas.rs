@@ -65,10 +65,10 @@ mod tests {
         let numbers = [7, 0, u32::MAX, Partitioning::MAX_COUNT - 1, Partitioning::MAX_COUNT].map(PartitionId);
         for (minted, partition) in (1..).zip(numbers) {
             assert!(replicas.get(partition).is_none() && replicas.get_mut(partition).is_none());
-            replicas.get_or_make(partition, Replica::default).table.minted = minted;
-            replicas.get_or_make(partition, || panic!("there is one")).table.minted *= 10;
+            replicas.get_or_make(partition, Replica::default).table.allocated = minted;
+            replicas.get_or_make(partition, || panic!("there is one")).table.allocated *= 10;
         }
-        let minted = |replica: &Replica| replica.table.minted;
+        let minted = |replica: &Replica| replica.table.allocated;
         assert_eq!(numbers.map(|partition| replicas.get(partition).map(minted)), [10, 20, 30, 40, 50].map(Some));
         let all: Vec<_> = replicas.iter().map(|(partition, replica)| (partition.0, minted(replica))).collect();
         let last = Partitioning::MAX_COUNT;

@@ -9,9 +9,9 @@
 //! A wrong seal drops whatever some owner had not seen, silently and for ever. So everything here asks for all, and what is
 //! in doubt waits for the next version that seals.
 
+use super::ActorGcMode;
 use super::Effect;
-use super::Notice;
-use super::Sealing;
+use super::NodeEvent;
 use super::appends::After;
 use super::loads::Look;
 use super::replica::Replica;
@@ -20,7 +20,7 @@ use crate::base::{Key, Mutation, NodeId, broken};
 use crate::causal::{Actor, DotSet, Filled};
 use crate::replication::{ClockEntry, ClockNeed, ClockReport, Message};
 use crate::ring::{Layout, PartitionId};
-use crate::store::{Body, Published, Sequence};
+use crate::store::{Body, PreviousEntry, Sequence};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -105,8 +105,8 @@ impl Shard {
     /// whatever is under way later was begun by nodes that mint no old dots any more.
     fn close(&mut self, turn: &mut Turn<'_>) {
         let layouts = Arc::clone(&self.view.layouts);
-        let allowed = self.timings.sealing != Sealing::Never;
-        let sealing = layouts.sealing().filter(|_| allowed && self.has_drained());
+        let allowed = self.timings.actor_gc != ActorGcMode::Never;
+        let sealing = layouts.gc_layout().filter(|_| allowed && self.has_drained());
         let Some(sealing) = sealing.filter(|sealing| Self::is_unbroken(sealing, self.me.node, self.me.actor)) else {
             self.seals.closing = None;
             return;
@@ -166,7 +166,7 @@ impl Shard {
     /// The epoch below which everything can be sealed now.
     fn epoch_to_seal(&self) -> Option<u64> {
         let layouts = &self.view.layouts;
-        let sealable = if broken(Mutation::SealUnclosed) { layouts.sealing() } else { layouts.sealable() };
+        let sealable = if broken(Mutation::SealUnclosed) { layouts.gc_layout() } else { layouts.closed_gc_layout() };
         let unbroken = |sealing: &&Arc<Layout>| Self::is_unbroken(sealing, self.me.node, self.me.actor);
         sealable.filter(unbroken).map(|sealing| sealing.epoch)
     }
@@ -177,7 +177,7 @@ impl Shard {
         let mut open = self.own_partitions();
         open.retain(|partition| {
             let replica = self.replica(*partition);
-            replica.is_whole() && replica.pending_clock().floor() < epoch
+            replica.is_whole() && replica.pending_clock().gc_watermark() < epoch
         });
         self.random.shuffle(&mut open);
         open.sort_by_key(|partition| !self.seals.level_before.contains_key(partition));
@@ -187,7 +187,7 @@ impl Shard {
             // A single owner is level with all others.
             self.seals.level.entry(partition).or_default();
             let clock_hash = self.replica(partition).shown_clock().hash64();
-            let entry = ClockEntry { partition, clock_hash, data_hash: None, need: ClockNeed::Listing };
+            let entry = ClockEntry { partition, clock_hash, data_hash: None, need: ClockNeed::Always };
             let others = self.replicas(partition).into_iter().filter(|node| *node != self.me.node);
             others.for_each(|node| asks.entry(node).or_default().push(entry));
         }
@@ -219,11 +219,12 @@ impl Shard {
             let replica = self.replica(partition);
             let own = replica.table.clock.older_than(epoch);
             let settled = replica.pending_clock().older_than(epoch) == own;
-            let same = report.clock.older_than(epoch) == own && report.clock.floor() == replica.table.clock.floor();
+            let same = report.clock.older_than(epoch) == own
+                && report.clock.gc_watermark() == replica.table.clock.gc_watermark();
             let level = settled && same && report.complete;
             let unbroken = Self::is_unbroken(&newest, from, source.0);
             if (level || broken(Mutation::SealUnlevel)) && unbroken {
-                let seen = (source.0, source.1, report.voids);
+                let seen = (source.0, source.1, report.resets);
                 self.seals.level.entry(partition).or_default().insert(from, seen);
             }
         }
@@ -238,7 +239,7 @@ impl Shard {
             return true;
         }
         let table = &self.replica(partition).table;
-        let old = table.leftovers.iter().filter_map(|(key, leftover)| {
+        let old = table.residuals.iter().filter_map(|(key, leftover)| {
             let dots = leftover.dots.older_than(epoch).difference(&table.clock);
             (!dots.is_empty()).then(|| (key.clone(), dots))
         });
@@ -279,7 +280,7 @@ impl Shard {
     /// complete since has all that they had. So this one has it, too.
     pub(super) fn take_floor(&mut self, turn: &mut Turn<'_>, report: &ClockReport) {
         // By an older version somebody may still bring old dots here.
-        let floor = report.clock.floor();
+        let floor = report.clock.gc_watermark();
         if report.complete && floor <= self.view.layouts.oldest().epoch {
             self.raise_floor(turn, report.partition, floor);
         }
@@ -290,12 +291,12 @@ impl Shard {
     /// the others have to know first: it raises its floor by itself.
     pub(super) fn joinable(&mut self, partition: PartitionId, clock: DotSet, brought: Brought) -> DotSet {
         let replica = self.replica(partition);
-        let (own, fills) = (replica.pending_clock().floor(), !replica.table.complete);
+        let (own, fills) = (replica.pending_clock().gc_watermark(), !replica.table.complete);
         let most = match brought {
             Brought::Everything if fills || broken(Mutation::SealByListing) => self.view.layouts.oldest().epoch,
             Brought::Everything | Brought::Dots => 0,
         };
-        clock.lowered(most.max(own))
+        clock.cap_gc_watermark(most.max(own))
     }
 
     fn raise_floor(&mut self, turn: &mut Turn<'_>, partition: PartitionId, epoch: u64) {
@@ -304,11 +305,11 @@ impl Shard {
         }
         let replica = self.replica(partition);
         let whole = replica.is_whole() || broken(Mutation::SealCoversFilling);
-        if whole && epoch > replica.pending_clock().floor() && self.leftovers_are_known(turn, partition, epoch) {
-            let dots = DotSet::sealed(epoch).difference(self.replica(partition).pending_clock());
+        if whole && epoch > replica.pending_clock().gc_watermark() && self.leftovers_are_known(turn, partition, epoch) {
+            let dots = DotSet::from_gc_watermark(epoch).difference(self.replica(partition).pending_clock());
             self.seals.handovers.retain(|(of, _), _| *of != partition);
-            turn.notice(Notice::PartitionSealed);
-            self.append(turn, partition, Body::Join { dots }, Published::default(), After::Nothing);
+            turn.notice(NodeEvent::ActorsCollected);
+            self.append(turn, partition, Body::Join { dots }, PreviousEntry::default(), After::Nothing);
         }
     }
 
@@ -319,7 +320,7 @@ impl Shard {
             |replica: &Replica| replica.table.clock.iter().filter(|(actor, _)| actor.epoch() <= epoch).count();
         let entries = self.replicas.iter().map(|(_, replica)| sealable(replica)).max();
         if entries.is_some_and(|entries| entries >= living + MAX_DEAD_ENTRIES) {
-            turn.effects.push(Effect::Crowded { shard: self.me.shard });
+            turn.effects.push(Effect::ActorGcNeeded { shard: self.me.shard });
         }
     }
 }

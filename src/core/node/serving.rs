@@ -3,12 +3,12 @@
 use super::appends::{After, Apply};
 use super::loads::{Look, UpdateStep};
 use super::shard::{Shard, Turn};
-use super::{Notice, Space};
+use super::{DiskSpace, NodeEvent};
 use crate::base::{Key, Mutation, NodeId, broken};
 use crate::causal::{DotSet, Filled};
-use crate::replication::{Known, Message, ReadReply, Refusal, StoreReply, Want};
+use crate::replication::{KnownState, Message, ReadReply, Refusal, StoreReply, Want};
 use crate::ring::PartitionId;
-use crate::store::{Body, HintBody, Published};
+use crate::store::{Body, HintBody, PreviousEntry};
 
 /// A state that another node sent.
 #[derive(Debug)]
@@ -27,7 +27,7 @@ pub(super) struct Question {
     pub(super) from: NodeId,
     pub(super) request: u64,
     pub(super) key: Key,
-    pub(super) known: Option<Known>,
+    pub(super) known: Option<KnownState>,
     pub(super) want: Want,
     pub(super) layout: u64,
 }
@@ -38,15 +38,15 @@ impl Shard {
         let (key, partition) = (&key, self.view.layout().partitioning.of(&key));
         // Nobody reads by a version before all have it: this node has forgotten it, and may be an owner there.
         let is_forgotten = layout > self.view.layouts.newest().version;
-        if is_forgotten || self.is_history(from, layout) || self.view.layouts.is_behind(from, layout) {
-            return turn.send(&[from], Message::ReadAnswer { request, reply: ReadReply::Filling });
+        if is_forgotten || self.is_history(from, layout) || self.view.layouts.is_stale_non_member(from, layout) {
+            return turn.send(&[from], Message::ReadResponse { request, reply: ReadReply::NotReady });
         }
         let look = Look::Serve { to: from, request, known, want };
         if !self.is_replica(partition) {
             return self.look_hints(turn, partition, key, look);
         }
         if !self.replica(partition).counts() {
-            return turn.send(&[from], Message::ReadAnswer { request, reply: ReadReply::Filling });
+            return turn.send(&[from], Message::ReadResponse { request, reply: ReadReply::NotReady });
         }
         self.look(turn, partition, key, look);
     }
@@ -56,7 +56,7 @@ impl Shard {
         turn: &mut Turn<'_>,
         to: NodeId,
         request: u64,
-        known: Option<Known>,
+        known: Option<KnownState>,
         want: Want,
         state: Option<Filled>,
     ) {
@@ -64,7 +64,7 @@ impl Shard {
             Some(state) => reply_to(known, want, state),
             None => ReadReply::Failed,
         };
-        turn.send(&[to], Message::ReadAnswer { request, reply });
+        turn.send(&[to], Message::ReadResponse { request, reply });
     }
 
     /// A state to merge, or to hold for primaries that cannot be reached.
@@ -72,31 +72,31 @@ impl Shard {
         let Incoming { from, request, key, state, dots, layout } = incoming;
         let partition = self.view.layout().partitioning.of(&key);
         if self.is_history(from, layout) {
-            return self.reply_refused(turn, from, request, Refusal::NotMine);
+            return self.reply_refused(turn, from, request, Refusal::NotOwner);
         }
-        if self.space == Space::Reserve && request != 0 && is_put(&state, &dots) {
+        if self.space == DiskSpace::ReserveOnly && request != 0 && is_put(&state, &dots) {
             return self.reply_refused(turn, from, request, Refusal::DiskFull);
         }
         if request != 0 && self.is_sealed(partition, &dots) && self.is_fenced(from) {
-            return self.reply_refused(turn, from, request, Refusal::Sealed);
+            return self.reply_refused(turn, from, request, Refusal::Collected);
         }
         let after = After::Replied { to: from, request, actor: self.me.actor };
         if self.is_replica(partition) {
             if !hint_for.is_empty() && !self.stays_owner(partition, layout) {
-                return self.reply_refused(turn, from, request, Refusal::NotMine);
+                return self.reply_refused(turn, from, request, Refusal::NotOwner);
             }
             let apply = Apply { key: key.clone(), state, dots, after };
             return self.update(turn, partition, &key, UpdateStep::Apply(apply));
         }
         if hint_for.is_empty() || !self.may_stand_in(self.me.node) {
-            return self.reply_refused(turn, from, request, Refusal::NotMine);
+            return self.reply_refused(turn, from, request, Refusal::NotOwner);
         }
         if !self.hints.has_room() {
-            turn.notice(Notice::HintRefused);
+            turn.notice(NodeEvent::HintRefused);
             return self.reply_refused(turn, from, request, Refusal::HintsFull);
         }
-        let body = Body::Hint(HintBody { targets: hint_for, key, state, dots, minted: None });
-        self.append(turn, partition, body, Published::default(), after);
+        let body = Body::Hint(HintBody { targets: hint_for, key, state, dots, allocated: None });
+        self.append(turn, partition, body, PreviousEntry::default(), after);
     }
 
     /// Somebody who goes by `layout` takes this owner for a fallback: is it the other who is behind? If not, the partition is about
@@ -109,8 +109,8 @@ impl Shard {
     /// Do these dots lie below the floor here? No write waits for that any more, so they come from somebody who was away:
     /// said to be durable, they would count as a copy.
     fn is_sealed(&self, partition: PartitionId, dots: &DotSet) -> bool {
-        let floor = self.replicas.get(partition).map_or(0, |replica| replica.table.clock.floor());
-        floor > 0 && !dots.is_empty() && dots.is_subset(&DotSet::sealed(floor))
+        let floor = self.replicas.get(partition).map_or(0, |replica| replica.table.clock.gc_watermark());
+        floor > 0 && !dots.is_empty() && dots.is_subset(&DotSet::from_gc_watermark(floor))
     }
 
     /// Does the peer go by what no longer counts: a version that has ended, or its own life after it was declared dead?
@@ -148,7 +148,7 @@ fn is_put(state: &Filled, dots: &DotSet) -> bool {
 }
 
 /// The shortest true answer (PROTOCOL R15).
-fn reply_to(known: Option<Known>, want: Want, state: Filled) -> ReadReply {
+fn reply_to(known: Option<KnownState>, want: Want, state: Filled) -> ReadReply {
     if let Some(known) = known.filter(|known| known.live_hash == state.live_hash()) {
         return if known.context_hash == state.context.hash64() {
             ReadReply::Same

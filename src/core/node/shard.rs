@@ -21,13 +21,13 @@ use super::replicas::Replicas;
 use super::seals::Seals;
 use super::timers::{Timer, Timers};
 use super::writes::{Recheck, Write};
-use super::{Effect, Input, Notice, Presence, Space, StoreAnswer, Timings, View};
+use super::{ClientActivity, DiskSpace, Effect, Input, NodeConfig, NodeEvent, StoreResponse, View};
 use crate::base::limits::{MAX_OPEN_COMMANDS, MAX_TIMEOUT_MS};
 use crate::base::{HybridTime, Key, Mutation, NodeId, Nodes, Now, Random, Time, broken};
 use crate::causal::Actor;
-use crate::replication::{Claim, Command, Failure, Message, Operation, Outcome};
+use crate::replication::{Command, Eligibility, Failure, Message, Operation, Outcome};
 use crate::ring::PartitionId;
-use crate::store::{Holder, Moved, PartitionTable, Place};
+use crate::store::{PartitionTable, RecordLocation, RecordOwner, Relocation};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,14 +37,14 @@ use std::time::Duration;
 #[derive(Debug)]
 pub(super) struct Shard {
     pub(super) me: Identity,
-    pub(super) timings: Timings,
+    pub(super) timings: NodeConfig,
     pub(super) view: Arc<View>,
     pub(super) replicas: Replicas,
     /// Partitions without a table are complete: the store was born with its cluster.
     pub(super) complete_by_default: bool,
     /// What the replicas say of themselves to the rest of the node.
     pub(super) counting: Counting,
-    pub(super) presence: Presence,
+    pub(super) presence: ClientActivity,
     pub(super) blank: Blank,
     pub(super) appends: Appends,
     pub(super) loads: BTreeMap<u64, Load>,
@@ -66,7 +66,7 @@ pub(super) struct Shard {
     pub(super) random: Random,
     /// Filling peers served, with their new actor and when (PROTOCOL R5).
     pub(super) refilled: BTreeMap<NodeId, (Actor, Time)>,
-    pub(super) space: Space,
+    pub(super) space: DiskSpace,
     pub(super) minting: Minting,
     pub(super) change: Change,
     pub(super) seals: Seals,
@@ -92,7 +92,7 @@ pub(super) struct Identity {
 #[derive(Debug, Clone)]
 pub(super) struct Shared {
     pub(super) counting: Counting,
-    pub(super) presence: Presence,
+    pub(super) presence: ClientActivity,
 }
 
 /// Whether this node may hand out dots.
@@ -130,14 +130,14 @@ impl Turn<'_> {
         }
     }
 
-    pub(super) fn notice(&mut self, notice: Notice) {
-        self.effects.push(Effect::Notice(notice));
+    pub(super) fn notice(&mut self, notice: NodeEvent) {
+        self.effects.push(Effect::Event(notice));
     }
 
     pub(super) fn answer(&mut self, origin: Origin, outcome: Outcome) {
         match origin {
-            Origin::Client { request } => self.effects.push(Effect::Answer { request, outcome }),
-            Origin::Peer { node, request } => self.send(&[node], Message::Forwarded { request, outcome }),
+            Origin::Client { request } => self.effects.push(Effect::Respond { request, outcome }),
+            Origin::Peer { node, request } => self.send(&[node], Message::ForwardResponse { request, outcome }),
             Origin::Own => {}
         }
     }
@@ -152,10 +152,10 @@ impl Turn<'_> {
 const FOLLOWED_SKEW_MS: u64 = 60_000;
 
 impl Shard {
-    pub(super) fn new(me: Identity, timings: Timings, view: Arc<View>, shared: Shared, mut random: Random) -> Self {
+    pub(super) fn new(me: Identity, timings: NodeConfig, view: Arc<View>, shared: Shared, mut random: Random) -> Self {
         let Shared { counting, presence } = shared;
         // Each by itself: what fills must not wait for repair, nor either for hints.
-        let pace = |times| Pace::new(times * timings.fill_bytes_per_second / me.shards as u64, presence.clone());
+        let pace = |times| Pace::new(times * timings.bootstrap_bytes_per_second / me.shards as u64, presence.clone());
         // Of a change of the layout everybody takes a part at once; few repair or come back at the same time.
         let (hints, exchange) =
             (Hints::new(timings.hint_bytes.div_ceil(me.shards as u64), pace(2)), Exchange::new(pace(1), pace(2)));
@@ -192,7 +192,7 @@ impl Shard {
             random,
             refilled: BTreeMap::new(),
             rechecks: BTreeMap::new(),
-            space: Space::default(),
+            space: DiskSpace::default(),
             minting: Minting::Allowed,
             change: Change::default(),
             seals: Seals::default(),
@@ -206,20 +206,20 @@ impl Shard {
     /// One thing happened.
     pub(super) fn handle(&mut self, turn: &mut Turn<'_>, input: Input) {
         let before = turn.effects.len();
-        if input.changes_holdings() {
+        if input.may_change_data() {
             self.clock_digests = ClockDigests::Changed;
         }
         self.take_layouts(turn);
         match input {
             Input::Command { request, command } => {
-                self.begin(turn, Origin::Client { request }, command, Claim::Complete);
+                self.begin(turn, Origin::Client { request }, command, Eligibility::Complete);
             }
             Input::Message { from, message } => self.message(turn, from, message),
-            Input::Store { id, answer, .. } => self.stored(turn, id, answer),
+            Input::Store { id, response: answer, .. } => self.stored(turn, id, answer),
             Input::View(view) => self.change_view(turn, view),
             Input::Relocated(moved) => moved.iter().for_each(|moved| self.relocate(moved)),
-            Input::Damaged(partitions) => self.found_damaged(&partitions),
-            Input::Renewed { actor } => self.renewed(turn, actor),
+            Input::Corrupted(partitions) => self.found_damaged(&partitions),
+            Input::ActorRotated { actor } => self.renewed(turn, actor),
             Input::Lost(lost) => self.bury(turn, &lost),
             Input::Space(space) => self.space = space,
             // Of the node as a whole.
@@ -239,48 +239,58 @@ impl Shard {
         self.peers.heard(from);
         self.accounts.heard(from, &message, turn.now.time);
         match message {
-            Message::Forward { request, command, claim } => {
+            Message::Forward { request, command, eligibility: claim } => {
                 self.begin(turn, Origin::Peer { node: from, request }, command, claim);
             }
-            Message::Forwarded { request, outcome } => self.forwarded(turn, from, request, outcome),
+            Message::ForwardResponse { request, outcome } => self.forwarded(turn, from, request, outcome),
             Message::Read { request, key, known, want, layout } => {
                 self.serve_read(turn, super::serving::Question { from, request, key, known, want, layout });
             }
-            Message::ReadAnswer { request, reply } => self.read_answered(turn, from, request, reply),
+            Message::ReadResponse { request, reply } => self.read_answered(turn, from, request, reply),
             Message::Replicate { request, key, state, dots, hint_for, layout } => {
                 let incoming = super::serving::Incoming { from, request, key, state, dots, layout };
                 self.serve_replicate(turn, incoming, hint_for);
             }
-            Message::Replicated { request, reply } => self.replicated(turn, from, request, reply),
+            Message::ReplicateResponse { request, reply } => self.replicated(turn, from, request, reply),
             Message::ClockDigest { session, digest } => self.serve_digest(turn, from, session, digest),
             Message::ClocksDiffer { .. } => self.clocks_differ(turn, from),
             Message::ClockQuery { session, clocks } => self.serve_clocks(turn, from, session, &clocks),
-            Message::ClockAnswer { session, source, clocks, wall } => {
+            Message::ClockResponse { session, source, clocks, wall } => {
                 self.expiry.heard_clock(from, wall, turn.now);
                 if !clocks.is_empty() {
                     self.clock_digests.skip_next_round();
                 }
                 self.clocks_answered(turn, from, session, source, clocks);
             }
-            Message::Pull { session, partition, dots, listing_from, filling } => {
+            Message::Pull { session, partition, dots, full_sync_from: listing_from, bootstrapping: filling } => {
                 let asker = super::pulls::Asker { node: from, session, filling };
                 self.serve_pull(turn, asker, partition, &dots, listing_from);
             }
-            Message::Pulled { session, partition: _, source, objects, unplaced, next, failed, voids, clients } => {
+            Message::PullResponse {
+                session,
+                partition: _,
+                source,
+                objects,
+                unknown_dots: unplaced,
+                next,
+                failed,
+                resets: voids,
+                clients,
+            } => {
                 let batch = super::exchange::Batch { objects, unplaced, next, failed, voids, clients };
                 self.pulled(turn, from, session, source, batch);
             }
             // Of the node as a whole.
-            Message::List { .. } | Message::Listed { .. } | Message::Layout(_) | Message::Policy(_) => {}
+            Message::List { .. } | Message::ListResponse { .. } | Message::Layout(_) | Message::Policy(_) => {}
         }
     }
 
-    fn stored(&mut self, turn: &mut Turn<'_>, id: u64, answer: StoreAnswer) {
+    fn stored(&mut self, turn: &mut Turn<'_>, id: u64, answer: StoreResponse) {
         match answer {
-            StoreAnswer::Appended { place, sequence } => self.appended(turn, id, place, sequence),
-            StoreAnswer::AppendFailed => self.append_failed(turn, id),
-            StoreAnswer::Read(record) => self.loaded(turn, id, Some(record)),
-            StoreAnswer::ReadFailed => self.loaded(turn, id, None),
+            StoreResponse::Appended { place, sequence } => self.appended(turn, id, place, sequence),
+            StoreResponse::AppendFailed => self.append_failed(turn, id),
+            StoreResponse::Read(record) => self.loaded(turn, id, Some(record)),
+            StoreResponse::ReadFailed => self.loaded(turn, id, None),
         }
     }
 
@@ -303,9 +313,9 @@ impl Shard {
     }
 
     /// A command begins: a client's here, or one that another node passes on.
-    fn begin(&mut self, turn: &mut Turn<'_>, origin: Origin, command: Command, claim: Claim) {
+    fn begin(&mut self, turn: &mut Turn<'_>, origin: Origin, command: Command, claim: Eligibility) {
         if self.writes.len() + self.reads.len() + self.forwards.len() >= MAX_OPEN_COMMANDS {
-            turn.notice(Notice::Overloaded);
+            turn.notice(NodeEvent::Overloaded);
             return turn.fail(origin, Failure::Overloaded);
         }
         match command.operation {
@@ -318,7 +328,7 @@ impl Shard {
         let before = std::mem::replace(&mut self.view, view);
         let nodes: BTreeSet<NodeId> = before.peers.keys().chain(self.view.peers.keys()).copied().collect();
         for node in nodes {
-            let (was, is) = (before.epoch_of(node), self.view.epoch_of(node));
+            let (was, is) = (before.boot_id_of(node), self.view.boot_id_of(node));
             if was == is {
                 continue;
             }
@@ -331,7 +341,7 @@ impl Shard {
             }
         }
         self.take_layouts(turn);
-        if before.layouts.bearings != self.view.layouts.bearings {
+        if before.layouts.freshness != self.view.layouts.freshness {
             // The only owner has waited for nothing else.
             self.own_partitions().into_iter().for_each(|partition| self.complete_if_pulled(turn, partition));
         }
@@ -347,24 +357,26 @@ impl Shard {
         }
     }
 
-    fn relocate(&mut self, moved: &Moved) {
-        match &moved.holder {
-            Holder::Key(key) => {
+    fn relocate(&mut self, moved: &Relocation) {
+        match &moved.owner {
+            RecordOwner::Key(key) => {
                 if let Some(replica) = self.replicas.get_mut(moved.partition) {
                     replica.relocate(key, moved.from, moved.to);
                 }
             }
-            Holder::Hint(sequence) => self.hints.relocate(*sequence, moved.from, moved.to),
+            RecordOwner::Hint(sequence) => self.hints.relocate(*sequence, moved.from, moved.to),
         }
     }
 
     /// Does a slot or an open hint name this place?
-    pub(super) fn is_current(&self, partition: PartitionId, holder: &Holder, place: Place) -> bool {
+    pub(super) fn is_current(&self, partition: PartitionId, holder: &RecordOwner, place: RecordLocation) -> bool {
         match holder {
-            Holder::Key(key) => {
+            RecordOwner::Key(key) => {
                 self.replicas.get(partition).is_some_and(|replica| replica.table.index.holds(key.hash64(), place))
             }
-            Holder::Hint(sequence) => self.hints.place_of(*sequence).is_some_and(|held| held.is(&place)),
+            RecordOwner::Hint(sequence) => {
+                self.hints.place_of(*sequence).is_some_and(|held| held.is_same_record(&place))
+            }
         }
     }
 
@@ -392,7 +404,7 @@ impl Shard {
     /// Up nodes, those that answer soon before the slow and the silent, else in the order given.
     pub(super) fn askable(&self, nodes: &[NodeId], work: Work, now: Time) -> Nodes {
         let up = nodes.iter().copied().filter(|node| *node != self.me.node && self.view.is_up(*node));
-        self.peers.in_order(up.collect(), work, now, self.timings.silence)
+        self.peers.in_order(up.collect(), work, now, self.timings.unresponsive_after)
     }
 
     /// The other primaries that are up, in the order in which they are asked about a key.

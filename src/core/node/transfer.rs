@@ -25,7 +25,7 @@ pub struct Transfer {
 pub enum TransferError {
     /// Messages were lost, or the other node is stuck.
     #[error("no answer in time")]
-    NoAnswer,
+    Timeout,
     /// It could not read what it was asked for, or does not hold the partition any more.
     #[error("it could not read what it was asked for")]
     Unreadable,
@@ -34,16 +34,16 @@ pub enum TransferError {
     Restarted,
     /// It has lost data meanwhile, or given the partition up.
     #[error("its clock of the partition has become void")]
-    ClockVoid,
+    ClockReset,
     /// An answer that brings nothing on.
     #[error("it answered with nothing that was asked for")]
-    NoHeadway,
+    NoProgress,
     /// It cannot be reached.
     #[error("it is down")]
     Down,
     /// This node could not read or append.
     #[error("this node's own store refused")]
-    OwnStore,
+    LocalStore,
 }
 
 /// How the filling goes, by source, and since when it does not.

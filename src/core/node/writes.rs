@@ -11,22 +11,22 @@ mod unaware;
 
 pub(super) use rechecks::Recheck;
 
-use super::Sealing;
+use super::ActorGcMode;
 use super::appends::After;
 use super::forwards::Here;
 use super::peers::Work;
 use super::shard::{Minting, Origin, Shard, Turn};
 use super::timers::Timer;
-use super::{Bearings, Notice, Space};
+use super::{DiskSpace, LayoutFreshness, NodeEvent};
 use crate::base::limits::{MAX_OBJECT_BYTES, MAX_SIBLINGS};
 use crate::base::{Key, Mutation, NodeId, NodeMap, Nodes, Time, WallTime, broken};
 use crate::causal::{Content, Dot, DotSet, Filled, Object, bytes_of_all};
 use crate::replication::{
-    Claim, Command, Condition, Copy, Failure, Message, NewContent, Operation, Options, Outcome, ReadTally, Refusal,
-    Sloppiness, StoreReply, TallyRow, WriteResult, WriteTally,
+    Command, Condition, CopyKind, Eligibility, Failure, Message, NewContent, Operation, Options, Outcome, ReadTally,
+    Refusal, Sloppiness, StoreReply, TallyRow, WriteResult, WriteTally,
 };
 use crate::ring::PartitionId;
-use crate::store::{Body, HintBody, Published};
+use crate::store::{Body, HintBody, PreviousEntry};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -134,19 +134,19 @@ impl Minted {
 }
 
 impl Shard {
-    pub(super) fn begin_write(&mut self, turn: &mut Turn<'_>, origin: Origin, command: Command, claim: Claim) {
+    pub(super) fn begin_write(&mut self, turn: &mut Turn<'_>, origin: Origin, command: Command, claim: Eligibility) {
         let partition = self.view.layout().partitioning.of(&command.key);
         let rows = match self.rows_of(partition, &command.options) {
             Ok(rows) => rows,
             Err(failure) => return turn.fail(origin, failure),
         };
         let ready = match claim {
-            Claim::Complete => {
+            Eligibility::Complete => {
                 // What is minted in the last epoch is never sealed: where that counts, others do it as long as they can.
-                let seals = self.timings.sealing != Sealing::Never;
+                let seals = self.timings.actor_gc != ActorGcMode::Never;
                 self.is_primary(partition) && self.replica(partition).counts() && !(seals && self.is_timeless())
             }
-            Claim::Any => self.is_replica(partition),
+            Eligibility::Any => self.is_replica(partition),
         };
         let has_room = self.has_room_for(&command.operation);
         if ready && has_room && self.may_mint(partition) {
@@ -161,7 +161,7 @@ impl Shard {
 
     /// Deletes are taken from the reserve, puts are not.
     fn has_room_for(&self, operation: &Operation) -> bool {
-        self.space == Space::Plenty || !matches!(operation, Operation::Write { content: Some(_), .. })
+        self.space == DiskSpace::Available || !matches!(operation, Operation::Write { content: Some(_), .. })
     }
 
     /// Coordinates here: as an owner, or as a fallback when no owner can be reached.
@@ -217,7 +217,7 @@ impl Shard {
     }
 
     /// Reads, supersedes, mints, appends: one step on the pending state.
-    pub(super) fn mint(&mut self, turn: &mut Turn<'_>, id: u64, object: Object, slot: Published) {
+    pub(super) fn mint(&mut self, turn: &mut Turn<'_>, id: u64, object: Object, slot: PreviousEntry) {
         let Some(write) = self.writes.get(&id) else { return };
         let (partition, primary) = (write.partition, write.seat == Seat::Replica);
         if primary && !self.is_replica(partition) {
@@ -228,11 +228,11 @@ impl Shard {
             (true, Some(replica)) => replica.fill_pending(object),
             _ => Filled::default(),
         };
-        if write.content.is_some() && self.space == Space::Reserve {
+        if write.content.is_some() && self.space == DiskSpace::ReserveOnly {
             return self.write_failed(turn, id, Failure::DiskFull);
         }
         if !primary && !self.hints.has_room() {
-            turn.notice(Notice::HintRefused);
+            turn.notice(NodeEvent::HintRefused);
             return self.write_failed(turn, id, Failure::Overloaded);
         }
         if !self.may_mint(partition) {
@@ -247,7 +247,7 @@ impl Shard {
             return self.write_failed(turn, id, Failure::NotReady);
         }
         if self.is_ahead(partition, &visible.context) || self.is_ahead(partition, &seen) {
-            turn.notice(Notice::CounterBehind);
+            turn.notice(NodeEvent::CounterBehind);
             return self.write_failed(turn, id, Failure::NotReady);
         }
         if let Some(failure) = beyond_limits(write.content.as_ref(), &own, &seen) {
@@ -281,7 +281,7 @@ impl Shard {
             expires_at,
         };
         if state.versions.len() > 1 {
-            turn.notice(Notice::SiblingsMade);
+            turn.notice(NodeEvent::SiblingsCreated);
         }
         let sent = alone.unwrap_or_else(|| state.clone());
         write.minted = Some(Minted { dot, state: sent, result: Some(result), durable: Durability::OnItsWay });
@@ -304,7 +304,7 @@ impl Shard {
             self.me.actor.epoch() >= layouts.newest().epoch || layouts.acknowledged >= layouts.oldest().version;
         self.minting == Minting::Allowed
             && in_time
-            && (layouts.bearings == Bearings::Known || !self.is_replica(partition))
+            && (layouts.freshness == LayoutFreshness::Known || !self.is_replica(partition))
             && self.is_dated(partition)
             && self.replicas.get(partition).is_none_or(|replica| replica.takes_writes())
     }
@@ -316,20 +316,20 @@ impl Shard {
         let here = self.writes.iter_mut().filter(|(_, write)| write.partition == partition);
         let mut unminted = Vec::new();
         for (id, write) in here {
-            write.tally.renewed(me, actor);
+            write.tally.actor_rotated(me, actor);
             unminted.extend(write.minted.is_none().then_some(*id));
         }
         unminted.into_iter().for_each(|id| self.write_failed(turn, id, Failure::NotReady));
     }
 
-    fn append_minted(&mut self, turn: &mut Turn<'_>, id: u64, state: Filled, dot: Dot, slot: Published) {
+    fn append_minted(&mut self, turn: &mut Turn<'_>, id: u64, state: Filled, dot: Dot, slot: PreviousEntry) {
         let Some(write) = self.writes.get(&id) else { return };
         let (partition, key) = (write.partition, write.key.clone());
         if write.seat == Seat::Replica {
             let body = self.replica(partition).object_body(&key, state, dot.into(), Some(dot.counter));
             return self.append(turn, partition, body, slot, After::Coordinated { write: id });
         }
-        turn.notice(Notice::FallbackCoordinated);
+        turn.notice(NodeEvent::FallbackCoordinated);
         let targets: Vec<NodeId> = write.missing.keys().copied().collect();
         let each: Vec<Vec<NodeId>> = if broken(Mutation::HintRecordEach) {
             targets.iter().map(|target| vec![*target]).collect()
@@ -338,9 +338,9 @@ impl Shard {
         };
         for (nth, targets) in each.into_iter().enumerate() {
             let (key, state, dots) = (key.clone(), state.clone(), DotSet::from(dot));
-            let body = Body::Hint(HintBody { targets, key, state, dots, minted: Some(dot.counter) });
+            let body = Body::Hint(HintBody { targets, key, state, dots, allocated: Some(dot.counter) });
             let after = if nth == 0 { After::Coordinated { write: id } } else { After::Nothing };
-            self.append(turn, partition, body, Published::default(), after);
+            self.append(turn, partition, body, PreviousEntry::default(), after);
         }
     }
 
@@ -354,9 +354,9 @@ impl Shard {
     pub(super) fn coordinated(&mut self, turn: &mut Turn<'_>, id: u64) {
         let (me, actor) = (self.me.node, self.me.actor);
         let Some(write) = self.writes.get_mut(&id) else { return };
-        let copy = if write.seat == Seat::Replica { Copy::Primary } else { Copy::Hint };
-        if copy == Copy::Hint {
-            write.tally.stands_in(me, write.missing.keys().copied());
+        let copy = if write.seat == Seat::Replica { CopyKind::Primary } else { CopyKind::Hint };
+        if copy == CopyKind::Hint {
+            write.tally.add_fallback(me, write.missing.keys().copied());
         }
         // Whom this node has filled does not matter: nobody has acknowledged yet, and who fills from now on gets the write.
         write.tally.acknowledge(me, actor, copy, &[]);
@@ -399,7 +399,7 @@ impl Shard {
         let rest = write.fallbacks.len().saturating_sub(wanted);
         let to: Nodes = write.fallbacks.drain(rest..).collect();
         let hint_for: Vec<NodeId> = write.missing.keys().copied().collect();
-        to.iter().for_each(|fallback| write.tally.stands_in(*fallback, hint_for.iter().copied()));
+        to.iter().for_each(|fallback| write.tally.add_fallback(*fallback, hint_for.iter().copied()));
         let (dots, state, key) = (DotSet::from(minted.dot), minted.state.clone(), write.key.clone());
         let layout = self.view.layouts.newest().version;
         turn.send(&to, Message::Replicate { request: id, key, state, dots, hint_for, layout });
@@ -416,7 +416,7 @@ impl Shard {
         let (dots, state, key) = (DotSet::from(minted.dot), minted.state.clone(), write.key.clone());
         if let Some(fallback) = write.fallbacks.pop() {
             *slot = StandIn::Asked(fallback);
-            write.tally.stands_in(fallback, [primary]);
+            write.tally.add_fallback(fallback, [primary]);
             let layout = self.view.layouts.newest().version;
             let message = Message::Replicate { request: id, key, state, dots, hint_for: vec![primary], layout };
             return turn.send(&[fallback], message);
@@ -425,8 +425,8 @@ impl Shard {
         *slot = StandIn::Holds;
         let partition = write.partition;
         if self.hints.has_room() {
-            let body = Body::Hint(HintBody { targets: vec![primary], key, state, dots, minted: None });
-            self.append(turn, partition, body, Published::default(), After::Nothing);
+            let body = Body::Hint(HintBody { targets: vec![primary], key, state, dots, allocated: None });
+            self.append(turn, partition, body, PreviousEntry::default(), After::Nothing);
         }
     }
 
@@ -454,8 +454,8 @@ impl Shard {
         let Some(write) = self.writes.get_mut(&id) else { return };
         let primary = self.view.layouts.is_replica(write.partition, from);
         match reply {
-            StoreReply::Durable { actor, refilled } => {
-                let copy = if primary { Copy::Primary } else { Copy::Hint };
+            StoreReply::Durable { actor, rebuilt: refilled } => {
+                let copy = if primary { CopyKind::Primary } else { CopyKind::Hint };
                 write.tally.acknowledge(from, actor, copy, &rechecks::of_others(refilled, self.me.node));
                 if primary {
                     write.missing.remove(&from);
@@ -464,10 +464,10 @@ impl Shard {
                     *stand_in = StandIn::Holds;
                 }
             }
-            StoreReply::Refused(Refusal::NotMine) if primary => self.owner_is_unaware(turn, id, from),
+            StoreReply::Refused(Refusal::NotOwner) if primary => self.owner_is_unaware(turn, id, from),
             StoreReply::Refused(_) if primary => self.stand_in_for(turn, id, from),
             StoreReply::Refused(_) => {
-                turn.notice(Notice::HintRefused);
+                turn.notice(NodeEvent::HintRefused);
                 let asked =
                     |(node, stand_in): (&NodeId, &StandIn)| (*stand_in == StandIn::Asked(from)).then_some(*node);
                 let without: Vec<NodeId> = write.missing.iter().filter_map(asked).collect();
@@ -541,7 +541,7 @@ impl Shard {
         let Some(origin) = write.origin else { return };
         let (required, acks) = (write.tally.required(), write.tally.acks());
         if write.minted.is_none() || broken(Mutation::TimeoutAsNotWritten) {
-            let reachable = write.contexts.answers() + usize::from(write.seat == Seat::Replica);
+            let reachable = write.contexts.responses() + usize::from(write.seat == Seat::Replica);
             return turn.fail(origin, Failure::TooFewReplicas { required, reachable });
         }
         turn.fail(origin, Failure::OutcomeUnknown { required, acks, coordinator: None });

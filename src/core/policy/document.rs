@@ -13,10 +13,10 @@ pub const MAX_ENTRIES: usize = 4096;
 pub const MAX_DOCUMENT_BYTES: usize = 1 << 20;
 
 /// Marks of removed entries that are kept. Before the oldest is forgotten, its time becomes the horizon.
-pub const MAX_REMOVED: usize = 4096;
+pub const MAX_TOMBSTONES: usize = 4096;
 
 /// The two sides of a partition may each fill their document. What is beyond so many of them no honest peer sends.
-const MAX_SIDES: usize = 4;
+const MAX_MERGED_DOCUMENTS: usize = 4;
 
 /// Entries by name, each with its version. Decoding validates.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -95,7 +95,7 @@ impl Policies {
         }
         let version = PolicyVersion { time: self.next_time(now), writer };
         self.entries.insert(name.to_owned(), PolicyEntry { version, value });
-        self.forget_old_marks();
+        self.prune_tombstones();
         Ok(())
     }
 
@@ -121,30 +121,30 @@ impl Policies {
             }
         }
         self.horizon = horizon.max(other.horizon);
-        self.forget_old_marks();
+        self.prune_tombstones();
     }
 
     /// Takes single entries. What is not among them may be anything.
-    pub fn learn(&mut self, news: &BTreeMap<String, PolicyEntry>) {
+    pub fn merge_entries(&mut self, news: &BTreeMap<String, PolicyEntry>) {
         self.merge(&Policies { horizon: HybridTime::default(), entries: news.clone() });
     }
 
     /// The entries that `before` has not, or in other versions.
-    pub fn since(&self, before: &Policies) -> BTreeMap<String, PolicyEntry> {
+    pub fn changes_since(&self, before: &Policies) -> BTreeMap<String, PolicyEntry> {
         let news = self.entries.iter().filter(|(name, entry)| before.entries.get(*name) != Some(*entry));
         news.map(|(name, entry)| (name.clone(), entry.clone())).collect()
     }
 
-    fn forget_old_marks(&mut self) {
+    fn prune_tombstones(&mut self) {
         let horizon = self.horizon;
         let is_mark = |entry: &PolicyEntry| entry.value.is_none();
         self.entries.retain(|_, entry| !is_mark(entry) || entry.version.time > horizon);
         let mut marks: Vec<HybridTime> =
             self.entries.values().filter(|entry| is_mark(entry)).map(|entry| entry.version.time).collect();
-        let Some(surplus) = marks.len().checked_sub(MAX_REMOVED).filter(|surplus| *surplus > 0) else { return };
+        let Some(surplus) = marks.len().checked_sub(MAX_TOMBSTONES).filter(|surplus| *surplus > 0) else { return };
         marks.sort_unstable();
         self.horizon = marks.get(surplus - 1).copied().unwrap_or(horizon);
-        self.forget_old_marks();
+        self.prune_tombstones();
     }
 
     /// Of names and versions: equal hashes, equal documents.
@@ -180,7 +180,9 @@ impl TryFrom<Unchecked> for Policies {
             check(name, entry.value.as_deref())?;
             bytes += entry.value.as_ref().map_or(0, |value| name.len() + value.len());
         }
-        if entries.len() > MAX_SIDES * (MAX_ENTRIES + MAX_REMOVED) || bytes > MAX_SIDES * MAX_DOCUMENT_BYTES {
+        if entries.len() > MAX_MERGED_DOCUMENTS * (MAX_ENTRIES + MAX_TOMBSTONES)
+            || bytes > MAX_MERGED_DOCUMENTS * MAX_DOCUMENT_BYTES
+        {
             return Err(PolicyError::Full);
         }
         Ok(Policies { horizon, entries })
@@ -231,13 +233,13 @@ mod tests {
         wrote(&mut here, 1, 1, "user/kept", Some("x"));
         let old = here.clone();
         wrote(&mut here, 2, 1, "token/first", None);
-        for number in 0..MAX_REMOVED {
+        for number in 0..MAX_TOMBSTONES {
             let name = format!("token/{number}");
             wrote(&mut here, 3, 1, &name, Some("x"));
             wrote(&mut here, 3, 1, &name, None);
         }
         assert_eq!(here.version("token/first"), None, "its mark is forgotten");
-        assert_eq!(here.entries.len(), MAX_REMOVED + 1);
+        assert_eq!(here.entries.len(), MAX_TOMBSTONES + 1);
         assert_eq!(merged(&old, &here), here);
         assert_eq!(merged(&here, &old), here);
         assert_eq!(here.get("user/kept"), Some("x"), "old as it is");
@@ -274,9 +276,9 @@ mod tests {
         let mut there = here.clone();
         let before = here.clone();
         wrote(&mut here, 2, 1, "user/b", None);
-        let news = here.since(&before);
+        let news = here.changes_since(&before);
         assert_eq!(news.keys().collect::<Vec<_>>(), ["user/b"]);
-        there.learn(&news);
+        there.merge_entries(&news);
         assert_eq!(there, here);
     }
 
@@ -320,7 +322,7 @@ mod tests {
         let read = |document: (u64, BTreeMap<String, PolicyEntry>)| {
             rmp_serde::from_slice::<Policies>(&rmp_serde::to_vec(&document).unwrap())
         };
-        let most = MAX_SIDES * (MAX_ENTRIES + MAX_REMOVED);
+        let most = MAX_MERGED_DOCUMENTS * (MAX_ENTRIES + MAX_TOMBSTONES);
         assert!(read(document(most)).is_ok());
         assert!(read(document(most + 1)).is_err());
     }

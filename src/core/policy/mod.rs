@@ -12,5 +12,5 @@
 mod document;
 mod entry;
 
-pub use document::{MAX_DOCUMENT_BYTES, MAX_ENTRIES, MAX_REMOVED, Policies, PolicyError};
+pub use document::{MAX_DOCUMENT_BYTES, MAX_ENTRIES, MAX_TOMBSTONES, Policies, PolicyError};
 pub use entry::{MAX_NAME_BYTES, MAX_VALUE_BYTES, PolicyEntry, PolicyVersion};

@@ -178,7 +178,7 @@ pub struct ReadResult {
     /// Live versions and context, merged from all who answered.
     pub state: Filled,
     /// How many answers counted.
-    pub answers: usize,
+    pub responses: usize,
     /// N.
     pub replicas: usize,
     /// How many of the answers came from fallbacks.
@@ -230,7 +230,7 @@ pub enum Failure {
         /// How many are needed.
         required: usize,
         /// How many answered.
-        answers: usize,
+        responses: usize,
     },
     /// `r` or `w` is above N.
     QuorumTooLarge {

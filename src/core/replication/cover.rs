@@ -2,7 +2,7 @@
 
 use crate::base::{Key, Mutation, NodeId, broken};
 use crate::ring::{Layout, PartitionId};
-use crate::store::{KeyPage, Reach};
+use crate::store::{KeyPage, PageEnd};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -12,29 +12,29 @@ pub const MAX_PAGE_KEYS: usize = 1000;
 /// A listing needs R complete replicas of every partition: then whatever W replicas hold is listed by one of them.
 /// Pure: says whom to ask, takes their answers, merges.
 #[derive(Debug, Clone)]
-pub struct Cover {
+pub struct ListingTally {
     /// Whose owners are asked: one version, from beginning to end.
     layout: Arc<Layout>,
     required: usize,
     /// A row for each partition, in the order of its primaries. Every page goes through all of them, however short it is.
-    standings: Vec<Standing>,
+    statuses: Vec<ReplicaStatus>,
     pages: Vec<KeyPage>,
-    answered: BTreeSet<NodeId>,
+    responders: BTreeSet<NodeId>,
 }
 
 /// What a replica is to a listing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Standing {
+enum ReplicaStatus {
     /// It may be asked.
-    Unasked,
+    Idle,
     /// It is asked.
-    Asked,
+    Requested,
     /// It is asked, and another is asked in its place if there is one.
     Late,
     /// It has answered.
-    Answered,
+    Responded,
     /// It cannot be counted: filling, down, or its store failed.
-    Unfit,
+    Unavailable,
 }
 
 /// A partition that too few replicas are left for.
@@ -46,11 +46,11 @@ pub struct Uncovered {
     pub reachable: usize,
 }
 
-impl Cover {
+impl ListingTally {
     /// A cover by `required` primaries of each partition of this layout.
     pub fn new(layout: Arc<Layout>, required: usize) -> Self {
-        let standings = vec![Standing::Unasked; layout.partitioning.count() as usize * layout.copies()];
-        Cover { layout, required, standings, pages: Vec::new(), answered: BTreeSet::new() }
+        let standings = vec![ReplicaStatus::Idle; layout.partitioning.count() as usize * layout.copies()];
+        ListingTally { layout, required, statuses: standings, pages: Vec::new(), responders: BTreeSet::new() }
     }
 
     /// Whom to ask for what, besides those who were. Of a partition's replicas those that `rank` lowest come first;
@@ -63,13 +63,15 @@ impl Cover {
         let mut asks: BTreeMap<NodeId, Vec<PartitionId>> = BTreeMap::new();
         let mut new: Vec<(u64, NodeId)> = Vec::new();
         for (partition, row) in self.rows() {
-            let (have, late) =
-                (count(row, Standing::Asked) + count(row, Standing::Answered), count(row, Standing::Late));
+            let (have, late) = (
+                count(row, ReplicaStatus::Requested) + count(row, ReplicaStatus::Responded),
+                count(row, ReplicaStatus::Late),
+            );
             if have >= self.required {
                 continue;
             }
             let primaries = self.layout.primaries(partition).iter().zip(row);
-            let unasked = primaries.filter(|(_, standing)| **standing == Standing::Unasked);
+            let unasked = primaries.filter(|(_, standing)| **standing == ReplicaStatus::Idle);
             new.extend(unasked.filter_map(|(node, _)| Some((rank(*node)?, *node))));
             let reachable = have + late + new.len();
             if reachable < self.required {
@@ -84,30 +86,30 @@ impl Cover {
     }
 
     /// A node is asked for these partitions.
-    pub fn asked(&mut self, node: NodeId, partitions: &[PartitionId]) {
-        self.set(node, partitions, Standing::Asked);
+    pub fn mark_requested(&mut self, node: NodeId, partitions: &[PartitionId]) {
+        self.set(node, partitions, ReplicaStatus::Requested);
     }
 
     /// It takes long: whatever it was asked for is asked of others, too, as far as there are others.
-    pub fn late(&mut self, node: NodeId, partitions: &[PartitionId]) {
-        self.set(node, partitions, Standing::Late);
+    pub fn mark_late(&mut self, node: NodeId, partitions: &[PartitionId]) {
+        self.set(node, partitions, ReplicaStatus::Late);
     }
 
     /// It will not answer for these partitions.
-    pub fn unfit(&mut self, node: NodeId, partitions: &[PartitionId]) {
-        self.set(node, partitions, Standing::Unfit);
+    pub fn mark_unavailable(&mut self, node: NodeId, partitions: &[PartitionId]) {
+        self.set(node, partitions, ReplicaStatus::Unavailable);
     }
 
     /// Its keys of these partitions.
-    pub fn answer(&mut self, node: NodeId, partitions: &[PartitionId], page: KeyPage) {
-        self.set(node, partitions, Standing::Answered);
-        self.answered.insert(node);
+    pub fn add_response(&mut self, node: NodeId, partitions: &[PartitionId], page: KeyPage) {
+        self.set(node, partitions, ReplicaStatus::Responded);
+        self.responders.insert(node);
         self.pages.push(page);
     }
 
     /// Has every partition enough answers?
     pub fn is_complete(&self) -> bool {
-        self.rows().all(|(_, row)| count(row, Standing::Answered) >= self.required)
+        self.rows().all(|(_, row)| count(row, ReplicaStatus::Responded) >= self.required)
     }
 
     /// The layout that it covers.
@@ -121,8 +123,8 @@ impl Cover {
     }
 
     /// How many nodes have answered.
-    pub fn answers(&self) -> usize {
-        self.answered.len()
+    pub fn responses(&self) -> usize {
+        self.responders.len()
     }
 
     /// The keys of all answers, in order, as far as every answer is complete, and `limit` at most. A key is one that
@@ -135,36 +137,36 @@ impl Cover {
         let cut = keys.len() > limit;
         let keys: Vec<Key> = keys.into_iter().take(limit).cloned().collect();
         let reach = match (cut, border) {
-            (true, _) => keys.last().cloned().map_or(Reach::End, Reach::Through),
-            (false, Some(border)) => Reach::Through(border),
-            (false, None) => Reach::End,
+            (true, _) => keys.last().cloned().map_or(PageEnd::End, PageEnd::Through),
+            (false, Some(border)) => PageEnd::Through(border),
+            (false, None) => PageEnd::End,
         };
         KeyPage { keys, reach }
     }
 
     /// What is said of a node that is no primary of a partition, or of no partition at all, counts for nothing.
-    fn set(&mut self, node: NodeId, partitions: &[PartitionId], standing: Standing) {
+    fn set(&mut self, node: NodeId, partitions: &[PartitionId], standing: ReplicaStatus) {
         let copies = self.layout.copies();
         for partition in partitions {
             let column = self.layout.primaries(*partition).iter().position(|primary| *primary == node);
-            if let Some(held) = column.and_then(|column| self.standings.get_mut(partition.0 as usize * copies + column))
+            if let Some(held) = column.and_then(|column| self.statuses.get_mut(partition.0 as usize * copies + column))
             {
                 *held = standing;
             }
         }
     }
 
-    fn rows(&self) -> impl Iterator<Item = (PartitionId, &[Standing])> {
+    fn rows(&self) -> impl Iterator<Item = (PartitionId, &[ReplicaStatus])> {
         let copies = self.layout.copies();
         let row = move |partition: PartitionId| {
             let first = partition.0 as usize * copies;
-            (partition, self.standings.get(first..first + copies).unwrap_or_default())
+            (partition, self.statuses.get(first..first + copies).unwrap_or_default())
         };
         self.layout.partitioning.all().map(row)
     }
 }
 
-fn count(row: &[Standing], standing: Standing) -> usize {
+fn count(row: &[ReplicaStatus], standing: ReplicaStatus) -> usize {
     row.iter().filter(|held| **held == standing).count()
 }
 
@@ -188,13 +190,13 @@ mod tests {
 
     fn page(keys: &[&str], through: Option<&str>) -> KeyPage {
         let key = |text: &str| Key::new(text).unwrap();
-        let reach = through.map_or(Reach::End, |through| Reach::Through(key(through)));
+        let reach = through.map_or(PageEnd::End, |through| PageEnd::Through(key(through)));
         KeyPage { keys: keys.iter().map(|text| key(text)).collect(), reach }
     }
 
     #[test]
     fn as_few_nodes_are_asked_as_hold_every_partition_often_enough() {
-        let cover = Cover::new(layout(3), 2);
+        let cover = ListingTally::new(layout(3), 2);
         let asks = cover.missing(|node| Some(node.0)).unwrap();
         assert_eq!(asks.keys().copied().collect::<Vec<_>>(), [NodeId(1), NodeId(2)]);
         assert!(asks.values().all(|partitions| partitions.len() == 16));
@@ -204,58 +206,59 @@ mod tests {
 
     #[test]
     fn a_partition_with_too_few_replicas_left_is_uncovered() {
-        let mut cover = Cover::new(layout(4), 2);
+        let mut cover = ListingTally::new(layout(4), 2);
         let partition = PartitionId(0);
         let primaries = cover.layout().primaries(partition).to_vec();
-        cover.unfit(primaries[0], &[partition]);
+        cover.mark_unavailable(primaries[0], &[partition]);
         let asks = cover.missing(|node| Some(node.0)).unwrap();
         assert!(!asks.get(&primaries[0]).is_some_and(|partitions| partitions.contains(&partition)));
-        cover.unfit(primaries[1], &[partition]);
+        cover.mark_unavailable(primaries[1], &[partition]);
         let uncovered = cover.missing(|node| Some(node.0));
         assert_eq!(uncovered, Err(Uncovered { required: 2, reachable: 1 }));
     }
 
     #[test]
     fn a_late_node_that_nobody_can_stand_in_for_is_waited_for() {
-        let mut cover = Cover::new(layout(3), 3);
+        let mut cover = ListingTally::new(layout(3), 3);
         let all: Vec<PartitionId> = cover.layout().partitioning.all().collect();
-        [1, 2, 3].into_iter().for_each(|node| cover.asked(NodeId(node), &all));
-        cover.late(NodeId(2), &all);
-        cover.answer(NodeId(1), &all, page(&[], None));
+        [1, 2, 3].into_iter().for_each(|node| cover.mark_requested(NodeId(node), &all));
+        cover.mark_late(NodeId(2), &all);
+        cover.add_response(NodeId(1), &all, page(&[], None));
         assert_eq!(cover.missing(|node| Some(node.0)), Ok(BTreeMap::new()));
-        cover.unfit(NodeId(2), &all);
+        cover.mark_unavailable(NodeId(2), &all);
         let uncovered = cover.missing(|node| Some(node.0));
         assert_eq!(uncovered, Err(Uncovered { required: 3, reachable: 2 }));
     }
 
     #[test]
     fn a_late_node_is_replaced_and_counts_once_it_answers() {
-        let mut cover = Cover::new(layout(3), 2);
+        let mut cover = ListingTally::new(layout(3), 2);
         for (node, partitions) in cover.missing(|node| Some(node.0)).unwrap() {
-            cover.asked(node, &partitions);
+            cover.mark_requested(node, &partitions);
         }
         assert!(cover.missing(|node| Some(node.0)).unwrap().is_empty());
         let all: Vec<PartitionId> = cover.layout().partitioning.all().collect();
-        cover.late(NodeId(2), &all);
+        cover.mark_late(NodeId(2), &all);
         assert_eq!(cover.missing(|node| Some(node.0)).unwrap().into_keys().collect::<Vec<_>>(), [NodeId(3)]);
-        cover.answer(NodeId(1), &all, page(&[], None));
+        cover.add_response(NodeId(1), &all, page(&[], None));
         assert!(!cover.is_complete());
-        cover.answer(NodeId(2), &all, page(&[], None));
-        assert!(cover.is_complete() && cover.answers() == 2);
+        cover.add_response(NodeId(2), &all, page(&[], None));
+        assert!(cover.is_complete() && cover.responses() == 2);
     }
 
     #[test]
     fn only_a_primary_of_a_partition_that_exists_counts() {
-        let mut cover = Cover::new(layout(4), 3);
+        let mut cover = ListingTally::new(layout(4), 3);
         let named: Vec<PartitionId> = (0..32).chain([u32::MAX]).map(PartitionId).collect();
-        [1, 2, 3, 9].into_iter().for_each(|node| cover.answer(NodeId(node), &named, page(&[], None)));
+        [1, 2, 3, 9].into_iter().for_each(|node| cover.add_response(NodeId(node), &named, page(&[], None)));
         let of_the_fourth = cover.layout().partitions_of(NodeId(4)).collect();
         assert_eq!(cover.missing(|node| Some(node.0)), Ok(BTreeMap::from([(NodeId(4), of_the_fourth)])));
         assert!(!cover.is_complete());
     }
 
     fn pages_are_merged() {
-        let merged = |pages: Vec<KeyPage>, limit| Cover { pages, ..Cover::new(layout(1), 1) }.merged(limit);
+        let merged =
+            |pages: Vec<KeyPage>, limit| ListingTally { pages, ..ListingTally::new(layout(1), 1) }.merged(limit);
         let (one, two) = (page(&["a", "c", "e"], Some("e")), page(&["b", "c", "x", "z"], None));
         assert_eq!(merged(vec![one.clone(), two.clone()], 9), page(&["a", "b", "c", "e"], Some("e")));
         assert_eq!(merged(vec![one, two.clone()], 2), page(&["a", "b"], Some("b")));

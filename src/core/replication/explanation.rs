@@ -33,27 +33,27 @@ pub struct Explanation {
     /// From its beginning there to its outcome, in microseconds.
     pub took_us: u64,
     /// Everything asked, the coordinator's own part included.
-    pub parts: Vec<Part>,
+    pub calls: Vec<ReplicaCall>,
 }
 
 /// One thing asked of one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Part {
+pub struct ReplicaCall {
     /// Of whom.
     pub node: NodeId,
     /// What for.
-    pub asked: Asked,
+    pub kind: CallKind,
     /// When, in microseconds since the beginning.
-    pub asked_us: u64,
+    pub sent_us: u64,
     /// When it answered; none: not before the outcome.
-    pub answered_us: Option<u64>,
+    pub responded_us: Option<u64>,
     /// What it said.
-    pub said: Said,
+    pub result: CallResult,
 }
 
 /// What a node was asked for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Asked {
+pub enum CallKind {
     /// What it has of the key.
     State,
     /// To store the write.
@@ -64,7 +64,7 @@ pub enum Asked {
 
 /// What a node answered.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Said {
+pub enum CallResult {
     /// Nothing yet.
     Nothing,
     /// The live versions it has, the first few.
@@ -77,36 +77,36 @@ pub enum Said {
     Refused,
 }
 
-impl Said {
+impl CallResult {
     /// These live versions.
-    pub fn versions(dots: impl Iterator<Item = Dot>) -> Said {
-        Said::Versions(dots.take(MAX_DOTS).collect())
+    pub fn versions(dots: impl Iterator<Item = Dot>) -> CallResult {
+        CallResult::Versions(dots.take(MAX_DOTS).collect())
     }
 }
 
-impl From<&ReadReply> for Said {
-    fn from(reply: &ReadReply) -> Said {
+impl From<&ReadReply> for CallResult {
+    fn from(reply: &ReadReply) -> CallResult {
         match reply {
-            ReadReply::Same | ReadReply::SameVersions { .. } => Said::Same,
-            ReadReply::State(state) => Said::versions(state.versions.iter().map(|version| version.dot)),
-            ReadReply::Outline(outline) => Said::versions(outline.versions.iter().map(|version| version.dot)),
-            ReadReply::Filling | ReadReply::Failed => Said::Refused,
+            ReadReply::Same | ReadReply::SameVersions { .. } => CallResult::Same,
+            ReadReply::State(state) => CallResult::versions(state.versions.iter().map(|version| version.dot)),
+            ReadReply::Outline(outline) => CallResult::versions(outline.versions.iter().map(|version| version.dot)),
+            ReadReply::NotReady | ReadReply::Failed => CallResult::Refused,
         }
     }
 }
 
-impl From<&StoreReply> for Said {
-    fn from(reply: &StoreReply) -> Said {
+impl From<&StoreReply> for CallResult {
+    fn from(reply: &StoreReply) -> CallResult {
         match reply {
-            StoreReply::Durable { .. } => Said::Stored,
-            StoreReply::Refused(_) => Said::Refused,
+            StoreReply::Durable { .. } => CallResult::Stored,
+            StoreReply::Refused(_) => CallResult::Refused,
         }
     }
 }
 
 impl Outcome {
     /// The outcome itself, and the account of it if there is one.
-    pub fn unfold(self) -> (Outcome, Option<Explanation>) {
+    pub fn split_explanation(self) -> (Outcome, Option<Explanation>) {
         match self {
             Outcome::Explained(outcome, explanation) => (*outcome, Some(explanation)),
             plain => (plain, None),

@@ -48,7 +48,7 @@ pub struct LayoutDigest {
 
 /// What a node knows of the layouts. Whatever is in it is decided: a layout travels here only once it is chosen.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LayoutNews {
+pub struct LayoutUpdate {
     /// The sender's summary.
     pub digest: LayoutDigest,
     /// Live versions that the receiver lacks, as far as the sender knows; ascending, the last is the newest. None if
@@ -62,7 +62,7 @@ pub struct LayoutNews {
 
 /// What a proposer has heard of what the voters remember.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub enum Hearing {
+pub enum VoterCoverage {
     /// Not of all.
     #[default]
     Partial,
@@ -70,9 +70,9 @@ pub enum Hearing {
     Complete,
 }
 
-impl Hearing {
+impl VoterCoverage {
     fn is_partial(&self) -> bool {
-        *self == Hearing::Partial
+        *self == VoterCoverage::Partial
     }
 }
 
@@ -86,8 +86,8 @@ pub enum LayoutMessage {
         /// The attempt.
         ballot: Ballot,
         /// Whether the receiver may help it though it has forgotten.
-        #[serde(default, skip_serializing_if = "Hearing::is_partial")]
-        hearing: Hearing,
+        #[serde(default, skip_serializing_if = "VoterCoverage::is_partial")]
+        hearing: VoterCoverage,
     },
     /// Promised, durably.
     Promise {
@@ -128,7 +128,7 @@ pub enum LayoutMessage {
     /// This is what I have: answer with the news if you have other.
     Digest(LayoutDigest),
     /// What I know.
-    State(LayoutNews),
+    State(LayoutUpdate),
     /// No promise: the disk was lost that had those before.
     Forgotten {
         /// As in the prepare.

@@ -19,10 +19,10 @@ pub enum Message {
         /// The command, its time-out reduced to what is left.
         command: Command,
         /// Whether a filling replica should take it.
-        claim: Claim,
+        eligibility: Eligibility,
     },
     /// The end of a forwarded command.
-    Forwarded {
+    ForwardResponse {
         /// As in the forward.
         request: u64,
         /// How it ended.
@@ -35,14 +35,14 @@ pub enum Message {
         /// The key.
         key: Key,
         /// What the asker has already.
-        known: Option<Known>,
+        known: Option<KnownState>,
         /// With values or without.
         want: Want,
         /// The layout version that the asker reads by.
         layout: u64,
     },
     /// Answers a read, from the durable state at one instant.
-    ReadAnswer {
+    ReadResponse {
         /// As in the read.
         request: u64,
         /// The state.
@@ -64,7 +64,7 @@ pub enum Message {
         layout: u64,
     },
     /// Answers a replicate.
-    Replicated {
+    ReplicateResponse {
         /// As in the replicate.
         request: u64,
         /// Durable, or why not.
@@ -90,7 +90,7 @@ pub enum Message {
         clocks: Vec<ClockEntry>,
     },
     /// The differing ones.
-    ClockAnswer {
+    ClockResponse {
         /// As in the query.
         session: u64,
         /// Who answers: sessions die with the process or the actor (PROTOCOL R2).
@@ -109,12 +109,12 @@ pub enum Message {
         /// Dots the asker lacks. In a listing: the clock that it is going to join, if that was reported with leftovers.
         dots: DotSet,
         /// A full listing, from this hash on.
-        listing_from: Option<u64>,
+        full_sync_from: Option<u64>,
         /// The asker's actor if it is filling: an acknowledgement of an older one counts no more (R5).
-        filling: Option<Actor>,
+        bootstrapping: Option<Actor>,
     },
     /// Objects of one partition, read from the durable state.
-    Pulled {
+    PullResponse {
         /// As in the pull.
         session: u64,
         /// The partition.
@@ -124,13 +124,13 @@ pub enum Message {
         /// The objects: in a listing, every key whose hash lies in the range covered.
         objects: Vec<PulledObject>,
         /// Dots asked for that the source cannot place: the asker needs a listing.
-        unplaced: DotSet,
+        unknown_dots: DotSet,
         /// Where the listing goes on; none at its end.
         next: Option<u64>,
         /// The source could not read some of it: the session ends without a join.
         failed: bool,
         /// As in the clock's report, but after the last object was read.
-        voids: u32,
+        resets: u32,
         /// Who would feel it if the asker took more at once.
         clients: Clients,
     },
@@ -146,7 +146,7 @@ pub enum Message {
         layout: u64,
     },
     /// Answers a list.
-    Listed {
+    ListResponse {
         /// As in the list.
         request: u64,
         /// The keys; none if they could not be read.
@@ -162,7 +162,7 @@ pub enum Message {
 
 /// Which primaries may take a forwarded command (PROTOCOL R6).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Claim {
+pub enum Eligibility {
     /// Complete ones only; others answer "not ready", nothing written.
     Complete,
     /// Any: no complete primary could be reached.
@@ -171,7 +171,7 @@ pub enum Claim {
 
 /// The state an asker holds already.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Known {
+pub struct KnownState {
     /// Hash of its live dots.
     pub live_hash: u64,
     /// Hash of its context.
@@ -202,7 +202,7 @@ pub enum ReadReply {
     /// The state without values.
     Outline(Outline),
     /// The replica is filling: it does not count (PROTOCOL R6). Nor does one to which the asker's layout is history.
-    Filling,
+    NotReady,
     /// It could not be read: an error is never "not found".
     Failed,
 }
@@ -216,7 +216,7 @@ pub enum StoreReply {
         actor: Actor,
         /// Filling nodes the receiver has served, with their new actor: an acknowledgement that such a
         /// node gave under another actor came from a disk lost since, and counts no more (PROTOCOL R5).
-        refilled: Vec<(NodeId, Actor)>,
+        rebuilt: Vec<(NodeId, Actor)>,
     },
     /// Not stored, for this reason.
     Refused(Refusal),
@@ -234,9 +234,9 @@ pub enum Refusal {
     /// The receiver cannot read what it holds of the key.
     Unreadable,
     /// The receiver is not what the sender takes it for under its layout, or that layout has ended.
-    NotMine,
+    NotOwner,
     /// The write is of an epoch that the receiver has sealed (PROTOCOL R10).
-    Sealed,
+    Collected,
 }
 
 /// One clock in a query.
@@ -256,19 +256,19 @@ pub struct ClockEntry {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ClockNeed {
     /// The clock, if it differs.
-    Difference,
+    IfDifferent,
     /// The clock in any case: the asker is filling and wants a full listing, or it is about to leave the partition and
     /// wants to know who has all it has (PROTOCOL R6).
-    Listing,
+    Always,
 }
 
 /// Whether clients are served at a node now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Clients {
     /// Somebody waits for it, or has within the last second.
-    Served,
+    Active,
     /// Nobody has.
-    Absent,
+    Idle,
 }
 
 /// One clock in an answer.
@@ -281,9 +281,9 @@ pub struct ClockReport {
     /// Whether the source is complete there.
     pub complete: bool,
     /// Whether a key there has seen dots that the clock has not (PROTOCOL R12f): no pull of dots brings these.
-    pub leftovers: bool,
+    pub has_residuals: bool,
     /// How often the clock there has become void in the source's process.
-    pub voids: u32,
+    pub resets: u32,
 }
 
 /// One object in a pull.

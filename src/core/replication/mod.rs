@@ -17,13 +17,13 @@ pub use command::{
     Command, Condition, Failure, ListCommand, NewContent, Operation, Options, Outcome, Quorum, ReadResult, Sloppiness,
     WriteResult,
 };
-pub use cover::{Cover, MAX_PAGE_KEYS, Uncovered};
-pub use explanation::{Asked, Explain, Explanation, Part, Said};
-pub use layout_message::{Ballot, Hearing, LayoutDigest, LayoutMessage, LayoutNews, LayoutTracker};
+pub use cover::{ListingTally, MAX_PAGE_KEYS, Uncovered};
+pub use explanation::{CallKind, CallResult, Explain, Explanation, ReplicaCall};
+pub use layout_message::{Ballot, LayoutDigest, LayoutMessage, LayoutTracker, LayoutUpdate, VoterCoverage};
 pub use message::{
-    Claim, Clients, ClockEntry, ClockNeed, ClockReport, Known, Message, PulledObject, ReadReply, Refusal, StoreReply,
-    Want,
+    Clients, ClockEntry, ClockNeed, ClockReport, Eligibility, KnownState, Message, PulledObject, ReadReply, Refusal,
+    StoreReply, Want,
 };
 pub use policy_message::PolicyMessage;
 pub use read_tally::ReadTally;
-pub use write_tally::{Copy, DoubtedCopy, TallyRow, WriteTally};
+pub use write_tally::{CopyKind, TallyRow, UnconfirmedCopy, WriteTally};

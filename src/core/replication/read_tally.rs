@@ -1,6 +1,6 @@
 //! What do the answers to a read add up to, and who was behind?
 
-use super::{Known, ReadReply};
+use super::{KnownState, ReadReply};
 use crate::base::{HybridTime, NodeId, NodeMap};
 use crate::causal::{Content, DotSet, Filled, Outline, Version};
 use bytes::Bytes;
@@ -14,13 +14,13 @@ pub struct ReadTally {
     own: Option<Filled>,
     merged: Filled,
     /// Live hash of each counted answer.
-    answers: NodeMap<u64>,
+    responses: NodeMap<u64>,
 }
 
 impl ReadTally {
     /// A tally that needs `required` answers.
     pub fn new(required: usize) -> Self {
-        Self { required, own: None, merged: Filled::default(), answers: NodeMap::default() }
+        Self { required, own: None, merged: Filled::default(), responses: NodeMap::default() }
     }
 
     /// The asker's own state, which counts as an answer.
@@ -30,13 +30,13 @@ impl ReadTally {
     }
 
     /// What the request to others says the asker has.
-    pub fn known(&self) -> Option<Known> {
+    pub fn known(&self) -> Option<KnownState> {
         let own = self.own.as_ref()?;
-        Some(Known { live_hash: own.live_hash(), context_hash: own.context.hash64() })
+        Some(KnownState { live_hash: own.live_hash(), context_hash: own.context.hash64() })
     }
 
     /// A replica's reply. False if it does not count: filling, failed, or "same" as nothing.
-    pub fn answer(&mut self, node: NodeId, reply: ReadReply) -> bool {
+    pub fn add_response(&mut self, node: NodeId, reply: ReadReply) -> bool {
         let state = match reply {
             ReadReply::Same => self.own.clone(),
             ReadReply::SameVersions { context } => {
@@ -44,7 +44,7 @@ impl ReadTally {
             }
             ReadReply::State(state) => Some(state),
             ReadReply::Outline(outline) => Some(without_values(outline)),
-            ReadReply::Filling | ReadReply::Failed => None,
+            ReadReply::NotReady | ReadReply::Failed => None,
         };
         match state {
             Some(state) => self.count(node, &state),
@@ -55,7 +55,7 @@ impl ReadTally {
 
     /// Enough answers.
     pub fn is_enough(&self) -> bool {
-        self.answers.len() >= self.required
+        self.responses.len() >= self.required
     }
 
     /// How many are needed.
@@ -64,13 +64,13 @@ impl ReadTally {
     }
 
     /// How many counted.
-    pub fn answers(&self) -> usize {
-        self.answers.len()
+    pub fn responses(&self) -> usize {
+        self.responses.len()
     }
 
     /// Has this node's answer counted?
     pub fn has(&self, node: NodeId) -> bool {
-        self.answers.contains_key(&node)
+        self.responses.contains_key(&node)
     }
 
     /// The merged state so far.
@@ -84,13 +84,13 @@ impl ReadTally {
     }
 
     /// Nodes whose live versions are not the merged ones: read repair pushes the merge to them.
-    pub fn behind(&self) -> Vec<NodeId> {
+    pub fn stale_nodes(&self) -> Vec<NodeId> {
         let whole = self.merged.live_hash();
-        self.answers.iter().filter(|(_, live)| **live != whole).map(|(node, _)| *node).collect()
+        self.responses.iter().filter(|(_, live)| **live != whole).map(|(node, _)| *node).collect()
     }
 
     fn count(&mut self, node: NodeId, state: &Filled) {
-        self.answers.insert(node, state.live_hash());
+        self.responses.insert(node, state.live_hash());
         self.merged = std::mem::take(&mut self.merged).merge(state);
     }
 }
@@ -127,8 +127,8 @@ mod tests {
         let mut tally = ReadTally::new(2);
         tally.count_own(NodeId(1), &state(&[2], &[1, 2]));
         assert!(!tally.is_enough());
-        assert!(tally.answer(NodeId(2), ReadReply::Same));
-        assert!(tally.is_enough() && tally.behind().is_empty());
+        assert!(tally.add_response(NodeId(2), ReadReply::Same));
+        assert!(tally.is_enough() && tally.stale_nodes().is_empty());
         assert_eq!(tally.merged(), &state(&[2], &[1, 2]));
     }
 
@@ -136,17 +136,17 @@ mod tests {
     fn a_context_alone_can_supersede_what_the_others_show() {
         let mut tally = ReadTally::new(2);
         tally.count_own(NodeId(1), &state(&[1], &[1]));
-        tally.answer(NodeId(2), ReadReply::State(state(&[], &[1, 2])));
+        tally.add_response(NodeId(2), ReadReply::State(state(&[], &[1, 2])));
         assert!(tally.merged().versions.is_empty());
-        assert_eq!(tally.behind(), [NodeId(1)]);
+        assert_eq!(tally.stale_nodes(), [NodeId(1)]);
     }
 
     #[test]
     fn a_filling_replica_and_a_failed_one_do_not_count() {
         let mut tally = ReadTally::new(1);
-        assert!(!tally.answer(NodeId(1), ReadReply::Filling));
-        assert!(!tally.answer(NodeId(2), ReadReply::Failed));
-        assert!(!tally.answer(NodeId(3), ReadReply::Same), "the asker had nothing to be the same as");
+        assert!(!tally.add_response(NodeId(1), ReadReply::NotReady));
+        assert!(!tally.add_response(NodeId(2), ReadReply::Failed));
+        assert!(!tally.add_response(NodeId(3), ReadReply::Same), "the asker had nothing to be the same as");
         assert!(!tally.is_enough());
     }
 }

@@ -15,11 +15,11 @@ pub struct WriteTally {
     rows: Vec<TallyRow>,
     sloppiness: Sloppiness,
     /// Which disk of each node has it, and as what.
-    copies: NodeMap<(Actor, Copy)>,
+    copies: NodeMap<(Actor, CopyKind)>,
     /// For whom each holder of a hint was asked to stand in.
-    stand_ins: BTreeMap<NodeId, BTreeSet<NodeId>>,
+    hint_targets: BTreeMap<NodeId, BTreeSet<NodeId>>,
     /// The actors under which acknowledgers have helped nodes to fill. Their numbers do not tell which is the newest.
-    refilled: BTreeSet<(NodeId, Actor)>,
+    rebuilt: BTreeSet<(NodeId, Actor)>,
     /// Pairs of one node's actors of which the first is known not to be the newer.
     in_order: BTreeSet<(Actor, Actor)>,
     hint_acknowledgements: usize,
@@ -39,7 +39,7 @@ pub struct TallyRow {
 
 /// What an acknowledged copy is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Copy {
+pub enum CopyKind {
     /// A primary's own.
     Primary,
     /// A hint held for a primary.
@@ -48,25 +48,33 @@ pub enum Copy {
 
 /// A copy that would count, were its node not said to have another disk. Which of the two is the lost one, only the node can show.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DoubtedCopy {
+pub struct UnconfirmedCopy {
     /// Who has acknowledged it.
     pub node: NodeId,
     /// For whom, if it is a hint.
     pub hint_for: Vec<NodeId>,
     /// The actors that the node is said to have had by now.
-    pub refilled: Vec<Actor>,
+    pub rebuilt: Vec<Actor>,
 }
 
 impl WriteTally {
     /// A tally that needs enough copies in each of these rows, of which there is one at least.
     pub fn new(rows: Vec<TallyRow>, sloppiness: Sloppiness) -> Self {
         let (copies, stand_ins, refilled, in_order) = Default::default();
-        Self { rows, sloppiness, copies, stand_ins, refilled, in_order, hint_acknowledgements: 0 }
+        Self {
+            rows,
+            sloppiness,
+            copies,
+            hint_targets: stand_ins,
+            rebuilt: refilled,
+            in_order,
+            hint_acknowledgements: 0,
+        }
     }
 
     /// This fallback is asked to hold a hint for these.
-    pub fn stands_in(&mut self, fallback: NodeId, targets: impl IntoIterator<Item = NodeId>) {
-        self.stand_ins.entry(fallback).or_default().extend(targets);
+    pub fn add_fallback(&mut self, fallback: NodeId, targets: impl IntoIterator<Item = NodeId>) {
+        self.hint_targets.entry(fallback).or_default().extend(targets);
     }
 
     /// Versions before this one have ended: nobody reads by them any more.
@@ -78,63 +86,63 @@ impl WriteTally {
 
     /// A durable acknowledgement. `refilled` names nodes whose earlier disk is lost: acknowledgements
     /// given by that disk count no more (PROTOCOL R5).
-    pub fn acknowledge(&mut self, node: NodeId, actor: Actor, copy: Copy, refilled: &[(NodeId, Actor)]) {
-        if copy == Copy::Hint {
+    pub fn acknowledge(&mut self, node: NodeId, actor: Actor, copy: CopyKind, refilled: &[(NodeId, Actor)]) {
+        if copy == CopyKind::Hint {
             self.hint_acknowledgements += 1;
         }
         let known = self.copies.get(&node).map(|(_, copy)| *copy);
-        if known != Some(Copy::Primary) {
+        if known != Some(CopyKind::Primary) {
             self.copies.insert(node, (actor, copy));
         }
-        self.refilled.extend(refilled);
+        self.rebuilt.extend(refilled);
     }
 
     /// The copies that count no more, or not until their nodes have been asked again.
-    pub fn doubted(&self) -> impl Iterator<Item = DoubtedCopy> {
+    pub fn unconfirmed(&self) -> impl Iterator<Item = UnconfirmedCopy> {
         let lost = self.copies.iter().filter(|(node, (actor, _))| self.may_be_lost(**node, *actor));
         lost.filter(|(node, (_, copy))| self.rows.iter().any(|row| self.is_for(row, **node, *copy))).map(
             |(node, (_, copy))| {
-                let targets = self.stand_ins.get(node).filter(|_| *copy == Copy::Hint);
+                let targets = self.hint_targets.get(node).filter(|_| *copy == CopyKind::Hint);
                 let hint_for = targets.into_iter().flatten().copied().collect();
-                DoubtedCopy { node: *node, hint_for, refilled: self.refilled_as(*node).collect() }
+                UnconfirmedCopy { node: *node, hint_for, rebuilt: self.rebuilt_actors(*node).collect() }
             },
         )
     }
 
     /// The node has acknowledged a request that was sent after this doubt arose: so under none of the actors before those named in it.
-    pub fn reaffirm(&mut self, doubted: &DoubtedCopy, actor: Actor, refilled: &[(NodeId, Actor)]) {
-        let copy = if doubted.hint_for.is_empty() { Copy::Primary } else { Copy::Hint };
+    pub fn reconfirm(&mut self, doubted: &UnconfirmedCopy, actor: Actor, refilled: &[(NodeId, Actor)]) {
+        let copy = if doubted.hint_for.is_empty() { CopyKind::Primary } else { CopyKind::Hint };
         // A late answer of a lost disk does not take the place of the next one's.
         if self.copies.get(&doubted.node).is_none_or(|(known, _)| self.may_be_lost(doubted.node, *known)) {
             self.copies.insert(doubted.node, (actor, copy));
         }
-        self.in_order.extend(doubted.refilled.iter().map(|earlier| (*earlier, actor)));
-        self.refilled.extend(refilled);
+        self.in_order.extend(doubted.rebuilt.iter().map(|earlier| (*earlier, actor)));
+        self.rebuilt.extend(refilled);
     }
 
     /// What this node acknowledged under another actor is lost.
-    pub fn renewed(&mut self, node: NodeId, actor: Actor) {
-        self.refilled.insert((node, actor));
+    pub fn actor_rotated(&mut self, node: NodeId, actor: Actor) {
+        self.rebuilt.insert((node, actor));
     }
 
     /// Durable copies on distinct nodes, in the version that lacks most.
     pub fn acks(&self) -> usize {
-        self.neediest().map_or(0, |row| self.acks_of(row))
+        self.weakest_row().map_or(0, |row| self.acks_of(row))
     }
 
     /// How many of them are hints.
     pub fn hinted(&self) -> usize {
-        self.neediest().map_or(0, |row| self.counting(row).filter(|copy| *copy == Copy::Hint).count())
+        self.weakest_row().map_or(0, |row| self.counting(row).filter(|copy| *copy == CopyKind::Hint).count())
     }
 
     /// Of how many owners there.
     pub fn replicas(&self) -> usize {
-        self.neediest().map_or(0, |row| row.replicas.len())
+        self.weakest_row().map_or(0, |row| row.replicas.len())
     }
 
     /// How many are needed there.
     pub fn required(&self) -> usize {
-        self.neediest().map_or(0, |row| row.required)
+        self.weakest_row().map_or(0, |row| row.required)
     }
 
     /// Enough copies in every version.
@@ -149,7 +157,7 @@ impl WriteTally {
     }
 
     /// The row that lacks most copies, the first of equals.
-    fn neediest(&self) -> Option<&TallyRow> {
+    fn weakest_row(&self) -> Option<&TallyRow> {
         self.rows.iter().max_by_key(|row| (row.required.saturating_sub(self.acks_of(row)), Reverse(row.version)))
     }
 
@@ -159,23 +167,23 @@ impl WriteTally {
 
     fn acks_of(&self, row: &TallyRow) -> usize {
         if broken(Mutation::CountHintHolderTwice) {
-            let primaries = self.copies.values().filter(|(_, copy)| *copy == Copy::Primary).count();
+            let primaries = self.copies.values().filter(|(_, copy)| *copy == CopyKind::Primary).count();
             return primaries + self.hint_acknowledgements;
         }
         self.counting(row).count()
     }
 
-    fn counting<'a>(&'a self, row: &'a TallyRow) -> impl Iterator<Item = Copy> + 'a {
+    fn counting<'a>(&'a self, row: &'a TallyRow) -> impl Iterator<Item = CopyKind> + 'a {
         self.copies.iter().filter_map(|(node, (actor, copy))| {
             (self.is_for(row, *node, *copy) && !self.may_be_lost(*node, *actor)).then_some(*copy)
         })
     }
 
     /// A hint counts where one of those it is for is an owner.
-    fn is_for(&self, row: &TallyRow, node: NodeId, copy: Copy) -> bool {
+    fn is_for(&self, row: &TallyRow, node: NodeId, copy: CopyKind) -> bool {
         match copy {
-            Copy::Primary => row.replicas.contains(&node),
-            Copy::Hint => self.sloppiness == Sloppiness::Sloppy && self.stands_in_for_one_of(row, node),
+            CopyKind::Primary => row.replicas.contains(&node),
+            CopyKind::Hint => self.sloppiness == Sloppiness::Sloppy && self.holds_hint_for(row, node),
         }
     }
 
@@ -183,15 +191,15 @@ impl WriteTally {
         // The disk that was filled may have gone on under the next actor since.
         let is_same_disk = |other: Actor| other == actor || other.successor(actor.epoch()) == actor;
         let may_be_newer = |other: Actor| !is_same_disk(other) && !self.in_order.contains(&(other, actor));
-        self.refilled_as(node).any(may_be_newer) && !broken(Mutation::AckOldDisk)
+        self.rebuilt_actors(node).any(may_be_newer) && !broken(Mutation::AckOldDisk)
     }
 
-    fn refilled_as(&self, node: NodeId) -> impl Iterator<Item = Actor> {
-        self.refilled.iter().filter(move |(refilled, _)| *refilled == node).map(|(_, actor)| *actor)
+    fn rebuilt_actors(&self, node: NodeId) -> impl Iterator<Item = Actor> {
+        self.rebuilt.iter().filter(move |(refilled, _)| *refilled == node).map(|(_, actor)| *actor)
     }
 
-    fn stands_in_for_one_of(&self, row: &TallyRow, holder: NodeId) -> bool {
-        self.stand_ins.get(&holder).is_some_and(|targets| targets.iter().any(|target| row.replicas.contains(target)))
+    fn holds_hint_for(&self, row: &TallyRow, holder: NodeId) -> bool {
+        self.hint_targets.get(&holder).is_some_and(|targets| targets.iter().any(|target| row.replicas.contains(target)))
     }
 }
 
@@ -208,25 +216,25 @@ mod tests {
     fn tally(required: usize, sloppiness: Sloppiness) -> WriteTally {
         let mut tally =
             WriteTally::new(vec![TallyRow { version: 1, required, replicas: vec![A, C, D].into() }], sloppiness);
-        tally.stands_in(B, [C]);
+        tally.add_fallback(B, [C]);
         tally
     }
 
     #[test]
     fn a_node_counts_once_however_many_hints_it_holds() {
         let mut tally = tally(3, Sloppiness::Sloppy);
-        tally.acknowledge(A, Actor(1), Copy::Primary, &[]);
-        tally.acknowledge(B, Actor(2), Copy::Hint, &[]);
-        tally.acknowledge(B, Actor(2), Copy::Hint, &[]);
-        tally.acknowledge(A, Actor(1), Copy::Hint, &[]);
+        tally.acknowledge(A, Actor(1), CopyKind::Primary, &[]);
+        tally.acknowledge(B, Actor(2), CopyKind::Hint, &[]);
+        tally.acknowledge(B, Actor(2), CopyKind::Hint, &[]);
+        tally.acknowledge(A, Actor(1), CopyKind::Hint, &[]);
         assert_eq!((tally.acks(), tally.hinted(), tally.is_enough()), (2, 1, false));
     }
 
     #[test]
     fn a_strict_write_counts_primaries_only() {
         let mut tally = tally(2, Sloppiness::Strict);
-        tally.acknowledge(A, Actor(1), Copy::Primary, &[]);
-        tally.acknowledge(B, Actor(2), Copy::Hint, &[]);
+        tally.acknowledge(A, Actor(1), CopyKind::Primary, &[]);
+        tally.acknowledge(B, Actor(2), CopyKind::Hint, &[]);
         assert!(!tally.is_enough());
     }
 
@@ -239,15 +247,15 @@ mod tests {
             replicas: replicas.into_iter().collect(),
         };
         let mut tally = WriteTally::new(vec![row(1, [A, B, C]), row(2, [A, B, D])], Sloppiness::Sloppy);
-        tally.acknowledge(A, Actor(1), Copy::Primary, &[]);
-        tally.acknowledge(C, Actor(3), Copy::Primary, &[]);
+        tally.acknowledge(A, Actor(1), CopyKind::Primary, &[]);
+        tally.acknowledge(C, Actor(3), CopyKind::Primary, &[]);
         assert_eq!((tally.acks(), tally.is_enough()), (1, false), "enough of the old version alone");
-        tally.stands_in(NodeId(5), [D]);
-        tally.acknowledge(NodeId(5), Actor(5), Copy::Hint, &[]);
+        tally.add_fallback(NodeId(5), [D]);
+        tally.acknowledge(NodeId(5), Actor(5), CopyKind::Hint, &[]);
         assert_eq!((tally.acks(), tally.hinted(), tally.is_enough()), (2, 0, true));
         let mut other = WriteTally::new(vec![row(1, [A, B, C]), row(2, [A, B, D])], Sloppiness::Strict);
-        other.acknowledge(D, Actor(4), Copy::Primary, &[]);
-        other.acknowledge(B, Actor(2), Copy::Primary, &[]);
+        other.acknowledge(D, Actor(4), CopyKind::Primary, &[]);
+        other.acknowledge(B, Actor(2), CopyKind::Primary, &[]);
         assert!(!other.is_enough(), "enough of the new version alone");
         other.forget_before(2);
         assert!(other.is_enough(), "the old version has ended");
@@ -258,11 +266,11 @@ mod tests {
         let row = |version, required, replicas: &[NodeId]| TallyRow { version, required, replicas: replicas.into() };
         let mut tally = WriteTally::new(vec![row(1, 2, &[A, B, C]), row(2, 3, &[A, B, C, D])], Sloppiness::Sloppy);
         for (node, actor) in [(A, 1), (B, 2)] {
-            tally.acknowledge(node, Actor(actor), Copy::Primary, &[]);
+            tally.acknowledge(node, Actor(actor), CopyKind::Primary, &[]);
         }
         assert_eq!((tally.acks(), tally.required(), tally.replicas()), (2, 3, 4));
         for (node, actor) in [(C, 3), (D, 4)] {
-            tally.acknowledge(node, Actor(actor), Copy::Primary, &[]);
+            tally.acknowledge(node, Actor(actor), CopyKind::Primary, &[]);
         }
         assert_eq!((tally.acks(), tally.required(), tally.replicas()), (3, 2, 3));
     }
@@ -270,41 +278,41 @@ mod tests {
     #[test]
     fn an_acknowledgement_of_a_lost_disk_counts_no_more() {
         let mut tally = tally(2, Sloppiness::Sloppy);
-        tally.acknowledge(A, Actor(1), Copy::Primary, &[]);
-        tally.acknowledge(D, Actor(2), Copy::Primary, &[(A, Actor(9))]);
+        tally.acknowledge(A, Actor(1), CopyKind::Primary, &[]);
+        tally.acknowledge(D, Actor(2), CopyKind::Primary, &[(A, Actor(9))]);
         assert_eq!(tally.acks(), 1, "D has helped A's new disk to fill, so A's old one is gone");
-        tally.acknowledge(NodeId(3), Actor(3), Copy::Primary, &[]);
+        tally.acknowledge(NodeId(3), Actor(3), CopyKind::Primary, &[]);
         assert!(tally.is_enough());
     }
 
     #[test]
     fn who_knows_only_the_lost_disk_does_not_make_it_count_again() {
         let mut tally = tally(3, Sloppiness::Sloppy);
-        tally.acknowledge(A, Actor(1), Copy::Primary, &[]);
-        tally.acknowledge(C, Actor(3), Copy::Primary, &[(A, Actor(9))]);
-        tally.acknowledge(D, Actor(4), Copy::Primary, &[(A, Actor(1))]);
+        tally.acknowledge(A, Actor(1), CopyKind::Primary, &[]);
+        tally.acknowledge(C, Actor(3), CopyKind::Primary, &[(A, Actor(9))]);
+        tally.acknowledge(D, Actor(4), CopyKind::Primary, &[(A, Actor(1))]);
         assert_eq!(tally.acks(), 2);
     }
 
     #[test]
     fn an_answer_settles_only_what_was_said_before_the_question() {
         let mut tally = tally(3, Sloppiness::Sloppy);
-        tally.acknowledge(B, Actor(2), Copy::Hint, &[]);
-        tally.acknowledge(A, Actor(1), Copy::Primary, &[(B, Actor(8))]);
-        let doubted = DoubtedCopy { node: B, hint_for: vec![C], refilled: vec![Actor(8)] };
-        assert_eq!(Vec::from_iter(tally.doubted()), std::slice::from_ref(&doubted));
+        tally.acknowledge(B, Actor(2), CopyKind::Hint, &[]);
+        tally.acknowledge(A, Actor(1), CopyKind::Primary, &[(B, Actor(8))]);
+        let doubted = UnconfirmedCopy { node: B, hint_for: vec![C], rebuilt: vec![Actor(8)] };
+        assert_eq!(Vec::from_iter(tally.unconfirmed()), std::slice::from_ref(&doubted));
         let mut undisturbed = tally.clone();
-        undisturbed.reaffirm(&doubted, Actor(2), &[]);
-        assert_eq!((undisturbed.acks(), undisturbed.hinted(), undisturbed.doubted().count()), (2, 1, 0));
-        tally.acknowledge(D, Actor(4), Copy::Primary, &[(B, Actor(9))]);
-        tally.reaffirm(&doubted, Actor(2), &[]);
+        undisturbed.reconfirm(&doubted, Actor(2), &[]);
+        assert_eq!((undisturbed.acks(), undisturbed.hinted(), undisturbed.unconfirmed().count()), (2, 1, 0));
+        tally.acknowledge(D, Actor(4), CopyKind::Primary, &[(B, Actor(9))]);
+        tally.reconfirm(&doubted, Actor(2), &[]);
         assert_eq!((tally.acks(), tally.hinted()), (2, 0), "the disk may have been lost after its second answer");
     }
 
     #[test]
     fn a_disk_that_goes_on_under_the_next_actor_is_not_lost() {
         let mut tally = tally(1, Sloppiness::Sloppy);
-        tally.acknowledge(A, Actor(9).successor(3), Copy::Primary, &[(A, Actor(9))]);
+        tally.acknowledge(A, Actor(9).successor(3), CopyKind::Primary, &[(A, Actor(9))]);
         assert!(tally.is_enough());
     }
 
@@ -312,8 +320,8 @@ mod tests {
     fn counting_a_hint_holder_twice_is_caught() {
         crate::base::mutation::activate(Some(Mutation::CountHintHolderTwice));
         let mut tally = tally(3, Sloppiness::Sloppy);
-        tally.acknowledge(B, Actor(2), Copy::Hint, &[]);
-        tally.acknowledge(B, Actor(2), Copy::Hint, &[]);
+        tally.acknowledge(B, Actor(2), CopyKind::Hint, &[]);
+        tally.acknowledge(B, Actor(2), CopyKind::Hint, &[]);
         let acks = tally.acks();
         crate::base::mutation::activate(None);
         assert_ne!(acks, 1);

@@ -63,7 +63,7 @@ pub enum Departure {
 
 /// Changes in the order in which they were staged, and the version of the layout they start from.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Staged {
+pub struct StagedChanges {
     /// The version they change. With another one in force they are void.
     pub base: u64,
     /// Each is possible after those before it.
@@ -137,7 +137,7 @@ pub enum ChangeError {
     Layout(#[from] LayoutError),
 }
 
-impl Staged {
+impl StagedChanges {
     /// Nothing staged yet.
     pub fn on(layout: &Layout) -> Self {
         Self { base: layout.version, changes: Vec::new() }
@@ -162,7 +162,7 @@ impl Staged {
             _ => return Err(ChangeError::TooMany),
         }
         let draft = self.draft(layout)?;
-        let heirs = draft.heirs();
+        let heirs = draft.replacements();
         let next = layout.change_replacing(draft.nodes, draft.replicas, &heirs)?;
         Ok(next.declaring_dead(draft.dead)?)
     }
@@ -196,7 +196,7 @@ struct Draft<'a> {
 impl Draft<'_> {
     fn apply(&mut self, change: &Change) -> Result<(), ChangeError> {
         match change {
-            Change::Join { node } => self.enter(node, None),
+            Change::Join { node } => self.add_node(node, None),
             // It left with an earlier change and is still waited for. Whether that is so, the caller knows.
             Change::Leave { node, declared: Departure::Dead } if self.has_left(*node) => {
                 self.dead.insert(*node);
@@ -214,12 +214,12 @@ impl Draft<'_> {
             }
             Change::Replace { old, new, declared } => {
                 self.check_may_leave(*old)?;
-                self.enter(new, Some(*old))?;
+                self.add_node(new, Some(*old))?;
                 self.remove(*old, *declared);
                 self.replaced.push((*old, new.id));
                 Ok(())
             }
-            Change::Weight { node, capacity } => self.weigh(*node, *capacity),
+            Change::Weight { node, capacity } => self.set_capacity(*node, *capacity),
             Change::Zone { node, zone } => {
                 let node = self.node(*node)?;
                 if node.zone == *zone {
@@ -228,12 +228,12 @@ impl Draft<'_> {
                 node.zone.clone_from(zone);
                 Ok(())
             }
-            Change::Replicas(replicas) => self.replicate(*replicas),
+            Change::Replicas(replicas) => self.set_replicas(*replicas),
         }
     }
 
     /// Adds a node; `place` goes, so that its name and addresses are free.
-    fn enter(&mut self, node: &LayoutNode, place: Option<NodeId>) -> Result<(), ChangeError> {
+    fn add_node(&mut self, node: &LayoutNode, place: Option<NodeId>) -> Result<(), ChangeError> {
         if let Some(there) = self.nodes.iter().find(|there| there.id == node.id) {
             return Err(ChangeError::AlreadyThere { id: node.id, name: there.name.clone() });
         }
@@ -278,7 +278,7 @@ impl Draft<'_> {
         }
     }
 
-    fn weigh(&mut self, id: NodeId, capacity: u32) -> Result<(), ChangeError> {
+    fn set_capacity(&mut self, id: NodeId, capacity: u32) -> Result<(), ChangeError> {
         let node = self.node(id)?;
         if capacity == 0 {
             return Err(LayoutError::ZeroCapacity(node.name.clone()).into());
@@ -290,7 +290,7 @@ impl Draft<'_> {
         Ok(())
     }
 
-    fn replicate(&mut self, replicas: usize) -> Result<(), ChangeError> {
+    fn set_replicas(&mut self, replicas: usize) -> Result<(), ChangeError> {
         if !(1..=MAX_REPLICAS).contains(&replicas) {
             return Err(LayoutError::Replicas(replicas).into());
         }
@@ -303,7 +303,7 @@ impl Draft<'_> {
 
     /// Those that can have the place of the one they replace: in another zone it would not be theirs, and copies that
     /// may stay where they are would make way for them.
-    fn heirs(&self) -> Vec<(NodeId, NodeId)> {
+    fn replacements(&self) -> Vec<(NodeId, NodeId)> {
         let zone_of = |id: NodeId| self.nodes.iter().find(|node| node.id == id).map(|node| node.zone.as_str());
         let same =
             |(old, new): &&(NodeId, NodeId)| self.layout.node(*old).map(|old| old.zone.as_str()) == zone_of(*new);
@@ -341,8 +341,8 @@ mod tests {
     use crate::ring::layout::testing::{layout, node, nodes, zoned};
     use crate::ring::moves;
 
-    fn staged(layout: &Layout, changes: &[Change]) -> Result<Staged, ChangeError> {
-        let mut staged = Staged::on(layout);
+    fn staged(layout: &Layout, changes: &[Change]) -> Result<StagedChanges, ChangeError> {
+        let mut staged = StagedChanges::on(layout);
         changes.iter().try_for_each(|change| staged.stage(layout, change.clone()))?;
         Ok(staged)
     }
@@ -385,7 +385,7 @@ mod tests {
         let changes = [join(7, "x"), leave(layout.nodes[0].id), Change::Replicas(1)];
         let staged = staged(&layout, &changes).unwrap();
         let bytes = rmp_serde::to_vec(&staged).unwrap();
-        assert_eq!(rmp_serde::from_slice::<Staged>(&bytes).unwrap(), staged);
+        assert_eq!(rmp_serde::from_slice::<StagedChanges>(&bytes).unwrap(), staged);
     }
 
     #[test]
@@ -449,7 +449,7 @@ mod tests {
         let staged = staged(&layout, &[Change::Replicas(3)]).unwrap();
         let next = staged.plan(&layout).unwrap();
         assert_eq!(staged.plan(&next), Err(ChangeError::Outdated { base: 1, current: 2 }));
-        assert_eq!(Staged::on(&next).plan(&next), Err(ChangeError::NothingStaged));
+        assert_eq!(StagedChanges::on(&next).plan(&next), Err(ChangeError::NothingStaged));
     }
 
     #[test]

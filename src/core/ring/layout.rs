@@ -128,7 +128,7 @@ pub enum LayoutError {
     Dead(NodeId),
     /// It seals, and names no actor for some node or too many; or there is no such epoch.
     #[error("a layout of epoch {epoch} with {actors} actors is not possible")]
-    Seal {
+    ActorGc {
         /// Its epoch.
         epoch: u64,
         /// How many actors it names.
@@ -167,14 +167,14 @@ impl Layout {
         heirs: &[(NodeId, NodeId)],
     ) -> Result<Self, LayoutError> {
         let version = self.version.checked_add(1).ok_or(LayoutError::Version(self.version))?;
-        let before = self.placement.inherited(heirs);
+        let before = self.placement.with_replacements(heirs);
         let next = Self::planned(version, self.cluster, self.partitioning, replicas, nodes, Some(&before))?;
         Ok(Self { epoch: self.epoch, ..next })
     }
 
     /// The next version if nothing changes but the epoch: behind it the dots of older epochs can be sealed. `actors`
     /// are those of the nodes now, in their order.
-    pub fn sealing(&self, actors: Vec<u64>) -> Result<Self, LayoutError> {
+    pub fn next_for_actor_gc(&self, actors: Vec<u64>) -> Result<Self, LayoutError> {
         let version = self.version.checked_add(1).ok_or(LayoutError::Version(self.version))?;
         let next = Self { version, epoch: self.epoch + 1, actors, dead: Vec::new(), ..self.clone() };
         next.validate()?;
@@ -221,7 +221,7 @@ impl Layout {
         self.check_dead()?;
         let (epoch, actors) = (self.epoch, self.actors.len());
         if epoch > MAX_EPOCH || (actors > 0 && (epoch == 0 || actors != self.nodes.len())) {
-            return Err(LayoutError::Seal { epoch, actors });
+            return Err(LayoutError::ActorGc { epoch, actors });
         }
         let (expected, found) = (self.partitioning.count(), self.placement.rows().count());
         if found != expected as usize {
@@ -483,12 +483,12 @@ mod tests {
     #[test]
     fn a_version_that_seals_moves_nothing_and_names_an_actor_for_each_node() {
         let layout = layout(8, 2, nodes(3));
-        let sealing = layout.sealing(vec![7, 8, 9]).unwrap();
+        let sealing = layout.next_for_actor_gc(vec![7, 8, 9]).unwrap();
         assert_eq!((sealing.version, sealing.epoch), (2, 1));
         assert!(sealing.placement == layout.placement);
         assert_eq!(sealing.actor_before(layout.nodes[1].id), Some(8));
         assert_ne!(sealing.hash(), Layout { epoch: 0, actors: Vec::new(), ..sealing.clone() }.hash());
-        assert_eq!(layout.sealing(vec![7, 8]), Err(LayoutError::Seal { epoch: 1, actors: 2 }));
+        assert_eq!(layout.next_for_actor_gc(vec![7, 8]), Err(LayoutError::ActorGc { epoch: 1, actors: 2 }));
         let next = sealing.change(layout.nodes.clone(), 2).unwrap();
         assert_eq!((next.epoch, next.actors.len()), (1, 0));
         for layout in [sealing, next] {

@@ -10,7 +10,7 @@ pub const ALL_COPIES: usize = usize::MAX;
 
 /// How many copies a request needs of a row; a majority without a number. A number above N is never reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Needs {
+pub(super) struct Quorums {
     /// R.
     pub(super) reads: Option<usize>,
     /// W.
@@ -19,7 +19,7 @@ pub(super) struct Needs {
 
 /// A change and the moment it is made in.
 #[derive(Clone, Copy)]
-pub(super) struct Situation<'a> {
+pub(super) struct Transition<'a> {
     /// The version that reads go by: its owners have whole copies, and those of later ones may have nothing yet.
     pub(super) reading: &'a Layout,
     /// In force.
@@ -30,12 +30,12 @@ pub(super) struct Situation<'a> {
     pub(super) synced: &'a [NodeId],
     /// Nodes that nobody reaches. A change does not end before they are back.
     pub(super) down: &'a [NodeId],
-    pub(super) needs: Needs,
+    pub(super) needs: Quorums,
 }
 
 /// What something would do to partitions.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Harm {
+pub struct Impact {
     /// Of so many too few copies are left to read from.
     pub reads: usize,
     /// Of so many too few are left to write to.
@@ -49,21 +49,21 @@ pub struct Harm {
 
 /// The partitions that would be hurt in addition to those that are hurt already.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Loss {
+pub struct FailureImpact {
     /// As things are. A change that is still under way counts as below.
-    pub before: Harm,
+    pub before: Impact,
     /// While copies are under way: reads need the old row, writes each, and only the old row is whole.
-    pub during: Harm,
+    pub during: Impact,
     /// With the new rows alone.
-    pub after: Harm,
+    pub after: Impact,
 }
 
 /// What is hurt anyway, and the losses of every node and every zone.
 #[derive(Default)]
-pub(super) struct Losses {
-    pub(super) anyway: Loss,
-    pub(super) nodes: BTreeMap<NodeId, Loss>,
-    pub(super) zones: BTreeMap<String, Loss>,
+pub(super) struct FailureAnalysis {
+    pub(super) baseline: FailureImpact,
+    pub(super) nodes: BTreeMap<NodeId, FailureImpact>,
+    pub(super) zones: BTreeMap<String, FailureImpact>,
 }
 
 /// The state of one partition in one phase.
@@ -78,10 +78,10 @@ struct State {
 struct States([State; 3]);
 
 impl States {
-    const SOUND: States = States([State { reads: true, writes: true, copies: true }; 3]);
+    const HEALTHY: States = States([State { reads: true, writes: true, copies: true }; 3]);
 }
 
-impl Needs {
+impl Quorums {
     fn of(wanted: Option<usize>, copies: usize) -> usize {
         match wanted {
             None => copies / 2 + 1,
@@ -91,12 +91,12 @@ impl Needs {
     }
 
     /// So many copies of a row, whichever they are, have every acknowledged write.
-    pub(super) fn all_writes(self, copies: usize) -> usize {
+    pub(super) fn covering_copies(self, copies: usize) -> usize {
         (copies + 1).saturating_sub(Self::of(self.writes, copies)).max(1)
     }
 }
 
-impl Loss {
+impl FailureImpact {
     fn add(&mut self, partition: PartitionId, with: &States, without: &States) {
         let phases = [&mut self.before, &mut self.during, &mut self.after];
         for ((harm, with), without) in phases.into_iter().zip(with.0).zip(without.0) {
@@ -113,14 +113,14 @@ impl Loss {
     }
 }
 
-impl<'a> Situation<'a> {
+impl<'a> Transition<'a> {
     /// Was it declared dead, by this change or by the one before?
     pub(super) fn is_dead(&self, node: &NodeId) -> bool {
         self.to.dead.contains(node) || self.from.dead.contains(node)
     }
 
     /// Can it be counted on now?
-    pub(super) fn is_there(&self, node: &NodeId) -> bool {
+    pub(super) fn is_available(&self, node: &NodeId) -> bool {
         !self.is_dead(node) && !self.down.contains(node)
     }
 
@@ -131,7 +131,7 @@ impl<'a> Situation<'a> {
     }
 
     /// Who has a whole copy, dead or alive.
-    pub(super) fn whole(&self, partition: PartitionId) -> BTreeSet<NodeId> {
+    pub(super) fn complete_replicas(&self, partition: PartitionId) -> BTreeSet<NodeId> {
         let newcomers = self.from.primaries(partition).iter().filter(|node| self.synced.contains(node));
         self.reading.primaries(partition).iter().chain(newcomers).copied().collect()
     }
@@ -139,16 +139,16 @@ impl<'a> Situation<'a> {
     /// How the partition is without the living nodes that are `gone`.
     fn states(&self, partition: PartitionId, gone: impl Fn(&NodeId) -> bool) -> States {
         let [reading, old, new] = [self.reading, self.from, self.to].map(|layout| layout.primaries(partition));
-        let now = |node: &NodeId| self.is_there(node) && !gone(node);
+        let now = |node: &NodeId| self.is_available(node) && !gone(node);
         let later = |node: &NodeId| !self.is_dead(node) && !gone(node);
         let enough = |wanted: Option<usize>, row: &[NodeId], up: &dyn Fn(&NodeId) -> bool| {
-            row.iter().filter(|node| up(node)).count() >= Needs::of(wanted, row.len())
+            row.iter().filter(|node| up(node)).count() >= Quorums::of(wanted, row.len())
         };
-        let Needs { reads, writes } = self.needs;
+        let Quorums { reads, writes } = self.needs;
         let before = State {
             reads: enough(reads, reading, &now),
             writes: enough(writes, reading, &now) && enough(writes, old, &now),
-            copies: self.whole(partition).iter().any(now),
+            copies: self.complete_replicas(partition).iter().any(now),
         };
         let during = State { writes: before.writes && enough(writes, new, &now), ..before };
         let after = State {
@@ -160,20 +160,20 @@ impl<'a> Situation<'a> {
     }
 }
 
-impl Losses {
+impl FailureAnalysis {
     /// Takes away every living node and every zone, one at a time.
-    pub(super) fn of(situation: &Situation<'_>) -> Self {
+    pub(super) fn of(situation: &Transition<'_>) -> Self {
         let (mut losses, nodes) = (Self::default(), situation.nodes());
         situation.to.partitioning.all().for_each(|partition| losses.count(situation, &nodes, partition));
         losses
     }
 
-    fn count(&mut self, situation: &Situation<'_>, nodes: &BTreeMap<NodeId, &LayoutNode>, partition: PartitionId) {
+    fn count(&mut self, situation: &Transition<'_>, nodes: &BTreeMap<NodeId, &LayoutNode>, partition: PartitionId) {
         let rows = [situation.reading, situation.from, situation.to].map(|layout| layout.primaries(partition));
         let living = rows.into_iter().flatten().copied().filter(|node| !situation.is_dead(node));
         let touched: BTreeSet<NodeId> = living.collect();
         let with = situation.states(partition, |_| false);
-        self.anyway.add(partition, &States::SOUND, &with);
+        self.baseline.add(partition, &States::HEALTHY, &with);
         for &node in &touched {
             let without = situation.states(partition, |gone| *gone == node);
             self.nodes.entry(node).or_default().add(partition, &with, &without);
@@ -192,14 +192,14 @@ mod tests {
     use crate::ring::layout::testing::{layout, nodes, zoned};
 
     /// At rest, everyone there, majorities.
-    fn change<'a>(from: &'a Layout, to: &'a Layout) -> Situation<'a> {
-        Situation { reading: from, from, to, synced: &[], down: &[], needs: Needs { reads: None, writes: None } }
+    fn change<'a>(from: &'a Layout, to: &'a Layout) -> Transition<'a> {
+        Transition { reading: from, from, to, synced: &[], down: &[], needs: Quorums { reads: None, writes: None } }
     }
 
     /// Not one partition of it survives.
-    fn all_of(layout: &Layout) -> Harm {
+    fn all_of(layout: &Layout) -> Impact {
         let all: Vec<PartitionId> = layout.partitioning.all().collect();
-        Harm { reads: all.len(), writes: all.len(), copies: all.len(), lost: all }
+        Impact { reads: all.len(), writes: all.len(), copies: all.len(), lost: all }
     }
 
     #[test]
@@ -207,18 +207,18 @@ mod tests {
         let nodes = zoned(&[2, 2, 2]);
         let from = layout(32, 3, nodes[..5].to_vec());
         let to = from.change(nodes, 3).unwrap();
-        let losses = Losses::of(&change(&from, &to));
+        let losses = FailureAnalysis::of(&change(&from, &to));
         assert_eq!((losses.nodes.len(), losses.zones.len()), (6, 3));
-        assert!(losses.nodes.values().chain(losses.zones.values()).all(Loss::is_harmless));
+        assert!(losses.nodes.values().chain(losses.zones.values()).all(FailureImpact::is_harmless));
     }
 
     #[test]
     fn in_one_zone_everything_is_lost_with_it() {
         let layout = layout(32, 3, nodes(4));
-        let losses = Losses::of(&change(&layout, &layout));
+        let losses = FailureAnalysis::of(&change(&layout, &layout));
         let all = all_of(&layout);
-        assert_eq!(losses.zones["z0"], Loss { before: all.clone(), during: all.clone(), after: all });
-        assert!(losses.nodes.values().all(Loss::is_harmless));
+        assert_eq!(losses.zones["z0"], FailureImpact { before: all.clone(), during: all.clone(), after: all });
+        assert!(losses.nodes.values().all(FailureImpact::is_harmless));
     }
 
     #[test]
@@ -226,11 +226,11 @@ mod tests {
         let nodes = nodes(2);
         let from = layout(8, 1, nodes[..1].to_vec());
         let to = from.change(nodes.clone(), 2).unwrap();
-        let losses = Losses::of(&change(&from, &to)).nodes;
+        let losses = FailureAnalysis::of(&change(&from, &to)).nodes;
         let all = all_of(&from);
-        let after = Harm { copies: 0, lost: Vec::new(), ..all };
-        assert_eq!(losses[&nodes[0].id], Loss { before: all.clone(), during: all, after });
-        assert_eq!(losses[&nodes[1].id].during, Harm { writes: 8, ..Harm::default() });
+        let after = Impact { copies: 0, lost: Vec::new(), ..all };
+        assert_eq!(losses[&nodes[0].id], FailureImpact { before: all.clone(), during: all, after });
+        assert_eq!(losses[&nodes[1].id].during, Impact { writes: 8, ..Impact::default() });
     }
 
     #[test]
@@ -239,22 +239,25 @@ mod tests {
         let first = layout(8, 1, nodes[..1].to_vec());
         let second = first.change(nodes[1..2].to_vec(), 1).unwrap();
         let third = second.change(nodes[1..].to_vec(), 1).unwrap();
-        let losses = Losses::of(&Situation { reading: &first, ..change(&second, &third) });
+        let losses = FailureAnalysis::of(&Transition { reading: &first, ..change(&second, &third) });
         let all = all_of(&first);
-        assert_eq!(losses.nodes[&nodes[0].id], Loss { before: all.clone(), during: all, after: Harm::default() });
-        assert_eq!(losses.nodes[&nodes[1].id].before, Harm { writes: 8, ..Harm::default() });
+        assert_eq!(
+            losses.nodes[&nodes[0].id],
+            FailureImpact { before: all.clone(), during: all, after: Impact::default() }
+        );
+        assert_eq!(losses.nodes[&nodes[1].id].before, Impact { writes: 8, ..Impact::default() });
     }
 
     #[test]
     fn beside_one_that_is_not_reached_another_loss_takes_the_quorum() {
         let nodes = nodes(3);
         let layout = layout(32, 3, nodes.clone());
-        let losses = Losses::of(&Situation { down: &[nodes[0].id], ..change(&layout, &layout) });
-        assert_eq!(losses.nodes[&nodes[0].id], Loss::default());
-        let harm = Harm { reads: 32, writes: 32, ..Harm::default() };
+        let losses = FailureAnalysis::of(&Transition { down: &[nodes[0].id], ..change(&layout, &layout) });
+        assert_eq!(losses.nodes[&nodes[0].id], FailureImpact::default());
+        let harm = Impact { reads: 32, writes: 32, ..Impact::default() };
         // The change does not end before it is back.
-        let loss = Loss { before: harm.clone(), during: harm, after: Harm::default() };
-        assert_eq!((&losses.nodes[&nodes[1].id], losses.anyway), (&loss, Loss::default()));
+        let loss = FailureImpact { before: harm.clone(), during: harm, after: Impact::default() };
+        assert_eq!((&losses.nodes[&nodes[1].id], losses.baseline), (&loss, FailureImpact::default()));
     }
 
     #[test]
@@ -262,10 +265,13 @@ mod tests {
         let nodes = nodes(3);
         let from = layout(32, 3, nodes.clone());
         let to = from.change(nodes.clone(), 2).unwrap();
-        let needs = Needs { reads: None, writes: Some(3) };
-        let stopped = Harm { writes: 32, ..Harm::default() };
-        let anyway = |down: &[NodeId]| Losses::of(&Situation { needs, down, ..change(&from, &to) }).anyway;
-        assert_eq!(anyway(&[]), Loss { before: Harm::default(), during: stopped.clone(), after: stopped.clone() });
+        let needs = Quorums { reads: None, writes: Some(3) };
+        let stopped = Impact { writes: 32, ..Impact::default() };
+        let anyway = |down: &[NodeId]| FailureAnalysis::of(&Transition { needs, down, ..change(&from, &to) }).baseline;
+        assert_eq!(
+            anyway(&[]),
+            FailureImpact { before: Impact::default(), during: stopped.clone(), after: stopped.clone() }
+        );
         assert_eq!(anyway(&[nodes[0].id]).before, stopped);
     }
 
@@ -274,12 +280,12 @@ mod tests {
         let nodes = nodes(4);
         let from = layout(32, 3, nodes.clone());
         let to = from.change(nodes[1..].to_vec(), 3).unwrap().declaring_dead([nodes[0].id]).unwrap();
-        let losses = Losses::of(&change(&from, &to));
+        let losses = FailureAnalysis::of(&change(&from, &to));
         assert!(!losses.nodes.contains_key(&nodes[0].id));
         let shared = |node: NodeId| from.partitions_of(nodes[0].id).filter(|&p| from.is_primary(p, node)).count();
         for (&node, loss) in &losses.nodes {
             assert_eq!((loss.before.reads, loss.during.reads), (shared(node), shared(node)));
-            assert_eq!(loss.after, Harm::default());
+            assert_eq!(loss.after, Impact::default());
         }
     }
 }

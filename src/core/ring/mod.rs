@@ -24,11 +24,11 @@ mod record;
 mod spread;
 mod table;
 
-pub use change::{Change, ChangeError, Departure, MAX_STAGED, Staged};
+pub use change::{Change, ChangeError, Departure, MAX_STAGED, StagedChanges};
 pub use layout::{Layout, LayoutError, LayoutNode, MAX_NODES, MAX_REPLICAS};
-pub use loss::{ALL_COPIES, Harm, Loss};
+pub use loss::{ALL_COPIES, FailureImpact, Impact};
 pub use moves::{Move, moves};
 pub use partition::{PartitionId, Partitioning, PartitioningError};
 pub use placement::{MAX_FALLBACKS, Placement};
-pub use plan::{ChangePlan, Estimates, Held, Link, NodePlan, Risk, Step, ZonePlan};
+pub use plan::{BeforeAfter, ChangePlan, DataAtRisk, Estimates, NodePlan, Ownership, TransferLink, ZonePlan};
 pub use preference::{Candidate, Role, preference};

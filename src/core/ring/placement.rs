@@ -45,7 +45,7 @@ impl Placement {
 
     /// The table as it would be had the second of each pair always been in the place of the first. A plan that starts
     /// from it leaves the heir what it can of that place, roundings and leads included.
-    pub(super) fn inherited(&self, heirs: &[(NodeId, NodeId)]) -> Self {
+    pub(super) fn with_replacements(&self, heirs: &[(NodeId, NodeId)]) -> Self {
         let heir_of = |id: NodeId| heirs.iter().find(|(gone, _)| *gone == id).map_or(id, |(_, heir)| *heir);
         Self { nodes: self.nodes.iter().map(|&id| heir_of(id)).collect(), ..*self }
     }

@@ -1,9 +1,9 @@
 //! What a change means before it is made: what moves, how long that takes, and what may fail meanwhile.
 
-use super::loss::{Losses, Needs, Situation};
+use super::loss::{FailureAnalysis, Quorums, Transition};
 use super::quota::fair_shares;
 use super::spread::Spread;
-use super::{Layout, Loss, PartitionId, moves};
+use super::{FailureImpact, Layout, PartitionId, moves};
 use crate::base::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,7 +14,7 @@ pub struct Estimates<'a> {
     /// Bytes of one copy of each partition, in order. Without them moves are told in partitions alone.
     pub bytes: Option<&'a [u64]>,
     /// Bytes per second that a node sends, and as many that it receives.
-    pub pace: Option<u64>,
+    pub rate: Option<u64>,
     /// R; without it, a majority of the copies; [`ALL_COPIES`](super::ALL_COPIES) of any N.
     pub reads: Option<usize>,
     /// W, likewise.
@@ -29,7 +29,7 @@ pub struct Estimates<'a> {
 
 /// A number in the layout in force, and in the next.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Step<T> {
+pub struct BeforeAfter<T> {
     /// In force.
     pub before: T,
     /// Planned.
@@ -40,15 +40,15 @@ pub struct Step<T> {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ChangePlan {
     /// Versions.
-    pub version: Step<u64>,
+    pub version: BeforeAfter<u64>,
     /// Slices of the hash space.
     pub partitions: u32,
     /// Copies wanted of each partition.
-    pub replicas: Step<usize>,
+    pub replicas: BeforeAfter<usize>,
     /// Copies there are of each: fewer than wanted when nodes are fewer.
-    pub copies: Step<usize>,
+    pub copies: BeforeAfter<usize>,
     /// Over how many zones the copies of a partition are spread, at least.
-    pub spread: Step<usize>,
+    pub spread: BeforeAfter<usize>,
     /// Copies that are transferred.
     pub moves: usize,
     /// Bytes that are transferred, if sizes are known. What is written meanwhile comes on top.
@@ -60,15 +60,15 @@ pub struct ChangePlan {
     /// Every zone of either version, by name.
     pub zones: Vec<ZonePlan>,
     /// Who sends to whom.
-    pub links: Vec<Link>,
+    pub links: Vec<TransferLink>,
     /// What the dead took with them.
-    pub risk: Risk,
+    pub risk: DataAtRisk,
     /// Nodes, by name, that nobody reaches now and nobody has declared dead: until they are back, nothing moves.
     #[serde(default)]
     pub waits_for: Vec<String>,
     /// What is hurt without any further loss.
     #[serde(default)]
-    pub stopped: Loss,
+    pub stopped: FailureImpact,
 }
 
 /// What a change means for one node.
@@ -86,7 +86,7 @@ pub struct NodePlan {
     /// Was it declared dead?
     pub dead: bool,
     /// What it holds; nothing if it is not in that version.
-    pub held: Step<Option<Held>>,
+    pub held: BeforeAfter<Option<Ownership>>,
     /// Copies it must receive.
     pub receives: usize,
     /// Copies it may drop when the change is complete.
@@ -98,12 +98,12 @@ pub struct NodePlan {
     /// Bytes it sends, if sizes are known.
     pub bytes_out: Option<u64>,
     /// What its loss would do; none if it is dead already.
-    pub loss: Option<Loss>,
+    pub loss: Option<FailureImpact>,
 }
 
 /// What a node holds and what would be fair.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
-pub struct Held {
+pub struct Ownership {
     /// Partitions it holds.
     pub partitions: usize,
     /// Its share by capacity, zones first.
@@ -116,19 +116,19 @@ pub struct ZonePlan {
     /// Its name.
     pub name: String,
     /// Nodes in it.
-    pub nodes: Step<usize>,
+    pub nodes: BeforeAfter<usize>,
     /// Copies in it.
-    pub copies: Step<usize>,
+    pub copies: BeforeAfter<usize>,
     /// Most copies of one partition in it.
-    pub most: Step<usize>,
+    pub most: BeforeAfter<usize>,
     /// What its loss would do.
-    pub loss: Loss,
+    pub loss: FailureImpact,
 }
 
 /// What one node sends to another. Any old primary that lives can serve; this is as if each copy came from the one
 /// that has the least to send so far.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Link {
+pub struct TransferLink {
     /// Who sends.
     #[serde(with = "as_text")]
     pub from: NodeId,
@@ -143,7 +143,7 @@ pub struct Link {
 
 /// Partitions of which the dead held so much that something may be lost. Empty if nobody is declared dead. Only whole copies count.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Risk {
+pub struct DataAtRisk {
     /// So few copies are reached that the latest writes may be on none of them: then they are gone, unless others come back.
     pub below_quorum: Vec<PartitionId>,
     /// No copy lives: everything is gone, unless one of the dead comes back.
@@ -153,29 +153,29 @@ pub struct Risk {
 impl ChangePlan {
     /// What going from one layout to the next of the same cluster means.
     pub fn of(from: &Layout, to: &Layout, estimates: &Estimates<'_>) -> Self {
-        let needs = Needs { reads: estimates.reads, writes: estimates.writes };
+        let needs = Quorums { reads: estimates.reads, writes: estimates.writes };
         let Estimates { down, synced, .. } = *estimates;
-        let situation = Situation { reading: estimates.reading.unwrap_or(from), from, to, synced, down, needs };
-        let losses = Losses::of(&situation);
+        let situation = Transition { reading: estimates.reading.unwrap_or(from), from, to, synced, down, needs };
+        let losses = FailureAnalysis::of(&situation);
         let mut plan = Self {
-            version: Step { before: from.version, after: to.version },
+            version: BeforeAfter { before: from.version, after: to.version },
             partitions: to.partitioning.count(),
-            replicas: Step { before: from.replicas, after: to.replicas },
-            copies: Step { before: from.copies(), after: to.copies() },
-            spread: Step { before: least_spread(from), after: least_spread(to) },
+            replicas: BeforeAfter { before: from.replicas, after: to.replicas },
+            copies: BeforeAfter { before: from.copies(), after: to.copies() },
+            spread: BeforeAfter { before: least_spread(from), after: least_spread(to) },
             moves: 0,
             bytes: estimates.bytes.map(|_| 0),
             seconds: None,
             nodes: node_plans(&situation, &losses, estimates),
             zones: zone_plans(&situation, &losses),
             links: Vec::new(),
-            risk: Risk::of(&situation),
+            risk: DataAtRisk::of(&situation),
             waits_for: Vec::new(),
-            stopped: losses.anyway,
+            stopped: losses.baseline,
         };
         plan.count_moves(&situation, estimates);
         let busiest = plan.nodes.iter().flat_map(|node| [node.bytes_in, node.bytes_out]).flatten().max();
-        plan.seconds = busiest.zip(estimates.pace).map(|(bytes, pace)| bytes.div_ceil(pace.max(1)));
+        plan.seconds = busiest.zip(estimates.rate).map(|(bytes, pace)| bytes.div_ceil(pace.max(1)));
         plan.nodes.sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
         let waited_for = plan.nodes.iter().filter(|node| !node.dead && estimates.down.contains(&node.id));
         plan.waits_for = waited_for.map(|node| node.name.clone()).collect();
@@ -183,9 +183,9 @@ impl ChangePlan {
     }
 
     /// Counts what every node receives and sends. The nodes are still in the order of their ids.
-    fn count_moves(&mut self, situation: &Situation<'_>, estimates: &Estimates<'_>) {
-        let Situation { reading, from, to, .. } = *situation;
-        let mut links: BTreeMap<(NodeId, NodeId), Link> = BTreeMap::new();
+    fn count_moves(&mut self, situation: &Transition<'_>, estimates: &Estimates<'_>) {
+        let Transition { reading, from, to, .. } = *situation;
+        let mut links: BTreeMap<(NodeId, NodeId), TransferLink> = BTreeMap::new();
         let mut sent: BTreeMap<NodeId, (u64, usize)> = BTreeMap::new();
         let bytes_of = |partition: PartitionId| {
             estimates.bytes.map(|bytes| bytes.get(partition.0 as usize).copied().unwrap_or_default())
@@ -206,7 +206,7 @@ impl ChangePlan {
                 node.sends += 1;
                 add(&mut node.bytes_out, bytes);
             }
-            let unused = Link { from: source, to: gain.node, partitions: 0, bytes: bytes.map(|_| 0) };
+            let unused = TransferLink { from: source, to: gain.node, partitions: 0, bytes: bytes.map(|_| 0) };
             let link = links.entry((source, gain.node)).or_insert(unused);
             link.partitions += 1;
             add(&mut link.bytes, bytes);
@@ -225,20 +225,21 @@ impl ChangePlan {
     }
 }
 
-impl Risk {
-    fn of(situation: &Situation<'_>) -> Self {
+impl DataAtRisk {
+    fn of(situation: &Transition<'_>) -> Self {
         let mut risk = Self::default();
         if situation.to.dead.is_empty() {
             return risk;
         }
         for partition in situation.from.partitioning.all() {
-            let (whole, copies) = (situation.whole(partition), situation.reading.primaries(partition).len());
+            let (whole, copies) =
+                (situation.complete_replicas(partition), situation.reading.primaries(partition).len());
             if whole.iter().all(|node| situation.is_dead(node)) {
                 risk.no_copy.push(partition);
                 continue;
             }
-            let reached = whole.iter().filter(|node| situation.is_there(node)).count();
-            if reached < situation.needs.all_writes(copies) {
+            let reached = whole.iter().filter(|node| situation.is_available(node)).count();
+            if reached < situation.needs.covering_copies(copies) {
                 risk.below_quorum.push(partition);
             }
         }
@@ -251,8 +252,8 @@ fn add(sum: &mut Option<u64>, bytes: Option<u64>) {
 }
 
 /// All nodes of the versions in the order of their ids, nothing moved yet.
-fn node_plans(situation: &Situation<'_>, losses: &Losses, estimates: &Estimates<'_>) -> Vec<NodePlan> {
-    let Situation { from, to, .. } = *situation;
+fn node_plans(situation: &Transition<'_>, losses: &FailureAnalysis, estimates: &Estimates<'_>) -> Vec<NodePlan> {
+    let Transition { from, to, .. } = *situation;
     let (before, after) = (held(from), held(to));
     let plan = |(id, node): (NodeId, &super::LayoutNode)| NodePlan {
         id,
@@ -260,7 +261,7 @@ fn node_plans(situation: &Situation<'_>, losses: &Losses, estimates: &Estimates<
         zone: node.zone.clone(),
         capacity: node.capacity,
         dead: to.dead.contains(&id),
-        held: Step { before: before.get(&id).copied(), after: after.get(&id).copied() },
+        held: BeforeAfter { before: before.get(&id).copied(), after: after.get(&id).copied() },
         receives: 0,
         drops: 0,
         sends: 0,
@@ -271,11 +272,11 @@ fn node_plans(situation: &Situation<'_>, losses: &Losses, estimates: &Estimates<
     situation.nodes().into_iter().map(plan).collect()
 }
 
-fn held(layout: &Layout) -> BTreeMap<NodeId, Held> {
+fn held(layout: &Layout) -> BTreeMap<NodeId, Ownership> {
     let spread = Spread::of(&layout.nodes, layout.replicas);
     let shares = fair_shares(layout.partitioning.count() as usize, &layout.nodes, &spread);
-    let mut held: BTreeMap<NodeId, Held> =
-        layout.nodes.iter().zip(shares).map(|(node, share)| (node.id, Held { partitions: 0, share })).collect();
+    let mut held: BTreeMap<NodeId, Ownership> =
+        layout.nodes.iter().zip(shares).map(|(node, share)| (node.id, Ownership { partitions: 0, share })).collect();
     for id in layout.partitioning.all().flat_map(|partition| layout.primaries(partition)) {
         if let Some(held) = held.get_mut(id) {
             held.partitions += 1;
@@ -284,8 +285,8 @@ fn held(layout: &Layout) -> BTreeMap<NodeId, Held> {
     held
 }
 
-fn zone_plans(situation: &Situation<'_>, losses: &Losses) -> Vec<ZonePlan> {
-    let Situation { from, to, .. } = *situation;
+fn zone_plans(situation: &Transition<'_>, losses: &FailureAnalysis) -> Vec<ZonePlan> {
+    let Transition { from, to, .. } = *situation;
     let names: BTreeSet<&str> = situation.nodes().into_values().map(|node| node.zone.as_str()).collect();
     let (before, after) = (zones_of(from), zones_of(to));
     let plan = |name: &str| {
@@ -293,9 +294,9 @@ fn zone_plans(situation: &Situation<'_>, losses: &Losses) -> Vec<ZonePlan> {
         let (before, after) = (before.unwrap_or_default(), after.unwrap_or_default());
         ZonePlan {
             name: name.to_owned(),
-            nodes: Step { before: before.nodes, after: after.nodes },
-            copies: Step { before: before.copies, after: after.copies },
-            most: Step { before: before.most, after: after.most },
+            nodes: BeforeAfter { before: before.nodes, after: after.nodes },
+            copies: BeforeAfter { before: before.copies, after: after.copies },
+            most: BeforeAfter { before: before.most, after: after.most },
             loss: losses.zones.get(name).cloned().unwrap_or_default(),
         }
     };
@@ -361,16 +362,16 @@ mod tests {
         let from = layout(64, 3, all[..3].to_vec());
         let to = from.change(all.clone(), 3).unwrap();
         let bytes = vec![100; 64];
-        let estimates = Estimates { bytes: Some(&bytes), pace: Some(10), ..Estimates::default() };
+        let estimates = Estimates { bytes: Some(&bytes), rate: Some(10), ..Estimates::default() };
         let plan = ChangePlan::of(&from, &to, &estimates);
         assert_eq!((plan.moves, plan.bytes, plan.seconds), (48, Some(4_800), Some(480)));
         let newcomer = plan.nodes.iter().find(|node| node.id == all[3].id).unwrap();
         assert_eq!((newcomer.receives, newcomer.bytes_in, newcomer.drops), (48, Some(4_800), 0));
-        assert_eq!(newcomer.held, Step { before: None, after: Some(Held { partitions: 48, share: 48.0 }) });
+        assert_eq!(newcomer.held, BeforeAfter { before: None, after: Some(Ownership { partitions: 48, share: 48.0 }) });
         assert!(plan.nodes.iter().filter(|node| node.id != all[3].id).all(|node| node.drops == 16 && node.sends == 16));
-        let link = |from: usize| Link { from: all[from].id, to: all[3].id, partitions: 16, bytes: Some(1_600) };
+        let link = |from: usize| TransferLink { from: all[from].id, to: all[3].id, partitions: 16, bytes: Some(1_600) };
         assert_eq!(plan.links, [link(0), link(1), link(2)]);
-        assert_eq!(plan.risk, Risk::default());
+        assert_eq!(plan.risk, DataAtRisk::default());
     }
 
     #[test]
@@ -378,7 +379,7 @@ mod tests {
         let all = nodes(4);
         let from = layout(64, 3, all[..3].to_vec());
         let to = from.change(all, 3).unwrap();
-        let plan = ChangePlan::of(&from, &to, &Estimates { pace: Some(10), ..Estimates::default() });
+        let plan = ChangePlan::of(&from, &to, &Estimates { rate: Some(10), ..Estimates::default() });
         assert_eq!((plan.moves, plan.bytes, plan.seconds), (48, None, None));
     }
 
@@ -395,7 +396,7 @@ mod tests {
         assert_eq!((plan.risk.no_copy, plan.risk.below_quorum), (with(0), with(1)));
         assert!(plan.links.iter().all(|link| !dead.contains(&link.from)));
         assert!(plan.nodes.iter().all(|node| node.dead == node.loss.is_none()));
-        assert_eq!(plan.copies, Step { before: 3, after: 2 });
+        assert_eq!(plan.copies, BeforeAfter { before: 3, after: 2 });
     }
 
     #[test]
@@ -408,10 +409,10 @@ mod tests {
             ChangePlan::of(&second, &third, &Estimates { reading, down, ..Estimates::default() }).risk
         };
         assert_eq!(plan(Some(&first), &[]).no_copy.len(), 16);
-        assert_eq!(plan(None, &[]), Risk::default());
+        assert_eq!(plan(None, &[]), DataAtRisk::default());
         // It has got everything already, although reads do not go by it yet.
         let synced = Estimates { reading: Some(&first), synced: &[all[1].id], ..Estimates::default() };
-        assert_eq!(ChangePlan::of(&second, &third, &synced).risk, Risk::default());
+        assert_eq!(ChangePlan::of(&second, &third, &synced).risk, DataAtRisk::default());
         // Who leaves is still needed, and told of.
         let leaver = ChangePlan::of(&second, &second, &Estimates { reading: Some(&first), ..Estimates::default() });
         let needed = leaver.nodes.iter().find(|node| node.id == all[0].id).and_then(|node| node.loss.clone());
@@ -436,10 +437,13 @@ mod tests {
         let from = layout(64, 3, all[..4].to_vec());
         let to = from.change(all, 3).unwrap();
         let plan = ChangePlan::of(&from, &to, &Estimates::default());
-        assert_eq!(plan.spread, Step { before: 2, after: 3 });
+        assert_eq!(plan.spread, BeforeAfter { before: 2, after: 3 });
         let third = &plan.zones[2];
-        assert_eq!((third.nodes, third.copies), (Step { before: 0, after: 1 }, Step { before: 0, after: 64 }));
-        assert_eq!((plan.zones[0].most, plan.zones[0].copies.after), (Step { before: 2, after: 1 }, 64));
+        assert_eq!(
+            (third.nodes, third.copies),
+            (BeforeAfter { before: 0, after: 1 }, BeforeAfter { before: 0, after: 64 })
+        );
+        assert_eq!((plan.zones[0].most, plan.zones[0].copies.after), (BeforeAfter { before: 2, after: 1 }, 64));
         // One zone held two copies of some partitions: while the change lasts its loss stops them.
         assert!(plan.zones[0].loss.during.reads > 0 && plan.zones[0].loss.after.reads == 0);
     }

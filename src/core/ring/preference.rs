@@ -20,7 +20,7 @@ pub enum Role {
     /// It holds hints for a primary that is down.
     Fallback {
         /// That primary.
-        stands_in_for: NodeId,
+        primary: NodeId,
     },
 }
 
@@ -29,7 +29,7 @@ pub enum Role {
 pub fn preference(layout: &Layout, partition: PartitionId, up: impl Fn(NodeId) -> bool) -> Vec<Candidate> {
     let (reachable, down): (Vec<NodeId>, Vec<NodeId>) = layout.primaries(partition).iter().partition(|&&node| up(node));
     let fallbacks = layout.fallbacks(partition).iter().copied().filter(|&node| up(node));
-    let stand_in = |(stands_in_for, node)| Candidate { node, role: Role::Fallback { stands_in_for } };
+    let stand_in = |(stands_in_for, node)| Candidate { node, role: Role::Fallback { primary: stands_in_for } };
     let primaries = reachable.into_iter().map(|node| Candidate { node, role: Role::Primary });
     primaries.chain(down.into_iter().zip(fallbacks).map(stand_in)).collect()
 }
@@ -57,7 +57,7 @@ mod tests {
         let list = preference(&layout, PARTITION, |node| !down.contains(&node));
         let fallback = |place: usize, primary: usize| Candidate {
             node: fallbacks[place],
-            role: Role::Fallback { stands_in_for: primaries[primary] },
+            role: Role::Fallback { primary: primaries[primary] },
         };
         let expected = [Candidate { node: primaries[1], role: Role::Primary }, fallback(0, 0), fallback(2, 2)];
         assert_eq!(list, expected);
@@ -69,7 +69,7 @@ mod tests {
         let lone = layout.fallbacks(PARTITION)[0];
         let first = layout.primaries(PARTITION)[0];
         let list = preference(&layout, PARTITION, |node| node == lone);
-        assert_eq!(list, [Candidate { node: lone, role: Role::Fallback { stands_in_for: first } }]);
+        assert_eq!(list, [Candidate { node: lone, role: Role::Fallback { primary: first } }]);
         assert!(preference(&layout, PARTITION, |_| false).is_empty());
     }
 }

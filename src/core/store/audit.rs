@@ -1,21 +1,21 @@
 //! Holding what a directory says in one place against what it says in another. Nothing is written.
 
-use super::cipher::Seal;
+use super::cipher::SegmentKey;
 use super::codec::Codec;
 use super::compaction::may_fill_a_slot;
-use super::inspect::Contents;
+use super::inspect::RecordCounts;
 use super::key_file::{EntryKind, KeyCursor, KeyEntry, KeyFile, KeyRun, Merge};
 use super::mend::{ReadBack, SealedFrames, key_file_is_sound};
 use super::reader::OpenSegment;
 use super::scan::{Framed, Window};
 use super::sealed::SealedSegment;
 use super::segment::{Origin, SEGMENT_HEADER_BYTES, SegmentHeader, segment_name};
-use super::setback::Setback;
-use super::survey::Survey;
+use super::setback::RecoveryError;
+use super::survey::DirectoryScan;
 use super::tail::TailSegment;
-use super::tracker::ClockTracker;
-use super::verdict::Verdict;
-use super::{Birth, Body, Disk, Finding, FindingKind, OpenError, Reader, Sequence};
+use super::tracker::MetaState;
+use super::verdict::RecoveryPlan;
+use super::{Body, Disk, Finding, FindingKind, InitialState, OpenError, Reader, Sequence};
 use crate::base::Key;
 use crate::causal::{Actor, Dot};
 use crate::ring::PartitionId;
@@ -23,18 +23,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Most contradictions told: beyond, one more says nothing new.
-pub(super) const MAX_CONTRADICTIONS: usize = 100;
+pub(super) const MAX_INCONSISTENCIES: usize = 100;
 
 /// Two places in a directory that do not agree.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Contradiction {
+pub enum Inconsistency {
     /// The manifest counts other records, bytes or sequences in a sealed segment than there are.
     Manifest {
         /// Which.
         segment: u32,
     },
     /// A line of a key file leads to no record, or to another one than it says.
-    KeyLine {
+    KeyFileEntry {
         /// Whose key file.
         segment: u32,
         /// Where it leads.
@@ -43,7 +43,7 @@ pub enum Contradiction {
         key: Key,
     },
     /// A record that its segment's key file does not lead to.
-    Unlisted {
+    MissingKeyFileEntry {
         /// Which segment.
         segment: u32,
         /// Where it is.
@@ -79,27 +79,27 @@ pub enum Contradiction {
 pub(super) struct Audit<'a, D: Disk> {
     disk: &'a Arc<D>,
     reader: Reader<D>,
-    verdict: &'a Verdict,
-    pub(super) contents: Contents,
+    verdict: &'a RecoveryPlan,
+    pub(super) contents: RecordCounts,
     pub(super) findings: Vec<Finding>,
-    pub(super) contradictions: Vec<Contradiction>,
+    pub(super) inconsistencies: Vec<Inconsistency>,
     /// Bytes of current records, by segment; none unless every key can be found.
     pub(super) current_bytes: Option<BTreeMap<u32, u64>>,
     tails: Vec<TailSegment>,
     /// The records' word for what the checkpoint says; none where compaction has dropped some.
-    replayed: Option<ClockTracker>,
+    replayed: Option<MetaState>,
 }
 
 /// Who writes, and what partitions without a record are.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Owner {
     pub(super) actor: Actor,
-    pub(super) birth: Birth,
+    pub(super) birth: InitialState,
 }
 
 impl Owner {
     /// Without a readable identity: no counter counts.
-    pub(super) const NOBODY: Owner = Owner { actor: Actor(0), birth: Birth::Filling };
+    pub(super) const NOBODY: Owner = Owner { actor: Actor(0), birth: InitialState::Filling };
 }
 
 impl<'a, D: Disk> Audit<'a, D> {
@@ -107,8 +107,8 @@ impl<'a, D: Disk> Audit<'a, D> {
     pub(super) fn of(
         disk: &'a Arc<D>,
         codec: Arc<Codec>,
-        survey: &Survey,
-        verdict: &'a Verdict,
+        survey: &DirectoryScan,
+        verdict: &'a RecoveryPlan,
         owner: Owner,
     ) -> Result<Self, OpenError> {
         let reader = Reader::new(disk.clone(), codec);
@@ -120,12 +120,12 @@ impl<'a, D: Disk> Audit<'a, D> {
             disk,
             reader,
             verdict,
-            contents: Contents::default(),
+            contents: RecordCounts::default(),
             findings: Vec::new(),
-            contradictions: Vec::new(),
+            inconsistencies: Vec::new(),
             current_bytes: None,
             tails: Vec::new(),
-            replayed: verdict.lost.is_empty().then(|| ClockTracker::new(owner.actor, owner.birth)),
+            replayed: verdict.lost.is_empty().then(|| MetaState::new(owner.actor, owner.birth)),
         };
         let mut listed = Listed::Whole;
         for sealed in &verdict.sealed.segments {
@@ -135,7 +135,7 @@ impl<'a, D: Disk> Audit<'a, D> {
         let checkpoint = survey.sealed.as_ref().and_then(|(_, checkpoint)| checkpoint.as_ref());
         let mut tracker = match checkpoint {
             Some(checkpoint) => checkpoint.tracker(owner.actor, owner.birth),
-            None => ClockTracker::new(owner.actor, owner.birth),
+            None => MetaState::new(owner.actor, owner.birth),
         };
         audit.compare_checkpoint(&tracker);
         audit.tails.iter().for_each(|tail| tracker.apply(&tail.steps));
@@ -146,9 +146,9 @@ impl<'a, D: Disk> Audit<'a, D> {
         Ok(audit)
     }
 
-    fn note(&mut self, contradiction: Contradiction) {
-        if self.contradictions.len() < MAX_CONTRADICTIONS {
-            self.contradictions.push(contradiction);
+    fn note(&mut self, contradiction: Inconsistency) {
+        if self.inconsistencies.len() < MAX_INCONSISTENCIES {
+            self.inconsistencies.push(contradiction);
         }
     }
 
@@ -165,7 +165,7 @@ impl<'a, D: Disk> Audit<'a, D> {
         let missing = back.missing(sealed);
         let found = back.found.sealed(sealed.key_file);
         if missing.is_none() && found != *sealed {
-            self.note(Contradiction::Manifest { segment: sealed.segment });
+            self.note(Inconsistency::Manifest { segment: sealed.segment });
         }
         let is_whole = missing.is_none();
         self.findings.extend(missing);
@@ -185,7 +185,7 @@ impl<'a, D: Disk> Audit<'a, D> {
         let found = SealedFrames::read(&**self.disk, &self.reader, sealed, &self.verdict.lost)?;
         let missing = found.missing(sealed);
         if missing.is_none() && !found.are_counted(sealed) {
-            self.note(Contradiction::Manifest { segment: sealed.segment });
+            self.note(Inconsistency::Manifest { segment: sealed.segment });
         }
         self.findings.extend(found.findings.into_iter().chain(missing));
         if !key_file_is_sound(self.disk, self.reader.codec().keys(), sealed)? {
@@ -212,12 +212,12 @@ impl<'a, D: Disk> Audit<'a, D> {
             if behind == Behind::Line
                 && let Some(KeyEntry { offset, key, .. }) = next.0.take()
             {
-                self.note(Contradiction::KeyLine { segment, offset, key });
+                self.note(Inconsistency::KeyFileEntry { segment, offset, key });
             }
             if behind == Behind::Record
                 && let Some(KeyEntry { offset, key, .. }) = next.1.take()
             {
-                self.note(Contradiction::Unlisted { segment, offset, key });
+                self.note(Inconsistency::MissingKeyFileEntry { segment, offset, key });
             }
             if behind != Behind::Record {
                 next.0 = lines.next().map_err(unreadable)?;
@@ -233,8 +233,8 @@ impl<'a, D: Disk> Audit<'a, D> {
         KeyFile::open(self.disk.clone(), sealed.segment, sealed.generation, seal).map_err(unreadable)
     }
 
-    fn seal(&self, data_key: u8) -> Seal {
-        self.reader.codec().keys().seal(data_key)
+    fn seal(&self, data_key: u8) -> SegmentKey {
+        self.reader.codec().keys().segment_key(data_key)
     }
 
     /// Plays a segment's records, unless compaction has made it: then others are gone.
@@ -250,38 +250,38 @@ impl<'a, D: Disk> Audit<'a, D> {
     }
 
     /// A log of which nothing was dropped says what its checkpoint does. Counters are compared with clocks.
-    fn compare_checkpoint(&mut self, checkpoint: &ClockTracker) {
+    fn compare_checkpoint(&mut self, checkpoint: &MetaState) {
         let records: u64 = self.verdict.sealed.segments.iter().map(|sealed| sealed.records).sum();
         let Some(replayed) = self.replayed.take().filter(|_| records == self.verdict.sealed.through.0) else { return };
         let partitions: BTreeSet<PartitionId> =
             replayed.partitions.keys().chain(checkpoint.partitions.keys()).copied().collect();
         for partition in partitions {
             // Born complete, and filling since a reset or a restore: what it was before that, nothing says.
-            let counts = |complete| complete && replayed.birth == Birth::Complete;
-            let said = |tracker: &ClockTracker| {
+            let counts = |complete| complete && replayed.birth == InitialState::Complete;
+            let said = |tracker: &MetaState| {
                 let claims = tracker.partitions.get(&partition);
                 claims.map(|claims| (claims.clock.clone(), counts(claims.complete), claims.dropped))
             };
             if said(&replayed) != said(checkpoint) {
-                self.note(Contradiction::Checkpoint { partition });
+                self.note(Inconsistency::Checkpoint { partition });
             }
         }
         let hints: Vec<Sequence> =
             replayed.hints.keys().filter(|hint| !checkpoint.hints.contains_key(hint)).copied().collect();
-        hints.into_iter().for_each(|sequence| self.note(Contradiction::Hint { sequence }));
+        hints.into_iter().for_each(|sequence| self.note(Inconsistency::Hint { sequence }));
     }
 
-    fn check_counters(&mut self, tracker: &ClockTracker) {
+    fn check_counters(&mut self, tracker: &MetaState) {
         for (partition, claims) in &tracker.partitions {
             let highest = claims.clock.of(tracker.actor).map_or(0, |own| own.highest());
-            if highest > claims.minted {
-                self.note(Contradiction::Counter { partition: *partition });
+            if highest > claims.allocated {
+                self.note(Inconsistency::Counter { partition: *partition });
             }
         }
     }
 
     /// Does what was read lead to every record?
-    fn read_tail(&mut self, survey: &Survey, actor: Actor) -> Result<Listed, OpenError> {
+    fn read_tail(&mut self, survey: &DirectoryScan, actor: Actor) -> Result<Listed, OpenError> {
         let mut listed = Listed::Whole;
         let mut accepted = self.verdict.accepted.clone();
         // A compacted segment is in no order of sequences. Others are played in theirs, though originals stand in for copies.
@@ -304,7 +304,7 @@ impl<'a, D: Disk> Audit<'a, D> {
                         self.contents.count(&record);
                         tail.note(actor, framed.sequence, &record, framed.place);
                     }
-                    None => self.contents.not_understood += 1,
+                    None => self.contents.undecodable += 1,
                 }
             }
             self.tails.push(tail);
@@ -313,7 +313,7 @@ impl<'a, D: Disk> Audit<'a, D> {
     }
 
     /// Which records are current: they are what is not garbage, and their versions are in the clock.
-    fn look_at_keys(&mut self, tracker: &ClockTracker) -> Result<(), OpenError> {
+    fn look_at_keys(&mut self, tracker: &MetaState) -> Result<(), OpenError> {
         let (mut bytes, mut live) = (BTreeMap::new(), BTreeMap::<u32, Vec<Framed>>::new());
         let mut hints: BTreeSet<Sequence> = tracker.hints.keys().copied().collect();
         let mut merge = Merge::new(self.sources()?).map_err(unreadable)?;
@@ -331,12 +331,12 @@ impl<'a, D: Disk> Audit<'a, D> {
             }
             *bytes.entry(segment).or_default() += u64::from(entry.length);
             if matches!(entry.kind, EntryKind::Live | EntryKind::LiveWithLeftover) {
-                let place = super::Place { segment, offset: entry.offset, length: entry.length };
+                let place = super::RecordLocation { segment, offset: entry.offset, length: entry.length };
                 live.entry(segment).or_default().push(Framed { sequence: entry.sequence, place });
             }
         }
         drop(merge);
-        hints.into_iter().for_each(|sequence| self.note(Contradiction::Hint { sequence }));
+        hints.into_iter().for_each(|sequence| self.note(Inconsistency::Hint { sequence }));
         self.current_bytes = Some(bytes);
         live.into_values().try_for_each(|live| self.check_versions(live, tracker))
     }
@@ -352,7 +352,7 @@ impl<'a, D: Disk> Audit<'a, D> {
 
     /// Live records of one segment against the clock. In a partition that is filling the clock may still be behind
     /// (PROTOCOL R8).
-    fn check_versions(&mut self, mut live: Vec<Framed>, tracker: &ClockTracker) -> Result<(), OpenError> {
+    fn check_versions(&mut self, mut live: Vec<Framed>, tracker: &MetaState) -> Result<(), OpenError> {
         live.sort_by_key(|framed| framed.place);
         let Some(Framed { place, .. }) = live.first() else { return Ok(()) };
         let Some(OpenSegment { file, generation }) = self.reader.file(place.segment)? else { return Ok(()) };
@@ -365,7 +365,7 @@ impl<'a, D: Disk> Audit<'a, D> {
                 let unknown =
                     object.versions.iter().map(|version| version.dot).find(|dot| !claims.clock.contains(*dot));
                 let partition = record.partition;
-                unknown.into_iter().for_each(|dot| self.note(Contradiction::Clock { partition, dot }));
+                unknown.into_iter().for_each(|dot| self.note(Inconsistency::Clock { partition, dot }));
             }
         }
         Ok(())
@@ -411,8 +411,8 @@ fn is_first(newest: &mut Option<(Key, BTreeSet<PartitionId>)>, entry: &KeyEntry)
 
 /// A key file that was sound a moment ago.
 fn unreadable(error: super::key_file::KeyFileError) -> OpenError {
-    match Setback::key_file(error) {
-        Setback::Failed(error) | Setback::Doubt(_, error) => error,
+    match RecoveryError::key_file(error) {
+        RecoveryError::Failed(error) | RecoveryError::Retry(_, error) => error,
     }
 }
 
@@ -422,11 +422,13 @@ mod tests {
     use crate::base::{HybridTime, NodeId};
     use crate::causal::{Content, DotSet, Filled, Object, Version, Versions};
     use crate::store::checkpoint::Checkpoint;
-    use crate::store::identity::{FoundIdentity, Identity};
+    use crate::store::identity::{Manifest, ManifestState};
     use crate::store::key_file::write_key_file;
     use crate::store::memory::MemoryDisk;
     use crate::store::segment::quarantine_name;
-    use crate::store::{CodecOptions, Depth, Durability, HintBody, Inspection, OpenOptions, Record, inspect, open};
+    use crate::store::{
+        CodecOptions, Durability, HintBody, InspectDepth, Inspection, OpenOptions, Record, inspect, open,
+    };
 
     const PARTITION: PartitionId = PartitionId(3);
 
@@ -452,10 +454,10 @@ mod tests {
         let minted = Some(counter);
         let body = if counter.is_multiple_of(11) {
             let state = Filled { versions, context: DotSet::from(dot(counter)) };
-            Body::Hint(HintBody { targets: vec![NodeId(1)], key, state, dots: dot(counter).into(), minted })
+            Body::Hint(HintBody { targets: vec![NodeId(1)], key, state, dots: dot(counter).into(), allocated: minted })
         } else {
-            let object = Object { versions, leftover: DotSet::EMPTY };
-            Body::Object { key, object, dots: dot(counter).into(), minted }
+            let object = Object { versions, residual: DotSet::EMPTY };
+            Body::Object { key, object, dots: dot(counter).into(), allocated: minted }
         };
         Record { partition: PARTITION, body }
     }
@@ -468,7 +470,7 @@ mod tests {
             segment_bytes: 4096,
             durability: Durability::Fsync,
             boot: 1,
-            birth: Birth::Complete,
+            initial_state: InitialState::Complete,
             codec: CodecOptions::default(),
         };
         let mut log = open(disk.clone(), options).unwrap().log;
@@ -478,18 +480,18 @@ mod tests {
     }
 
     fn inspected(disk: &Arc<MemoryDisk>) -> Inspection {
-        inspect(disk, Depth::Records).unwrap()
+        inspect(disk, InspectDepth::Records).unwrap()
     }
 
-    fn contradictions(disk: &Arc<MemoryDisk>) -> Vec<Contradiction> {
+    fn contradictions(disk: &Arc<MemoryDisk>) -> Vec<Inconsistency> {
         let inspection = inspected(disk);
-        assert_eq!(inspection.is_damaged(), !inspection.contradictions.is_empty());
+        assert_eq!(inspection.is_corrupt(), !inspection.inconsistencies.is_empty());
         assert_eq!(inspection.findings, []);
-        inspection.contradictions
+        inspection.inconsistencies
     }
 
-    fn change_identity(disk: &MemoryDisk, change: impl FnOnce(&mut Identity)) {
-        let FoundIdentity::Known(mut identity) = Identity::read(disk).unwrap() else { panic!("no identity") };
+    fn change_identity(disk: &MemoryDisk, change: impl FnOnce(&mut Manifest)) {
+        let ManifestState::Known(mut identity) = Manifest::read(disk).unwrap() else { panic!("no identity") };
         change(&mut identity);
         identity.replace(disk).unwrap();
     }
@@ -499,12 +501,13 @@ mod tests {
         change_identity(disk, |identity| {
             let mut sealed = identity.sealed.get(2).unwrap().clone();
             let mut entries = Vec::new();
-            let mut cursor = KeyFile::open(disk.clone(), 2, sealed.generation, Seal::default()).unwrap().iter_from(&[]);
+            let mut cursor =
+                KeyFile::open(disk.clone(), 2, sealed.generation, SegmentKey::default()).unwrap().iter_from(&[]);
             while let Some(entry) = cursor.next().unwrap() {
                 entries.push(entry);
             }
             change(&mut entries);
-            let mut run = KeyRun::new(2, sealed.generation, Seal::default());
+            let mut run = KeyRun::new(2, sealed.generation, SegmentKey::default());
             entries.into_iter().for_each(|entry| run.push(entry));
             sealed.key_file = write_key_file(&**disk, &run).unwrap().into();
             identity.sealed.put(sealed);
@@ -512,11 +515,11 @@ mod tests {
     }
 
     /// Writes another checkpoint, sound and as the manifest says.
-    fn change_checkpoint(disk: &Arc<MemoryDisk>, change: impl FnOnce(&mut ClockTracker)) {
+    fn change_checkpoint(disk: &Arc<MemoryDisk>, change: impl FnOnce(&mut MetaState)) {
         change_identity(disk, |identity| {
             let stamp = identity.sealed.checkpoint.unwrap();
             let found = Checkpoint::read(&**disk, stamp).unwrap().unwrap();
-            let mut tracker = found.tracker(identity.actor, identity.birth);
+            let mut tracker = found.tracker(identity.actor, identity.initial_state);
             change(&mut tracker);
             identity.sealed.checkpoint = Some(Checkpoint::of(&tracker, stamp.sequence).write(&**disk).unwrap());
         });
@@ -531,7 +534,9 @@ mod tests {
         // The last 90 records, which fill two segments or so, have superseded the others but for hints.
         assert!(sealed.len() > 4 && current[0] < sealed[0].bytes / 3, "{current:?}");
         assert!(current[sealed.len() - 1] > sealed[sealed.len() - 1].bytes / 2, "{current:?}");
-        assert!(inspect(&disk, Depth::Frames).unwrap().sealed.iter().all(|sealed| sealed.current_bytes.is_none()));
+        assert!(
+            inspect(&disk, InspectDepth::Frames).unwrap().sealed.iter().all(|sealed| sealed.current_bytes.is_none())
+        );
     }
 
     #[test]
@@ -547,8 +552,8 @@ mod tests {
         assert_eq!(
             contradictions(&disk),
             [
-                Contradiction::KeyLine { segment: 2, offset, key: another },
-                Contradiction::Unlisted { segment: 2, offset, key }
+                Inconsistency::KeyFileEntry { segment: 2, offset, key: another },
+                Inconsistency::MissingKeyFileEntry { segment: 2, offset, key }
             ]
         );
     }
@@ -559,7 +564,7 @@ mod tests {
         let mut gone = None;
         change_entries(&disk, |entries| gone = Some(entries.pop().unwrap()));
         let KeyEntry { offset, key, .. } = gone.unwrap();
-        assert!(contradictions(&disk).contains(&Contradiction::Unlisted { segment: 2, offset, key }));
+        assert!(contradictions(&disk).contains(&Inconsistency::MissingKeyFileEntry { segment: 2, offset, key }));
     }
 
     #[test]
@@ -572,7 +577,7 @@ mod tests {
                 change(&mut sealed);
                 identity.sealed.put(sealed);
             });
-            assert_eq!(contradictions(&disk), [Contradiction::Manifest { segment: 2 }]);
+            assert_eq!(contradictions(&disk), [Inconsistency::Manifest { segment: 2 }]);
         }
     }
 
@@ -581,29 +586,29 @@ mod tests {
         let disk = store();
         let more = Dot { actor: Actor(8), counter: 1 };
         change_checkpoint(&disk, |tracker| tracker.partitions.get_mut(&PARTITION).unwrap().clock.insert(more));
-        assert_eq!(contradictions(&disk), [Contradiction::Checkpoint { partition: PARTITION }]);
+        assert_eq!(contradictions(&disk), [Inconsistency::Checkpoint { partition: PARTITION }]);
         let disk = store();
         let less = (1..200).map(dot).collect::<DotSet>();
         change_checkpoint(&disk, |tracker| tracker.partitions.get_mut(&PARTITION).unwrap().clock = less);
-        let unknown = Contradiction::Clock { partition: PARTITION, dot: dot(200) };
-        assert_eq!(contradictions(&disk), [Contradiction::Checkpoint { partition: PARTITION }, unknown]);
+        let unknown = Inconsistency::Clock { partition: PARTITION, dot: dot(200) };
+        assert_eq!(contradictions(&disk), [Inconsistency::Checkpoint { partition: PARTITION }, unknown]);
     }
 
     #[test]
     fn a_counter_behind_its_own_dots_is_found() {
         let disk = store();
-        change_checkpoint(&disk, |tracker| tracker.partitions.get_mut(&PARTITION).unwrap().minted = 100);
-        assert_eq!(contradictions(&disk), [Contradiction::Counter { partition: PARTITION }]);
+        change_checkpoint(&disk, |tracker| tracker.partitions.get_mut(&PARTITION).unwrap().allocated = 100);
+        assert_eq!(contradictions(&disk), [Inconsistency::Counter { partition: PARTITION }]);
     }
 
     #[test]
     fn hints_that_the_checkpoint_has_too_many_or_too_few_of_are_found() {
         let disk = store();
         change_checkpoint(&disk, |tracker| drop(tracker.hints.insert(Sequence(5), vec![NodeId(1)])));
-        assert_eq!(contradictions(&disk), [Contradiction::Hint { sequence: Sequence(5) }]);
+        assert_eq!(contradictions(&disk), [Inconsistency::Hint { sequence: Sequence(5) }]);
         let disk = store();
         change_checkpoint(&disk, |tracker| drop(tracker.hints.remove(&Sequence(11))));
-        assert_eq!(contradictions(&disk), [Contradiction::Hint { sequence: Sequence(11) }]);
+        assert_eq!(contradictions(&disk), [Inconsistency::Hint { sequence: Sequence(11) }]);
     }
 
     #[test]

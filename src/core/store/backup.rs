@@ -13,7 +13,9 @@
 
 use super::checkpoint::checkpoint_name;
 use super::cipher::{intact_keys, keys_name};
-use super::identity::{BACKUP, FoundIdentity, Identity, marker_name, put_marker, sync_names, unfinished_backup_name};
+use super::identity::{
+    BACKUP, Manifest, ManifestState, poison_marker_name, put_marker, sync_directory, unfinished_backup_name,
+};
 use super::key_file::key_file_name;
 use super::scan::{Framed, Scan};
 use super::segment::{Origin, SEGMENT_HEADER_BYTES, SegmentHeader, quarantine_name, segment_name, segment_of};
@@ -42,7 +44,7 @@ pub enum Linked {
 
 /// What was done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct BackedUp {
+pub struct BackupSummary {
     /// Files linked.
     pub linked: u64,
     /// Files copied.
@@ -77,8 +79,8 @@ pub enum BackupError {
 }
 
 /// A store as it was when its manifest was read.
-struct Cut {
-    identity: Identity,
+struct SourceState {
+    identity: Manifest,
     /// Files that are not written to any more.
     settled: Vec<FileName>,
     /// The segment that may be appended to; none if it is sealed.
@@ -88,7 +90,7 @@ struct Cut {
 }
 
 /// A file that cannot be linked: open, so that it stays whatever becomes of its name.
-struct Held<F> {
+struct OpenFile<F> {
     name: FileName,
     file: F,
     bytes: u64,
@@ -103,7 +105,7 @@ pub fn back_up<S: Disk, T: Disk>(
     target: &T,
     beside: &[FileName],
     link: &mut dyn FnMut(&FileName) -> Result<Linked, DiskError>,
-) -> Result<BackedUp, BackupError> {
+) -> Result<BackupSummary, BackupError> {
     if !target.list()?.is_empty() {
         return Err(BackupError::NotEmpty);
     }
@@ -116,7 +118,7 @@ pub fn back_up<S: Disk, T: Disk>(
             Err(Interrupted::Failed(error)) => return Err(error),
             Ok(done) => {
                 target.remove(&unfinished_backup_name())?;
-                sync_names(target)?;
+                sync_directory(target)?;
                 return Ok(done);
             }
         }
@@ -145,9 +147,9 @@ fn attempt<S: Disk, T: Disk>(
     target: &T,
     small: &[FileName],
     link: &mut dyn FnMut(&FileName) -> Result<Linked, DiskError>,
-) -> Result<BackedUp, Interrupted> {
-    let Cut { identity, settled, newest, small } = Cut::take(source, small)?;
-    let mut done = BackedUp { through: identity.durable.max(identity.sealed.through), ..BackedUp::default() };
+) -> Result<BackupSummary, Interrupted> {
+    let SourceState { identity, settled, newest, small } = SourceState::take(source, small)?;
+    let mut done = BackupSummary { through: identity.durable.max(identity.sealed.through), ..BackupSummary::default() };
     let mut held = Vec::new();
     for name in settled {
         match link(&name).map_err(|error| or_gone(error, &name))? {
@@ -167,18 +169,18 @@ fn attempt<S: Disk, T: Disk>(
         }
         bytes.iter().try_for_each(|bytes| write_small(target, name, bytes))?;
     }
-    for Held { name, file, bytes } in held {
+    for OpenFile { name, file, bytes } in held {
         copy(source, target, &name, &file, bytes)?;
         done.copied += 1;
         done.copied_bytes += bytes;
     }
     // All of it is durable here: less than that, once it was copied elsewhere, is damage and no torn tail.
-    Identity { directory: BACKUP, durable: done.through, ..identity }.replace(target)?;
+    Manifest { directory: BACKUP, durable: done.through, ..identity }.replace(target)?;
     Ok(done)
 }
 
-impl Cut {
-    fn take<S: Disk>(source: &S, small: &[FileName]) -> Result<Cut, Interrupted> {
+impl SourceState {
+    fn take<S: Disk>(source: &S, small: &[FileName]) -> Result<SourceState, Interrupted> {
         // Before the manifest, and the same once all is held: no data key that it needs was drawn or dropped meanwhile.
         let mut found = Vec::new();
         for name in small {
@@ -188,15 +190,15 @@ impl Cut {
         if names.contains(&unfinished_backup_name()) {
             return Err(OpenError::UnfinishedBackup.into());
         }
-        if names.contains(&marker_name()) {
+        if names.contains(&poison_marker_name()) {
             return Err(BackupError::Poisoned.into());
         }
-        let identity = match Identity::read(source)? {
-            FoundIdentity::Known(identity) => *identity,
-            FoundIdentity::UnknownFormat(format) => {
+        let identity = match Manifest::read(source)? {
+            ManifestState::Known(identity) => *identity,
+            ManifestState::UnknownFormat(format) => {
                 return Err(OpenError::UnknownFormat { file: "identity".into(), format }.into());
             }
-            FoundIdentity::Absent | FoundIdentity::Damaged => return Err(BackupError::NoStore.into()),
+            ManifestState::Absent | ManifestState::Damaged => return Err(BackupError::NoStore.into()),
         };
         let sealed = &identity.sealed;
         let mut settled: Vec<FileName> =
@@ -206,13 +208,13 @@ impl Cut {
         }
         settled.extend(finished_tail(source, &identity)?.into_iter().map(segment_name));
         let newest = Some(identity.newest).filter(|newest| *newest > 0 && sealed.get(*newest).is_none());
-        Ok(Cut { identity, settled, newest, small: found })
+        Ok(SourceState { identity, settled, newest, small: found })
     }
 }
 
 /// Segments that are neither sealed nor written to any more. One whose header is unreadable is among them: an opening
 /// has to see it.
-fn finished_tail<S: Disk>(source: &S, identity: &Identity) -> Result<Vec<u32>, Interrupted> {
+fn finished_tail<S: Disk>(source: &S, identity: &Manifest) -> Result<Vec<u32>, Interrupted> {
     let sealed = &identity.sealed;
     let is_tail =
         |segment: u32| (sealed.first_tail.max(1)..=identity.newest).contains(&segment) && sealed.get(segment).is_none();
@@ -242,15 +244,19 @@ fn read_header<S: Disk>(source: &S, segment: u32) -> Result<Option<SegmentHeader
     Ok(SegmentHeader::decode(&source.read_at(&file, 0, SEGMENT_HEADER_BYTES)?, segment).ok())
 }
 
-fn hold<S: Disk>(source: &S, name: FileName) -> Result<Held<S::File>, Interrupted> {
+fn hold<S: Disk>(source: &S, name: FileName) -> Result<OpenFile<S::File>, Interrupted> {
     let file = source.open(&name).map_err(|error| or_gone(error, &name))?;
     let bytes = source.len(&file)?;
-    Ok(Held { name, file, bytes })
+    Ok(OpenFile { name, file, bytes })
 }
 
 /// The newest segment up to the end of its last record, and the last sequence without a gap behind `before`. A batch that
 /// is being written is cut off, or is a torn tail to whoever opens the copy.
-fn hold_newest<S: Disk>(source: &S, segment: u32, before: Sequence) -> Result<(Held<S::File>, Sequence), Interrupted> {
+fn hold_newest<S: Disk>(
+    source: &S,
+    segment: u32,
+    before: Sequence,
+) -> Result<(OpenFile<S::File>, Sequence), Interrupted> {
     let held = hold(source, segment_name(segment))?;
     let header = SegmentHeader::decode(&source.read_at(&held.file, 0, SEGMENT_HEADER_BYTES)?, segment);
     let Ok(header) = header else { return Ok((held, before)) };
@@ -264,7 +270,7 @@ fn hold_newest<S: Disk>(source: &S, segment: u32, before: Sequence) -> Result<(H
     };
     let through = scan.frames.iter().fold(before, follows);
     let bytes = Framed::end(&scan.frames).max(SEGMENT_HEADER_BYTES as u64);
-    Ok((Held { bytes, ..held }, through))
+    Ok((OpenFile { bytes, ..held }, through))
 }
 
 /// What the backup has under this name; none if it is not there. The data keys are put right if one copy of them is
@@ -324,8 +330,8 @@ mod tests {
     use crate::ring::PartitionId;
     use crate::store::memory::MemoryDisk;
     use crate::store::{
-        Birth, Body, CodecOptions, CompactionOptions, Durability, Log, OpenOptions, Opened, Opening, PartitionTable,
-        Progress, Record, RenewalReason, open,
+        Body, CodecOptions, CompactionOptions, Durability, InitialState, Log, OpenOptions, OpenOutcome, Opened,
+        PartitionTable, Progress, Record, RotationReason, open,
     };
     use std::sync::Arc;
 
@@ -337,7 +343,7 @@ mod tests {
             segment_bytes: 4096,
             durability: Durability::Fsync,
             boot: 1,
-            birth: Birth::Complete,
+            initial_state: InitialState::Complete,
             codec: CodecOptions::default(),
         }
     }
@@ -358,11 +364,11 @@ mod tests {
         };
         let versions =
             if counter.is_multiple_of(7) { Versions::new() } else { [Version { dot, content: content.into() }].into() };
-        let object = Object { versions, leftover: DotSet::EMPTY };
+        let object = Object { versions, residual: DotSet::EMPTY };
         let key = Key::new(format!("key {}", counter % 40)).unwrap();
         let dots =
             (1..=counter).filter(|other| other % 40 == counter % 40).map(|counter| Dot { counter, ..dot }).collect();
-        Record { partition: PARTITION, body: Body::Object { key, object, dots, minted: Some(counter) } }
+        Record { partition: PARTITION, body: Body::Object { key, object, dots, allocated: Some(counter) } }
     }
 
     fn write_all(log: &mut Log<MemoryDisk>, counters: std::ops::Range<u64>) {
@@ -374,7 +380,7 @@ mod tests {
         let disk = Arc::new(MemoryDisk::default());
         let mut store = opened(&disk, 7);
         write_all(&mut store.log, 1..150);
-        store.log.do_jobs().unwrap();
+        store.log.run_jobs().unwrap();
         while store.log.tails().count() < 2 {
             write_all(&mut store.log, 150..151);
         }
@@ -406,15 +412,18 @@ mod tests {
             assert_eq!(disk.contents(), before, "the source is only read");
             let crashed = opened(&Arc::new(disk.copied()), 8);
             let restored = opened(&target, 9);
-            assert_eq!(restored.recovered.opening, Opening::Renewed { reason: RenewalReason::Restored });
-            assert_eq!((restored.recovered.actor, &restored.recovered.findings), (Actor(9).timeless(), &vec![]));
+            assert_eq!(restored.recovered.outcome, OpenOutcome::NewActor { reason: RotationReason::Restored });
+            assert_eq!((restored.recovered.actor, &restored.recovered.findings), (Actor(9).provisional(), &vec![]));
             let (now, then) = (table(&restored), table(&crashed));
             assert_eq!((&now.clock, now.hash, now.index.len()), (&then.clock, then.hash, then.index.len()));
-            assert_eq!((now.minted, now.complete, then.complete), (0, false, true));
+            assert_eq!((now.allocated, now.complete, then.complete), (0, false, true));
             assert!(!restored.recovered.complete_by_default);
             // The first opening has made it an ordinary directory, whatever becomes of its process.
             let again = opened(&Arc::new(target.copied()), 10);
-            assert_eq!((again.recovered.opening, again.recovered.actor), (Opening::Kept, Actor(9).timeless()));
+            assert_eq!(
+                (again.recovered.outcome, again.recovered.actor),
+                (OpenOutcome::SameActor, Actor(9).provisional())
+            );
             assert_eq!((&table(&again).clock, table(&again).complete), (&then.clock, false));
         }
         assert_eq!(disk.contents(), before, "nor do openings of a backup with the same files touch it");
@@ -430,7 +439,7 @@ mod tests {
         target.remove(&newest).unwrap();
         write_small(&*target, &newest, &header).unwrap();
         let restored = opened(&target, 9);
-        assert_eq!(restored.recovered.opening, Opening::Renewed { reason: RenewalReason::Damage });
+        assert_eq!(restored.recovered.outcome, OpenOutcome::NewActor { reason: RotationReason::Damage });
     }
 
     fn beside() -> FileName {
@@ -479,7 +488,7 @@ mod tests {
         back_up(&*disk, &*target, &[], &mut link).unwrap();
         assert!(calls > 3 + 2, "{calls}");
         let restored = opened(&target, 9);
-        assert_eq!(restored.recovered.opening, Opening::Renewed { reason: RenewalReason::Restored });
+        assert_eq!(restored.recovered.outcome, OpenOutcome::NewActor { reason: RotationReason::Restored });
         assert_eq!(restored.recovered.findings, []);
         assert_eq!(table(&restored).index.len(), table(&opened(&disk, 8)).index.len());
     }
@@ -536,7 +545,7 @@ mod tests {
         let at = target.read_at(&sealed, 0, 4096).unwrap().windows(20).position(|bytes| bytes == [9; 20]).unwrap();
         target.write_at(&sealed, at as u64, &[0]).unwrap();
         let restored = opened(&target, 9);
-        assert_eq!(restored.recovered.opening, Opening::Renewed { reason: RenewalReason::Damage });
+        assert_eq!(restored.recovered.outcome, OpenOutcome::NewActor { reason: RotationReason::Damage });
         assert!(!table(&restored).complete && table(&restored).clock.len() <= 40);
     }
 
@@ -549,7 +558,7 @@ mod tests {
         assert_eq!(refused(&disk, &disk.copied()), BackupError::NotEmpty);
         assert_eq!(refused(&none, &MemoryDisk::default()), BackupError::NoStore);
         let poisoned = disk.copied();
-        put_marker(&poisoned, &marker_name()).unwrap();
+        put_marker(&poisoned, &poison_marker_name()).unwrap();
         assert_eq!(refused(&poisoned, &MemoryDisk::default()), BackupError::Poisoned);
         let missing = disk.copied();
         missing.remove(&key_file_name(1)).unwrap();

@@ -1,9 +1,9 @@
 //! The file `checkpoint-<sequence>`: all that is not per key, as of the end of the sealed log.
 
-use super::claims::Claims;
+use super::claims::PartitionMeta;
 use super::sealed::CheckpointStamp;
-use super::tracker::ClockTracker;
-use super::{Birth, Disk, DiskError, DiskErrorKind, FileName, OpenError, Sequence, envelope};
+use super::tracker::MetaState;
+use super::{Disk, DiskError, DiskErrorKind, FileName, InitialState, OpenError, Sequence, envelope};
 use crate::base::{Mutation, NodeId, broken};
 use crate::causal::Actor;
 use crate::ring::PartitionId;
@@ -25,7 +25,7 @@ pub(super) struct Checkpoint {
     /// Whose counters the counters are.
     actor: Actor,
     /// Partitions with a record, ascending.
-    partitions: Vec<(PartitionId, Claims)>,
+    partitions: Vec<(PartitionId, PartitionMeta)>,
     /// Open hints, ascending, with the targets that have not got them yet.
     hints: Vec<(Sequence, Vec<NodeId>)>,
 }
@@ -43,7 +43,7 @@ pub(super) fn is_checkpoint(name: &FileName) -> bool {
 
 impl Checkpoint {
     /// The tracker's state, which must be that after `sequence`.
-    pub(super) fn of(tracker: &ClockTracker, sequence: Sequence) -> Checkpoint {
+    pub(super) fn of(tracker: &MetaState, sequence: Sequence) -> Checkpoint {
         Checkpoint {
             sequence,
             actor: tracker.actor,
@@ -53,11 +53,11 @@ impl Checkpoint {
     }
 
     /// The state to go on from. Counters count for the actor that minted them (PROTOCOL R9).
-    pub(super) fn tracker(&self, actor: Actor, birth: Birth) -> ClockTracker {
-        let mut tracker = ClockTracker::new(actor, birth);
+    pub(super) fn tracker(&self, actor: Actor, birth: InitialState) -> MetaState {
+        let mut tracker = MetaState::new(actor, birth);
         tracker.partitions.extend(self.partitions.iter().cloned());
         if actor != self.actor || broken(Mutation::CounterReuse) {
-            tracker.partitions.values_mut().for_each(|claims| claims.minted = 0);
+            tracker.partitions.values_mut().for_each(|claims| claims.allocated = 0);
         }
         tracker.hints.extend(self.hints.iter().cloned());
         tracker
@@ -66,13 +66,13 @@ impl Checkpoint {
     /// Writes and syncs the file; its name is not durable yet.
     pub(super) fn write<D: Disk>(&self, disk: &D) -> Result<CheckpointStamp, DiskError> {
         let payload = rmp_serde::to_vec(self).expect("a checkpoint holds nothing MessagePack cannot say");
-        let bytes = envelope::seal(MAGIC, FORMAT, &payload);
+        let bytes = envelope::encode(MAGIC, FORMAT, &payload);
         let name = checkpoint_name(self.sequence);
         remove_if_there(disk, &name)?;
         let file = disk.create(&name)?;
         disk.write_at(&file, 0, &bytes)?;
         disk.sync(&file)?;
-        let checksum = envelope::open(MAGIC, &bytes).map_or(0, |envelope| envelope.checksum);
+        let checksum = envelope::decode(MAGIC, &bytes).map_or(0, |envelope| envelope.checksum);
         Ok(CheckpointStamp { sequence: self.sequence, checksum })
     }
 
@@ -84,7 +84,7 @@ impl Checkpoint {
             Err(DiskError { kind: DiskErrorKind::NotFound | DiskErrorKind::Failed, .. }) => return Ok(None),
             Err(error) => return Err(error.into()),
         };
-        let Some(envelope) = envelope::open(MAGIC, &bytes) else { return Ok(None) };
+        let Some(envelope) = envelope::decode(MAGIC, &bytes) else { return Ok(None) };
         if envelope.format != FORMAT && envelope.format != FORMAT_WITHOUT_DROPPED {
             return Err(OpenError::UnknownFormat { file: name.0, format: envelope.format });
         }
@@ -108,9 +108,11 @@ mod tests {
     use crate::store::memory::MemoryDisk;
 
     fn checkpoint() -> Checkpoint {
-        let mut tracker = ClockTracker::new(Actor(7), Birth::Complete);
+        let mut tracker = MetaState::new(Actor(7), InitialState::Complete);
         let clock = DotSet::from(Dot { actor: Actor(7), counter: 3 });
-        tracker.partitions.insert(PartitionId(5), Claims { clock, minted: 3, complete: true, dropped: Sequence(2) });
+        tracker
+            .partitions
+            .insert(PartitionId(5), PartitionMeta { clock, allocated: 3, complete: true, dropped: Sequence(2) });
         tracker.hints.insert(Sequence(9), vec![NodeId(1), NodeId(2)]);
         Checkpoint::of(&tracker, Sequence(12))
     }
@@ -133,7 +135,8 @@ mod tests {
 
     #[test]
     fn counters_count_for_the_actor_that_minted_them() {
-        let minted = |actor| checkpoint().tracker(Actor(actor), Birth::Complete).partitions[&PartitionId(5)].minted;
+        let minted =
+            |actor| checkpoint().tracker(Actor(actor), InitialState::Complete).partitions[&PartitionId(5)].allocated;
         assert_eq!((minted(7), minted(8)), (3, 0));
     }
 

@@ -7,11 +7,11 @@ use serde::{Deserialize, Serialize};
 
 /// One partition's claims: what it says of itself without looking at a key.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(super) struct Claims {
+pub(super) struct PartitionMeta {
     /// Every dot whose effect is in the log.
     pub(super) clock: DotSet,
     /// The highest counter that the store's own actor has minted here.
-    pub(super) minted: u64,
+    pub(super) allocated: u64,
     /// May count towards R and coordinate.
     pub(super) complete: bool,
     /// Records of keys up to this one were dropped with the partition; 0 for none.
@@ -19,11 +19,11 @@ pub(super) struct Claims {
     pub(super) dropped: Sequence,
 }
 
-impl Claims {
+impl PartitionMeta {
     /// Plays one record of a log whose owner is `actor`.
-    pub(super) fn play(&mut self, actor: Actor, body: &Body) {
+    pub(super) fn apply(&mut self, actor: Actor, body: &Body) {
         let counter = if is_own(actor, body) { counter(body) } else { 0 };
-        play(&mut self.clock, &mut self.minted, &mut self.complete, body, counter);
+        play(&mut self.clock, &mut self.allocated, &mut self.complete, body, counter);
     }
 }
 
@@ -45,8 +45,8 @@ pub(super) fn play(clock: &mut DotSet, minted: &mut u64, complete: &mut bool, bo
 /// The own counter that a record carries; 0 for none.
 pub(super) fn counter(body: &Body) -> u64 {
     match body {
-        Body::Object { minted, .. } | Body::Hint(HintBody { minted, .. }) => minted.unwrap_or(0),
-        Body::Void { minted, .. } => *minted,
+        Body::Object { allocated: minted, .. } | Body::Hint(HintBody { allocated: minted, .. }) => minted.unwrap_or(0),
+        Body::Void { allocated: minted, .. } => *minted,
         Body::Join { .. } | Body::HintDone { .. } | Body::Complete | Body::Reset { .. } | Body::Drop => 0,
     }
 }

@@ -62,7 +62,7 @@ pub trait Disk {
         self.read_at(file, offset, length).map(Some)
     }
     /// Called between two pieces of what nobody waits for: the device is left for a moment to those that do.
-    fn give_way(&self) {}
+    fn yield_io(&self) {}
     /// fdatasync.
     fn sync(&self, file: &Self::File) -> Result<(), DiskError>;
     /// The file's length in bytes.
@@ -80,7 +80,7 @@ pub trait Disk {
     /// Takes the directory's lock for the life of this value; `Locked` if another process has it.
     fn lock(&self) -> Result<(), DiskError>;
     /// What tells this directory from a copy of it (inode, birth time); equal as long as it is the same one.
-    fn identity(&self) -> Result<u64, DiskError>;
+    fn directory_id(&self) -> Result<u64, DiskError>;
 }
 
 impl fmt::Display for FileName {

@@ -18,7 +18,7 @@ pub(super) struct Envelope<'a> {
 }
 
 /// The file's bytes. Longest payload: 4 GiB, far above what any caller lets through.
-pub(super) fn seal(magic: &[u8; 8], format: u32, payload: &[u8]) -> Vec<u8> {
+pub(super) fn encode(magic: &[u8; 8], format: u32, payload: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(ENVELOPE_BYTES + payload.len());
     bytes.extend(magic);
     bytes.extend(format.to_le_bytes());
@@ -30,7 +30,7 @@ pub(super) fn seal(magic: &[u8; 8], format: u32, payload: &[u8]) -> Vec<u8> {
 }
 
 /// Checks a file's bytes; none if they are damaged or another kind of file's.
-pub(super) fn open<'a>(magic: &[u8; 8], bytes: &'a [u8]) -> Option<Envelope<'a>> {
+pub(super) fn decode<'a>(magic: &[u8; 8], bytes: &'a [u8]) -> Option<Envelope<'a>> {
     let (header, payload) = bytes.split_at_checked(ENVELOPE_BYTES)?;
     let checksum = crc32c::crc32c_append(crc32c::crc32c(header.get(..CHECKSUM_AT)?), payload);
     let intact = header.starts_with(magic)

@@ -4,16 +4,18 @@
 //! Behind the first frame that is not as it was written, the key file says where the others lie.
 
 use super::compaction::may_fill_a_slot;
-use super::frame::Seat;
-use super::identity::sync_names;
+use super::frame::FramePosition;
+use super::identity::sync_directory;
 use super::key_file::{EntryKind, KeyCursor, KeyEntry, KeyFile, KeyFileError, write_key_file};
 use super::mend::ReadBack;
 use super::scan::Window;
 use super::sealed::SealedSegment;
 use super::segment::{SEGMENT_HEADER_BYTES, SegmentHeader, segment_name};
-use super::setback::is_damage;
+use super::setback::is_corruption;
 use super::verdict::lost_of;
-use super::{Disk, DiskError, DiskErrorKind, Holder, Log, LostRecord, OpenError, Place, ReadError, Reader};
+use super::{
+    Disk, DiskError, DiskErrorKind, Log, LostRecord, OpenError, ReadError, Reader, RecordLocation, RecordOwner,
+};
 use crate::causal::Intervals;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,7 +24,7 @@ use std::sync::Arc;
 const ENTRY_BYTES: usize = 40;
 
 /// An examination under way. Nothing but a damaged key file is changed by it; it may run on any thread.
-pub struct Examination<D: Disk> {
+pub struct SegmentScrub<D: Disk> {
     disk: Arc<D>,
     reader: Reader<D>,
     sealed: SealedSegment,
@@ -34,7 +36,7 @@ pub struct Examination<D: Disk> {
     /// Every frame that ends here or before is as it was written.
     intact_until: u64,
     verified_bytes: u64,
-    damage: Damage,
+    damage: CorruptRecords,
 }
 
 enum Stage<D: Disk> {
@@ -45,47 +47,47 @@ enum Stage<D: Disk> {
 
 /// What is wrong with a segment.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Damage {
+pub struct CorruptRecords {
     /// Records that cannot be read back, and that may still count: ask `Node::is_current`.
     pub records: Vec<LostRecord>,
     /// Others that cannot be read back: deletes, which say nothing that the key file and the clock do not.
-    pub others: Vec<Place>,
+    pub tombstones: Vec<RecordLocation>,
 }
 
-impl Damage {
+impl CorruptRecords {
     /// How many records.
     pub fn count(&self) -> usize {
-        self.records.len() + self.others.len()
+        self.records.len() + self.tombstones.len()
     }
 }
 
 /// How far an examination has come.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Examined {
+pub enum ScrubProgress {
     /// There is more to do: another step.
     More,
     /// Everything that can be asked for is as it was written.
-    Sound,
+    Intact,
     /// The key file was not, and has been written anew from the records.
-    KeyFileMended,
+    KeyFileRebuilt,
     /// This is lost, perhaps nothing that has a key. The marker that tells the next opening to verify is there. When
     /// nothing of it counts any more: [`Log::settle`], [`Log::condemn`].
-    Damaged(Damage),
+    Corrupt(CorruptRecords),
     /// Records are lost, and the key file that would say which: the next opening has to deal with it.
-    Opaque,
+    NeedsRecovery,
 }
 
-impl<D: Disk> Examination<D> {
+impl<D: Disk> SegmentScrub<D> {
     /// Does a bounded piece of the work: verifies about `budget_bytes`, one record at least; a key file is written
     /// anew in one piece. An error says nothing about the segment: try again later.
-    pub fn step(&mut self, budget_bytes: usize) -> Result<Examined, DiskError> {
+    pub fn step(&mut self, budget_bytes: usize) -> Result<ScrubProgress, DiskError> {
         match &mut self.stage {
             Stage::Frames { offset } => {
                 let offset = *offset;
                 self.verify_frames(offset, budget_bytes)
             }
             Stage::Keys(_) => self.verify_entries(budget_bytes),
-            Stage::Over => Ok(Examined::Sound),
+            Stage::Over => Ok(ScrubProgress::Intact),
         }
     }
 
@@ -99,10 +101,10 @@ impl<D: Disk> Examination<D> {
         self.verified_bytes
     }
 
-    fn verify_frames(&mut self, mut offset: u64, budget_bytes: usize) -> Result<Examined, DiskError> {
+    fn verify_frames(&mut self, mut offset: u64, budget_bytes: usize) -> Result<ScrubProgress, DiskError> {
         let SealedSegment { segment, generation, end, .. } = self.sealed;
         let file = match self.disk.open(&segment_name(segment)) {
-            Err(error) if is_damage(&error) => return self.frames_verified(0),
+            Err(error) if is_corruption(&error) => return self.frames_verified(0),
             file => file?,
         };
         if offset == 0 {
@@ -115,27 +117,27 @@ impl<D: Disk> Examination<D> {
         let pause = offset + budget_bytes.max(1) as u64;
         let mut window = Window::new(&*self.disk, &file, limit);
         while offset < limit {
-            let seat = Seat { segment, generation, offset: offset as u32 };
+            let seat = FramePosition { segment, generation, offset: offset as u32 };
             let Ok(header) = window.frame(seat)?.map(|frame| frame.header) else { break };
             offset += header.frame_bytes() as u64;
             self.verified_bytes += header.frame_bytes() as u64;
             if offset >= pause && offset < limit {
                 self.stage = Stage::Frames { offset };
-                return Ok(Examined::More);
+                return Ok(ScrubProgress::More);
             }
         }
         self.frames_verified(offset)
     }
 
     /// Goes on with the key file. `intact_until` is 0 if not even the header is intact.
-    fn frames_verified(&mut self, intact_until: u64) -> Result<Examined, DiskError> {
+    fn frames_verified(&mut self, intact_until: u64) -> Result<ScrubProgress, DiskError> {
         self.intact_until = intact_until;
         let SealedSegment { segment, generation, key_file, data_key, .. } = self.sealed;
-        let seal = self.reader.codec().keys().seal(data_key);
+        let seal = self.reader.codec().keys().segment_key(data_key);
         match KeyFile::open(self.disk.clone(), segment, generation, seal) {
             Ok(file) if key_file == file.summary().into() => {
                 self.stage = Stage::Keys(file.iter_from(&[]));
-                Ok(Examined::More)
+                Ok(ScrubProgress::More)
             }
             Ok(_) => self.key_file_damaged(),
             Err(error) => self.key_file_failed(error),
@@ -153,7 +155,7 @@ impl<D: Disk> Examination<D> {
         }
     }
 
-    fn verify_entries(&mut self, budget_bytes: usize) -> Result<Examined, DiskError> {
+    fn verify_entries(&mut self, budget_bytes: usize) -> Result<ScrubProgress, DiskError> {
         let mut spent = 0;
         while spent < budget_bytes.max(1) {
             let Stage::Keys(cursor) = &mut self.stage else { break };
@@ -170,128 +172,132 @@ impl<D: Disk> Examination<D> {
                 self.verify_record(entry)?;
             }
         }
-        Ok(Examined::More)
+        Ok(ScrubProgress::More)
     }
 
     fn verify_record(&mut self, entry: KeyEntry) -> Result<(), DiskError> {
-        let place = Place { segment: self.sealed.segment, offset: entry.offset, length: entry.length };
+        let place = RecordLocation { segment: self.sealed.segment, offset: entry.offset, length: entry.length };
         match self.reader.read_again(place) {
             Ok(_) => return Ok(()),
-            Err(ReadError::Disk(error)) if !is_damage(&error) => return Err(error),
+            Err(ReadError::Disk(error)) if !is_corruption(&error) => return Err(error),
             // Known, and waiting to be compacted away.
             Err(_) if self.reader.is_settled(place) => return Ok(()),
             Err(_) => {}
         }
         let KeyEntry { partition, key, entry_hash, sequence, kind, .. } = entry;
         let holder = match kind {
-            EntryKind::Hint => Holder::Hint(sequence),
-            kind if may_fill_a_slot(kind) => Holder::Key(key),
+            EntryKind::Hint => RecordOwner::Hint(sequence),
+            kind if may_fill_a_slot(kind) => RecordOwner::Key(key),
             _ => {
-                self.damage.others.push(place);
+                self.damage.tombstones.push(place);
                 return Ok(());
             }
         };
-        self.damage.records.push(LostRecord { partition, holder, place, entry_hash });
+        self.damage.records.push(LostRecord { partition, owner: holder, location: place, entry_hash });
         Ok(())
     }
 
-    fn entries_verified(&mut self) -> Result<Examined, DiskError> {
+    fn entries_verified(&mut self) -> Result<ScrubProgress, DiskError> {
         self.stage = Stage::Over;
         let whole = self.intact_until >= u64::from(self.sealed.end);
         if whole && self.damage.count() == 0 {
-            return Ok(Examined::Sound);
+            return Ok(ScrubProgress::Intact);
         }
         if self.damage.count() > 0 {
             self.reader.doubt(self.sealed.segment)?;
         }
-        Ok(Examined::Damaged(std::mem::take(&mut self.damage)))
+        Ok(ScrubProgress::Corrupt(std::mem::take(&mut self.damage)))
     }
 
-    fn key_file_failed(&mut self, error: KeyFileError) -> Result<Examined, DiskError> {
+    fn key_file_failed(&mut self, error: KeyFileError) -> Result<ScrubProgress, DiskError> {
         match error {
-            KeyFileError::Disk(error) if !is_damage(&error) => Err(error),
+            KeyFileError::Disk(error) if !is_corruption(&error) => Err(error),
             _ => self.key_file_damaged(),
         }
     }
 
     /// Writes it anew, if that gives the very file that the manifest speaks of: then no record is lost.
-    fn key_file_damaged(&mut self) -> Result<Examined, DiskError> {
+    fn key_file_damaged(&mut self) -> Result<ScrubProgress, DiskError> {
         self.stage = Stage::Over;
         let back = match ReadBack::read(&*self.disk, &self.reader, &self.sealed, &self.lost, |_| {}) {
             Ok(back) => Some(back),
-            Err(OpenError::Disk(error)) if !is_damage(&error) => return Err(error),
+            Err(OpenError::Disk(error)) if !is_corruption(&error) => return Err(error),
             Err(_) => None,
         };
         if let Some(back) = back.filter(|back| back.found.records == self.sealed.records) {
             let summary = write_key_file(&*self.disk, &back.found.run)?;
-            sync_names(&*self.disk)?;
+            sync_directory(&*self.disk)?;
             if self.sealed.key_file == summary.into() {
-                return Ok(Examined::KeyFileMended);
+                return Ok(ScrubProgress::KeyFileRebuilt);
             }
         }
         self.reader.doubt(self.sealed.segment)?;
-        Ok(Examined::Opaque)
+        Ok(ScrubProgress::NeedsRecovery)
     }
 }
 
 impl<D: Disk> Log<D> {
     /// Begins to examine a segment; none if it is not sealed (any more). None, too, while a compaction tells the
     /// node what it has moved there: what does not count yet would pass for superseded.
-    pub fn examine(&self, segment: u32) -> Option<Examination<D>> {
+    pub fn begin_scrub(&self, segment: u32) -> Option<SegmentScrub<D>> {
         if self.compacted.is_relocating(segment) {
             return None;
         }
-        Some(Examination {
+        Some(SegmentScrub {
             disk: self.disk.clone(),
             reader: self.reader.clone(),
-            sealed: self.identity.sealed.get(segment)?.clone(),
-            lost: lost_of(&self.identity),
+            sealed: self.manifest.sealed.get(segment)?.clone(),
+            lost: lost_of(&self.manifest),
             suspects: self.reader.suspects_in(segment),
             stage: Stage::Frames { offset: 0 },
             intact_until: 0,
             verified_bytes: 0,
-            damage: Damage::default(),
+            damage: CorruptRecords::default(),
         })
     }
 
     /// The first sealed segment behind this one.
-    pub fn sealed_behind(&self, segment: u32) -> Option<u32> {
-        let numbers = self.identity.sealed.segments.iter().map(|sealed| sealed.segment);
+    pub fn next_sealed_after(&self, segment: u32) -> Option<u32> {
+        let numbers = self.manifest.sealed.segments.iter().map(|sealed| sealed.segment);
         numbers.filter(|number| *number > segment).min()
     }
 
     /// Sees to it that a segment with suspects, which is not sealed, is so soon: only then is there a key file to
     /// repair by. Of a segment that is gone the suspects go, too.
-    pub fn seal_off(&mut self, segment: u32) -> Result<(), super::AppendError> {
-        if self.identity.sealed.get(segment).is_some() {
+    pub fn force_seal(&mut self, segment: u32) -> Result<(), super::AppendError> {
+        if self.manifest.sealed.get(segment).is_some() {
             return Ok(());
         }
         if !self.tails().any(|tail| tail.segment == segment) {
             // Compacted away meanwhile, the suspects with it.
             let looked_at = self.reader.suspects_in(segment);
-            let settled = self.reader.settle(segment, &looked_at, std::iter::empty());
+            let settled = self.reader.resolve_suspects(segment, &looked_at, std::iter::empty());
             return settled.map_err(|error| self.poison(error));
         }
         if self.newest() == segment {
             self.roll(super::Sequence(self.last.0 + 1), 0)?;
         }
-        self.do_jobs()
+        self.run_jobs()
     }
 
     /// A segment was examined, and of the damage that was found nothing counts any more. What superseded it is
     /// synced first; then the next opening need not verify, unless there are other suspects.
-    pub fn settle(&mut self, examination: &Examination<D>, damage: &Damage) -> Result<(), super::AppendError> {
+    pub fn resolve_corruption(
+        &mut self,
+        examination: &SegmentScrub<D>,
+        damage: &CorruptRecords,
+    ) -> Result<(), super::AppendError> {
         if self.durable < self.last {
             self.sync()?;
         }
-        let places = damage.records.iter().map(|lost| &lost.place).chain(&damage.others);
+        let places = damage.records.iter().map(|lost| &lost.location).chain(&damage.tombstones);
         let offsets = places.map(|place| place.offset);
-        let settled = self.reader.settle(examination.segment(), &examination.suspects, offsets);
+        let settled = self.reader.resolve_suspects(examination.segment(), &examination.suspects, offsets);
         settled.map_err(|error| self.poison(error))
     }
 
     /// A segment holds records that cannot be read and do not count: the next compaction takes it first.
-    pub fn condemn(&mut self, segment: u32) {
+    pub fn prioritize_compaction(&mut self, segment: u32) {
         self.compacted.condemn(segment);
     }
 }
@@ -302,12 +308,12 @@ mod tests {
     use crate::base::{HybridTime, Key};
     use crate::causal::{Actor, Content, Dot, DotSet, Object, Version};
     use crate::ring::PartitionId;
-    use crate::store::identity::doubt_name;
+    use crate::store::identity::verify_marker_name;
     use crate::store::key_file::key_file_name;
     use crate::store::memory::MemoryDisk;
     use crate::store::{
-        Birth, Body, CodecOptions, Compaction, CompactionOptions, Durability, OpenOptions, Opened, Opening, Progress,
-        Record, open,
+        Body, CodecOptions, Compaction, CompactionOptions, Durability, InitialState, OpenOptions, OpenOutcome, Opened,
+        Progress, Record, open,
     };
 
     const PARTITION: PartitionId = PartitionId(0);
@@ -323,7 +329,7 @@ mod tests {
             segment_bytes: 4096,
             durability: Durability::Fsync,
             boot: 1,
-            birth: Birth::Complete,
+            initial_state: InitialState::Complete,
             codec: CodecOptions::default(),
         };
         open(disk.clone(), options).unwrap()
@@ -340,9 +346,9 @@ mod tests {
             expires_at: None,
         };
         let versions = value.map(|value| Version { dot, content: content(value).into() }).into_iter().collect();
-        let object = Object { versions, leftover: DotSet::EMPTY };
+        let object = Object { versions, residual: DotSet::EMPTY };
         let key = Key::new(key).unwrap();
-        Record { partition: PARTITION, body: Body::Object { key, object, dots: dot.into(), minted: Some(counter) } }
+        Record { partition: PARTITION, body: Body::Object { key, object, dots: dot.into(), allocated: Some(counter) } }
     }
 
     /// A log whose first segment, of a dozen records, is sealed and sound.
@@ -353,8 +359,8 @@ mod tests {
             let value = (counter % 4 != 0).then(|| vec![counter as u8; 200]);
             store.log.append(&[record(&format!("key {counter}"), counter, value)]).unwrap();
         }
-        store.log.seal_off(1).unwrap();
-        assert_eq!(store.log.sealed_behind(0), Some(1));
+        store.log.force_seal(1).unwrap();
+        assert_eq!(store.log.next_sealed_after(0), Some(1));
         Scene { disk, store }
     }
 
@@ -365,37 +371,37 @@ mod tests {
             self.disk.write_at(&file, at as u64, &[byte ^ 0x10]).unwrap();
         }
 
-        fn examine(&self, budget_bytes: usize) -> (Examination<MemoryDisk>, Examined) {
-            let mut examination = self.store.log.examine(1).unwrap();
+        fn examine(&self, budget_bytes: usize) -> (SegmentScrub<MemoryDisk>, ScrubProgress) {
+            let mut examination = self.store.log.begin_scrub(1).unwrap();
             loop {
                 match examination.step(budget_bytes).unwrap() {
-                    Examined::More => {}
+                    ScrubProgress::More => {}
                     examined => return (examination, examined),
                 }
             }
         }
 
         fn is_doubted(&self) -> bool {
-            self.disk.open(&doubt_name()).is_ok()
+            self.disk.open(&verify_marker_name()).is_ok()
         }
 
         fn end_of_segment(&self) -> usize {
-            self.store.log.examine(1).unwrap().sealed.end as usize
+            self.store.log.begin_scrub(1).unwrap().sealed.end as usize
         }
 
         /// Compacts as if these records alone did not count.
         fn compact(&mut self, lost: &[LostRecord]) {
             let options = CompactionOptions { seed: 1, lowest_live_share: 0.0 };
             let mut compaction: Compaction<MemoryDisk> = self.store.log.begin_compaction(options);
-            let mut ask = |asked: &[crate::store::Question]| {
-                asked.iter().map(|question| lost.iter().all(|lost| lost.place != question.place)).collect()
+            let mut ask = |asked: &[crate::store::RecordRef]| {
+                asked.iter().map(|question| lost.iter().all(|lost| lost.location != question.location)).collect()
             };
             while compaction.step(1 << 20, &mut ask).unwrap() == Progress::More {}
             self.store.log.install(&compaction).unwrap();
-            let output = self.store.log.sealed_behind(1).unwrap();
-            assert!(self.store.log.examine(output).is_none(), "the node knows nothing of it");
+            let output = self.store.log.next_sealed_after(1).unwrap();
+            assert!(self.store.log.begin_scrub(output).is_none(), "the node knows nothing of it");
             self.store.log.retire(&compaction).unwrap();
-            assert!(self.store.log.examine(output).is_some());
+            assert!(self.store.log.begin_scrub(output).is_some());
         }
     }
 
@@ -403,7 +409,7 @@ mod tests {
     fn a_sound_segment_is_sound_in_steps_of_any_size() {
         let scene = scene();
         for budget in [0, 1, 100, 4096, 1 << 20] {
-            assert_eq!(scene.examine(budget).1, Examined::Sound, "steps of {budget}");
+            assert_eq!(scene.examine(budget).1, ScrubProgress::Intact, "steps of {budget}");
         }
         assert!(!scene.is_doubted());
     }
@@ -414,11 +420,11 @@ mod tests {
         for at in 0..scene.end_of_segment() {
             scene.flip(&segment_name(1), at);
             let (examination, examined) = scene.examine(1 << 20);
-            let Examined::Damaged(damage) = examined else { panic!("byte {at}: {examined:?}") };
+            let ScrubProgress::Corrupt(damage) = examined else { panic!("byte {at}: {examined:?}") };
             assert_eq!(damage.count(), usize::from(at >= SEGMENT_HEADER_BYTES), "byte {at}");
             assert_eq!(scene.is_doubted(), damage.count() > 0, "byte {at}");
             scene.flip(&segment_name(1), at);
-            scene.store.reader.settle(1, &examination.suspects, std::iter::empty()).unwrap();
+            scene.store.reader.resolve_suspects(1, &examination.suspects, std::iter::empty()).unwrap();
         }
         assert!(!scene.is_doubted());
     }
@@ -435,7 +441,7 @@ mod tests {
         // The filter is verified as a whole with the footer; all of the file counts.
         for at in 0..before.len() {
             scene.flip(&name, at);
-            assert_eq!(scene.examine(1 << 20).1, Examined::KeyFileMended, "byte {at}");
+            assert_eq!(scene.examine(1 << 20).1, ScrubProgress::KeyFileRebuilt, "byte {at}");
             assert_eq!(contents(), before, "byte {at}");
         }
     }
@@ -445,10 +451,10 @@ mod tests {
         let scene = scene();
         scene.flip(&segment_name(1), 500);
         scene.flip(&key_file_name(1), 50);
-        assert_eq!(scene.examine(1 << 20).1, Examined::Opaque);
+        assert_eq!(scene.examine(1 << 20).1, ScrubProgress::NeedsRecovery);
         assert!(scene.is_doubted());
-        let Opening::Renewed { reason } = opened(&scene.disk, 9).recovered.opening else { panic!("kept") };
-        assert!(reason.resets());
+        let OpenOutcome::NewActor { reason } = opened(&scene.disk, 9).recovered.outcome else { panic!("kept") };
+        assert!(reason.resets_clocks());
     }
 
     #[test]
@@ -459,17 +465,17 @@ mod tests {
         let place = tables[&PARTITION].index.candidates(key.hash64()).next().unwrap();
         scene.flip(&segment_name(1), place.offset as usize + 40);
         assert!(scene.store.reader.read(place).is_err());
-        assert_eq!((scene.store.reader.suspects(), scene.is_doubted()), (vec![1], true));
+        assert_eq!((scene.store.reader.suspect_segments(), scene.is_doubted()), (vec![1], true));
         let (examination, examined) = scene.examine(1 << 20);
-        let Examined::Damaged(damage) = examined else { panic!("{examined:?}") };
-        assert_eq!(damage.records.iter().map(|lost| &lost.holder).collect::<Vec<_>>(), [&Holder::Key(key)]);
+        let ScrubProgress::Corrupt(damage) = examined else { panic!("{examined:?}") };
+        assert_eq!(damage.records.iter().map(|lost| &lost.owner).collect::<Vec<_>>(), [&RecordOwner::Key(key)]);
         scene.store.log.append(&[record("key 3", 13, None)]).unwrap();
-        scene.store.log.settle(&examination, &damage).unwrap();
-        assert_eq!((scene.store.reader.suspects(), scene.is_doubted()), (vec![], false));
+        scene.store.log.resolve_corruption(&examination, &damage).unwrap();
+        assert_eq!((scene.store.reader.suspect_segments(), scene.is_doubted()), (vec![], false));
         assert!(scene.store.reader.read(place).is_err());
-        assert_eq!((scene.store.reader.suspects(), scene.is_doubted()), (vec![], false), "known");
-        assert_eq!(scene.examine(1 << 20).1, Examined::Damaged(Damage::default()), "known");
-        assert_eq!(opened(&scene.disk, 9).recovered.opening, Opening::Kept);
+        assert_eq!((scene.store.reader.suspect_segments(), scene.is_doubted()), (vec![], false), "known");
+        assert_eq!(scene.examine(1 << 20).1, ScrubProgress::Corrupt(CorruptRecords::default()), "known");
+        assert_eq!(opened(&scene.disk, 9).recovered.outcome, OpenOutcome::SameActor);
     }
 
     #[test]
@@ -481,16 +487,16 @@ mod tests {
             scene.flip(&segment_name(1), at);
         }
         let (examination, examined) = scene.examine(1 << 20);
-        let Examined::Damaged(damage) = examined else { panic!("{examined:?}") };
-        assert_eq!((damage.records.len(), damage.others.len()), (1, 1));
+        let ScrubProgress::Corrupt(damage) = examined else { panic!("{examined:?}") };
+        assert_eq!((damage.records.len(), damage.tombstones.len()), (1, 1));
         scene.store.log.append(&[record("key 2", 13, None)]).unwrap();
-        scene.store.log.settle(&examination, &damage).unwrap();
-        scene.store.log.condemn(1);
+        scene.store.log.resolve_corruption(&examination, &damage).unwrap();
+        scene.store.log.prioritize_compaction(1);
         scene.compact(&damage.records);
-        assert_eq!(scene.store.log.sealed_behind(1), Some(3), "the tail is 2, the output 3");
-        assert!(scene.store.log.examine(1).is_none());
+        assert_eq!(scene.store.log.next_sealed_after(1), Some(3), "the tail is 2, the output 3");
+        assert!(scene.store.log.begin_scrub(1).is_none());
         let inspected = opened(&scene.disk, 9).recovered;
-        assert_eq!(inspected.opening, Opening::Kept);
+        assert_eq!(inspected.outcome, OpenOutcome::SameActor);
         assert_eq!(inspected.tables[&PARTITION].index.len(), 8);
     }
 }

@@ -1,8 +1,8 @@
 //! A record as bytes in a segment: a checked header and a payload.
 
-use super::cipher::{Spot, TAG_BYTES};
+use super::cipher::{CipherPosition, TAG_BYTES};
 use super::codec::{Codec, Encoding, Stored, Undecodable};
-use super::{Body, Place, Record, Sequence};
+use super::{Body, Record, RecordLocation, Sequence};
 use crate::base::{Key, Mutation, broken};
 use std::borrow::Cow;
 
@@ -34,7 +34,7 @@ const FORMAT_ENCODED: u8 = 2;
 
 /// Where a frame lies: part of its checksum, so that a frame is valid in one place only.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Seat {
+pub(super) struct FramePosition {
     pub(super) segment: u32,
     pub(super) generation: u64,
     pub(super) offset: u32,
@@ -55,7 +55,7 @@ pub(super) struct FrameHeader {
 
 /// A record ready to be framed.
 #[derive(Debug, Clone)]
-pub(super) struct Entry<'a> {
+pub(super) struct EncodedRecord<'a> {
     pub(super) sequence: Sequence,
     pub(super) record: &'a Record,
     payload: Stored,
@@ -66,7 +66,7 @@ pub(super) struct Entry<'a> {
 pub(super) struct Frame<'a> {
     pub(super) header: FrameHeader,
     encoding: Encoding,
-    seat: Seat,
+    seat: FramePosition,
     bytes: &'a [u8],
     payload: &'a [u8],
 }
@@ -80,10 +80,10 @@ pub(super) enum FrameError {
     UnknownFormat(u8),
 }
 
-impl Seat {
+impl FramePosition {
     /// Segment, generation, offset, little-endian: as one piece, for a checksum's call costs more than its bytes.
     fn bytes(self) -> [u8; 16] {
-        let Seat { segment, generation, offset } = self;
+        let FramePosition { segment, generation, offset } = self;
         (u128::from(offset) << 96 | u128::from(generation) << 32 | u128::from(segment)).to_le_bytes()
     }
 }
@@ -122,20 +122,23 @@ impl FrameHeader {
     }
 }
 
-impl<'a> Entry<'a> {
+impl<'a> EncodedRecord<'a> {
     /// Encodes a record.
     pub(super) fn of(codec: &Codec, sequence: Sequence, record: &'a Record) -> Self {
-        Entry { sequence, record, payload: codec.encode(record) }
+        EncodedRecord { sequence, record, payload: codec.encode(record) }
     }
 
     /// Encodes records that follow `last`.
     pub(super) fn all_after(codec: &Codec, last: Sequence, records: &'a [Record]) -> Vec<Self> {
-        (last.0 + 1..).zip(records).map(|(sequence, record)| Entry::of(codec, Sequence(sequence), record)).collect()
+        (last.0 + 1..)
+            .zip(records)
+            .map(|(sequence, record)| EncodedRecord::of(codec, Sequence(sequence), record))
+            .collect()
     }
 
     /// Bytes this entry takes in a segment.
     pub(super) fn frame_bytes(&self) -> usize {
-        frame_bytes(self.payload.sealed_bytes())
+        frame_bytes(self.payload.stored_bytes())
     }
 
     /// Is it longer than can be read back?
@@ -144,14 +147,26 @@ impl<'a> Entry<'a> {
     }
 
     /// Appends the frame to `out`; returns its place.
-    pub(super) fn put(&self, codec: &Codec, out: &mut Vec<u8>, seat: Seat, durable_before: Sequence) -> Place {
+    pub(super) fn put(
+        &self,
+        codec: &Codec,
+        out: &mut Vec<u8>,
+        seat: FramePosition,
+        durable_before: Sequence,
+    ) -> RecordLocation {
         put_frame(codec, out, seat, (kind_of(&self.record.body), self.sequence, durable_before), &self.payload)
     }
 }
 
 /// Appends a record as a frame of another place, under its own sequence; returns where. The record and all
 /// before it must be durable.
-pub(super) fn put_again(codec: &Codec, out: &mut Vec<u8>, seat: Seat, header: &FrameHeader, payload: &Stored) -> Place {
+pub(super) fn put_again(
+    codec: &Codec,
+    out: &mut Vec<u8>,
+    seat: FramePosition,
+    header: &FrameHeader,
+    payload: &Stored,
+) -> RecordLocation {
     let before = Sequence(header.sequence.0.saturating_sub(1));
     put_frame(codec, out, seat, (header.kind, header.sequence, before), payload)
 }
@@ -159,15 +174,15 @@ pub(super) fn put_again(codec: &Codec, out: &mut Vec<u8>, seat: Seat, header: &F
 fn put_frame(
     codec: &Codec,
     out: &mut Vec<u8>,
-    seat: Seat,
+    seat: FramePosition,
     (kind, sequence, durable_before): (u8, Sequence, Sequence),
     payload: &Stored,
-) -> Place {
+) -> RecordLocation {
     let Stored { encoding, bytes } = payload;
-    let (start, length) = (out.len(), frame_bytes(payload.sealed_bytes()));
+    let (start, length) = (out.len(), frame_bytes(payload.stored_bytes()));
     let format = if *encoding == Encoding::PLAIN { FORMAT_PLAIN } else { FORMAT_ENCODED };
     out.reserve(length);
-    out.extend_from_slice(&(payload.sealed_bytes() as u32).to_le_bytes());
+    out.extend_from_slice(&(payload.stored_bytes() as u32).to_le_bytes());
     out.extend_from_slice(&[0; 4]);
     out.extend_from_slice(&[format, kind]);
     out.extend_from_slice(&encoding.flags().to_le_bytes());
@@ -181,36 +196,36 @@ fn put_frame(
     let frame = out.get_mut(start..).unwrap_or_default();
     let checksum = checksum(seat, frame).to_le_bytes();
     frame.iter_mut().skip(4).zip(checksum).for_each(|(to, from)| *to = from);
-    Place { segment: seat.segment, offset: seat.offset, length: length as u32 }
+    RecordLocation { segment: seat.segment, offset: seat.offset, length: length as u32 }
 }
 
 /// Encrypts the payload, which is all behind the header of the frame that begins at `start`, and puts its tag there.
-fn seal(codec: &Codec, encoding: Encoding, seat: Seat, out: &mut Vec<u8>, start: usize) {
+fn seal(codec: &Codec, encoding: Encoding, seat: FramePosition, out: &mut Vec<u8>, start: usize) {
     let Some((header, payload)) = out.get_mut(start..).and_then(|frame| frame.split_at_mut_checked(FRAME_HEADER_BYTES))
     else {
         return;
     };
-    let tag = codec.seal(encoding, seat.spot(&beside(seat, header)), payload);
+    let tag = codec.encrypt(encoding, seat.spot(&beside(seat, header)), payload);
     out.extend(tag.into_iter().flatten());
 }
 
 /// What an encrypted payload is bound to besides generation and offset: the segment, and the header but for length
 /// and checksum.
-fn beside(seat: Seat, frame: &[u8]) -> [u8; BESIDE_BYTES] {
+fn beside(seat: FramePosition, frame: &[u8]) -> [u8; BESIDE_BYTES] {
     let mut beside = [0; BESIDE_BYTES];
     let bytes = seat.segment.to_le_bytes().into_iter().chain(frame.iter().copied().skip(BOUND_FROM));
     beside.iter_mut().zip(bytes).for_each(|(to, from)| *to = from);
     beside
 }
 
-impl Seat {
-    fn spot<'a>(&self, beside: &'a [u8]) -> Spot<'a> {
-        Spot { generation: self.generation, offset: self.offset.into(), beside }
+impl FramePosition {
+    fn spot<'a>(&self, beside: &'a [u8]) -> CipherPosition<'a> {
+        CipherPosition { generation: self.generation, offset: self.offset.into(), associated_data: beside }
     }
 }
 
 /// Checks the frame that fills `bytes` and lies at `seat`.
-pub(super) fn verify(seat: Seat, bytes: &[u8]) -> Result<Frame<'_>, FrameError> {
+pub(super) fn verify(seat: FramePosition, bytes: &[u8]) -> Result<Frame<'_>, FrameError> {
     let header = FrameHeader::parse(bytes).ok_or(FrameError::Damaged)?;
     if header.frame_bytes() != bytes.len() || checksum(seat, bytes) != header.checksum {
         return Err(FrameError::Damaged);
@@ -236,12 +251,12 @@ impl Frame<'_> {
         if self.encoding.data_key == 0 {
             return Ok(Cow::Borrowed(self.payload));
         }
-        codec.open(self.encoding, self.seat.spot(&beside(self.seat, self.bytes)), self.payload).map(Cow::Owned)
+        codec.decrypt(self.encoding, self.seat.spot(&beside(self.seat, self.bytes)), self.payload).map(Cow::Owned)
     }
 }
 
 /// crc32c over the seat and the frame, its own four bytes left out.
-fn checksum(seat: Seat, frame: &[u8]) -> u32 {
+fn checksum(seat: FramePosition, frame: &[u8]) -> u32 {
     let mut sum = 0;
     if !broken(Mutation::ChecksumWithoutOffset) {
         sum = crc32c::crc32c_append(sum, &seat.bytes());
@@ -291,7 +306,7 @@ mod tests {
     use crate::store::{Compression, Encryption, SecretKey};
     use std::collections::BTreeSet;
 
-    const SEAT: Seat = Seat { segment: 3, generation: 9, offset: 64 };
+    const SEAT: FramePosition = FramePosition { segment: 3, generation: 9, offset: 64 };
 
     fn codec(compression: Compression) -> Codec {
         Codec::new(compression.into(), DataKeys::default())
@@ -302,7 +317,7 @@ mod tests {
         let record = Record { partition: PartitionId(5), body: Body::Join { dots } };
         let mut bytes = Vec::new();
         let codec = codec(compression);
-        Entry::of(&codec, Sequence(4), &record).put(&codec, &mut bytes, SEAT, Sequence(2));
+        EncodedRecord::of(&codec, Sequence(4), &record).put(&codec, &mut bytes, SEAT, Sequence(2));
         (record, bytes)
     }
 
@@ -337,7 +352,7 @@ mod tests {
         let codec = Codec::new(Compression::Lz4.into(), keys);
         let (record, plain) = framed(Compression::None);
         let mut bytes = Vec::new();
-        Entry::of(&codec, Sequence(4), &record).put(&codec, &mut bytes, SEAT, Sequence(2));
+        EncodedRecord::of(&codec, Sequence(4), &record).put(&codec, &mut bytes, SEAT, Sequence(2));
         let opened = |seat, mut bytes: Vec<u8>| {
             let sum = checksum(seat, &bytes).to_le_bytes();
             bytes[4..8].copy_from_slice(&sum);
@@ -352,7 +367,11 @@ mod tests {
             flipped[bit / 8] ^= 1 << (bit % 8);
             assert_eq!(opened(SEAT, flipped), None, "bit {bit}");
         }
-        for seat in [Seat { segment: 4, ..SEAT }, Seat { generation: 8, ..SEAT }, Seat { offset: 72, ..SEAT }] {
+        for seat in [
+            FramePosition { segment: 4, ..SEAT },
+            FramePosition { generation: 8, ..SEAT },
+            FramePosition { offset: 72, ..SEAT },
+        ] {
             assert_eq!(opened(seat, bytes.clone()), None);
         }
     }
@@ -376,7 +395,11 @@ mod tests {
     #[test]
     fn a_frame_is_valid_at_its_own_seat_only() {
         let (_, bytes) = framed(Compression::Lz4);
-        for seat in [Seat { segment: 4, ..SEAT }, Seat { generation: 8, ..SEAT }, Seat { offset: 72, ..SEAT }] {
+        for seat in [
+            FramePosition { segment: 4, ..SEAT },
+            FramePosition { generation: 8, ..SEAT },
+            FramePosition { offset: 72, ..SEAT },
+        ] {
             assert_eq!(verify(seat, &bytes), Err(FrameError::Damaged));
         }
     }

@@ -4,9 +4,9 @@ use super::key_file::{EntryKind, KeyCursor, KeyEntry, KeyFile, KeyFileError, Mer
 use super::latest::Latest;
 use super::reader::OpenSegment;
 use super::scan::{Framed, Window};
-use super::setback::Setback;
-use super::tracker::ClockTracker;
-use super::{Body, Disk, Log, OpenError, PartitionTable, Place, Published, Sequence};
+use super::setback::RecoveryError;
+use super::tracker::MetaState;
+use super::{Body, Disk, Log, OpenError, PartitionTable, PreviousEntry, RecordLocation, Sequence};
 use crate::base::{Key, Mutation, broken};
 use crate::causal::DotSet;
 use crate::ring::PartitionId;
@@ -17,9 +17,9 @@ pub(super) struct Gathered {
     /// Keys and hashes. Clocks and leftovers are still to come.
     pub(super) tables: BTreeMap<PartitionId, PartitionTable>,
     /// Keys whose record holds a leftover, and what their slot holds so far.
-    pub(super) leftovers: Vec<(Place, Published)>,
+    pub(super) leftovers: Vec<(RecordLocation, PreviousEntry)>,
     /// Where the hints asked for are.
-    pub(super) hints: BTreeMap<Sequence, Place>,
+    pub(super) hints: BTreeMap<Sequence, RecordLocation>,
     /// The latest records of the sealed log.
     pub(super) latest: Latest,
     /// Slots not filled yet.
@@ -34,7 +34,7 @@ const SLOTS_AT_ONCE: usize = 1 << 17;
 struct Slot {
     partition: PartitionId,
     key_hash: u64,
-    place: Place,
+    place: RecordLocation,
     entry_hash: u64,
 }
 
@@ -50,7 +50,7 @@ impl Gathered {
     pub(super) fn from_log<D: Disk>(
         log: &Log<D>,
         tables: BTreeMap<PartitionId, PartitionTable>,
-        tracker: &ClockTracker,
+        tracker: &MetaState,
     ) -> Result<Gathered, KeyFileError> {
         let mut merge = Merge::new(sources(log)?)?;
         let (leftovers, slots, hints, latest) = (Vec::new(), Vec::new(), BTreeMap::new(), Latest::default());
@@ -60,7 +60,7 @@ impl Gathered {
             if entry.kind != EntryKind::Hint && !tracker.keeps(entry.partition, entry.sequence) {
                 continue;
             }
-            if entry.sequence <= log.identity.sealed.through {
+            if entry.sequence <= log.manifest.sealed.through {
                 gathered.latest.offer(&entry, place_of(segment, &entry));
             }
             if entry.kind != EntryKind::Hint {
@@ -83,9 +83,9 @@ impl Gathered {
         let before = match entry.kind {
             EntryKind::Live | EntryKind::LiveWithLeftover => {
                 self.slots.push(Slot { partition, key_hash: entry.key.hash64(), place, entry_hash });
-                Published { place: Some(place), entry_hash }
+                PreviousEntry { location: Some(place), entry_hash }
             }
-            EntryKind::Gone | EntryKind::GoneWithLeftover | EntryKind::Hint => Published::default(),
+            EntryKind::Gone | EntryKind::GoneWithLeftover | EntryKind::Hint => PreviousEntry::default(),
         };
         if matches!(entry.kind, EntryKind::LiveWithLeftover | EntryKind::GoneWithLeftover) {
             self.leftovers.push((place, before));
@@ -104,10 +104,10 @@ impl Gathered {
     }
 
     /// The dots of live versions (PROTOCOL R8): every live record is read, segment by segment.
-    pub(super) fn live_dots<D: Disk>(&self, log: &Log<D>) -> Result<BTreeMap<PartitionId, DotSet>, Setback> {
+    pub(super) fn live_dots<D: Disk>(&self, log: &Log<D>) -> Result<BTreeMap<PartitionId, DotSet>, RecoveryError> {
         let mut clocks: BTreeMap<PartitionId, DotSet> = BTreeMap::new();
-        for source in sources(log).map_err(Setback::key_file)? {
-            let mut live = self.live_places(source).map_err(Setback::key_file)?;
+        for source in sources(log).map_err(RecoveryError::key_file)? {
+            let mut live = self.live_places(source).map_err(RecoveryError::key_file)?;
             live.sort_by_key(|framed| framed.place);
             let Some(Framed { place, .. }) = live.first() else { continue };
             let Some(OpenSegment { file, generation }) = log.reader.file(place.segment)? else { continue };
@@ -115,7 +115,7 @@ impl Gathered {
             for framed in &live {
                 let record = window.record(log.reader.codec(), framed, generation)?;
                 let Framed { sequence, place } = *framed;
-                let record = record.ok_or(OpenError::NotUnderstood { sequence, place })?;
+                let record = record.ok_or(OpenError::UndecodableRecord { sequence, location: place })?;
                 if let Body::Object { object, .. } = &record.body {
                     let clock = clocks.entry(record.partition).or_default();
                     object.versions.iter().for_each(|version| clock.insert(version.dot));
@@ -159,15 +159,15 @@ impl Newest {
     }
 }
 
-fn place_of(segment: u32, entry: &KeyEntry) -> Place {
-    Place { segment, offset: entry.offset, length: entry.length }
+fn place_of(segment: u32, entry: &KeyEntry) -> RecordLocation {
+    RecordLocation { segment, offset: entry.offset, length: entry.length }
 }
 
 /// All that says where keys are: the key file of each sealed segment, the run of each other.
 fn sources<D: Disk>(log: &Log<D>) -> Result<Vec<KeyCursor<D>>, KeyFileError> {
     let mut sources = Vec::new();
-    for sealed in &log.identity.sealed.segments {
-        let seal = log.reader.codec().keys().seal(sealed.data_key);
+    for sealed in &log.manifest.sealed.segments {
+        let seal = log.reader.codec().keys().segment_key(sealed.data_key);
         let file = KeyFile::open(log.disk.clone(), sealed.segment, sealed.generation, seal)?;
         if sealed.key_file != file.summary().into() {
             return Err(KeyFileError::Damaged { segment: sealed.segment, what: "not the one the manifest speaks of" });

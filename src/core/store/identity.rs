@@ -24,7 +24,7 @@ const FORMAT_WITHOUT_SEALED: u32 = 1;
 
 /// Longest identity file: a quarter million sealed segments, or a million ranges of lost records.
 /// Anything longer is not ours.
-const MAX_IDENTITY_BYTES: usize = 16 << 20;
+const MAX_MANIFEST_BYTES: usize = 16 << 20;
 
 /// What a backup says of its directory: it is that of none.
 pub(super) const BACKUP: u64 = 0;
@@ -40,7 +40,7 @@ pub enum Durability {
 
 /// What a new directory's partitions are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Birth {
+pub enum InitialState {
     /// Complete: the directory of a new cluster, where there is nothing to copy.
     Complete,
     /// Filling: everything has to be copied from others first (PROTOCOL R6).
@@ -49,7 +49,7 @@ pub enum Birth {
 
 /// How the last process left the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Ending {
+pub(super) enum Shutdown {
     /// A process has it open, or died with it.
     Open,
     /// Closed, everything synced.
@@ -58,15 +58,15 @@ pub(super) enum Ending {
 
 /// The contents of the file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Identity {
+pub(super) struct Manifest {
     pub(super) actor: Actor,
     /// [`Disk::identity`] of the directory it belongs to, or [`BACKUP`].
     pub(super) directory: u64,
     /// Hash of the kernel's boot id of the last opening.
     pub(super) boot: u64,
-    pub(super) ending: Ending,
+    pub(super) shutdown: Shutdown,
     /// Of partitions that no record has ever reset.
-    pub(super) birth: Birth,
+    pub(super) initial_state: InitialState,
     pub(super) durability: Durability,
     /// Everything up to here was durable when this was written.
     pub(super) durable: Sequence,
@@ -81,30 +81,30 @@ pub(super) struct Identity {
 
 /// What the directory says about its identity.
 #[derive(Debug)]
-pub(super) enum FoundIdentity {
+pub(super) enum ManifestState {
     Absent,
     Damaged,
     UnknownFormat(u32),
-    Known(Box<Identity>),
+    Known(Box<Manifest>),
 }
 
 /// The identity's file.
-pub(super) fn identity_name() -> FileName {
+pub(super) fn manifest_name() -> FileName {
     FileName("identity".into())
 }
 
 /// The identity while it is being written.
-pub(super) fn new_identity_name() -> FileName {
+pub(super) fn new_manifest_name() -> FileName {
     FileName("identity.new".into())
 }
 
 /// Present while damage is being dealt with, and after a failed write or sync (PROTOCOL R17).
-pub(super) fn marker_name() -> FileName {
+pub(super) fn poison_marker_name() -> FileName {
     FileName("poisoned".into())
 }
 
 /// Present after a record could not be verified: the next opening verifies all of them.
-pub(super) fn doubt_name() -> FileName {
+pub(super) fn verify_marker_name() -> FileName {
     FileName("doubted".into())
 }
 
@@ -118,50 +118,50 @@ pub(super) fn genesis_name() -> FileName {
     FileName("genesis".into())
 }
 
-impl Identity {
+impl Manifest {
     /// Reads the file; an error only when the disk fails.
-    pub(super) fn read<D: Disk>(disk: &D) -> Result<FoundIdentity, DiskError> {
-        let file = match disk.open(&identity_name()) {
+    pub(super) fn read<D: Disk>(disk: &D) -> Result<ManifestState, DiskError> {
+        let file = match disk.open(&manifest_name()) {
             Ok(file) => file,
-            Err(error) if error.kind == DiskErrorKind::NotFound => return Ok(FoundIdentity::Absent),
+            Err(error) if error.kind == DiskErrorKind::NotFound => return Ok(ManifestState::Absent),
             Err(error) => return Err(error),
         };
-        Ok(Self::decode(&disk.read_at(&file, 0, MAX_IDENTITY_BYTES)?))
+        Ok(Self::decode(&disk.read_at(&file, 0, MAX_MANIFEST_BYTES)?))
     }
 
     /// Replaces the file durably: the old or the new one is there at any instant. After `Full` it is the old one.
     pub(super) fn replace<D: Disk>(&self, disk: &D) -> Result<(), DiskError> {
-        match disk.remove(&new_identity_name()) {
+        match disk.remove(&new_manifest_name()) {
             Err(error) if error.kind != DiskErrorKind::NotFound => return Err(error),
             _ => {}
         }
-        let file = disk.create(&new_identity_name())?;
+        let file = disk.create(&new_manifest_name())?;
         disk.write_at(&file, 0, &self.encode())?;
         disk.sync(&file)?;
-        disk.rename(&new_identity_name(), &identity_name())?;
+        disk.rename(&new_manifest_name(), &manifest_name())?;
         // Some file systems lack space only now. Either file may be found at the next opening.
-        sync_names(disk).map_err(|error| DiskError { kind: DiskErrorKind::Failed, ..error })
+        sync_directory(disk).map_err(|error| DiskError { kind: DiskErrorKind::Failed, ..error })
     }
 
     fn encode(&self) -> Vec<u8> {
         let payload = rmp_serde::to_vec(self).expect("an identity holds nothing MessagePack cannot say");
-        envelope::seal(MAGIC, FORMAT, &payload)
+        envelope::encode(MAGIC, FORMAT, &payload)
     }
 
-    fn decode(bytes: &[u8]) -> FoundIdentity {
-        let Some(envelope) = envelope::open(MAGIC, bytes) else { return FoundIdentity::Damaged };
+    fn decode(bytes: &[u8]) -> ManifestState {
+        let Some(envelope) = envelope::decode(MAGIC, bytes) else { return ManifestState::Damaged };
         match envelope.format {
             FORMAT | FORMAT_DROPPING | FORMAT_ENCRYPTED | FORMAT_COMPRESSED | FORMAT_PLAIN | FORMAT_WITHOUT_SEALED => {
                 rmp_serde::from_slice(envelope.payload)
-                    .map_or(FoundIdentity::Damaged, |identity| FoundIdentity::Known(Box::new(identity)))
+                    .map_or(ManifestState::Damaged, |identity| ManifestState::Known(Box::new(identity)))
             }
-            format => FoundIdentity::UnknownFormat(format),
+            format => ManifestState::UnknownFormat(format),
         }
     }
 }
 
 /// Makes names durable.
-pub(super) fn sync_names<D: Disk>(disk: &D) -> Result<(), DiskError> {
+pub(super) fn sync_directory<D: Disk>(disk: &D) -> Result<(), DiskError> {
     if broken(Mutation::SkipDirectorySync) {
         return Ok(());
     }
@@ -173,7 +173,7 @@ pub(super) fn put_marker<D: Disk>(disk: &D, name: &FileName) -> Result<(), DiskE
     if disk.open(name).is_err() {
         disk.create(name)?;
     }
-    sync_names(disk)
+    sync_directory(disk)
 }
 
 #[cfg(test)]
@@ -182,13 +182,13 @@ mod tests {
     use crate::store::memory::MemoryDisk;
     use crate::store::sealed::{CheckpointStamp, KeyFileStamp, SealedSegment};
 
-    fn identity() -> Identity {
-        Identity {
+    fn identity() -> Manifest {
+        Manifest {
             actor: Actor(1 << 63),
             directory: 5,
             boot: 6,
-            ending: Ending::Clean,
-            birth: Birth::Complete,
+            shutdown: Shutdown::Clean,
+            initial_state: InitialState::Complete,
             durability: Durability::Fsync,
             durable: Sequence(77),
             newest: 3,
@@ -216,36 +216,47 @@ mod tests {
         let disk = MemoryDisk::default();
         disk.lack_space_for_names();
         assert_eq!(identity().replace(&disk).map_err(|error| error.kind), Err(DiskErrorKind::Failed));
-        assert!(disk.contents().contains_key(&identity_name()));
+        assert!(disk.contents().contains_key(&manifest_name()));
     }
 
     #[test]
     fn an_identity_comes_back_and_every_flipped_bit_is_noticed() {
         let identity = identity();
         let bytes = identity.encode();
-        assert!(matches!(Identity::decode(&bytes), FoundIdentity::Known(known) if *known == identity));
+        assert!(matches!(Manifest::decode(&bytes), ManifestState::Known(known) if *known == identity));
         for bit in 0..bytes.len() * 8 {
             let mut flipped = bytes.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
-            assert!(matches!(Identity::decode(&flipped), FoundIdentity::Damaged), "bit {bit}");
+            assert!(matches!(Manifest::decode(&flipped), ManifestState::Damaged), "bit {bit}");
         }
     }
 
     #[test]
     fn an_identity_of_the_format_without_sealed_segments_is_understood() {
-        let Identity { actor, directory, boot, ending, birth, durability, durable, newest, lost, .. } = identity();
+        let Manifest {
+            actor,
+            directory,
+            boot,
+            shutdown: ending,
+            initial_state: birth,
+            durability,
+            durable,
+            newest,
+            lost,
+            ..
+        } = identity();
         let mut payload = Vec::new();
         (actor, directory, boot, ending, birth, durability, durable, newest, lost)
             .serialize(&mut rmp_serde::Serializer::new(&mut payload))
             .unwrap();
-        let bytes = envelope::seal(MAGIC, FORMAT_WITHOUT_SEALED, &payload);
-        let expected = Identity { sealed: SealedLog::default(), ..identity() };
-        assert!(matches!(Identity::decode(&bytes), FoundIdentity::Known(known) if *known == expected));
+        let bytes = envelope::encode(MAGIC, FORMAT_WITHOUT_SEALED, &payload);
+        let expected = Manifest { sealed: SealedLog::default(), ..identity() };
+        assert!(matches!(Manifest::decode(&bytes), ManifestState::Known(known) if *known == expected));
     }
 
     #[test]
     fn a_later_format_is_told_from_damage() {
-        let bytes = envelope::seal(MAGIC, FORMAT + 1, &[]);
-        assert!(matches!(Identity::decode(&bytes), FoundIdentity::UnknownFormat(7)));
+        let bytes = envelope::encode(MAGIC, FORMAT + 1, &[]);
+        assert!(matches!(Manifest::decode(&bytes), ManifestState::UnknownFormat(7)));
     }
 }

@@ -1,6 +1,6 @@
 //! Which records hold a partition's keys: in memory, without key bytes.
 
-use super::Place;
+use super::RecordLocation;
 use super::slot::{KEPT_BITS, Slot};
 
 /// Fullest a table gets, in percent: beyond it runs of full slots grow long.
@@ -85,7 +85,7 @@ impl Index {
 
     /// Places that may hold a key of this hash, ascending: none means the key is absent, with no read.
     /// Their lengths are rounded up.
-    pub fn candidates(&self, hash: u64) -> impl Iterator<Item = Place> + '_ {
+    pub fn candidates(&self, hash: u64) -> impl Iterator<Item = RecordLocation> + '_ {
         let kept = self.prefix.kept(hash).filter(|_| self.len > 0);
         let start = kept.map_or(self.slots.len(), |kept| self.search(Slot::before_all_of(kept)));
         let group = self.slots_from(start).take_while(move |slot| !slot.is_empty() && Some(slot.kept()) == kept);
@@ -99,12 +99,12 @@ impl Index {
     }
 
     /// Is this place still a key's newest record? `hash` is the key's, whole or as a listing shows it.
-    pub fn holds(&self, hash: u64, place: Place) -> bool {
+    pub fn holds(&self, hash: u64, place: RecordLocation) -> bool {
         self.find(hash, place).is_some()
     }
 
     /// Adds a slot. The place must not be in the index.
-    pub fn insert(&mut self, hash: u64, place: Place) {
+    pub fn insert(&mut self, hash: u64, place: RecordLocation) {
         let mut prefix = self.prefix;
         if self.is_empty() {
             prefix = Prefix::of(hash);
@@ -121,7 +121,7 @@ impl Index {
     }
 
     /// Takes a slot away, if it is there.
-    pub fn remove(&mut self, hash: u64, place: Place) {
+    pub fn remove(&mut self, hash: u64, place: RecordLocation) {
         let Some(at) = self.find(hash, place) else { return };
         self.take(at);
         let length = self.prefix.kept(hash).map_or(0, |kept| Slot::new(kept, place).place().length);
@@ -135,7 +135,7 @@ impl Index {
 
     /// Slots whose key's hash may be at least `from`, ascending by hash and place. Hashes are cut and
     /// lengths rounded up, as the type says.
-    pub fn from(&self, from: u64) -> impl Iterator<Item = (u64, Place)> + '_ {
+    pub fn from(&self, from: u64) -> impl Iterator<Item = (u64, RecordLocation)> + '_ {
         let start = match self.prefix.kept(from) {
             Some(kept) if self.len > 0 => self.search(Slot::before_all_of(kept)),
             None if from > self.prefix.base => self.slots.len(),
@@ -149,7 +149,7 @@ impl Index {
         self.slots.get(start..).unwrap_or_default().iter().copied()
     }
 
-    fn find(&self, hash: u64, place: Place) -> Option<usize> {
+    fn find(&self, hash: u64, place: RecordLocation) -> Option<usize> {
         let slot = Slot::new(self.prefix.kept(hash)?, place);
         let at = self.search(slot);
         (self.slots.get(at) == Some(&slot)).then_some(at)
@@ -279,8 +279,8 @@ mod tests {
     use std::time::Instant;
 
     /// The place with this number; every number has its own.
-    fn place(number: u32) -> Place {
-        Place { segment: number >> 4, offset: (number & 15) * 8, length: 8 }
+    fn place(number: u32) -> RecordLocation {
+        RecordLocation { segment: number >> 4, offset: (number & 15) * 8, length: 8 }
     }
 
     #[test]
@@ -339,7 +339,7 @@ mod tests {
     fn a_table_gives_back_what_it_does_not_need() {
         let mut index = Index::default();
         let mut random = Random::from_seed(7);
-        let keys: Vec<(u64, Place)> = (0..10_000).map(|n| (random.below(u64::MAX), place(n))).collect();
+        let keys: Vec<(u64, RecordLocation)> = (0..10_000).map(|n| (random.below(u64::MAX), place(n))).collect();
         keys.iter().for_each(|(hash, place)| index.insert(*hash, *place));
         for (left, (hash, place)) in (0..keys.len()).rev().zip(&keys) {
             index.remove(*hash, *place);
@@ -362,11 +362,12 @@ mod tests {
     }
 
     /// Everything a caller can ask, against a plain set of whole hashes.
-    fn agrees(index: &Index, model: &BTreeSet<(u64, Place)>, probes: &[u64]) {
+    fn agrees(index: &Index, model: &BTreeSet<(u64, RecordLocation)>, probes: &[u64]) {
         is_well_formed(index);
         assert_eq!((index.len(), index.is_empty()), (model.len(), model.is_empty()));
         let cut = |hash: u64| index.prefix.kept(hash).map(|kept| index.prefix.hash(kept));
-        let mut all: Vec<(u64, Place)> = model.iter().map(|(hash, place)| (cut(*hash).unwrap(), *place)).collect();
+        let mut all: Vec<(u64, RecordLocation)> =
+            model.iter().map(|(hash, place)| (cut(*hash).unwrap(), *place)).collect();
         all.sort_unstable();
         assert_eq!(index.from(0).collect::<Vec<_>>(), all);
         for &probe in probes {
@@ -460,13 +461,13 @@ mod tests {
             page in 1usize..4,
         ) {
             let mut index = Index::default();
-            let keys: Vec<(u64, Place)> = keys.into_iter().zip((0..).map(place)).collect();
+            let keys: Vec<(u64, RecordLocation)> = keys.into_iter().zip((0..).map(place)).collect();
             keys.iter().for_each(|(hash, place)| index.insert(*hash, *place));
             let mut others = others.into_iter().zip((1000..).map(place));
             let (mut from, mut listed) = (0, BTreeSet::new());
             loop {
-                let mut slots: Vec<(u64, Place)> = Vec::new();
-                let whole = |slots: &[(u64, Place)], hash| slots.last().is_none_or(|(last, _)| *last != hash);
+                let mut slots: Vec<(u64, RecordLocation)> = Vec::new();
+                let whole = |slots: &[(u64, RecordLocation)], hash| slots.last().is_none_or(|(last, _)| *last != hash);
                 let mut next = None;
                 for (hash, place) in index.from(from) {
                     if slots.len() >= page && whole(&slots, hash) {

@@ -1,15 +1,15 @@
 //! Looking at a data directory without opening it: nothing is locked, written or repaired.
 
-use super::audit::{Audit, Contradiction, Owner};
+use super::audit::{Audit, Inconsistency, Owner};
 use super::cipher::{DataKeys, Encryption};
 use super::codec::{Codec, Compression};
-use super::identity::{Ending, FoundIdentity};
+use super::identity::{ManifestState, Shutdown};
 use super::mend::key_file_is_sound;
 use super::sealed::SealedSegment;
 use super::segment::is_quarantine;
-use super::survey::{FoundSegment, Survey};
-use super::verdict::{Care, Verdict};
-use super::{Body, Disk, Durability, FileName, Finding, FindingKind, OpenError, Opening, Record, Sequence};
+use super::survey::{DirectoryScan, FoundSegment};
+use super::verdict::{RecoveryPlan, VerifyLevel};
+use super::{Body, Disk, Durability, FileName, Finding, FindingKind, OpenError, OpenOutcome, Record, Sequence};
 use crate::causal::Actor;
 use crate::ring::PartitionId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 /// How closely to look.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Depth {
+pub enum InspectDepth {
     /// What recovery reads: the manifest, key files, and the checksums of the tail.
     Frames,
     /// Every record's checksum and contents besides, and whether all that speaks of the same thing says the same.
@@ -28,9 +28,9 @@ pub enum Depth {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Inspection {
     /// What the identity says; none if it is missing or damaged.
-    pub identity: Option<InspectedIdentity>,
+    pub manifest: Option<InspectedManifest>,
     /// What the next opening of the directory, on a machine that has not restarted, would do.
-    pub opening: Opening,
+    pub outcome: OpenOutcome,
     /// Everything up to here is known to be durable.
     pub durable: Sequence,
     /// The last sequence that counts.
@@ -46,19 +46,19 @@ pub struct Inspection {
     /// Segments that were set aside, for their headers were unreadable. Nothing reads them.
     pub quarantined: Vec<FileName>,
     /// What was not decrypted, for want of the key.
-    pub locked: Locked,
+    pub locked: LockedFiles,
     /// What recovery would report.
     pub findings: Vec<Finding>,
     /// What the records say; none unless they were looked at.
-    pub contents: Option<Contents>,
+    pub contents: Option<RecordCounts>,
     /// What does not agree, the first hundred; none unless records were looked at.
-    pub contradictions: Vec<Contradiction>,
+    pub inconsistencies: Vec<Inconsistency>,
 }
 
 /// Encrypted files whose data key is not known. What lies outside the ciphertext is looked at, checksums among it: at
 /// those of all records, and of key files but for their blocks, if records are to be looked at.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Locked {
+pub struct LockedFiles {
     /// Segments.
     pub segments: u64,
     /// Their key files.
@@ -67,7 +67,7 @@ pub struct Locked {
 
 /// The identity file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct InspectedIdentity {
+pub struct InspectedManifest {
     /// Mints the dots.
     pub actor: Actor,
     /// When appends were answered.
@@ -124,18 +124,18 @@ pub struct InspectedSegment {
 
 /// What the records that count say.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Contents {
+pub struct RecordCounts {
     /// Records by kind.
     pub kinds: BTreeMap<&'static str, u64>,
     /// Partitions with a record.
     pub partitions: BTreeSet<PartitionId>,
     /// Intact records whose contents mean nothing to this version.
-    pub not_understood: u64,
+    pub undecodable: u64,
 }
 
 /// Looks at a directory. While a process writes to it, the newest batches may show as a torn tail. Of an encrypted
 /// one the structure is seen; what [`inspect_encrypted`] sees besides is left out.
-pub fn inspect<D: Disk>(disk: &Arc<D>, depth: Depth) -> Result<Inspection, OpenError> {
+pub fn inspect<D: Disk>(disk: &Arc<D>, depth: InspectDepth) -> Result<Inspection, OpenError> {
     look_twice(disk, None, depth)
 }
 
@@ -143,41 +143,45 @@ pub fn inspect<D: Disk>(disk: &Arc<D>, depth: Depth) -> Result<Inspection, OpenE
 pub fn inspect_encrypted<D: Disk>(
     disk: &Arc<D>,
     encryption: &Encryption,
-    depth: Depth,
+    depth: InspectDepth,
 ) -> Result<Inspection, OpenError> {
     look_twice(disk, Some(encryption), depth)
 }
 
 /// A running node may have dropped a data key, and before that the last segment under it, since the segments were
 /// listed: a data key is missing only if it is the second time, too.
-fn look_twice<D: Disk>(disk: &Arc<D>, encryption: Option<&Encryption>, depth: Depth) -> Result<Inspection, OpenError> {
+fn look_twice<D: Disk>(
+    disk: &Arc<D>,
+    encryption: Option<&Encryption>,
+    depth: InspectDepth,
+) -> Result<Inspection, OpenError> {
     match look(disk, encryption, depth) {
         Err(OpenError::MissingKey { .. }) => look(disk, encryption, depth),
         looked => looked,
     }
 }
 
-fn look<D: Disk>(disk: &Arc<D>, encryption: Option<&Encryption>, depth: Depth) -> Result<Inspection, OpenError> {
-    let survey = Survey::take(&**disk)?;
+fn look<D: Disk>(disk: &Arc<D>, encryption: Option<&Encryption>, depth: InspectDepth) -> Result<Inspection, OpenError> {
+    let survey = DirectoryScan::take(&**disk)?;
     let keys = match (encryption, depth) {
         (Some(_), _) => DataKeys::read(&**disk, encryption, &survey.data_keys())?,
-        (None, Depth::Frames) => DataKeys::default(),
-        (None, Depth::Records) => DataKeys::locked(&**disk, &survey.data_keys())?,
+        (None, InspectDepth::Frames) => DataKeys::default(),
+        (None, InspectDepth::Records) => DataKeys::locked(&**disk, &survey.data_keys())?,
     };
     let codec = Arc::new(Codec::new(Compression::None.into(), keys));
-    let (known, boot) = match &survey.identity {
-        FoundIdentity::Known(identity) => (Some(identity), identity.boot),
+    let (known, boot) = match &survey.manifest {
+        ManifestState::Known(identity) => (Some(identity), identity.boot),
         _ => (None, 0),
     };
-    let verdict = Verdict::reach(&survey, (disk.identity()?, boot), Care::Trusting);
-    let identity = known.map(|identity| InspectedIdentity {
+    let verdict = RecoveryPlan::reach(&survey, (disk.directory_id()?, boot), VerifyLevel::Trusting);
+    let identity = known.map(|identity| InspectedManifest {
         actor: identity.actor,
         durability: identity.durability,
-        closed: if identity.ending == Ending::Clean { Closed::Cleanly } else { Closed::NotYet },
+        closed: if identity.shutdown == Shutdown::Clean { Closed::Cleanly } else { Closed::NotYet },
     });
     let mut inspection = Inspection {
-        identity,
-        opening: verdict.opening,
+        manifest: identity,
+        outcome: verdict.opening,
         durable: verdict.durable,
         last: verdict.last,
         lost: verdict.lost.len(),
@@ -185,15 +189,16 @@ fn look<D: Disk>(disk: &Arc<D>, encryption: Option<&Encryption>, depth: Depth) -
         sealed: verdict.sealed.segments.iter().map(InspectedSealed::of).collect(),
         segments: survey.segments.values().map(summary).collect(),
         quarantined: disk.list()?.into_iter().filter(is_quarantine).collect(),
-        locked: Locked::of(codec.keys(), &survey, &verdict),
+        locked: LockedFiles::of(codec.keys(), &survey, &verdict),
         findings: verdict.findings.clone(),
         contents: None,
-        contradictions: Vec::new(),
+        inconsistencies: Vec::new(),
     };
     match depth {
-        Depth::Frames => inspection.look_at_key_files(disk, codec.keys(), &verdict)?,
-        Depth::Records => {
-            let owner = known.map_or(Owner::NOBODY, |identity| Owner { actor: identity.actor, birth: identity.birth });
+        InspectDepth::Frames => inspection.look_at_key_files(disk, codec.keys(), &verdict)?,
+        InspectDepth::Records => {
+            let owner =
+                known.map_or(Owner::NOBODY, |identity| Owner { actor: identity.actor, birth: identity.initial_state });
             inspection.take_over(Audit::of(disk, codec, &survey, &verdict, owner)?);
         }
     }
@@ -205,7 +210,7 @@ impl Inspection {
         &mut self,
         disk: &Arc<D>,
         keys: &DataKeys,
-        verdict: &Verdict,
+        verdict: &RecoveryPlan,
     ) -> Result<(), OpenError> {
         for sealed in &verdict.sealed.segments {
             if !key_file_is_sound(disk, keys, sealed)? {
@@ -217,7 +222,7 @@ impl Inspection {
 
     fn take_over<D: Disk>(&mut self, audit: Audit<'_, D>) {
         self.findings.extend(audit.findings);
-        self.contradictions = audit.contradictions;
+        self.inconsistencies = audit.inconsistencies;
         self.contents = Some(audit.contents);
         for sealed in &mut self.sealed {
             let current = audit.current_bytes.as_ref();
@@ -226,24 +231,24 @@ impl Inspection {
     }
 
     /// Is something lost or at odds with itself, or would an opening have to write something anew?
-    pub fn is_damaged(&self) -> bool {
+    pub fn is_corrupt(&self) -> bool {
         let damage = |finding: &Finding| {
             use FindingKind::{DamagedCheckpoint, DamagedKeyFile, LostRecords, LostSegment};
             matches!(finding.kind, LostRecords | LostSegment | DamagedKeyFile | DamagedCheckpoint)
         };
-        let resets = matches!(self.opening, Opening::Renewed { reason } if reason.resets());
-        resets || !self.contradictions.is_empty() || self.findings.iter().any(damage)
+        let resets = matches!(self.outcome, OpenOutcome::NewActor { reason } if reason.resets_clocks());
+        resets || !self.inconsistencies.is_empty() || self.findings.iter().any(damage)
     }
 }
 
-impl Locked {
-    fn of(keys: &DataKeys, survey: &Survey, verdict: &Verdict) -> Locked {
+impl LockedFiles {
+    fn of(keys: &DataKeys, survey: &DirectoryScan, verdict: &RecoveryPlan) -> LockedFiles {
         let count = |data_keys: &mut dyn Iterator<Item = u8>| {
-            data_keys.filter(|data_key| keys.seal(*data_key).is_locked()).count() as u64
+            data_keys.filter(|data_key| keys.segment_key(*data_key).is_locked()).count() as u64
         };
         let key_files = count(&mut verdict.sealed.segments.iter().map(|sealed| sealed.data_key));
         let tail = count(&mut survey.segments.values().map(|found| found.header.data_key));
-        Locked { segments: key_files + tail, key_files }
+        LockedFiles { segments: key_files + tail, key_files }
     }
 }
 
@@ -262,7 +267,7 @@ impl InspectedSealed {
     }
 }
 
-impl Contents {
+impl RecordCounts {
     pub(super) fn count(&mut self, record: &Record) {
         *self.kinds.entry(kind_name(&record.body)).or_default() += 1;
         self.partitions.insert(record.partition);

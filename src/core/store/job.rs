@@ -11,7 +11,7 @@
 
 use super::log::Settings;
 use super::next_segment::{Haste, NextSegment, Space, space_for};
-use super::seal::{Sealed, Sealing};
+use super::seal::{SealResult, SealTask};
 use super::{AppendError, Disk, DiskError, DiskErrorKind, Log};
 use std::sync::Arc;
 
@@ -29,12 +29,12 @@ enum Work<F> {
     /// Make the next segment; soon, once somebody waits.
     Make { segment: u32, bytes: u32, space: Space, haste: Haste, made: Option<Result<NextSegment<F>, DiskError>> },
     /// Seal the oldest finished segment.
-    Seal { sealing: Sealing, sealed: Option<Result<Box<Sealed>, DiskError>> },
+    Seal { sealing: SealTask, sealed: Option<Result<Box<SealResult>, DiskError>> },
 }
 
 /// Whether jobs are done before the log needs what they make.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Pace {
+pub(super) enum JobTiming {
     JobsKeepUp,
     /// The active segment had to be made by a batch: the next one is made the quick way.
     JobsAreLate,
@@ -94,8 +94,8 @@ impl<D: Disk> Log<D> {
             self.next_segment += 1;
             let Settings { segment_bytes: bytes, durability, .. } = self.settings;
             let space = match self.pace {
-                Pace::JobsKeepUp => space_for(durability),
-                Pace::JobsAreLate => Space::Reserved,
+                JobTiming::JobsKeepUp => space_for(durability),
+                JobTiming::JobsAreLate => Space::Reserved,
             };
             self.haste = Haste::default();
             Work::Make { segment: self.next_segment - 1, bytes, space, haste: self.haste.clone(), made: None }
@@ -133,14 +133,14 @@ impl<D: Disk> Log<D> {
 
     /// The job under way will never come back: whoever did it has panicked, and what it has done is unknown. As after
     /// a failed one, the process must end.
-    pub fn lose_job(&mut self) -> AppendError {
+    pub fn report_job_panic(&mut self) -> AppendError {
         let (operation, file) = ("finish", "segment".to_owned());
         let detail = "the thread that makes and seals segments has panicked".to_owned();
         self.poison(DiskError { kind: DiskErrorKind::Failed, operation, file, detail })
     }
 
     /// Somebody waits for the job under way: it does what it must and no more.
-    pub fn hurry(&self) {
+    pub fn expedite_job(&self) {
         self.haste.call();
     }
 
@@ -159,7 +159,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Does all jobs there are, here and now: for a driver without a thread for them.
-    pub fn do_jobs(&mut self) -> Result<(), AppendError> {
+    pub fn run_jobs(&mut self) -> Result<(), AppendError> {
         while let Some(job) = self.next_job() {
             self.do_job(job)?;
         }

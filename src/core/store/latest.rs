@@ -2,7 +2,7 @@
 //! lacks, without listing whole partitions.
 
 use super::key_file::{EntryKind, KeyEntry};
-use super::{Body, Disk, PartitionTable, Place, Reader, Sequence};
+use super::{Body, Disk, PartitionTable, Reader, RecordLocation, Sequence};
 use crate::ring::PartitionId;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -17,12 +17,12 @@ const MAX_BYTES: u64 = 8 << 20;
 #[derive(Default)]
 pub(super) struct Latest {
     /// The earliest on top.
-    found: BinaryHeap<Reverse<(Sequence, Place)>>,
+    found: BinaryHeap<Reverse<(Sequence, RecordLocation)>>,
 }
 
 impl Latest {
     /// Looks at an entry of a key file, in any order.
-    pub(super) fn offer(&mut self, entry: &KeyEntry, place: Place) {
+    pub(super) fn offer(&mut self, entry: &KeyEntry, place: RecordLocation) {
         let full = self.found.len() >= MAX_RECORDS;
         let too_early = self.found.peek().is_some_and(|Reverse((earliest, _))| full && entry.sequence <= *earliest);
         if entry.kind == EntryKind::Hint || too_early {
@@ -66,7 +66,7 @@ mod tests {
             let kind = if sequence.0 == count - 1 { EntryKind::Hint } else { EntryKind::Live };
             let (partition, key) = (PartitionId(0), Key::new("k").unwrap());
             let entry = KeyEntry { partition, key, sequence, offset: 0, length: 8, entry_hash: 0, kind };
-            latest.offer(&entry, Place { segment: 1, offset: 0, length: 8 });
+            latest.offer(&entry, RecordLocation { segment: 1, offset: 0, length: 8 });
         }
         let kept: Vec<u64> = latest.found.into_sorted_vec().iter().map(|Reverse((sequence, _))| sequence.0).collect();
         assert_eq!(kept, (count - 1 - MAX_RECORDS as u64..count - 1).rev().collect::<Vec<_>>());

@@ -1,14 +1,14 @@
 //! The writing end: batches of records, one write and one sync each.
 
 use super::compaction::Compacted;
-use super::frame::{Entry, Seat};
-use super::identity::{Durability, Ending, Identity, marker_name, put_marker, sync_names};
-use super::job::{Jobs, Pace};
+use super::frame::{EncodedRecord, FramePosition};
+use super::identity::{Durability, Manifest, Shutdown, poison_marker_name, put_marker, sync_directory};
+use super::job::{JobTiming, Jobs};
 use super::next_segment::{Haste, NextSegment, SEGMENT_ROUNDING, Space, first_segment_size, segment_size, space_for};
 use super::segment::{Origin, SEGMENT_HEADER_BYTES, SegmentHeader};
 use super::tail::TailSegment;
-use super::tracker::ClockTracker;
-use super::{Disk, DiskError, DiskErrorKind, Place, Reader, Record, Sequence};
+use super::tracker::MetaState;
+use super::{Disk, DiskError, DiskErrorKind, Reader, Record, RecordLocation, Sequence};
 use crate::base::{Mutation, broken};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ const MAX_BATCH_BYTES: usize = u32::MAX as usize - SEGMENT_HEADER_BYTES - SEGMEN
 pub struct Log<D: Disk> {
     pub(super) disk: Arc<D>,
     pub(super) reader: Reader<D>,
-    pub(super) identity: Identity,
+    pub(super) manifest: Manifest,
     pub(super) settings: Settings,
     pub(super) phase: Phase,
     pub(super) active: Option<Active<D::File>>,
@@ -28,13 +28,13 @@ pub struct Log<D: Disk> {
     /// them away; more than a few are there only while the disk is full.
     pub(super) finished: VecDeque<Arc<TailSegment>>,
     /// All that is not per key, as of the end of the sealed log.
-    pub(super) tracker: Arc<ClockTracker>,
+    pub(super) tracker: Arc<MetaState>,
     /// The next segment, made ahead or by a batch that then found no space.
     pub(super) ahead: Option<NextSegment<D::File>>,
     pub(super) jobs: Jobs,
     /// Of the segment that is being made.
     pub(super) haste: Haste,
-    pub(super) pace: Pace,
+    pub(super) pace: JobTiming,
     pub(super) next_segment: u32,
     /// The last sequence in the log.
     pub(super) last: Sequence,
@@ -91,8 +91,8 @@ impl<D: Disk> Log<D> {
     /// Appends a batch: all of it or nothing. When this returns, it is as durable as the store was
     /// opened to make it; places and sequences are in the batch's order. Somebody should do the log's
     /// jobs ([`Log::next_job`]) meanwhile: a batch that begins a segment does them while too many segments wait.
-    pub fn append(&mut self, records: &[Record]) -> Result<Vec<(Place, Sequence)>, AppendError> {
-        let entries = Entry::all_after(self.reader.codec(), self.last, records);
+    pub fn append(&mut self, records: &[Record]) -> Result<Vec<(RecordLocation, Sequence)>, AppendError> {
+        let entries = EncodedRecord::all_after(self.reader.codec(), self.last, records);
         let before = self.newest();
         let places = self.write(&entries)?;
         if self.settings.durability == Durability::Fsync && !broken(Mutation::AnswerBeforeSync) {
@@ -125,34 +125,34 @@ impl<D: Disk> Log<D> {
         }
         let active = self.active.take().map(|active| active.tail).filter(|tail| tail.records > 0);
         self.finished.extend(active.map(Arc::new));
-        self.do_jobs().map_err(poisoned_by)?;
+        self.run_jobs().map_err(poisoned_by)?;
         if let Some(ahead) = self.ahead.take() {
             ahead.discard(&*self.disk);
         }
-        self.identity.ending = Ending::Clean;
-        self.identity.durable = self.last;
-        self.identity.replace(&*self.disk)
+        self.manifest.shutdown = Shutdown::Clean;
+        self.manifest.durable = self.last;
+        self.manifest.replace(&*self.disk)
     }
 
     /// Writes entries as one piece into one segment, not yet synced.
-    pub(super) fn write(&mut self, entries: &[Entry<'_>]) -> Result<Vec<Place>, AppendError> {
+    pub(super) fn write(&mut self, entries: &[EncodedRecord<'_>]) -> Result<Vec<RecordLocation>, AppendError> {
         if let Some(error) = &self.failed {
             return Err(AppendError::Poisoned(error.clone()));
         }
-        let total: usize = entries.iter().map(Entry::frame_bytes).sum();
-        if total > MAX_BATCH_BYTES || entries.iter().any(Entry::is_too_long) {
+        let total: usize = entries.iter().map(EncodedRecord::frame_bytes).sum();
+        if total > MAX_BATCH_BYTES || entries.iter().any(EncodedRecord::is_too_long) {
             return Err(AppendError::Full);
         }
         let Some((first, last)) = entries.first().zip(entries.last()) else { return Ok(Vec::new()) };
         if self.active.as_ref().is_none_or(|active| active.bytes - active.tail.end < total as u32) {
             self.roll(first.sequence, total)?;
         }
-        let (durable, actor) = (self.durable, self.identity.actor);
+        let (durable, actor) = (self.durable, self.manifest.actor);
         let active = self.active.as_mut().expect("a roll leaves an active segment");
         let TailSegment { segment, generation, end, .. } = active.tail;
         let (mut bytes, mut places) = (Vec::with_capacity(total + SEGMENT_ROUNDING), Vec::with_capacity(entries.len()));
         for entry in entries {
-            let seat = Seat { segment, generation, offset: end + bytes.len() as u32 };
+            let seat = FramePosition { segment, generation, offset: end + bytes.len() as u32 };
             places.push(entry.put(self.reader.codec(), &mut bytes, seat, durable));
         }
         bytes.resize(whole_pages(end, bytes.len(), active.bytes), 0);
@@ -201,7 +201,7 @@ impl<D: Disk> Log<D> {
         }
         let NextSegment { segment, ref file, bytes } = next;
         let generation = generation(self.settings.nonce, segment);
-        let seal = self.reader.codec().current_seal();
+        let seal = self.reader.codec().current_key();
         let (predecessor, predecessor_end) =
             self.active.as_ref().map_or(self.predecessor, |active| (active.tail.segment, active.tail.end));
         let header = SegmentHeader {
@@ -216,7 +216,7 @@ impl<D: Disk> Log<D> {
             data_key: seal.number,
         };
         let written = self.disk.write_at(file, 0, &header.encode()).and_then(|()| self.disk.sync(file));
-        let named = written.and_then(|()| next.name(&*self.disk)).and_then(|()| sync_names(&*self.disk));
+        let named = written.and_then(|()| next.name(&*self.disk)).and_then(|()| sync_directory(&*self.disk));
         named.map_err(|error| self.poison(error))?;
         if self.phase == Phase::Serving
             && let Err(refused) = self.count_segment(segment)
@@ -236,9 +236,9 @@ impl<D: Disk> Log<D> {
 
     /// Until this is on disk a segment counts for nothing, and the one before goes on.
     fn count_segment(&mut self, segment: u32) -> Result<(), AppendError> {
-        let next = Identity { newest: segment, durable: self.durable, ..self.identity.clone() };
+        let next = Manifest { newest: segment, durable: self.durable, ..self.manifest.clone() };
         self.unless_full(next.replace(&*self.disk))?;
-        self.identity = next;
+        self.manifest = next;
         Ok(())
     }
 
@@ -246,19 +246,19 @@ impl<D: Disk> Log<D> {
     fn take_next_segment(&mut self, batch: usize) -> Result<NextSegment<D::File>, AppendError> {
         match self.ahead.take() {
             Some(next) if next.takes(batch) => {
-                self.pace = Pace::JobsKeepUp;
+                self.pace = JobTiming::JobsKeepUp;
                 return Ok(next);
             }
             Some(short) => short.discard(&*self.disk),
             // One that is being made comes too late for its number.
-            None => self.hurry(),
+            None => self.expedite_job(),
         }
         let Settings { segment_bytes, durability, .. } = self.settings;
         let (bytes, space) = match self.active {
             None => (first_segment_size(segment_bytes, batch), space_for(durability)),
             // The log is faster than its jobs: this batch waits for as little as can be.
             Some(_) => {
-                self.pace = Pace::JobsAreLate;
+                self.pace = JobTiming::JobsAreLate;
                 (segment_size(segment_bytes, batch), Space::Reserved)
             }
         };
@@ -279,7 +279,7 @@ impl<D: Disk> Log<D> {
     /// Leaves word for the next opening, as far as the disk still lets us.
     pub(super) fn poison(&mut self, error: DiskError) -> AppendError {
         // Best effort: this disk has just failed, and the caller ends the process in any case.
-        let _ = put_marker(&*self.disk, &marker_name());
+        let _ = put_marker(&*self.disk, &poison_marker_name());
         self.failed = Some(error.clone());
         AppendError::Poisoned(error)
     }

@@ -146,7 +146,7 @@ impl Disk for MemoryDisk {
         Ok(())
     }
 
-    fn identity(&self) -> Result<u64, DiskError> {
+    fn directory_id(&self) -> Result<u64, DiskError> {
         Ok(1)
     }
 }

@@ -1,15 +1,15 @@
 //! Looking closely at the sealed log, and writing anew what can be.
 
 use super::cipher::DataKeys;
-use super::identity::sync_names;
+use super::identity::sync_directory;
 use super::key_file::{KeyFile, write_key_file};
 use super::reader::OpenSegment;
 use super::scan::{Framed, Scan, Span, Window};
 use super::sealed::SealedSegment;
 use super::segment::{Origin, SegmentHeader};
-use super::setback::Setback;
+use super::setback::RecoveryError;
 use super::tail::TailSegment;
-use super::verdict::{Care, lost_of, lost_records};
+use super::verdict::{VerifyLevel, lost_of, lost_records};
 use super::{Disk, DiskError, DiskErrorKind, Finding, FindingKind, Log, OpenError, Reader, Record, Sequence};
 use crate::causal::{Actor, Intervals};
 use std::sync::Arc;
@@ -80,7 +80,7 @@ impl ReadBack {
         let SealedSegment { segment, generation, end, data_key, .. } = *sealed;
         let SealedFrames { frames, findings } = SealedFrames::read(disk, reader, sealed, lost)?;
         let mut back = ReadBack {
-            found: TailSegment::new(segment, generation, reader.codec().keys().seal(data_key)),
+            found: TailSegment::new(segment, generation, reader.codec().keys().segment_key(data_key)),
             sequences: Intervals::default(),
             findings,
         };
@@ -88,7 +88,8 @@ impl ReadBack {
         let mut window = Window::new(disk, &file, disk.len(&file)?.min(u64::from(end)));
         for framed in &frames {
             let record = window.record(reader.codec(), framed, generation)?;
-            let record = record.ok_or(OpenError::NotUnderstood { sequence: framed.sequence, place: framed.place })?;
+            let record =
+                record.ok_or(OpenError::UndecodableRecord { sequence: framed.sequence, location: framed.place })?;
             see(&record);
             // Whose counters count does not matter: only the key file comes of this.
             back.found.note(Actor(0), framed.sequence, &record, framed.place);
@@ -132,7 +133,7 @@ pub(super) fn key_file_is_sound<D: Disk>(
     sealed: &SealedSegment,
 ) -> Result<bool, OpenError> {
     let read = || {
-        let (disk, seal) = (disk.clone(), keys.seal(sealed.data_key));
+        let (disk, seal) = (disk.clone(), keys.segment_key(sealed.data_key));
         if seal.is_locked() {
             let summary = KeyFile::summary_of_locked(disk, sealed.segment, sealed.generation, seal)?;
             return Ok(sealed.key_file == summary.into());
@@ -142,30 +143,30 @@ pub(super) fn key_file_is_sound<D: Disk>(
         while cursor.next()?.is_some() {}
         Ok(sealed.key_file == file.summary().into())
     };
-    match read().map_err(Setback::key_file) {
+    match read().map_err(RecoveryError::key_file) {
         Ok(sound) => Ok(sound),
-        Err(Setback::Doubt(..)) => Ok(false),
-        Err(Setback::Failed(error)) => Err(error),
+        Err(RecoveryError::Retry(..)) => Ok(false),
+        Err(RecoveryError::Failed(error)) => Err(error),
     }
 }
 
 impl<D: Disk> Log<D> {
     /// Looks at the sealed log as closely as `care` demands; what is amiss is put right or, once clocks are
     /// to be reset, taken off the list.
-    pub(super) fn mend(&mut self, care: Care) -> Result<Vec<Finding>, Setback> {
+    pub(super) fn mend(&mut self, care: VerifyLevel) -> Result<Vec<Finding>, RecoveryError> {
         let mut findings = Vec::new();
-        if care == Care::Trusting {
+        if care == VerifyLevel::Trusting {
             return Ok(findings);
         }
-        for sealed in self.identity.sealed.segments.clone() {
+        for sealed in self.manifest.sealed.segments.clone() {
             let sound = key_file_is_sound(&self.disk, self.reader.codec().keys(), &sealed)?;
-            if sound && care < Care::Verifying {
+            if sound && care < VerifyLevel::Verifying {
                 continue;
             }
-            let back = ReadBack::read(&*self.disk, &self.reader, &sealed, &lost_of(&self.identity), |_| {})?;
+            let back = ReadBack::read(&*self.disk, &self.reader, &sealed, &lost_of(&self.manifest), |_| {})?;
             let missing = back.missing(&sealed);
-            if missing.is_some() && care < Care::Resetting {
-                return Err(Setback::Doubt(Care::Resetting, OpenError::Disk(incomplete(&sealed))));
+            if missing.is_some() && care < VerifyLevel::Resetting {
+                return Err(RecoveryError::Retry(VerifyLevel::Resetting, OpenError::Disk(incomplete(&sealed))));
             }
             if !sound {
                 findings.push(Finding::of_segment(FindingKind::DamagedKeyFile, sealed.segment));
@@ -188,17 +189,17 @@ impl<D: Disk> Log<D> {
         if sealed.sequences.is_some_and(|(lowest, highest)| highest.0 - lowest.0 >= sealed.records) {
             return;
         }
-        let mut lost = lost_of(&self.identity);
-        lost.union(&self.identity.sealed.only_in(sealed).difference(&back.sequences));
-        self.identity.lost = lost.ranges().collect();
+        let mut lost = lost_of(&self.manifest);
+        lost.union(&self.manifest.sealed.only_in(sealed).difference(&back.sequences));
+        self.manifest.lost = lost.ranges().collect();
     }
 
     /// Writes a key file of what was read back. The manifest that speaks of it follows; until then the old
     /// one speaks of another file, or of the same bytes.
     fn replace_key_file(&mut self, found: &TailSegment) -> Result<(), DiskError> {
         let summary = write_key_file(&*self.disk, &found.run)?;
-        sync_names(&*self.disk)?;
-        self.identity.sealed.put(found.sealed(summary.into()));
+        sync_directory(&*self.disk)?;
+        self.manifest.sealed.put(found.sealed(summary.into()));
         Ok(())
     }
 }

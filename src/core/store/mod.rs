@@ -51,31 +51,31 @@ mod tracker;
 mod varint;
 mod verdict;
 
-pub use audit::Contradiction;
-pub use backup::{BackedUp, BackupError, Linked, back_up};
+pub use audit::Inconsistency;
+pub use backup::{BackupError, BackupSummary, Linked, back_up};
 pub use cipher::{Encryption, SecretKey};
 pub use codec::{CodecOptions, Compression, CompressionChoice, CompressionRules, PackedRecord};
 pub use compaction::{
-    Compaction, CompactionError, CompactionOptions, DEFAULT_LIVE_SHARE, MAX_COMPACTION_KEY_FILES, Progress, Question,
+    Compaction, CompactionError, CompactionOptions, DEFAULT_LIVE_SHARE, MAX_COMPACTION_KEY_FILES, Progress, RecordRef,
 };
 pub use disk::{Disk, DiskError, DiskErrorKind, FileName};
-pub use examination::{Damage, Examination, Examined};
-pub use identity::{Birth, Durability};
+pub use examination::{CorruptRecords, ScrubProgress, SegmentScrub};
+pub use identity::{Durability, InitialState};
 pub use index::Index;
 pub use inspect::{
-    Closed, Contents, Depth, InspectedIdentity, InspectedSealed, InspectedSegment, Inspection, Locked, inspect,
-    inspect_encrypted,
+    Closed, InspectDepth, InspectedManifest, InspectedSealed, InspectedSegment, Inspection, LockedFiles, RecordCounts,
+    inspect, inspect_encrypted,
 };
 pub use job::Job;
-pub use listing::{KeyLister, KeyPage, KeyQuery, KeySnapshot, ListError, MAX_OPEN_KEY_FILES, Reach};
+pub use listing::{KeyLister, KeyPage, KeyQuery, KeySnapshot, ListError, MAX_OPEN_KEY_FILES, PageEnd};
 pub use log::{AppendError, Log};
 #[cfg(test)]
 pub(crate) use memory::MemoryDisk;
 pub use names::is_store_file;
 pub use open::{DEFAULT_SEGMENT_BYTES, OpenOptions, Opened, open};
-pub use place::{Holder, LostRecord, Moved, Place, Sequence};
+pub use place::{LostRecord, RecordLocation, RecordOwner, Relocation, Sequence};
 pub use reader::{DEFAULT_OPEN_SEGMENTS, ReadError, Reader};
 pub use recent::RecentDots;
 pub use record::{Body, HintBody, Record};
-pub use recovered::{Finding, FindingKind, OpenError, Opening, Recovered, RecoveredHint, RenewalReason};
-pub use table::{Leftover, PartitionTable, Published};
+pub use recovered::{Finding, FindingKind, OpenError, OpenOutcome, Recovered, RecoveredHint, RotationReason};
+pub use table::{PartitionTable, PreviousEntry, ResidualContext};

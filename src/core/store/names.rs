@@ -4,7 +4,7 @@ use super::FileName;
 use super::checkpoint::is_checkpoint;
 use super::cipher::{keys_name, new_keys_name};
 use super::identity::{
-    doubt_name, genesis_name, identity_name, marker_name, new_identity_name, unfinished_backup_name,
+    genesis_name, manifest_name, new_manifest_name, poison_marker_name, unfinished_backup_name, verify_marker_name,
 };
 use super::key_file::segment_of_key_file;
 use super::segment::{is_quarantine, is_unfinished, segment_of};
@@ -12,13 +12,13 @@ use super::segment::{is_quarantine, is_unfinished, segment_of};
 /// Is this the name of a file that a store makes or heeds? Others are left alone.
 pub fn is_store_file(name: &FileName) -> bool {
     let markers = [genesis_name(), unfinished_backup_name()];
-    let own = [identity_name(), new_identity_name(), keys_name(), new_keys_name()];
+    let own = [manifest_name(), new_manifest_name(), keys_name(), new_keys_name()];
     own.contains(name) || markers.contains(name) || is_unfinished(name) || tells_of_a_log(name)
 }
 
 /// Is this a file that exists only once a log was begun? A directory with one is not new, whatever else it has lost.
 pub(super) fn tells_of_a_log(name: &FileName) -> bool {
-    [marker_name(), doubt_name()].contains(name)
+    [poison_marker_name(), verify_marker_name()].contains(name)
         || segment_of(name).is_some()
         || segment_of_key_file(name).is_some()
         || is_quarantine(name)
@@ -30,7 +30,7 @@ mod tests {
     use super::*;
     use crate::store::memory::MemoryDisk;
     use crate::store::segment::{quarantine_name, unfinished_name};
-    use crate::store::{Birth, CodecOptions, Disk, Durability, Encryption, OpenOptions, SecretKey, open};
+    use crate::store::{CodecOptions, Disk, Durability, Encryption, InitialState, OpenOptions, SecretKey, open};
     use std::sync::Arc;
 
     #[test]
@@ -43,14 +43,14 @@ mod tests {
             segment_bytes: 4096,
             durability: Durability::Fsync,
             boot: 1,
-            birth: Birth::Complete,
+            initial_state: InitialState::Complete,
             codec: CodecOptions { encryption: Some(encryption), ..CodecOptions::default() },
         };
         let mut log = open(disk.clone(), options).unwrap().log;
         let body = crate::store::Body::Join { dots: crate::causal::DotSet::EMPTY };
         let record = crate::store::Record { partition: crate::ring::PartitionId(1), body };
         (0..300).for_each(|_| drop(log.append(std::slice::from_ref(&record)).unwrap()));
-        log.do_jobs().unwrap();
+        log.run_jobs().unwrap();
         let names = disk.list().unwrap();
         let has = |part: &str| names.iter().any(|name| name.0.contains(part));
         assert!(["identity", ".log", ".idx", "checkpoint-"].into_iter().all(has), "{names:?}");

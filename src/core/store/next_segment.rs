@@ -121,7 +121,7 @@ fn zero<D: Disk>(disk: &D, file: &D::File, bytes: u32, haste: Option<&Haste>) ->
             disk.sync(file)?;
             match haste {
                 Some(haste) if haste.is_called() => return Ok(()),
-                Some(_) => disk.give_way(),
+                Some(_) => disk.yield_io(),
                 None => {}
             }
         }

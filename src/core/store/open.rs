@@ -2,12 +2,12 @@
 
 use super::cipher::DataKeys;
 use super::codec::{Codec, CodecOptions};
-use super::identity::{Birth, Durability, Ending, FoundIdentity, Identity};
+use super::identity::{Durability, InitialState, Manifest, ManifestState, Shutdown};
 use super::recovery::Recovery;
-use super::setback::Setback;
-use super::survey::Survey;
-use super::verdict::{Care, Trust, Verdict};
-use super::{Disk, DiskErrorKind, Log, OpenError, Opening, Reader, Recovered};
+use super::setback::RecoveryError;
+use super::survey::DirectoryScan;
+use super::verdict::{RecoveryPlan, Trust, VerifyLevel};
+use super::{Disk, DiskErrorKind, Log, OpenError, OpenOutcome, Reader, Recovered};
 use crate::causal::Actor;
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ pub struct OpenOptions {
     /// Hash of the kernel's boot id: tells a restarted process from a restarted machine.
     pub boot: u64,
     /// What a new directory is born as; with a file `genesis` in it, always complete.
-    pub birth: Birth,
+    pub initial_state: InitialState,
     /// How payloads are encoded.
     pub codec: CodecOptions,
 }
@@ -48,13 +48,13 @@ pub fn open<D: Disk>(disk: Arc<D>, options: OpenOptions) -> Result<Opened<D>, Op
         DiskErrorKind::Locked => OpenError::Locked,
         _ => error.into(),
     })?;
-    let opening = Attempts { directory: disk.identity()?, disk, options };
-    let mut care = Care::Trusting;
+    let opening = Attempts { directory: disk.directory_id()?, disk, options };
+    let mut care = VerifyLevel::Trusting;
     loop {
         match opening.attempt(care) {
             Ok(opened) => return Ok(opened),
-            Err(Setback::Doubt(more, _)) if more > care => care = more,
-            Err(Setback::Doubt(_, error) | Setback::Failed(error)) => return Err(error),
+            Err(RecoveryError::Retry(more, _)) if more > care => care = more,
+            Err(RecoveryError::Retry(_, error) | RecoveryError::Failed(error)) => return Err(error),
         }
     }
 }
@@ -69,21 +69,21 @@ struct Attempts<D: Disk> {
 
 impl<D: Disk> Attempts<D> {
     /// What an attempt has written when it meets damage is what one cut short by a crash would have left.
-    fn attempt(&self, care: Care) -> Result<Opened<D>, Setback> {
-        let survey = Survey::take(&*self.disk)?;
+    fn attempt(&self, care: VerifyLevel) -> Result<Opened<D>, RecoveryError> {
+        let survey = DirectoryScan::take(&*self.disk)?;
         let CodecOptions { compression, encryption } = &self.options.codec;
         let keys = DataKeys::open(&*self.disk, encryption.as_ref(), &survey.data_keys())?;
         let codec = Arc::new(Codec::new(compression.clone(), keys));
-        let verdict = Verdict::reach(&survey, (self.directory, self.options.boot), care);
+        let verdict = RecoveryPlan::reach(&survey, (self.directory, self.options.boot), care);
         let identity = next_identity(&self.options, self.directory, &survey, &verdict);
         Recovery::begin(self.disk.clone(), &self.options, identity, survey, verdict, care, &codec)?.run()
     }
 }
 
 /// The identity to go on under.
-fn next_identity(options: &OpenOptions, directory: u64, survey: &Survey, verdict: &Verdict) -> Identity {
-    let known = match &survey.identity {
-        FoundIdentity::Known(identity) => Some(&**identity),
+fn next_identity(options: &OpenOptions, directory: u64, survey: &DirectoryScan, verdict: &RecoveryPlan) -> Manifest {
+    let known = match &survey.manifest {
+        ManifestState::Known(identity) => Some(&**identity),
         _ => None,
     };
     let found = survey.segments.keys().chain(&survey.headless).max().copied().unwrap_or(0);
@@ -92,22 +92,22 @@ fn next_identity(options: &OpenOptions, directory: u64, survey: &Survey, verdict
         Trust::Absent => found,
     };
     let birth = match verdict.opening {
-        Opening::New if survey.genesis => Birth::Complete,
-        Opening::New => options.birth,
-        Opening::Renewed { reason } if reason.fills() => Birth::Filling,
-        _ => known.map_or(Birth::Filling, |identity| identity.birth),
+        OpenOutcome::New if survey.genesis => InitialState::Complete,
+        OpenOutcome::New => options.initial_state,
+        OpenOutcome::NewActor { reason } if reason.requires_bootstrap() => InitialState::Filling,
+        _ => known.map_or(InitialState::Filling, |identity| identity.initial_state),
     };
     let actor = match (verdict.opening, known) {
-        (Opening::Kept, Some(identity)) => identity.actor,
+        (OpenOutcome::SameActor, Some(identity)) => identity.actor,
         (opening, known) if knows_its_time(opening, birth, known, directory) => options.fresh_actor,
-        _ => options.fresh_actor.timeless(),
+        _ => options.fresh_actor.provisional(),
     };
-    Identity {
+    Manifest {
         actor,
         directory,
         boot: options.boot,
-        ending: Ending::Open,
-        birth,
+        shutdown: Shutdown::Open,
+        initial_state: birth,
         durability: options.durability,
         durable: verdict.durable,
         newest,
@@ -118,12 +118,12 @@ fn next_identity(options: &OpenOptions, directory: u64, survey: &Survey, verdict
 
 /// Is the epoch that the driver has found beside the store that of now? Not in a directory that comes into a cluster which is not
 /// new, nor in a backup or another copy, damaged or not, nor in one that did not know before.
-fn knows_its_time(opening: Opening, birth: Birth, known: Option<&Identity>, directory: u64) -> bool {
+fn knows_its_time(opening: OpenOutcome, birth: InitialState, known: Option<&Manifest>, directory: u64) -> bool {
     match opening {
-        Opening::New => birth == Birth::Complete,
-        Opening::Kept => true,
-        Opening::Renewed { .. } => {
-            known.is_some_and(|identity| identity.directory == directory && !identity.actor.is_timeless())
+        OpenOutcome::New => birth == InitialState::Complete,
+        OpenOutcome::SameActor => true,
+        OpenOutcome::NewActor { .. } => {
+            known.is_some_and(|identity| identity.directory == directory && !identity.actor.is_provisional())
         }
     }
 }
@@ -134,14 +134,14 @@ mod tests {
     use crate::base::{HybridTime, Key};
     use crate::causal::{Content, Dot, DotSet, Object, Version};
     use crate::ring::PartitionId;
-    use crate::store::frame::Entry;
-    use crate::store::identity::marker_name;
+    use crate::store::frame::EncodedRecord;
+    use crate::store::identity::poison_marker_name;
     use crate::store::job::MAX_UNSEALED;
     use crate::store::key_file::key_file_name;
     use crate::store::memory::MemoryDisk;
     use crate::store::sealed::SealedLog;
     use crate::store::segment::{Origin, SegmentHeader, segment_name};
-    use crate::store::{Body, FindingKind, Record, RenewalReason, Sequence};
+    use crate::store::{Body, FindingKind, Record, RotationReason, Sequence};
 
     fn options(actor: u64) -> OpenOptions {
         OpenOptions {
@@ -149,7 +149,7 @@ mod tests {
             segment_bytes: 1 << 16,
             durability: Durability::Fsync,
             boot: 1,
-            birth: Birth::Complete,
+            initial_state: InitialState::Complete,
             codec: CodecOptions::default(),
         }
     }
@@ -164,10 +164,10 @@ mod tests {
             written_at: HybridTime(0),
             expires_at: None,
         };
-        let object = Object { versions: [Version { dot, content: content.into() }].into(), leftover: DotSet::EMPTY };
+        let object = Object { versions: [Version { dot, content: content.into() }].into(), residual: DotSet::EMPTY };
         let dots = (superseded..=counter).map(|counter| Dot { actor: Actor(7), counter }).collect();
         let key = Key::new(key).unwrap();
-        Record { partition: PartitionId(0), body: Body::Object { key, object, dots, minted: Some(counter) } }
+        Record { partition: PartitionId(0), body: Body::Object { key, object, dots, allocated: Some(counter) } }
     }
 
     /// A log as compaction leaves it: an older record of a key behind a newer one.
@@ -176,11 +176,12 @@ mod tests {
         let mut log = open(disk.clone(), options(7)).unwrap().log;
         let entries = [(2, put("a", 2, 1)), (1, put("a", 1, 1)), (3, put("b", 3, 3))];
         let codec = log.reader.codec().clone();
-        let entries: Vec<Entry> = entries.iter().map(|(at, record)| Entry::of(&codec, Sequence(*at), record)).collect();
+        let entries: Vec<EncodedRecord> =
+            entries.iter().map(|(at, record)| EncodedRecord::of(&codec, Sequence(*at), record)).collect();
         log.write(&entries).unwrap();
         log.close().unwrap();
         let store = open(disk, options(8)).unwrap();
-        assert_eq!(store.recovered.opening, Opening::Kept);
+        assert_eq!(store.recovered.outcome, OpenOutcome::SameActor);
         let table = &store.recovered.tables[&PartitionId(0)];
         let key = Key::new("a").unwrap();
         let places: Vec<_> = table.index.candidates(key.hash64()).collect();
@@ -195,12 +196,12 @@ mod tests {
             let disk = Arc::new(MemoryDisk::default());
             let mut log = open(disk.clone(), OpenOptions { segment_bytes: 4096, ..options(7) }).unwrap().log;
             (1..200).for_each(|counter| drop(log.append(&[put("a", counter, counter)]).unwrap()));
-            log.do_jobs().unwrap();
+            log.run_jobs().unwrap();
             log.close().unwrap();
             let lost = disk.list().unwrap().into_iter().filter(|name| !name.0.contains(left));
             lost.for_each(|name| disk.remove(&name).unwrap());
             let recovered = open(disk, options(8)).unwrap().recovered;
-            assert_eq!(recovered.opening, Opening::Renewed { reason: RenewalReason::IdentityLost }, "{left}");
+            assert_eq!(recovered.outcome, OpenOutcome::NewActor { reason: RotationReason::IdentityLost }, "{left}");
             assert!(!recovered.complete_by_default, "{left}");
         }
     }
@@ -221,27 +222,31 @@ mod tests {
     #[test]
     fn a_directory_that_has_everything_to_copy_begins_in_the_last_epoch() {
         let actor = |birth| {
-            let options = OpenOptions { birth, ..options(7) };
+            let options = OpenOptions { initial_state: birth, ..options(7) };
             open(Arc::new(MemoryDisk::default()), options).unwrap().recovered.actor
         };
-        assert_eq!((actor(Birth::Complete), actor(Birth::Filling)), (Actor(7), Actor(7).timeless()));
+        assert_eq!((actor(InitialState::Complete), actor(InitialState::Filling)), (Actor(7), Actor(7).provisional()));
     }
 
     /// It may be a backup's, and its clocks with it, until it has filled and the node has renewed its actor.
     #[test]
     fn a_directory_that_does_not_know_its_epoch_forgets_it_by_no_opening() {
         let disk = Arc::new(MemoryDisk::default());
-        let unsynced =
-            |actor, boot| OpenOptions { birth: Birth::Filling, durability: Durability::Os, boot, ..options(actor) };
+        let unsynced = |actor, boot| OpenOptions {
+            initial_state: InitialState::Filling,
+            durability: Durability::Os,
+            boot,
+            ..options(actor)
+        };
         let opened = |actor, boot| open(disk.clone(), unsynced(actor, boot)).unwrap();
-        let lost = Opening::Renewed { reason: RenewalReason::MachineRestart };
-        assert_eq!(opened(7, 1).recovered.actor, Actor(7).timeless());
+        let lost = OpenOutcome::NewActor { reason: RotationReason::MachineRestart };
+        assert_eq!(opened(7, 1).recovered.actor, Actor(7).provisional());
         let Opened { mut log, recovered, .. } = opened(8, 2);
-        assert_eq!((recovered.opening, recovered.actor), (lost, Actor(8).timeless()));
-        log.renew(Actor(9)).unwrap();
+        assert_eq!((recovered.outcome, recovered.actor), (lost, Actor(8).provisional()));
+        log.rotate_actor(Actor(9)).unwrap();
         drop(log);
         let recovered = opened(10, 3).recovered;
-        assert_eq!((recovered.opening, recovered.actor), (lost, Actor(10)));
+        assert_eq!((recovered.outcome, recovered.actor), (lost, Actor(10)));
     }
 
     #[test]
@@ -265,16 +270,16 @@ mod tests {
         let mut store = open(disk.clone(), small).unwrap();
         for counter in 1..300 {
             store.log.append(&[put(&format!("key {}", counter % 70), counter, counter)]).unwrap();
-            store.log.do_jobs().unwrap();
+            store.log.run_jobs().unwrap();
         }
         store.log.close().unwrap();
         let recovered = open(disk.clone(), options(8)).unwrap().recovered;
-        assert_eq!((recovered.opening, &recovered.findings), (Opening::Kept, &vec![]));
+        assert_eq!((recovered.outcome, &recovered.findings), (OpenOutcome::SameActor, &vec![]));
         (disk, recovered)
     }
 
-    fn identity_of(disk: &MemoryDisk) -> Identity {
-        let FoundIdentity::Known(identity) = Identity::read(disk).unwrap() else { panic!("no identity") };
+    fn identity_of(disk: &MemoryDisk) -> Manifest {
+        let ManifestState::Known(identity) = Manifest::read(disk).unwrap() else { panic!("no identity") };
         *identity
     }
 
@@ -284,9 +289,9 @@ mod tests {
         let sealed = identity_of(&disk).sealed.segments.len();
         assert!(sealed > 4, "{sealed}");
         // As format 1 leaves it: the segments alone.
-        Identity { sealed: SealedLog::default(), ..identity_of(&disk) }.replace(&*disk).unwrap();
+        Manifest { sealed: SealedLog::default(), ..identity_of(&disk) }.replace(&*disk).unwrap();
         let scanned = open(disk.clone(), options(9)).unwrap().recovered;
-        assert_eq!((scanned.opening, scanned.findings), (Opening::Kept, vec![]));
+        assert_eq!((scanned.outcome, scanned.findings), (OpenOutcome::SameActor, vec![]));
         let (scanned, before) = (&scanned.tables[&PartitionId(0)], &before.tables[&PartitionId(0)]);
         assert_eq!((&scanned.index, &scanned.clock, scanned.hash), (&before.index, &before.clock, before.hash));
         assert_eq!(identity_of(&disk).sealed.segments.len(), sealed - MAX_UNSEALED);
@@ -306,7 +311,7 @@ mod tests {
         identity.sealed.segments.retain(|sealed| sealed.segment != 2);
         identity.replace(&*disk).unwrap();
         let recovered = open(disk.clone(), options(9)).unwrap().recovered;
-        assert_eq!(recovered.opening, Opening::Kept);
+        assert_eq!(recovered.outcome, OpenOutcome::SameActor);
         let spent: Vec<u32> = recovered.findings.iter().map(|finding| finding.segment).collect();
         assert_eq!(spent, [2, number]);
         assert!(recovered.findings.iter().all(|finding| finding.kind == FindingKind::SpentSegment));
@@ -324,13 +329,13 @@ mod tests {
         let place = store.recovered.tables[&PartitionId(0)].index.candidates(key.hash64()).next().unwrap();
         let file = disk.open(&segment_name(place.segment)).unwrap();
         disk.write_at(&file, u64::from(place.offset) + 40, &[0xff; 3]).unwrap();
-        assert_eq!(open(disk.clone(), options(10)).unwrap().recovered.opening, Opening::Kept);
+        assert_eq!(open(disk.clone(), options(10)).unwrap().recovered.outcome, OpenOutcome::SameActor);
         assert!(store.reader.read(place).is_err());
         let recovered = open(disk.clone(), options(11)).unwrap().recovered;
-        assert_eq!(recovered.opening, Opening::Renewed { reason: RenewalReason::Damage });
+        assert_eq!(recovered.outcome, OpenOutcome::NewActor { reason: RotationReason::Damage });
         let older = recovered.tables[&PartitionId(0)].index.candidates(key.hash64()).next().unwrap();
         assert_ne!(older, place);
-        assert_eq!(open(disk, options(12)).unwrap().recovered.opening, Opening::Kept);
+        assert_eq!(open(disk, options(12)).unwrap().recovered.outcome, OpenOutcome::SameActor);
     }
 
     /// The time to open a copy of the directory, three times; the best counts.
@@ -341,7 +346,7 @@ mod tests {
             let store = open(disk, OpenOptions { segment_bytes: DEFAULT_SEGMENT_BYTES, ..options(8) }).unwrap();
             let seconds = begin.elapsed().as_secs_f64();
             let found: usize = store.recovered.tables.values().map(|table| table.index.len()).sum();
-            assert_eq!((store.recovered.opening, found), (Opening::Kept, keys));
+            assert_eq!((store.recovered.outcome, found), (OpenOutcome::SameActor, keys));
             seconds
         };
         (0..3).map(|_| once()).fold(f64::MAX, f64::min)
@@ -364,12 +369,12 @@ mod tests {
         };
         for first in (1..=KEYS).step_by(1000) {
             log.append(&(first..first + 1000).map(record).collect::<Vec<_>>()).unwrap();
-            log.do_jobs().unwrap();
+            log.run_jobs().unwrap();
         }
         let crashed = disk.copied();
         log.close().unwrap();
         let scanned = disk.copied();
-        Identity { sealed: SealedLog::default(), ..identity_of(&scanned) }.replace(&scanned).unwrap();
+        Manifest { sealed: SealedLog::default(), ..identity_of(&scanned) }.replace(&scanned).unwrap();
         println!("scanned, sealed again: {:.2} s", seconds_to_open(&scanned, KEYS as usize));
         println!("after a crash: {:.2} s", seconds_to_open(&crashed, KEYS as usize));
         println!("after a clean end: {:.2} s", seconds_to_open(&disk, KEYS as usize));
@@ -388,6 +393,6 @@ mod tests {
         disk.write_at(&file, 0, &header).unwrap();
         let refused = OpenError::UnknownFormat { file: "segment-00000001.log".into(), format: 9 };
         assert_eq!(open(disk.clone(), options(8)).err(), Some(refused));
-        assert!(disk.open(&marker_name()).is_err());
+        assert!(disk.open(&poison_marker_name()).is_err());
     }
 }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// A record's place in the log. Changes when compaction moves the record; the sequence does not.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Place {
+pub struct RecordLocation {
     /// Number of the segment file.
     pub segment: u32,
     /// First byte of the record's frame in the segment: a multiple of 8.
@@ -15,9 +15,9 @@ pub struct Place {
     pub length: u32,
 }
 
-impl Place {
+impl RecordLocation {
     /// Is it the same record's? Lengths may differ: the index rounds them up.
-    pub fn is(&self, other: &Place) -> bool {
+    pub fn is_same_record(&self, other: &RecordLocation) -> bool {
         (self.segment, self.offset) == (other.segment, other.offset)
     }
 }
@@ -29,7 +29,7 @@ pub struct Sequence(pub u64);
 
 /// Whose record one is: what the memory keeps its place under.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Holder {
+pub enum RecordOwner {
     /// A key's slot.
     Key(Key),
     /// An open hint, by the sequence of its record.
@@ -42,29 +42,29 @@ pub struct LostRecord {
     /// The partition.
     pub partition: PartitionId,
     /// Whose record it was.
-    pub holder: Holder,
+    pub owner: RecordOwner,
     /// Where it lay.
-    pub place: Place,
+    pub location: RecordLocation,
     /// What it added to its partition's hash (PROTOCOL R20).
     pub entry_hash: u64,
 }
 
 impl LostRecord {
     /// The partition whose clock claims it. A hint is in no clock.
-    pub fn damaged_partition(&self) -> Option<PartitionId> {
-        matches!(self.holder, Holder::Key(_)).then_some(self.partition)
+    pub fn corrupt_partition(&self) -> Option<PartitionId> {
+        matches!(self.owner, RecordOwner::Key(_)).then_some(self.partition)
     }
 }
 
 /// Compaction has copied a record: whoever still has the old place takes the new one.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Moved {
+pub struct Relocation {
     /// The partition.
     pub partition: PartitionId,
     /// Whose record it is.
-    pub holder: Holder,
+    pub owner: RecordOwner,
     /// Where it was.
-    pub from: Place,
+    pub from: RecordLocation,
     /// Where it is, with the same contents and sequence.
-    pub to: Place,
+    pub to: RecordLocation,
 }

@@ -2,10 +2,10 @@
 
 use super::checkpoint::remove_if_there;
 use super::codec::{Codec, Undecodable};
-use super::frame::{self, FRAME_HEADER_BYTES, Frame, FrameError, FrameHeader, MAX_FRAME_BYTES, Seat};
-use super::identity::{doubt_name, put_marker};
+use super::frame::{self, FRAME_HEADER_BYTES, Frame, FrameError, FrameHeader, FramePosition, MAX_FRAME_BYTES};
+use super::identity::{put_marker, verify_marker_name};
 use super::segment::segment_name;
-use super::{Disk, DiskError, DiskErrorKind, Place, Record};
+use super::{Disk, DiskError, DiskErrorKind, Record, RecordLocation};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -32,12 +32,12 @@ pub enum ReadError {
     #[error(transparent)]
     Disk(DiskError),
     /// The bytes are not the record that was written.
-    #[error("segment {:08x}, offset {}, {} bytes: {what}", place.segment, place.offset, place.length)]
-    Damaged {
+    #[error("segment {:08x}, offset {}, {} bytes: {reason}", location.segment, location.offset, location.length)]
+    Corrupt {
         /// Where.
-        place: Place,
+        location: RecordLocation,
         /// What is wrong with them.
-        what: &'static str,
+        reason: &'static str,
     },
 }
 
@@ -102,7 +102,7 @@ impl<D: Disk> Reader<D> {
 
     /// From now on at most so many segment files are kept open, by all clones together, instead of
     /// [`DEFAULT_OPEN_SEGMENTS`]. One at least: the file that is read from.
-    pub fn keep_open(&self, max_segments: usize) {
+    pub fn set_max_open_segments(&self, max_segments: usize) {
         self.change().max_open_files = max_segments.max(1);
     }
 
@@ -113,19 +113,19 @@ impl<D: Disk> Reader<D> {
 
     /// Reads and verifies the record at `place`. After a damaged one the next opening verifies all, and
     /// deals with what is lost (PROTOCOL R8).
-    pub fn read(&self, place: Place) -> Result<Record, ReadError> {
+    pub fn read(&self, place: RecordLocation) -> Result<Record, ReadError> {
         self.heed(place, self.read_again(place))
     }
 
     /// The same, for whoever looks closely: nothing comes of an error.
-    pub(super) fn read_again(&self, place: Place) -> Result<Record, ReadError> {
+    pub(super) fn read_again(&self, place: RecordLocation) -> Result<Record, ReadError> {
         let record = self.frame_at(place, |frame, codec| frame.record(codec))?;
         record.map_err(|error| undecodable(place, error))
     }
 
     /// Reads and verifies the record at `place` if that takes no waiting for the device: none if its segment
     /// would have to be opened, or if the disk says that its bytes are not at hand.
-    pub fn read_cached(&self, place: Place) -> Result<Option<Record>, ReadError> {
+    pub fn read_cached(&self, place: RecordLocation) -> Result<Option<Record>, ReadError> {
         let Some(OpenSegment { file, generation }) = self.opened(place.segment) else { return Ok(None) };
         let length = (place.length as usize).min(MAX_FRAME_BYTES);
         let bytes = match self.disk.read_cached(&file, u64::from(place.offset), length) {
@@ -142,20 +142,20 @@ impl<D: Disk> Reader<D> {
     /// Shows the frame at `place`, verified, to `see`.
     pub(super) fn read_frame<T>(
         &self,
-        place: Place,
+        place: RecordLocation,
         see: impl FnOnce(&Frame<'_>, &Codec) -> T,
     ) -> Result<T, ReadError> {
         self.heed(place, self.frame_at(place, see))
     }
 
-    fn frame_at<T>(&self, place: Place, see: impl FnOnce(&Frame<'_>, &Codec) -> T) -> Result<T, ReadError> {
+    fn frame_at<T>(&self, place: RecordLocation, see: impl FnOnce(&Frame<'_>, &Codec) -> T) -> Result<T, ReadError> {
         let (generation, bytes) = self.read_bytes(place)?;
         frame_in(place, generation, &bytes).map(|frame| see(&frame, &self.codec))
     }
 
     /// The bytes at `place`, and the generation of their segment.
-    fn read_bytes(&self, place: Place) -> Result<(u64, Vec<u8>), ReadError> {
-        let damaged = |what| ReadError::Damaged { place, what };
+    fn read_bytes(&self, place: RecordLocation) -> Result<(u64, Vec<u8>), ReadError> {
+        let damaged = |what| ReadError::Corrupt { location: place, reason: what };
         if place.length as usize > MAX_FRAME_BYTES {
             return Err(damaged("longer than any record"));
         }
@@ -166,7 +166,7 @@ impl<D: Disk> Reader<D> {
 
     /// The bytes of the frame at `place`, unverified. Its length may be rounded up, and what lies behind
     /// the frame may be unreadable: then exactly the frame is read.
-    fn frame_bytes(&self, file: &D::File, place: Place) -> Result<Vec<u8>, DiskError> {
+    fn frame_bytes(&self, file: &D::File, place: RecordLocation) -> Result<Vec<u8>, DiskError> {
         let read = |length: usize| self.disk.read_at(file, u64::from(place.offset), length);
         let mut bytes = match read(place.length as usize) {
             Err(error) if error.kind == DiskErrorKind::Failed => read(FRAME_HEADER_BYTES)?,
@@ -181,10 +181,10 @@ impl<D: Disk> Reader<D> {
     }
 
     /// Remembers where the disk has not given back what was written, and leaves word for the next opening.
-    fn heed<T>(&self, place: Place, read: Result<T, ReadError>) -> Result<T, ReadError> {
+    fn heed<T>(&self, place: RecordLocation, read: Result<T, ReadError>) -> Result<T, ReadError> {
         let lost = match &read {
             Ok(_) => false,
-            Err(ReadError::Damaged { .. }) => true,
+            Err(ReadError::Corrupt { .. }) => true,
             Err(ReadError::Disk(error)) => error.kind == DiskErrorKind::Failed,
         };
         if lost {
@@ -199,12 +199,12 @@ impl<D: Disk> Reader<D> {
     }
 
     /// Segments with records that could not be read, and that nobody has looked at closely yet.
-    pub fn suspects(&self) -> Vec<u32> {
+    pub fn suspect_segments(&self) -> Vec<u32> {
         self.look().suspects.keys().copied().collect()
     }
 
     /// Cannot be read, and does not count any more.
-    pub(super) fn is_settled(&self, place: Place) -> bool {
+    pub(super) fn is_settled(&self, place: RecordLocation) -> bool {
         self.look().settled.get(&place.segment).is_some_and(|settled| settled.contains(&place.offset))
     }
 
@@ -221,14 +221,14 @@ impl<D: Disk> Reader<D> {
     }
 
     /// The next opening has to deal with this segment, and nobody else can.
-    pub fn leave_to_opening(&self, segment: u32) {
+    pub fn defer_to_recovery(&self, segment: u32) {
         let mut segments = self.change();
         segments.suspects.remove(&segment);
         segments.marker = Marker::Kept;
     }
 
     /// These suspects of a segment were looked at, and what is lost at these offsets does not count any more.
-    pub(super) fn settle(
+    pub(super) fn resolve_suspects(
         &self,
         segment: u32,
         looked_at: &BTreeSet<u32>,
@@ -245,7 +245,7 @@ impl<D: Disk> Reader<D> {
         }
         if segments.suspects.is_empty() && segments.marker == Marker::Put {
             segments.marker = Marker::Absent;
-            return remove_if_there(&*self.disk, &doubt_name());
+            return remove_if_there(&*self.disk, &verify_marker_name());
         }
         Ok(())
     }
@@ -253,7 +253,7 @@ impl<D: Disk> Reader<D> {
     /// Held by the lock, so that a marker is never taken away that another reader has just put.
     fn mark(&self, segments: &mut Segments<D::File>) -> Result<(), DiskError> {
         if segments.marker == Marker::Absent {
-            put_marker(&*self.disk, &doubt_name())?;
+            put_marker(&*self.disk, &verify_marker_name())?;
             segments.marker = Marker::Put;
         }
         Ok(())
@@ -310,27 +310,27 @@ impl<D: Disk> Reader<D> {
 }
 
 /// How long the frame that begins with these bytes is, by its own header; never longer than its place.
-fn frame_length(bytes: &[u8], place: Place) -> usize {
+fn frame_length(bytes: &[u8], place: RecordLocation) -> usize {
     FrameHeader::parse(bytes).map_or(place.length as usize, |header| header.frame_bytes().min(place.length as usize))
 }
 
 /// The frame that fills the bytes at `place`, verified.
-fn frame_in(place: Place, generation: u64, bytes: &[u8]) -> Result<Frame<'_>, ReadError> {
-    let damaged = |what| ReadError::Damaged { place, what };
-    let seat = Seat { segment: place.segment, generation, offset: place.offset };
+fn frame_in(place: RecordLocation, generation: u64, bytes: &[u8]) -> Result<Frame<'_>, ReadError> {
+    let damaged = |what| ReadError::Corrupt { location: place, reason: what };
+    let seat = FramePosition { segment: place.segment, generation, offset: place.offset };
     frame::verify(seat, bytes).map_err(|error| match error {
         FrameError::Damaged => damaged("the checksum does not fit"),
         FrameError::UnknownFormat(_) => damaged("unknown record format"),
     })
 }
 
-fn undecodable(place: Place, why: Undecodable) -> ReadError {
-    ReadError::Damaged { place, what: why.what() }
+fn undecodable(place: RecordLocation, why: Undecodable) -> ReadError {
+    ReadError::Corrupt { location: place, reason: why.what() }
 }
 
 impl<F> Segments<F> {
     /// Notes a suspect; false if it is settled. Of many in one segment some are enough: all of it is looked at.
-    fn suspect(&mut self, Place { segment, offset, .. }: Place) -> bool {
+    fn suspect(&mut self, RecordLocation { segment, offset, .. }: RecordLocation) -> bool {
         if self.settled.get(&segment).is_some_and(|settled| settled.contains(&offset)) {
             return false;
         }
@@ -378,7 +378,7 @@ mod tests {
         let disk = Arc::new(MemoryDisk::default());
         let codec = Codec::new(Compression::None.into(), DataKeys::default());
         let reader = Reader::new(disk.clone(), Arc::new(codec));
-        reader.keep_open(3);
+        reader.set_max_open_segments(3);
         for segment in 1..=5 {
             disk.create(&segment_name(segment)).unwrap();
             reader.admit(segment, 0, None);
@@ -391,7 +391,7 @@ mod tests {
         let open: Vec<u32> = read(&[1, 2, 3]);
         assert_eq!(open, [1, 2, 3]);
         assert_eq!(read(&[1, 4]), [1, 3, 4]);
-        reader.keep_open(1);
+        reader.set_max_open_segments(1);
         assert_eq!(read(&[5]), [5]);
         assert_eq!(reader.look().open_files, 1);
     }

@@ -28,7 +28,7 @@ pub enum Body {
         /// Dots whose effect this record is; they enter the clock with it, never apart.
         dots: DotSet,
         /// The store's own counter in this partition, if this record minted one.
-        minted: Option<u64>,
+        allocated: Option<u64>,
     },
     /// An exchange's end: dots whose effects all precede this record (PROTOCOL R2).
     Join {
@@ -40,7 +40,7 @@ pub enum Body {
         /// The burnt dots.
         dots: DotSet,
         /// The own counter, at least the highest of them.
-        minted: u64,
+        allocated: u64,
     },
     /// A write held for primaries that could not be reached.
     Hint(HintBody),
@@ -76,7 +76,7 @@ pub struct HintBody {
     /// Dots whose effect this is.
     pub dots: DotSet,
     /// The holder's own counter in the partition, if it coordinated the write itself.
-    pub minted: Option<u64>,
+    pub allocated: Option<u64>,
 }
 
 impl Body {

@@ -1,6 +1,6 @@
 //! What an opening found and decided, for the node and for the operator.
 
-use super::{DiskError, PartitionTable, Place, ReadError, Sequence};
+use super::{DiskError, PartitionTable, ReadError, RecordLocation, Sequence};
 use crate::base::{Key, NodeId};
 use crate::causal::{Actor, DotSet, Outline};
 use crate::ring::PartitionId;
@@ -13,7 +13,7 @@ pub struct Recovered {
     /// Under which new dots are minted.
     pub actor: Actor,
     /// Whether that actor is the one of before.
-    pub opening: Opening,
+    pub outcome: OpenOutcome,
     /// Partitions with at least one record.
     pub tables: BTreeMap<PartitionId, PartitionTable>,
     /// Hints with a target that has not got them yet.
@@ -28,28 +28,28 @@ impl Recovered {
     /// What a new store gives whose partitions are complete from the beginning.
     pub fn empty(actor: Actor) -> Recovered {
         let (tables, hints, findings) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
-        Recovered { actor, opening: Opening::New, tables, hints, complete_by_default: true, findings }
+        Recovered { actor, outcome: OpenOutcome::New, tables, hints, complete_by_default: true, findings }
     }
 }
 
 /// How the store came to its actor (PROTOCOL R9).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Opening {
+pub enum OpenOutcome {
     /// A new directory.
     New,
     /// Every counter is proven: the actor of before.
-    Kept,
+    SameActor,
     /// Something may be forgotten: a new actor.
-    Renewed {
+    NewActor {
         /// What may be.
-        reason: RenewalReason,
+        reason: RotationReason,
     },
 }
 
 /// Why a store that has records goes on under a new actor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum RenewalReason {
+pub enum RotationReason {
     /// Records or a segment that were durable are gone or unreadable. All partitions are reset.
     Damage,
     /// A write or sync failed in the last process, or an earlier repair was cut short. All partitions are reset.
@@ -69,16 +69,16 @@ pub enum RenewalReason {
     TornTail,
 }
 
-impl RenewalReason {
+impl RotationReason {
     /// Must clocks shrink to what was read back intact (PROTOCOL R8)?
-    pub fn resets(self) -> bool {
-        !matches!(self, RenewalReason::Restored | RenewalReason::MachineRestart | RenewalReason::TornTail)
+    pub fn resets_clocks(self) -> bool {
+        !matches!(self, RotationReason::Restored | RotationReason::MachineRestart | RotationReason::TornTail)
     }
 
     /// May others have counted on records that are gone? Then nothing here counts towards R until it was compared
     /// with theirs (PROTOCOL R6).
-    pub fn fills(self) -> bool {
-        self.resets() || self == RenewalReason::Restored
+    pub fn requires_bootstrap(self) -> bool {
+        self.resets_clocks() || self == RotationReason::Restored
     }
 }
 
@@ -96,7 +96,7 @@ pub struct RecoveredHint {
     /// The state it holds, without the values: a fallback's next write of the key builds on it.
     pub outline: Outline,
     /// Where its record is; its length is what the hint costs.
-    pub place: Place,
+    pub location: RecordLocation,
 }
 
 /// One thing that recovery saw and the operator should hear of.
@@ -178,17 +178,17 @@ pub enum OpenError {
     },
     /// The file `keys` cannot be read.
     #[error("both copies in the file `keys` are damaged; put that file back")]
-    DamagedKeys,
+    CorruptKeys,
     /// Segments under all the data keys that have a number are still there.
     #[error("255 data keys are in use; let compaction encrypt the directory anew before another is drawn")]
     TooManyKeys,
     /// A record whose checksum fits and whose contents mean nothing: written by something else.
-    #[error("record {} in segment {:08x} at {} is intact but not understood", sequence.0, place.segment, place.offset)]
-    NotUnderstood {
+    #[error("record {} in segment {:08x} at {} is intact but not understood", sequence.0, location.segment, location.offset)]
+    UndecodableRecord {
         /// Which.
         sequence: Sequence,
         /// Where.
-        place: Place,
+        location: RecordLocation,
     },
     /// A record was intact at the first look and not at the second.
     #[error(transparent)]

@@ -4,24 +4,26 @@ use super::checkpoint::checkpoint_name;
 use super::checkpoint::is_checkpoint;
 use super::codec::Codec;
 use super::compaction::Compacted;
-use super::frame::Entry;
+use super::frame::EncodedRecord;
 use super::gather::Gathered;
-use super::identity::{Birth, Identity, doubt_name, genesis_name, marker_name, put_marker, sync_names};
-use super::job::{Jobs, Pace};
+use super::identity::{
+    InitialState, Manifest, genesis_name, poison_marker_name, put_marker, sync_directory, verify_marker_name,
+};
+use super::job::{JobTiming, Jobs};
 use super::key_file::segment_of_key_file;
 use super::log::{Phase, Settings, poisoned_by};
 use super::next_segment::Haste;
 use super::reader::OpenSegment;
 use super::scan::{Framed, Window};
 use super::segment::{is_unfinished, quarantine_name, segment_name};
-use super::setback::Setback;
-use super::survey::{Survey, Unsound};
+use super::setback::RecoveryError;
+use super::survey::{DirectoryScan, SegmentDefect};
 use super::tail::TailSegment;
-use super::tracker::ClockTracker;
-use super::verdict::{Care, Trust, Verdict, lost_of};
+use super::tracker::MetaState;
+use super::verdict::{RecoveryPlan, Trust, VerifyLevel, lost_of};
 use super::{
     AppendError, Body, Disk, DiskError, Finding, FindingKind, Log, OpenError, OpenOptions, Opened, PartitionTable,
-    Place, Published, ReadError, Reader, Record, Recovered, RecoveredHint, Sequence,
+    PreviousEntry, ReadError, Reader, Record, RecordLocation, Recovered, RecoveredHint, Sequence,
 };
 use crate::base::{Mutation, NodeId, broken};
 use crate::causal::DotSet;
@@ -38,9 +40,9 @@ const MIN_SEGMENT_BYTES: u32 = 4096;
 /// An opening half-way.
 pub(super) struct Recovery<D: Disk> {
     log: Log<D>,
-    survey: Survey,
-    verdict: Verdict,
-    care: Care,
+    survey: DirectoryScan,
+    verdict: RecoveryPlan,
+    care: VerifyLevel,
     /// So far only what recent records say of dots and keys.
     tables: BTreeMap<PartitionId, PartitionTable>,
     findings: Vec<Finding>,
@@ -48,7 +50,7 @@ pub(super) struct Recovery<D: Disk> {
 
 /// The state of everything that is not per key at the end of the log, and what is written to get there.
 struct Claimed {
-    tracker: ClockTracker,
+    tracker: MetaState,
     gathered: Gathered,
 }
 
@@ -57,21 +59,21 @@ impl<D: Disk> Recovery<D> {
     pub(super) fn begin(
         disk: Arc<D>,
         options: &OpenOptions,
-        identity: Identity,
-        survey: Survey,
-        verdict: Verdict,
-        care: Care,
+        identity: Manifest,
+        survey: DirectoryScan,
+        verdict: RecoveryPlan,
+        care: VerifyLevel,
         codec: &Arc<Codec>,
     ) -> Result<Self, OpenError> {
         // A backup's clocks are kept only if all that they claim is there.
-        let doubted = if survey.doubted || verdict.restores() { Care::Verifying } else { Care::Trusting };
-        let care = if verdict.resets() { Care::Resetting } else { care.max(doubted) };
+        let doubted = if survey.doubted || verdict.restores() { VerifyLevel::Verifying } else { VerifyLevel::Trusting };
+        let care = if verdict.resets() { VerifyLevel::Resetting } else { care.max(doubted) };
         match verdict.opening {
-            _ if verdict.resets() => put_marker(&*disk, &marker_name())?,
+            _ if verdict.resets() => put_marker(&*disk, &poison_marker_name())?,
             // Cut short, it is a backup still.
             _ if verdict.restores() => {}
-            super::Opening::Renewed { .. } => identity.replace(&*disk)?,
-            super::Opening::New | super::Opening::Kept => {}
+            super::OpenOutcome::NewActor { .. } => identity.replace(&*disk)?,
+            super::OpenOutcome::New | super::OpenOutcome::SameActor => {}
         }
         let reader = Reader::new(disk.clone(), codec.clone());
         let mut finished = VecDeque::new();
@@ -80,7 +82,7 @@ impl<D: Disk> Recovery<D> {
         }
         for (segment, found) in survey.segments.range(..=identity.newest) {
             reader.admit(*segment, found.header.generation, None);
-            let seal = codec.keys().seal(found.header.data_key);
+            let seal = codec.keys().segment_key(found.header.data_key);
             finished.push_back(Arc::new(TailSegment::new(*segment, found.header.generation, seal)));
         }
         let settings = Settings {
@@ -90,8 +92,8 @@ impl<D: Disk> Recovery<D> {
             nonce: (options.fresh_actor.0 ^ options.boot.rotate_left(32)).wrapping_add(care as u64),
         };
         let mut tracker = match &survey.sealed {
-            Some((_, Some(checkpoint))) => checkpoint.tracker(identity.actor, identity.birth),
-            _ => ClockTracker::new(identity.actor, identity.birth),
+            Some((_, Some(checkpoint))) => checkpoint.tracker(identity.actor, identity.initial_state),
+            _ => MetaState::new(identity.actor, identity.initial_state),
         };
         let lost = lost_of(&identity);
         tracker.hints.retain(|hint, _| !lost.contains(hint.0));
@@ -107,7 +109,7 @@ impl<D: Disk> Recovery<D> {
             ahead: None,
             jobs: Jobs::Free,
             haste: Haste::default(),
-            pace: Pace::JobsKeepUp,
+            pace: JobTiming::JobsKeepUp,
             next_segment: survey.highest.max(identity.newest).max(listed).max(identity.sealed.first_tail) + 1,
             last: verdict.last,
             written_bytes: 0,
@@ -115,13 +117,13 @@ impl<D: Disk> Recovery<D> {
             predecessor: verdict.end,
             compacted: Compacted::default(),
             failed: None,
-            identity,
+            manifest: identity,
         };
         let findings = verdict.findings.clone();
         Ok(Recovery { log, survey, verdict, care, tables: BTreeMap::new(), findings })
     }
 
-    pub(super) fn run(mut self) -> Result<Opened<D>, Setback> {
+    pub(super) fn run(mut self) -> Result<Opened<D>, RecoveryError> {
         self.remove_unanswered()?;
         let findings = self.log.mend(self.care)?;
         self.findings.extend(findings);
@@ -142,11 +144,11 @@ impl<D: Disk> Recovery<D> {
             latest.recall(&self.log.reader, &mut tables);
         }
         let recovered = Recovered {
-            actor: self.log.identity.actor,
-            opening: self.verdict.opening,
+            actor: self.log.manifest.actor,
+            outcome: self.verdict.opening,
             tables,
             hints,
-            complete_by_default: self.log.identity.birth == Birth::Complete,
+            complete_by_default: self.log.manifest.initial_state == InitialState::Complete,
             findings: self.findings,
         };
         Ok(Opened { reader: self.log.reader.clone(), log: self.log, recovered })
@@ -154,15 +156,15 @@ impl<D: Disk> Recovery<D> {
 
     /// Takes away segments that were begun and never answered for, so that their names are free.
     fn remove_unanswered(&mut self) -> Result<(), DiskError> {
-        let unanswered = self.survey.beyond(self.log.identity.newest);
+        let unanswered = self.survey.beyond(self.log.manifest.newest);
         for segment in &unanswered {
             self.log.disk.remove(&segment_name(*segment))?;
         }
-        if unanswered.is_empty() { Ok(()) } else { sync_names(&*self.log.disk) }
+        if unanswered.is_empty() { Ok(()) } else { sync_directory(&*self.log.disk) }
     }
 
     /// Notes what the tail says, and makes all of it durable.
-    fn read_tail(&mut self) -> Result<(), Setback> {
+    fn read_tail(&mut self) -> Result<(), RecoveryError> {
         let accepted = std::mem::take(&mut self.verdict.accepted);
         self.log.durable = self.stays_through(&accepted);
         let proven = accepted.partition_point(|framed| framed.sequence <= self.log.durable);
@@ -194,7 +196,7 @@ impl<D: Disk> Recovery<D> {
     fn sync_originals(&mut self, frames: &[Framed]) -> Result<(), OpenError> {
         for run in frames.chunk_by(|a, b| a.place.segment == b.place.segment) {
             let Some(Framed { sequence, place }) = run.last() else { continue };
-            if place.segment != self.log.identity.newest
+            if place.segment != self.log.manifest.newest
                 && *sequence > self.survey.synced_through(place.segment)
                 && let Some(OpenSegment { file, .. }) = self.log.reader.file(place.segment)?
             {
@@ -206,9 +208,9 @@ impl<D: Disk> Recovery<D> {
 
     /// Takes note of records that are durable where they lie.
     fn note_all(&mut self, frames: &[Framed]) -> Result<(), OpenError> {
-        let actor = self.log.identity.actor;
+        let actor = self.log.manifest.actor;
         for run in frames.chunk_by(|a, b| a.place.segment == b.place.segment) {
-            let Some(Framed { place: Place { segment, .. }, .. }) = run.first() else { continue };
+            let Some(Framed { place: RecordLocation { segment, .. }, .. }) = run.first() else { continue };
             let Some(OpenSegment { file, generation }) = self.log.reader.file(*segment)? else { continue };
             let Some(tail) = self.log.finished.iter_mut().find(|tail| tail.segment == *segment) else { continue };
             let tail = Arc::get_mut(tail).expect("only jobs share a segment, and none is handed out yet");
@@ -216,7 +218,7 @@ impl<D: Disk> Recovery<D> {
             for framed in run {
                 let Framed { sequence, place } = *framed;
                 let record = window.record(self.log.reader.codec(), framed, generation)?;
-                let record = record.ok_or(OpenError::NotUnderstood { sequence, place })?;
+                let record = record.ok_or(OpenError::UndecodableRecord { sequence, location: place })?;
                 tail.note(actor, sequence, &record, place);
                 remember(&mut self.tables, &record);
             }
@@ -231,7 +233,7 @@ impl<D: Disk> Recovery<D> {
         for Framed { sequence, place } in tail.iter().copied() {
             let record = self.log.reader.read_frame(place, |frame, codec| frame.record(codec))?;
             bytes += place.length as usize;
-            batch.push((sequence, record.map_err(|_| OpenError::NotUnderstood { sequence, place })?));
+            batch.push((sequence, record.map_err(|_| OpenError::UndecodableRecord { sequence, location: place })?));
             if bytes >= COPY_BYTES {
                 self.copy_batch(&batch)?;
                 batch.clear();
@@ -244,17 +246,17 @@ impl<D: Disk> Recovery<D> {
     fn copy_batch(&mut self, batch: &[(Sequence, Record)]) -> Result<(), OpenError> {
         batch.iter().for_each(|(_, record)| remember(&mut self.tables, record));
         let codec = self.log.reader.codec();
-        let entries: Vec<Entry<'_>> =
-            batch.iter().map(|(sequence, record)| Entry::of(codec, *sequence, record)).collect();
+        let entries: Vec<EncodedRecord<'_>> =
+            batch.iter().map(|(sequence, record)| EncodedRecord::of(codec, *sequence, record)).collect();
         self.log.write(&entries).map_err(append_failed)?;
         Ok(())
     }
 
     /// Finds every key, and what each partition claims: after damage, what PROTOCOL R8 leaves of it.
-    fn claim(&mut self) -> Result<Claimed, Setback> {
+    fn claim(&mut self) -> Result<Claimed, RecoveryError> {
         let before = self.tracker_at_end();
         let tables = std::mem::take(&mut self.tables);
-        let gathered = Gathered::from_log(&self.log, tables, &before).map_err(Setback::key_file)?;
+        let gathered = Gathered::from_log(&self.log, tables, &before).map_err(RecoveryError::key_file)?;
         let clocks = match self.verdict.opening {
             _ if self.verdict.resets() => self.reduced_clocks(&before, &gathered)?,
             _ if self.verdict.restores() => clocks_of(&before),
@@ -274,8 +276,8 @@ impl<D: Disk> Recovery<D> {
     }
 
     /// The sealed log's state, gone on with by the tail.
-    fn tracker_at_end(&self) -> ClockTracker {
-        let mut tracker = ClockTracker::clone(&self.log.tracker);
+    fn tracker_at_end(&self) -> MetaState {
+        let mut tracker = MetaState::clone(&self.log.tracker);
         self.log.tails().for_each(|tail| tracker.apply(&tail.steps));
         tracker
     }
@@ -283,9 +285,9 @@ impl<D: Disk> Recovery<D> {
     /// Every partition's clock as PROTOCOL R8 allows it: the dots of live versions that are there.
     fn reduced_clocks(
         &self,
-        before: &ClockTracker,
+        before: &MetaState,
         gathered: &Gathered,
-    ) -> Result<BTreeMap<PartitionId, DotSet>, Setback> {
+    ) -> Result<BTreeMap<PartitionId, DotSet>, RecoveryError> {
         if broken(Mutation::DamageKeepClock) || broken(Mutation::DamageSubtractLive) {
             return Ok(clocks_of(before));
         }
@@ -299,7 +301,7 @@ impl<D: Disk> Recovery<D> {
     fn write_resets(&mut self, clocks: BTreeMap<PartitionId, DotSet>) -> Result<(), OpenError> {
         let records: Vec<Record> =
             clocks.into_iter().map(|(partition, clock)| Record { partition, body: Body::Reset { clock } }).collect();
-        let entries = Entry::all_after(self.log.reader.codec(), self.log.last, &records);
+        let entries = EncodedRecord::all_after(self.log.reader.codec(), self.log.last, &records);
         self.log.write(&entries).map_err(append_failed)?;
         Ok(())
     }
@@ -308,11 +310,11 @@ impl<D: Disk> Recovery<D> {
     fn restore_leftovers(
         &self,
         tables: &mut BTreeMap<PartitionId, PartitionTable>,
-        mut leftovers: Vec<(Place, Published)>,
-    ) -> Result<(), Setback> {
+        mut leftovers: Vec<(RecordLocation, PreviousEntry)>,
+    ) -> Result<(), RecoveryError> {
         leftovers.sort_by_key(|(place, _)| *place);
         for (place, before) in leftovers {
-            let Record { partition, body } = self.log.reader.read(place).map_err(Setback::record)?;
+            let Record { partition, body } = self.log.reader.read(place).map_err(RecoveryError::record)?;
             if let (Some(table), Body::Object { key, object, .. }) = (tables.get_mut(&partition), &body) {
                 table.restore_leftover(key, place, object, &before);
             }
@@ -325,29 +327,29 @@ impl<D: Disk> Recovery<D> {
     fn recover_hints(
         &mut self,
         open: BTreeMap<Sequence, Vec<NodeId>>,
-        places: &BTreeMap<Sequence, Place>,
-    ) -> Result<BTreeMap<Sequence, RecoveredHint>, Setback> {
+        places: &BTreeMap<Sequence, RecordLocation>,
+    ) -> Result<BTreeMap<Sequence, RecoveredHint>, RecoveryError> {
         let mut hints = BTreeMap::new();
         for (sequence, targets) in open {
-            let place = places.get(&sequence).copied().unwrap_or(Place { segment: 0, offset: 0, length: 0 });
+            let place = places.get(&sequence).copied().unwrap_or(RecordLocation { segment: 0, offset: 0, length: 0 });
             match self.log.reader.read(place) {
                 Ok(Record { partition, body: Body::Hint(body) }) => {
                     let outline = body.state.outline();
                     let (key, dots) = (body.key, body.dots);
-                    hints.insert(sequence, RecoveredHint { partition, targets, key, dots, outline, place });
+                    hints.insert(sequence, RecoveredHint { partition, targets, key, dots, outline, location: place });
                 }
-                Ok(_) => return Err(OpenError::NotUnderstood { sequence, place }.into()),
-                Err(ReadError::Damaged { .. }) if self.care == Care::Resetting => self.give_up_hint(sequence),
-                Err(error) => return Err(Setback::record(error)),
+                Ok(_) => return Err(OpenError::UndecodableRecord { sequence, location: place }.into()),
+                Err(ReadError::Corrupt { .. }) if self.care == VerifyLevel::Resetting => self.give_up_hint(sequence),
+                Err(error) => return Err(RecoveryError::record(error)),
             }
         }
         Ok(hints)
     }
 
     fn give_up_hint(&mut self, sequence: Sequence) {
-        let mut lost = lost_of(&self.log.identity);
+        let mut lost = lost_of(&self.log.manifest);
         lost.insert(sequence.0);
-        self.log.identity.lost = lost.ranges().collect();
+        self.log.manifest.lost = lost.ranges().collect();
         Arc::make_mut(&mut self.log.tracker).hints.remove(&sequence);
     }
 
@@ -359,45 +361,45 @@ impl<D: Disk> Recovery<D> {
         if !broken(Mutation::CounterFromHints) {
             return;
         }
-        let actor = self.log.identity.actor;
+        let actor = self.log.manifest.actor;
         for (partition, table) in tables {
             let held = hints.values().filter(|hint| hint.partition == *partition);
-            table.minted = held.filter_map(|hint| hint.dots.of(actor)).map(|own| own.highest()).max().unwrap_or(0);
+            table.allocated = held.filter_map(|hint| hint.dots.of(actor)).map(|own| own.highest()).max().unwrap_or(0);
         }
     }
 
     /// Makes the new identity the directory's, then takes away what it answers.
-    fn settle(&mut self) -> Result<(), Setback> {
+    fn settle(&mut self) -> Result<(), RecoveryError> {
         self.log.sync().map_err(append_failed)?;
         if self.survey.sparse_through() > Sequence(0) {
             self.log.seal_found()?;
         }
         let log = &mut self.log;
         let sealed =
-            self.survey.unsound.iter().filter(|(_, how)| **how == Unsound::Headless).map(|(segment, _)| segment);
-        let tail = self.survey.headless.iter().filter(|segment| **segment <= log.identity.newest);
+            self.survey.unsound.iter().filter(|(_, how)| **how == SegmentDefect::Headless).map(|(segment, _)| segment);
+        let tail = self.survey.headless.iter().filter(|segment| **segment <= log.manifest.newest);
         for segment in sealed.chain(tail) {
             log.disk.rename(&segment_name(*segment), &quarantine_name(*segment))?;
         }
         log.phase = Phase::Serving;
         log.durable = log.last;
-        log.identity.durable = log.last;
-        log.identity.newest = log.newest().max(log.identity.newest);
-        sync_names(&*log.disk)?;
-        log.identity.replace(&*log.disk)?;
+        log.manifest.durable = log.last;
+        log.manifest.newest = log.newest().max(log.manifest.newest);
+        sync_directory(&*log.disk)?;
+        log.manifest.replace(&*log.disk)?;
         self.remove_spent()?;
         let disk = &*self.log.disk;
-        let spent = [genesis_name(), doubt_name(), marker_name()];
+        let spent = [genesis_name(), verify_marker_name(), poison_marker_name()];
         for name in spent.iter().filter(|name| disk.open(name).is_ok()) {
             disk.remove(name)?;
-            sync_names(disk)?;
+            sync_directory(disk)?;
         }
         Ok(())
     }
 
     /// Takes away files that the manifest does not speak of.
     fn remove_spent(&self) -> Result<(), DiskError> {
-        let (disk, sealed) = (&*self.log.disk, &self.log.identity.sealed);
+        let (disk, sealed) = (&*self.log.disk, &self.log.manifest.sealed);
         for segment in &self.survey.spent {
             disk.remove(&segment_name(*segment))?;
         }
@@ -426,7 +428,7 @@ fn first_out_of_order(frames: &[Framed]) -> Option<Sequence> {
     first
 }
 
-fn clocks_of(tracker: &ClockTracker) -> BTreeMap<PartitionId, DotSet> {
+fn clocks_of(tracker: &MetaState) -> BTreeMap<PartitionId, DotSet> {
     tracker.partitions.iter().map(|(partition, claims)| (*partition, claims.clock.clone())).collect()
 }
 

@@ -1,6 +1,6 @@
 //! A new actor while the log is open.
 
-use super::identity::Identity;
+use super::identity::Manifest;
 use super::{AppendError, Disk, Log};
 use crate::base::{Mutation, broken};
 use crate::causal::Actor;
@@ -11,11 +11,11 @@ impl<D: Disk> Log<D> {
     /// (PROTOCOL R8, R9). Durable when this returns; clocks and records stay as they are, all counters begin at 0.
     /// No record with a dot of the old actor's minting may be appended afterwards. `Full`: nothing has changed, try
     /// again later.
-    pub fn renew(&mut self, actor: Actor) -> Result<(), AppendError> {
+    pub fn rotate_actor(&mut self, actor: Actor) -> Result<(), AppendError> {
         if broken(Mutation::RepairKeepsActor) {
             return Ok(());
         }
-        let next = Identity { actor, durable: self.durable, ..self.identity.clone() };
+        let next = Manifest { actor, durable: self.durable, ..self.manifest.clone() };
         self.replace_manifest(next)?;
         Arc::make_mut(&mut self.tracker).renew(actor);
         Ok(())
@@ -23,7 +23,7 @@ impl<D: Disk> Log<D> {
 
     /// Under which dots are minted.
     pub fn actor(&self) -> Actor {
-        self.identity.actor
+        self.manifest.actor
     }
 }
 
@@ -34,7 +34,7 @@ mod tests {
     use crate::ring::PartitionId;
     use crate::store::key_file::key_file_name;
     use crate::store::memory::MemoryDisk;
-    use crate::store::{Birth, Body, CodecOptions, Durability, OpenOptions, Opened, Opening, Record, open};
+    use crate::store::{Body, CodecOptions, Durability, InitialState, OpenOptions, OpenOutcome, Opened, Record, open};
 
     const PARTITION: PartitionId = PartitionId(3);
 
@@ -44,7 +44,7 @@ mod tests {
             segment_bytes: 4096,
             durability: Durability::Fsync,
             boot: 1,
-            birth: Birth::Complete,
+            initial_state: InitialState::Complete,
             codec: CodecOptions::default(),
         };
         open(disk.clone(), options).unwrap()
@@ -53,7 +53,7 @@ mod tests {
     /// The own counter's next step, as a record.
     fn minted(actor: u64, counter: u64) -> Record {
         let dots = DotSet::from(Dot { actor: Actor(actor), counter });
-        Record { partition: PARTITION, body: Body::Void { dots, minted: counter } }
+        Record { partition: PARTITION, body: Body::Void { dots, allocated: counter } }
     }
 
     /// What an opening finds after `before` records of actor 7, a renewal and `after` records of actor 8.
@@ -61,14 +61,14 @@ mod tests {
         let disk = Arc::new(MemoryDisk::default());
         let mut log = opened(&disk, 7).log;
         (1..=before).for_each(|counter| drop(log.append(&[minted(7, counter)]).unwrap()));
-        log.renew(Actor(8)).unwrap();
+        log.rotate_actor(Actor(8)).unwrap();
         (1..=after).for_each(|counter| drop(log.append(&[minted(8, counter)]).unwrap()));
         let crashed = opened(&Arc::new(disk.copied()), 9).recovered;
         log.close().unwrap();
         let closed = opened(&disk, 9).recovered;
         let found = |recovered: &crate::store::Recovered| {
-            assert_eq!(recovered.opening, Opening::Kept);
-            (recovered.actor, recovered.tables[&PARTITION].minted)
+            assert_eq!(recovered.outcome, OpenOutcome::SameActor);
+            (recovered.actor, recovered.tables[&PARTITION].allocated)
         };
         assert_eq!(found(&crashed), found(&closed));
         assert_eq!(closed.tables[&PARTITION].clock.len(), before + after, "clocks stay");
@@ -98,17 +98,17 @@ mod tests {
             }
             log.finish_job(job).unwrap();
         };
-        log.renew(Actor(8)).unwrap();
-        let sealed = log.identity.sealed.clone();
+        log.rotate_actor(Actor(8)).unwrap();
+        let sealed = log.manifest.sealed.clone();
         log.finish_job(sealing).unwrap();
-        assert_eq!(log.identity.sealed, sealed, "its checkpoint has the counters of the actor before");
+        assert_eq!(log.manifest.sealed, sealed, "its checkpoint has the counters of the actor before");
         log.append(&[minted(8, 1)]).unwrap();
-        log.do_jobs().unwrap();
-        assert!(log.identity.sealed.through > sealed.through, "it is sealed again");
+        log.run_jobs().unwrap();
+        assert!(log.manifest.sealed.through > sealed.through, "it is sealed again");
         let recovered = opened(&Arc::new(disk.copied()), 9).recovered;
-        assert_eq!((recovered.opening, recovered.actor), (Opening::Kept, Actor(8)));
+        assert_eq!((recovered.outcome, recovered.actor), (OpenOutcome::SameActor, Actor(8)));
         let table = &recovered.tables[&PARTITION];
-        assert_eq!((table.minted, table.clock.len()), (1, counter + 1));
+        assert_eq!((table.allocated, table.clock.len()), (1, counter + 1));
     }
 
     #[test]

@@ -1,9 +1,9 @@
 //! Reading one segment from end to end, whatever is in it.
 
 use super::codec::Codec;
-use super::frame::{self, FRAME_ALIGNMENT, FRAME_HEADER_BYTES, Frame, FrameError, FrameHeader, Seat};
+use super::frame::{self, FRAME_ALIGNMENT, FRAME_HEADER_BYTES, Frame, FrameError, FrameHeader, FramePosition};
 use super::segment::{SEGMENT_HEADER_BYTES, SegmentHeader, segment_name};
-use super::{Disk, DiskError, DiskErrorKind, OpenError, Place, Record, Sequence};
+use super::{Disk, DiskError, DiskErrorKind, OpenError, Record, RecordLocation, Sequence};
 use crate::base::{Mutation, broken};
 
 /// Bytes read at once: large enough that calls cost nothing, small enough to stay in the processor's cache.
@@ -32,13 +32,13 @@ pub(super) struct Scan {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Framed {
     pub(super) sequence: Sequence,
-    pub(super) place: Place,
+    pub(super) place: RecordLocation,
 }
 
 impl Framed {
     /// Where the frame lies in a file of this generation.
-    fn seat(&self, generation: u64) -> Seat {
-        Seat { segment: self.place.segment, generation, offset: self.place.offset }
+    fn seat(&self, generation: u64) -> FramePosition {
+        FramePosition { segment: self.place.segment, generation, offset: self.place.offset }
     }
 
     /// Where the last of these frames of one segment ends.
@@ -80,13 +80,13 @@ impl Scan {
         let mut offset = SEGMENT_HEADER_BYTES as u64;
         let (mut gap, mut written) = (None, 0);
         while offset + FRAME_HEADER_BYTES as u64 <= limit {
-            let seat = Seat { segment: header.segment, generation: header.generation, offset: offset as u32 };
+            let seat = FramePosition { segment: header.segment, generation: header.generation, offset: offset as u32 };
             match window.frame(seat)? {
                 Ok(Frame { header: found, .. }) => {
                     scan.bad.extend(gap.take().map(|from| Span { offset: from, bytes: offset - from }));
                     scan.durable = scan.durable.max(found.durable_before);
                     let length = found.frame_bytes() as u32;
-                    let place = Place { segment: seat.segment, offset: seat.offset, length };
+                    let place = RecordLocation { segment: seat.segment, offset: seat.offset, length };
                     scan.frames.push(Framed { sequence: found.sequence, place });
                     offset += u64::from(length);
                 }
@@ -129,7 +129,7 @@ impl<'a, D: Disk> Window<'a, D> {
     }
 
     /// The frame at a seat; the outer error is the disk's.
-    pub(super) fn frame(&mut self, seat: Seat) -> Result<Result<Frame<'_>, FrameError>, DiskError> {
+    pub(super) fn frame(&mut self, seat: FramePosition) -> Result<Result<Frame<'_>, FrameError>, DiskError> {
         let offset = u64::from(seat.offset);
         let Some(header) = FrameHeader::parse(self.get(offset, FRAME_HEADER_BYTES)?) else {
             return Ok(Err(FrameError::Damaged));

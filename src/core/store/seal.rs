@@ -5,28 +5,28 @@
 //! was written for it is written again.
 
 use super::checkpoint::{Checkpoint, checkpoint_name, remove_if_there};
-use super::identity::{Identity, sync_names};
+use super::identity::{Manifest, sync_directory};
 use super::key_file::{KeyFileSummary, write_key_file};
 use super::sealed::{CheckpointStamp, KeyFileStamp, SealedLog, SealedSegment};
 use super::tail::TailSegment;
-use super::tracker::ClockTracker;
+use super::tracker::MetaState;
 use super::{Disk, DiskError, Log, Sequence};
 use std::sync::Arc;
 
 /// The sealing of one segment. The log goes on meanwhile.
-pub(super) struct Sealing {
+pub(super) struct SealTask {
     tail: Arc<TailSegment>,
     /// The state before the segment.
-    before: Arc<ClockTracker>,
+    before: Arc<MetaState>,
     through: Sequence,
     checkpoint: Option<CheckpointStamp>,
 }
 
 /// What the manifest is to say once the files are durable.
-pub(super) struct Sealed {
+pub(super) struct SealResult {
     segment: SealedSegment,
     /// The state after the segment.
-    after: ClockTracker,
+    after: MetaState,
     through: Sequence,
     checkpoint: CheckpointStamp,
 }
@@ -37,10 +37,10 @@ impl From<KeyFileSummary> for KeyFileStamp {
     }
 }
 
-impl Sealing {
+impl SealTask {
     /// Writes key file and checkpoint, and makes them durable, names and all.
-    pub(super) fn run<D: Disk>(&self, disk: &D) -> Result<Sealed, DiskError> {
-        let mut after = ClockTracker::clone(&self.before);
+    pub(super) fn run<D: Disk>(&self, disk: &D) -> Result<SealResult, DiskError> {
+        let mut after = MetaState::clone(&self.before);
         after.apply(&self.tail.steps);
         let key_file = write_key_file(disk, &self.tail.run)?;
         let through = self.through.max(self.tail.highest());
@@ -48,34 +48,34 @@ impl Sealing {
             Some(stamp) if stamp.sequence == through => stamp,
             _ => Checkpoint::of(&after, through).write(disk)?,
         };
-        sync_names(disk)?;
-        Ok(Sealed { segment: self.tail.sealed(key_file.into()), after, through, checkpoint })
+        sync_directory(disk)?;
+        Ok(SealResult { segment: self.tail.sealed(key_file.into()), after, through, checkpoint })
     }
 }
 
 impl<D: Disk> Log<D> {
     /// The sealing of the oldest finished segment, if its records are durable.
-    pub(super) fn next_sealing(&self) -> Option<Sealing> {
+    pub(super) fn next_sealing(&self) -> Option<SealTask> {
         let tail = self.finished.front().filter(|tail| tail.highest() <= self.durable)?;
-        let SealedLog { through, checkpoint, .. } = self.identity.sealed;
-        Some(Sealing { tail: tail.clone(), before: self.tracker.clone(), through, checkpoint })
+        let SealedLog { through, checkpoint, .. } = self.manifest.sealed;
+        Some(SealTask { tail: tail.clone(), before: self.tracker.clone(), through, checkpoint })
     }
 
     /// Lets the manifest say what has come of a sealing. Nothing happens if the log is not what the sealing began
     /// with: it is begun again.
-    pub(super) fn install_sealing(&mut self, sealing: &Sealing, sealed: Sealed) -> Result<(), DiskError> {
+    pub(super) fn install_sealing(&mut self, sealing: &SealTask, sealed: SealResult) -> Result<(), DiskError> {
         let is_oldest = self.finished.front().is_some_and(|tail| Arc::ptr_eq(tail, &sealing.tail));
         if !is_oldest || !Arc::ptr_eq(&self.tracker, &sealing.before) {
             return Ok(());
         }
-        let Sealed { segment, after, through, checkpoint } = sealed;
-        let mut next = Identity { durable: self.durable, ..self.identity.clone() };
+        let SealResult { segment, after, through, checkpoint } = sealed;
+        let mut next = Manifest { durable: self.durable, ..self.manifest.clone() };
         next.sealed.first_tail = segment.segment + 1;
         next.sealed.put(segment);
         next.sealed.through = through;
         next.sealed.checkpoint = Some(checkpoint);
         next.replace(&*self.disk)?;
-        self.identity = next;
+        self.manifest = next;
         self.tracker = Arc::new(after);
         self.finished.pop_front();
         match sealing.checkpoint {
@@ -88,7 +88,7 @@ impl<D: Disk> Log<D> {
     /// was lost and that has been compacted: only together do its segments count.
     pub(super) fn seal_found(&mut self) -> Result<(), DiskError> {
         let mut sealed = SealedLog::default();
-        let mut tracker = ClockTracker::clone(&self.tracker);
+        let mut tracker = MetaState::clone(&self.tracker);
         while let Some(tail) = self.finished.pop_front() {
             tracker.apply(&tail.steps);
             sealed.through = sealed.through.max(tail.highest());
@@ -97,9 +97,9 @@ impl<D: Disk> Log<D> {
             sealed.put(tail.sealed(key_file.into()));
         }
         sealed.checkpoint = Some(Checkpoint::of(&tracker, sealed.through).write(&*self.disk)?);
-        sync_names(&*self.disk)?;
+        sync_directory(&*self.disk)?;
         self.tracker = Arc::new(tracker);
-        self.identity.sealed = sealed;
+        self.manifest.sealed = sealed;
         Ok(())
     }
 }

@@ -1,6 +1,6 @@
 //! A key's place and part of its hash in twelve bytes.
 
-use super::Place;
+use super::RecordLocation;
 use super::frame::FRAME_ALIGNMENT;
 
 /// Bits of a hash that a slot keeps. A key that is absent costs a needless read with a probability of
@@ -26,7 +26,7 @@ impl Slot {
     pub(super) const EMPTY: Slot = Slot([0; 3]);
 
     /// The slot of a key whose kept hash bits are `kept`. The place's length is rounded up to its class.
-    pub(super) fn new(kept: u32, place: Place) -> Slot {
+    pub(super) fn new(kept: u32, place: RecordLocation) -> Slot {
         debug_assert!(place.offset.is_multiple_of(FRAME_ALIGNMENT as u32), "frames begin at multiples of 8");
         let units = place.offset / FRAME_ALIGNMENT as u32;
         let bits = u128::from(kept) << KEPT_AT
@@ -59,11 +59,11 @@ impl Slot {
     }
 
     /// Where the record lies; the length is at least the frame's, and at most a quarter more.
-    pub(super) fn place(self) -> Place {
+    pub(super) fn place(self) -> RecordLocation {
         let Slot([high, middle, low]) = self;
         let bits = u128::from(high) << 64 | u128::from(middle) << 32 | u128::from(low);
         let units = (bits >> CLASS_BITS) as u32 & (u32::MAX >> (u32::BITS - UNITS_BITS));
-        Place {
+        RecordLocation {
             segment: (bits >> SEGMENT_AT) as u32,
             offset: units * FRAME_ALIGNMENT as u32,
             length: longest_of(low & (u32::MAX >> (u32::BITS - CLASS_BITS))),
@@ -103,7 +103,7 @@ mod tests {
         for kept in [0, 1, (1 << KEPT_BITS) - 1] {
             for segment in [0, 1, u32::MAX] {
                 for offset in [0, 8, u32::MAX - 7] {
-                    let place = Place { segment, offset, length: 8 };
+                    let place = RecordLocation { segment, offset, length: 8 };
                     let slot = Slot::new(kept, place);
                     assert_eq!((slot.kept(), slot.place(), slot.is_empty()), (kept, place, false));
                     assert!(slot > Slot::before_all_of(kept));
@@ -134,7 +134,7 @@ mod tests {
             a in (0u32..4, 0u32..3, 0u32..3), b in (0u32..4, 0u32..3, 0u32..3)
         ) {
             let slot = |(kept, segment, units): (u32, u32, u32)| {
-                Slot::new(kept, Place { segment, offset: units * 8, length: 8 })
+                Slot::new(kept, RecordLocation { segment, offset: units * 8, length: 8 })
             };
             prop_assert_eq!(slot(a).cmp(&slot(b)), a.cmp(&b));
         }

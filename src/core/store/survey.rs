@@ -1,7 +1,9 @@
 //! What lies in the directory, before anything is decided: files, headers, the frames of the tail.
 
 use super::checkpoint::Checkpoint;
-use super::identity::{FoundIdentity, Identity, doubt_name, genesis_name, marker_name, unfinished_backup_name};
+use super::identity::{
+    Manifest, ManifestState, genesis_name, poison_marker_name, unfinished_backup_name, verify_marker_name,
+};
 use super::names::tells_of_a_log;
 use super::scan::Scan;
 use super::sealed::{SealedLog, SealedSegment};
@@ -10,8 +12,8 @@ use super::{Disk, DiskError, DiskErrorKind, OpenError, Sequence};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The directory as it was found.
-pub(super) struct Survey {
-    pub(super) identity: FoundIdentity,
+pub(super) struct DirectoryScan {
+    pub(super) manifest: ManifestState,
     /// Some file shows that there was a log.
     pub(super) had_log: bool,
     /// The last process could not vouch for the disk.
@@ -24,7 +26,7 @@ pub(super) struct Survey {
     /// otherwise nothing is, and every segment is tail.
     pub(super) sealed: Option<(SealedLog, Option<Checkpoint>)>,
     /// Sealed segments that are not as the manifest says.
-    pub(super) unsound: BTreeMap<u32, Unsound>,
+    pub(super) unsound: BTreeMap<u32, SegmentDefect>,
     /// The tail: segments with an intact header.
     pub(super) segments: BTreeMap<u32, FoundSegment>,
     /// Tail segments whose header cannot be read.
@@ -43,7 +45,7 @@ pub(super) struct FoundSegment {
 
 /// What is wrong with a sealed segment at first sight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Unsound {
+pub(super) enum SegmentDefect {
     /// No file.
     Missing,
     /// Its header is unreadable or another file's.
@@ -55,23 +57,23 @@ pub(super) enum Unsound {
 /// A file of the log before it is scanned: its header, if that is intact, and its length.
 type Head = (Option<SegmentHeader>, u64);
 
-impl Survey {
+impl DirectoryScan {
     /// Reads the directory and every segment that is tail.
-    pub(super) fn take<D: Disk>(disk: &D) -> Result<Survey, OpenError> {
+    pub(super) fn take<D: Disk>(disk: &D) -> Result<DirectoryScan, OpenError> {
         let names = disk.list()?;
         if names.contains(&unfinished_backup_name()) {
             return Err(OpenError::UnfinishedBackup);
         }
-        let identity = Identity::read(disk)?;
-        if let FoundIdentity::UnknownFormat(format) = identity {
+        let identity = Manifest::read(disk)?;
+        if let ManifestState::UnknownFormat(format) = identity {
             return Err(OpenError::UnknownFormat { file: "identity".into(), format });
         }
-        let mut survey = Survey {
+        let mut survey = DirectoryScan {
             sealed: read_sealed(disk, &identity)?,
-            identity,
+            manifest: identity,
             had_log: names.iter().any(tells_of_a_log),
-            poisoned: names.contains(&marker_name()),
-            doubted: names.contains(&doubt_name()),
+            poisoned: names.contains(&poison_marker_name()),
+            doubted: names.contains(&verify_marker_name()),
             genesis: names.contains(&genesis_name()),
             unsound: BTreeMap::new(),
             segments: BTreeMap::new(),
@@ -103,14 +105,14 @@ impl Survey {
         let Some((sealed, _)) = &self.sealed else { return };
         for SealedSegment { segment, generation, end, .. } in &sealed.segments {
             let unsound = match heads.get(segment) {
-                None => Unsound::Missing,
+                None => SegmentDefect::Missing,
                 Some((Some(header), length)) if header.generation == *generation => {
                     if *length >= u64::from(*end) {
                         continue;
                     }
-                    Unsound::Short
+                    SegmentDefect::Short
                 }
-                Some(_) => Unsound::Headless,
+                Some(_) => SegmentDefect::Headless,
             };
             self.unsound.insert(*segment, unsound);
         }
@@ -160,8 +162,8 @@ impl Survey {
 
     /// The newest segment that counts: later ones were never answered for.
     fn newest(&self) -> u32 {
-        match &self.identity {
-            FoundIdentity::Known(identity) => identity.newest,
+        match &self.manifest {
+            ManifestState::Known(identity) => identity.newest,
             _ => u32::MAX,
         }
     }
@@ -230,9 +232,9 @@ enum Role {
 /// all of them count as tail.
 fn read_sealed<D: Disk>(
     disk: &D,
-    identity: &FoundIdentity,
+    identity: &ManifestState,
 ) -> Result<Option<(SealedLog, Option<Checkpoint>)>, OpenError> {
-    let FoundIdentity::Known(identity) = identity else { return Ok(None) };
+    let ManifestState::Known(identity) = identity else { return Ok(None) };
     let Some(stamp) = identity.sealed.checkpoint else { return Ok(Some((identity.sealed.clone(), None))) };
     let checkpoint = Checkpoint::read(disk, stamp)?;
     Ok(checkpoint.map(|checkpoint| (identity.sealed.clone(), Some(checkpoint))))

@@ -1,7 +1,7 @@
 //! One partition's durable state, as a reader may see it.
 
-use super::claims::{self, Claims};
-use super::{Body, Index, Place, RecentDots, Record};
+use super::claims::{self, PartitionMeta};
+use super::{Body, Index, RecentDots, Record, RecordLocation};
 use crate::base::Key;
 use crate::causal::{Actor, Dot, DotSet, Object, entry_hash};
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +15,7 @@ pub struct PartitionTable {
     /// Every dot whose effect is in the log.
     pub clock: DotSet,
     /// The store's own counter: the highest it has ever minted here (PROTOCOL R9).
-    pub minted: u64,
+    pub allocated: u64,
     /// May count towards R and coordinate (PROTOCOL R6).
     pub complete: bool,
     /// Order-free hash of (key, live dots) (PROTOCOL R20).
@@ -23,7 +23,7 @@ pub struct PartitionTable {
     /// Where the keys are.
     pub index: Index,
     /// Keys that have seen dots the clock has not (PROTOCOL R12f), with these dots.
-    pub leftovers: BTreeMap<Key, Leftover>,
+    pub residuals: BTreeMap<Key, ResidualContext>,
     /// Keys with a leftover, each under one dot that it still misses: looked at when that dot comes.
     waiting: BTreeMap<Dot, BTreeSet<Key>>,
     /// What the latest leftovers have in common.
@@ -34,13 +34,13 @@ pub struct PartitionTable {
 
 /// What one key has seen beyond the clock.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Leftover {
+pub struct ResidualContext {
     /// They may have come since, but for one at least.
     pub dots: Arc<DotSet>,
     /// The last of them that the clock has not.
     missing: Dot,
     /// The key's record.
-    place: Place,
+    place: RecordLocation,
     /// Whether the record holds a live version: without one the slot goes with the leftover.
     keeps: Keeps,
 }
@@ -54,9 +54,9 @@ enum Keeps {
 
 /// What a key's slot held before a record was published.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Published {
+pub struct PreviousEntry {
     /// The place of the key's record until now, if it had one.
-    pub place: Option<Place>,
+    pub location: Option<RecordLocation>,
     /// Its share of the partition's hash.
     pub entry_hash: u64,
 }
@@ -64,9 +64,9 @@ pub struct Published {
 impl PartitionTable {
     /// Plays one durable record. `before` is what the key's slot held (only for objects); returns what
     /// it holds now. Hints do not touch the table but for the own counter.
-    pub fn publish(&mut self, record: &Record, place: Place, before: &Published) -> Published {
+    pub fn apply(&mut self, record: &Record, place: RecordLocation, before: &PreviousEntry) -> PreviousEntry {
         let counter = claims::counter(&record.body);
-        claims::play(&mut self.clock, &mut self.minted, &mut self.complete, &record.body, counter);
+        claims::play(&mut self.clock, &mut self.allocated, &mut self.complete, &record.body, counter);
         match &record.body {
             Body::Object { key, object, dots, .. } => {
                 self.remember(key, dots);
@@ -76,36 +76,42 @@ impl PartitionTable {
             }
             Body::Join { dots } | Body::Void { dots, .. } => {
                 self.settle_leftovers(dots);
-                Published::default()
+                PreviousEntry::default()
             }
             Body::Drop => {
                 self.drop_keys();
-                Published::default()
+                PreviousEntry::default()
             }
-            Body::Hint(_) | Body::HintDone { .. } | Body::Complete | Body::Reset { .. } => Published::default(),
+            Body::Hint(_) | Body::HintDone { .. } | Body::Complete | Body::Reset { .. } => PreviousEntry::default(),
         }
     }
 
     /// Without keys it has nothing to remember of them either.
     fn drop_keys(&mut self) {
         (self.hash, self.index, self.recent) = Default::default();
-        (self.leftovers, self.waiting, self.common) = Default::default();
+        (self.residuals, self.waiting, self.common) = Default::default();
     }
 
     /// Takes what recovery has found the partition to claim. Leftovers come after it.
-    pub(super) fn claim(&mut self, claims: Claims) {
-        Claims { clock: self.clock, minted: self.minted, complete: self.complete, .. } = claims;
+    pub(super) fn claim(&mut self, claims: PartitionMeta) {
+        PartitionMeta { clock: self.clock, allocated: self.allocated, complete: self.complete, .. } = claims;
     }
 
     /// Puts a key with live versions in its slot, as its key file says; the slot was empty.
-    pub(super) fn restore(&mut self, key_hash: u64, place: Place, entry_hash: u64) {
+    pub(super) fn restore(&mut self, key_hash: u64, place: RecordLocation, entry_hash: u64) {
         self.index.insert(key_hash, place);
         self.hash ^= entry_hash;
     }
 
     /// Puts a key with a leftover in its slot, once the clock is known. `before` is what
     /// [`PartitionTable::restore`] has put there, if anything.
-    pub(super) fn restore_leftover(&mut self, key: &Key, place: Place, object: &Object, before: &Published) {
+    pub(super) fn restore_leftover(
+        &mut self,
+        key: &Key,
+        place: RecordLocation,
+        object: &Object,
+        before: &PreviousEntry,
+    ) {
         self.fill_slot(key, place, object, before);
     }
 
@@ -121,10 +127,10 @@ impl PartitionTable {
                 self.settle_waiting(Dot { actor, counter: first }..=Dot { actor, counter: last });
             }
         }
-        if dots.of(Actor::SEAL).is_some() {
+        if dots.of(Actor::GC_WATERMARK).is_some() {
             // With these came all dots below the floor.
-            let below = Dot { actor: Actor::before_epoch(self.clock.floor()), counter: 0 };
-            self.settle_waiting(Dot { actor: Actor::SEAL, counter: 0 }..below);
+            let below = Dot { actor: Actor::before_epoch(self.clock.gc_watermark()), counter: 0 };
+            self.settle_waiting(Dot { actor: Actor::GC_WATERMARK, counter: 0 }..below);
         }
     }
 
@@ -136,7 +142,7 @@ impl PartitionTable {
     }
 
     fn settle_leftover(&mut self, key: Key) {
-        let Some(leftover) = self.leftovers.get_mut(&key) else { return };
+        let Some(leftover) = self.residuals.get_mut(&key) else { return };
         match leftover.dots.last_missing_in(&self.clock) {
             Some(missing) => {
                 leftover.missing = missing;
@@ -146,14 +152,14 @@ impl PartitionTable {
                 if leftover.keeps == Keeps::Nothing {
                     self.index.remove(key.hash64(), leftover.place);
                 }
-                self.leftovers.remove(&key);
+                self.residuals.remove(&key);
             }
         }
     }
 
     /// The key's record is replaced: what it waited for is of no interest any more.
     fn drop_leftover(&mut self, key: &Key) {
-        let Some(Leftover { missing, .. }) = self.leftovers.remove(key) else { return };
+        let Some(ResidualContext { missing, .. }) = self.residuals.remove(key) else { return };
         if let Some(keys) = self.waiting.get_mut(&missing) {
             keys.remove(key);
             if keys.is_empty() {
@@ -163,14 +169,14 @@ impl PartitionTable {
     }
 
     /// The key's record was copied. Nothing happens if the slot says another place by now.
-    pub fn relocate(&mut self, key: &Key, from: Place, to: Place) {
+    pub fn relocate(&mut self, key: &Key, from: RecordLocation, to: RecordLocation) {
         let hash = key.hash64();
         if !self.index.holds(hash, from) {
             return;
         }
         self.index.remove(hash, from);
         self.index.insert(hash, to);
-        if let Some(leftover) = self.leftovers.get_mut(key).filter(|leftover| leftover.place.is(&from)) {
+        if let Some(leftover) = self.residuals.get_mut(key).filter(|leftover| leftover.place.is_same_record(&from)) {
             leftover.place = to;
         }
     }
@@ -205,26 +211,32 @@ impl PartitionTable {
         Arc::clone(&self.common)
     }
 
-    fn fill_slot(&mut self, key: &Key, place: Place, object: &Object, before: &Published) -> Published {
+    fn fill_slot(
+        &mut self,
+        key: &Key,
+        place: RecordLocation,
+        object: &Object,
+        before: &PreviousEntry,
+    ) -> PreviousEntry {
         let hash = key.hash64();
-        if let Some(old) = before.place {
+        if let Some(old) = before.location {
             self.index.remove(hash, old);
         }
         self.drop_leftover(key);
         let entry_hash = entry_hash(key, &object.versions);
         self.hash ^= before.entry_hash ^ entry_hash;
-        let missing = object.leftover.last_missing_in(&self.clock);
+        let missing = object.residual.last_missing_in(&self.clock);
         if object.versions.is_empty() && missing.is_none() {
-            return Published::default();
+            return PreviousEntry::default();
         }
         self.index.insert(hash, place);
         if let Some(missing) = missing {
             let keeps = if object.versions.is_empty() { Keeps::Nothing } else { Keeps::LiveVersions };
-            let dots = self.in_common(object.leftover.beyond(&self.clock));
-            self.leftovers.insert(key.clone(), Leftover { dots, missing, place, keeps });
+            let dots = self.in_common(object.residual.compact_difference(&self.clock));
+            self.residuals.insert(key.clone(), ResidualContext { dots, missing, place, keeps });
             self.waiting.entry(missing).or_default().insert(key.clone());
         }
-        Published { place: Some(place), entry_hash }
+        PreviousEntry { location: Some(place), entry_hash }
     }
 }
 
@@ -246,8 +258,8 @@ mod tests {
     /// Plays records at places of their own, without slots held before.
     fn play(table: &mut PartitionTable, bodies: Vec<Body>) {
         for (body, offset) in bodies.into_iter().zip(1..) {
-            let place = Place { segment: 1, offset: offset * 8, length: 8 };
-            table.publish(&Record { partition: PartitionId(0), body }, place, &Published::default());
+            let place = RecordLocation { segment: 1, offset: offset * 8, length: 8 };
+            table.apply(&Record { partition: PartitionId(0), body }, place, &PreviousEntry::default());
         }
     }
 
@@ -261,37 +273,42 @@ mod tests {
         });
         let versions: Versions = live.into_iter().map(|dot| Version { dot, content: content.clone() }).collect();
         let dots = versions.iter().map(|version| version.dot).collect();
-        Body::Object { key: Key::new(key).unwrap(), object: Object { versions, leftover }, dots, minted: None }
+        Body::Object {
+            key: Key::new(key).unwrap(),
+            object: Object { versions, residual: leftover },
+            dots,
+            allocated: None,
+        }
     }
 
     #[test]
     fn a_key_without_versions_vanishes_when_the_clock_covers_its_leftover() {
         let mut table = PartitionTable::default();
         play(&mut table, vec![object("gone", None, dots([2, 5])), object("kept", Some(dot(1, 1)), dots([5]))]);
-        assert_eq!((table.leftovers.len(), table.index.len()), (2, 2));
+        assert_eq!((table.residuals.len(), table.index.len()), (2, 2));
         play(&mut table, vec![Body::Join { dots: dots([2, 3]) }]);
-        assert_eq!((table.leftovers.len(), table.index.len()), (2, 2), "5 is still missing");
-        play(&mut table, vec![Body::Void { dots: dots([4, 5]), minted: 0 }]);
-        assert_eq!((table.leftovers.len(), table.index.len()), (0, 1));
+        assert_eq!((table.residuals.len(), table.index.len()), (2, 2), "5 is still missing");
+        play(&mut table, vec![Body::Void { dots: dots([4, 5]), allocated: 0 }]);
+        assert_eq!((table.residuals.len(), table.index.len()), (0, 1));
         assert!(table.waiting.is_empty());
     }
 
     #[test]
     fn a_seal_settles_the_leftovers_of_older_epochs() {
         let mut table = PartitionTable::default();
-        let new: DotSet = Dot { actor: Actor::drawn(2, 5), counter: 1 }.into();
+        let new: DotSet = Dot { actor: Actor::from_random(2, 5), counter: 1 }.into();
         play(&mut table, vec![object("old", None, dots([2, 5])), object("new", None, new)]);
-        play(&mut table, vec![Body::Join { dots: DotSet::sealed(2) }]);
-        assert_eq!((table.leftovers.len(), table.index.len(), table.waiting.len()), (1, 1, 1));
-        play(&mut table, vec![Body::Join { dots: DotSet::sealed(3) }]);
-        assert!(table.leftovers.is_empty() && table.index.is_empty() && table.waiting.is_empty());
+        play(&mut table, vec![Body::Join { dots: DotSet::from_gc_watermark(2) }]);
+        assert_eq!((table.residuals.len(), table.index.len(), table.waiting.len()), (1, 1, 1));
+        play(&mut table, vec![Body::Join { dots: DotSet::from_gc_watermark(3) }]);
+        assert!(table.residuals.is_empty() && table.index.is_empty() && table.waiting.is_empty());
     }
 
     #[test]
     fn a_record_s_own_dots_settle_the_leftovers_of_other_keys() {
         let mut table = PartitionTable::default();
         play(&mut table, vec![object("a", None, dots([1])), object("b", Some(dot(9, 1)), DotSet::EMPTY)]);
-        assert!(table.leftovers.is_empty() && table.waiting.is_empty());
+        assert!(table.residuals.is_empty() && table.waiting.is_empty());
         assert_eq!(table.index.len(), 1);
     }
 
@@ -300,7 +317,7 @@ mod tests {
         let mut table = PartitionTable::default();
         play(&mut table, vec![object("k", None, dots([7])), object("other", Some(dot(1, 1)), DotSet::EMPTY)]);
         let key = Key::new("k").unwrap();
-        let place = |segment, offset| Place { segment, offset, length: 8 };
+        let place = |segment, offset| RecordLocation { segment, offset, length: 8 };
         let found = |table: &PartitionTable| table.index.candidates(key.hash64()).collect::<Vec<_>>();
         table.relocate(&key, place(1, 96), place(2, 8));
         assert_eq!(found(&table), [place(1, 8)], "superseded meanwhile");
@@ -316,7 +333,7 @@ mod tests {
         play(&mut table, vec![object("k", None, dots([1])), object("k", Some(dot(1, 1)), dots([7]))]);
         assert_eq!(table.waiting.keys().copied().collect::<Vec<_>>(), [dot(9, 7)]);
         play(&mut table, vec![object("k", Some(dot(1, 2)), DotSet::EMPTY)]);
-        assert!(table.leftovers.is_empty() && table.waiting.is_empty());
+        assert!(table.residuals.is_empty() && table.waiting.is_empty());
     }
 
     #[test]
@@ -334,26 +351,28 @@ mod tests {
             }
             let mut clock = table.clock.clone();
             clock.insert(written);
-            let Body::Object { object, .. } = object("k", Some(written), seen.beyond(&clock)) else { unreachable!() };
+            let Body::Object { object, .. } = object("k", Some(written), seen.compact_difference(&clock)) else {
+                unreachable!()
+            };
             let (key, dots) =
                 (Key::new(counter.to_be_bytes()).unwrap(), late.take().into_iter().chain([written]).collect());
-            let body = Body::Object { key: key.clone(), object: object.clone(), dots, minted: None };
-            let place = Place { segment: 1, offset: counter as u32 * 8, length: 8 };
-            table.publish(&Record { partition: PartitionId(0), body }, place, &Published::default());
+            let body = Body::Object { key: key.clone(), object: object.clone(), dots, allocated: None };
+            let place = RecordLocation { segment: 1, offset: counter as u32 * 8, length: 8 };
+            table.apply(&Record { partition: PartitionId(0), body }, place, &PreviousEntry::default());
             assert_eq!(object.clone().fill(&table.clock).context, {
-                let leftover = (*table.leftovers[&key].dots).clone();
-                Object { leftover, ..object }.fill(&table.clock).context
+                let residual = (*table.residuals[&key].dots).clone();
+                Object { residual, ..object }.fill(&table.clock).context
             });
         }
-        let different: BTreeSet<&DotSet> = table.leftovers.values().map(|leftover| &*leftover.dots).collect();
+        let different: BTreeSet<&DotSet> = table.residuals.values().map(|leftover| &*leftover.dots).collect();
         assert!(
-            table.leftovers.len() > 150 && different.len() < 30,
+            table.residuals.len() > 150 && different.len() < 30,
             "{} of {}",
             different.len(),
-            table.leftovers.len()
+            table.residuals.len()
         );
         assert!(different.iter().all(|dots| dots.ranges() <= 4));
         play(&mut table, vec![Body::Join { dots: seen }]);
-        assert!(table.leftovers.is_empty() && table.waiting.is_empty());
+        assert!(table.residuals.is_empty() && table.waiting.is_empty());
     }
 }

@@ -1,11 +1,11 @@
 //! A segment that is not sealed yet, and what its sealing will need.
 
-use super::cipher::Seal;
+use super::cipher::SegmentKey;
 use super::key_file::{EntryKind, KeyEntry, KeyRun};
 use super::sealed::{KeyFileStamp, SealedSegment};
 use super::segment::SEGMENT_HEADER_BYTES;
-use super::tracker::Steps;
-use super::{Body, Place, Record, Sequence};
+use super::tracker::MetaDelta;
+use super::{Body, Record, RecordLocation, Sequence};
 use crate::causal::{Actor, Object, entry_hash};
 
 /// What has been written to a segment, or read back from one.
@@ -23,11 +23,11 @@ pub(super) struct TailSegment {
     /// Its future key file.
     pub(super) run: KeyRun,
     /// What it does to clocks and hints.
-    pub(super) steps: Steps,
+    pub(super) steps: MetaDelta,
 }
 
 impl TailSegment {
-    pub(super) fn new(segment: u32, generation: u64, seal: Seal) -> Self {
+    pub(super) fn new(segment: u32, generation: u64, seal: SegmentKey) -> Self {
         TailSegment {
             segment,
             generation,
@@ -36,12 +36,12 @@ impl TailSegment {
             records: 0,
             bytes: 0,
             run: KeyRun::new(segment, generation, seal),
-            steps: Steps::default(),
+            steps: MetaDelta::default(),
         }
     }
 
     /// Takes note of a record of a log whose owner is `actor`; they come in ascending order.
-    pub(super) fn note(&mut self, actor: Actor, sequence: Sequence, record: &Record, place: Place) {
+    pub(super) fn note(&mut self, actor: Actor, sequence: Sequence, record: &Record, place: RecordLocation) {
         self.end = self.end.max(place.offset.saturating_add(place.length));
         let (lowest, highest) = self.sequences.unwrap_or((sequence, sequence));
         self.sequences = Some((lowest.min(sequence), highest.max(sequence)));
@@ -68,25 +68,25 @@ impl TailSegment {
             records: self.records,
             bytes: self.bytes,
             key_file,
-            data_key: self.run.seal().number,
+            data_key: self.run.segment_key().number,
         }
     }
 }
 
 /// What the key file says of a record; nothing of those without a key.
-fn entry_of(sequence: Sequence, record: &Record, place: Place) -> Option<KeyEntry> {
+fn entry_of(sequence: Sequence, record: &Record, place: RecordLocation) -> Option<KeyEntry> {
     let (key, kind, entry_hash) = match &record.body {
         Body::Object { key, object, .. } => (key, kind_of(object), entry_hash(key, &object.versions)),
         Body::Hint(hint) => (&hint.key, EntryKind::Hint, 0),
         Body::Join { .. } | Body::Void { .. } | Body::HintDone { .. } => return None,
         Body::Complete | Body::Reset { .. } | Body::Drop => return None,
     };
-    let Place { offset, length, .. } = place;
+    let RecordLocation { offset, length, .. } = place;
     Some(KeyEntry { partition: record.partition, key: key.clone(), sequence, offset, length, entry_hash, kind })
 }
 
 fn kind_of(object: &Object) -> EntryKind {
-    match (object.versions.is_empty(), object.leftover.is_empty()) {
+    match (object.versions.is_empty(), object.residual.is_empty()) {
         (false, true) => EntryKind::Live,
         (false, false) => EntryKind::LiveWithLeftover,
         (true, true) => EntryKind::Gone,

@@ -1,16 +1,16 @@
 //! Deciding what of a found log counts, and whether its counters are proven.
 
-use super::identity::{BACKUP, Durability, Ending, FoundIdentity, Identity};
+use super::identity::{BACKUP, Durability, Manifest, ManifestState, Shutdown};
 use super::scan::{Framed, Span};
 use super::sealed::{SealedLog, SealedSegment};
-use super::survey::{FoundSegment, Survey, Unsound};
-use super::{Finding, FindingKind, Opening, RenewalReason, Sequence};
+use super::survey::{DirectoryScan, FoundSegment, SegmentDefect};
+use super::{Finding, FindingKind, OpenOutcome, RotationReason, Sequence};
 use crate::base::{Mutation, broken};
 use crate::causal::Intervals;
 
 /// What recovery goes by.
-pub(super) struct Verdict {
-    pub(super) opening: Opening,
+pub(super) struct RecoveryPlan {
+    pub(super) opening: OpenOutcome,
     /// Whether the identity found is one to go by.
     pub(super) trust: Trust,
     /// The sealed log as far as its segments are there.
@@ -28,13 +28,13 @@ pub(super) struct Verdict {
     pub(super) findings: Vec<Finding>,
 }
 
-impl Verdict {
+impl RecoveryPlan {
     /// Weighs a survey. `now` is the directory's identity and the boot of now.
     ///
     /// Sequences behind the sealed log are contiguous. All up to the highest durable marker must be
     /// there: what is missing was damaged. Beyond the marker the log counts up to the first gap: what
     /// follows was torn.
-    pub(super) fn reach(survey: &Survey, now: (u64, u64), care: Care) -> Verdict {
+    pub(super) fn reach(survey: &DirectoryScan, now: (u64, u64), care: VerifyLevel) -> RecoveryPlan {
         let identity = trusted(survey);
         let sealed = survey.sealed.as_ref().map(|(sealed, _)| sealed.clone()).unwrap_or_default();
         let frames = counted_frames(survey, identity, sealed.through);
@@ -54,8 +54,8 @@ impl Verdict {
         let accepted = frames.into_iter().filter(|framed| framed.sequence.0 <= last).collect::<Vec<_>>();
         let mut lost = known_lost;
         lost.union(&missing);
-        let mut verdict = Verdict {
-            opening: Opening::Kept,
+        let mut verdict = RecoveryPlan {
+            opening: OpenOutcome::SameActor,
             trust: if identity.is_some() { Trust::Trusted } else { Trust::Absent },
             end: sealed.segments.last().map_or((0, 0), |last| (last.segment, last.end)),
             sealed,
@@ -65,7 +65,7 @@ impl Verdict {
             lost,
             findings: missing.ranges().map(|(from, to)| lost_records(from, to)).collect(),
         };
-        let doubted = if care == Care::Resetting { State::Damaged } else { State::Sound };
+        let doubted = if care == VerifyLevel::Resetting { State::Damaged } else { State::Sound };
         let state = verdict.look_at_sealed(survey).max(verdict.look_at_segments(survey, identity)).max(doubted);
         verdict.opening = opening(survey, identity, now, state.max(State::of_missing(&missing)));
         verdict
@@ -73,23 +73,24 @@ impl Verdict {
 
     /// Must clocks shrink to what can be read back (PROTOCOL R8)?
     pub(super) fn resets(&self) -> bool {
-        matches!(self.opening, Opening::Renewed { reason } if reason.resets())
+        matches!(self.opening, OpenOutcome::NewActor { reason } if reason.resets_clocks())
     }
 
     /// Is what the log says true, and of an earlier instant?
     pub(super) fn restores(&self) -> bool {
-        self.opening == Opening::Renewed { reason: RenewalReason::Restored }
+        self.opening == OpenOutcome::NewActor { reason: RotationReason::Restored }
     }
 
     /// Takes sealed segments that are gone off the list.
-    fn look_at_sealed(&mut self, survey: &Survey) -> State {
+    fn look_at_sealed(&mut self, survey: &DirectoryScan) -> State {
         let identity = latest(survey);
         if identity.is_some_and(|identity| identity.sealed.checkpoint.is_some()) && survey.sealed.is_none() {
             self.findings.push(Finding::of_segment(FindingKind::DamagedCheckpoint, 0));
         }
         self.findings.extend(survey.spent.iter().map(|spent| Finding::of_segment(FindingKind::SpentSegment, *spent)));
-        let gone =
-            |sealed: &SealedSegment| survey.unsound.get(&sealed.segment).is_some_and(|how| *how != Unsound::Short);
+        let gone = |sealed: &SealedSegment| {
+            survey.unsound.get(&sealed.segment).is_some_and(|how| *how != SegmentDefect::Short)
+        };
         let (gone, there): (Vec<_>, Vec<_>) = std::mem::take(&mut self.sealed.segments).into_iter().partition(gone);
         self.sealed.segments = there;
         for sealed in &gone {
@@ -103,7 +104,7 @@ impl Verdict {
     }
 
     /// Notes what is wrong with each segment; the answer is the worst of it.
-    fn look_at_segments(&mut self, survey: &Survey, identity: Option<&Identity>) -> State {
+    fn look_at_segments(&mut self, survey: &DirectoryScan, identity: Option<&Manifest>) -> State {
         let newest = identity.map_or(u32::MAX, |identity| identity.newest);
         let mut state = State::Sound;
         for segment in &survey.headless {
@@ -169,7 +170,7 @@ impl Verdict {
 /// How closely to look before believing the sealed log. What is found in passing makes the opening begin
 /// again, one step more careful; each step is taken at most once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Care {
+pub(super) enum VerifyLevel {
     /// Each block of a key file is verified when it is read.
     Trusting,
     /// All key files are verified first, and written anew where they are damaged.
@@ -202,22 +203,22 @@ impl State {
 }
 
 /// The identity, if it is the last one.
-fn latest(survey: &Survey) -> Option<&Identity> {
-    match &survey.identity {
-        FoundIdentity::Known(identity) if !survey.identity_is_stale() => Some(identity),
+fn latest(survey: &DirectoryScan) -> Option<&Manifest> {
+    match &survey.manifest {
+        ManifestState::Known(identity) if !survey.identity_is_stale() => Some(identity),
         _ => None,
     }
 }
 
 /// The identity, if it is one to go by. Without the checkpoint of a compacted log nothing tells what was dropped
 /// from what is lost.
-fn trusted(survey: &Survey) -> Option<&Identity> {
+fn trusted(survey: &DirectoryScan) -> Option<&Manifest> {
     latest(survey).filter(|_| survey.sparse_through() == Sequence(0))
 }
 
 /// Frames behind `sealed` that were not cut, ascending by sequence, one each: the copy in the newer segment
 /// counts, for it was synced.
-fn counted_frames(survey: &Survey, identity: Option<&Identity>, sealed: Sequence) -> Vec<Framed> {
+fn counted_frames(survey: &DirectoryScan, identity: Option<&Manifest>, sealed: Sequence) -> Vec<Framed> {
     let newest = identity.map_or(u32::MAX, |identity| identity.newest);
     let lost = identity.map(lost_of).unwrap_or_default();
     let cuts = survey.cuts(newest);
@@ -234,41 +235,41 @@ fn counted_frames(survey: &Survey, identity: Option<&Identity>, sealed: Sequence
 }
 
 /// The highest sequence that anything in the directory says is durable.
-fn durable(survey: &Survey, identity: Option<&Identity>) -> Sequence {
+fn durable(survey: &DirectoryScan, identity: Option<&Manifest>) -> Sequence {
     let newest = identity.map_or(u32::MAX, |identity| identity.newest);
     let markers = survey.segments.range(..=newest).map(|(_, found)| found.scan.durable);
     markers.chain(identity.map(|identity| identity.durable)).max().unwrap_or_default()
 }
 
 /// The sequences that an identity says are lost.
-pub(super) fn lost_of(identity: &Identity) -> Intervals {
+pub(super) fn lost_of(identity: &Manifest) -> Intervals {
     let mut lost = Intervals::default();
     identity.lost.iter().for_each(|(from, to)| lost.insert_range(*from, *to));
     lost
 }
 
-fn opening(survey: &Survey, identity: Option<&Identity>, now: (u64, u64), state: State) -> Opening {
-    let renewed = |reason| Opening::Renewed { reason };
-    if matches!(survey.identity, FoundIdentity::Absent) && !survey.had_log {
-        return Opening::New;
+fn opening(survey: &DirectoryScan, identity: Option<&Manifest>, now: (u64, u64), state: State) -> OpenOutcome {
+    let renewed = |reason| OpenOutcome::NewActor { reason };
+    if matches!(survey.manifest, ManifestState::Absent) && !survey.had_log {
+        return OpenOutcome::New;
     }
     let (directory, boot) = now;
-    let Some(identity) = identity else { return renewed(RenewalReason::IdentityLost) };
-    let unsynced = identity.durability == Durability::Os && identity.ending == Ending::Open;
+    let Some(identity) = identity else { return renewed(RotationReason::IdentityLost) };
+    let unsynced = identity.durability == Durability::Os && identity.shutdown == Shutdown::Open;
     if survey.poisoned {
-        renewed(RenewalReason::Poisoned)
+        renewed(RotationReason::Poisoned)
     } else if identity.directory == BACKUP {
-        renewed(if state == State::Damaged { RenewalReason::Damage } else { RenewalReason::Restored })
+        renewed(if state == State::Damaged { RotationReason::Damage } else { RotationReason::Restored })
     } else if identity.directory != directory && !broken(Mutation::ReuseActorAfterWipe) {
-        renewed(RenewalReason::Copied)
+        renewed(RotationReason::Copied)
     } else if state == State::Damaged {
-        renewed(RenewalReason::Damage)
+        renewed(RotationReason::Damage)
     } else if unsynced && identity.boot != boot {
-        renewed(RenewalReason::MachineRestart)
+        renewed(RotationReason::MachineRestart)
     } else if state == State::Torn {
-        renewed(RenewalReason::TornTail)
+        renewed(RotationReason::TornTail)
     } else {
-        Opening::Kept
+        OpenOutcome::SameActor
     }
 }
 

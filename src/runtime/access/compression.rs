@@ -1,6 +1,6 @@
 //! How records are compressed.
 
-use super::gate::Gate;
+use super::gate::Authenticator;
 use crate::base::Key;
 use crate::store::{Compression, CompressionChoice, CompressionRules};
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub struct NamespaceCompression {
     /// Knows the namespaces.
-    pub gate: Arc<Gate>,
+    pub gate: Arc<Authenticator>,
     /// `storage.compression`
     pub settings: CompressionRules,
 }
@@ -17,7 +17,7 @@ pub struct NamespaceCompression {
 impl CompressionChoice for NamespaceCompression {
     fn of(&self, key: Option<&Key>) -> Compression {
         let rules = self.gate.rules();
-        let namespace = key.and_then(|key| rules.namespaces.of(key.as_bytes()));
+        let namespace = key.and_then(|key| rules.namespaces.longest_match(key.as_bytes()));
         namespace.and_then(|namespace| namespace.compression).unwrap_or_else(|| self.settings.of(key))
     }
 }
@@ -27,12 +27,12 @@ mod tests {
     use super::*;
     use crate::base::{NodeId, WallTime};
     use crate::policy::Policies;
-    use crate::runtime::access::Openness;
+    use crate::runtime::access::AnonymousAccess;
 
     #[test]
     fn a_namespace_goes_before_the_settings_and_holds_from_then_on() {
         let mut policies = Policies::default();
-        let gate = Arc::new(Gate::new(&policies, Openness::Open, None));
+        let gate = Arc::new(Authenticator::new(&policies, AnonymousAccess::Allowed, None));
         let settings = CompressionRules::new([(b"logs/raw/".to_vec(), Compression::Lz4)]);
         let compression = NamespaceCompression { gate: Arc::clone(&gate), settings };
         let of = |key: &'static str| compression.of(Some(&Key::new(key).unwrap()));

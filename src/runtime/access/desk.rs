@@ -1,6 +1,6 @@
 //! Where operators say who may do what, and what holds for which keys.
 
-use super::gate::Gate;
+use super::gate::Authenticator;
 use super::namespace::Namespace;
 use super::password::{MAX_PASSWORD_BYTES, PasswordHash};
 use super::prefix::KeyPrefix;
@@ -22,22 +22,22 @@ const MAX_USER_NAME_BYTES: usize = 128;
 const MAX_GRANTS: usize = 64;
 
 /// An expired token stays listed for so long: its holder asks why it is refused, and clocks differ.
-const EXPIRED_KEPT: Duration = Duration::from_secs(24 * 3600);
+const EXPIRED_TOKEN_RETENTION: Duration = Duration::from_secs(24 * 3600);
 
 /// Between two looks for tokens that expired before that.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Most tokens forgotten in one look: each is a change that goes to every node. More than anybody makes for long.
-const MAX_SWEPT: usize = 64;
+const MAX_TOKENS_PER_SWEEP: usize = 64;
 
 /// Longest note of a token, in bytes.
 const MAX_NOTE_BYTES: usize = 200;
 
 /// One node's desk. What it is told is durable here before it is answered, and at the other nodes within seconds.
 #[derive(Debug)]
-pub struct AccessDesk {
+pub struct AccessAdmin {
     control: ControlHandle,
-    gate: Arc<Gate>,
+    authenticator: Arc<Authenticator>,
 }
 
 /// A user, as an operator wants one.
@@ -84,9 +84,9 @@ pub struct NewToken {
 
 /// Will it still let somebody in tomorrow?
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Permanence {
-    Lasting,
-    Passing,
+enum Lifetime {
+    Permanent,
+    Expiring,
 }
 
 /// Why a request of an operator is not done.
@@ -94,7 +94,7 @@ enum Permanence {
 pub enum AccessError {
     /// No such user, token or namespace.
     #[error("there is no {0}")]
-    Unknown(String),
+    NotFound(String),
     /// Something about it is not allowed.
     #[error("{0}")]
     Invalid(String),
@@ -106,13 +106,13 @@ pub enum AccessError {
     Policy(#[from] PolicyError),
     /// The node is ending.
     #[error("this node is ending; ask another")]
-    Ending,
+    ShuttingDown,
 }
 
-impl AccessDesk {
+impl AccessAdmin {
     /// The desk of the node with this gate.
-    pub(in crate::runtime) fn new(control: ControlHandle, gate: Arc<Gate>) -> AccessDesk {
-        AccessDesk { control, gate }
+    pub(in crate::runtime) fn new(control: ControlHandle, gate: Arc<Authenticator>) -> AccessAdmin {
+        AccessAdmin { control, authenticator: gate }
     }
 
     /// Sets what holds for the keys with a prefix, in place of what did.
@@ -132,12 +132,12 @@ impl AccessDesk {
     pub async fn set_user(&self, name: &str, request: UserRequest) -> Result<(), AccessError> {
         check_user_name(name)?;
         let UserRequest { password, grants } = request;
-        let before = self.gate.rules().users.get(name).cloned();
+        let before = self.authenticator.rules().users.get(name).cloned();
         let grants = grants.or_else(|| before.as_ref().map(|user| user.grants.clone()));
         let grants = grants.ok_or_else(|| AccessError::Invalid("a new user needs grants: [{\"role\": ...}]".into()))?;
-        self.check_grants(&policy_of_user(name), &grants, Permanence::Lasting)?;
+        self.check_grants(&policy_of_user(name), &grants, Lifetime::Permanent)?;
         let password = match password {
-            Some(password) => Some(hashed(password).await?),
+            Some(password) => Some(hash_password(password).await?),
             None => before.and_then(|user| user.password),
         };
         self.set(policy_of_user(name), &User { password, grants }).await
@@ -156,8 +156,8 @@ impl AccessDesk {
         if note.len() > MAX_NOTE_BYTES {
             return Err(AccessError::Invalid(format!("a note has at most {MAX_NOTE_BYTES} bytes")));
         }
-        let token = BearerToken::draw();
-        let permanence = if ttl_ms.is_none() { Permanence::Lasting } else { Permanence::Passing };
+        let token = BearerToken::generate();
+        let permanence = if ttl_ms.is_none() { Lifetime::Permanent } else { Lifetime::Expiring };
         self.check_grants(&policy_of_token(token.id()), &grants, permanence)?;
         let expires_at = ttl_ms.map(|ttl_ms| WallTime(now.0.saturating_add(ttl_ms)));
         let kept = Token { hash: token.hash().to_hex().to_string(), grants, created_at: now, expires_at, note };
@@ -174,15 +174,15 @@ impl AccessDesk {
 
     /// Forgets tokens some time after they have expired, for as long as it is polled. Every node does; the first to come
     /// spares the others the work.
-    pub(in crate::runtime) async fn keep_swept(&self, wall_clock: fn() -> WallTime) {
+    pub(in crate::runtime) async fn sweep_expired_tokens(&self, wall_clock: fn() -> WallTime) {
         let mut due = tokio::time::interval(SWEEP_INTERVAL);
         due.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             due.tick().await;
-            let kept_ms = u64::try_from(EXPIRED_KEPT.as_millis()).unwrap_or(u64::MAX);
+            let kept_ms = u64::try_from(EXPIRED_TOKEN_RETENTION.as_millis()).unwrap_or(u64::MAX);
             let before = WallTime(wall_clock().0.saturating_sub(kept_ms));
-            let expired = self.gate.rules().expired_tokens(before);
-            for id in expired.into_iter().take(MAX_SWEPT) {
+            let expired = self.authenticator.rules().expired_tokens(before);
+            for id in expired.into_iter().take(MAX_TOKENS_PER_SWEEP) {
                 if let Err(error) = self.remove(policy_of_token(&id), || format!("token {id:?}")).await {
                     tracing::debug!(id, %error, "an expired token is still listed");
                 }
@@ -192,7 +192,7 @@ impl AccessDesk {
 
     /// The first one known must be able to let in others for as long as the cluster lives: from then on everybody else is
     /// refused.
-    fn check_grants(&self, policy: &str, grants: &[Grant], permanence: Permanence) -> Result<(), AccessError> {
+    fn check_grants(&self, policy: &str, grants: &[Grant], permanence: Lifetime) -> Result<(), AccessError> {
         let invalid = |why: &str| Err(AccessError::Invalid(why.into()));
         if !(1..=MAX_GRANTS).contains(&grants.len()) {
             return Err(AccessError::Invalid(format!(
@@ -200,11 +200,11 @@ impl AccessDesk {
                 grants.len()
             )));
         }
-        if !grants.iter().all(Grant::is_sound) {
+        if !grants.iter().all(Grant::is_valid) {
             return invalid("admin is for the whole cluster; it takes no prefix");
         }
         let is_admin = grants.iter().any(|grant| grant.role == Role::Admin);
-        if (is_admin && permanence == Permanence::Lasting) || self.gate.rules().has_other_admin(policy) {
+        if (is_admin && permanence == Lifetime::Permanent) || self.authenticator.rules().has_other_admin(policy) {
             return Ok(());
         }
         if is_admin {
@@ -217,9 +217,9 @@ impl AccessDesk {
     }
 
     fn check_last_admin(&self, policy: &str, name: &str) -> Result<(), AccessError> {
-        let rules = self.gate.rules();
+        let rules = self.authenticator.rules();
         let others = rules.users.len() + rules.tokens.len() > 1;
-        if others && rules.knows(policy) && !rules.has_other_admin(policy) {
+        if others && rules.has_policy(policy) && !rules.has_other_admin(policy) {
             Err(AccessError::LastAdmin(name.into()))
         } else {
             Ok(())
@@ -228,14 +228,14 @@ impl AccessDesk {
 
     async fn set(&self, name: String, value: &impl Serialize) -> Result<(), AccessError> {
         let text = serde_json::to_string(value).map_err(|error| AccessError::Invalid(error.to_string()))?;
-        Ok(self.control.set_policy(name, Some(text)).await.ok_or(AccessError::Ending)??)
+        Ok(self.control.set_policy(name, Some(text)).await.ok_or(AccessError::ShuttingDown)??)
     }
 
     async fn remove(&self, name: String, what: impl FnOnce() -> String) -> Result<(), AccessError> {
-        if !self.gate.rules().knows(&name) {
-            return Err(AccessError::Unknown(what()));
+        if !self.authenticator.rules().has_policy(&name) {
+            return Err(AccessError::NotFound(what()));
         }
-        Ok(self.control.set_policy(name, None).await.ok_or(AccessError::Ending)??)
+        Ok(self.control.set_policy(name, None).await.ok_or(AccessError::ShuttingDown)??)
     }
 }
 
@@ -248,7 +248,7 @@ fn check_user_name(name: &str) -> Result<(), AccessError> {
     Err(AccessError::Invalid(allowed))
 }
 
-async fn hashed(password: String) -> Result<PasswordHash, AccessError> {
+async fn hash_password(password: String) -> Result<PasswordHash, AccessError> {
     let hashed = tokio::task::spawn_blocking(move || PasswordHash::of(password.as_bytes())).await;
     let allowed = || AccessError::Invalid(format!("a password has 1 to {MAX_PASSWORD_BYTES} bytes"));
     hashed.ok().flatten().ok_or_else(allowed)

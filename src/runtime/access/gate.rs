@@ -1,10 +1,10 @@
 //! Where clients say who they are.
 
-use super::caller::{Caller, Footing};
-use super::password::{Passwords, Verdict};
+use super::caller::{Caller, RulesFreshness};
+use super::password::{PasswordCheck, PasswordVerifierCache};
 use super::prefix::KeyPrefix;
 use super::role::{Grant, Role};
-use super::rules::Rules;
+use super::rules::AccessRules;
 use super::token::BearerToken;
 use crate::base::WallTime;
 use crate::policy::Policies;
@@ -14,23 +14,23 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 /// One node's gate. Shared by its threads; reading the rules takes no lock.
 #[derive(Debug)]
-pub struct Gate {
-    rules: ArcSwap<Rules>,
-    openness: Openness,
+pub struct Authenticator {
+    rules: ArcSwap<AccessRules>,
+    anonymous_access: AnonymousAccess,
     /// Lets in whoever can read this node's files; another one at each start.
     admin: Option<BearerToken>,
-    passwords: Passwords,
+    passwords: PasswordVerifierCache,
     /// Does it know all that the cluster has agreed on, as far as others have told?
-    compared: AtomicBool,
+    mark_synchronized: AtomicBool,
 }
 
 /// What becomes of those who say nothing, as long as the cluster knows nobody.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Openness {
+pub enum AnonymousAccess {
     /// They may do everything: only this machine reaches the node, or the operator has said so.
-    Open,
+    Allowed,
     /// They are refused.
-    Closed,
+    Denied,
 }
 
 /// How a client says who it is.
@@ -46,85 +46,93 @@ pub struct Credentials<'a> {
 
 /// Why a client is not let in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Refusal {
+pub enum AuthError {
     /// What it says is not so.
-    Wrong,
+    InvalidCredentials,
     /// Too many others are being checked.
     Busy,
     /// This node does not know it, but has just started: others may.
-    Early,
+    NotSynchronized,
 }
 
-impl Gate {
+impl Authenticator {
     /// A gate that knows these rules.
-    pub fn new(policies: &Policies, openness: Openness, admin: Option<BearerToken>) -> Gate {
-        let rules = ArcSwap::from_pointee(Rules::of(policies));
-        Gate { rules, openness, admin, passwords: Passwords::new(), compared: AtomicBool::new(true) }
+    pub fn new(policies: &Policies, openness: AnonymousAccess, admin: Option<BearerToken>) -> Authenticator {
+        let rules = ArcSwap::from_pointee(AccessRules::of(policies));
+        Authenticator {
+            rules,
+            anonymous_access: openness,
+            admin,
+            passwords: PasswordVerifierCache::new(),
+            mark_synchronized: AtomicBool::new(true),
+        }
     }
 
     /// The same for a node whose cluster may know somebody whom it does not: until [`Gate::compared`] nobody is let in for
     /// want of rules, or turned away for good.
-    pub fn early(mut self) -> Gate {
-        self.compared = AtomicBool::new(false);
+    pub fn unsynchronized(mut self) -> Authenticator {
+        self.mark_synchronized = AtomicBool::new(false);
         self
     }
 
     /// From now on it goes by its rules alone.
-    pub fn compared(&self) {
-        self.compared.store(true, Ordering::Release);
+    pub fn mark_synchronized(&self) {
+        self.mark_synchronized.store(true, Ordering::Release);
     }
 
-    fn is_early(&self) -> bool {
-        !self.compared.load(Ordering::Acquire)
+    fn is_unsynchronized(&self) -> bool {
+        !self.mark_synchronized.load(Ordering::Acquire)
     }
 
     /// Others are in force, from the next request on.
     pub fn publish(&self, policies: &Policies) {
-        self.rules.store(Arc::new(Rules::of(policies)));
+        self.rules.store(Arc::new(AccessRules::of(policies)));
     }
 
     /// The rules in force.
-    pub fn rules(&self) -> Guard<Arc<Rules>> {
+    pub fn rules(&self) -> Guard<Arc<AccessRules>> {
         self.rules.load()
     }
 
     /// Is everybody let in?
     pub fn is_open(&self) -> bool {
         // First whether it has compared: the rules are published before that is said.
-        self.openness == Openness::Open && !self.is_early() && !self.rules.load().guarded
+        self.anonymous_access == AnonymousAccess::Allowed
+            && !self.is_unsynchronized()
+            && !self.rules.load().requires_authentication
     }
 
     /// Who is it? Costs a hash for a token, and for a password that was right before.
-    pub async fn identify(&self, credentials: Credentials<'_>, now: WallTime) -> Result<Caller, Refusal> {
+    pub async fn authenticate(&self, credentials: Credentials<'_>, now: WallTime) -> Result<Caller, AuthError> {
         // Asked before the rules are read: they are published before the node is through with comparing.
-        let early = self.is_early();
-        let footing = if early { Footing::Old } else { Footing::Firm };
-        let wrong = if early { Refusal::Early } else { Refusal::Wrong };
+        let early = self.is_unsynchronized();
+        let footing = if early { RulesFreshness::PossiblyStale } else { RulesFreshness::Synchronized };
+        let wrong = if early { AuthError::NotSynchronized } else { AuthError::InvalidCredentials };
         if let Some(text) = credentials.bearer {
-            return self.holder(text, now, footing).ok_or(wrong);
+            return self.authenticate_token(text, now, footing).ok_or(wrong);
         }
         if let Some((name, password)) = credentials.basic {
-            return self.user(name, password, footing).await.map_err(|refusal| match refusal {
-                Refusal::Wrong => wrong,
+            return self.authenticate_user(name, password, footing).await.map_err(|refusal| match refusal {
+                AuthError::InvalidCredentials => wrong,
                 other => other,
             });
         }
         let rules = self.rules.load();
         let named = credentials.certificate.and_then(|name| Some((name, rules.users.get(name)?)));
         Ok(match named {
-            Some((name, user)) => Caller::known(format!("user {name}"), user.grants.clone(), footing),
-            None if self.openness == Openness::Open && !rules.guarded => {
+            Some((name, user)) => Caller::authenticated(format!("user {name}"), user.grants.clone(), footing),
+            None if self.anonymous_access == AnonymousAccess::Allowed && !rules.requires_authentication => {
                 if early {
-                    Caller::Early
+                    Caller::Unsynchronized
                 } else {
-                    Caller::Open
+                    Caller::Unrestricted
                 }
             }
-            None => Caller::Stranger,
+            None => Caller::Anonymous,
         })
     }
 
-    fn holder(&self, text: &str, now: WallTime, footing: Footing) -> Option<Caller> {
+    fn authenticate_token(&self, text: &str, now: WallTime, footing: RulesFreshness) -> Option<Caller> {
         let given = BearerToken::parse(text)?;
         if let Some(own) = self.admin.as_ref().filter(|own| own.id() == given.id()) {
             return (own.hash() == given.hash()).then(admin);
@@ -133,27 +141,34 @@ impl Gate {
         let token = rules.tokens.get(given.id())?;
         let right = blake3::Hash::from_hex(&token.hash).is_ok_and(|hash| hash == given.hash());
         let current = token.expires_at.is_none_or(|expires_at| now < expires_at);
-        let holder = || Caller::known(format!("token {}", given.id()), token.grants.clone(), footing);
+        let holder = || Caller::authenticated(format!("token {}", given.id()), token.grants.clone(), footing);
         (right && current).then(holder)
     }
 
-    async fn user(&self, name: &str, password: &[u8], footing: Footing) -> Result<Caller, Refusal> {
+    async fn authenticate_user(
+        &self,
+        name: &str,
+        password: &[u8],
+        footing: RulesFreshness,
+    ) -> Result<Caller, AuthError> {
         let known = self.rules.load().users.get(name).cloned();
         let stored = known.as_ref().and_then(|user| user.password.clone());
         let verdict = self.passwords.check(stored.as_ref(), password).await;
         match (verdict, known.filter(|_| stored.is_some())) {
-            (Verdict::Right, Some(user)) => Ok(Caller::known(format!("user {name}"), user.grants, footing)),
-            (Verdict::Busy, _) => Err(Refusal::Busy),
-            _ => Err(Refusal::Wrong),
+            (PasswordCheck::Valid, Some(user)) => {
+                Ok(Caller::authenticated(format!("user {name}"), user.grants, footing))
+            }
+            (PasswordCheck::Busy, _) => Err(AuthError::Busy),
+            _ => Err(AuthError::InvalidCredentials),
         }
     }
 }
 
 /// Whoever can read a node's files: its key and the cluster's secret are among them.
 fn admin() -> Caller {
-    Caller::known(
+    Caller::authenticated(
         "the node's admin token".into(),
         vec![Grant { role: Role::Admin, prefix: KeyPrefix::default() }],
-        Footing::Firm,
+        RulesFreshness::Synchronized,
     )
 }

@@ -25,11 +25,11 @@ pub const ADMIN_TOKEN_FILE: &str = "admin-token";
 
 pub use caller::Caller;
 pub use compression::NamespaceCompression;
-pub use desk::{AccessDesk, AccessError, NewToken, TokenRequest, UserRequest};
-pub use gate::{Credentials, Gate, Openness, Refusal};
+pub use desk::{AccessAdmin, AccessError, NewToken, TokenRequest, UserRequest};
+pub use gate::{AnonymousAccess, AuthError, Authenticator, Credentials};
 pub use namespace::{BlindWrites, Conflicts, Namespace};
-pub use password::{MAX_PASSWORD_BYTES, PasswordHash, Passwords, Verdict};
+pub use password::{MAX_PASSWORD_BYTES, PasswordCheck, PasswordHash, PasswordVerifierCache};
 pub use prefix::{KeyPrefix, PrefixError, PrefixMap};
 pub use role::{Grant, Role};
-pub use rules::{Rules, Token, User};
+pub use rules::{AccessRules, Token, User};
 pub use token::BearerToken;

@@ -56,7 +56,7 @@ pub enum BlindWrites {
 
 impl Namespace {
     /// Every member, as it is written.
-    pub const MEMBERS: [&str; 7] = ["conflicts", "blind_writes", "ttl_ms", "r", "w", "sloppy", "compression"];
+    pub const FIELDS: [&str; 7] = ["conflicts", "blind_writes", "ttl_ms", "r", "w", "sloppy", "compression"];
 
     /// What a request gets that does not say otherwise.
     pub fn options(&self, defaults: Options) -> Options {
@@ -108,7 +108,7 @@ mod tests {
         assert_eq!(serde_json::to_string(&namespace).unwrap(), text);
         let members: serde_json::Value = serde_json::from_str(text).unwrap();
         let members: BTreeSet<&str> = members.as_object().unwrap().keys().map(String::as_str).collect();
-        assert_eq!(members, BTreeSet::from(Namespace::MEMBERS));
+        assert_eq!(members, BTreeSet::from(Namespace::FIELDS));
         assert_eq!(serde_json::from_str::<Namespace>("{}").unwrap(), Namespace::default());
         for wrong in [
             r#"{"r":"0"}"#,

@@ -13,7 +13,7 @@ use tokio::sync::Semaphore;
 pub const MAX_PASSWORD_BYTES: usize = 1024;
 
 /// Passwords found right and remembered as a keyed hash: more clients than one node has, 32 bytes each.
-const MAX_REMEMBERED: usize = 4096;
+const MAX_CACHED_PASSWORDS: usize = 4096;
 
 /// Checks that may wait for the one under way, each some 20 ms: further ones are told to come back. Whoever guesses
 /// takes one processor at most.
@@ -25,21 +25,21 @@ pub struct PasswordHash(String);
 
 /// Checks passwords, and remembers those that were right until the process ends.
 #[derive(Debug)]
-pub struct Passwords {
+pub struct PasswordVerifierCache {
     /// Makes what is remembered worthless to whoever reads it elsewhere.
     key: [u8; 32],
-    right: Cache<[u8; 32], ()>,
+    verified: Cache<[u8; 32], ()>,
     waiting: Arc<Semaphore>,
     checking: Arc<Semaphore>,
 }
 
 /// How a check has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
+pub enum PasswordCheck {
     /// It is the password.
-    Right,
+    Valid,
     /// It is not.
-    Wrong,
+    Invalid,
     /// Too many others wait to be checked.
     Busy,
 }
@@ -52,7 +52,7 @@ impl PasswordHash {
         Some(PasswordHash(hash.to_string()))
     }
 
-    fn is_of(&self, password: &[u8]) -> bool {
+    fn verify(&self, password: &[u8]) -> bool {
         Argon2::default().verify_password(password, self.0.as_str()).is_ok()
     }
 }
@@ -63,35 +63,35 @@ impl fmt::Debug for PasswordHash {
     }
 }
 
-impl Passwords {
+impl PasswordVerifierCache {
     /// Remembers nothing yet.
-    pub fn new() -> Passwords {
+    pub fn new() -> PasswordVerifierCache {
         let (waiting, checking) = (Semaphore::new(MAX_WAITING).into(), Semaphore::new(1).into());
-        Passwords { key: rand::random(), right: Cache::new(MAX_REMEMBERED), waiting, checking }
+        PasswordVerifierCache { key: rand::random(), verified: Cache::new(MAX_CACHED_PASSWORDS), waiting, checking }
     }
 
     /// Is it the password? Once it was, the answer costs a hash, until the password is another. Where there is none to
     /// check against it takes as long to say no: so nobody learns who is known.
-    pub async fn check(&self, stored: Option<&PasswordHash>, password: &[u8]) -> Verdict {
+    pub async fn check(&self, stored: Option<&PasswordHash>, password: &[u8]) -> PasswordCheck {
         if !(1..=MAX_PASSWORD_BYTES).contains(&password.len()) {
-            return Verdict::Wrong;
+            return PasswordCheck::Invalid;
         }
         let digest = self.digest(stored, password);
-        if self.right.get(&digest).is_some() {
-            return Verdict::Right;
+        if self.verified.get(&digest).is_some() {
+            return PasswordCheck::Valid;
         }
-        let Ok(place) = Arc::clone(&self.waiting).try_acquire_owned() else { return Verdict::Busy };
-        let Ok(turn) = Arc::clone(&self.checking).acquire_owned().await else { return Verdict::Busy };
+        let Ok(place) = Arc::clone(&self.waiting).try_acquire_owned() else { return PasswordCheck::Busy };
+        let Ok(turn) = Arc::clone(&self.checking).acquire_owned().await else { return PasswordCheck::Busy };
         // Many connections may begin with the same password at once.
-        if self.right.get(&digest).is_some() {
-            return Verdict::Right;
+        if self.verified.get(&digest).is_some() {
+            return PasswordCheck::Valid;
         }
         let (stored, password) = (stored.cloned(), password.to_vec());
         let checked = move || {
             // Kept to the end even if whoever asked is gone: the hashing goes on.
             let _held = (place, turn);
             match stored {
-                Some(stored) => stored.is_of(&password),
+                Some(stored) => stored.verify(&password),
                 None => {
                     drop(PasswordHash::of(&password));
                     false
@@ -100,10 +100,10 @@ impl Passwords {
         };
         match tokio::task::spawn_blocking(checked).await {
             Ok(true) => {
-                self.right.insert(digest, ());
-                Verdict::Right
+                self.verified.insert(digest, ());
+                PasswordCheck::Valid
             }
-            Ok(false) | Err(_) => Verdict::Wrong,
+            Ok(false) | Err(_) => PasswordCheck::Invalid,
         }
     }
 
@@ -115,7 +115,7 @@ impl Passwords {
     }
 }
 
-impl Default for Passwords {
+impl Default for PasswordVerifierCache {
     fn default() -> Self {
         Self::new()
     }
@@ -130,19 +130,19 @@ mod tests {
     fn a_password_is_told_from_others_and_remembered() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
-            let (passwords, stored) = (Passwords::new(), PasswordHash::of(b"hunter2").unwrap());
+            let (passwords, stored) = (PasswordVerifierCache::new(), PasswordHash::of(b"hunter2").unwrap());
             assert!(!format!("{stored:?}").contains("argon2") && stored.0.starts_with("$argon2id$"));
-            assert_eq!(passwords.check(Some(&stored), b"hunter3").await, Verdict::Wrong);
-            assert_eq!(passwords.right.len(), 0, "wrong ones take no place");
+            assert_eq!(passwords.check(Some(&stored), b"hunter3").await, PasswordCheck::Invalid);
+            assert_eq!(passwords.verified.len(), 0, "wrong ones take no place");
             let begun = Instant::now();
-            assert_eq!(passwords.check(Some(&stored), b"hunter2").await, Verdict::Right);
+            assert_eq!(passwords.check(Some(&stored), b"hunter2").await, PasswordCheck::Valid);
             let (first, begun) = (begun.elapsed(), Instant::now());
             for _ in 0..100 {
-                assert_eq!(passwords.check(Some(&stored), b"hunter2").await, Verdict::Right);
+                assert_eq!(passwords.check(Some(&stored), b"hunter2").await, PasswordCheck::Valid);
             }
             assert!(begun.elapsed() < first, "a hundred remembered ones are faster than one check");
             let changed = PasswordHash::of(b"other").unwrap();
-            assert_eq!(passwords.check(Some(&changed), b"hunter2").await, Verdict::Wrong);
+            assert_eq!(passwords.check(Some(&changed), b"hunter2").await, PasswordCheck::Invalid);
         });
     }
 
@@ -150,8 +150,8 @@ mod tests {
     fn beyond_the_queue_clients_are_told_to_come_back() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
-            let crowded = Passwords { waiting: Semaphore::new(0).into(), ..Passwords::new() };
-            assert_eq!(crowded.check(None, b"x").await, Verdict::Busy);
+            let crowded = PasswordVerifierCache { waiting: Semaphore::new(0).into(), ..PasswordVerifierCache::new() };
+            assert_eq!(crowded.check(None, b"x").await, PasswordCheck::Busy);
         });
     }
 

@@ -85,15 +85,15 @@ impl<T> PrefixMap<T> {
         values.dedup_by(|(a, _), (b, _)| a == b);
         let mut map = PrefixMap { entries: Vec::with_capacity(values.len()) };
         for (prefix, value) in values {
-            let parent = map.place_of(prefix.as_bytes());
+            let parent = map.index_of(prefix.as_bytes());
             map.entries.push((prefix, value, parent));
         }
         map
     }
 
     /// What holds for a key; none if nothing does.
-    pub fn of(&self, key: &[u8]) -> Option<&T> {
-        self.entries.get(self.place_of(key)?).map(|(_, value, _)| value)
+    pub fn longest_match(&self, key: &[u8]) -> Option<&T> {
+        self.entries.get(self.index_of(key)?).map(|(_, value, _)| value)
     }
 
     /// All, ascending by prefix.
@@ -102,7 +102,7 @@ impl<T> PrefixMap<T> {
     }
 
     /// Whatever the key begins with stands before it, and is what the one just before it is, or begins with.
-    fn place_of(&self, key: &[u8]) -> Option<usize> {
+    fn index_of(&self, key: &[u8]) -> Option<usize> {
         let mut place = self.entries.partition_point(|(prefix, _, _)| prefix.as_bytes() <= key).checked_sub(1);
         while let Some((prefix, _, parent)) = place.and_then(|place| self.entries.get(place)) {
             if key.starts_with(prefix.as_bytes()) {
@@ -142,7 +142,7 @@ mod tests {
                 let key = word(8);
                 let longest =
                     prefixes.iter().filter(|prefix| key.starts_with(prefix)).max_by_key(|prefix| prefix.len());
-                assert_eq!(map.of(&key), longest, "{prefixes:?} {key:?}");
+                assert_eq!(map.longest_match(&key), longest, "{prefixes:?} {key:?}");
             }
         }
     }

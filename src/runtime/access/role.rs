@@ -35,7 +35,7 @@ pub struct Grant {
 
 impl Role {
     /// Every role that can be granted.
-    pub const GRANTED: [Role; 4] = [Role::Metrics, Role::Read, Role::Write, Role::Admin];
+    pub const GRANTABLE: [Role; 4] = [Role::Metrics, Role::Read, Role::Write, Role::Admin];
 
     /// As it is written.
     pub fn name(self) -> &'static str {
@@ -56,7 +56,7 @@ impl Grant {
     }
 
     /// Whoever looks after the cluster looks after all of it.
-    pub fn is_sound(&self) -> bool {
+    pub fn is_valid(&self) -> bool {
         self.role != Role::Admin || self.prefix.is_empty()
     }
 }
@@ -75,13 +75,13 @@ impl FromStr for Grant {
     type Err = String;
     fn from_str(text: &str) -> Result<Grant, String> {
         let (name, prefix) = text.split_once(':').unwrap_or((text, ""));
-        let role = Role::GRANTED.into_iter().find(|role| role.name() == name);
+        let role = Role::GRANTABLE.into_iter().find(|role| role.name() == name);
         let role = role.ok_or_else(|| {
             format!("{name:?} is no role; metrics, read, write and admin are, the first three also as read:PREFIX")
         })?;
         let prefix = prefix.parse::<KeyPrefix>().map_err(|error| format!("{prefix:?}: {error}"))?;
         let grant = Grant { role, prefix };
-        if grant.is_sound() { Ok(grant) } else { Err("admin is for the whole cluster; it takes no prefix".into()) }
+        if grant.is_valid() { Ok(grant) } else { Err("admin is for the whole cluster; it takes no prefix".into()) }
     }
 }
 
@@ -95,9 +95,9 @@ mod tests {
 
     #[test]
     fn a_role_includes_those_before_it() {
-        for (number, held) in Role::GRANTED.into_iter().enumerate() {
+        for (number, held) in Role::GRANTABLE.into_iter().enumerate() {
             let grant = Grant { role: held, prefix: KeyPrefix::default() };
-            for (other, asked) in Role::GRANTED.into_iter().enumerate() {
+            for (other, asked) in Role::GRANTABLE.into_iter().enumerate() {
                 assert_eq!(grant.allows(asked, b"k"), other <= number, "{held:?} {asked:?}");
             }
         }

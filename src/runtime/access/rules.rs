@@ -17,7 +17,7 @@ const TOKEN: &str = "token/";
 
 /// One snapshot, for many requests.
 #[derive(Debug, Default)]
-pub struct Rules {
+pub struct AccessRules {
     /// What holds for which keys.
     pub namespaces: PrefixMap<Namespace>,
     /// By name.
@@ -25,9 +25,9 @@ pub struct Rules {
     /// By id.
     pub tokens: BTreeMap<String, Token>,
     /// Is anybody known, understood or not? Then all others are refused.
-    pub guarded: bool,
+    pub requires_authentication: bool,
     /// Of all policies.
-    names: BTreeSet<String>,
+    policy_names: BTreeSet<String>,
 }
 
 /// Somebody with a password, or with a certificate in this name.
@@ -57,22 +57,22 @@ pub struct Token {
     pub note: String,
 }
 
-impl Rules {
+impl AccessRules {
     /// Reads what the cluster has agreed on. A user or token that cannot be understood may do nothing; a namespace that
     /// cannot be counts as not set.
-    pub fn of(policies: &Policies) -> Rules {
+    pub fn of(policies: &Policies) -> AccessRules {
         let mut namespaces = Vec::new();
-        let mut rules = Rules::default();
+        let mut rules = AccessRules::default();
         for (name, text) in policies.iter() {
-            rules.names.insert(name.to_owned());
-            rules.guarded |= name.starts_with(USER) || name.starts_with(TOKEN);
+            rules.policy_names.insert(name.to_owned());
+            rules.requires_authentication |= name.starts_with(USER) || name.starts_with(TOKEN);
             if let Some(prefix) = name.strip_prefix(NAMESPACE) {
                 let prefix = prefix.parse::<KeyPrefix>().ok();
-                namespaces.extend(prefix.zip(understood(name, text)));
+                namespaces.extend(prefix.zip(parse_policy(name, text)));
             } else if let Some(user) = name.strip_prefix(USER) {
-                rules.users.extend(understood(name, text).map(|value| (unescaped(user), value)));
+                rules.users.extend(parse_policy(name, text).map(|value| (unescaped(user), value)));
             } else if let Some(id) = name.strip_prefix(TOKEN) {
-                rules.tokens.extend(understood(name, text).map(|value| (unescaped(id), value)));
+                rules.tokens.extend(parse_policy(name, text).map(|value| (unescaped(id), value)));
             }
         }
         rules.namespaces = PrefixMap::new(namespaces);
@@ -80,8 +80,8 @@ impl Rules {
     }
 
     /// Is there a policy of this name, understood or not?
-    pub(super) fn knows(&self, policy: &str) -> bool {
-        self.names.contains(policy)
+    pub(super) fn has_policy(&self, policy: &str) -> bool {
+        self.policy_names.contains(policy)
     }
 
     /// Is there somebody, besides the one under this policy, who may do everything and will tomorrow?
@@ -108,7 +108,7 @@ impl Rules {
     }
 }
 
-fn understood<T: DeserializeOwned>(name: &str, text: &str) -> Option<T> {
+fn parse_policy<T: DeserializeOwned>(name: &str, text: &str) -> Option<T> {
     let read = serde_json::from_str(text);
     if let Err(error) = &read {
         tracing::warn!(name, %error, "a policy that this program does not understand grants and changes nothing");
@@ -150,11 +150,11 @@ mod tests {
 
     #[test]
     fn what_is_not_understood_guards_and_grants_nothing() {
-        let rules = Rules::of(&policies(&[("user/a", r#"{"grants":[{"role":"emperor"}]}"#)]));
-        assert!(rules.guarded && rules.users.is_empty());
-        let rules = Rules::of(&policies(&[("namespace/a", r#"{"ttl_ms":5,"from_later":1}"#), ("future/x", "?")]));
-        assert!(!rules.guarded);
-        assert_eq!(rules.namespaces.of(b"ab").unwrap().ttl_ms, Some(5));
+        let rules = AccessRules::of(&policies(&[("user/a", r#"{"grants":[{"role":"emperor"}]}"#)]));
+        assert!(rules.requires_authentication && rules.users.is_empty());
+        let rules = AccessRules::of(&policies(&[("namespace/a", r#"{"ttl_ms":5,"from_later":1}"#), ("future/x", "?")]));
+        assert!(!rules.requires_authentication);
+        assert_eq!(rules.namespaces.longest_match(b"ab").unwrap().ttl_ms, Some(5));
     }
 
     #[test]
@@ -164,9 +164,12 @@ mod tests {
         };
         let (late, early, admin) = (token("read", 9), token("read", 5), token("admin", 7));
         let mut entries = vec![("token/a", &*late), ("token/b", &early), ("token/c", &admin)];
-        assert!(Rules::of(&policies(&entries)).expired_tokens(WallTime(99)).is_empty(), "the cluster would be open");
+        assert!(
+            AccessRules::of(&policies(&entries)).expired_tokens(WallTime(99)).is_empty(),
+            "the cluster would be open"
+        );
         entries.push(("user/root", r#"{"grants":[{"role":"admin"}]}"#));
-        let rules = Rules::of(&policies(&entries));
+        let rules = AccessRules::of(&policies(&entries));
         assert_eq!(rules.expired_tokens(WallTime(99)), ["b", "c", "a"]);
         assert_eq!(rules.expired_tokens(WallTime(9)), ["b", "c"]);
     }
@@ -174,7 +177,7 @@ mod tests {
     #[test]
     fn the_last_admin_is_known() {
         let admin = r#"{"grants":[{"role":"admin"}]}"#;
-        let rules = Rules::of(&policies(&[("user/a", admin), ("user/b", r#"{"grants":[{"role":"write"}]}"#)]));
+        let rules = AccessRules::of(&policies(&[("user/a", admin), ("user/b", r#"{"grants":[{"role":"write"}]}"#)]));
         assert!(!rules.has_other_admin("user/a") && rules.has_other_admin("user/b"));
     }
 }

@@ -8,7 +8,9 @@ use super::timestamp;
 use crate::base::WallTime;
 use crate::policy::PolicyError;
 use crate::replication::Failure;
-use crate::runtime::access::{AccessDesk, AccessError, Gate, KeyPrefix, Namespace, TokenRequest, UserRequest};
+use crate::runtime::access::{
+    AccessAdmin, AccessError, Authenticator, KeyPrefix, Namespace, TokenRequest, UserRequest,
+};
 use hyper::StatusCode;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
@@ -17,7 +19,7 @@ use serde_json::{Map, Value, json};
 pub(super) const MAX_ACCESS_BYTES: usize = 64 << 10;
 
 /// `GET /admin/namespaces`
-pub(super) fn namespaces(gate: &Gate) -> Response {
+pub(super) fn namespaces(gate: &Authenticator) -> Response {
     let rules = gate.rules();
     let shown = rules.namespaces.iter().map(|(prefix, namespace)| with("prefix", prefix, json!(namespace)));
     answer::json(StatusCode::OK, &json!({"namespaces": shown.collect::<Vec<_>>()}))
@@ -25,16 +27,16 @@ pub(super) fn namespaces(gate: &Gate) -> Response {
 
 /// `PUT /admin/namespaces/<prefix>`, in a cluster that keeps so many copies of a key.
 pub(super) async fn set_namespace(
-    desk: &AccessDesk,
+    desk: &AccessAdmin,
     raw_prefix: &str,
     body: &[u8],
     replicas: usize,
 ) -> Result<Response, Problem> {
     let prefix = prefix(raw_prefix)?;
     let members: Map<String, Value> = understood(body)?;
-    if let Some(unknown) = members.keys().find(|name| !Namespace::MEMBERS.contains(&name.as_str())) {
+    if let Some(unknown) = members.keys().find(|name| !Namespace::FIELDS.contains(&name.as_str())) {
         let detail = format!("a namespace has no member {unknown:?}");
-        return Err(Problem::new(Code::ParameterUnknown, detail).with("allowed", json!(Namespace::MEMBERS)));
+        return Err(Problem::new(Code::ParameterUnknown, detail).with("allowed", json!(Namespace::FIELDS)));
     }
     let namespace: Namespace = understood(body)?;
     if [namespace.r, namespace.w].into_iter().flatten().any(|quorum| quorum.of(replicas).is_none()) {
@@ -47,14 +49,14 @@ pub(super) async fn set_namespace(
 }
 
 /// `DELETE /admin/namespaces/<prefix>`
-pub(super) async fn remove_namespace(desk: &AccessDesk, raw_prefix: &str) -> Result<Response, Problem> {
+pub(super) async fn remove_namespace(desk: &AccessAdmin, raw_prefix: &str) -> Result<Response, Problem> {
     let prefix = prefix(raw_prefix)?;
     desk.remove_namespace(&prefix).await.map_err(problem_of)?;
     Ok(changing(answer::empty(StatusCode::NO_CONTENT), json!({"namespace": prefix, "removed": true})))
 }
 
 /// `GET /admin/users`
-pub(super) fn users(gate: &Gate) -> Response {
+pub(super) fn users(gate: &Authenticator) -> Response {
     let rules = gate.rules();
     let shown = rules
         .users
@@ -64,7 +66,7 @@ pub(super) fn users(gate: &Gate) -> Response {
 }
 
 /// `PUT /admin/users/<name>`
-pub(super) async fn set_user(desk: &AccessDesk, raw_name: &str, body: &[u8]) -> Result<Response, Problem> {
+pub(super) async fn set_user(desk: &AccessAdmin, raw_name: &str, body: &[u8]) -> Result<Response, Problem> {
     let (name, request): (String, UserRequest) = (name(raw_name)?, understood(body)?);
     let change = json!({"user": name, "set": request.redacted()});
     desk.set_user(&name, request).await.map_err(problem_of)?;
@@ -72,14 +74,14 @@ pub(super) async fn set_user(desk: &AccessDesk, raw_name: &str, body: &[u8]) -> 
 }
 
 /// `DELETE /admin/users/<name>`
-pub(super) async fn remove_user(desk: &AccessDesk, raw_name: &str) -> Result<Response, Problem> {
+pub(super) async fn remove_user(desk: &AccessAdmin, raw_name: &str) -> Result<Response, Problem> {
     let name = name(raw_name)?;
     desk.remove_user(&name).await.map_err(problem_of)?;
     Ok(changing(answer::empty(StatusCode::NO_CONTENT), json!({"user": name, "removed": true})))
 }
 
 /// `GET /admin/tokens`
-pub(super) fn tokens(gate: &Gate) -> Response {
+pub(super) fn tokens(gate: &Authenticator) -> Response {
     let rules = gate.rules();
     let shown = rules.tokens.iter().map(|(id, token)| {
         json!({
@@ -94,7 +96,7 @@ pub(super) fn tokens(gate: &Gate) -> Response {
 }
 
 /// `POST /admin/tokens`
-pub(super) async fn create_token(desk: &AccessDesk, body: &[u8], now: WallTime) -> Result<Response, Problem> {
+pub(super) async fn create_token(desk: &AccessAdmin, body: &[u8], now: WallTime) -> Result<Response, Problem> {
     let request: TokenRequest = understood(body)?;
     let made = json!(request);
     let token = desk.create_token(request, now).await.map_err(problem_of)?;
@@ -104,7 +106,7 @@ pub(super) async fn create_token(desk: &AccessDesk, body: &[u8], now: WallTime) 
 }
 
 /// `DELETE /admin/tokens/<id>`
-pub(super) async fn revoke_token(desk: &AccessDesk, raw_id: &str) -> Result<Response, Problem> {
+pub(super) async fn revoke_token(desk: &AccessAdmin, raw_id: &str) -> Result<Response, Problem> {
     let id = name(raw_id)?;
     desk.revoke_token(&id).await.map_err(problem_of)?;
     Ok(changing(answer::empty(StatusCode::NO_CONTENT), json!({"token": id, "revoked": true})))
@@ -147,13 +149,13 @@ fn with(name: &str, prefix: &KeyPrefix, mut members: Value) -> Value {
 #[allow(clippy::needless_pass_by_value, reason = "made for map_err")]
 fn problem_of(error: AccessError) -> Problem {
     let code = match &error {
-        AccessError::Unknown(_) => Code::NotFound,
+        AccessError::NotFound(_) => Code::NotFound,
         AccessError::Invalid(_) | AccessError::Policy(PolicyError::Name(_) | PolicyError::Value(_)) => {
             Code::ParameterInvalid
         }
         AccessError::LastAdmin(_) => Code::PreconditionFailed,
         AccessError::Policy(PolicyError::Full) => Code::DiskFull,
-        AccessError::Ending => Code::NotReady,
+        AccessError::ShuttingDown => Code::NotReady,
     };
     Problem::new(code, error.to_string())
 }

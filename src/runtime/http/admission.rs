@@ -3,7 +3,7 @@
 use super::peer::Peer;
 use super::problem::{Code, Problem};
 use super::state::HttpState;
-use crate::runtime::access::{Caller, Credentials, Refusal, Role};
+use crate::runtime::access::{AuthError, Caller, Credentials, Role};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hyper::header::{AUTHORIZATION, HeaderMap, RETRY_AFTER, WWW_AUTHENTICATE};
@@ -14,37 +14,37 @@ const CHALLENGE: &str = "Bearer realm=\"dunlin\", Basic realm=\"dunlin\", charse
 impl HttpState {
     /// Who sends a request with this head. Nobody is asked for what anybody may do.
     pub(super) async fn identify(&self, role: Role, headers: &HeaderMap, peer: &Peer) -> Result<Caller, Problem> {
-        let gate = &self.access.gate;
+        let gate = &self.access.authenticator;
         if role == Role::Anybody {
-            return Ok(Caller::Stranger);
+            return Ok(Caller::Anonymous);
         }
         if gate.is_open() {
-            return Ok(Caller::Open);
+            return Ok(Caller::Unrestricted);
         }
         let certificate = peer.certificate.as_deref();
         let Some(header) = headers.get(AUTHORIZATION) else {
             let credentials = Credentials { certificate, ..Credentials::default() };
-            return gate.identify(credentials, (self.wall_clock)()).await.map_err(refused);
+            return gate.authenticate(credentials, (self.wall_clock)()).await.map_err(refused);
         };
         let text = header.to_str().unwrap_or_default();
         let (scheme, rest) = text.split_once(' ').unwrap_or((text, ""));
         let rest = rest.trim();
         if scheme.eq_ignore_ascii_case("bearer") {
             let credentials = Credentials { bearer: Some(rest), ..Credentials::default() };
-            return gate.identify(credentials, (self.wall_clock)()).await.map_err(refused);
+            return gate.authenticate(credentials, (self.wall_clock)()).await.map_err(refused);
         }
         let decoded = STANDARD.decode(rest).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"));
         let Some((name, password)) = decoded.as_deref().and_then(name_and_password) else {
             return Err(unauthenticated("the Authorization header is neither Bearer TOKEN nor Basic NAME:PASSWORD"));
         };
         let credentials = Credentials { basic: Some((name, password)), ..Credentials::default() };
-        gate.identify(credentials, (self.wall_clock)()).await.map_err(refused)
+        gate.authenticate(credentials, (self.wall_clock)()).await.map_err(refused)
     }
 }
 
 /// May it do this to this key, or to all keys with this prefix?
 pub(super) fn check(caller: &Caller, role: Role, key: &[u8]) -> Result<(), Problem> {
-    if caller.may(role, key) {
+    if caller.is_allowed(role, key) {
         return Ok(());
     }
     let what = match role {
@@ -53,10 +53,10 @@ pub(super) fn check(caller: &Caller, role: Role, key: &[u8]) -> Result<(), Probl
         Role::Read | Role::Write => format!("{} this", role.name()),
         Role::Metrics | Role::Anybody => "look at the node".into(),
     };
-    if caller.must_wait(role) {
+    if caller.must_wait_for_sync(role) {
         return Err(early());
     }
-    if *caller == Caller::Stranger {
+    if *caller == Caller::Anonymous {
         return Err(unauthenticated("say who you are: with a bearer token, a name and password, or a certificate"));
     }
     let detail = format!("{} may not {what}; it needs the role {}", caller.name(), role.name());
@@ -69,13 +69,13 @@ fn name_and_password(decoded: &[u8]) -> Option<(&str, &[u8])> {
     Some((std::str::from_utf8(name).ok()?, password.get(1..)?))
 }
 
-fn refused(refusal: Refusal) -> Problem {
+fn refused(refusal: AuthError) -> Problem {
     match refusal {
-        Refusal::Wrong => {
+        AuthError::InvalidCredentials => {
             unauthenticated("the token, or the name and password, are not right, not any more or not yet")
         }
-        Refusal::Early => early(),
-        Refusal::Busy => {
+        AuthError::NotSynchronized => early(),
+        AuthError::Busy => {
             let detail = "too many passwords are being checked; a token needs no check";
             Problem::new(Code::TooManyRequests, detail).with("retryable", true).header(RETRY_AFTER, "1")
         }

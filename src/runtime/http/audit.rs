@@ -51,7 +51,7 @@ impl Audited<'_> {
         let decoded = percent_decoded(self.path);
         let decoded = decoded.as_deref().map_or(self.path.into(), String::from_utf8_lossy);
         let password = decoded.split_once(':').filter(|(before, _)| before.starts_with("/admin/users/"));
-        let cut = BearerToken::cut_from(&decoded).or_else(|| Some(format!("{}:...", password?.0)));
+        let cut = BearerToken::redact(&decoded).or_else(|| Some(format!("{}:...", password?.0)));
         cut.map_or(self.path.into(), Cow::Owned)
     }
 }
@@ -92,7 +92,7 @@ mod tests {
 
     #[test]
     fn no_secret_in_a_path_is_told() {
-        let (caller, peer) = (Caller::Open, Peer::default());
+        let (caller, peer) = (Caller::Unrestricted, Peer::default());
         let shown = |path: &str| {
             let (method, status) = (&Method::DELETE, StatusCode::NOT_FOUND);
             let audited = Audited { caller: &caller, peer: &peer, method, path, status, change: None };

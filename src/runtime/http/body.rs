@@ -1,6 +1,6 @@
 //! Reading request bodies, within limits of size and time.
 
-use super::body_budget::{BodyBudget, Place};
+use super::body_budget::{BodyBudget, PartialBodyGuard};
 use super::problem::{Code, Problem};
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
@@ -61,17 +61,17 @@ pub(super) async fn read<'a>(
 
 async fn collect<'a>(body: &mut Incoming, max_bytes: usize, budget: &'a BodyBudget) -> Result<Received<'a>, Problem> {
     let Some(first) = piece(body, 0, max_bytes).await? else {
-        return Ok(Received { value: Bytes::new(), _held: budget.take(0).await? });
+        return Ok(Received { value: Bytes::new(), _held: budget.acquire(0).await? });
     };
-    let held = budget.take(first.len()).await?;
+    let held = budget.acquire(first.len()).await?;
     if body.is_end_stream() {
         let value = if first.len() <= COPIED_BYTES { Bytes::copy_from_slice(&first) } else { first };
         return Ok(Received { value, _held: held });
     }
-    let place = budget.place(first.len());
+    let place = budget.track(first.len());
     tokio::select! {
         biased;
-        problem = place.wanted() => Err(problem),
+        problem = place.evicted() => Err(problem),
         whole = collect_rest(body, max_bytes, (BytesMut::from(&*first), held), place) => whole,
     }
 }
@@ -81,7 +81,7 @@ async fn collect_rest<'a>(
     body: &mut Incoming,
     max_bytes: usize,
     (mut collected, mut held): (BytesMut, SemaphorePermit<'a>),
-    mut place: Place<'a>,
+    mut place: PartialBodyGuard<'a>,
 ) -> Result<Received<'a>, Problem> {
     while let Some(data) = piece(body, collected.len(), max_bytes).await? {
         held.merge(place.grow(data.len()).await?);

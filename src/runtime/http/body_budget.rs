@@ -10,86 +10,86 @@ use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 /// send what it wants to occupy.
 #[derive(Debug)]
 pub struct BodyBudget {
-    room: Semaphore,
-    parts: Mutex<Parts>,
+    available: Semaphore,
+    parts: Mutex<PartialBodies>,
 }
 
 /// Bodies of which a part is here, by when something last came: the one that has been silent longest is the first.
 #[derive(Debug, Default)]
-struct Parts {
+struct PartialBodies {
     arrivals: u64,
-    by_arrival: BTreeMap<u64, Part>,
+    by_arrival: BTreeMap<u64, PartialBody>,
     /// Bytes of those that were told to give up theirs and have not yet.
-    leaving: BTreeMap<u64, usize>,
+    evicting: BTreeMap<u64, usize>,
     /// Bytes that are waited for.
     awaited: usize,
 }
 
 /// Bytes that somebody waits for, until it is dropped.
-struct Awaited<'a> {
+struct WaitGuard<'a> {
     budget: &'a BodyBudget,
     bytes: usize,
 }
 
 #[derive(Debug)]
-struct Part {
+struct PartialBody {
     bytes: usize,
-    wanted: Arc<Notify>,
+    evicted: Arc<Notify>,
 }
 
 /// The place of one body among those of which a part is here, until it is dropped.
 #[derive(Debug)]
-pub(super) struct Place<'a> {
+pub(super) struct PartialBodyGuard<'a> {
     budget: &'a BodyBudget,
     arrival: u64,
-    wanted: Arc<Notify>,
+    evicted: Arc<Notify>,
 }
 
 impl BodyBudget {
     /// A budget of this many bytes.
     pub fn new(bytes: usize) -> BodyBudget {
-        BodyBudget { room: Semaphore::new(bytes.min(Semaphore::MAX_PERMITS)), parts: Mutex::default() }
+        BodyBudget { available: Semaphore::new(bytes.min(Semaphore::MAX_PERMITS)), parts: Mutex::default() }
     }
 
     /// Room for bytes that have come. If there is none, bodies that have been silent longest give up theirs; an error if all
     /// of them together hold too little.
-    pub(super) async fn take(&self, bytes: usize) -> Result<SemaphorePermit<'_>, Problem> {
+    pub(super) async fn acquire(&self, bytes: usize) -> Result<SemaphorePermit<'_>, Problem> {
         let overloaded = || Problem::from(Failure::Overloaded);
         let count = u32::try_from(bytes).map_err(|_| overloaded())?;
-        if let Ok(permit) = self.room.try_acquire_many(count) {
+        if let Ok(permit) = self.available.try_acquire_many(count) {
             return Ok(permit);
         }
         let _awaited = self.wait_for(bytes).ok_or_else(overloaded)?;
-        self.room.acquire_many(count).await.map_err(|_| overloaded())
+        self.available.acquire_many(count).await.map_err(|_| overloaded())
     }
 
     /// A body of which so many bytes are here, and more are to come.
-    pub(super) fn place(&self, bytes: usize) -> Place<'_> {
+    pub(super) fn track(&self, bytes: usize) -> PartialBodyGuard<'_> {
         let wanted = Arc::new(Notify::new());
-        let arrival = self.parts().put(Part { bytes, wanted: Arc::clone(&wanted) });
-        Place { budget: self, arrival, wanted }
+        let arrival = self.parts().push(PartialBody { bytes, evicted: Arc::clone(&wanted) });
+        PartialBodyGuard { budget: self, arrival, evicted: wanted }
     }
 
     /// Has as much room made as is wanted and not free; none if all parts together do not hold that.
-    fn wait_for(&self, bytes: usize) -> Option<Awaited<'_>> {
+    fn wait_for(&self, bytes: usize) -> Option<WaitGuard<'_>> {
         let mut parts = self.parts();
         // What a waiting body has been given already is in neither: at worst one upload too many makes way.
-        let coming = self.room.available_permits() + parts.leaving.values().sum::<usize>();
+        let coming = self.available.available_permits() + parts.evicting.values().sum::<usize>();
         let lacking = (parts.awaited + bytes).saturating_sub(coming);
         parts.reclaim(lacking).then(|| {
             parts.awaited += bytes;
-            Awaited { budget: self, bytes }
+            WaitGuard { budget: self, bytes }
         })
     }
 
-    fn parts(&self) -> MutexGuard<'_, Parts> {
+    fn parts(&self) -> MutexGuard<'_, PartialBodies> {
         self.parts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Parts {
+impl PartialBodies {
     /// Behind all others: it has just been heard of.
-    fn put(&mut self, part: Part) -> u64 {
+    fn push(&mut self, part: PartialBody) -> u64 {
         self.arrivals += 1;
         self.by_arrival.insert(self.arrivals, part);
         self.arrivals
@@ -109,33 +109,33 @@ impl Parts {
             return false;
         }
         for (arrival, part) in std::iter::from_fn(|| self.by_arrival.pop_first()).take(count) {
-            self.leaving.insert(arrival, part.bytes);
-            part.wanted.notify_one();
+            self.evicting.insert(arrival, part.bytes);
+            part.evicted.notify_one();
         }
         true
     }
 
-    fn forget(&mut self, arrival: u64) {
+    fn remove(&mut self, arrival: u64) {
         self.by_arrival.remove(&arrival);
-        self.leaving.remove(&arrival);
+        self.evicting.remove(&arrival);
     }
 }
 
-impl<'a> Place<'a> {
+impl<'a> PartialBodyGuard<'a> {
     /// Room for so many more bytes, which have come. It is made by others: this body has just been heard of.
     pub(super) async fn grow(&mut self, bytes: usize) -> Result<SemaphorePermit<'a>, Problem> {
         let part = self.budget.parts().by_arrival.remove(&self.arrival);
-        let room = self.budget.take(bytes).await?;
+        let room = self.budget.acquire(bytes).await?;
         // One that was to give up its room before stays out.
         if let Some(part) = part {
-            self.arrival = self.budget.parts().put(Part { bytes: part.bytes + bytes, ..part });
+            self.arrival = self.budget.parts().push(PartialBody { bytes: part.bytes + bytes, ..part });
         }
         Ok(room)
     }
 
     /// Resolves when others need its room, to what its client is told.
-    pub(super) fn wanted(&self) -> impl Future<Output = Problem> + use<> {
-        let wanted = Arc::clone(&self.wanted);
+    pub(super) fn evicted(&self) -> impl Future<Output = Problem> + use<> {
+        let wanted = Arc::clone(&self.evicted);
         async move {
             wanted.notified().await;
             let detail =
@@ -145,13 +145,13 @@ impl<'a> Place<'a> {
     }
 }
 
-impl Drop for Place<'_> {
+impl Drop for PartialBodyGuard<'_> {
     fn drop(&mut self) {
-        self.budget.parts().forget(self.arrival);
+        self.budget.parts().remove(self.arrival);
     }
 }
 
-impl Drop for Awaited<'_> {
+impl Drop for WaitGuard<'_> {
     fn drop(&mut self) {
         self.budget.parts().awaited -= self.bytes;
     }
@@ -164,8 +164,8 @@ mod tests {
 
     /// Gives up its room when it is told to.
     async fn stalled(budget: &BodyBudget, bytes: usize) {
-        let _held = budget.take(bytes).await.unwrap();
-        budget.place(bytes).wanted().await;
+        let _held = budget.acquire(bytes).await.unwrap();
+        budget.track(bytes).evicted().await;
     }
 
     #[test]
@@ -173,14 +173,14 @@ mod tests {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         runtime.block_on(async {
             let budget = BodyBudget::new(1_000);
-            let held = budget.take(300).await.unwrap();
-            let mut goes_on = budget.place(300);
+            let held = budget.acquire(300).await.unwrap();
+            let mut goes_on = budget.track(300);
             let first = async {
                 stalled(&budget, 400).await;
                 assert_eq!(budget.parts().by_arrival.len(), 1, "the other one may stay");
             };
             let others = async {
-                let _second = budget.place(300);
+                let _second = budget.track(300);
                 // Until now it was the one that has been silent longest.
                 assert_eq!(goes_on.grow(400).await.unwrap().num_permits(), 400);
                 assert_eq!(budget.parts().by_arrival.len(), 2, "it has its place");
@@ -196,10 +196,10 @@ mod tests {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         runtime.block_on(async {
             let budget = BodyBudget::new(1_000);
-            let _whole = budget.take(800).await.unwrap();
-            let _part = (budget.take(100).await.unwrap(), budget.place(100));
-            assert!(budget.take(201).await.is_err());
-            assert!(budget.take(100).await.is_ok());
+            let _whole = budget.acquire(800).await.unwrap();
+            let _part = (budget.acquire(100).await.unwrap(), budget.track(100));
+            assert!(budget.acquire(201).await.is_err());
+            assert!(budget.acquire(100).await.is_ok());
             assert_eq!(budget.parts().by_arrival.len(), 1);
         });
     }
@@ -210,7 +210,7 @@ mod tests {
         runtime.block_on(async {
             let budget = BodyBudget::new(1_000);
             let small = async {
-                let taken = join_all((0..10).map(|_| budget.take(10))).await;
+                let taken = join_all((0..10).map(|_| budget.acquire(10))).await;
                 assert!(taken.iter().all(Result::is_ok));
                 assert_eq!(budget.parts().by_arrival.len(), 1, "500 bytes are enough for all of them");
             };
@@ -225,7 +225,7 @@ mod tests {
                 () = small => {}
             }
             let parts = budget.parts();
-            assert_eq!((parts.awaited, parts.leaving.len()), (0, 0));
+            assert_eq!((parts.awaited, parts.evicting.len()), (0, 0));
         });
     }
 }

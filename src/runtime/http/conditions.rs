@@ -146,7 +146,7 @@ fn malformed(name: &HeaderName) -> Problem {
 }
 
 fn open(text: &str, secrets: &[TokenSecret], key: &Key) -> Result<Token, Problem> {
-    Token::open(secrets, key, text).map_err(|error| Problem::new(Code::TokenInvalid, error.to_string()))
+    Token::verify(secrets, key, text).map_err(|error| Problem::new(Code::TokenInvalid, error.to_string()))
 }
 
 #[cfg(test)]
@@ -169,7 +169,7 @@ mod tests {
     }
 
     fn sealed(counter: u64) -> String {
-        token(counter).seal(&secrets()[1], &key(), &DotSet::EMPTY)
+        token(counter).sign(&secrets()[1], &key(), &DotSet::EMPTY)
     }
 
     fn headers(pairs: &[(&HeaderName, &str)]) -> HeaderMap {
@@ -226,7 +226,7 @@ mod tests {
 
     #[test]
     fn what_does_not_verify_is_refused() {
-        let foreign = token(1).seal(&TokenSecret::new([3; 32]), &key(), &DotSet::EMPTY);
+        let foreign = token(1).sign(&TokenSecret::new([3; 32]), &key(), &DotSet::EMPTY);
         for bad in [foreign.as_str(), "x", "", "\u{e9}"] {
             assert_eq!(write(&[(&CONTEXT, bad)]), Err(Code::TokenInvalid));
         }

@@ -10,15 +10,15 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 /// Commands that may come in one turn of a shard's driver, which takes all of them: more than clients are usually connected.
 /// Further ones are shed (503).
-pub const COMMAND_QUEUE: usize = 16_384;
+pub const REQUEST_QUEUE_CAPACITY: usize = 16_384;
 
 /// How long beyond its own time-out a command is waited for. The core answers in time whatever
 /// happens to the cluster; this is for a process whose driver hangs, on a disk or on a debugger.
-const ANSWER_GRACE: Duration = Duration::from_secs(2);
+const RESPONSE_GRACE: Duration = Duration::from_secs(2);
 
 /// What a client asks of the core.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Asked {
+pub enum ClientRequest {
     /// Something about one key.
     Command(Command),
     /// A page of keys.
@@ -26,7 +26,7 @@ pub enum Asked {
 }
 
 /// What is asked and where its outcome goes.
-pub type CoreRequest = (Asked, oneshot::Sender<Outcome>);
+pub type CoreRequest = (ClientRequest, oneshot::Sender<Outcome>);
 
 /// A handle of the core. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -59,12 +59,12 @@ impl CoreHandle {
 
     /// A page of keys: [`Outcome::Listed`], or why not.
     pub async fn list(&self, command: ListCommand) -> Outcome {
-        self.put(0, Asked::List(command), Self::read_lost).await
+        self.submit(0, ClientRequest::List(command), Self::read_lost).await
     }
 
     /// Runs a command. A full queue is `Overloaded` and a closed one `NotReady`: nothing was written.
     /// A command that was taken and never answered is in doubt.
-    pub async fn ask(&self, command: Command) -> Outcome {
+    pub async fn execute(&self, command: Command) -> Outcome {
         // The core looks only at the quorum that it needs; whoever names an impossible one is told all the same.
         // Before the first status (0 replicas) the core alone decides.
         let impossible = |quorum| matches!(quorum, Quorum::Count(n) if (1..n.into()).contains(&self.replicas()));
@@ -75,12 +75,12 @@ impl CoreHandle {
             Operation::Get => Self::read_lost,
             Operation::Write { .. } => Self::write_lost,
         };
-        self.put(self.sharding.of_key(&command.key), Asked::Command(command), lost).await
+        self.submit(self.sharding.of_key(&command.key), ClientRequest::Command(command), lost).await
     }
 
-    async fn put(&self, shard: usize, mut asked: Asked, lost: fn(&Self, &Options) -> Failure) -> Outcome {
+    async fn submit(&self, shard: usize, mut asked: ClientRequest, lost: fn(&Self, &Options) -> Failure) -> Outcome {
         let options = *asked.options_mut();
-        let patience = Duration::from_millis(options.timeout_ms) + ANSWER_GRACE;
+        let patience = Duration::from_millis(options.timeout_ms) + RESPONSE_GRACE;
         let (sender, receiver) = oneshot::channel();
         let Some(commands) = self.commands.get(shard) else { return Outcome::Failed(Failure::NotReady) };
         match commands.try_send((asked, sender)) {
@@ -100,7 +100,7 @@ impl CoreHandle {
 
     fn read_lost(&self, options: &Options) -> Failure {
         let replicas = self.replicas();
-        Failure::ReadTimeout { required: options.r.of(replicas).unwrap_or(replicas), answers: 0 }
+        Failure::ReadTimeout { required: options.r.of(replicas).unwrap_or(replicas), responses: 0 }
     }
 
     fn write_lost(&self, options: &Options) -> Failure {
@@ -109,20 +109,20 @@ impl CoreHandle {
     }
 }
 
-impl Asked {
+impl ClientRequest {
     /// How it is to be done.
     pub fn options_mut(&mut self) -> &mut Options {
         match self {
-            Asked::Command(command) => &mut command.options,
-            Asked::List(command) => &mut command.options,
+            ClientRequest::Command(command) => &mut command.options,
+            ClientRequest::List(command) => &mut command.options,
         }
     }
 
     /// As the node is told of it. The answer carries `request` back.
     pub fn into_input(self, request: u64) -> Input {
         match self {
-            Asked::Command(command) => Input::Command { request, command },
-            Asked::List(command) => Input::List { request, command },
+            ClientRequest::Command(command) => Input::Command { request, command },
+            ClientRequest::List(command) => Input::List { request, command },
         }
     }
 }
@@ -153,10 +153,10 @@ mod tests {
     fn a_full_queue_sheds_and_a_closed_one_refuses() {
         run(async {
             let (core, mut requests) = handle();
-            core.commands[0].try_send((Asked::Command(delete()), oneshot::channel().0)).unwrap();
-            assert_eq!(core.ask(delete()).await, Outcome::Failed(Failure::Overloaded));
+            core.commands[0].try_send((ClientRequest::Command(delete()), oneshot::channel().0)).unwrap();
+            assert_eq!(core.execute(delete()).await, Outcome::Failed(Failure::Overloaded));
             requests.close();
-            assert_eq!(core.ask(delete()).await, Outcome::Failed(Failure::NotReady));
+            assert_eq!(core.execute(delete()).await, Outcome::Failed(Failure::NotReady));
         });
     }
 
@@ -164,7 +164,7 @@ mod tests {
     fn a_write_taken_and_never_answered_is_in_doubt() {
         run(async {
             let (core, mut requests) = handle();
-            let (outcome, ()) = tokio::join!(core.ask(delete()), async { drop(requests.recv().await) });
+            let (outcome, ()) = tokio::join!(core.execute(delete()), async { drop(requests.recv().await) });
             assert_eq!(outcome, Outcome::Failed(Failure::OutcomeUnknown { required: 2, acks: 0, coordinator: None }));
         });
     }
@@ -174,8 +174,8 @@ mod tests {
         run(async {
             let (core, mut requests) = handle();
             let command = Command { operation: Operation::Get, ..delete() };
-            let (outcome, ()) = tokio::join!(core.ask(command), async { drop(requests.recv().await) });
-            assert_eq!(outcome, Outcome::Failed(Failure::ReadTimeout { required: 2, answers: 0 }));
+            let (outcome, ()) = tokio::join!(core.execute(command), async { drop(requests.recv().await) });
+            assert_eq!(outcome, Outcome::Failed(Failure::ReadTimeout { required: 2, responses: 0 }));
         });
     }
 }

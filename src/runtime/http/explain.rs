@@ -2,7 +2,7 @@
 
 use super::answer::{self, Response};
 use super::core::CoreHandle;
-use crate::replication::{Asked, Explanation, Part, Said};
+use crate::replication::{CallKind, CallResult, Explanation, ReplicaCall};
 use crate::runtime::status::ClusterStatus;
 use hyper::header::HeaderName;
 use serde_json::{Map, Value, json};
@@ -12,26 +12,26 @@ const EXPLAIN: HeaderName = HeaderName::from_static("dunlin-explain");
 
 /// Sets the header, if there is an account.
 pub(super) fn set(response: &mut Response, explanation: Option<&Explanation>, core: &CoreHandle) {
-    let Some(Explanation { coordinator, took_us, parts }) = explanation else { return };
+    let Some(Explanation { coordinator, took_us, calls: parts }) = explanation else { return };
     let status = core.status();
     let replicas: Vec<Value> = parts.iter().map(|part| told(part, &status)).collect();
     let account = json!({"coordinator": status.name_of(*coordinator), "took_us": took_us, "replicas": replicas});
     answer::set(response, EXPLAIN, &account.to_string());
 }
 
-fn told(part: &Part, status: &ClusterStatus) -> Value {
-    let Part { node, asked, asked_us, answered_us, said } = part;
+fn told(part: &ReplicaCall, status: &ClusterStatus) -> Value {
+    let ReplicaCall { node, kind: asked, sent_us: asked_us, responded_us: answered_us, result: said } = part;
     let purpose = match asked {
-        Asked::State => "state",
-        Asked::Copy => "copy",
-        Asked::Hint(_) => "hint",
+        CallKind::State => "state",
+        CallKind::Copy => "copy",
+        CallKind::Hint(_) => "hint",
     };
     let answer = match said {
-        Said::Nothing => None,
-        Said::Versions(_) => Some("versions"),
-        Said::Same => Some("same"),
-        Said::Stored => Some("stored"),
-        Said::Refused => Some("refused"),
+        CallResult::Nothing => None,
+        CallResult::Versions(_) => Some("versions"),
+        CallResult::Same => Some("same"),
+        CallResult::Stored => Some("stored"),
+        CallResult::Refused => Some("refused"),
     };
     let mut told = Map::from_iter([
         ("node".to_owned(), status.name_of(*node).into()),
@@ -40,10 +40,10 @@ fn told(part: &Part, status: &ClusterStatus) -> Value {
         ("answered_us".to_owned(), json!(answered_us)),
         ("answer".to_owned(), json!(answer)),
     ]);
-    if let Asked::Hint(targets) = asked {
+    if let CallKind::Hint(targets) = asked {
         told.insert("hint_for".into(), targets.iter().map(|target| status.name_of(*target)).collect());
     }
-    if let Said::Versions(dots) = said {
+    if let CallResult::Versions(dots) = said {
         told.insert("versions".into(), dots.iter().map(ToString::to_string).collect());
     }
     told.into()

@@ -9,7 +9,7 @@ use super::namespace;
 use super::parameters::Parameters;
 use super::problem::{Code, Problem};
 use super::read::Reader;
-use super::shown::View;
+use super::shown::KeyView;
 use super::state::HttpState;
 #[cfg(feature = "otlp")]
 use super::traces::ask;
@@ -54,7 +54,7 @@ impl<'a> KeyRequest<'a> {
         state.metrics.count_quorum("read", &outcome);
         let reader = Reader {
             key,
-            secret: state.secrets.sealing(),
+            secret: state.secrets.signing(),
             now: (state.wall_clock)(),
             core: &state.core,
             accept: Accept::of(headers),
@@ -93,7 +93,7 @@ impl<'a> KeyRequest<'a> {
 
     async fn write(self, kind: WriteKind, operation: Operation, condition: &Condition) -> Response {
         let KeyRequest { state, key, parameters, .. } = self;
-        let secret = state.secrets.sealing();
+        let secret = state.secrets.signing();
         let command = Command { key: key.clone(), operation, options: parameters.options };
         let (outcome, explanation) = ask(&state.core, command).await;
         state.metrics.count_quorum("write", &outcome);
@@ -116,8 +116,8 @@ impl<'a> KeyRequest<'a> {
         if about_siblings {
             let command = Command { key: key.clone(), operation: Operation::Get, options: parameters.options };
             if let (Outcome::Read(result), _) = ask(&state.core, command).await {
-                let view = View::of(result.state, (state.wall_clock)());
-                answer::set_token(&mut response, view.token(state.secrets.sealing(), key, std::iter::empty()));
+                let view = KeyView::of(result.state, (state.wall_clock)());
+                answer::set_token(&mut response, view.token(state.secrets.signing(), key, std::iter::empty()));
             }
         }
         response
@@ -153,5 +153,5 @@ impl Announced<'_> {
 /// What the core makes of it, and who took part if the client wants to know.
 #[cfg(not(feature = "otlp"))]
 async fn ask(core: &super::CoreHandle, command: Command) -> (Outcome, Option<crate::replication::Explanation>) {
-    core.ask(command).await.unfold()
+    core.execute(command).await.split_explanation()
 }

@@ -3,9 +3,9 @@
 use super::answer::{self, Response};
 use super::audit::changing;
 use super::problem::{Code, Problem};
-use crate::node::{ApplyError, Transfers};
+use crate::node::{ApplyError, TransferMode};
 use crate::ring::ChangeError;
-use crate::runtime::layout_desk::{ChangeRequest, DeskError, LayoutDesk};
+use crate::runtime::layout_desk::{ChangeRequest, LayoutService, LayoutServiceError};
 use hyper::StatusCode;
 use serde_json::json;
 
@@ -13,17 +13,17 @@ use serde_json::json;
 pub(super) const MAX_CHANGE_BYTES: usize = 64 << 10;
 
 /// `GET /admin/layout`
-pub(super) fn report(desk: &LayoutDesk) -> Response {
+pub(super) fn report(desk: &LayoutService) -> Response {
     answer::json(StatusCode::OK, &desk.report())
 }
 
 /// `GET /admin/layout/plan`
-pub(super) fn plan(desk: &LayoutDesk) -> Result<Response, Problem> {
+pub(super) fn plan(desk: &LayoutService) -> Result<Response, Problem> {
     desk.plan().map(|plan| answer::json(StatusCode::OK, &plan)).map_err(problem_of)
 }
 
 /// `POST /admin/layout/changes`
-pub(super) fn stage(desk: &LayoutDesk, body: &[u8]) -> Result<Response, Problem> {
+pub(super) fn stage(desk: &LayoutService, body: &[u8]) -> Result<Response, Problem> {
     let request: ChangeRequest = serde_json::from_slice(body)
         .map_err(|error| Problem::new(Code::RequestMalformed, format!("not a change of the layout: {error}")))?;
     desk.stage(&request).map_err(problem_of)?;
@@ -32,34 +32,36 @@ pub(super) fn stage(desk: &LayoutDesk, body: &[u8]) -> Result<Response, Problem>
 }
 
 /// `DELETE /admin/layout/changes`
-pub(super) fn abort(desk: &LayoutDesk) -> Response {
+pub(super) fn abort(desk: &LayoutService) -> Response {
     desk.abort();
     answer::json(StatusCode::OK, &json!({"staged": null}))
 }
 
 /// `POST /admin/layout/apply`
-pub(super) async fn apply(desk: &LayoutDesk) -> Result<Response, Problem> {
+pub(super) async fn apply(desk: &LayoutService) -> Result<Response, Problem> {
     let version = desk.apply().await.map_err(problem_of)?;
     let applied = json!({"layout_version": version});
     Ok(changing(answer::json(StatusCode::OK, &applied), applied))
 }
 
 /// `POST /admin/layout/pause`, `POST /admin/layout/resume`
-pub(super) async fn order(desk: &LayoutDesk, transfers: Transfers) -> Result<Response, Problem> {
-    desk.order(transfers).await.map_err(problem_of)?;
+pub(super) async fn order(desk: &LayoutService, transfers: TransferMode) -> Result<Response, Problem> {
+    desk.set_transfers(transfers).await.map_err(problem_of)?;
     let ordered = json!({"transfers": transfers});
     Ok(changing(answer::json(StatusCode::OK, &ordered), ordered))
 }
 
 #[allow(clippy::needless_pass_by_value, reason = "made for map_err")]
-fn problem_of(error: DeskError) -> Problem {
+fn problem_of(error: LayoutServiceError) -> Problem {
     let code = match &error {
-        DeskError::Change(ChangeError::Outdated { .. }) => Code::PreconditionFailed,
-        DeskError::Unknown { .. } | DeskError::Alive(_) | DeskError::Change(_) => Code::ParameterInvalid,
-        DeskError::NoRoom(_) => Code::DiskFull,
-        DeskError::Stalled => Code::OutcomeUnknown,
-        DeskError::Ending => Code::NotReady,
-        DeskError::Apply(error) => match error {
+        LayoutServiceError::Change(ChangeError::Outdated { .. }) => Code::PreconditionFailed,
+        LayoutServiceError::Unknown { .. } | LayoutServiceError::Alive(_) | LayoutServiceError::Change(_) => {
+            Code::ParameterInvalid
+        }
+        LayoutServiceError::DiskFull(_) => Code::DiskFull,
+        LayoutServiceError::Stalled => Code::OutcomeUnknown,
+        LayoutServiceError::ShuttingDown => Code::NotReady,
+        LayoutServiceError::Apply(error) => match error {
             ApplyError::Stale { .. } | ApplyError::Lost { .. } | ApplyError::Unrelated { .. } => {
                 Code::PreconditionFailed
             }

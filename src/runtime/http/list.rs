@@ -62,7 +62,7 @@ impl Listing<'_> {
         })?;
         let (prefix, limit) = (parameters.prefix.clone(), parameters.limit);
         let HttpState { core, secrets, wall_clock, .. } = self.state;
-        let secret = secrets.sealing().clone();
+        let secret = secrets.signing().clone();
         let mut walk = Walk { core: core.clone(), secret, wall_clock: *wall_clock, parameters };
         let first = walk.next(limit.unwrap_or(if lines { PIECE_ITEMS } else { DEFAULT_LIMIT })).await?;
         let next = first.through.as_ref().map(|last| cursor(last, &prefix));

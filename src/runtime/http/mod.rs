@@ -53,7 +53,7 @@ mod wake_queue;
 mod walk;
 mod write;
 
-pub use self::core::{Asked, COMMAND_QUEUE, CoreHandle, CoreRequest};
+pub use self::core::{ClientRequest, CoreHandle, CoreRequest, REQUEST_QUEUE_CAPACITY};
 pub use audit::Audit;
 pub use batch::{DEFAULT_MAX_BATCH_OPERATIONS, MAX_BATCH_BYTES, MAX_BATCH_OPERATIONS, MAX_BATCH_VALUE_BYTES};
 pub use body_budget::BodyBudget;
@@ -63,7 +63,9 @@ pub use list_parameters::{DEFAULT_LIMIT, MAX_LIMIT};
 pub use parameters::{MAX_TIMEOUT_MS, MAX_TTL_MS};
 pub use problem::Code;
 pub use route::permissions;
-pub use server::{Dealt, MAX_DEALT, listen, serve, serve_dealt, serve_shared, serve_stream};
+pub use server::{
+    AssignedConnection, MAX_ASSIGNED_CONNECTIONS, listen, serve, serve_assigned, serve_shared, serve_stream,
+};
 pub use siblings::{MAX_CONFLICT_BYTES, MAX_ENVELOPE_BYTES};
 pub use state::{
     BODY_TIMEOUT, HEADER_TIMEOUT, HttpAccess, HttpLimits, HttpState, MAX_BODY_BYTES_HELD, MAX_CONNECTIONS,

@@ -13,7 +13,7 @@ use crate::runtime::access::{BlindWrites, Conflicts, Namespace};
 impl HttpState {
     /// What holds for a key.
     pub(super) fn namespace(&self, key: &Key) -> Namespace {
-        self.access.gate.rules().namespaces.of(key.as_bytes()).copied().unwrap_or_default()
+        self.access.authenticator.rules().namespaces.longest_match(key.as_bytes()).copied().unwrap_or_default()
     }
 }
 

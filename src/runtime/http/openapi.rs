@@ -83,7 +83,7 @@ fn security_schemes() -> Value {
 fn schemas() -> Value {
     let mut schemas: Value = serde_json::from_str(SCHEMAS).unwrap_or_default();
     if let Some(code) = schemas.pointer_mut("/Problem/properties/code") {
-        let names: Vec<&str> = Code::ALL.iter().map(|code| code.meaning().0).collect();
+        let names: Vec<&str> = Code::ALL.iter().map(|code| code.describe().0).collect();
         *code = json!({"type": "string", "enum": names});
     }
     schemas
@@ -187,7 +187,7 @@ fn responses(route: &Route, method: &str) -> Value {
         responses.entry(*status).or_default().add((*about).to_owned(), content_type, schema);
     }
     for code in route.errors.iter().copied().chain([ANYWHERE]).flatten() {
-        let (name, status, title) = code.meaning();
+        let (name, status, title) = code.describe();
         let about = format!("`{name}`: {title}");
         responses.entry(status.as_u16()).or_default().add(about, "application/problem+json", "Problem");
     }
@@ -249,7 +249,7 @@ mod tests {
                 let responses = &operation["responses"];
                 assert!(route.answers.iter().all(|answer| responses[answer.status.to_string()].is_object()));
                 for code in route.errors.iter().copied().flatten() {
-                    let (name, status, _) = code.meaning();
+                    let (name, status, _) = code.describe();
                     let described = responses[status.as_str()]["description"].as_str().unwrap();
                     assert!(described.contains(&format!("`{name}`")), "{name} in {method} {}", route.path);
                 }
@@ -266,7 +266,7 @@ mod tests {
         for schema in ["Namespace", "NamespaceRequest"] {
             let properties = document["components"]["schemas"][schema]["properties"].as_object().unwrap();
             let told: BTreeSet<&str> = properties.keys().map(String::as_str).filter(|name| *name != "prefix").collect();
-            assert_eq!(told, BTreeSet::from(Namespace::MEMBERS), "{schema}");
+            assert_eq!(told, BTreeSet::from(Namespace::FIELDS), "{schema}");
         }
     }
 

@@ -80,7 +80,7 @@ impl Code {
     ];
 
     /// Name, status and title.
-    pub fn meaning(self) -> (&'static str, StatusCode, &'static str) {
+    pub fn describe(self) -> (&'static str, StatusCode, &'static str) {
         match self {
             Code::KeyEmpty => ("key_empty", StatusCode::BAD_REQUEST, "The key is empty"),
             Code::KeyTooLong => ("key_too_long", StatusCode::URI_TOO_LONG, "The key is too long"),
@@ -117,7 +117,7 @@ impl Code {
 impl Problem {
     /// A problem with one sentence for people.
     pub(super) fn new(code: Code, detail: impl Into<String>) -> Problem {
-        let (name, status, title) = code.meaning();
+        let (name, status, title) = code.describe();
         let mut members = Map::new();
         members.insert("type".into(), format!("urn:dunlin:problem:{name}").into());
         members.insert("title".into(), title.into());
@@ -146,7 +146,7 @@ impl Problem {
 
     /// The answer. `503` always says when to try again.
     pub(super) fn answer(self) -> Response {
-        let (_, status, _) = self.code.meaning();
+        let (_, status, _) = self.code.describe();
         let body = Value::Object(self.members).to_string();
         let mut response = answer::with_body(status, "application/problem+json", body);
         response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
@@ -194,7 +194,7 @@ impl From<Failure> for Problem {
             .with("retryable", false)
             .with("required", required)
             .with("acks", acks),
-            Failure::ReadTimeout { required, answers } => {
+            Failure::ReadTimeout { required, responses: answers } => {
                 let detail =
                     format!("{answers} of {required} required replicas answered in time; a read changes nothing");
                 unwritten(Code::OutcomeUnknown, detail).with("required", required).with("acks", answers)
@@ -256,7 +256,7 @@ mod tests {
 
     #[test]
     fn a_read_that_timed_out_is_504_without_doubt() {
-        let (status, members, _) = told(Failure::ReadTimeout { required: 2, answers: 1 });
+        let (status, members, _) = told(Failure::ReadTimeout { required: 2, responses: 1 });
         assert_eq!((status, &members["code"]), (504, &json!("outcome_unknown")));
         assert_eq!((&members["in_doubt"], &members["retryable"]), (&json!(false), &json!(true)));
     }
@@ -274,8 +274,8 @@ mod tests {
 
     #[test]
     fn every_code_has_a_name_of_its_own_and_an_error_status() {
-        let names: BTreeSet<&str> = Code::ALL.iter().map(|code| code.meaning().0).collect();
+        let names: BTreeSet<&str> = Code::ALL.iter().map(|code| code.describe().0).collect();
         assert_eq!(names.len(), Code::ALL.len());
-        assert!(Code::ALL.iter().all(|code| code.meaning().1.as_u16() >= 400));
+        assert!(Code::ALL.iter().all(|code| code.describe().1.as_u16() >= 400));
     }
 }

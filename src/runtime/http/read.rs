@@ -6,7 +6,7 @@ use super::conditions::ReadConditions;
 use super::core::CoreHandle;
 use super::parameters::Choice;
 use super::problem::{Code, Problem};
-use super::shown::{Shown, View};
+use super::shown::{KeyView, Sibling};
 use super::siblings::{self, MAX_CONFLICT_BYTES, MAX_ENVELOPE_BYTES, Values};
 use crate::base::{Key, WallTime};
 use crate::causal::TokenSecret;
@@ -37,8 +37,8 @@ pub(super) struct Reader<'a> {
 impl Reader<'_> {
     /// The answer to a read that succeeded.
     pub(super) fn answer(&self, result: ReadResult) -> Response {
-        let ReadResult { state, answers, replicas, hinted } = result;
-        let view = View::of(state, self.now);
+        let ReadResult { state, responses: answers, replicas, hinted } = result;
+        let view = KeyView::of(state, self.now);
         let mut response = self.conditional(&view).unwrap_or_else(|| self.representation(&view));
         answer::set_acks(&mut response, answers, replicas, hinted);
         answer::set_untrusted(&mut response);
@@ -49,7 +49,7 @@ impl Reader<'_> {
     }
 
     /// 412 or 304, if a condition says so.
-    fn conditional(&self, view: &View) -> Option<Response> {
+    fn conditional(&self, view: &KeyView) -> Option<Response> {
         let ReadConditions { matches, none_match } = &self.conditions;
         if matches.as_ref().is_some_and(|tags| !tags.name(view.visible_hash())) {
             let problem = Problem::new(Code::PreconditionFailed, "If-Match names no version of the key as it is");
@@ -67,7 +67,7 @@ impl Reader<'_> {
         Some(response)
     }
 
-    fn representation(&self, view: &View) -> Response {
+    fn representation(&self, view: &KeyView) -> Response {
         match (self.choice, self.accept.form()) {
             (Choice::All, Form::Envelope) => self.envelope(view, &view.values),
             (Choice::All, Form::Multipart) if !view.values.is_empty() => self.multipart(view, &view.values),
@@ -91,7 +91,7 @@ impl Reader<'_> {
         }
     }
 
-    fn chosen(&self, view: &View, shown: &Shown, form: Form) -> Response {
+    fn chosen(&self, view: &KeyView, shown: &Sibling, form: Form) -> Response {
         match form {
             Form::Raw => self.one(view, shown),
             Form::Envelope => self.envelope(view, std::slice::from_ref(shown)),
@@ -99,7 +99,7 @@ impl Reader<'_> {
         }
     }
 
-    fn one(&self, view: &View, shown: &Shown) -> Response {
+    fn one(&self, view: &KeyView, shown: &Sibling) -> Response {
         let content = &shown.content;
         let stored_type =
             Some(content.content_type.as_str()).filter(|stored| !stored.is_empty()).unwrap_or(OCTET_STREAM);
@@ -120,7 +120,7 @@ impl Reader<'_> {
         response
     }
 
-    fn conflict(&self, view: &View, values: &[Shown]) -> Response {
+    fn conflict(&self, view: &KeyView, values: &[Sibling]) -> Response {
         let carried = siblings::fitting(values, MAX_CONFLICT_BYTES);
         let token = view.token(self.secret, self.key, carried.iter().copied());
         let cut = carried.len() < values.len();
@@ -139,7 +139,7 @@ impl Reader<'_> {
         response
     }
 
-    fn envelope(&self, view: &View, values: &[Shown]) -> Response {
+    fn envelope(&self, view: &KeyView, values: &[Sibling]) -> Response {
         let carried = siblings::fitting(values, MAX_ENVELOPE_BYTES);
         let token = view.token(self.secret, self.key, carried.iter().copied());
         let members =
@@ -151,7 +151,7 @@ impl Reader<'_> {
         response
     }
 
-    fn multipart(&self, view: &View, values: &[Shown]) -> Response {
+    fn multipart(&self, view: &KeyView, values: &[Sibling]) -> Response {
         let carried = siblings::fitting(values, MAX_ENVELOPE_BYTES);
         let (content_type, body) = siblings::multipart(&carried, view.live_hash);
         let mut response = answer::with_body(StatusCode::OK, &content_type, body);
@@ -161,24 +161,24 @@ impl Reader<'_> {
         response
     }
 
-    fn not_found(&self, view: &View, why: &str) -> Response {
+    fn not_found(&self, view: &KeyView, why: &str) -> Response {
         let mut response = Problem::new(Code::NotFound, why).answer();
         self.set_token(&mut response, view, std::iter::empty());
         response
     }
 
-    fn set_token<'a>(&self, response: &mut Response, view: &View, values: impl Iterator<Item = &'a Shown>) {
+    fn set_token<'a>(&self, response: &mut Response, view: &KeyView, values: impl Iterator<Item = &'a Sibling>) {
         answer::set_token(response, view.token(self.secret, self.key, values));
     }
 
-    fn set_last_modified(&self, response: &mut Response, values: &[Shown]) {
+    fn set_last_modified(&self, response: &mut Response, values: &[Sibling]) {
         if let Some(newest) = values.first() {
             answer::set_times(response, newest.content.written_at.wall(), None);
         }
     }
 }
 
-impl Shown {
+impl Sibling {
     /// Is this the id of this value, or of one that it stands for?
     fn is(&self, id: &str) -> bool {
         self.dots.iter().any(|dot| dot.to_string() == id)

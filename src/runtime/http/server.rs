@@ -4,7 +4,7 @@ use super::drain::{LAST_REQUEST, QUIET};
 use super::patient::Patient;
 use super::peer::Peer;
 use super::state::{HttpAccess, HttpState, MAX_HEADERS};
-use super::tls::{HttpTls, name_in};
+use super::tls::{HttpTls, common_name};
 use super::wake_queue::WakeQueue;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -38,7 +38,7 @@ const BUFFER_BYTES: usize = 64 << 10;
 const MAX_UNSENT_BYTES: u32 = 128 << 10;
 
 /// What a connection beyond the limit is told. It costs no task and no parsing.
-const REFUSAL: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\ncontent-type: application/problem+json\r\n\
+const OVERLOADED_RESPONSE: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\ncontent-type: application/problem+json\r\n\
     retry-after: 1\r\nconnection: close\r\ncontent-length: 169\r\n\r\n\
     {\"type\":\"urn:dunlin:problem:overloaded\",\"title\":\"The node sheds load\",\"status\":503,\
     \"detail\":\"too many connections\",\"code\":\"overloaded\",\"in_doubt\":false,\"retryable\":true}";
@@ -63,26 +63,26 @@ pub async fn serve(listener: TcpListener, state: Arc<HttpState>, shutdown: impl 
 pub async fn serve_shared(
     listener: TcpListener,
     state: Arc<HttpState>,
-    others: Vec<mpsc::Sender<Dealt>>,
+    others: Vec<mpsc::Sender<AssignedConnection>>,
     shutdown: impl Future<Output = ()>,
 ) {
     limit_unsent(&listener);
-    let upkeep = tokio::spawn(keep_up(Arc::clone(&state)));
-    let mut reception = Reception { admission: Admission::of(&state), others, turn: 0 };
+    let upkeep = tokio::spawn(run_maintenance(Arc::clone(&state)));
+    let mut reception = Acceptor { admission: ConnectionLimit::of(&state), others, turn: 0 };
     let mut connections = Connections::new(Arc::clone(&state));
     tokio::pin!(shutdown);
     loop {
         tokio::select! {
             () = &mut shutdown => break,
-            () = connections.one_ended() => {}
+            () = connections.join_next() => {}
             accepted = listener.accept() => match accepted {
-                Ok((stream, _)) => reception.let_in(stream, &mut connections).await,
+                Ok((stream, _)) => reception.admit(stream, &mut connections).await,
                 Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
             }
         }
     }
     state.drain.begin();
-    reception.send_away(listener, &mut connections).await;
+    reception.drain(listener, &mut connections).await;
     drop(reception);
     connections.finish().await;
     upkeep.abort();
@@ -94,7 +94,7 @@ pub async fn serve_stream<S: AsyncRead + AsyncWrite + Unpin>(stream: S, state: &
     let peer = Peer { is_late: state.drain.has_begun(), ..Peer::default() };
     // Held until the end: a receiver without its sender takes that for a shutdown.
     let (_running, stopped) = watch::channel(false);
-    requests(Patient::new(stream, state.limits.write_timeout), &peer, state, stopped).await;
+    serve_requests(Patient::new(stream, state.limits.write_timeout), &peer, state, stopped).await;
 }
 
 /// Connections have it from their listener.
@@ -105,49 +105,49 @@ fn limit_unsent(listener: &TcpListener) {
 }
 
 /// Where connections come in.
-struct Reception {
-    admission: Admission,
-    others: Vec<mpsc::Sender<Dealt>>,
+struct Acceptor {
+    admission: ConnectionLimit,
+    others: Vec<mpsc::Sender<AssignedConnection>>,
     turn: usize,
 }
 
 /// Room for so many connections; each holds a permit.
-struct Admission {
+struct ConnectionLimit {
     permits: Arc<Semaphore>,
-    places: u32,
+    capacity: u32,
 }
 
-impl Admission {
-    fn of(state: &HttpState) -> Admission {
+impl ConnectionLimit {
+    fn of(state: &HttpState) -> ConnectionLimit {
         let places = u32::try_from(state.limits.max_connections).unwrap_or(u32::MAX);
-        Admission { permits: Arc::new(Semaphore::new(places as usize)), places }
+        ConnectionLimit { permits: Arc::new(Semaphore::new(places as usize)), capacity: places }
     }
 
     /// Until nobody is left, but no longer than `patience`.
-    async fn emptied(&self, patience: Duration) {
+    async fn wait_until_idle(&self, patience: Duration) {
         // Nobody closes it, and who is left then is cut off later.
-        let _ = tokio::time::timeout(patience, self.permits.acquire_many(self.places)).await;
+        let _ = tokio::time::timeout(patience, self.permits.acquire_many(self.capacity)).await;
     }
 }
 
-impl Reception {
+impl Acceptor {
     /// Finds the thread that serves it.
-    async fn let_in(&mut self, stream: TcpStream, connections: &mut Connections) {
+    async fn admit(&mut self, stream: TcpStream, connections: &mut Connections) {
         let Ok(permit) = Arc::clone(&self.admission.permits).try_acquire_owned() else { return refuse(&stream) };
         self.turn = (self.turn + 1) % (self.others.len() + 1);
         match self.others.get(self.turn) {
-            Some(other) => deal(stream, permit, other).await,
-            None => connections.begin(stream, permit),
+            Some(other) => assign(stream, permit, other).await,
+            None => connections.spawn(stream, permit),
         }
     }
 
     /// Goes on until those that stand are through with their last request, and nobody has come for a while; or, in the
     /// end, whatever they do. Whoever has connected by then is answered.
-    async fn send_away(&mut self, listener: TcpListener, connections: &mut Connections) {
-        let standing = std::mem::replace(&mut self.admission, Admission::of(&connections.state));
+    async fn drain(&mut self, listener: TcpListener, connections: &mut Connections) {
+        let standing = std::mem::replace(&mut self.admission, ConnectionLimit::of(&connections.state));
         let end = Instant::now() + LAST_REQUEST;
         let mut quiet_at = end;
-        let gone = standing.emptied(LAST_REQUEST);
+        let gone = standing.wait_until_idle(LAST_REQUEST);
         tokio::pin!(gone);
         let mut are_gone = false;
         loop {
@@ -156,10 +156,10 @@ impl Reception {
                     are_gone = true;
                     quiet_at = end.min(Instant::now() + QUIET);
                 }
-                () = connections.one_ended() => {}
+                () = connections.join_next() => {}
                 accepted = listener.accept() => match accepted {
                     Ok((stream, _)) => {
-                        self.let_in(stream, connections).await;
+                        self.admit(stream, connections).await;
                         if are_gone {
                             quiet_at = end.min(Instant::now() + QUIET);
                         }
@@ -176,25 +176,25 @@ impl Reception {
                 if stream.set_nonblocking(true).is_ok()
                     && let Ok(stream) = TcpStream::from_std(stream)
                 {
-                    self.let_in(stream, connections).await;
+                    self.admit(stream, connections).await;
                 }
             }
         }
-        self.admission.emptied(QUIET).await;
+        self.admission.wait_until_idle(QUIET).await;
     }
 }
 
 /// Certificates and tokens, as time goes by.
-async fn keep_up(state: Arc<HttpState>) {
-    let HttpAccess { tls, desk, .. } = &state.access;
+async fn run_maintenance(state: Arc<HttpState>) {
+    let HttpAccess { tls, admin: desk, .. } = &state.access;
     let fresh = async {
         if let Some(tls) = tls {
-            Arc::clone(tls).keep_fresh().await;
+            Arc::clone(tls).watch_files().await;
         }
     };
     let swept = async {
         if let Some(desk) = desk {
-            desk.keep_swept(state.wall_clock).await;
+            desk.sweep_expired_tokens(state.wall_clock).await;
         }
     };
     tokio::join!(fresh, swept);
@@ -202,16 +202,16 @@ async fn keep_up(state: Arc<HttpState>) {
 
 /// Serves the connections that another thread accepts, until it deals no more; then open requests are finished, for a
 /// while.
-pub async fn serve_dealt(mut dealt: mpsc::Receiver<Dealt>, state: Arc<HttpState>) {
+pub async fn serve_assigned(mut dealt: mpsc::Receiver<AssignedConnection>, state: Arc<HttpState>) {
     let mut connections = Connections::new(state);
     loop {
         tokio::select! {
-            () = connections.one_ended() => {}
+            () = connections.join_next() => {}
             next = dealt.recv() => match next {
-                Some(Dealt { stream, permit }) => {
+                Some(AssignedConnection { stream, permit }) => {
                     // A socket that this thread cannot watch is closed, and its client sees that.
                     if let Ok(stream) = TcpStream::from_std(stream) {
-                        connections.begin(stream, permit);
+                        connections.spawn(stream, permit);
                     }
                 }
                 None => break,
@@ -223,18 +223,18 @@ pub async fn serve_dealt(mut dealt: mpsc::Receiver<Dealt>, state: Arc<HttpState>
 
 /// A connection on its way to the thread that will serve it.
 #[derive(Debug)]
-pub struct Dealt {
+pub struct AssignedConnection {
     stream: std::net::TcpStream,
     permit: OwnedSemaphorePermit,
 }
 
 /// Connections that may wait for one thread. It takes them at once unless it is far behind; then accepting waits.
-pub const MAX_DEALT: usize = 64;
+pub const MAX_ASSIGNED_CONNECTIONS: usize = 64;
 
-async fn deal(stream: TcpStream, permit: OwnedSemaphorePermit, other: &mpsc::Sender<Dealt>) {
+async fn assign(stream: TcpStream, permit: OwnedSemaphorePermit, other: &mpsc::Sender<AssignedConnection>) {
     // A thread that is gone has ended with the process; the socket closes.
     if let Ok(stream) = stream.into_std() {
-        let _ = other.send(Dealt { stream, permit }).await;
+        let _ = other.send(AssignedConnection { stream, permit }).await;
     }
 }
 
@@ -255,16 +255,16 @@ impl Connections {
         Connections { state, open: JoinSet::new(), stop: watch::Sender::new(false), wakes, waking }
     }
 
-    fn begin(&mut self, stream: TcpStream, permit: OwnedSemaphorePermit) {
+    fn spawn(&mut self, stream: TcpStream, permit: OwnedSemaphorePermit) {
         let (state, stopped, wakes) = (Arc::clone(&self.state), self.stop.subscribe(), Arc::clone(&self.wakes));
         self.open.spawn(async move {
-            wakes.carry(pin!(connection(stream, state, stopped))).await;
+            wakes.drive(pin!(connection(stream, state, stopped))).await;
             drop(permit);
         });
     }
 
     /// Waits for ever if there is none.
-    async fn one_ended(&mut self) {
+    async fn join_next(&mut self) {
         if self.open.join_next().await.is_none() {
             std::future::pending::<()>().await;
         }
@@ -285,10 +285,10 @@ async fn connection(stream: TcpStream, state: Arc<HttpState>, stopped: watch::Re
     let peer = Peer { address: stream.peer_addr().ok(), certificate: None, is_late: state.drain.has_begun() };
     let stream = Patient::new(stream, state.limits.write_timeout);
     match &state.access.tls {
-        None => requests(stream, &peer, &state, stopped).await,
+        None => serve_requests(stream, &peer, &state, stopped).await,
         Some(tls) => {
-            if let Some((stream, certificate)) = shake_hands(stream, tls, state.limits.header_timeout).await {
-                requests(stream, &Peer { certificate, ..peer }, &state, stopped).await;
+            if let Some((stream, certificate)) = tls_handshake(stream, tls, state.limits.header_timeout).await {
+                serve_requests(stream, &Peer { certificate, ..peer }, &state, stopped).await;
             }
         }
     }
@@ -297,19 +297,19 @@ async fn connection(stream: TcpStream, state: Arc<HttpState>, stopped: watch::Re
 
 /// The stream under TLS, and the name in the client's certificate if it has shown one; none if it took too long, or speaks no
 /// TLS.
-async fn shake_hands<S: AsyncRead + AsyncWrite + Unpin>(
+async fn tls_handshake<S: AsyncRead + AsyncWrite + Unpin>(
     stream: S,
     tls: &HttpTls,
     patience: Duration,
 ) -> Option<(tokio_rustls::server::TlsStream<S>, Option<String>)> {
     let stream = tokio::time::timeout(patience, tls.acceptor().accept(stream)).await.ok()?.ok()?;
     let (_, session) = stream.get_ref();
-    let name = session.peer_certificates().and_then(|chain| chain.first()).and_then(name_in);
+    let name = session.peer_certificates().and_then(|chain| chain.first()).and_then(common_name);
     Some((stream, name))
 }
 
 /// One request after the other, until either side has enough.
-async fn requests<S: AsyncRead + AsyncWrite + Unpin>(
+async fn serve_requests<S: AsyncRead + AsyncWrite + Unpin>(
     stream: S,
     peer: &Peer,
     state: &HttpState,
@@ -339,7 +339,7 @@ async fn requests<S: AsyncRead + AsyncWrite + Unpin>(
 
 /// Best effort: whatever fits into a fresh socket's buffer, which this does.
 fn refuse(stream: &TcpStream) {
-    let _ = stream.try_write(REFUSAL);
+    let _ = stream.try_write(OVERLOADED_RESPONSE);
 }
 
 #[cfg(test)]
@@ -348,7 +348,7 @@ mod tests {
 
     #[test]
     fn the_refusal_says_its_own_length() {
-        let text = std::str::from_utf8(REFUSAL).unwrap();
+        let text = std::str::from_utf8(OVERLOADED_RESPONSE).unwrap();
         let (head, body) = text.split_once("\r\n\r\n").unwrap();
         assert!(head.ends_with(&format!("content-length: {}", body.len())), "{}", body.len());
         assert_eq!(serde_json::from_str::<serde_json::Value>(body).unwrap()["code"], "overloaded");

@@ -18,8 +18,8 @@ use super::problem::{Code, Problem};
 use super::route::{self, Action, Found, Route};
 use super::state::HttpState;
 use crate::base::Key;
-use crate::node::Transfers;
-use crate::runtime::access::{Caller, Gate, Role};
+use crate::node::TransferMode;
+use crate::runtime::access::{Authenticator, Caller, Role};
 use crate::runtime::metrics;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -43,7 +43,7 @@ impl HttpState {
         let started = Instant::now();
         let (head, mut body) = request.into_parts();
         let found = Found::of(head.method.as_str(), head.uri.path());
-        let mut caller = Caller::Stranger;
+        let mut caller = Caller::Anonymous;
         let answered = match found {
             _ if is_cross_site(&head) => Err(Problem::new(
                 Code::Forbidden,
@@ -125,7 +125,7 @@ struct Exchange<'a> {
 impl<'a> Exchange<'a> {
     async fn act(self, body: &mut Incoming) -> Result<Response, Problem> {
         // Of keys some may be allowed and others not: that is for each of them to say.
-        if !self.route.concerns_keys() || !self.caller.has(self.route.role) {
+        if !self.route.concerns_keys() || !self.caller.has_role(self.route.role) {
             admission::check(self.caller, self.route.role, b"")?;
         }
         match self.route.action {
@@ -200,8 +200,8 @@ impl<'a> Exchange<'a> {
         match self.route.action {
             Action::LayoutPlan => layout::plan(desk),
             Action::LayoutApply => layout::apply(desk).await,
-            Action::LayoutPause => layout::order(desk, Transfers::Paused).await,
-            Action::LayoutResume => layout::order(desk, Transfers::Running).await,
+            Action::LayoutPause => layout::order(desk, TransferMode::Paused).await,
+            Action::LayoutResume => layout::order(desk, TransferMode::Running).await,
             Action::LayoutForget => Ok(layout::abort(desk)),
             Action::LayoutStage => {
                 let received = self.receive(body, layout::MAX_CHANGE_BYTES).await?;
@@ -211,14 +211,14 @@ impl<'a> Exchange<'a> {
         }
     }
 
-    fn shown(self, show: fn(&Gate) -> Response) -> Result<Response, Problem> {
+    fn shown(self, show: fn(&Authenticator) -> Response) -> Result<Response, Problem> {
         self.parameters()?;
-        Ok(show(&self.state.access.gate))
+        Ok(show(&self.state.access.authenticator))
     }
 
     async fn access(self, body: &mut Incoming) -> Result<Response, Problem> {
         self.parameters()?;
-        let Some(desk) = &self.state.access.desk else { return Err(alone()) };
+        let Some(desk) = &self.state.access.admin else { return Err(alone()) };
         match self.route.action {
             Action::NamespaceRemove => access::remove_namespace(desk, self.raw_key).await,
             Action::UserRemove => access::remove_user(desk, self.raw_key).await,

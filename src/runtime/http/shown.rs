@@ -8,7 +8,7 @@ use std::sync::Arc;
 /// One value as a client sees it: a version, or several that are equal in value, type and metadata
 /// (a client's own retry after a lost answer makes such).
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Shown {
+pub(super) struct Sibling {
     /// The version that stands for all.
     pub(super) dot: Dot,
     /// What was written; it expires when the last of the equal ones does.
@@ -19,9 +19,9 @@ pub(super) struct Shown {
 
 /// A key's state in the eyes of a client.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct View {
+pub(super) struct KeyView {
     /// Newest first.
-    pub(super) values: Vec<Shown>,
+    pub(super) values: Vec<Sibling>,
     /// Hash of all live dots.
     pub(super) live_hash: u64,
     /// Did time hide any version (PROTOCOL R16)?
@@ -30,26 +30,26 @@ pub(super) struct View {
     live: DotSet,
 }
 
-impl View {
+impl KeyView {
     /// The state at this moment of the reader's clock.
-    pub(super) fn of(state: Filled, now: WallTime) -> View {
+    pub(super) fn of(state: Filled, now: WallTime) -> KeyView {
         let (live, live_hash) = (state.live_dots(), state.live_hash());
         let all = state.versions.len();
         let unexpired =
             state.versions.into_iter().filter(|version| version.content.expires_at.is_none_or(|at| at > now));
-        let mut values: Vec<Shown> =
-            unexpired.map(|Version { dot, content }| Shown { dot, content, dots: [dot].into() }).collect();
+        let mut values: Vec<Sibling> =
+            unexpired.map(|Version { dot, content }| Sibling { dot, content, dots: [dot].into() }).collect();
         let visible = values.len();
-        values.sort_by(|one, other| one.looks().cmp(&other.looks()));
+        values.sort_by(|one, other| one.identity().cmp(&other.identity()));
         values.dedup_by(|next, kept| {
-            let same = next.looks() == kept.looks();
+            let same = next.identity() == kept.identity();
             if same {
-                *kept = kept.clone().join(next.clone());
+                *kept = kept.clone().merge(next.clone());
             }
             same
         });
-        values.sort_by_key(|shown| std::cmp::Reverse(shown.age()));
-        View { values, live_hash, hides_expired: visible < all, context: state.context, live }
+        values.sort_by_key(|shown| std::cmp::Reverse(shown.recency()));
+        KeyView { values, live_hash, hides_expired: visible < all, context: state.context, live }
     }
 
     /// The live hash, if there is anything to see: what entity tags are compared with.
@@ -59,26 +59,31 @@ impl View {
 
     /// The token for a client that was shown these values: it covers them and what they superseded, and
     /// no version the client has not seen (PROTOCOL R4).
-    pub(super) fn token<'a>(&self, secret: &TokenSecret, key: &Key, values: impl Iterator<Item = &'a Shown>) -> String {
+    pub(super) fn token<'a>(
+        &self,
+        secret: &TokenSecret,
+        key: &Key,
+        values: impl Iterator<Item = &'a Sibling>,
+    ) -> String {
         let shown: DotSet = values.flat_map(|value| value.dots.iter().copied()).collect();
         let mut context = self.context.without(&self.live.difference(&shown));
         context.union(&shown);
-        Token { context, live_hash: self.live_hash }.seal(secret, key, &shown)
+        Token { context, live_hash: self.live_hash }.sign(secret, key, &shown)
     }
 }
 
-impl Shown {
+impl Sibling {
     /// What a client can tell two values apart by.
-    fn looks(&self) -> (&[u8], &str, &[(String, String)]) {
+    fn identity(&self) -> (&[u8], &str, &[(String, String)]) {
         (&self.content.value, &self.content.content_type, &self.content.metadata)
     }
 
-    fn age(&self) -> (HybridTime, Dot) {
+    fn recency(&self) -> (HybridTime, Dot) {
         (self.content.written_at, self.dot)
     }
 
-    fn join(self, other: Shown) -> Shown {
-        let (mut newer, older) = if self.age() >= other.age() { (self, other) } else { (other, self) };
+    fn merge(self, other: Sibling) -> Sibling {
+        let (mut newer, older) = if self.recency() >= other.recency() { (self, other) } else { (other, self) };
         let expires_at = newer.content.expires_at.zip(older.content.expires_at).map(|(a, b)| a.max(b));
         Arc::make_mut(&mut newer.content).expires_at = expires_at;
         newer.dots.extend(older.dots);
@@ -106,15 +111,15 @@ mod tests {
         Version { dot: dot(counter), content: content.into() }
     }
 
-    fn view(versions: Vec<Version>) -> View {
+    fn view(versions: Vec<Version>) -> KeyView {
         let context = (1..10).map(dot).collect();
-        View::of(Filled { versions: versions.into(), context }, WallTime(100))
+        KeyView::of(Filled { versions: versions.into(), context }, WallTime(100))
     }
 
-    fn covered(view: &View, values: &[Shown]) -> DotSet {
+    fn covered(view: &KeyView, values: &[Sibling]) -> DotSet {
         let (secret, key) = (TokenSecret::new([1; 32]), Key::new("k").unwrap());
         let text = view.token(&secret, &key, values.iter());
-        Token::open(&[secret], &key, &text).unwrap().context
+        Token::verify(&[secret], &key, &text).unwrap().context
     }
 
     #[test]
@@ -136,10 +141,12 @@ mod tests {
 
     #[test]
     fn a_floor_does_not_cover_what_was_not_shown() {
-        let state =
-            Filled { versions: vec![version(1, "a", None), version(2, "b", None)].into(), context: DotSet::sealed(1) };
-        let view = View::of(state, WallTime(100));
-        assert_eq!(covered(&view, &view.values), DotSet::sealed(1));
+        let state = Filled {
+            versions: vec![version(1, "a", None), version(2, "b", None)].into(),
+            context: DotSet::from_gc_watermark(1),
+        };
+        let view = KeyView::of(state, WallTime(100));
+        assert_eq!(covered(&view, &view.values), DotSet::from_gc_watermark(1));
         assert_eq!(covered(&view, &view.values[..1]), DotSet::from(dot(2)));
     }
 

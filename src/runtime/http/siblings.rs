@@ -1,6 +1,6 @@
 //! Several values in one answer: as JSON, and as multipart.
 
-use super::shown::Shown;
+use super::shown::Sibling;
 use super::timestamp;
 use crate::base::Key;
 use crate::causal::Actor;
@@ -25,9 +25,9 @@ pub(super) enum Values {
 }
 
 /// Which of the values are carried: the newest, as long as they fit.
-pub(super) fn fitting(values: &[Shown], limit_bytes: usize) -> Vec<&Shown> {
+pub(super) fn fitting(values: &[Sibling], limit_bytes: usize) -> Vec<&Sibling> {
     let mut left = limit_bytes;
-    let fits = |shown: &&Shown| match left.checked_sub(shown.content.value.len()) {
+    let fits = |shown: &&Sibling| match left.checked_sub(shown.content.value.len()) {
         Some(rest) => {
             left = rest;
             true
@@ -41,8 +41,8 @@ pub(super) fn fitting(values: &[Shown], limit_bytes: usize) -> Vec<&Shown> {
 pub(super) fn envelope(
     key: &Key,
     context: &str,
-    values: &[Shown],
-    carried: &[&Shown],
+    values: &[Sibling],
+    carried: &[&Sibling],
     form: Values,
     actors: &BTreeMap<Actor, String>,
 ) -> Map<String, Value> {
@@ -65,7 +65,7 @@ pub(super) fn key_members(key: &Key) -> Map<String, Value> {
     Map::from_iter([(name, text)])
 }
 
-pub(super) fn sibling(shown: &Shown, form: Option<Values>, actors: &BTreeMap<Actor, String>) -> Value {
+pub(super) fn sibling(shown: &Sibling, form: Option<Values>, actors: &BTreeMap<Actor, String>) -> Value {
     let content = &shown.content;
     let mut members = Map::new();
     members.insert("id".into(), shown.dot.to_string().into());
@@ -94,7 +94,7 @@ pub(super) fn readable(name: &str, bytes: &[u8]) -> (String, Value) {
 }
 
 /// The values raw, one part each (RFC 2046), with the content type that names the boundary.
-pub(super) fn multipart(values: &[&Shown], seed: u64) -> (String, Vec<u8>) {
+pub(super) fn multipart(values: &[&Sibling], seed: u64) -> (String, Vec<u8>) {
     let boundary = boundary(values, seed);
     let mut body = Vec::new();
     for shown in values {
@@ -106,7 +106,7 @@ pub(super) fn multipart(values: &[&Shown], seed: u64) -> (String, Vec<u8>) {
     (format!("multipart/mixed; boundary={boundary}"), body)
 }
 
-fn part_headers(shown: &Shown) -> String {
+fn part_headers(shown: &Sibling) -> String {
     let content = &shown.content;
     // Stored types and metadata were header values once, but may come from a peer: no line end may slip in.
     let clean = |text: &str| text.chars().filter(|c| !c.is_control()).collect::<String>();
@@ -127,7 +127,7 @@ fn part_headers(shown: &Shown) -> String {
 }
 
 /// A boundary that stands in none of the values.
-fn boundary(values: &[&Shown], seed: u64) -> String {
+fn boundary(values: &[&Sibling], seed: u64) -> String {
     let mut number = seed;
     loop {
         let boundary = format!("dunlin-{number:016x}");
@@ -149,7 +149,7 @@ mod tests {
     use crate::base::{HybridTime, WallTime};
     use crate::causal::{Content, Dot};
 
-    fn shown(counter: u64, value: &[u8]) -> Shown {
+    fn shown(counter: u64, value: &[u8]) -> Sibling {
         let dot = Dot { actor: Actor(1), counter };
         let content = Content {
             value: value.to_vec().into(),
@@ -158,14 +158,14 @@ mod tests {
             written_at: HybridTime::from_wall(WallTime(0)),
             expires_at: Some(WallTime(1000)),
         };
-        Shown { dot, content: content.into(), dots: [dot].into() }
+        Sibling { dot, content: content.into(), dots: [dot].into() }
     }
 
     #[test]
     fn bytes_that_are_no_text_are_base64() {
         let values = [shown(2, b"\xff\x00"), shown(1, b"text")];
         let actors = BTreeMap::from([(Actor(1), "n1".to_owned())]);
-        let carried: Vec<&Shown> = values.iter().collect();
+        let carried: Vec<&Sibling> = values.iter().collect();
         let key = Key::new(vec![0xff]).unwrap();
         let body = Value::Object(envelope(&key, "t", &values, &carried, Values::Readable, &actors));
         assert_eq!((&body["key_b64"], &body["context"]), (&json!("/w=="), &json!("t")));

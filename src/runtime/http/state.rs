@@ -13,7 +13,7 @@ use crate::base::limits::DEFAULT_MAX_VALUE_BYTES;
 use crate::causal::TokenSecret;
 use crate::policy::Policies;
 use crate::replication::Options;
-use crate::runtime::access::{AccessDesk, Gate, Openness};
+use crate::runtime::access::{AccessAdmin, AnonymousAccess, Authenticator};
 use crate::runtime::metrics::Metrics;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -34,7 +34,7 @@ pub const MAX_CONNECTIONS: usize = 10_240;
 
 /// Commands that each shard works on at once by default: a few hundred keep it busy, and more only make each of them slower
 /// (docs/decisions/0061).
-const MAX_COMMANDS_UNDER_WAY: usize = 256;
+const MAX_REQUESTS_IN_FLIGHT: usize = 256;
 
 /// Longest head of a request. A key of 1024 bytes is 3 KiB percent-encoded; four tokens are 4 KiB.
 pub const MAX_HEADER_BYTES: usize = 32 << 10;
@@ -55,7 +55,7 @@ pub struct HttpState {
     /// Seal and open tokens.
     pub secrets: TokenSecrets,
     /// Where operators change the layout; none in a process that has none.
-    pub layouts: Option<crate::runtime::layout_desk::LayoutDesk>,
+    pub layouts: Option<crate::runtime::layout_desk::LayoutService>,
     /// What a request gets that does not say otherwise.
     pub defaults: Options,
     /// Bytes of bodies held at once: [`HttpLimits::bodies`].
@@ -78,9 +78,9 @@ pub struct HttpState {
 #[derive(Debug)]
 pub struct HttpAccess {
     /// Who is known, and what holds for which keys.
-    pub gate: Arc<Gate>,
+    pub authenticator: Arc<Authenticator>,
     /// Where operators change that; none in a process that has no cluster.
-    pub desk: Option<AccessDesk>,
+    pub admin: Option<AccessAdmin>,
     /// None: plain HTTP.
     pub tls: Option<Arc<HttpTls>>,
     /// Tells of changes and refusals.
@@ -90,15 +90,15 @@ pub struct HttpAccess {
 impl Default for HttpAccess {
     /// Everybody, by plain HTTP.
     fn default() -> Self {
-        let gate = Arc::new(Gate::new(&Policies::default(), Openness::Open, None));
-        HttpAccess { gate, desk: None, tls: None, audit: Audit::default() }
+        let gate = Arc::new(Authenticator::new(&Policies::default(), AnonymousAccess::Allowed, None));
+        HttpAccess { authenticator: gate, admin: None, tls: None, audit: Audit::default() }
     }
 }
 
 /// The cluster's secrets for tokens.
 #[derive(Debug, Clone)]
 pub struct TokenSecrets {
-    sealing: TokenSecret,
+    signing: TokenSecret,
     accepted: Vec<TokenSecret>,
 }
 
@@ -110,7 +110,7 @@ pub struct HttpLimits {
     /// Most connections at once.
     pub max_connections: usize,
     /// Most commands that each shard works on at once.
-    pub max_commands_under_way: usize,
+    pub max_requests_in_flight: usize,
     /// Longest head of a request, in bytes.
     pub max_header_bytes: usize,
     /// Most bytes of bodies held at once, unless one body may be longer.
@@ -135,12 +135,12 @@ impl TokenSecrets {
     /// `sealing` makes tokens; `previous` is still accepted, during a rotation.
     pub fn new(sealing: TokenSecret, previous: Option<TokenSecret>) -> TokenSecrets {
         let accepted = std::iter::once(sealing.clone()).chain(previous).collect();
-        TokenSecrets { sealing, accepted }
+        TokenSecrets { signing: sealing, accepted }
     }
 
     /// The secret for new tokens.
-    pub fn sealing(&self) -> &TokenSecret {
-        &self.sealing
+    pub fn signing(&self) -> &TokenSecret {
+        &self.signing
     }
 
     /// The secrets whose tokens are believed.
@@ -166,7 +166,7 @@ impl Default for HttpLimits {
         HttpLimits {
             max_value_bytes: DEFAULT_MAX_VALUE_BYTES,
             max_connections: MAX_CONNECTIONS,
-            max_commands_under_way: MAX_COMMANDS_UNDER_WAY,
+            max_requests_in_flight: MAX_REQUESTS_IN_FLIGHT,
             max_header_bytes: MAX_HEADER_BYTES,
             max_held_body_bytes: MAX_BODY_BYTES_HELD,
             max_batch_operations: DEFAULT_MAX_BATCH_OPERATIONS,

@@ -1,6 +1,6 @@
 //! HTTPS: the certificate that clients see, who may show one of its own, and new ones without a restart.
 
-use crate::runtime::beat::next_beat;
+use crate::runtime::beat::next_tick;
 use crate::runtime::certificates::{CertificateError, expires_at, provider};
 use arc_swap::ArcSwap;
 use rustls::pki_types::pem::PemObject;
@@ -35,7 +35,7 @@ pub struct HttpTls {
     /// When the first of the certificates expires that are shown, in seconds since 1970.
     expires_at: AtomicI64,
     /// Which contents were tried last, good or not: each bad one is told of once.
-    tried: Mutex<blake3::Hash>,
+    last_digest: Mutex<blake3::Hash>,
 }
 
 /// The files as they were read.
@@ -51,7 +51,7 @@ impl HttpTls {
         let contents = files.read()?;
         let current = ArcSwap::from_pointee(contents.config()?);
         let expires_at = AtomicI64::new(contents.expires_at());
-        Ok(HttpTls { files, current, expires_at, tried: Mutex::new(contents.digest()) })
+        Ok(HttpTls { files, current, expires_at, last_digest: Mutex::new(contents.digest()) })
     }
 
     /// For one more connection.
@@ -65,9 +65,9 @@ impl HttpTls {
     }
 
     /// Looks at the files again and again, for ever.
-    pub(super) async fn keep_fresh(self: Arc<Self>) {
+    pub(super) async fn watch_files(self: Arc<Self>) {
         loop {
-            next_beat(RELOAD_INTERVAL).await;
+            next_tick(RELOAD_INTERVAL).await;
             let tls = Arc::clone(&self);
             // Files may be on a disk that takes its time.
             let reloaded = tokio::task::spawn_blocking(move || tls.reload()).await;
@@ -84,7 +84,7 @@ impl HttpTls {
     fn reload(&self) -> Result<bool, CertificateError> {
         let contents = self.files.read()?;
         let digest = contents.digest();
-        let before = std::mem::replace(&mut *self.tried.lock().unwrap_or_else(PoisonError::into_inner), digest);
+        let before = std::mem::replace(&mut *self.last_digest.lock().unwrap_or_else(PoisonError::into_inner), digest);
         if before == digest {
             return Ok(false);
         }
@@ -144,7 +144,7 @@ impl Contents {
 }
 
 /// Whom a certificate names: its subject's common name.
-pub(super) fn name_in(certificate: &CertificateDer<'_>) -> Option<String> {
+pub(super) fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
     let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
     parsed.subject().iter_common_name().next()?.as_str().ok().map(str::to_owned)
 }
@@ -170,7 +170,7 @@ mod tests {
         let path = |name: &str| directory.path().join(name);
         let files = HttpTlsFiles { certificate: path("c.pem"), key: path("k.pem"), client_ca: None };
         let der = write(&files, "one");
-        assert_eq!(name_in(&CertificateDer::from(der)).as_deref(), Some("one"));
+        assert_eq!(common_name(&CertificateDer::from(der)).as_deref(), Some("one"));
         let tls = HttpTls::load(files.clone()).unwrap();
         assert!(!tls.reload().unwrap());
         let old_key = std::fs::read(&files.key).unwrap();

@@ -4,7 +4,7 @@
 use super::answer::Response;
 use super::core::CoreHandle;
 use super::route::Found;
-use crate::replication::{Asked, Command, Explain, Explanation, Outcome, Part};
+use crate::replication::{CallKind, Command, Explain, Explanation, Outcome, ReplicaCall};
 use crate::runtime::status::ClusterStatus;
 use hyper::Request;
 use hyper::body::Incoming;
@@ -24,7 +24,7 @@ const ENDPOINTS: [&str; 2] = ["OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP
 const SCOPE: &str = "dunlin";
 
 /// How long the last spans may hold a process at its end.
-const FLUSH_PATIENCE: Duration = Duration::from_secs(1);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The traces of this process, sent from a thread of their own.
 #[derive(Debug)]
@@ -45,8 +45,8 @@ impl Traces {
     }
 
     /// Sends what is left.
-    pub fn end(self) {
-        if let Err(error) = self.0.shutdown_with_timeout(FLUSH_PATIENCE) {
+    pub fn shutdown(self) {
+        if let Err(error) = self.0.shutdown_with_timeout(FLUSH_TIMEOUT) {
             tracing::warn!(%error, "the last traces were not sent");
         }
     }
@@ -75,31 +75,31 @@ pub(super) async fn traced(
 /// Asks the core, and tells who took part if the request is traced. The account is for the client only if it wanted one.
 pub(super) async fn ask(core: &CoreHandle, mut command: Command) -> (Outcome, Option<Explanation>) {
     if !Context::current().span().span_context().is_sampled() {
-        return core.ask(command).await.unfold();
+        return core.execute(command).await.split_explanation();
     }
     let wanted = std::mem::replace(&mut command.options.explain, Explain::Yes);
     let began = SystemTime::now();
-    let (outcome, explanation) = core.ask(command).await.unfold();
+    let (outcome, explanation) = core.execute(command).await.split_explanation();
     if let Some(explanation) = &explanation {
-        explanation.parts.iter().for_each(|part| tell(part, explanation, began, &core.status()));
+        explanation.calls.iter().for_each(|part| tell(part, explanation, began, &core.status()));
     }
     (outcome, explanation.filter(|_| wanted == Explain::Yes))
 }
 
-fn tell(part: &Part, explanation: &Explanation, began: SystemTime, status: &ClusterStatus) {
-    let purpose = match part.asked {
-        Asked::State => "ask state",
-        Asked::Copy => "ask copy",
-        Asked::Hint(_) => "ask hint",
+fn tell(part: &ReplicaCall, explanation: &Explanation, began: SystemTime, status: &ClusterStatus) {
+    let purpose = match part.kind {
+        CallKind::State => "ask state",
+        CallKind::Copy => "ask copy",
+        CallKind::Hint(_) => "ask hint",
     };
     let at = |us| began + Duration::from_micros(us);
     let attributes = [
         KeyValue::new("server.address", status.name_of(part.node)),
         KeyValue::new("dunlin.coordinator", status.name_of(explanation.coordinator)),
-        KeyValue::new("dunlin.answered", part.answered_us.is_some()),
+        KeyValue::new("dunlin.answered", part.responded_us.is_some()),
     ];
     let tracer = global::tracer(SCOPE);
     let span = tracer.span_builder(purpose).with_kind(SpanKind::Client).with_attributes(attributes);
-    let mut span = span.with_start_time(at(part.asked_us)).start(&tracer);
-    span.end_with_timestamp(at(part.answered_us.unwrap_or(explanation.took_us)));
+    let mut span = span.with_start_time(at(part.sent_us)).start(&tracer);
+    span.end_with_timestamp(at(part.responded_us.unwrap_or(explanation.took_us)));
 }

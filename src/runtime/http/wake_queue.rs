@@ -10,15 +10,15 @@ use tokio::sync::Notify;
 /// Gathers them: all that come while the thread is busy cost one system call. tokio makes one for each task that is woken from
 /// outside its thread (decision 0081).
 pub(super) struct WakeQueue {
-    home: ThreadId,
+    owner_thread: ThreadId,
     /// One for each answer, so at most `max_connections` times `max_batch_operations`: connections ask for no more before
     /// they have these, and [`WakeQueue::run`] has its turn after some 30 of them.
     due: Mutex<Vec<Waker>>,
-    bell: Notify,
+    notify: Notify,
 }
 
 /// A task's waker, by way of the queue.
-struct Queued {
+struct QueuedWaker {
     task: Waker,
     queue: Arc<WakeQueue>,
 }
@@ -31,23 +31,23 @@ thread_local! {
 impl WakeQueue {
     /// For the tasks of this thread, on which [`WakeQueue::run`] must run as long as they do.
     pub(super) fn new() -> Arc<WakeQueue> {
-        Arc::new(WakeQueue { home: std::thread::current().id(), due: Mutex::default(), bell: Notify::new() })
+        Arc::new(WakeQueue { owner_thread: std::thread::current().id(), due: Mutex::default(), notify: Notify::new() })
     }
 
     /// Passes wake-ups on, for ever.
     pub(super) async fn run(self: Arc<Self>) {
         let mut taken = Vec::new();
         loop {
-            self.bell.notified().await;
+            self.notify.notified().await;
             std::mem::swap(&mut taken, &mut self.due());
             taken.drain(..).for_each(Waker::wake);
         }
     }
 
     /// Runs `work`, which must stay in the task that begins it.
-    pub(super) async fn carry<F: Future>(self: Arc<Self>, mut work: Pin<&mut F>) -> F::Output {
+    pub(super) async fn drive<F: Future>(self: Arc<Self>, mut work: Pin<&mut F>) -> F::Output {
         let task = poll_fn(|context| Poll::Ready(context.waker().clone())).await;
-        let waker = Waker::from(Arc::new(Queued { task, queue: self }));
+        let waker = Waker::from(Arc::new(QueuedWaker { task, queue: self }));
         poll_fn(|_| work.as_mut().poll(&mut Context::from_waker(&waker))).await
     }
 
@@ -61,18 +61,18 @@ impl WakeQueue {
         let is_first = due.len() == 1;
         drop(due);
         if is_first {
-            self.bell.notify_one();
+            self.notify.notify_one();
         }
     }
 }
 
-impl Wake for Queued {
+impl Wake for QueuedWaker {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        if THREAD.with(|thread| *thread == self.queue.home) {
+        if THREAD.with(|thread| *thread == self.queue.owner_thread) {
             self.task.wake_by_ref();
         } else {
             self.queue.push(self.task.clone());
@@ -108,7 +108,7 @@ mod tests {
     }
 
     async fn awaited(queue: &Arc<WakeQueue>, answer: oneshot::Receiver<u8>) -> u8 {
-        Arc::clone(queue).carry(pin!(answer)).await.unwrap()
+        Arc::clone(queue).drive(pin!(answer)).await.unwrap()
     }
 
     #[test]

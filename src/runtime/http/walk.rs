@@ -3,13 +3,13 @@
 use super::core::CoreHandle;
 use super::list_parameters::{ListParameters, Wanted, behind};
 use super::problem::{Code, Problem};
-use super::shown::View;
+use super::shown::KeyView;
 use super::siblings::{self, Values};
 use super::timestamp;
 use crate::base::{Key, WallTime};
 use crate::causal::TokenSecret;
 use crate::replication::{Command, ListCommand, MAX_PAGE_KEYS, Operation, Outcome};
-use crate::store::{KeyPage, KeyQuery, Reach};
+use crate::store::{KeyPage, KeyQuery, PageEnd};
 use serde_json::{Map, Value};
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
@@ -70,8 +70,8 @@ impl Walk {
                 }
             }
             match page.reach {
-                Reach::End => return Ok(Found { through: None, ..found }),
-                Reach::Through(last) => found.through = Some(last),
+                PageEnd::End => return Ok(Found { through: None, ..found }),
+                PageEnd::Through(last) => found.through = Some(last),
             }
             self.go_on(found.through.as_ref());
             if found.items.len() >= limit || begun.elapsed() >= patience {
@@ -100,7 +100,7 @@ impl Walk {
         for (number, key) in keys.iter().cloned().enumerate() {
             let (core, options) = (self.core.clone(), self.parameters.options);
             reads.spawn(async move {
-                let outcome = core.ask(Command { key: key.clone(), operation: Operation::Get, options }).await;
+                let outcome = core.execute(Command { key: key.clone(), operation: Operation::Get, options }).await;
                 (number, key, outcome)
             });
         }
@@ -108,14 +108,14 @@ impl Walk {
         while let Some(read) = reads.join_next().await {
             let (number, key, outcome) = read.map_err(|_| Problem::new(Code::NotReady, "the node is ending"))?;
             let Outcome::Read(result) = outcome else { return Err(self.unsuccessful(outcome)) };
-            items.extend(self.item(&key, &View::of(result.state, (self.wall_clock)())).map(|item| (number, item)));
+            items.extend(self.item(&key, &KeyView::of(result.state, (self.wall_clock)())).map(|item| (number, item)));
         }
         items.sort_by_key(|(number, _)| *number);
         Ok(items.into_iter().map(|(_, item)| item).collect())
     }
 
     /// What is shown of a key; none if it has no value. Of several the newest stands for all.
-    fn item(&self, key: &Key, view: &View) -> Option<Map<String, Value>> {
+    fn item(&self, key: &Key, view: &KeyView) -> Option<Map<String, Value>> {
         let newest = &view.values.first()?.content;
         let mut item = siblings::key_members(key);
         item.insert("size".into(), newest.value.len().into());
@@ -129,7 +129,7 @@ impl Walk {
         Some(item)
     }
 
-    fn add_values(&self, item: &mut Map<String, Value>, view: &View) {
+    fn add_values(&self, item: &mut Map<String, Value>, view: &KeyView) {
         let actors = self.core.status().actors.clone();
         let mut versions: Vec<Value> =
             view.values.iter().map(|shown| siblings::sibling(shown, Some(Values::Readable), &actors)).collect();

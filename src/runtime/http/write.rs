@@ -109,7 +109,7 @@ pub(super) fn written(kind: WriteKind, secret: &TokenSecret, key: &Key, result: 
     };
     let mut response = answer::empty(status);
     let WriteResult { context, live, acks, replicas, hinted, written_at, expires_at, .. } = result;
-    answer::set_token(&mut response, Token::of(context, &live).seal(secret, key, &live));
+    answer::set_token(&mut response, Token::of(context, &live).sign(secret, key, &live));
     answer::set_acks(&mut response, acks, replicas, hinted);
     answer::set_times(&mut response, written_at.wall(), expires_at);
     response
@@ -120,7 +120,7 @@ pub(super) fn written(kind: WriteKind, secret: &TokenSecret, key: &Key, result: 
 pub(super) fn precondition_failed(secret: &TokenSecret, key: &Key, live_hash: u64) -> Response {
     let problem = Problem::new(Code::PreconditionFailed, "the key is not as the condition says; nothing was written");
     let mut response = problem.with("in_doubt", false).answer();
-    let tag = Token { context: DotSet::EMPTY, live_hash }.seal(secret, key, &DotSet::EMPTY);
+    let tag = Token { context: DotSet::EMPTY, live_hash }.sign(secret, key, &DotSet::EMPTY);
     answer::set(&mut response, ETAG, &format!("\"{tag}\""));
     response
 }
@@ -199,7 +199,7 @@ mod tests {
         assert_eq!(response.status(), 204);
         assert_eq!((header("dunlin-acks"), header("dunlin-hinted")), (Some("2/3"), Some("1")));
         assert_eq!(header("dunlin-expires-at"), Some("1970-01-01T00:00:01.500Z"));
-        let token = Token::open(std::slice::from_ref(&secret), &key, header("dunlin-context").unwrap()).unwrap();
+        let token = Token::verify(std::slice::from_ref(&secret), &key, header("dunlin-context").unwrap()).unwrap();
         assert_eq!(token, Token::of(result.context.clone(), &dot(3).into()));
         let created = WriteResult { created: true, ..result };
         assert_eq!(written(WriteKind::Put, &secret, &key, created.clone()).status(), 201);
@@ -212,7 +212,7 @@ mod tests {
         let response = precondition_failed(&secret, &key, 9);
         assert_eq!((response.status().as_u16(), response.headers().get("dunlin-context")), (412, None));
         let tag = response.headers()[ETAG].to_str().unwrap().trim_matches('"');
-        let token = Token::open(&[secret], &key, tag).unwrap();
+        let token = Token::verify(&[secret], &key, tag).unwrap();
         assert!(token.context.is_empty() && token.live_hash == 9);
     }
 }

@@ -1,17 +1,18 @@
 //! A node that is not one yet: what it draws, whom it asks, what it keeps of the answer.
 
 use super::files::{
-    ASKING_FILE, AUTHORITY_FILE, CERTIFICATE_FILE, KEY_FILE, SECRET_FILES, SETTINGS_FILE, is_nothing, kept_settings,
+    AUTHORITY_FILE, CERTIFICATE_FILE, JOINING_FILE, KEY_FILE, SECRET_FILES, SETTINGS_FILE, is_ignorable,
+    load_joined_settings,
 };
-use super::inquiry::{Inquiry, InquiryError};
-use super::message::{Admission, Reply, Request};
+use super::inquiry::{JoinClient, JoinClientError};
+use super::message::{Admission, JoinRequest, JoinResponse};
 use super::ticket::Ticket;
 use crate::base::NodeId;
-use crate::node::Sealing;
+use crate::node::ActorGcMode;
 use crate::ring::Layout;
 use crate::runtime::certificates::TlsFiles;
 use crate::runtime::identity::{self, write_durably};
-use crate::runtime::kept_policies::keep_policies;
+use crate::runtime::kept_policies::save_policies;
 use crate::runtime::serve_error::ServeError;
 use crate::runtime::settings::{HostPort, Settings, file_with};
 use crate::store::FileName;
@@ -23,10 +24,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// Wait before the second try.
-const FIRST_BACK_OFF: Duration = Duration::from_millis(500);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(500);
 
 /// Longest wait between tries.
-const LAST_BACK_OFF: Duration = Duration::from_secs(5);
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
 
 /// Seeds a joined node keeps: enough that some answer.
 const MAX_SEEDS: usize = 16;
@@ -50,10 +51,10 @@ pub struct Candidate {
 
 /// Looks at the data directory, and makes it a candidate's if it is empty.
 pub fn prepare(directory: &Path, ticket: &Ticket) -> Result<Prepared, ServeError> {
-    identity::make(directory)?;
+    identity::create_data_dir(directory)?;
     let cluster = ticket.invitation.cluster;
-    if kept_settings(directory).map_err(|error| ServeError::of_file(directory, &error))?.is_some() {
-        return match identity::kept_node(directory)? {
+    if load_joined_settings(directory).map_err(|error| ServeError::from_io(directory, &error))?.is_some() {
+        return match identity::load_node_id(directory)? {
             Some((_, kept)) if kept != cluster => Err(ServeError::Refused(format!(
                 "{}: its node has joined cluster {kept}, and the ticket is for cluster {cluster}; a node of another \
                  cluster begins with an empty data directory",
@@ -62,24 +63,24 @@ pub fn prepare(directory: &Path, ticket: &Ticket) -> Result<Prepared, ServeError
             _ => Ok(Prepared::Member),
         };
     }
-    let asking = directory.join(ASKING_FILE);
+    let asking = directory.join(JOINING_FILE);
     let node = match fs::read_to_string(&asking) {
         Ok(text) => Some(text.trim().parse().map_err(|error| {
             ServeError::Refused(format!("{}: {error}; empty the data directory and join again", asking.display()))
         })?),
         Err(error) if error.kind() == ErrorKind::NotFound => None,
-        Err(error) => return Err(ServeError::of_file(&asking, &error)),
+        Err(error) => return Err(ServeError::from_io(&asking, &error)),
     };
     if node.is_none() {
         must_be_empty(directory)?;
     }
-    ticket.check_time().map_err(|error| ServeError::Refused(error.to_string()))?;
+    ticket.check_expiry().map_err(|error| ServeError::Refused(error.to_string()))?;
     let key = key(directory)?;
     let node = match node {
         Some(node) => node,
         None => {
             let node = NodeId(rand::random());
-            write_durably(directory, ASKING_FILE, format!("{node}\n").as_bytes())?;
+            write_durably(directory, JOINING_FILE, format!("{node}\n").as_bytes())?;
             node
         }
     };
@@ -87,9 +88,9 @@ pub fn prepare(directory: &Path, ticket: &Ticket) -> Result<Prepared, ServeError
 }
 
 fn must_be_empty(directory: &Path) -> Result<(), ServeError> {
-    let entries = fs::read_dir(directory).map_err(|error| ServeError::of_file(directory, &error))?;
+    let entries = fs::read_dir(directory).map_err(|error| ServeError::from_io(directory, &error))?;
     let mut names = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
-    match names.find(|name| !is_nothing(&FileName(name.clone()))) {
+    match names.find(|name| !is_ignorable(&FileName(name.clone()))) {
         Some(name) => Err(ServeError::Refused(format!(
             "{}: not empty, it has {name}; a node joins with an empty data directory. If this is a node of the cluster \
              already, start it without --join",
@@ -112,7 +113,7 @@ fn key(directory: &Path) -> Result<KeyPair, ServeError> {
             write_durably(directory, KEY_FILE, key.serialize_pem().as_bytes())?;
             Ok(key)
         }
-        Err(error) => Err(ServeError::of_file(&path, &error)),
+        Err(error) => Err(ServeError::from_io(&path, &error)),
     }
 }
 
@@ -121,7 +122,7 @@ impl Candidate {
     /// others before anybody is asked.
     pub fn settings(&self) -> (PathBuf, String) {
         let invitation = &self.ticket.invitation;
-        let name = if invitation.name.is_empty() { self.drawn_name() } else { invitation.name.clone() };
+        let name = if invitation.name.is_empty() { self.default_name() } else { invitation.name.clone() };
         let given = [
             ("node.name", name),
             ("node.zone", invitation.zone.clone()),
@@ -131,38 +132,40 @@ impl Candidate {
     }
 
     /// For nodes that nobody names.
-    fn drawn_name(&self) -> String {
+    fn default_name(&self) -> String {
         format!("node-{}", self.node.to_string().chars().take(8).collect::<String>())
     }
 
     /// Asks until there is an answer, and keeps what it says. Can be dropped at any time.
     pub async fn join(&self, settings: &Settings) -> Result<(), ServeError> {
         self.check(settings)?;
-        let failed = |error: InquiryError| ServeError::Failed(error.to_string());
-        let inquiry = Inquiry::new(&self.ticket, settings.node.peer_address.ip()).map_err(failed)?;
+        let failed = |error: JoinClientError| ServeError::Failed(error.to_string());
+        let inquiry = JoinClient::new(&self.ticket, settings.node.peer_address.ip()).map_err(failed)?;
         let request = self.request(settings)?;
         let address = &self.ticket.issuer_address;
-        let mut back_off = FIRST_BACK_OFF;
+        let mut back_off = INITIAL_BACKOFF;
         let admission = loop {
-            let reason = match inquiry.ask(&request).await {
-                Ok(Reply::Admitted(admission)) => break admission,
-                Ok(Reply::Refused(words)) => {
+            let reason = match inquiry.send(&request).await {
+                Ok(JoinResponse::Admitted(admission)) => break admission,
+                Ok(JoinResponse::Refused(words)) => {
                     return Err(ServeError::Refused(format!(
                         "{address} does not let this node in: {}",
-                        Reply::shown(&words)
+                        JoinResponse::sanitize(&words)
                     )));
                 }
-                Ok(Reply::Later(words)) => Reply::shown(&words),
-                Err(error @ (InquiryError::Stranger | InquiryError::NoDesk)) => return Err(self.wrong_issuer(&error)),
+                Ok(JoinResponse::Later(words)) => JoinResponse::sanitize(&words),
+                Err(error @ (JoinClientError::WrongCluster | JoinClientError::NotAnIssuer)) => {
+                    return Err(self.wrong_issuer(&error));
+                }
                 Err(error) => error.to_string(),
             };
-            self.ticket.check_time().map_err(|error| ServeError::Refused(error.to_string()))?;
+            self.ticket.check_expiry().map_err(|error| ServeError::Refused(error.to_string()))?;
             tracing::warn!(address, reason, "asked to join; asking again in {back_off:?}");
             tokio::time::sleep(back_off).await;
-            back_off = (back_off * 2).min(LAST_BACK_OFF);
+            back_off = (back_off * 2).min(MAX_BACKOFF);
         };
         inquiry.close().await;
-        self.keep(&admission, settings)?;
+        self.persist(&admission, settings)?;
         tracing::info!(node = %self.node, name = settings.node.name, cluster = %self.ticket.invitation.cluster, "joined");
         Ok(())
     }
@@ -184,10 +187,10 @@ impl Candidate {
         Ok(())
     }
 
-    fn request(&self, settings: &Settings) -> Result<Request, ServeError> {
+    fn request(&self, settings: &Settings) -> Result<JoinRequest, ServeError> {
         let signing = CertificateParams::default().serialize_request(&self.key);
         let signing = signing.map_err(|error| ServeError::Failed(format!("cannot ask for a certificate: {error}")))?;
-        Ok(Request {
+        Ok(JoinRequest {
             invitation: self.ticket.invitation.clone(),
             secret: self.ticket.secret(),
             node: self.node,
@@ -196,10 +199,10 @@ impl Candidate {
         })
     }
 
-    fn wrong_issuer(&self, error: &InquiryError) -> ServeError {
+    fn wrong_issuer(&self, error: &JoinClientError) -> ServeError {
         let (address, cluster) = (&self.ticket.issuer_address, self.ticket.invitation.cluster);
         let advice = match error {
-            InquiryError::NoDesk => {
+            JoinClientError::NotAnIssuer => {
                 "set it and restart that node, or get a ticket for another one: dunlin cluster invite --issuer NAME"
             }
             _ => "the ticket is another cluster's, or its node has moved: get a new one with `dunlin cluster invite`",
@@ -208,7 +211,7 @@ impl Candidate {
     }
 
     /// Writes down what the node begins with, the settings last: then it has joined.
-    fn keep(&self, admission: &Admission, settings: &Settings) -> Result<(), ServeError> {
+    fn persist(&self, admission: &Admission, settings: &Settings) -> Result<(), ServeError> {
         let unfit = |what: String| ServeError::Failed(format!("the answer cannot be used: {what}"));
         let cluster = self.ticket.invitation.cluster;
         let layout: Layout = serde_json::from_str(&admission.layout).map_err(|error| unfit(error.to_string()))?;
@@ -228,9 +231,9 @@ impl Candidate {
             return Err(unfit("one or two secrets of 32 bytes are expected".into()));
         }
         let directory = &self.directory;
-        identity::keep(directory, (self.node, cluster), &admission.layout)?;
+        identity::save_identity(directory, (self.node, cluster), &admission.layout)?;
         // Else it would let in everybody until it hears of them.
-        keep_policies(directory, &admission.policies)?;
+        save_policies(directory, &admission.policies)?;
         write_durably(directory, AUTHORITY_FILE, authorities.as_bytes())?;
         write_durably(directory, CERTIFICATE_FILE, certificate.as_bytes())?;
         for (name, secret) in SECRET_FILES.iter().zip(token_secrets) {
@@ -238,7 +241,7 @@ impl Candidate {
         }
         write_durably(directory, SETTINGS_FILE, self.joined_settings(admission, &layout, settings).as_bytes())?;
         // Left behind it does no harm: the settings are there.
-        let _ = fs::remove_file(directory.join(ASKING_FILE));
+        let _ = fs::remove_file(directory.join(JOINING_FILE));
         Ok(())
     }
 
@@ -269,7 +272,7 @@ impl Candidate {
         ];
         given.extend(settings.node.advertise_address.iter().map(|at| ("node.advertise_address", at.to_string())));
         given.extend(settings.membership.address.iter().map(|at| ("membership.address", at.to_string())));
-        let seals = settings.cluster.sealing == Sealing::Automatic;
+        let seals = settings.cluster.sealing == ActorGcMode::Automatic;
         given.extend(seals.then(|| ("cluster.sealing", "automatic".into())));
         let heading = format!(
             "Node {} ({}) as it joined cluster {}. A configuration file, variables and flags count before this.",
@@ -304,7 +307,7 @@ mod tests {
         let first = candidate(directory.path());
         let again = candidate(directory.path());
         assert_eq!((first.node, first.key.serialize_pem()), (again.node, again.key.serialize_pem()));
-        fs::remove_file(directory.path().join(ASKING_FILE)).unwrap();
+        fs::remove_file(directory.path().join(JOINING_FILE)).unwrap();
         assert_eq!(candidate(directory.path()).key.serialize_pem(), first.key.serialize_pem());
     }
 

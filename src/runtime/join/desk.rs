@@ -1,15 +1,15 @@
 //! The issuer's side of the exchange: a node that has the authority's key, and lets in who brings a ticket for it.
 
-use super::book::{Book, BookError};
-use super::message::{Admission, EXCHANGE_TIMEOUT, MAX_REQUEST_BYTES, Reply, Request, decode, encode};
+use super::book::{RedeemError, UsedTickets};
+use super::message::{Admission, JOIN_TIMEOUT, JoinRequest, JoinResponse, MAX_REQUEST_BYTES, decode, encode};
 use super::ticket::unix_seconds;
 use crate::base::{ClusterId, NodeId};
 use crate::ring::Layout;
 use crate::runtime::certificates::Authority;
-use crate::runtime::membership::Members;
+use crate::runtime::membership::ClusterSnapshot;
 use crate::runtime::serve_error::ServeError;
 use crate::runtime::settings::{Settings, is_name};
-use crate::runtime::transport::{Close, Guests};
+use crate::runtime::transport::{Close, JoinHandler};
 use quinn::{Connection, VarInt};
 use serde_bytes::ByteBuf;
 use std::fs;
@@ -20,22 +20,22 @@ use tokio::time::timeout;
 
 /// Exchanges at a time; who comes beyond is refused and asks again. Nodes join one by one, and whoever comes here has
 /// proved nothing yet.
-const MAX_GUESTS: usize = 4;
+const MAX_CONCURRENT_JOINS: usize = 4;
 
 /// Seeds a new node is told.
 const MAX_SEEDS: usize = 16;
 
 /// One for a node that has the authority's key.
-pub(in crate::runtime) struct Desk {
+pub(in crate::runtime) struct JoinServer {
     node: NodeId,
     cluster: ClusterId,
     authority: Authority,
     authorities: String,
     token_secrets: Vec<PathBuf>,
     banned: Vec<NodeId>,
-    members: watch::Receiver<Arc<Members>>,
-    book: Mutex<Book>,
-    seats: Semaphore,
+    members: watch::Receiver<Arc<ClusterSnapshot>>,
+    used_tickets: Mutex<UsedTickets>,
+    permits: Semaphore,
 }
 
 /// Why somebody is not let in.
@@ -44,22 +44,22 @@ enum Denial {
     Later(String),
 }
 
-impl From<BookError> for Denial {
-    fn from(error: BookError) -> Denial {
+impl From<RedeemError> for Denial {
+    fn from(error: RedeemError) -> Denial {
         match error {
-            BookError::Used { .. } => Denial::Refused(error.to_string()),
-            BookError::Full | BookError::Unwritten(_) => Denial::Later(error.to_string()),
+            RedeemError::Used { .. } => Denial::Refused(error.to_string()),
+            RedeemError::Full | RedeemError::Persist(_) => Denial::Later(error.to_string()),
         }
     }
 }
 
-impl Desk {
+impl JoinServer {
     /// None if the settings name no authority's key.
     pub(in crate::runtime) fn open(
         settings: &Settings,
         (node, cluster): (NodeId, ClusterId),
-        members: watch::Receiver<Arc<Members>>,
-    ) -> Result<Option<Arc<Desk>>, ServeError> {
+        members: watch::Receiver<Arc<ClusterSnapshot>>,
+    ) -> Result<Option<Arc<JoinServer>>, ServeError> {
         let Some(key_file) = &settings.tls.authority_key else { return Ok(None) };
         let (authorities, key) = (read(&settings.tls.ca)?, read(key_file)?);
         let authority = Authority::from_pem(cluster, &authorities, &key).map_err(|error| {
@@ -68,7 +68,7 @@ impl Desk {
                 "tls.authority_key {key}: not the key of the first certificate in {ca}: {error}"
             ))
         })?;
-        Ok(Some(Arc::new(Desk {
+        Ok(Some(Arc::new(JoinServer {
             node,
             cluster,
             authority,
@@ -76,23 +76,23 @@ impl Desk {
             token_secrets: settings.cluster.secret_file.clone(),
             banned: settings.cluster.banned.clone(),
             members,
-            book: Mutex::new(Book::open(&settings.node.data_dir)?),
-            seats: Semaphore::new(MAX_GUESTS),
+            used_tickets: Mutex::new(UsedTickets::open(&settings.node.data_dir)?),
+            permits: Semaphore::new(MAX_CONCURRENT_JOINS),
         })))
     }
 
     /// As the transport hands guests on.
-    pub(in crate::runtime) fn guests(self: Arc<Self>) -> Guests {
+    pub(in crate::runtime) fn handler(self: Arc<Self>) -> JoinHandler {
         Box::new(move |connection| Box::pin(Arc::clone(&self).serve(connection)))
     }
 
     /// One exchange, within bounds of time, number and bytes.
     async fn serve(self: Arc<Self>, connection: Connection) {
         let from = connection.remote_address();
-        let Ok(_seat) = self.seats.try_acquire() else { return Close::Refused.close(&connection) };
+        let Ok(_seat) = self.permits.try_acquire() else { return Close::Refused.close(&connection) };
         // What is sent beyond is not even taken in.
         connection.set_receive_window(VarInt::from_u32(2 * MAX_REQUEST_BYTES as u32));
-        match timeout(EXCHANGE_TIMEOUT, Arc::clone(&self).exchange(&connection)).await {
+        match timeout(JOIN_TIMEOUT, Arc::clone(&self).serve_request(&connection)).await {
             Ok(Ok(())) => Close::Idle.close(&connection),
             Ok(Err(words)) => {
                 tracing::debug!(%from, words, "a request to join ended early");
@@ -102,13 +102,13 @@ impl Desk {
         }
     }
 
-    async fn exchange(self: Arc<Self>, connection: &Connection) -> Result<(), String> {
+    async fn serve_request(self: Arc<Self>, connection: &Connection) -> Result<(), String> {
         let mut question = connection.accept_uni().await.map_err(|error| error.to_string())?;
         let bytes = question.read_to_end(MAX_REQUEST_BYTES).await.map_err(|error| error.to_string())?;
-        let request: Request = decode(&bytes).ok_or("no request")?;
+        let request: JoinRequest = decode(&bytes).ok_or("no request")?;
         let from = connection.remote_address();
         // Signing computes, and the book is synced: not on the thread that serves peers.
-        let considered = tokio::task::spawn_blocking(move || encode(&self.consider(&request, &from.to_string())));
+        let considered = tokio::task::spawn_blocking(move || encode(&self.respond(&request, &from.to_string())));
         let reply = considered.await.map_err(|error| error.to_string())?;
         let mut answer = connection.open_uni().await.map_err(|error| error.to_string())?;
         answer.write_all(&reply).await.map_err(|error| error.to_string())?;
@@ -119,29 +119,29 @@ impl Desk {
         Ok(())
     }
 
-    fn consider(&self, request: &Request, from: &str) -> Reply {
-        let Request { node, name, invitation, .. } = request;
+    fn respond(&self, request: &JoinRequest, from: &str) -> JoinResponse {
+        let JoinRequest { node, name, invitation, .. } = request;
         match self.admit(request, unix_seconds()) {
             Ok(admission) => {
-                tracing::info!(%node, name = Reply::shown(name), from, "let in with a ticket");
-                Reply::Admitted(Box::new(admission))
+                tracing::info!(%node, name = JoinResponse::sanitize(name), from, "let in with a ticket");
+                JoinResponse::Admitted(Box::new(admission))
             }
             Err(Denial::Refused(words)) => {
-                tracing::warn!(%node, name = Reply::shown(name), from, number = invitation.number, "not let in: {words}");
-                Reply::Refused(words)
+                tracing::warn!(%node, name = JoinResponse::sanitize(name), from, number = invitation.number, "not let in: {words}");
+                JoinResponse::Refused(words)
             }
             Err(Denial::Later(words)) => {
                 tracing::warn!(%node, from, "not let in for now: {words}");
-                Reply::Later(words)
+                JoinResponse::Later(words)
             }
         }
     }
 
-    fn admit(&self, request: &Request, now: u64) -> Result<Admission, Denial> {
+    fn admit(&self, request: &JoinRequest, now: u64) -> Result<Admission, Denial> {
         self.check_ticket(request, now)?;
         let unsigned = |error| Denial::Refused(format!("the signing request cannot be used: {error}"));
         let signed = self.authority.sign(request.node, &request.signing_request).map_err(unsigned)?;
-        let mut book = self.book.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut book = self.used_tickets.lock().unwrap_or_else(PoisonError::into_inner);
         book.check(&request.invitation, request.node, signed.key_hash)?;
         let members = self.members.borrow().clone();
         self.check_name(request, &members)?;
@@ -165,7 +165,7 @@ impl Desk {
         })
     }
 
-    fn check_ticket(&self, request: &Request, now: u64) -> Result<(), Denial> {
+    fn check_ticket(&self, request: &JoinRequest, now: u64) -> Result<(), Denial> {
         let invitation = &request.invitation;
         if invitation.cluster != self.cluster {
             let (theirs, ours) = (invitation.cluster, self.cluster);
@@ -190,10 +190,10 @@ impl Desk {
     }
 
     /// A name is one node's: under its old name a wiped node would look as if it had its data.
-    fn check_name(&self, request: &Request, members: &Members) -> Result<(), Denial> {
-        let Request { name, node, invitation, .. } = request;
+    fn check_name(&self, request: &JoinRequest, members: &ClusterSnapshot) -> Result<(), Denial> {
+        let JoinRequest { name, node, invitation, .. } = request;
         if !is_name(name) {
-            return refused(format!("{:?} is no name for a node", Reply::shown(name)));
+            return refused(format!("{:?} is no name for a node", JoinResponse::sanitize(name)));
         }
         if !invitation.name.is_empty() && invitation.name != *name {
             let expected = &invitation.name;
@@ -220,7 +220,7 @@ impl Desk {
     }
 
     /// An id is drawn by chance: one that is known belongs to a copy.
-    fn check_id(&self, request: &Request, members: &Members) -> Result<(), Denial> {
+    fn check_id(&self, request: &JoinRequest, members: &ClusterSnapshot) -> Result<(), Denial> {
         let node = request.node;
         let advice = "empty the data directory and join again, so that the node draws a new id";
         if self.banned.contains(&node) {
@@ -238,17 +238,17 @@ fn refused(words: String) -> Result<(), Denial> {
 }
 
 /// While the layout changes there are two that count: whose data is complete, and who owns it next.
-fn layouts(members: &Members) -> [&Layout; 2] {
+fn layouts(members: &ClusterSnapshot) -> [&Layout; 2] {
     [members.view.layout(), members.view.layouts.newest()]
 }
 
-fn seeds(members: &Members) -> Vec<String> {
+fn seeds(members: &ClusterSnapshot) -> Vec<String> {
     let up = members.members.values().filter(|member| member.state.is_reachable());
     up.map(|member| member.identity.membership_address.clone()).take(MAX_SEEDS).collect()
 }
 
 fn read(path: &Path) -> Result<String, ServeError> {
-    fs::read_to_string(path).map_err(|error| ServeError::of_file(path, &error))
+    fs::read_to_string(path).map_err(|error| ServeError::from_io(path, &error))
 }
 
 #[cfg(test)]
@@ -276,28 +276,29 @@ mod tests {
         Layout::first(CLUSTER, Partitioning::new(8).unwrap(), 1, vec![node]).unwrap()
     }
 
-    fn desk(directory: &Path) -> Desk {
-        let layouts = Arc::new(LiveLayouts::only(Arc::new(layout())));
-        let view = Arc::new(View { me: ISSUER, confirmation: Confirmation::Given, layouts, peers: Default::default() });
+    fn desk(directory: &Path) -> JoinServer {
+        let layouts = Arc::new(LiveLayouts::single(Arc::new(layout())));
+        let view =
+            Arc::new(View { me: ISSUER, confirmation: Confirmation::Confirmed, layouts, peers: Default::default() });
         let secret = directory.join("secret");
         fs::write(&secret, [5; 32]).unwrap();
         let authority = Authority::generate(CLUSTER).unwrap();
-        Desk {
+        JoinServer {
             node: ISSUER,
             cluster: CLUSTER,
             authorities: authority.certificate_pem().into(),
             authority,
             token_secrets: vec![secret],
             banned: vec![NodeId(13)],
-            members: watch::channel(Arc::new(Members::none(view))).1,
-            book: Mutex::new(Book::open(directory).unwrap()),
-            seats: Semaphore::new(MAX_GUESTS),
+            members: watch::channel(Arc::new(ClusterSnapshot::initial(view))).1,
+            used_tickets: Mutex::new(UsedTickets::open(directory).unwrap()),
+            permits: Semaphore::new(MAX_CONCURRENT_JOINS),
         }
     }
 
-    fn request(desk: &Desk, invitation: Invitation, key: &KeyPair) -> Request {
+    fn request(desk: &JoinServer, invitation: Invitation, key: &KeyPair) -> JoinRequest {
         let signing_request = CertificateParams::default().serialize_request(key).unwrap();
-        Request {
+        JoinRequest {
             secret: invitation.secret(&desk.authority),
             node: NodeId(9),
             name: invitation.name.clone(),
@@ -307,7 +308,7 @@ mod tests {
     }
 
     /// What it says to a request that comes now, or then.
-    fn said(desk: &Desk, request: &Request, now: u64) -> String {
+    fn said(desk: &JoinServer, request: &JoinRequest, now: u64) -> String {
         match desk.admit(request, now) {
             Ok(admission) => format!("admitted under layout {}", admission.layout.len()),
             Err(Denial::Refused(words)) => words,
@@ -321,7 +322,8 @@ mod tests {
         let mut desk = desk(directory.path());
         let mut policies = Policies::default();
         policies.write(WallTime(1), ISSUER, "user/root", Some("{}".into())).unwrap();
-        let members = Members { policies: Arc::new(policies.clone()), ..Members::clone(&desk.members.borrow()) };
+        let members =
+            ClusterSnapshot { policies: Arc::new(policies.clone()), ..ClusterSnapshot::clone(&desk.members.borrow()) };
         desk.members = watch::channel(Arc::new(members)).1;
         let request = request(&desk, invitation(1), &KeyPair::generate().unwrap());
         let admission = desk.admit(&request, unix_seconds()).ok().unwrap();
@@ -333,27 +335,27 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let (desk, key, now) = (desk(directory.path()), KeyPair::generate().unwrap(), unix_seconds());
         let good = || request(&desk, invitation(1), &key);
-        let altered = |invitation: Invitation| Request { name: invitation.name.clone(), invitation, ..good() };
+        let altered = |invitation: Invitation| JoinRequest { name: invitation.name.clone(), invitation, ..good() };
         let renewed = |invitation: Invitation| request(&desk, invitation, &key);
         let late = invitation(1).expires + 1;
         let refusals = [
             (altered(Invitation { expires: u64::MAX, ..invitation(1) }), now, "not made with this cluster's authority"),
             (altered(Invitation { name: "e".into(), ..invitation(1) }), now, "not made with this cluster's authority"),
-            (Request { secret: [0; 32], ..good() }, now, "not made with this cluster's authority"),
+            (JoinRequest { secret: [0; 32], ..good() }, now, "not made with this cluster's authority"),
             (good(), late, "this ticket expired 1 s ago; get a new one"),
             (renewed(Invitation { cluster: ClusterId(2), ..invitation(1) }), now, "this ticket is for cluster"),
             (renewed(Invitation { issuer: NodeId(8), ..invitation(1) }), now, "is to be used at node 0000000000000008"),
-            (Request { name: "e".into(), ..good() }, now, "for a node named \"d\", and node.name is \"e\""),
+            (JoinRequest { name: "e".into(), ..good() }, now, "for a node named \"d\", and node.name is \"e\""),
             (
                 renewed(Invitation { name: "a".into(), ..invitation(1) }),
                 now,
                 "\"a\" is node 0000000000000007 in the layout",
             ),
             (renewed(Invitation { name: "../x".into(), ..invitation(1) }), now, "is no name for a node"),
-            (Request { node: NodeId(13), ..good() }, now, "node 000000000000000d is banned"),
-            (Request { node: ISSUER, ..good() }, now, "there is a node 0000000000000007"),
+            (JoinRequest { node: NodeId(13), ..good() }, now, "node 000000000000000d is banned"),
+            (JoinRequest { node: ISSUER, ..good() }, now, "there is a node 0000000000000007"),
             (
-                Request { signing_request: ByteBuf::from(vec![0x30; 80]), ..good() },
+                JoinRequest { signing_request: ByteBuf::from(vec![0x30; 80]), ..good() },
                 now,
                 "the signing request cannot be used",
             ),

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 /// node has joined.
 pub(super) const SETTINGS_FILE: &str = "joined.toml";
 /// The id the node asks under, while it asks.
-pub(super) const ASKING_FILE: &str = "joining";
+pub(super) const JOINING_FILE: &str = "joining";
 /// The cluster's authorities.
 pub(super) const AUTHORITY_FILE: &str = "ca.pem";
 /// The node's certificate.
@@ -19,21 +19,21 @@ pub(super) const KEY_FILE: &str = "key.pem";
 /// What context tokens are authenticated with: the one that seals, and the one before while there are two.
 pub(super) const SECRET_FILES: [&str; 2] = ["secret", "secret-previous"];
 /// The issuer's list of used invitations.
-pub(super) const BOOK_FILE: &str = "invitations";
+pub(super) const USED_TICKETS_FILE: &str = "invitations";
 
 /// What a backup has of them: without them a restored node has neither name nor certificate, and an issuer would take
 /// used tickets.
 pub(in crate::runtime) const JOINED_FILES: [&str; 7] =
-    [SETTINGS_FILE, AUTHORITY_FILE, CERTIFICATE_FILE, KEY_FILE, SECRET_FILES[0], SECRET_FILES[1], BOOK_FILE];
+    [SETTINGS_FILE, AUTHORITY_FILE, CERTIFICATE_FILE, KEY_FILE, SECRET_FILES[0], SECRET_FILES[1], USED_TICKETS_FILE];
 
 /// Is this, without `.new` at its end, the name of one of them?
 pub(in crate::runtime) fn is_join_file(name: &str) -> bool {
-    name == ASKING_FILE || JOINED_FILES.contains(&name)
+    name == JOINING_FILE || JOINED_FILES.contains(&name)
 }
 
 /// The settings a node was joined with, and their file; none if it has not joined. They lie beneath the configuration
 /// file: whatever that sets counts.
-pub fn kept_settings(data_directory: &Path) -> io::Result<Option<(PathBuf, String)>> {
+pub fn load_joined_settings(data_directory: &Path) -> io::Result<Option<(PathBuf, String)>> {
     let path = data_directory.join(SETTINGS_FILE);
     match fs::read_to_string(&path) {
         Ok(text) => Ok(Some((path, text))),
@@ -43,6 +43,6 @@ pub fn kept_settings(data_directory: &Path) -> io::Result<Option<(PathBuf, Strin
 }
 
 /// Is it of no consequence in a directory that is to be empty?
-pub(super) fn is_nothing(name: &FileName) -> bool {
+pub(super) fn is_ignorable(name: &FileName) -> bool {
     name.0 == "lost+found" || is_join_file(name.0.strip_suffix(".new").unwrap_or(&name.0))
 }

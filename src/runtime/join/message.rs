@@ -16,17 +16,17 @@ const FORMAT: u8 = 1;
 pub(super) const MAX_REQUEST_BYTES: usize = 8 << 10;
 
 /// Longest reply: the largest layout, 65,536 partitions of 512 nodes, takes 6 MiB; policies at most 5.
-pub(super) const MAX_REPLY_BYTES: usize = 16 << 20;
+pub(super) const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
 /// For the whole exchange, on both sides: some round trips and a write to the issuer's disk.
-pub(super) const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Longest refusal that is shown.
 const MAX_REFUSAL_CHARACTERS: usize = 1000;
 
 /// Let me in.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Request {
+pub(super) struct JoinRequest {
     pub(super) invitation: Invitation,
     /// The ticket's.
     pub(super) secret: [u8; 32],
@@ -40,7 +40,7 @@ pub(super) struct Request {
 
 /// What comes of it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Reply {
+pub(super) enum JoinResponse {
     /// Come in.
     #[serde(rename = "a")]
     Admitted(Box<Admission>),
@@ -69,9 +69,9 @@ pub(super) struct Admission {
     pub(super) policies: Arc<Policies>,
 }
 
-impl Reply {
+impl JoinResponse {
     /// A refusal as it may be shown: without what moves a terminal's cursor.
-    pub(super) fn shown(words: &str) -> String {
+    pub(super) fn sanitize(words: &str) -> String {
         words.chars().filter(|character| !character.is_control()).take(MAX_REFUSAL_CHARACTERS).collect()
     }
 }
@@ -95,19 +95,19 @@ mod tests {
     use crate::runtime::join::ticket::tests::invitation;
     use proptest::prelude::*;
 
-    fn request() -> Request {
+    fn request() -> JoinRequest {
         let signing_request = ByteBuf::from(vec![1; 400]);
-        Request { invitation: invitation(1), secret: [7; 32], node: NodeId(9), name: "d".into(), signing_request }
+        JoinRequest { invitation: invitation(1), secret: [7; 32], node: NodeId(9), name: "d".into(), signing_request }
     }
 
     #[test]
     fn a_message_survives_its_bytes_and_a_request_is_short() {
         let bytes = encode(&request());
         assert!(bytes.len() < MAX_REQUEST_BYTES / 2);
-        assert_eq!(decode::<Request>(&bytes), Some(request()));
-        let refusal = Reply::Refused("no".into());
-        assert_eq!(decode::<Reply>(&encode(&refusal)), Some(refusal));
-        assert_eq!(Reply::shown("a\u{1b}[2Jb\n"), "a[2Jb");
+        assert_eq!(decode::<JoinRequest>(&bytes), Some(request()));
+        let refusal = JoinResponse::Refused("no".into());
+        assert_eq!(decode::<JoinResponse>(&encode(&refusal)), Some(refusal));
+        assert_eq!(JoinResponse::sanitize("a\u{1b}[2Jb\n"), "a[2Jb");
     }
 
     proptest! {
@@ -117,13 +117,13 @@ mod tests {
             garbage in proptest::collection::vec(any::<u8>(), 0..1200),
             changes in proptest::collection::vec((any::<usize>(), any::<u8>()), 0..8),
         ) {
-            let _ = (decode::<Request>(&garbage), decode::<Reply>(&garbage));
+            let _ = (decode::<JoinRequest>(&garbage), decode::<JoinResponse>(&garbage));
             let mut bytes = encode(&request());
             for (place, byte) in changes {
                 let place = place % bytes.len();
                 bytes[place] = byte;
             }
-            let _ = decode::<Request>(&bytes);
+            let _ = decode::<JoinRequest>(&bytes);
         }
     }
 }

@@ -21,8 +21,8 @@ mod pinned;
 mod ticket;
 
 pub use candidate::{Candidate, Prepared, prepare};
-pub use files::kept_settings;
+pub use files::load_joined_settings;
 pub use ticket::{Invitation, Ticket, TicketError};
 
-pub(super) use desk::Desk;
+pub(super) use desk::JoinServer;
 pub(super) use files::{JOINED_FILES, is_join_file};

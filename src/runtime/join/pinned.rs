@@ -12,24 +12,24 @@ use std::sync::atomic::{AtomicBool, Ordering};
 /// Believes a node whose certificate is signed by the authority with this fingerprint, which the node shows beside
 /// its own, and that is the one it is dialled as.
 #[derive(Debug)]
-pub(super) struct Pinned {
+pub(super) struct PinnedVerifier {
     authority: [u8; 32],
     provider: Arc<CryptoProvider>,
-    stranger: AtomicBool,
+    mismatch: AtomicBool,
 }
 
-impl Pinned {
+impl PinnedVerifier {
     pub(super) fn new(authority: [u8; 32]) -> Arc<Self> {
-        Arc::new(Self { authority, provider: provider(), stranger: AtomicBool::new(false) })
+        Arc::new(Self { authority, provider: provider(), mismatch: AtomicBool::new(false) })
     }
 
     /// Was there somebody without that authority?
-    pub(super) fn met_a_stranger(&self) -> bool {
-        self.stranger.load(Ordering::Relaxed)
+    pub(super) fn saw_other_authority(&self) -> bool {
+        self.mismatch.load(Ordering::Relaxed)
     }
 }
 
-impl ServerCertVerifier for Pinned {
+impl ServerCertVerifier for PinnedVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -39,7 +39,7 @@ impl ServerCertVerifier for Pinned {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let Some(authority) = intermediates.iter().find(|shown| fingerprint(shown) == self.authority) else {
-            self.stranger.store(true, Ordering::Relaxed);
+            self.mismatch.store(true, Ordering::Relaxed);
             return Err(CertificateError::UnknownIssuer.into());
         };
         let mut roots = RootCertStore::empty();

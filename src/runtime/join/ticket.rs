@@ -63,7 +63,7 @@ pub enum TicketError {
     OtherFormat(u8),
     /// Cut or altered.
     #[error("this ticket is cut or altered; copy the whole line that `dunlin cluster invite` printed")]
-    Damaged,
+    Corrupt,
     /// Its time is over.
     #[error(
         "this ticket expired {0} s ago by this machine's clock; get a new one with `dunlin cluster invite`, or correct \
@@ -108,21 +108,21 @@ impl Ticket {
             return Err(TicketError::NoTicket);
         }
         // A line that was cut may end within a group of digits.
-        let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| TicketError::Damaged)?;
+        let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| TicketError::Corrupt)?;
         match bytes.first() {
             Some(&FORMAT) => {}
             Some(other) => return Err(TicketError::OtherFormat(*other)),
             None => return Err(TicketError::NoTicket),
         }
-        let (content, sum) = bytes.split_last_chunk::<CHECKSUM_BYTES>().ok_or(TicketError::Damaged)?;
+        let (content, sum) = bytes.split_last_chunk::<CHECKSUM_BYTES>().ok_or(TicketError::Corrupt)?;
         if checksum(content) != *sum {
-            return Err(TicketError::Damaged);
+            return Err(TicketError::Corrupt);
         }
-        rmp_serde::from_slice(content.get(1..).unwrap_or_default()).map_err(|_| TicketError::Damaged)
+        rmp_serde::from_slice(content.get(1..).unwrap_or_default()).map_err(|_| TicketError::Corrupt)
     }
 
     /// Is there still time?
-    pub fn check_time(&self) -> Result<(), TicketError> {
+    pub fn check_expiry(&self) -> Result<(), TicketError> {
         let now = unix_seconds();
         match self.invitation.is_expired(now) {
             true => Err(TicketError::Expired(now.saturating_sub(self.invitation.expires))),
@@ -198,13 +198,13 @@ pub(super) mod tests {
             assert_eq!(Ticket::parse(text), Err(TicketError::NoTicket), "{text}");
         }
         for cut in 3..line.len() {
-            assert_eq!(Ticket::parse(&line[..cut]), Err(TicketError::Damaged), "{cut}");
+            assert_eq!(Ticket::parse(&line[..cut]), Err(TicketError::Corrupt), "{cut}");
         }
         let mut bytes = URL_SAFE_NO_PAD.decode(&line).unwrap();
         bytes[0] = 2;
         assert_eq!(Ticket::parse(&URL_SAFE_NO_PAD.encode(bytes)), Err(TicketError::OtherFormat(2)));
         let late = Ticket { invitation: Invitation { expires: 1, ..invitation(1) }, ..ticket };
-        assert!(matches!(late.check_time(), Err(TicketError::Expired(_))));
+        assert!(matches!(late.check_expiry(), Err(TicketError::Expired(_))));
     }
 
     #[test]

@@ -13,12 +13,12 @@ use thread_local::ThreadLocal;
 /// A measure for each set of labels. Each thread counts by itself, and a scrape adds up; what a thread has counted outlives it.
 /// Cheap to clone.
 #[derive(Debug, Clone)]
-pub(super) struct ThreadFamily<L: Send, M: Send>(Arc<ThreadLocal<Share<L, M>>>);
+pub(super) struct ThreadFamily<L: Send, M: Send>(Arc<ThreadLocal<ThreadSlot<L, M>>>);
 
 /// One thread's, on cache lines of its own. Only a scrape makes it wait.
 #[derive(Debug)]
 #[repr(align(128))]
-struct Share<L, M>(Mutex<BTreeMap<L, M>>);
+struct ThreadSlot<L, M>(Mutex<BTreeMap<L, M>>);
 
 /// What can be counted in parts.
 pub(super) trait Measure: Default + Send {
@@ -43,7 +43,7 @@ pub(super) struct Latencies {
 
 impl<L: Ord + Send, M: Measure> ThreadFamily<L, M> {
     fn change(&self, labels: L, change: impl FnOnce(&mut M)) {
-        change(self.0.get_or(|| Share(Mutex::default())).lock().entry(labels).or_default());
+        change(self.0.get_or(|| ThreadSlot(Mutex::default())).lock().entry(labels).or_default());
     }
 }
 
@@ -92,7 +92,7 @@ impl<L: Ord + Clone + Send + EncodeLabelSet, M: Measure> EncodeMetric for Thread
     }
 }
 
-impl<L, M> Share<L, M> {
+impl<L, M> ThreadSlot<L, M> {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<L, M>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

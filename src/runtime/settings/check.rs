@@ -5,7 +5,7 @@ use super::value::Values;
 use super::{Settings, duration_text};
 use crate::base::ClusterId;
 use crate::membership::MAX_NAME_BYTES;
-use crate::node::Sealing;
+use crate::node::ActorGcMode;
 use crate::store::Durability;
 
 /// What a node may be called.
@@ -119,7 +119,7 @@ fn timings(settings: &Settings) -> Vec<Finding> {
 
 /// A store that forgets what it has acknowledged must not say later to have had it (docs/sealing.md).
 fn sealing(settings: &Settings) -> Vec<Finding> {
-    let forgets = settings.storage.durability == Durability::Os && settings.cluster.sealing != Sealing::Never;
+    let forgets = settings.storage.durability == Durability::Os && settings.cluster.sealing != ActorGcMode::Never;
     let why = "\"automatic\" needs storage.durability = \"fsync\"; \"never\" is allowed with \"os\"";
     forgets.then(|| ("cluster.sealing", why.into())).into_iter().collect()
 }

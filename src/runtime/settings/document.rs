@@ -1,6 +1,6 @@
 //! What is written from the table: the example file, the reference page, the files of new nodes.
 
-use super::{KNOBS, Knob, SECTIONS};
+use super::{KNOBS, SECTIONS, SettingSpec};
 use std::fmt::Write;
 
 /// Width of the comments in the example file.
@@ -74,11 +74,11 @@ pub fn file_with(heading: &str, given: &[(&str, String)]) -> String {
     file
 }
 
-fn of_section<'a>(section: &'a str) -> impl Iterator<Item = &'static Knob> + 'a {
+fn of_section<'a>(section: &'a str) -> impl Iterator<Item = &'static SettingSpec> + 'a {
     KNOBS.iter().filter(move |knob| knob.section == section)
 }
 
-fn change(knob: &Knob) -> String {
+fn change(knob: &SettingSpec) -> String {
     format!("Change: {}", knob.change)
 }
 

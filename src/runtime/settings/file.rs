@@ -8,7 +8,7 @@ use std::path::Path;
 use toml::de::{DeTable, DeValue};
 
 /// A file's text, with what is needed to point into it.
-struct Page<'a> {
+struct SourceFile<'a> {
     file: &'a Path,
     text: &'a str,
     base: &'a Path,
@@ -16,7 +16,7 @@ struct Page<'a> {
 
 /// Gives `values` every knob the text sets. What no knob takes is a problem.
 pub(super) fn read(file: &Path, text: &str, base: &Path, values: &mut Values) {
-    let page = Page { file, text, base };
+    let page = SourceFile { file, text, base };
     match DeTable::parse(text) {
         Ok(table) => table.get_ref().iter().for_each(|(section, contents)| match contents.get_ref() {
             DeValue::Table(knobs) if is_section(section.get_ref()) => page.section(section.get_ref(), knobs, values),
@@ -29,11 +29,11 @@ pub(super) fn read(file: &Path, text: &str, base: &Path, values: &mut Values) {
     }
 }
 
-impl Page<'_> {
+impl SourceFile<'_> {
     fn section(&self, section: &str, contents: &DeTable, values: &mut Values) {
         for (key, value) in contents {
             match KNOBS.iter().find(|knob| knob.section == section && knob.key == key.get_ref().as_ref()) {
-                Some(knob) => values.give(knob, raw(value.get_ref()), self.origin(value.span()), self.base),
+                Some(knob) => values.set(knob, raw(value.get_ref()), self.origin(value.span()), self.base),
                 None => values.problems.push(self.unknown_key(section, key.get_ref(), key.span())),
             }
         }
@@ -68,12 +68,12 @@ fn raw(value: &DeValue) -> Raw {
         DeValue::String(text) => Raw::Text(text.to_string()),
         DeValue::Integer(number) => match u64::from_str_radix(number.as_str(), number.radix()) {
             Ok(number) => Raw::Number(number),
-            Err(_) => Raw::Foreign(number.to_string()),
+            Err(_) => Raw::Unsupported(number.to_string()),
         },
-        DeValue::Boolean(on) => Raw::Switch(*on),
+        DeValue::Boolean(on) => Raw::Bool(*on),
         DeValue::Array(items) => Raw::List(items.iter().map(|item| raw(item.get_ref())).collect()),
-        DeValue::Float(number) => Raw::Foreign(number.to_string()),
-        DeValue::Datetime(_) => Raw::Foreign("a date".into()),
+        DeValue::Float(number) => Raw::Unsupported(number.to_string()),
+        DeValue::Datetime(_) => Raw::Unsupported("a date".into()),
         DeValue::Table(entries) => {
             Raw::Table(entries.iter().map(|(name, value)| (name.get_ref().to_string(), raw(value.get_ref()))).collect())
         }

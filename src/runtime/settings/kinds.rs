@@ -5,7 +5,7 @@ use super::knob::list_items;
 use super::value::{Input, Setting};
 use super::{Bounds, Shape};
 use crate::base::{ClusterId, NodeId};
-use crate::node::Sealing;
+use crate::node::ActorGcMode;
 use crate::replication::{Quorum, Sloppiness};
 use crate::store::{Compression, CompressionRules, Durability};
 use std::net::SocketAddr;
@@ -47,7 +47,7 @@ impl Choice for Compression {
     const CHOICES: &'static [(&'static str, Self)] = &[("none", Self::None), ("lz4", Self::Lz4), ("zstd", Self::Zstd)];
 }
 
-impl Choice for Sealing {
+impl Choice for ActorGcMode {
     const CHOICES: &'static [(&'static str, Self)] = &[("never", Self::Never), ("automatic", Self::Automatic)];
 }
 
@@ -94,11 +94,11 @@ impl Setting for CompressionRules {
             |name: &str| Compression::CHOICES.iter().find(|(choice, _)| *choice == name).map(|(_, value)| *value);
         let rules: Option<Vec<_>> =
             rules.iter().map(|(prefix, name)| Some((prefix.as_bytes().to_vec(), named(name)?))).collect();
-        rules.filter(|rules| input.bounds.hold(rules.len() as u64)).map(CompressionRules::new)
+        rules.filter(|rules| input.bounds.contains(rules.len() as u64)).map(CompressionRules::new)
     }
 
     fn allowed(bounds: Bounds) -> String {
-        let most = bounds.most;
+        let most = bounds.max;
         format!(
             "{}, or up to {most} of them by key prefix: {{ \"\" = \"lz4\", \"logs/\" = \"zstd\" }}, as a flag =lz4,logs/=zstd",
             Compression::allowed(bounds)
@@ -110,7 +110,7 @@ impl Setting for Quorum {
     const SHAPE: Shape = Shape::Quoted;
 
     fn read(input: &Input) -> Option<Self> {
-        let count = |number| u8::try_from(number).ok().filter(|count| input.bounds.hold((*count).into()));
+        let count = |number| u8::try_from(number).ok().filter(|count| input.bounds.contains((*count).into()));
         match (input.number(), input.text()) {
             (Some(number), _) => count(number).map(Quorum::Count),
             (_, Some("one")) => Some(Quorum::Count(1)),
@@ -122,7 +122,7 @@ impl Setting for Quorum {
     }
 
     fn allowed(bounds: Bounds) -> String {
-        format!("\"one\", \"quorum\", \"all\" or a number from {} to {}", bounds.least, bounds.most)
+        format!("\"one\", \"quorum\", \"all\" or a number from {} to {}", bounds.min, bounds.max)
     }
 }
 

@@ -2,7 +2,7 @@
 
 /// One setting, as the table states it.
 #[derive(Debug)]
-pub struct Knob {
+pub struct SettingSpec {
     /// The table of the file it stands in.
     pub section: &'static str,
     /// Its name there.
@@ -36,27 +36,27 @@ pub enum Shape {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bounds {
     /// Smallest allowed.
-    pub least: u64,
+    pub min: u64,
     /// Largest allowed.
-    pub most: u64,
+    pub max: u64,
 }
 
 impl Bounds {
     /// For kinds that bound themselves.
-    pub const NONE: Bounds = Bounds { least: 0, most: u64::MAX };
+    pub const NONE: Bounds = Bounds { min: 0, max: u64::MAX };
 
     /// `least` to `most`, both allowed.
     pub const fn between(least: u64, most: u64) -> Self {
-        Self { least, most }
+        Self { min: least, max: most }
     }
 
     /// Is it within?
-    pub fn hold(self, value: u64) -> bool {
-        (self.least..=self.most).contains(&value)
+    pub fn contains(self, value: u64) -> bool {
+        (self.min..=self.max).contains(&value)
     }
 }
 
-impl Knob {
+impl SettingSpec {
     /// What a value may be, with unit and bounds.
     pub fn allowed(&self) -> String {
         (self.allowed)(self.bounds)
@@ -126,8 +126,8 @@ macro_rules! settings {
         pub const SECTIONS: &[(&str, &str)] = &[$( (stringify!($section), concat!($($section_doc),+)), )+];
 
         /// Every knob there is, in the order of the file.
-        pub const KNOBS: &[Knob] = &[$($(
-            Knob {
+        pub const KNOBS: &[SettingSpec] = &[$($(
+            SettingSpec {
                 section: stringify!($section),
                 key: stringify!($key),
                 doc: concat!($($doc),+),

@@ -27,7 +27,7 @@ pub use check::{NAME_RULE, is_name};
 pub use document::{example_file, file_with, reference_page};
 pub use host_port::{HostPort, HostPortError};
 pub use kinds::{LogFormat, LogLevel};
-pub use knob::{Bounds, Knob, Shape};
+pub use knob::{Bounds, SettingSpec, Shape};
 pub use problem::{Problem, SettingsError};
 pub use sources::Sources;
 pub use table::{Cluster, Defaults, KNOBS, Limits, Log, Membership, Node, Repair, SECTIONS, Settings, Storage, Tls};

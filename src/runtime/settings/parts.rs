@@ -2,7 +2,7 @@
 
 use super::{Defaults, Limits, Membership, Repair, Size};
 use crate::membership::{DetectorConfig, Lifeguard};
-use crate::node::Timings;
+use crate::node::NodeConfig;
 use crate::replication::{Explain, Options};
 use crate::runtime::http::HttpLimits;
 
@@ -21,7 +21,7 @@ impl Limits {
         HttpLimits {
             max_value_bytes: bytes(self.max_value_bytes),
             max_connections: self.max_connections as usize,
-            max_commands_under_way: self.max_commands_under_way as usize,
+            max_requests_in_flight: self.max_commands_under_way as usize,
             max_header_bytes: bytes(self.max_header_bytes),
             max_held_body_bytes: bytes(self.max_held_body_bytes),
             max_batch_operations: self.max_batch_operations as usize,
@@ -55,20 +55,20 @@ impl Membership {
 
 impl Repair {
     /// The core's periods; those that are no settings have their defaults.
-    pub fn timings(&self) -> Timings {
-        Timings {
-            exchange_interval: self.exchange_interval,
+    pub fn timings(&self) -> NodeConfig {
+        NodeConfig {
+            anti_entropy_interval: self.exchange_interval,
             hint_interval: self.hint_drain_interval,
-            fill_bytes_per_second: self.fill_rate.0,
+            bootstrap_bytes_per_second: self.fill_rate.0,
             hint_bytes: self.hint_bytes.0,
-            ..Timings::default()
+            ..NodeConfig::default()
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Bounds, KNOBS, Knob, Settings, Sources};
+    use super::super::{Bounds, KNOBS, SettingSpec, Settings, Sources};
     use super::*;
     use crate::store::DEFAULT_SEGMENT_BYTES;
 
@@ -77,7 +77,7 @@ mod tests {
     }
 
     /// A number, a length or so many items, as a flag of this knob has it.
-    fn flag_of(knob: &Knob, size: u64) -> String {
+    fn flag_of(knob: &SettingSpec, size: u64) -> String {
         let items = |item: fn(u64) -> String| (0..size).map(item).collect::<Vec<_>>().join(",");
         match knob.name().as_str() {
             "node.name" | "node.zone" => "x".repeat(size as usize),
@@ -102,12 +102,12 @@ mod tests {
         let bounded: Vec<_> = KNOBS.iter().filter(|knob| knob.bounds != Bounds::NONE).collect();
         assert!(bounded.len() > 30);
         for knob in bounded {
-            let Bounds { least, most } = knob.bounds;
+            let Bounds { min: least, max: most } = knob.bounds;
             let below = least.checked_sub(1);
             for size in below.into_iter().chain([least, least + 1, most - 1, most, most + 1]) {
                 let flags = vec![(knob.flag(), flag_of(knob, size))];
                 let read = Sources { flags, ..Sources::default() }.read();
-                assert_eq!(read.is_ok(), knob.bounds.hold(size), "{} = {size}", knob.name());
+                assert_eq!(read.is_ok(), knob.bounds.contains(size), "{} = {size}", knob.name());
                 if size == most && ["limits", "repair", "membership", "defaults"].contains(&knob.section) {
                     assert_ne!(parts(&read.unwrap()), parts(&defaults()), "{}", knob.name());
                 }
@@ -121,7 +121,7 @@ mod tests {
         assert_eq!(settings.defaults.options(), Options::default());
         assert_eq!(settings.limits.http(), HttpLimits::default());
         assert_eq!(settings.membership.detector(1), DetectorConfig::default());
-        assert_eq!(settings.repair.timings(), Timings::default());
+        assert_eq!(settings.repair.timings(), NodeConfig::default());
         assert_eq!(settings.storage.segment_bytes.0, u64::from(DEFAULT_SEGMENT_BYTES));
     }
 }

@@ -22,7 +22,7 @@ pub struct Sources {
     /// What it says.
     pub text: String,
     /// A file beneath that one, by path and text: what a node that has joined was joined with. The file above counts.
-    pub beneath: Option<(PathBuf, String)>,
+    pub fallback_file: Option<(PathBuf, String)>,
     /// Variables by name; those that are no setting are passed over.
     pub variables: Vec<(String, String)>,
     /// Flags, without dashes, and their values.
@@ -86,19 +86,19 @@ impl Sources {
     fn values(&self) -> Values {
         let base = self.file.parent().unwrap_or(Path::new(""));
         let mut values = Values::with_base(base);
-        if let Some((file, text)) = &self.beneath {
+        if let Some((file, text)) = &self.fallback_file {
             file::read(file, text, file.parent().unwrap_or(Path::new("")), &mut values);
         }
         file::read(&self.file, &self.text, base, &mut values);
         for (name, value) in &self.variables {
             if let Some(knob) = KNOBS.iter().find(|knob| knob.variable() == *name) {
-                values.give(knob, Raw::Bare(value.clone()), Origin::Variable(name.clone()), Path::new(""));
+                values.set(knob, Raw::Bare(value.clone()), Origin::Variable(name.clone()), Path::new(""));
             }
         }
         for (name, value) in &self.flags {
             let origin = Origin::Flag(name.clone());
             match KNOBS.iter().find(|knob| knob.flag() == *name) {
-                Some(knob) => values.give(knob, Raw::Bare(value.clone()), origin, Path::new("")),
+                Some(knob) => values.set(knob, Raw::Bare(value.clone()), origin, Path::new("")),
                 None => values.problems.push(Problem { origin, text: "there is no such setting".into() }),
             }
         }

@@ -1,12 +1,12 @@
 //! The table: every setting there is, with type, unit, default, bounds, meaning and when to change it.
 
-use super::knob::{Bounds, Knob, settings};
+use super::knob::{Bounds, SettingSpec, settings};
 use super::value::{Setting, Values};
 use super::{HostPort, LogFormat, LogLevel, Size};
 use crate::base::limits::{MAX_OPEN_COMMANDS, MAX_VALUE_BYTES};
 use crate::base::{ClusterId, NodeId};
 use crate::membership::{MAX_NAME_BYTES, MAX_ZONE_BYTES};
-use crate::node::Sealing;
+use crate::node::ActorGcMode;
 use crate::replication::{Quorum, Sloppiness};
 use crate::ring::{MAX_REPLICAS, Partitioning};
 use crate::runtime::http::{DEFAULT_MAX_BATCH_OPERATIONS, MAX_BATCH_OPERATIONS, MAX_LIMIT, MAX_TIMEOUT_MS};
@@ -78,7 +78,7 @@ settings! {
         banned: Vec<NodeId> = "", Bounds::between(0, MAX_BANNED);
         "When a node's disk or key is lost to somebody else. List it on all nodes and restart them in turn."
         /// Whether clocks and tokens forget disks and nodes that are gone, once there are sixteen; else they keep some twenty bytes of each. The same on all nodes. automatic: a cluster restored from backups takes writes only once all its nodes have come back or been declared dead.
-        sealing: Sealing = "never", Bounds::NONE;
+        sealing: ActorGcMode = "never", Bounds::NONE;
         "automatic where nodes and disks are replaced all the time; needs storage.durability = fsync. Back to never only once no backup is older than that."
     }
 

@@ -44,16 +44,12 @@ impl Setting for Duration {
 
     fn read(input: &Input) -> Option<Self> {
         let ms = input.number().or_else(|| parse(input.text()?, DURATION_UNITS))?;
-        input.bounds.hold(ms).then(|| Duration::from_millis(ms))
+        input.bounds.contains(ms).then(|| Duration::from_millis(ms))
     }
 
     fn allowed(bounds: Bounds) -> String {
         let text = |ms| write(ms, DURATION_UNITS);
-        format!(
-            "a duration from {} to {} (500ms, 2s, 10m, 1h; a bare number: ms)",
-            text(bounds.least),
-            text(bounds.most)
-        )
+        format!("a duration from {} to {} (500ms, 2s, 10m, 1h; a bare number: ms)", text(bounds.min), text(bounds.max))
     }
 }
 
@@ -62,12 +58,12 @@ impl Setting for Size {
 
     fn read(input: &Input) -> Option<Self> {
         let bytes = input.number().or_else(|| parse(input.text()?, SIZE_UNITS))?;
-        input.bounds.hold(bytes).then_some(Size(bytes))
+        input.bounds.contains(bytes).then_some(Size(bytes))
     }
 
     fn allowed(bounds: Bounds) -> String {
         let text = |bytes| write(bytes, SIZE_UNITS);
-        format!("a size from {} to {} (64MiB, 1GiB; a bare number: bytes)", text(bounds.least), text(bounds.most))
+        format!("a size from {} to {} (64MiB, 1GiB; a bare number: bytes)", text(bounds.min), text(bounds.max))
     }
 }
 

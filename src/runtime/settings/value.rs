@@ -1,6 +1,6 @@
 //! From what a source says to a typed value.
 
-use super::knob::{Knob, list_items};
+use super::knob::{SettingSpec, list_items};
 use super::problem::{Origin, Problem};
 use super::{Bounds, Shape};
 use std::collections::BTreeMap;
@@ -29,13 +29,13 @@ pub(super) enum Raw {
     /// A number of the file.
     Number(u64),
     /// `true` or `false` in the file.
-    Switch(bool),
+    Bool(bool),
     /// A list of the file.
     List(Vec<Raw>),
     /// A table of the file, below a section.
     Table(Vec<(String, Raw)>),
     /// Something no knob takes, as it is written.
-    Foreign(String),
+    Unsupported(String),
 }
 
 /// What a [`Setting`] reads from.
@@ -71,7 +71,7 @@ impl Values {
     }
 
     /// Gives a value; a later one wins.
-    pub(super) fn give(&mut self, knob: &Knob, raw: Raw, origin: Origin, base: &Path) {
+    pub(super) fn set(&mut self, knob: &SettingSpec, raw: Raw, origin: Origin, base: &Path) {
         self.given.insert(knob.name(), Given { raw, origin, base: base.into() });
     }
 
@@ -81,7 +81,7 @@ impl Values {
     }
 
     /// The knob's value. If what is given is not allowed, that is noted and the default stands in.
-    pub(super) fn take<T: Setting>(&mut self, knob: Option<&Knob>) -> T {
+    pub(super) fn take<T: Setting>(&mut self, knob: Option<&SettingSpec>) -> T {
         let knob = knob.expect("the table that made the structs made the knobs, in the same order");
         if let Some(given) = self.given.get(&knob.name()) {
             let input = Input { raw: &given.raw, bounds: knob.bounds, base: &given.base };
@@ -126,7 +126,7 @@ impl Input<'_> {
 
     fn switch(&self) -> Option<bool> {
         match self.raw {
-            Raw::Switch(on) => Some(*on),
+            Raw::Bool(on) => Some(*on),
             Raw::Bare(text) => text.parse().ok(),
             _ => None,
         }
@@ -148,13 +148,13 @@ impl Raw {
         let whole = match self {
             Raw::Bare(text) | Raw::Text(text) => format!("{text:?}"),
             Raw::Number(number) => number.to_string(),
-            Raw::Switch(on) => on.to_string(),
+            Raw::Bool(on) => on.to_string(),
             Raw::List(items) => format!("[{}]", items.iter().map(Raw::shown).collect::<Vec<_>>().join(", ")),
             Raw::Table(entries) => {
                 let shown = entries.iter().map(|(name, raw)| format!("{name:?} = {}", raw.shown()));
                 format!("{{ {} }}", shown.collect::<Vec<_>>().join(", "))
             }
-            Raw::Foreign(text) => text.clone(),
+            Raw::Unsupported(text) => text.clone(),
         };
         match whole.char_indices().nth(MAX_SHOWN_CHARACTERS) {
             Some((end, _)) => format!("{}...", whole.get(..end).unwrap_or_default()),
@@ -167,11 +167,11 @@ impl Setting for u32 {
     const SHAPE: Shape = Shape::Plain;
 
     fn read(input: &Input) -> Option<Self> {
-        input.number().filter(|number| input.bounds.hold(*number)).and_then(|number| number.try_into().ok())
+        input.number().filter(|number| input.bounds.contains(*number)).and_then(|number| number.try_into().ok())
     }
 
     fn allowed(bounds: Bounds) -> String {
-        format!("a number from {} to {}", bounds.least, bounds.most.min(u32::MAX.into()))
+        format!("a number from {} to {}", bounds.min, bounds.max.min(u32::MAX.into()))
     }
 }
 
@@ -192,11 +192,11 @@ impl Setting for String {
 
     fn read(input: &Input) -> Option<Self> {
         let text = input.text()?;
-        input.bounds.hold(text.len() as u64).then(|| text.into())
+        input.bounds.contains(text.len() as u64).then(|| text.into())
     }
 
     fn allowed(bounds: Bounds) -> String {
-        format!("a text of {} to {} bytes", bounds.least, bounds.most)
+        format!("a text of {} to {} bytes", bounds.min, bounds.max)
     }
 }
 
@@ -231,10 +231,10 @@ impl<T: Setting> Setting for Vec<T> {
     fn read(input: &Input) -> Option<Self> {
         let items = input.items()?;
         let read = |raw: &Raw| T::read(&Input { raw, bounds: Bounds::NONE, base: input.base });
-        input.bounds.hold(items.len() as u64).then(|| items.iter().map(read).collect())?
+        input.bounds.contains(items.len() as u64).then(|| items.iter().map(read).collect())?
     }
 
     fn allowed(bounds: Bounds) -> String {
-        format!("a list of {} to {} items, each {}", bounds.least, bounds.most, T::allowed(Bounds::NONE))
+        format!("a list of {} to {} items, each {}", bounds.min, bounds.max, T::allowed(Bounds::NONE))
     }
 }

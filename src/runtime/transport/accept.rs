@@ -29,16 +29,16 @@ pub(crate) struct Acceptor {
     newest: Mutex<BTreeMap<NodeId, Connection>>,
     banned: Arc<BTreeSet<NodeId>>,
     /// Who takes those that have no certificate; without one they are refused.
-    guests: Arc<OnceLock<Guests>>,
+    guests: Arc<OnceLock<JoinHandler>>,
 }
 
 /// Takes the connection of somebody who has no certificate and asks for one.
-pub(crate) type Guests = Box<dyn Fn(Connection) -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + Sync>;
+pub(crate) type JoinHandler = Box<dyn Fn(Connection) -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + Sync>;
 
 /// Who was let in.
 enum Admitted {
     Peer(NodeId, Connection),
-    Guest(Connection),
+    Joining(Connection),
 }
 
 impl Acceptor {
@@ -54,7 +54,7 @@ impl Acceptor {
     }
 
     /// Where to say who takes guests.
-    pub(crate) fn guests(&self) -> &Arc<OnceLock<Guests>> {
+    pub(crate) fn guests(&self) -> &Arc<OnceLock<JoinHandler>> {
         &self.guests
     }
 
@@ -88,14 +88,14 @@ impl Acceptor {
                         serve(peer, connection.clone()).await;
                         acceptor.forget(peer, &connection);
                     }
-                    Some(Admitted::Guest(connection)) => acceptor.serve_guest(connection).await,
+                    Some(Admitted::Joining(connection)) => acceptor.serve_join(connection).await,
                     None => acceptor.counters.refused.add(1),
                 }
             });
         }
     }
 
-    async fn serve_guest(&self, connection: Connection) {
+    async fn serve_join(&self, connection: Connection) {
         match self.guests.get() {
             Some(guests) => guests(connection).await,
             None => Close::Refused.close(&connection),
@@ -112,8 +112,8 @@ impl Acceptor {
             }
             Err(_) => return None,
         };
-        if asks_to_join(&connection) {
-            return Some(Admitted::Guest(connection));
+        if is_join_connection(&connection) {
+            return Some(Admitted::Joining(connection));
         }
         let peer = peer_of(&connection, self.cluster);
         if peer == Some(self.node) {
@@ -157,7 +157,7 @@ impl Acceptor {
 }
 
 /// By this protocol nothing but a request to join is heard, with a certificate or without.
-fn asks_to_join(connection: &Connection) -> bool {
+fn is_join_connection(connection: &Connection) -> bool {
     let handshake = connection.handshake_data().and_then(|data| data.downcast::<HandshakeData>().ok());
     handshake.and_then(|data| data.protocol).as_deref() == Some(JOIN_PROTOCOL)
 }

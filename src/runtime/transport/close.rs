@@ -36,7 +36,7 @@ impl Close {
     }
 
     /// For people.
-    pub(crate) fn words(self) -> &'static [u8] {
+    pub(crate) fn reason(self) -> &'static [u8] {
         match self {
             Close::Stopping => b"stopping",
             Close::Refused => b"refused",
@@ -50,6 +50,6 @@ impl Close {
 
     /// Closes.
     pub(crate) fn close(self, connection: &Connection) {
-        connection.close(self.code(), self.words());
+        connection.close(self.code(), self.reason());
     }
 }

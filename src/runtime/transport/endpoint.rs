@@ -76,9 +76,9 @@ pub(crate) enum DialError {
     #[error("no answer in {HANDSHAKE_TIMEOUT:?}")]
     Timeout,
     #[error("this node itself lives there")]
-    Oneself,
+    OwnAddress,
     #[error("a banned node lives there, or one of another cluster")]
-    Unwanted,
+    RejectedPeer,
     #[error("the peer's first words are not ours: {0}")]
     Hello(String),
 }
@@ -197,7 +197,7 @@ fn socket(address: SocketAddr) -> io::Result<std::net::UdpSocket> {
 }
 
 /// How a data endpoint is dialled by who wants to join.
-pub(crate) fn guest_settings() -> TransportConfig {
+pub(crate) fn join_transport_config() -> TransportConfig {
     quic_settings(Purpose::Data)
 }
 

@@ -42,7 +42,7 @@ pub enum StreamKind {
 pub enum FrameError {
     /// The stream does not begin as ours do.
     #[error("not a Dunlin stream")]
-    NotOurs,
+    BadPreamble,
     /// The peer speaks another version.
     #[error("protocol version {0}; {PROTOCOL_VERSION} is spoken here")]
     Version(u16),
@@ -90,14 +90,14 @@ impl Preamble {
     pub fn decode(bytes: [u8; PREAMBLE_BYTES]) -> Result<Self, FrameError> {
         let mut rest = &bytes[..];
         if rest.get(..4) != Some(&MAGIC[..]) {
-            return Err(FrameError::NotOurs);
+            return Err(FrameError::BadPreamble);
         }
         rest.advance(4);
         let version = rest.get_u16_le();
         if version != PROTOCOL_VERSION {
             return Err(FrameError::Version(version));
         }
-        let kind = StreamKind::from_code(rest.get_u8()).ok_or(FrameError::NotOurs)?;
+        let kind = StreamKind::from_code(rest.get_u8()).ok_or(FrameError::BadPreamble)?;
         rest.advance(1);
         Ok(Self { kind, epoch: rest.get_u64_le() })
     }
@@ -127,18 +127,18 @@ impl Encoder {
         let length = self.buffer.len() - FRAME_HEADER_BYTES;
         let header = u32::try_from(length).ok().filter(|_| length <= max_frame_bytes);
         let Some(header) = header else {
-            self.give_back();
+            self.shrink();
             return Err(FrameError::Length { length, limit: max_frame_bytes });
         };
         for (byte, value) in self.buffer.iter_mut().zip(header.to_le_bytes()) {
             *byte = value;
         }
         let frame = Bytes::copy_from_slice(&self.buffer);
-        self.give_back();
+        self.shrink();
         Ok(frame)
     }
 
-    fn give_back(&mut self) {
+    fn shrink(&mut self) {
         if self.buffer.capacity() > RETAINED_BUFFER_BYTES {
             self.buffer = Vec::new();
         }

@@ -65,7 +65,7 @@ mod tests {
     use tokio::sync::Semaphore;
 
     fn replicated(request: u64) -> Message {
-        Message::Replicated { request, reply: StoreReply::Refused(Refusal::DiskFull) }
+        Message::ReplicateResponse { request, reply: StoreReply::Refused(Refusal::DiskFull) }
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! The transport's limits, each with its reason.
 
-use crate::base::limits::{MAX_DESCRIPTION_BYTES, MAX_SIBLINGS};
+use crate::base::limits::{MAX_SIBLINGS, MAX_VERSION_OVERHEAD_BYTES};
 use std::time::Duration;
 
 /// Longest frame when values may have so many bytes: a whole object travels in one, so every sibling at
@@ -11,7 +11,7 @@ pub const fn max_frame_bytes(max_value_bytes: usize) -> usize {
 }
 
 /// What a frame holds besides values: key, contexts, metadata of every sibling (64 KiB each).
-pub const FRAME_OVERHEAD_BYTES: usize = MAX_SIBLINGS * MAX_DESCRIPTION_BYTES;
+pub const FRAME_OVERHEAD_BYTES: usize = MAX_SIBLINGS * MAX_VERSION_OVERHEAD_BYTES;
 
 /// Frames longer than this go by the bulk stream: some 50 packets, half a millisecond at 1 Gbit/s.
 pub const BULK_FROM_BYTES: usize = 64 << 10;
@@ -102,13 +102,13 @@ pub const INITIAL_ROUND_TRIP: Duration = Duration::from_millis(100);
 pub const STALE_DIAL: Duration = Duration::from_millis(300);
 
 /// Wait before the second dial.
-pub const FIRST_BACK_OFF: Duration = Duration::from_millis(50);
+pub const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
 
 /// Longest wait between dials; for ever: a partition of any length heals.
-pub const LAST_BACK_OFF: Duration = Duration::from_secs(1);
+pub const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
 /// A connection that lasted so long was a good one: the back-off begins anew.
-pub const GOOD_CONNECTION: Duration = Duration::from_secs(5);
+pub const STABLE_CONNECTION_AGE: Duration = Duration::from_secs(5);
 
 /// Addresses tried per dial, when a name has several.
 pub const MAX_ADDRESSES_PER_DIAL: usize = 4;

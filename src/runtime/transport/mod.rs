@@ -34,10 +34,10 @@ pub use frame::{
 pub use peers::{Transport, TransportConfig};
 pub use received::Received;
 
-pub(super) use accept::{Acceptor, Guests, peer_of};
+pub(super) use accept::{Acceptor, JoinHandler, peer_of};
 pub(super) use close::Close;
 pub(super) use counters::Counters;
 pub(super) use endpoint::{
-    DialError, EndpointKeys, JOIN_PROTOCOL, Purpose, configs, dial, dial_at, guest_settings, open, resolve,
+    DialError, EndpointKeys, JOIN_PROTOCOL, Purpose, configs, dial, dial_at, join_transport_config, open, resolve,
 };
 pub(super) use refusal::{NO_SUCH_PROTOCOL, advice, alert_of};

@@ -5,12 +5,12 @@ use super::counters::Counters;
 use super::endpoint::{DialError, dial};
 use super::frame::{FrameError, PREAMBLE_BYTES, Preamble, StreamKind};
 use super::limits::{
-    BULK_FROM_BYTES, BULK_QUEUE_BYTES, FIRST_BACK_OFF, FOREGROUND_QUEUE_BYTES, GOOD_CONNECTION, HANDSHAKE_TIMEOUT,
-    IDLE_TIMEOUT, KEEP_ALIVE, LAST_BACK_OFF, STALE_DIAL, WRITE_BYTES,
+    BULK_FROM_BYTES, BULK_QUEUE_BYTES, FOREGROUND_QUEUE_BYTES, HANDSHAKE_TIMEOUT, IDLE_TIMEOUT, INITIAL_BACKOFF,
+    KEEP_ALIVE, MAX_BACKOFF, STABLE_CONNECTION_AGE, STALE_DIAL, WRITE_BYTES,
 };
 use super::queue::{Pushed, Queue};
 use crate::base::NodeId;
-use crate::runtime::beat::next_beat;
+use crate::runtime::beat::next_tick;
 use bytes::{Bytes, BytesMut};
 use quinn::{ClientConfig, Connection, ConnectionError, Endpoint, SendStream, WriteError};
 use std::collections::BTreeMap;
@@ -31,7 +31,7 @@ pub(crate) struct Peer {
     /// The address. Every change, even to the same one, ends the connection and dials.
     address: watch::Sender<String>,
     /// Ends a wait between dials, and a dial that leads nowhere.
-    nudge: Notify,
+    wake: Notify,
 }
 
 /// The peers that have let us in, each with the epoch of its process.
@@ -48,7 +48,7 @@ pub(crate) struct Dialler {
 
 /// How urgent a frame is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Urgency {
+pub(crate) enum Priority {
     /// Somebody waits.
     Foreground,
     /// Long, or part of an exchange.
@@ -58,10 +58,10 @@ pub(crate) enum Urgency {
 /// Waits between dials, longer and longer.
 struct BackOff(Duration);
 
-impl Urgency {
+impl Priority {
     /// By length and kind: a long frame must not stand in the way of short ones.
-    pub(crate) fn of(frame: &Bytes, kind: Urgency) -> Self {
-        if frame.len() > BULK_FROM_BYTES { Urgency::Bulk } else { kind }
+    pub(crate) fn of(frame: &Bytes, kind: Priority) -> Self {
+        if frame.len() > BULK_FROM_BYTES { Priority::Bulk } else { kind }
     }
 }
 
@@ -73,14 +73,14 @@ impl Peer {
             bulk: Queue::new(BULK_QUEUE_BYTES),
             links,
             address: watch::Sender::new(address),
-            nudge: Notify::new(),
+            wake: Notify::new(),
         })
     }
 
-    pub(crate) fn push(&self, frame: Bytes, urgency: Urgency) -> Pushed {
+    pub(crate) fn push(&self, frame: Bytes, urgency: Priority) -> Pushed {
         match urgency {
-            Urgency::Foreground => self.foreground.push(frame),
-            Urgency::Bulk => self.bulk.push(frame),
+            Priority::Foreground => self.foreground.push(frame),
+            Priority::Bulk => self.bulk.push(frame),
         }
     }
 
@@ -96,7 +96,7 @@ impl Peer {
             *held = address;
             news
         });
-        self.nudge.notify_one();
+        self.wake.notify_one();
     }
 
     /// It restarted: what is connected is dead.
@@ -105,64 +105,64 @@ impl Peer {
     }
 
     /// It has dialled us, as the process of this epoch.
-    pub(crate) fn heard(&self, epoch: u64) {
+    pub(crate) fn on_incoming(&self, epoch: u64) {
         match self.connected() {
             Some(connected) if connected == epoch => {}
             Some(_) => self.redial(),
-            None => self.nudge.notify_one(),
+            None => self.wake.notify_one(),
         }
     }
 
     /// Dials and writes, for ever.
     pub(crate) async fn run(self: Arc<Self>, dialler: Dialler) {
-        let mut back_off = BackOff(FIRST_BACK_OFF);
+        let mut back_off = BackOff(INITIAL_BACKOFF);
         let mut changes = self.address.subscribe();
         loop {
             let address = changes.borrow_and_update().clone();
-            self.forget_nudge().await;
+            self.clear_wake().await;
             tokio::select! {
                 dialled = dialler.connect(&address) => match dialled {
                     Ok((connection, epoch)) => {
                         let since = Instant::now();
                         self.stay_connected(&dialler, &connection, epoch, &mut changes).await;
-                        if since.elapsed() >= GOOD_CONNECTION {
-                            back_off = BackOff(FIRST_BACK_OFF);
+                        if since.elapsed() >= STABLE_CONNECTION_AGE {
+                            back_off = BackOff(INITIAL_BACKOFF);
                         }
                     }
-                    Err(error) => self.give_up_waiting(&dialler, &address, &error),
+                    Err(error) => self.on_dial_failed(&dialler, &address, &error),
                 },
                 _ = changes.changed() => changes.mark_changed(),
-                () = self.sign_of_life(Instant::now() + STALE_DIAL) => {
+                () = self.stale_dial(Instant::now() + STALE_DIAL) => {
                     dialler.counters.abandoned_dials.add(1);
                     continue;
                 }
             }
             tokio::select! {
                 () = tokio::time::sleep(back_off.next()) => {}
-                () = self.nudge.notified() => {}
+                () = self.wake.notified() => {}
                 _ = changes.changed() => changes.mark_changed(),
             }
         }
     }
 
     /// What was heard before a dial begins says nothing against it.
-    async fn forget_nudge(&self) {
+    async fn clear_wake(&self) {
         tokio::select! {
             biased;
-            () = self.nudge.notified() => {}
+            () = self.wake.notified() => {}
             () = std::future::ready(()) => {}
         }
     }
 
     /// The peer lives, and a dial begun before `stale` may have spoken to nobody: its first packet is repeated
     /// only after a while that doubles each time, and what the peer waits for would be as late.
-    async fn sign_of_life(&self, stale: Instant) {
-        self.nudge.notified().await;
+    async fn stale_dial(&self, stale: Instant) {
+        self.wake.notified().await;
         tokio::time::sleep_until(stale.into()).await;
     }
 
     /// What waited for a peer that cannot be reached is old by the time it can be.
-    fn give_up_waiting(&self, dialler: &Dialler, address: &str, error: &DialError) {
+    fn on_dial_failed(&self, dialler: &Dialler, address: &str, error: &DialError) {
         tracing::debug!(peer = %self.node, address, %error, "dial failed");
         dialler.counters.failed_dials.add(1);
         dialler.counters.dropped_unreachable.add(self.foreground.clear() + self.bulk.clear());
@@ -182,22 +182,22 @@ impl Peer {
         tracing::info!(peer = %self.node, address = %connection.remote_address(), "connected");
         let in_use = async {
             tokio::select! {
-                _ = dialler.write(connection, &self.foreground, Urgency::Foreground) => {}
-                _ = dialler.write(connection, &self.bulk, Urgency::Bulk) => {}
+                _ = dialler.write(connection, &self.foreground, Priority::Foreground) => {}
+                _ = dialler.write(connection, &self.bulk, Priority::Bulk) => {}
                 _ = changes.changed() => changes.mark_changed(),
                 _ = connection.closed() => {}
             }
         };
         tokio::select! {
             biased;
-            () = stood_still() => self.nudge.notify_one(),
+            () = process_stalled() => self.wake.notify_one(),
             () = in_use => {}
         }
         let reason = connection.close_reason();
         if reason == Some(ConnectionError::Reset) {
             dialler.counters.resets.add(1);
             // Only a living process can say that it has forgotten us: no reason to wait.
-            self.nudge.notify_one();
+            self.wake.notify_one();
         }
         tracing::info!(peer = %self.node, ?reason, "disconnected");
         Close::Redialling.close(connection);
@@ -217,7 +217,7 @@ impl Dialler {
     }
 
     /// Writes what waits, as much as there is in one write, until the stream fails.
-    async fn write(&self, connection: &Connection, queue: &Queue, urgency: Urgency) -> Result<(), WriteError> {
+    async fn write(&self, connection: &Connection, queue: &Queue, urgency: Priority) -> Result<(), WriteError> {
         let mut stream = self.open(connection, urgency).await?;
         loop {
             let frames = queue.take(WRITE_BYTES).await;
@@ -226,11 +226,11 @@ impl Dialler {
         }
     }
 
-    async fn open(&self, connection: &Connection, urgency: Urgency) -> Result<SendStream, WriteError> {
+    async fn open(&self, connection: &Connection, urgency: Priority) -> Result<SendStream, WriteError> {
         let mut stream = connection.open_uni().await?;
         let (kind, priority) = match urgency {
-            Urgency::Foreground => (StreamKind::Foreground, 1),
-            Urgency::Bulk => (StreamKind::Bulk, 0),
+            Priority::Foreground => (StreamKind::Foreground, 1),
+            Priority::Bulk => (StreamKind::Bulk, 0),
         };
         // Fails only for a stream that is closed, which the write below finds out.
         let _ = stream.set_priority(priority);
@@ -243,18 +243,18 @@ impl BackOff {
     /// The next wait: at least half of it, the rest by chance, so that nodes do not dial in step.
     fn next(&mut self) -> Duration {
         let full = self.0;
-        self.0 = (full * 2).min(LAST_BACK_OFF);
+        self.0 = (full * 2).min(MAX_BACKOFF);
         full.mul_f64(rand::random_range(0.5..=1.0))
     }
 }
 
 /// Returns when this thread has not run for so long that peers have given its connections up. QUIC would go on writing to them,
 /// for what came before the standstill is read after it, as if it were new.
-async fn stood_still() {
+async fn process_stalled() {
     loop {
         let awake = Instant::now();
         let is_late = || awake.elapsed() >= IDLE_TIMEOUT;
-        let mut tick = pin!(next_beat(KEEP_ALIVE));
+        let mut tick = pin!(next_tick(KEEP_ALIVE));
         // A frame may wake the task before the timer does.
         poll_fn(|context| if is_late() { Poll::Ready(()) } else { tick.as_mut().poll(context) }).await;
         if is_late() {
@@ -270,7 +270,7 @@ async fn read_hello(connection: &Connection) -> Result<Preamble, DialError> {
     let hello = Preamble::decode(bytes).map_err(|error| DialError::Hello(error.to_string()))?;
     match hello.kind {
         StreamKind::Hello => Ok(hello),
-        _ => Err(DialError::Hello(FrameError::NotOurs.to_string())),
+        _ => Err(DialError::Hello(FrameError::BadPreamble.to_string())),
     }
 }
 

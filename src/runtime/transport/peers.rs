@@ -1,15 +1,15 @@
 //! The transport: every peer of this node.
 
-use super::accept::{Acceptor, Guests};
+use super::accept::{Acceptor, JoinHandler};
 use super::close::Close;
 use super::counters::{Counters, TransportCounters};
 use super::endpoint::{EndpointKeys, Purpose, TransportError, configs, open};
 use super::frame::Encoder;
 use super::inboxes::Inboxes;
 use super::limits::{CLOSE_TIMEOUT, RECEIVED_BATCHES};
-use super::peer::{Dialler, Links, Peer, Urgency};
+use super::peer::{Dialler, Links, Peer, Priority};
 use super::queue::Pushed;
-use super::reader::Reading;
+use super::reader::StreamReader;
 use super::received::Received;
 use crate::base::{ClusterId, NodeId};
 use crate::node::Sharding;
@@ -58,15 +58,15 @@ pub struct Transport {
     peers: Peers,
     links: Arc<watch::Sender<Links>>,
     banned: Arc<BTreeSet<NodeId>>,
-    guests: Arc<OnceLock<Guests>>,
+    guests: Arc<OnceLock<JoinHandler>>,
     accepting: AbortHandle,
 }
 
 /// Those that have an address. The members are who they are: as many as membership lets in.
-type Peers = Arc<Mutex<BTreeMap<NodeId, Known>>>;
+type Peers = Arc<Mutex<BTreeMap<NodeId, PeerTask>>>;
 
 /// A peer and its task.
-struct Known {
+struct PeerTask {
     peer: Arc<Peer>,
     task: AbortHandle,
 }
@@ -99,10 +99,10 @@ impl Transport {
         let known = Arc::clone(&peers);
         let heard = move |peer: NodeId, epoch| {
             if let Some(known) = lock(&known).get(&peer) {
-                known.peer.heard(epoch);
+                known.peer.on_incoming(epoch);
             }
         };
-        let reading = Reading::new(epoch, max_frame_bytes, Arc::clone(&counters), inboxes, Box::new(heard));
+        let reading = StreamReader::new(epoch, max_frame_bytes, Arc::clone(&counters), inboxes, Box::new(heard));
         let reading = Arc::new(reading);
         let serve = move |peer, connection| Arc::clone(&reading).serve(peer, connection);
         let acceptor = Acceptor::new(node, cluster, Arc::clone(&counters), tls.banned());
@@ -127,7 +127,7 @@ impl Transport {
     }
 
     /// From now on, who has no certificate and asks for one is this one's to serve. The first call counts.
-    pub(crate) fn welcome(&self, guests: Guests) {
+    pub(crate) fn set_join_handler(&self, guests: JoinHandler) {
         // A second one would be a second desk of one node: there is none.
         let _ = self.guests.set(guests);
     }
@@ -150,19 +150,19 @@ impl Transport {
         }
         let peer = Peer::new(node, address, Arc::clone(&self.links));
         let task = tokio::spawn(Arc::clone(&peer).run(self.dialler(node))).abort_handle();
-        peers.insert(node, Known { peer, task });
+        peers.insert(node, PeerTask { peer, task });
     }
 
     /// This member restarted: its connection is dead, whether it shows already or not. Dials now. (A
     /// restarted peer that dials us is noticed without this, by its epoch.)
-    pub fn kick(&self, node: NodeId) {
+    pub fn reconnect(&self, node: NodeId) {
         if let Some(known) = lock(&self.peers).get(&node) {
             known.peer.redial();
         }
     }
 
     /// Dials this peer no more and drops what waits for it.
-    pub fn forget(&self, node: NodeId) {
+    pub fn remove_peer(&self, node: NodeId) {
         if let Some(known) = lock(&self.peers).remove(&node) {
             known.task.abort();
             self.links.send_modify(|links| {
@@ -182,7 +182,7 @@ impl Transport {
                 return self.counters.dropped_too_long.add(to.len() as u64);
             }
         };
-        let urgency = Urgency::of(&frame, usual_urgency(message));
+        let urgency = Priority::of(&frame, default_priority(message));
         let peers = lock(&self.peers);
         // The last is given the frame itself: the first copy of one costs an allocation.
         for (node, frame) in to.iter().zip(std::iter::repeat_n(frame, to.len())) {
@@ -212,19 +212,19 @@ impl Transport {
 
     /// Tells the peers and closes; what still waits is dropped.
     pub async fn close(self) {
-        self.say_goodbye().await;
+        self.shutdown().await;
     }
 
     /// The same for one that others hold, too: nothing is sent or taken any more.
-    pub async fn say_goodbye(&self) {
+    pub async fn shutdown(&self) {
         self.stop();
         // A peer that does not hear of it finds out by itself.
         let _ = timeout(CLOSE_TIMEOUT, self.endpoint.wait_idle()).await;
     }
 
-    fn push(&self, known: Option<&Known>, frame: Bytes, urgency: Urgency) {
+    fn push(&self, known: Option<&PeerTask>, frame: Bytes, urgency: Priority) {
         match known.map(|known| known.peer.push(frame, urgency)) {
-            Some(Pushed::Kept) => {}
+            Some(Pushed::Queued) => {}
             Some(Pushed::Dropped) => self.counters.dropped_full.add(1),
             None => self.counters.dropped_unknown.add(1),
         }
@@ -241,7 +241,7 @@ impl Transport {
     }
 
     fn stop(&self) {
-        self.endpoint.close(Close::Stopping.code(), Close::Stopping.words());
+        self.endpoint.close(Close::Stopping.code(), Close::Stopping.reason());
         self.accepting.abort();
         std::mem::take(&mut *lock(&self.peers)).values().for_each(|known| known.task.abort());
     }
@@ -254,10 +254,10 @@ impl Drop for Transport {
 }
 
 /// Objects of an exchange are many and nobody waits for one of them.
-fn usual_urgency(message: &Message) -> Urgency {
+fn default_priority(message: &Message) -> Priority {
     match message {
-        Message::Pulled { .. } => Urgency::Bulk,
-        _ => Urgency::Foreground,
+        Message::PullResponse { .. } => Priority::Bulk,
+        _ => Priority::Foreground,
     }
 }
 

@@ -25,7 +25,7 @@ struct Waiting {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Pushed {
     /// It waits.
-    Kept,
+    Queued,
     /// The queue was full.
     Dropped,
 }
@@ -46,7 +46,7 @@ impl Queue {
         waiting.frames.push_back(frame);
         drop(waiting);
         self.ready.notify_one();
-        Pushed::Kept
+        Pushed::Queued
     }
 
     /// Waits for frames and takes them, up to `max_bytes` but at least one.
@@ -97,7 +97,7 @@ mod tests {
     async fn frames_leave_in_order_and_at_least_one_at_a_time() {
         let queue = Queue::new(1 << 20);
         for byte in 0..5u8 {
-            assert_eq!(queue.push(Bytes::from(vec![byte; 10])), Pushed::Kept);
+            assert_eq!(queue.push(Bytes::from(vec![byte; 10])), Pushed::Queued);
         }
         let firsts = |taken: Vec<Bytes>| taken.iter().map(|frame| frame[0]).collect::<Vec<_>>();
         assert_eq!(firsts(queue.take(25).await), [0, 1]);
@@ -108,11 +108,11 @@ mod tests {
     #[test]
     fn a_full_queue_drops_the_newest_and_takes_a_giant_only_alone() {
         let queue = Queue::new(100 + 2 * QUEUED_FRAME_BYTES);
-        assert_eq!(queue.push(Bytes::from(vec![0; 50])), Pushed::Kept);
-        assert_eq!(queue.push(Bytes::from(vec![0; 50])), Pushed::Kept);
+        assert_eq!(queue.push(Bytes::from(vec![0; 50])), Pushed::Queued);
+        assert_eq!(queue.push(Bytes::from(vec![0; 50])), Pushed::Queued);
         assert_eq!(queue.push(Bytes::from(vec![0; 1])), Pushed::Dropped);
         assert_eq!(queue.clear(), 2);
-        assert_eq!(queue.push(Bytes::from(vec![0; 500])), Pushed::Kept);
+        assert_eq!(queue.push(Bytes::from(vec![0; 500])), Pushed::Queued);
         assert_eq!(queue.push(Bytes::from(vec![0; 1])), Pushed::Dropped);
     }
 }

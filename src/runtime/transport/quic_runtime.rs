@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use tokio::time::{Sleep, sleep_until};
 
 /// A deadline that moves back so far is of a connection with nothing under way; those of a busy one move by microseconds.
-const FALLEN_IDLE: Duration = Duration::from_millis(250);
+const IDLE_THRESHOLD: Duration = Duration::from_millis(250);
 
 /// tokio's, but for its timers.
 #[derive(Debug)]
@@ -41,7 +41,7 @@ impl Runtime for QuicRuntime {
 impl AsyncTimer for Timer {
     /// quinn polls a timer after it has moved it, so a new one gets its waker.
     fn reset(mut self: Pin<&mut Self>, due: Instant) {
-        if due.saturating_duration_since(self.0.deadline().into()) >= FALLEN_IDLE {
+        if due.saturating_duration_since(self.0.deadline().into()) >= IDLE_THRESHOLD {
             self.0.set(sleep_until(due.into()));
         } else {
             self.0.as_mut().reset(due.into());

@@ -15,13 +15,13 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 /// What all readers of an endpoint share.
-pub(crate) struct Reading {
+pub(crate) struct StreamReader {
     pub(crate) epoch: u64,
     pub(crate) max_frame_bytes: usize,
     pub(crate) counters: Arc<Counters>,
     pub(crate) inboxes: Inboxes,
     /// Called with every epoch a peer names.
-    pub(crate) heard: Box<dyn Fn(NodeId, u64) + Send + Sync>,
+    pub(crate) on_epoch: Box<dyn Fn(NodeId, u64) + Send + Sync>,
     foreground: Arc<Semaphore>,
     bulk: Arc<Semaphore>,
 }
@@ -29,12 +29,12 @@ pub(crate) struct Reading {
 /// Why a stream is read no more.
 enum End {
     /// The stream or the connection ended, or nobody listens any more.
-    Over,
+    Closed,
     /// The peer is mad.
     Malformed(FrameError),
 }
 
-impl Reading {
+impl StreamReader {
     pub(crate) fn new(
         epoch: u64,
         max_frame_bytes: usize,
@@ -44,12 +44,12 @@ impl Reading {
     ) -> Self {
         let foreground = Arc::new(Semaphore::new(FOREGROUND_RECEIVED_BYTES));
         let bulk = Arc::new(Semaphore::new(BULK_RECEIVED_BYTES));
-        Self { epoch, max_frame_bytes, counters, inboxes, heard, foreground, bulk }
+        Self { epoch, max_frame_bytes, counters, inboxes, on_epoch: heard, foreground, bulk }
     }
 
     /// Reads a connection until it ends. Says hello first: the dialler sends nothing before that.
     pub(crate) async fn serve(self: Arc<Self>, from: NodeId, connection: Connection) {
-        if self.say_hello(&connection).await.is_err() {
+        if self.send_hello(&connection).await.is_err() {
             return;
         }
         let mut streams = JoinSet::new();
@@ -71,7 +71,7 @@ impl Reading {
         while streams.join_next().await.is_some() {}
     }
 
-    async fn say_hello(&self, connection: &Connection) -> Result<(), quinn::WriteError> {
+    async fn send_hello(&self, connection: &Connection) -> Result<(), quinn::WriteError> {
         let mut stream = connection.open_uni().await?;
         stream.write_all(&Preamble { kind: StreamKind::Hello, epoch: self.epoch }.encode()).await?;
         // Fails only if the stream was reset already; then so is the connection.
@@ -87,18 +87,18 @@ impl Reading {
         let budget = match preamble.kind {
             StreamKind::Foreground => (&self.foreground, FOREGROUND_RECEIVED_BYTES),
             StreamKind::Bulk => (&self.bulk, BULK_RECEIVED_BYTES),
-            StreamKind::Hello => return End::Malformed(FrameError::NotOurs),
+            StreamKind::Hello => return End::Malformed(FrameError::BadPreamble),
         };
-        (self.heard)(from, preamble.epoch);
+        (self.on_epoch)(from, preamble.epoch);
         let mut decoder = Decoder::new(self.max_frame_bytes);
         loop {
             match stream.read_buf(&mut decoder.room()).await {
-                Ok(0) | Err(_) => return End::Over,
+                Ok(0) | Err(_) => return End::Closed,
                 Ok(_) => {}
             }
             let (messages, bytes, malformed) = drain(&mut decoder);
             if !messages.is_empty() && self.deliver(from, messages, bytes.min(budget.1), budget.0).await.is_err() {
-                return End::Over;
+                return End::Closed;
             }
             if let Some(error) = malformed {
                 return End::Malformed(error);
@@ -124,8 +124,8 @@ async fn read_preamble(stream: &mut RecvStream) -> Result<Preamble, End> {
     let mut bytes = [0; PREAMBLE_BYTES];
     match timeout(HANDSHAKE_TIMEOUT, stream.read_exact(&mut bytes)).await {
         Ok(Ok(_)) => Preamble::decode(bytes).map_err(End::Malformed),
-        Ok(Err(_)) => Err(End::Over),
-        Err(_) => Err(End::Malformed(FrameError::NotOurs)),
+        Ok(Err(_)) => Err(End::Closed),
+        Err(_) => Err(End::Malformed(FrameError::BadPreamble)),
     }
 }
 

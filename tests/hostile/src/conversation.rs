@@ -5,11 +5,11 @@ use dunlin::base::{HybridTime, Key, WallTime};
 use dunlin::causal::{Content, DotSet, Filled, TokenSecret};
 use dunlin::replication::{Command, NewContent, Operation, Options, Outcome, ReadResult, WriteResult};
 use dunlin::runtime::http::{
-    Asked, CoreHandle, CoreRequest, Drain, HttpAccess, HttpLimits, HttpState, TokenSecrets, serve_stream,
+    ClientRequest, CoreHandle, CoreRequest, Drain, HttpAccess, HttpLimits, HttpState, TokenSecrets, serve_stream,
 };
 use dunlin::runtime::metrics::Metrics;
 use dunlin::runtime::status::ClusterStatus;
-use dunlin::store::{KeyPage, KeyQuery, Reach};
+use dunlin::store::{KeyPage, KeyQuery, PageEnd};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -125,10 +125,10 @@ struct Core {
 }
 
 impl Core {
-    fn answer(&mut self, asked: Asked) -> Outcome {
+    fn answer(&mut self, asked: ClientRequest) -> Outcome {
         match asked {
-            Asked::Command(command) => self.carry_out(command),
-            Asked::List(command) => Outcome::Listed(self.page(&command.query)),
+            ClientRequest::Command(command) => self.carry_out(command),
+            ClientRequest::List(command) => Outcome::Listed(self.page(&command.query)),
         }
     }
 
@@ -137,7 +137,7 @@ impl Core {
         let state = self.objects.entry(key).or_default();
         let (content, seen) = match operation {
             Operation::Get => {
-                return Outcome::Read(ReadResult { state: state.clone(), answers: 2, replicas: 3, hinted: 0 });
+                return Outcome::Read(ReadResult { state: state.clone(), responses: 2, replicas: 3, hinted: 0 });
             }
             Operation::Write { condition, .. } if !condition.holds(state, NOW) => {
                 return Outcome::PreconditionFailed { live_hash: state.live_hash() };
@@ -171,8 +171,8 @@ impl Core {
         let asked = |key: &&Key| key.as_bytes().starts_with(prefix) && key.as_bytes() >= from.as_ref();
         let keys: Vec<Key> = self.objects.keys().filter(asked).take(*limit).cloned().collect();
         let reach = match keys.last() {
-            Some(last) if keys.len() == *limit => Reach::Through(last.clone()),
-            _ => Reach::End,
+            Some(last) if keys.len() == *limit => PageEnd::Through(last.clone()),
+            _ => PageEnd::End,
         };
         KeyPage { keys, reach }
     }

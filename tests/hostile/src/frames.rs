@@ -19,7 +19,7 @@ const MEMORY_PER_BYTE: usize = 80;
 const MEMORY_BYTES: usize = 8 << 20;
 
 /// Whole messages come out, the same however the stream was cut; each has a frame of its own; what is announced costs nothing.
-pub const FRAMES: Target = Target { name: "frames", judge, seeds };
+pub const FRAMES: Target = Target { name: "frames", check: judge, seeds };
 
 fn judge(bytes: &[u8]) {
     judge_stream(bytes);

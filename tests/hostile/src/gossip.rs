@@ -15,7 +15,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 /// Messages of one input that are heard.
-const MAX_HEARD: usize = 8;
+const MAX_MESSAGES: usize = 8;
 
 /// What hearing them may cost: a full sync at its longest, as members, in news and in the answer.
 const MEMORY_BYTES: usize = 16 << 20;
@@ -25,22 +25,22 @@ const STREAM: u8 = 0x80;
 
 /// Whatever a detector hears, what it says is well-formed and no longer than allowed, and who heard it hears nothing new the
 /// second time.
-pub const GOSSIP: Target = Target { name: "gossip", judge, seeds };
+pub const GOSSIP: Target = Target { name: "gossip", check: judge, seeds };
 
 fn judge(bytes: &[u8]) {
     within(MEMORY_BYTES, || {
         let (mut me, mut other) = (Host::new(1), Host::new(2));
-        for piece in pieces(bytes).into_iter().take(MAX_HEARD) {
+        for piece in pieces(bytes).into_iter().take(MAX_MESSAGES) {
             let Some((origin, message)) = piece.split_first() else { continue };
             let sender = NodeId((origin & !STREAM).into());
             let message = Bytes::copy_from_slice(message);
             let input = if origin & STREAM == 0 { datagram(sender, message) } else { full_sync(sender, message) };
-            me.take(input.clone(), &mut other);
+            me.handle_and_relay(input.clone(), &mut other);
             let members = me.others();
-            me.take(input, &mut other);
+            me.handle_and_relay(input, &mut other);
             assert_eq!(me.others(), members, "heard twice");
             me.time = me.time + Duration::from_millis(300);
-            me.take(DetectorInput::Tick, &mut other);
+            me.handle_and_relay(DetectorInput::Tick, &mut other);
         }
         assert!(other.detector.members().len() <= me.detector.members().len() + 1);
     });
@@ -68,7 +68,7 @@ impl Host {
     }
 
     /// Takes an input; another node hears all that is said of it.
-    fn take(&mut self, input: DetectorInput, listener: &mut Host) {
+    fn handle_and_relay(&mut self, input: DetectorInput, listener: &mut Host) {
         for effect in self.handle(input) {
             let (said, limit) = match effect {
                 DetectorEffect::SendDatagram { bytes, .. } => (datagram(NodeId(self.node), bytes), MAX_DATAGRAM_BYTES),
@@ -138,6 +138,6 @@ fn seeds() -> Vec<(String, Vec<u8>)> {
             flying.extend(host.handle(input).into_iter().map(|effect| (node, effect)));
         }
     }
-    let stories = heard.chunks(MAX_HEARD).step_by(heard.len() / MAX_HEARD / 12 + 1);
+    let stories = heard.chunks(MAX_MESSAGES).step_by(heard.len() / MAX_MESSAGES / 12 + 1);
     stories.enumerate().map(|(number, story)| (format!("story-{number:02}"), joined(story))).collect()
 }

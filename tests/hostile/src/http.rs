@@ -17,7 +17,7 @@ const REFUSED: [u16; 3] = [400, 414, 431];
 
 /// Whatever comes is answered, with a status that `/openapi.json` declares there; or refused as no HTTP. Half a request may
 /// go without an answer.
-pub const HTTP: Target = Target { name: "http", judge, seeds };
+pub const HTTP: Target = Target { name: "http", check: judge, seeds };
 
 fn judge(bytes: &[u8]) {
     let answer = converse(bytes).bytes;
@@ -96,7 +96,7 @@ fn declared(method: &str, path: &str) -> Vec<u16> {
 
 fn seeds() -> Vec<(String, Vec<u8>)> {
     let token = Token { context: super::messages::dot(1, 1).into(), live_hash: 5 };
-    let token = token.seal(&TokenSecret::new([1; 32]), &Key::new("a").unwrap(), &DotSet::EMPTY);
+    let token = token.sign(&TokenSecret::new([1; 32]), &Key::new("a").unwrap(), &DotSet::EMPTY);
     let put = "PUT /kv/a HTTP/1.1\r\nhost: a\r\ncontent-length: 1\r\n\r\nb";
     let get = "GET /kv/a HTTP/1.1\r\nhost: a\r\n";
     let batch = r#"{"ops": [{"op": "put", "key": "a", "value": "1"}, {"op": "get", "key_b64": "YQ=="}, {"op": "delete", "key": "a"}]}"#;

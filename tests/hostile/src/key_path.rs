@@ -8,7 +8,7 @@ use dunlin::client::key_path;
 use percent_encoding::percent_decode;
 
 /// Any bytes are a key, and come through as they are; a path is decoded once and never normalised, or refused.
-pub const KEY_PATH: Target = Target { name: "key_path", judge, seeds };
+pub const KEY_PATH: Target = Target { name: "key_path", check: judge, seeds };
 
 fn judge(bytes: &[u8]) {
     let asked = asked(key_path(bytes).as_bytes());

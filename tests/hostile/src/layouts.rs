@@ -5,44 +5,44 @@ use super::frames::message;
 use super::messages::{about_layouts, layouts};
 use super::pieces::{joined, pieces};
 use dunlin::base::{NodeId, Now, Random, Time, WallTime};
-use dunlin::node::{LayoutEffect, LayoutInput, LayoutKeeper, LayoutState, LayoutTimings, MAX_LIVE_LAYOUTS};
-use dunlin::replication::{LayoutMessage, LayoutNews, LayoutTracker, Message};
+use dunlin::node::{LayoutEffect, LayoutInput, LayoutReplicator, LayoutState, LayoutTimings, MAX_LIVE_LAYOUTS};
+use dunlin::replication::{LayoutMessage, LayoutTracker, LayoutUpdate, Message};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Messages of one input that are heard.
-const MAX_HEARD: usize = 8;
+const MAX_MESSAGES: usize = 8;
 
 const ME: NodeId = NodeId(1);
 
 /// Whatever a node hears, it goes by layouts that follow one another, and can read again what it has written down. How far the
 /// others have come is the same in whatever order it was heard, and however often.
-pub const LAYOUTS: Target = Target { name: "layouts", judge, seeds };
+pub const LAYOUTS: Target = Target { name: "layouts", check: judge, seeds };
 
 fn judge(bytes: &[u8]) {
     let about_layouts = |piece| match message(piece)? {
         Message::Layout(message) => Some(message),
         _ => None,
     };
-    let messages: Vec<LayoutMessage> = pieces(bytes).into_iter().take(MAX_HEARD).filter_map(about_layouts).collect();
+    let messages: Vec<LayoutMessage> = pieces(bytes).into_iter().take(MAX_MESSAGES).filter_map(about_layouts).collect();
     let mut node = Node::new();
-    messages.iter().for_each(|message| node.hear(message));
-    judge_trackers(&messages);
+    messages.iter().for_each(|message| node.receive(message));
+    check_trackers(&messages);
 }
 
 /// News that bring no layout, of nodes that know the same ones as this.
-fn judge_trackers(messages: &[LayoutMessage]) {
+fn check_trackers(messages: &[LayoutMessage]) {
     let digest = news_of(&Node::new());
     let news = |message: &LayoutMessage| match message {
         LayoutMessage::State(news) => {
-            Some(LayoutMessage::State(LayoutNews { trackers: news.trackers.clone(), ..digest.clone() }))
+            Some(LayoutMessage::State(LayoutUpdate { trackers: news.trackers.clone(), ..digest.clone() }))
         }
         _ => None,
     };
     let news: Vec<LayoutMessage> = messages.iter().filter_map(news).collect();
     let heard = |order: &mut dyn Iterator<Item = &LayoutMessage>| {
         let mut node = Node::new();
-        order.for_each(|message| node.hear(message));
+        order.for_each(|message| node.receive(message));
         node.known()
     };
     let once = heard(&mut news.iter());
@@ -52,30 +52,30 @@ fn judge_trackers(messages: &[LayoutMessage]) {
 
 /// One node's keeper of layouts, on a disk that is never late.
 struct Node {
-    keeper: LayoutKeeper,
+    controller: LayoutReplicator,
     time: Time,
 }
 
 impl Node {
     fn new() -> Node {
         let state = LayoutState::new(layouts()[0].clone());
-        let keeper = LayoutKeeper::new(ME, LayoutTimings::default(), state, Random::from_seed(1));
-        let mut node = Node { keeper, time: Time(1) };
-        node.take(LayoutInput::Peers([2, 3, 4].map(NodeId).into()));
+        let keeper = LayoutReplicator::new(ME, LayoutTimings::default(), state, Random::from_seed(1));
+        let mut node = Node { controller: keeper, time: Time(1) };
+        node.handle(LayoutInput::Peers([2, 3, 4].map(NodeId).into()));
         node
     }
 
-    fn hear(&mut self, message: &LayoutMessage) {
-        self.take(LayoutInput::Message { from: NodeId(2), message: message.clone() });
+    fn receive(&mut self, message: &LayoutMessage) {
+        self.handle(LayoutInput::Message { from: NodeId(2), message: message.clone() });
         self.time = self.time + Duration::from_millis(500);
-        self.take(LayoutInput::Tick);
+        self.handle(LayoutInput::Tick);
     }
 
-    fn take(&mut self, input: LayoutInput) {
+    fn handle(&mut self, input: LayoutInput) {
         let mut next = Some(input);
         while let Some(input) = next.take() {
             let mut effects = Vec::new();
-            self.keeper.handle(Now { time: self.time, wall: WallTime(1 << 40) }, input, &mut effects);
+            self.controller.handle(Now { time: self.time, wall: WallTime(1 << 40) }, input, &mut effects);
             for effect in effects {
                 if let LayoutEffect::Persist(state) = effect {
                     let text = serde_json::to_string(&state).unwrap();
@@ -84,12 +84,12 @@ impl Node {
                     next = Some(LayoutInput::Persisted);
                 }
             }
-            self.judge_live();
+            self.check_live();
         }
     }
 
-    fn judge_live(&self) {
-        let live = self.keeper.live();
+    fn check_live(&self) {
+        let live = self.controller.live();
         let versions: Vec<u64> = live.versions.iter().map(|layout| layout.version).collect();
         assert!((1..=MAX_LIVE_LAYOUTS).contains(&versions.len()), "{versions:?}");
         assert!(versions.windows(2).all(|pair| pair[0] + 1 == pair[1]), "{versions:?}");
@@ -98,13 +98,13 @@ impl Node {
 
     /// The version that is read by, and how far everybody has come.
     fn known(&self) -> (u64, BTreeMap<NodeId, LayoutTracker>) {
-        (self.keeper.live().reading, self.keeper.trackers())
+        (self.controller.live().reading, self.controller.trackers())
     }
 }
 
 /// What a node in this state would say.
-fn news_of(node: &Node) -> LayoutNews {
-    let mut news = super::messages::news(&node.keeper.live().versions, 1);
+fn news_of(node: &Node) -> LayoutUpdate {
+    let mut news = super::messages::news(&node.controller.live().versions, 1);
     news.digest.pauses = 0;
     news.versions.clear();
     news

@@ -37,7 +37,7 @@ pub struct Target {
     /// As `cargo fuzz` and the folders of inputs call it.
     pub name: &'static str,
     /// Panics if these bytes make Dunlin break a promise.
-    pub judge: fn(&[u8]),
+    pub check: fn(&[u8]),
     /// Inputs to begin from, by name: sound ones, of every kind there is.
     pub seeds: fn() -> Vec<(String, Vec<u8>)>,
 }

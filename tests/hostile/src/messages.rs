@@ -4,12 +4,13 @@ use dunlin::base::{ClusterId, HybridTime, Key, NodeId, WallTime};
 use dunlin::causal::{Actor, Content, Dot, DotSet, Filled, Version};
 use dunlin::policy::Policies;
 use dunlin::replication::{
-    Asked, Ballot, Claim, Clients, ClockEntry, ClockNeed, ClockReport, Command, Condition, Explanation, Failure,
-    Hearing, Known, LayoutDigest, LayoutMessage, LayoutNews, LayoutTracker, Message, NewContent, Operation, Options,
-    Outcome, Part, PolicyMessage, PulledObject, ReadReply, ReadResult, Refusal, Said, StoreReply, Want, WriteResult,
+    Ballot, CallKind, CallResult, Clients, ClockEntry, ClockNeed, ClockReport, Command, Condition, Eligibility,
+    Explanation, Failure, KnownState, LayoutDigest, LayoutMessage, LayoutTracker, LayoutUpdate, Message, NewContent,
+    Operation, Options, Outcome, PolicyMessage, PulledObject, ReadReply, ReadResult, Refusal, ReplicaCall, StoreReply,
+    VoterCoverage, Want, WriteResult,
 };
 use dunlin::ring::{Layout, LayoutNode, PartitionId, Partitioning};
-use dunlin::store::{KeyPage, KeyQuery, Reach};
+use dunlin::store::{KeyPage, KeyQuery, PageEnd};
 use std::sync::Arc;
 
 const CLUSTER: ClusterId = ClusterId(7);
@@ -55,12 +56,12 @@ pub(crate) fn layouts() -> Vec<Arc<Layout>> {
     let first = Layout::first(CLUSTER, Partitioning::new(4).unwrap(), 2, nodes(1..=3)).unwrap();
     let second = first.change(nodes(1..=4), 2).unwrap();
     let third = second.change(nodes(2..=4), 2).unwrap();
-    let fourth = third.sealing(vec![12, 13, 14]).unwrap();
+    let fourth = third.next_for_actor_gc(vec![12, 13, 14]).unwrap();
     [first, second, third, fourth].map(Arc::new).into()
 }
 
 /// What a node says that knows these versions, and that everybody has come to this one.
-pub(crate) fn news(versions: &[Arc<Layout>], reached: u64) -> LayoutNews {
+pub(crate) fn news(versions: &[Arc<Layout>], reached: u64) -> LayoutUpdate {
     let (oldest, newest) = (versions.first().unwrap(), versions.last().unwrap());
     let tracker = LayoutTracker { acknowledged: reached, synced: reached, sync_acknowledged: reached, closed: 1 };
     let digest = LayoutDigest {
@@ -71,7 +72,7 @@ pub(crate) fn news(versions: &[Arc<Layout>], reached: u64) -> LayoutNews {
         pauses: 2,
     };
     let trackers = (1..=4).map(|id| (NodeId(id), tracker)).collect();
-    LayoutNews { digest, versions: versions.to_vec(), reading: oldest.version, trackers }
+    LayoutUpdate { digest, versions: versions.to_vec(), reading: oldest.version, trackers }
 }
 
 /// One of each kind about layouts.
@@ -79,7 +80,7 @@ pub(crate) fn about_layouts() -> Vec<LayoutMessage> {
     let layouts = layouts();
     let (version, ballot) = (2, Ballot { round: 3, proposer: NodeId(2) });
     vec![
-        LayoutMessage::Prepare { version, ballot, hearing: Hearing::Complete },
+        LayoutMessage::Prepare { version, ballot, hearing: VoterCoverage::Complete },
         LayoutMessage::Promise { version, ballot, accepted: Some((ballot, layouts[1].clone())) },
         LayoutMessage::Accept { version, ballot, layout: layouts[1].clone() },
         LayoutMessage::Accepted { version, ballot, reading: 1 },
@@ -111,7 +112,7 @@ pub(crate) fn messages() -> Vec<Message> {
     messages.extend(
         [
             PolicyMessage::Digest(first.hash()),
-            PolicyMessage::News(second.since(&first)),
+            PolicyMessage::News(second.changes_since(&first)),
             PolicyMessage::Whole(Arc::new(second)),
             PolicyMessage::Question,
             PolicyMessage::Draft(Arc::new(first)),
@@ -140,10 +141,10 @@ fn about_requests() -> Vec<Message> {
         written_at: HybridTime(1 << 40),
         expires_at: None,
     };
-    let read = Outcome::Read(ReadResult { state: state(), answers: 2, replicas: 3, hinted: 0 });
-    let said = Said::Versions(vec![dot(1, 5)]);
-    let part = Part { node: NodeId(2), asked: Asked::State, asked_us: 1, answered_us: Some(2), said };
-    let explanation = Explanation { coordinator: NodeId(2), took_us: 3, parts: vec![part] };
+    let read = Outcome::Read(ReadResult { state: state(), responses: 2, replicas: 3, hinted: 0 });
+    let said = CallResult::Versions(vec![dot(1, 5)]);
+    let part = ReplicaCall { node: NodeId(2), kind: CallKind::State, sent_us: 1, responded_us: Some(2), result: said };
+    let explanation = Explanation { coordinator: NodeId(2), took_us: 3, calls: vec![part] };
     let outcomes = [
         Outcome::Explained(Box::new(read.clone()), explanation),
         read,
@@ -152,23 +153,24 @@ fn about_requests() -> Vec<Message> {
         Outcome::Failed(Failure::OutcomeUnknown { required: 2, acks: 1, coordinator: Some(NodeId(2)) }),
     ];
     let command = |operation| Command { key: key("k"), operation, options: Options::default() };
-    let forward = |operation| Message::Forward { request: 1, command: command(operation), claim: Claim::Complete };
+    let forward =
+        |operation| Message::Forward { request: 1, command: command(operation), eligibility: Eligibility::Complete };
     let mut messages: Vec<Message> = operations.map(forward).into();
-    messages.extend(outcomes.map(|outcome| Message::Forwarded { request: 1, outcome }));
+    messages.extend(outcomes.map(|outcome| Message::ForwardResponse { request: 1, outcome }));
     messages
 }
 
 fn about_replicas() -> Vec<Message> {
-    let known = Some(Known { live_hash: 1, context_hash: 2 });
+    let known = Some(KnownState { live_hash: 1, context_hash: 2 });
     let replies = [
         ReadReply::Same,
         ReadReply::SameVersions { context: dots() },
         ReadReply::State(state()),
         ReadReply::Outline(state().outline()),
-        ReadReply::Filling,
+        ReadReply::NotReady,
     ];
     let stored = [
-        StoreReply::Durable { actor: Actor(3), refilled: vec![(NodeId(2), Actor(4))] },
+        StoreReply::Durable { actor: Actor(3), rebuilt: vec![(NodeId(2), Actor(4))] },
         StoreReply::Refused(Refusal::HintsFull),
     ];
     let (request, layout) = (2, 1);
@@ -185,35 +187,35 @@ fn about_replicas() -> Vec<Message> {
         replicate(Vec::new()),
         replicate(vec![NodeId(3)]),
     ];
-    messages.extend(replies.map(|reply| Message::ReadAnswer { request, reply }));
-    messages.extend(stored.map(|reply| Message::Replicated { request, reply }));
+    messages.extend(replies.map(|reply| Message::ReadResponse { request, reply }));
+    messages.extend(stored.map(|reply| Message::ReplicateResponse { request, reply }));
     messages
 }
 
 fn about_exchanges() -> Vec<Message> {
     let (session, partition, source) = (3, PartitionId(1), (Actor(3), 9));
-    let entry = ClockEntry { partition, clock_hash: 1, data_hash: Some(2), need: ClockNeed::Difference };
-    let report = ClockReport { partition, clock: dots(), complete: true, leftovers: false, voids: 0 };
+    let entry = ClockEntry { partition, clock_hash: 1, data_hash: Some(2), need: ClockNeed::IfDifferent };
+    let report = ClockReport { partition, clock: dots(), complete: true, has_residuals: false, resets: 0 };
     let object = PulledObject { key: key("k"), state: state(), dots: dot(1, 5).into() };
     let query = KeyQuery { prefix: b"a"[..].into(), from: b"ab"[..].into(), limit: 10 };
-    let page = KeyPage { keys: vec![key("ab"), key("ac")], reach: Reach::Through(key("ac")) };
+    let page = KeyPage { keys: vec![key("ab"), key("ac")], reach: PageEnd::Through(key("ac")) };
     vec![
         Message::ClockQuery { session, clocks: vec![entry] },
-        Message::ClockAnswer { session, source, clocks: vec![report], wall: WallTime(1 << 40) },
-        Message::Pull { session, partition, dots: dots(), listing_from: Some(0), filling: Some(Actor(3)) },
-        Message::Pulled {
+        Message::ClockResponse { session, source, clocks: vec![report], wall: WallTime(1 << 40) },
+        Message::Pull { session, partition, dots: dots(), full_sync_from: Some(0), bootstrapping: Some(Actor(3)) },
+        Message::PullResponse {
             session,
             partition,
             source,
             objects: vec![object],
-            unplaced: dot(2, 9).into(),
+            unknown_dots: dot(2, 9).into(),
             next: Some(7),
             failed: false,
-            voids: 0,
-            clients: Clients::Absent,
+            resets: 0,
+            clients: Clients::Idle,
         },
         Message::List { request: 4, query, partitions: vec![partition], layout: 1 },
-        Message::Listed { request: 4, page: Some(page), refused: vec![PartitionId(2)] },
+        Message::ListResponse { request: 4, page: Some(page), refused: vec![PartitionId(2)] },
         Message::ClockDigest { session, digest: 1 },
         Message::ClocksDiffer { session },
     ]

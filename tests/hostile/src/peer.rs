@@ -8,41 +8,45 @@ use super::pieces::{joined, pieces};
 use dunlin::base::{NodeId, Now, Time, WallTime};
 use dunlin::causal::Actor;
 use dunlin::node::{
-    Confirmation, Effect, Input, LiveLayouts, Node, NodeOptions, PeerState, StoreAnswer, Timings, View,
+    Confirmation, Effect, Input, LiveLayouts, Node, NodeConfig, NodeOptions, PeerState, StoreResponse, View,
 };
 use dunlin::replication::{Command, Condition, Message, NewContent, Operation, Options, Quorum};
-use dunlin::store::{Place, Record, Recovered, Sequence};
+use dunlin::store::{Record, RecordLocation, Recovered, Sequence};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Messages of one input that are heard.
-const MAX_HEARD: usize = 8;
+const MAX_MESSAGES: usize = 8;
 
 /// What a node may hold for a handful of messages.
 const MEMORY_BYTES: usize = 32 << 20;
 
 /// Within that every client is answered, whoever is silent.
-const PATIENCE: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 const ME: NodeId = NodeId(1);
 
 /// Whatever peers say, a node goes on, with little memory, and answers every client once.
-pub const PEER: Target = Target { name: "peer", judge, seeds };
+pub const PEER: Target = Target { name: "peer", check: judge, seeds };
 
 fn judge(bytes: &[u8]) {
-    let heard: Vec<Message> = pieces(bytes).into_iter().take(MAX_HEARD).filter_map(message).collect();
+    let heard: Vec<Message> = pieces(bytes).into_iter().take(MAX_MESSAGES).filter_map(message).collect();
     within(MEMORY_BYTES, || {
-        let mut station = Station::new();
-        station.ask(write("before"));
+        let mut station = TestNode::new();
+        station.request(write("before"));
         for (number, message) in heard.into_iter().enumerate() {
-            station.take(Input::Message { from: NodeId(2 + number as u64 % 2), message });
+            station.handle(Input::Message { from: NodeId(2 + number as u64 % 2), message });
             station.wait(Duration::from_millis(100));
         }
-        station.ask(write("after"));
-        station.ask(Operation::Get);
-        station.wait(PATIENCE);
-        assert_eq!(station.answers, (1..=station.asked).map(|request| (request, 1)).collect(), "answers by request");
+        station.request(write("after"));
+        station.request(Operation::Get);
+        station.wait(RESPONSE_TIMEOUT);
+        assert_eq!(
+            station.responses,
+            (1..=station.requests).map(|request| (request, 1)).collect(),
+            "answers by request"
+        );
     });
 }
 
@@ -53,30 +57,33 @@ fn write(value: &str) -> Operation {
 }
 
 /// A node on a log that is never late. Its peers are up, and say nothing but what the input has them say.
-struct Station {
+struct TestNode {
     node: Node,
     now: Now,
     log: Vec<Arc<Record>>,
-    asked: u64,
-    answers: BTreeMap<u64, usize>,
+    requests: u64,
+    responses: BTreeMap<u64, usize>,
 }
 
-impl Station {
-    fn new() -> Station {
-        let layouts = Arc::new(LiveLayouts::only(layouts()[0].clone()));
-        let peers = [2, 3].map(|id| (NodeId(id), PeerState::Up { epoch: id })).into();
+impl TestNode {
+    fn new() -> TestNode {
+        let layouts = Arc::new(LiveLayouts::single(layouts()[0].clone()));
+        let peers = [2, 3].map(|id| (NodeId(id), PeerState::Up { boot_id: id })).into();
         let recovered = Recovered::empty(Actor(1));
-        let options = NodeOptions { node: ME, epoch: 1, shards: 1, seed: 1, timings: Timings::default() };
-        let node =
-            Node::new(options, Arc::new(View { me: ME, confirmation: Confirmation::Given, layouts, peers }), recovered);
+        let options = NodeOptions { node: ME, epoch: 1, shards: 1, seed: 1, config: NodeConfig::default() };
+        let node = Node::new(
+            options,
+            Arc::new(View { me: ME, confirmation: Confirmation::Confirmed, layouts, peers }),
+            recovered,
+        );
         let now = Now { time: Time(1), wall: WallTime(1 << 40) };
-        Station { node, now, log: Vec::new(), asked: 0, answers: BTreeMap::new() }
+        TestNode { node, now, log: Vec::new(), requests: 0, responses: BTreeMap::new() }
     }
 
-    fn ask(&mut self, operation: Operation) {
-        self.asked += 1;
+    fn request(&mut self, operation: Operation) {
+        self.requests += 1;
         let options = Options { r: Quorum::Count(1), w: Quorum::Count(1), ..Options::default() };
-        self.take(Input::Command { request: self.asked, command: Command { key: key("k"), operation, options } });
+        self.handle(Input::Command { request: self.requests, command: Command { key: key("k"), operation, options } });
     }
 
     /// Time passes, and the node is called when it wants to be.
@@ -85,37 +92,41 @@ impl Station {
         while self.node.deadline() <= end {
             // A deadline of now is one of a moment later: time goes on.
             self.now.time = self.node.deadline().max(self.now.time + Duration::from_millis(1));
-            self.take(Input::Tick);
+            self.handle(Input::Tick);
         }
         self.now.time = end;
     }
 
-    fn take(&mut self, input: Input) {
+    fn handle(&mut self, input: Input) {
         let mut happened = VecDeque::from([input]);
         while let Some(input) = happened.pop_front() {
             let mut effects = Vec::new();
             self.node.handle(self.now, input, &mut effects);
-            happened.extend(effects.into_iter().filter_map(|effect| self.carry_out(effect)));
+            happened.extend(effects.into_iter().filter_map(|effect| self.execute(effect)));
         }
     }
 
     /// What follows at once, if anything does.
-    fn carry_out(&mut self, effect: Effect) -> Option<Input> {
+    fn execute(&mut self, effect: Effect) -> Option<Input> {
         match effect {
             Effect::Append { shard, id, record } => {
-                let place = Place { segment: 1, offset: self.log.len() as u32 * 8, length: 256 };
+                let place = RecordLocation { segment: 1, offset: self.log.len() as u32 * 8, length: 256 };
                 self.log.push(Arc::new(record));
                 let sequence = Sequence(self.log.len() as u64);
-                Some(Input::Store { shard, id, answer: StoreAnswer::Appended { place, sequence } })
+                Some(Input::Store { shard, id, response: StoreResponse::Appended { place, sequence } })
             }
             Effect::Read { shard, id, place, .. } => {
                 let record = self.log.get(place.offset as usize / 8).cloned();
-                Some(Input::Store { shard, id, answer: record.map_or(StoreAnswer::ReadFailed, StoreAnswer::Read) })
+                Some(Input::Store {
+                    shard,
+                    id,
+                    response: record.map_or(StoreResponse::ReadFailed, StoreResponse::Read),
+                })
             }
             Effect::List { id, .. } => Some(Input::Listed { id, page: None }),
-            Effect::Renew { actor } => Some(Input::Renewed { actor }),
-            Effect::Answer { request, .. } => {
-                *self.answers.entry(request).or_default() += 1;
+            Effect::RotateActor { actor } => Some(Input::ActorRotated { actor }),
+            Effect::Respond { request, .. } => {
+                *self.responses.entry(request).or_default() += 1;
                 None
             }
             _ => None,
@@ -126,7 +137,7 @@ impl Station {
 /// Each kind by itself, and some in a row.
 fn seeds() -> Vec<(String, Vec<u8>)> {
     let encoded: Vec<Vec<u8>> = messages().iter().map(|message| rmp_serde::to_vec(message).unwrap()).collect();
-    let rows = encoded.chunks(MAX_HEARD).map(joined).collect::<Vec<_>>();
+    let rows = encoded.chunks(MAX_MESSAGES).map(joined).collect::<Vec<_>>();
     let rows = rows.into_iter().enumerate().map(|(number, bytes)| (format!("row-{number}"), bytes));
     let single = encoded.iter().cloned().enumerate().map(|(number, bytes)| (format!("message-{number:02}"), bytes));
     single.chain(rows).collect()

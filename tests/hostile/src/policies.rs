@@ -6,7 +6,7 @@ use super::pieces::{joined, pieces};
 use dunlin::policy::Policies;
 
 /// Two documents merge to the same in either order, and merging again changes nothing; the result can be sent on.
-pub const POLICIES: Target = Target { name: "policies", judge, seeds };
+pub const POLICIES: Target = Target { name: "policies", check: judge, seeds };
 
 fn judge(bytes: &[u8]) {
     // A node's own document is one that was merged: marks of removed entries that are too old are gone from it.

@@ -2,7 +2,7 @@
 
 use super::Target;
 use super::memory::within;
-use dunlin::store::{Depth, Disk, FileName, Opened, inspect, open};
+use dunlin::store::{Disk, FileName, InspectDepth, Opened, inspect, open};
 use dunlin_sim::SimDisk;
 use dunlin_sim::crash::model::{self, Model};
 use std::sync::Arc;
@@ -26,13 +26,13 @@ const MAX_DOTS: u64 = 10_000;
 
 /// Whoever has written the records, looking at them and opening the directory end with an answer; the second opening gives
 /// what the first gave; and a payload that lies about its length costs no more than the longest frame.
-pub const RECORDS: Target = Target { name: "records", judge, seeds };
+pub const RECORDS: Target = Target { name: "records", check: judge, seeds };
 
 fn judge(bytes: &[u8]) {
     let disk = directory(bytes);
     within(MAX_FRAME_BYTES + MEMORY_BYTES, || {
         // Whatever it says: that it says something is what counts.
-        let _ = inspect(&Arc::new(disk.snapshot()), Depth::Records);
+        let _ = inspect(&Arc::new(disk.snapshot()), InspectDepth::Records);
         let Ok(first) = open(disk.clone(), model::options(7)) else { return };
         if first.recovered.tables.values().any(|table| table.clock.len() > MAX_DOTS) {
             return;
@@ -50,7 +50,7 @@ fn judge(bytes: &[u8]) {
 fn directory(frames: &[u8]) -> Arc<SimDisk> {
     let disk = SimDisk::new(1);
     let file = disk.create(&FileName(format!("segment-{SEGMENT:08x}.log"))).unwrap();
-    disk.write_at(&file, 0, &[header(), sound(frames)].concat()).unwrap();
+    disk.write_at(&file, 0, &[header(), with_checksums(frames)].concat()).unwrap();
     Arc::new(disk.copied(1))
 }
 
@@ -67,7 +67,7 @@ fn header() -> Vec<u8> {
 }
 
 /// The same bytes with the checksum of each frame that they can be taken for.
-fn sound(frames: &[u8]) -> Vec<u8> {
+fn with_checksums(frames: &[u8]) -> Vec<u8> {
     let mut bytes = frames.to_vec();
     let mut at = 0;
     while let Some(length) = bytes.get(at..at + 4) {

@@ -4,12 +4,12 @@ use super::Target;
 use dunlin::base::Random;
 use dunlin::store::{Disk, FileName};
 use dunlin_sim::SimDisk;
-use dunlin_sim::crash::{Hit, Leaving, Secrecy, Written};
+use dunlin_sim::crash::{CorruptRange, EncryptionMode, ShutdownKind, WrittenStore};
 use dunlin_sim::disk::SECTOR_BYTES;
 use std::cell::LazyCell;
 
 /// One piece of damage: its kind, the file, where in it in parts of 65,536, how much.
-const DAMAGE_BYTES: usize = 6;
+const CORRUPTION_BYTES: usize = 6;
 
 /// Kinds of damage.
 const KINDS: u8 = 6;
@@ -18,25 +18,27 @@ const KINDS: u8 = 6;
 const UNREADABLE: u8 = 3;
 
 /// Pieces of damage that are inflicted: with more of them nothing need be left.
-const MAX_DAMAGE: usize = 4;
+const MAX_CORRUPTIONS: usize = 4;
 
 /// Longest stretch that is zeroed, or overwritten with what lies elsewhere: a block of a disk.
 const BLOCK_BYTES: usize = 4096;
 
 thread_local! {
     /// One that crashed and one that was closed, plain and encrypted.
-    static WRITTEN: LazyCell<Vec<Written>> = const { LazyCell::new(written) };
+    static WRITTEN: LazyCell<Vec<WrittenStore>> = const { LazyCell::new(written) };
 }
 
 /// What is read is what was written last, for each key whose record was not hit; for the others it is an older state of theirs,
 /// or nothing. So it is in the second opening, too.
-pub const RECOVERY: Target = Target { name: "recovery", judge, seeds };
+pub const RECOVERY: Target = Target { name: "recovery", check: judge, seeds };
 
-fn written() -> Vec<Written> {
-    let ways = Secrecy::ALL.into_iter().flat_map(|secrecy| [(Leaving::Crash, secrecy), (Leaving::Close, secrecy)]);
+fn written() -> Vec<WrittenStore> {
+    let ways = EncryptionMode::ALL
+        .into_iter()
+        .flat_map(|secrecy| [(ShutdownKind::Crash, secrecy), (ShutdownKind::Close, secrecy)]);
     (1..)
         .zip(ways)
-        .map(|(seed, (leaving, secrecy))| Written::new(&mut Random::from_seed(seed), leaving, secrecy))
+        .map(|(seed, (leaving, secrecy))| WrittenStore::new(&mut Random::from_seed(seed), leaving, secrecy))
         .collect()
 }
 
@@ -45,10 +47,11 @@ fn judge(bytes: &[u8]) {
     WRITTEN.with(|written| {
         let written = &written[usize::from(*which) % written.len()];
         let disk = written.disk();
-        let (damage, _) = damage.as_chunks::<DAMAGE_BYTES>();
-        let hits: Vec<Hit> = damage.iter().take(MAX_DAMAGE).filter_map(|damage| inflict(&disk, *damage)).collect();
-        let is_unreadable = damage.iter().take(MAX_DAMAGE).any(|damage| damage[0] % KINDS == UNREADABLE);
-        match written.judge(disk, &hits) {
+        let (damage, _) = damage.as_chunks::<CORRUPTION_BYTES>();
+        let hits: Vec<CorruptRange> =
+            damage.iter().take(MAX_CORRUPTIONS).filter_map(|damage| corrupt(&disk, *damage)).collect();
+        let is_unreadable = damage.iter().take(MAX_CORRUPTIONS).any(|damage| damage[0] % KINDS == UNREADABLE);
+        match written.check(disk, &hits) {
             // A node does not guess what it cannot read: its operator has a disk to replace, or keys to put back.
             Err(what) if is_unreadable && what.contains("input/output error") => {}
             Err(what) if hits.iter().any(|hit| hit.file == "keys") && what.contains("the file `keys`") => {}
@@ -59,7 +62,7 @@ fn judge(bytes: &[u8]) {
 }
 
 /// Damages a file; what of it is hit, if there is anything.
-fn inflict(disk: &SimDisk, [kind, file, low, high, much, more]: [u8; DAMAGE_BYTES]) -> Option<Hit> {
+fn corrupt(disk: &SimDisk, [kind, file, low, high, much, more]: [u8; CORRUPTION_BYTES]) -> Option<CorruptRange> {
     let names = disk.file_names();
     let name = names.get(usize::from(file) % names.len().max(1))?.clone();
     let bytes = disk.contents(&name)?;
@@ -91,7 +94,7 @@ fn inflict(disk: &SimDisk, [kind, file, low, high, much, more]: [u8; DAMAGE_BYTE
             Some(0..bytes.len())
         }
     };
-    hit.filter(|hit| !hit.is_empty()).map(|bytes| Hit { file: name, bytes })
+    hit.filter(|hit| !hit.is_empty()).map(|bytes| CorruptRange { file: name, bytes })
 }
 
 /// Each kind of damage to each store, and none.

@@ -5,7 +5,7 @@ use dunlin::runtime::settings::{KNOBS, SettingsError, Sources, example_file, fil
 use std::path::PathBuf;
 
 /// A file is taken or refused with places in it. A value that is taken from a flag is the same when it is written into a file.
-pub const SETTINGS: Target = Target { name: "settings", judge, seeds };
+pub const SETTINGS: Target = Target { name: "settings", check: judge, seeds };
 
 fn judge(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
@@ -48,7 +48,7 @@ fn seeds() -> Vec<(String, Vec<u8>)> {
         example_file().lines().filter(|line| !line.starts_with('#')).map(|line| format!("{line}\n")).collect();
     let sound = "[node]\nname = \"a\"\n[cluster]\nid = \"00000000000000000000000000000007\"\n[storage]\ncompression = { \"\" = \"lz4\", \"logs/\" = \"zstd\" }\n";
     let letter = |at: usize| char::from_u32(at as u32 + KNOBS.len() as u32 * 2).unwrap();
-    let value = |(at, knob): (usize, &dunlin::runtime::settings::Knob)| {
+    let value = |(at, knob): (usize, &dunlin::runtime::settings::SettingSpec)| {
         (format!("value-{}", knob.flag()), format!("{}{}", letter(at), knob.default).into_bytes())
     };
     let files = [("whole".to_owned(), whole.into_bytes()), ("sound".to_owned(), sound.into())];

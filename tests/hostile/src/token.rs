@@ -7,14 +7,14 @@ use dunlin::base::limits::MAX_SIBLINGS;
 use dunlin::causal::{Actor, Dot, DotSet, MAX_TOKEN_BYTES, Token, TokenSecret};
 
 /// A token that is accepted was made by us, for this key; one that we make is accepted, and claims nothing that was not seen.
-pub const TOKEN: Target = Target { name: "token", judge, seeds };
+pub const TOKEN: Target = Target { name: "token", check: judge, seeds };
 
 fn judge(bytes: &[u8]) {
     let secrets = [1, 2].map(|byte| TokenSecret::new([byte; 32]));
     if let Ok(text) = std::str::from_utf8(bytes)
-        && let Ok(token) = Token::open(&secrets, &key("k"), text)
+        && let Ok(token) = Token::verify(&secrets, &key("k"), text)
     {
-        let made = secrets.iter().any(|secret| token.seal(secret, &key("k"), &DotSet::EMPTY) == text);
+        let made = secrets.iter().any(|secret| token.sign(secret, &key("k"), &DotSet::EMPTY) == text);
         assert!(made, "accepted, and not as we write it: {text}");
     }
     judge_made(bytes, &secrets);
@@ -23,16 +23,16 @@ fn judge(bytes: &[u8]) {
 /// The bytes as what a client has seen: three bytes a dot, two of them its actor.
 fn judge_made(bytes: &[u8], secrets: &[TokenSecret]) {
     let dot = |three: &[u8; 3]| Dot {
-        actor: Actor::drawn((three[0] % 4).into(), u64::from(three[0]) << 40 | u64::from(three[1])),
+        actor: Actor::from_random((three[0] % 4).into(), u64::from(three[0]) << 40 | u64::from(three[1])),
         counter: u64::from(three[2]) << (three[1] % 57),
     };
     let (dots, _) = bytes.as_chunks::<3>();
     let seen: DotSet = dots.iter().map(dot).collect();
     let shown: DotSet = dots.iter().map(dot).filter(|dot| seen.contains(*dot)).take(MAX_SIBLINGS).collect();
     let token = Token { context: seen.clone(), live_hash: 5 };
-    let text = token.seal(&secrets[0], &key("k"), &shown);
+    let text = token.sign(&secrets[0], &key("k"), &shown);
     assert!(text.len() <= MAX_TOKEN_BYTES, "{} bytes", text.len());
-    let opened = Token::open(secrets, &key("k"), &text).expect("we made it");
+    let opened = Token::verify(secrets, &key("k"), &text).expect("we made it");
     assert!(opened.context.is_subset(&seen), "{:?} claims more than {seen:?}", opened.context);
     assert_eq!(opened.live_hash, token.live_hash);
     refused(secrets, &key("l"), &text);
@@ -43,7 +43,7 @@ fn judge_made(bytes: &[u8], secrets: &[TokenSecret]) {
 }
 
 fn refused(secrets: &[TokenSecret], key: &Key, text: &str) {
-    assert!(Token::open(secrets, key, text).is_err(), "{text} is accepted for {key}");
+    assert!(Token::verify(secrets, key, text).is_err(), "{text} is accepted for {key}");
 }
 
 fn seeds() -> Vec<(String, Vec<u8>)> {
@@ -51,7 +51,7 @@ fn seeds() -> Vec<(String, Vec<u8>)> {
         context: [(1, 1), (1, 2), (2, 7)].map(|(a, c)| super::messages::dot(a, c)).into_iter().collect(),
         live_hash: 5,
     };
-    let sealed = |byte| token.seal(&TokenSecret::new([byte; 32]), &key("k"), &DotSet::EMPTY).into_bytes();
+    let sealed = |byte| token.sign(&TokenSecret::new([byte; 32]), &key("k"), &DotSet::EMPTY).into_bytes();
     vec![
         ("ours".into(), sealed(1)),
         ("ours-before".into(), sealed(2)),

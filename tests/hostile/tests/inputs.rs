@@ -72,7 +72,7 @@ fn holds(target: &Target, cases: u32) {
     let (seeds, regressions) = (files(&folder("seeds", target)), files(&folder("regressions", target)));
     for (input, bytes) in seeds.iter().chain(&regressions) {
         println!("{name}/{input}");
-        (target.judge)(bytes);
+        (target.check)(bytes);
     }
     let seeds: Vec<Vec<u8>> = seeds.into_values().collect();
     let inputs =
@@ -83,7 +83,7 @@ fn holds(target: &Target, cases: u32) {
     let mut runner = TestRunner::new(Config { failure_persistence: None, ..Config::with_cases(cases) });
     runner
         .run(&inputs, |bytes| {
-            (target.judge)(&bytes);
+            (target.check)(&bytes);
             Ok(())
         })
         .unwrap_or_else(|broken| panic!("{name}: {broken}"));

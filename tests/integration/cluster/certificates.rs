@@ -1,6 +1,6 @@
 //! Certificates of a running cluster: replaced between nodes, and shown by clients.
 
-use crate::support::join_cluster::{Cluster, Node, dunlin, free_pair, until};
+use crate::support::join_cluster::{Cluster, Node, dunlin, free_port_pair, wait_for};
 use dunlin::client::{Client, Request};
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,9 +23,9 @@ fn load(urls: Vec<String>, over: &AtomicBool) -> usize {
 
 #[test]
 fn nodes_take_new_certificates_while_they_run() {
-    let cluster = Cluster::init(&NAMES.map(|name| (name, free_pair())));
+    let cluster = Cluster::init(&NAMES.map(|name| (name, free_port_pair())));
     let mut nodes: Vec<Node> = NAMES.iter().map(|name| cluster.serve(name, &[])).collect();
-    nodes.iter().for_each(|node| node.ready().sees(&NAMES));
+    nodes.iter().for_each(|node| node.wait_ready().wait_for_members(&NAMES));
     let (urls, over) = (nodes.iter().map(Node::url).collect(), AtomicBool::new(false));
     std::thread::scope(|scope| {
         let client = scope.spawn(|| load(urls, &over));
@@ -33,7 +33,7 @@ fn nodes_take_new_certificates_while_they_run() {
             let mut issue = dunlin();
             issue.args(["certs", "issue", "--node", name, "--dir"]).arg(cluster.home());
             assert!(issue.status().unwrap().success());
-            node.says("new certificates are in use between nodes");
+            node.wait_for_log("new certificates are in use between nodes");
         }
         over.store(true, Ordering::Relaxed);
         assert!(client.join().unwrap() > 0);
@@ -41,14 +41,14 @@ fn nodes_take_new_certificates_while_they_run() {
     // Whoever dials from now on is met with the new ones.
     nodes.remove(0).stop();
     nodes.insert(0, cluster.serve(NAMES[0], &[]));
-    nodes.iter().for_each(|node| node.ready().sees(&NAMES));
+    nodes.iter().for_each(|node| node.wait_ready().wait_for_members(&NAMES));
 }
 
 #[test]
 fn a_user_is_known_by_a_certificate() {
     let directory = tempfile::tempdir().unwrap();
     let home = directory.path().join("cluster");
-    let nodes = format!("a=127.0.0.1:{}", free_pair());
+    let nodes = format!("a=127.0.0.1:{}", free_port_pair());
     let mut init = dunlin();
     init.args(["cluster", "init", "--https", "--replicas", "1", "--nodes", &nodes, "--dir"]).arg(&home);
     assert!(init.status().unwrap().success());
@@ -62,7 +62,7 @@ fn a_user_is_known_by_a_certificate() {
         command.args(arguments).env("DUNLIN_URL", &url).env("DUNLIN_CA", home.join("ca.pem"));
         command
     };
-    until("the node is ready", || ask(&["cluster", "status", "--ready"]).status().unwrap().success().then_some(()));
+    wait_for("the node is ready", || ask(&["cluster", "status", "--ready"]).status().unwrap().success().then_some(()));
 
     let token = std::fs::read_to_string(home.join("a/data/admin-token")).unwrap();
     let mut add = ask(&["user", "add", "ada", "--role", "write:ada/", "--no-password"]);

@@ -1,7 +1,7 @@
 //! The client that programs use, on a real cluster, while a node is killed.
 
-use crate::support::join_cluster::{Node, free_pair};
-use dunlin::client::{Cluster, InDoubt, Persistence, Request, RequestError};
+use crate::support::join_cluster::{Node, free_port_pair};
+use dunlin::client::{Cluster, InDoubt, Request, RequestError, RetryPolicy};
 use futures_util::future::join_all;
 use std::time::{Duration, Instant};
 
@@ -16,10 +16,10 @@ const KEYS: usize = 50;
 const AFTERWARDS: Duration = Duration::from_secs(4);
 
 fn with_cluster(test: impl AsyncFnOnce(Cluster, Vec<Node>)) {
-    let nodes = NAMES.map(|name| (name, free_pair()));
+    let nodes = NAMES.map(|name| (name, free_port_pair()));
     let files = crate::support::join_cluster::Cluster::init(&nodes);
     let nodes: Vec<Node> = NAMES.iter().map(|name| files.serve(name, &[])).collect();
-    nodes.iter().for_each(|node| node.ready().sees(&NAMES));
+    nodes.iter().for_each(|node| node.wait_ready().wait_for_members(&NAMES));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         // It is told of one node, which will be killed.
@@ -47,7 +47,7 @@ async fn write(cluster: &Cluster, writer: usize, until: Instant) -> Result<Vec<S
 fn a_node_is_killed_and_no_request_fails() {
     with_cluster(async |cluster, mut nodes| {
         // Each key has one writer, so a write that happens twice undoes nothing.
-        let steady = cluster.persisting(Persistence { in_doubt: InDoubt::Repeated, ..Persistence::default() });
+        let steady = cluster.with_retry_policy(RetryPolicy { in_doubt: InDoubt::Retry, ..RetryPolicy::default() });
         let until = Instant::now() + AFTERWARDS;
         let writers = join_all((0..WRITERS).map(|writer| write(&steady, writer, until)));
         let killed = async {

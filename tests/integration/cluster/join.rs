@@ -1,6 +1,6 @@
 //! How a cluster grows, by the program itself: tickets, the nodes that join with them, and who is refused.
 
-use crate::support::join_cluster::{Cluster, Node, dunlin, free_pair, said, until};
+use crate::support::join_cluster::{Cluster, Node, dunlin, free_port_pair, status_and_last_line, wait_for};
 use dunlin::client::{Method, Request};
 use dunlin::runtime::transport::limits::HANDSHAKE_TIMEOUT;
 use quinn::crypto::rustls::QuicClientConfig;
@@ -21,30 +21,30 @@ fn is_refused((status, words): (Option<i32>, String), parts: &[&str]) {
 
 /// A cluster of one node, asked for in so many words, that lets others in.
 fn one() -> (Cluster, Node, u16) {
-    let port = free_pair();
+    let port = free_port_pair();
     let cluster = Cluster::init(&[("a", port)]);
     let a = cluster.serve("a", &[]);
-    a.ready();
+    a.wait_ready();
     (cluster, a, port)
 }
 
 #[test]
 fn a_fourth_node_joins_with_a_ticket_and_serves_what_the_three_hold() {
-    let ports = [free_pair(), free_pair(), free_pair()];
+    let ports = [free_port_pair(), free_port_pair(), free_port_pair()];
     let cluster = Cluster::init(&[("a", ports[0]), ("b", ports[1]), ("c", ports[2])]);
     let three: Vec<Node> = ["a", "b", "c"].iter().map(|name| cluster.serve(name, &[])).collect();
-    three.iter().for_each(|node| node.sees(&["a", "b", "c"]));
+    three.iter().for_each(|node| node.wait_for_members(&["a", "b", "c"]));
     for node in &three {
-        node.ready();
+        node.wait_ready();
     }
 
     let ticket = cluster.invite(&["--name", "d", "--zone", "attic"]);
-    let (place, port) = (cluster.place("d"), free_pair());
+    let (place, port) = (cluster.path("d"), free_port_pair());
     let d = cluster.serve_in(&place, port, &["--join", &ticket]);
     let everyone = ["a", "b", "c", "d"];
-    d.sees(&everyone);
-    three.iter().for_each(|node| node.sees(&everyone));
-    d.ready();
+    d.wait_for_members(&everyone);
+    three.iter().for_each(|node| node.wait_for_members(&everyone));
+    d.wait_ready();
     let id = d.id_of("d");
     assert_eq!(three[2].id_of("d"), id);
 
@@ -59,23 +59,26 @@ fn a_fourth_node_joins_with_a_ticket_and_serves_what_the_three_hold() {
     d.stop();
     let mut again = dunlin();
     again.args(["serve", "--node-data-dir"]).arg(&place);
-    let d = Node::start(again, cluster.place("d-again.log"));
-    three.iter().for_each(|node| node.sees(&everyone));
-    d.ready();
+    let d = Node::start(again, cluster.path("d-again.log"));
+    three.iter().for_each(|node| node.wait_for_members(&everyone));
+    d.wait_ready();
     assert_eq!(d.id_of("d"), id);
     assert_eq!(&d.send(Request::get(b"k")).body[..], b"by b");
     // With it, as a service unit would: it is of no consequence any more.
     d.stop();
     let d = cluster.serve_in(&place, port, &["--join", &ticket]);
-    d.sees(&everyone);
+    d.wait_for_members(&everyone);
 
-    is_refused(cluster.refused("e", &["--join", &ticket]), &["used already, by node", &id, "dunlin cluster invite"]);
+    is_refused(
+        cluster.serve_until_exit("e", &["--join", &ticket]),
+        &["used already, by node", &id, "dunlin cluster invite"],
+    );
     let other_issuer = cluster.invite(&["--issuer", "b"]);
-    is_refused(cluster.refused("f", &["--join", &other_issuer]), &["tls.authority_key", "--issuer NAME"]);
+    is_refused(cluster.serve_until_exit("f", &["--join", &other_issuer]), &["tls.authority_key", "--issuer NAME"]);
     let old_name = cluster.invite(&["--name", "b"]);
-    is_refused(cluster.refused("g", &["--join", &old_name]), &["\"b\" is node", "dunlin cluster replace"]);
+    is_refused(cluster.serve_until_exit("g", &["--join", &old_name]), &["\"b\" is node", "dunlin cluster replace"]);
     let taken_name = cluster.invite(&["--name", "d", "--url", &three[1].url()]);
-    is_refused(cluster.refused("h", &["--join", &taken_name]), &["alive at", "choose another name"]);
+    is_refused(cluster.serve_until_exit("h", &["--join", &taken_name]), &["alive at", "choose another name"]);
 }
 
 /// Its status for somebody unknown who wants to be admin, to read, and to look at the cluster.
@@ -91,16 +94,16 @@ fn to_a_stranger(node: &Node) -> [u16; 3] {
 
 #[test]
 fn a_node_that_has_not_heard_of_the_users_lets_in_nobody() {
-    let nodes = ["a", "b", "c"].map(|name| (name, free_pair()));
+    let nodes = ["a", "b", "c"].map(|name| (name, free_port_pair()));
     let cluster = Cluster::init(&nodes);
     let [a, b] = ["a", "b"].map(|name| cluster.serve(name, &[]));
     for node in [&a, &b] {
-        node.ready();
+        node.wait_ready();
     }
     assert_eq!(a.send(Request::get(b"k")).status, 404, "a cluster without users is open, also with a node less");
     let root = r#"{"password":"hunter2","grants":[{"role":"admin"}]}"#;
     assert_eq!(a.send(Request::raw(Method::PUT, "/admin/users/root").body(root)).status, 204);
-    until("both know the user", || (to_a_stranger(&b) == [401; 3]).then_some(()));
+    wait_for("both know the user", || (to_a_stranger(&b) == [401; 3]).then_some(()));
 
     // Started for the first time while nobody can tell it.
     a.stop();
@@ -110,12 +113,12 @@ fn a_node_that_has_not_heard_of_the_users_lets_in_nobody() {
     let ready = c.send(Request::raw(Method::GET, "/readyz"));
     assert!(String::from_utf8_lossy(&ready.body).contains("whom the cluster lets in"), "{ready:?}");
     let a = cluster.serve("a", &[]);
-    until("it has heard", || (to_a_stranger(&c) == [401; 3]).then_some(()));
+    wait_for("it has heard", || (to_a_stranger(&c) == [401; 3]).then_some(()));
 
     // One that joins brings them along.
-    let (place, ticket) = (cluster.place("d"), cluster.invite(&["--name", "d"]));
-    let d = cluster.serve_in(&place, free_pair(), &["--join", &ticket]);
-    d.says("joined");
+    let (place, ticket) = (cluster.path("d"), cluster.invite(&["--name", "d"]));
+    let d = cluster.serve_in(&place, free_port_pair(), &["--join", &ticket]);
+    d.wait_for_log("joined");
     assert!(fs::read_to_string(place.join("policies.json")).unwrap().contains("user/root"));
     assert_eq!(to_a_stranger(&d), [401; 3]);
     drop(a);
@@ -125,26 +128,26 @@ fn a_node_that_has_not_heard_of_the_users_lets_in_nobody() {
 fn a_ticket_that_is_no_good_says_why_and_leaves_nothing_behind() {
     let (cluster, a, port) = one();
     let ticket = cluster.invite(&[]);
-    is_refused(cluster.refused("cut", &["--join", &ticket[..ticket.len() - 7]]), &["cut or altered"]);
-    is_refused(cluster.refused("none", &["--join", "hello, world"]), &["no ticket", "dunlin cluster invite"]);
+    is_refused(cluster.serve_until_exit("cut", &["--join", &ticket[..ticket.len() - 7]]), &["cut or altered"]);
+    is_refused(cluster.serve_until_exit("none", &["--join", "hello, world"]), &["no ticket", "dunlin cluster invite"]);
     let short = cluster.invite(&["--expires", "1s"]);
-    let expired = until("the ticket expires", || {
+    let expired = wait_for("the ticket expires", || {
         // It is for nobody as long as it is good.
-        let refused = cluster.refused("late", &["--join", &short, "--cluster-id", &"7".repeat(32)]);
+        let refused = cluster.serve_until_exit("late", &["--join", &short, "--cluster-id", &"7".repeat(32)]);
         refused.1.contains("expired").then_some(refused)
     });
     is_refused(expired, &["get a new one with `dunlin cluster invite`"]);
     is_refused(
-        cluster.refused("id", &["--join", &ticket, "--cluster-id", &"7".repeat(32)]),
+        cluster.serve_until_exit("id", &["--join", &ticket, "--cluster-id", &"7".repeat(32)]),
         &["cluster.id is 7777", "the ticket is for cluster"],
     );
     let named = cluster.invite(&["--name", "d"]);
-    is_refused(cluster.refused("name", &["--join", &named, "--node-name", "e"]), &["for a node named \"d\""]);
+    is_refused(cluster.serve_until_exit("name", &["--join", &named, "--node-name", "e"]), &["for a node named \"d\""]);
     // The same address, another cluster.
     let other = Cluster::init(&[("a", port)]);
     let foreign = other.invite(&[]);
     is_refused(
-        cluster.refused("foreign", &["--join", &foreign]),
+        cluster.serve_until_exit("foreign", &["--join", &foreign]),
         &["not a node of the ticket's cluster", "dunlin cluster invite"],
     );
     assert_eq!(a.members().len(), 1);
@@ -152,17 +155,17 @@ fn a_ticket_that_is_no_good_says_why_and_leaves_nothing_behind() {
 
 #[test]
 fn no_cluster_of_one_is_made_by_accident() {
-    let cluster = Cluster::init(&[("a", free_pair())]);
+    let cluster = Cluster::init(&[("a", free_port_pair())]);
     let parts = ["cluster.id", "dunlin cluster init", "--join TICKET"];
-    is_refused(cluster.refused("empty", &[]), &parts);
+    is_refused(cluster.serve_until_exit("empty", &[]), &parts);
     let names = ["--node-name", "x", "--cluster-id", &"7".repeat(32)];
-    is_refused(cluster.refused("named", &names), &["no cluster is made by accident", "dunlin cluster invite"]);
+    is_refused(cluster.serve_until_exit("named", &names), &["no cluster is made by accident", "dunlin cluster invite"]);
     // A first node whose files are lost, but for its settings.
     let home = cluster.home().join("a");
     fs::remove_dir_all(home.join("data")).unwrap();
     fs::remove_file(home.join("layout.json")).unwrap();
     let serve = dunlin().args(["serve", "--config"]).arg(home.join("node.toml")).output().unwrap();
-    is_refused(said(serve), &["no first layout", "give it back its files"]);
+    is_refused(status_and_last_line(serve), &["no first layout", "give it back its files"]);
 }
 
 #[test]
@@ -170,37 +173,39 @@ fn a_node_that_was_interrupted_while_it_asked_asks_again_as_the_same_one() {
     let (cluster, a, _) = one();
     let ticket = cluster.invite(&["--name", "d"]);
     a.stop();
-    let (place, port) = (cluster.place("d"), free_pair());
+    let (place, port) = (cluster.path("d"), free_port_pair());
     let d = cluster.serve_in(&place, port, &["--join", &ticket]);
-    d.says("asking again");
+    d.wait_for_log("asking again");
     drop(d);
     let drawn = fs::read_to_string(place.join("joining")).unwrap();
     let d = cluster.serve_in(&place, port, &["--join", &ticket]);
-    d.says("asking again");
+    d.wait_for_log("asking again");
     let a = cluster.serve("a", &[]);
-    a.sees(&["a", "d"]);
+    a.wait_for_members(&["a", "d"]);
     assert_eq!(a.id_of("d"), drawn.trim());
     // Its answer got lost before it was written down: the issuer gives it again, to the same key.
     drop(d);
     fs::remove_file(place.join("joined.toml")).unwrap();
     fs::write(place.join("joining"), &drawn).unwrap();
     let d = cluster.serve_in(&place, port, &["--join", &ticket]);
-    d.sees(&["a", "d"]);
+    d.wait_for_members(&["a", "d"]);
     assert_eq!(a.id_of("d"), drawn.trim());
     // A used directory is not taken for an empty one.
     drop(d);
     fs::remove_file(place.join("joined.toml")).unwrap();
-    is_refused(cluster.refused("d", &["--join", &ticket]), &["not empty", "without --join"]);
+    is_refused(cluster.serve_until_exit("d", &["--join", &ticket]), &["not empty", "without --join"]);
 }
 
 #[test]
 fn a_node_that_joined_gets_a_new_certificate() {
     let (cluster, a, _) = one();
-    let (place, port) = (cluster.place("d"), free_pair());
+    let (place, port) = (cluster.path("d"), free_port_pair());
     let d = cluster.serve_in(&place, port, &["--join", &cluster.invite(&["--name", "d"])]);
-    a.sees(&["a", "d"]);
+    a.wait_for_members(&["a", "d"]);
     let issue = |more: &[&str]| {
-        said(dunlin().args(["certs", "issue", "--node", "d", "--dir"]).arg(cluster.home()).args(more).output().unwrap())
+        status_and_last_line(
+            dunlin().args(["certs", "issue", "--node", "d", "--dir"]).arg(cluster.home()).args(more).output().unwrap(),
+        )
     };
     assert!(issue(&[]).1.contains("--url"), "{:?}", issue(&[]));
     assert_eq!(issue(&["--url", &a.url()]).0, Some(0));
@@ -211,53 +216,53 @@ fn a_node_that_joined_gets_a_new_certificate() {
         fs::copy(new, old).unwrap();
     }
     let d = cluster.serve_in(&place, port, &[]);
-    [&a, &d].iter().for_each(|node| node.sees(&["a", "d"]));
+    [&a, &d].iter().for_each(|node| node.wait_for_members(&["a", "d"]));
 }
 
 #[test]
 fn a_banned_node_is_told_so_and_let_in_nowhere() {
     let (cluster, a, _) = one();
-    let (place, port) = (cluster.place("d"), free_pair());
+    let (place, port) = (cluster.path("d"), free_port_pair());
     let d = cluster.serve_in(&place, port, &["--join", &cluster.invite(&["--name", "d"])]);
-    a.sees(&["a", "d"]);
+    a.wait_for_members(&["a", "d"]);
     let id = a.id_of("d");
     // It knows nobody when it starts again: the other one goes on trying its seed, by name.
     a.stop();
     let a = cluster.serve("a", &[]);
-    a.sees(&["a", "d"]);
+    a.wait_for_members(&["a", "d"]);
     a.stop();
     let a = cluster.serve("a", &["--cluster-banned", &id]);
-    let words = d.says("this node is banned");
+    let words = d.wait_for_log("this node is banned");
     assert!(words.contains("cluster.banned") && words.contains("dunlin cluster invite"), "{words}");
-    a.sees(&["a"]);
+    a.wait_for_members(&["a"]);
     drop(d);
-    is_refused(cluster.refused("d", &["--cluster-banned", &id]), &["is banned", "take the id off that list"]);
+    is_refused(cluster.serve_until_exit("d", &["--cluster-banned", &id]), &["is banned", "take the id off that list"]);
 }
 
 #[test]
 fn a_node_of_another_cluster_is_told_so_and_let_in_nowhere() {
     let (_cluster, a, port) = one();
-    let other = Cluster::init(&[("z", free_pair())]);
+    let other = Cluster::init(&[("z", free_port_pair())]);
     let seed = format!("localhost:{}", port + 1);
     let z = other.serve("z", &["--node-seeds", &seed]);
-    let words = z.says("a node of another cluster");
+    let words = z.wait_for_log("a node of another cluster");
     assert!(words.contains("dunlin cluster invite") && words.contains(&seed), "{words}");
-    z.sees(&["z"]);
+    z.wait_for_members(&["z"]);
     assert_eq!((a.members().len(), z.members().len()), (1, 1));
 }
 
 #[test]
 fn a_copied_directory_beside_its_original_ends_one_of_the_two() {
     let (cluster, a, _) = one();
-    let place = cluster.place("d");
-    let mut d = cluster.serve_in(&place, free_pair(), &["--join", &cluster.invite(&["--name", "d"])]);
-    a.sees(&["a", "d"]);
-    d.ready();
-    let copy = cluster.place("copy");
+    let place = cluster.path("d");
+    let mut d = cluster.serve_in(&place, free_port_pair(), &["--join", &cluster.invite(&["--name", "d"])]);
+    a.wait_for_members(&["a", "d"]);
+    d.wait_ready();
+    let copy = cluster.path("copy");
     copy_directory(&place, &copy);
-    let mut copied = cluster.serve_in(&copy, free_pair(), &[]);
-    let (status, words) = until("one of the two ends", || {
-        let (first, second) = (d.ended().map(|status| (status, d.log())), copied.ended());
+    let mut copied = cluster.serve_in(&copy, free_port_pair(), &[]);
+    let (status, words) = wait_for("one of the two ends", || {
+        let (first, second) = (d.exit_status().map(|status| (status, d.log())), copied.exit_status());
         first.or(second.map(|status| (status, copied.log())))
     });
     assert_eq!(status, Some(11), "{words}");
@@ -326,9 +331,9 @@ fn strangers_cost_the_issuer_little_and_keep_nobody_out_for_long() {
         assert!(idle[..4].iter().all(|connection| connection.close_reason().is_none()));
         idle
     });
-    let d = cluster.serve_in(&cluster.place("d"), free_pair(), &["--join", &cluster.invite(&["--name", "d"])]);
-    d.says("asking again");
+    let d = cluster.serve_in(&cluster.path("d"), free_port_pair(), &["--join", &cluster.invite(&["--name", "d"])]);
+    d.wait_for_log("asking again");
     // The seats are free again after a while, whether these connections go or stay.
-    a.sees(&["a", "d"]);
+    a.wait_for_members(&["a", "d"]);
     drop(idle);
 }

@@ -1,6 +1,6 @@
 //! Layout changes by the program itself: real processes, a load on them, and every record read back from every node.
 
-use crate::support::join_cluster::{Cluster, Node, dunlin, free_pair, until};
+use crate::support::join_cluster::{Cluster, Node, dunlin, free_port_pair, wait_for};
 use dunlin::client::{Client, Method, Request};
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -31,7 +31,7 @@ fn apply(at: &Node, version: u64, nodes: &[&Node]) {
 #[track_caller]
 fn alone(version: u64, nodes: &[&Node]) {
     for node in nodes {
-        until(&format!("layout {version} alone"), || {
+        wait_for(&format!("layout {version} alone"), || {
             let report = told(node, "/admin/layout");
             let alone = report["live"] == serde_json::json!([version]) && report["reading"] == version;
             alone.then_some(())
@@ -50,15 +50,15 @@ fn three_nodes() -> (Cluster, [Node; 3]) {
 }
 
 fn three_names() -> [(&'static str, u16); 3] {
-    ["a", "b", "c"].map(|name| (name, free_pair()))
+    ["a", "b", "c"].map(|name| (name, free_port_pair()))
 }
 
 #[track_caller]
 fn serve_three(cluster: Cluster) -> (Cluster, [Node; 3]) {
     let nodes = ["a", "b", "c"].map(|name| cluster.serve(name, &[]));
     for node in &nodes {
-        node.sees(&["a", "b", "c"]);
-        node.ready();
+        node.wait_for_members(&["a", "b", "c"]);
+        node.wait_ready();
     }
     (cluster, nodes)
 }
@@ -71,14 +71,14 @@ fn join(cluster: &Cluster, name: &str) -> Node {
 /// The same with further flags.
 fn join_with(cluster: &Cluster, name: &str, more: &[&str]) -> Node {
     let ticket = cluster.invite(&["--name", name]);
-    cluster.serve_in(&cluster.place(name), free_pair(), &[&["--join", &ticket, "--node-name", name], more].concat())
+    cluster.serve_in(&cluster.path(name), free_port_pair(), &[&["--join", &ticket, "--node-name", name], more].concat())
 }
 
 /// A node that has joined is started again, with nothing but its directory.
 fn again(cluster: &Cluster, name: &str) -> Node {
     let mut command = dunlin();
-    command.args(["serve", "--node-data-dir"]).arg(cluster.place(name));
-    Node::start(command, cluster.place(&format!("{name}-again.log")))
+    command.args(["serve", "--node-data-dir"]).arg(cluster.path(name));
+    Node::start(command, cluster.path(&format!("{name}-again.log")))
 }
 
 /// What a node says at this path.
@@ -164,7 +164,7 @@ fn a_flock_changes_while_it_flies_and_loses_nothing() {
     let (cluster, [a, b, c]) = three_nodes();
     write_everything(&a);
     let [d, e] = ["d", "e"].map(|name| join(&cluster, name));
-    [&a, &b, &c, &d, &e].iter().for_each(|node| node.sees(&["a", "b", "c", "d", "e"]));
+    [&a, &b, &c, &d, &e].iter().for_each(|node| node.wait_for_members(&["a", "b", "c", "d", "e"]));
 
     let writer = Writer::start(&b);
     assert!(operate(&b, &["join", "d"]).contains("staged on layout 1"));
@@ -172,7 +172,7 @@ fn a_flock_changes_while_it_flies_and_loses_nothing() {
     assert!(plan.contains("joins") && plan.contains("1 -> 2") && plan.contains("for the busiest node"), "{plan}");
     operate(&c, &["pause"]);
     operate(&b, &["apply"]);
-    until("every node pauses", || {
+    wait_for("every node pauses", || {
         let paused = |node: &Node| operate(node, &["layout"]).contains("transfers pause");
         [&a, &b, &c, &d, &e].into_iter().all(paused).then_some(())
     });
@@ -196,8 +196,8 @@ fn a_flock_changes_while_it_flies_and_loses_nothing() {
     // What it goes by is kept.
     e.stop();
     let e = again(&cluster, "e");
-    e.sees(&["b", "d", "e"]);
-    e.ready();
+    e.wait_for_members(&["b", "d", "e"]);
+    e.wait_ready();
     read_everything(&[&e]);
 }
 
@@ -212,25 +212,25 @@ fn a_transfer_goes_on_where_it_was_when_either_side_is_killed() {
 
     // At this pace all of it takes longer than a test waits for anything.
     let d = join_with(&cluster, "d", &["--repair-fill-rate", "16KiB"]);
-    [&a, &b, &c, &d].iter().for_each(|node| node.sees(&["a", "b", "c", "d"]));
+    [&a, &b, &c, &d].iter().for_each(|node| node.wait_for_members(&["a", "b", "c", "d"]));
     operate(&a, &["replace", "c", "d"]);
     operate(&a, &["apply"]);
     let lacks_fewer = |than: usize| Some(filling(&d)).filter(|filling| (1..than).contains(&lacking(filling)));
-    until("the first partitions are whole", || lacks_fewer(RECORDS - 3));
+    wait_for("the first partitions are whole", || lacks_fewer(RECORDS - 3));
 
     drop((a, b, c));
     let [a, b, c] = ["a", "b", "c"].map(|name| cluster.serve(name, &[]));
-    [&a, &b, &c].iter().for_each(|node| node.sees(&["a", "b", "c", "d"]));
+    [&a, &b, &c].iter().for_each(|node| node.wait_for_members(&["a", "b", "c", "d"]));
     let lacked = lacking(&filling(&d));
-    let after = until("it goes on with the sources' new processes", || lacks_fewer(lacked - 3));
+    let after = wait_for("it goes on with the sources' new processes", || lacks_fewer(lacked - 3));
 
     operate(&d, &["pause"]);
     drop(d);
     let d = again(&cluster, "d");
-    let resumed = until("it knows what it lacks", || Some(filling(&d)).filter(|filling| !filling.is_empty()));
+    let resumed = wait_for("it knows what it lacks", || Some(filling(&d)).filter(|filling| !filling.is_empty()));
     assert!(resumed.is_subset(&after), "{after:?}, then {resumed:?}");
     for node in [&a, &b, &c, &d] {
-        node.ready();
+        node.wait_ready();
     }
     operate(&d, &["resume"]);
     alone(2, &[&a, &b, &c, &d]);
@@ -243,10 +243,10 @@ fn zones_come_from_tickets_and_operators_and_keep_copies_apart() {
     let (cluster, [a, b, c]) = three_nodes();
     write_everything(&a);
     let ticket = cluster.invite(&["--name", "d", "--zone", "attic"]);
-    let d = cluster.serve_in(&cluster.place("d"), free_pair(), &["--join", &ticket]);
+    let d = cluster.serve_in(&cluster.path("d"), free_port_pair(), &["--join", &ticket]);
     let e = join(&cluster, "e");
     let all = [&a, &b, &c, &d, &e];
-    all.iter().for_each(|node| node.sees(&["a", "b", "c", "d", "e"]));
+    all.iter().for_each(|node| node.wait_for_members(&["a", "b", "c", "d", "e"]));
     operate(&a, &["join", "d"]);
     operate(&a, &["join", "e", "--zone", "cellar", "--capacity", "2"]);
     for (name, zone) in [("a", "attic"), ("b", "barn"), ("c", "cellar")] {
@@ -260,7 +260,7 @@ fn zones_come_from_tickets_and_operators_and_keep_copies_apart() {
         |name: &str| layout["layout"]["nodes"].as_array().unwrap().iter().find(|node| node["name"] == name).unwrap();
     assert_eq!(of("e")["capacity"], 2);
     let zones = |names: &[&str]| names.iter().map(|name| of(name)["zone"].as_str().unwrap()).collect::<BTreeSet<_>>();
-    until("the ring shows the new layout", || (told(&b, "/cluster")["layout_version"] == 2).then_some(()));
+    wait_for("the ring shows the new layout", || (told(&b, "/cluster")["layout_version"] == 2).then_some(()));
     let ring = operate(&b, &["ring"]);
     let rows: Vec<Vec<&str>> = ring.lines().skip(1).map(|row| row.split_whitespace().skip(1).collect()).collect();
     assert_eq!(rows.len(), 8, "{ring}");
@@ -279,13 +279,13 @@ fn who_dies_while_it_leaves_is_declared_dead_and_told_when_it_comes_back() {
     let (cluster, [a, b, c]) = three_nodes();
     write_everything(&a);
     let d = join(&cluster, "d");
-    [&a, &b, &c, &d].iter().for_each(|node| node.sees(&["a", "b", "c", "d"]));
+    [&a, &b, &c, &d].iter().for_each(|node| node.wait_for_members(&["a", "b", "c", "d"]));
     // Nothing is copied before it dies.
     operate(&a, &["pause"]);
     operate(&a, &["replace", "c", "d"]);
     operate(&a, &["apply"]);
     drop(c);
-    until("the layout shows who is missing", || {
+    wait_for("the layout shows who is missing", || {
         operate(&b, &["layout"]).contains("waits for c, which does not answer").then_some(())
     });
     let itself = dunlin().args(["cluster", "leave", "b", "--dead", "--url", &b.url()]).output().unwrap();
@@ -297,7 +297,7 @@ fn who_dies_while_it_leaves_is_declared_dead_and_told_when_it_comes_back() {
     read_everything(&[&a, &b, &d]);
 
     let mut c = cluster.serve("c", &[]);
-    assert_eq!(until("the dead node ends", || c.ended()), Some(2), "{}", c.log());
+    assert_eq!(wait_for("the dead node ends", || c.exit_status()), Some(2), "{}", c.log());
     let log = c.log();
     let last = log.lines().last().unwrap();
     assert!(last.contains("declared dead") && last.contains("dunlin cluster invite"), "{last}");
@@ -311,12 +311,12 @@ fn who_dies_while_it_leaves_is_declared_dead_and_told_when_it_comes_back() {
 fn two_dead_nodes_are_replaced_at_once_by_what_the_living_have() {
     let (cluster, [a, b, c]) = three_nodes();
     let [d, e] = ["d", "e"].map(|name| join(&cluster, name));
-    [&a, &b, &c, &d, &e].iter().for_each(|node| node.sees(&["a", "b", "c", "d", "e"]));
+    [&a, &b, &c, &d, &e].iter().for_each(|node| node.wait_for_members(&["a", "b", "c", "d", "e"]));
     ["d", "e"].iter().for_each(|name| drop(operate(&a, &["join", name])));
     apply(&a, 2, &[&a, &b, &c, &d, &e]);
     write_everything(&a);
     let [f, g] = ["f", "g"].map(|name| join(&cluster, name));
-    [&a, &d, &f, &g].iter().for_each(|node| node.sees(&["a", "b", "c", "d", "e", "f", "g"]));
+    [&a, &d, &f, &g].iter().for_each(|node| node.wait_for_members(&["a", "b", "c", "d", "e", "f", "g"]));
     drop((b, c));
     operate(&d, &["replace", "b", "f", "--dead"]);
     operate(&d, &["replace", "c", "g", "--dead"]);
@@ -352,8 +352,8 @@ fn most_disks_lost_at_once_are_filled_from_the_one_that_is_left() {
         cluster.serve(name, &[])
     });
     for node in [&a, &b, &c] {
-        node.sees(&["a", "b", "c"]);
-        node.ready();
+        node.wait_for_members(&["a", "b", "c"]);
+        node.wait_ready();
     }
     read_everything(&[&a, &b, &c]);
     a.stop();

@@ -1,20 +1,20 @@
 //! Limits that only real nodes reach: how many siblings a key may have, and how much one node holds for another.
 
-use crate::support::join_cluster::{Cluster, Node, free_pair, until};
+use crate::support::join_cluster::{Cluster, Node, free_port_pair, wait_for};
 use dunlin::base::limits::MAX_SIBLINGS;
-use dunlin::client::{Answer, Method, Request};
+use dunlin::client::{Method, Request, Response};
 use std::collections::BTreeMap;
 
-fn code(answer: &Answer) -> (u16, String) {
+fn code(answer: &Response) -> (u16, String) {
     (answer.status.as_u16(), answer.code().unwrap_or_default())
 }
 
 /// Nodes of these names, all ready, each with these settings.
 fn nodes<const COUNT: usize>(names: [&'static str; COUNT], settings: &[&str]) -> (Cluster, BTreeMap<String, Node>) {
-    let cluster = Cluster::init(&names.map(|name| (name, free_pair())));
+    let cluster = Cluster::init(&names.map(|name| (name, free_port_pair())));
     let nodes: BTreeMap<String, Node> =
         names.into_iter().map(|name| (name.to_owned(), cluster.serve(name, settings))).collect();
-    nodes.values().for_each(|node| node.ready().sees(&names));
+    nodes.values().for_each(|node| node.wait_ready().wait_for_members(&names));
     (cluster, nodes)
 }
 
@@ -44,7 +44,7 @@ fn a_node_at_its_limit_holds_no_more_for_another() {
     let (first, last, stand_in) = (name("primaries", 0), name("primaries", 2), name("fallbacks", 0));
     drop(nodes.remove(&last));
     let (first, stand_in) = (&nodes[&first], &nodes[&stand_in]);
-    until("it is seen to be down", || {
+    wait_for("it is seen to be down", || {
         first.members().iter().any(|(name, _, state)| *name == last && state == "down").then_some(())
     });
 
@@ -53,11 +53,11 @@ fn a_node_at_its_limit_holds_no_more_for_another() {
     let held = write_everywhere("60s");
     assert_eq!((held.status.as_u16(), held.header("dunlin-hinted")), (201, Some("1")));
     assert_eq!(code(&write_everywhere("1s")), (504, "outcome_unknown".into()));
-    until("it says that it has refused", || {
+    wait_for("it says that it has refused", || {
         let metrics = stand_in.send(Request::raw(Method::GET, "/metrics")).body;
         String::from_utf8_lossy(&metrics).contains("dunlin_notices_total{notice=\"hint_refused\"} ").then_some(())
     });
-    let held = until("what it holds is shown", || {
+    let held = wait_for("what it holds is shown", || {
         stand_in.send(Request::raw(Method::GET, "/cluster")).json().unwrap()["hints"][0]["count"].as_u64()
     });
     assert_eq!(held, 1);

@@ -1,7 +1,7 @@
 //! Nodes restarted one after the other under load: a client that does what it is told has no failed request.
 
-use crate::support::join_cluster::{Cluster, Node, dunlin, free_pair, until};
-use dunlin::client::{Answer, Client, ClientError, Request, StatusCode};
+use crate::support::join_cluster::{Cluster, Node, dunlin, free_port_pair, wait_for};
+use dunlin::client::{Client, ClientError, Request, Response, StatusCode};
 use std::net::TcpListener;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -27,7 +27,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// A port below those that the system gives to connections: free also while its node is away.
 fn lasting_port() -> u16 {
     static NEXT: AtomicU64 = AtomicU64::new(0);
-    until("a port that stays free", || {
+    wait_for("a port that stays free", || {
         let port = 20_000 + (u64::from(std::process::id()) * 16 + NEXT.fetch_add(1, Ordering::Relaxed)) % 12_000;
         TcpListener::bind(("127.0.0.1", port as u16)).ok().map(|_| port as u16)
     })
@@ -37,7 +37,7 @@ fn serve(cluster: &Cluster, name: &str, http_port: u16, start: usize) -> Node {
     let mut command = dunlin();
     command.args(["serve", "--node-http-address", &format!("127.0.0.1:{http_port}"), "--config"]);
     command.arg(cluster.home().join(name).join("node.toml"));
-    Node::start(command, cluster.place(&format!("{name}-{start}.log")))
+    Node::start(command, cluster.path(&format!("{name}-{start}.log")))
 }
 
 /// Only so is a client sure to read what it has written (docs/replication.md).
@@ -55,7 +55,7 @@ struct Load {
 
 impl Load {
     /// Sends a request until a node takes it: 503, or no connection, is no failure but a way to another one.
-    async fn send(&self, client: &Client, node: &mut usize, request: &Request) -> Result<Answer, String> {
+    async fn send(&self, client: &Client, node: &mut usize, request: &Request) -> Result<Response, String> {
         let begun = Instant::now();
         loop {
             let refused = match client.send(request.clone().at(*node)).await {
@@ -117,10 +117,10 @@ impl Load {
 
 #[test]
 fn a_rolling_restart_fails_no_request() {
-    let nodes = NAMES.map(|name| (name, free_pair()));
+    let nodes = NAMES.map(|name| (name, free_port_pair()));
     let (cluster, ports) = (Cluster::init(&nodes), NAMES.map(|_| lasting_port()));
     let mut running: Vec<Node> = (0..NAMES.len()).map(|at| serve(&cluster, NAMES[at], ports[at], 0)).collect();
-    running.iter().for_each(|node| node.ready().sees(&NAMES));
+    running.iter().for_each(|node| node.wait_ready().wait_for_members(&NAMES));
     let load = Load {
         urls: ports.iter().map(|port| format!("http://127.0.0.1:{port}")).collect(),
         over: AtomicBool::new(false),
@@ -134,13 +134,13 @@ fn a_rolling_restart_fails_no_request() {
         });
         for at in 0..RESTARTED {
             let before = load.answered.load(Ordering::Relaxed);
-            until("clients are at work", || {
+            wait_for("clients are at work", || {
                 let many = load.answered.load(Ordering::Relaxed) > before + 500 || clients.is_finished();
                 many.then_some(())
             });
             running.remove(at).stop();
             running.insert(at, serve(&cluster, NAMES[at], ports[at], 1));
-            running.iter().for_each(|node| node.ready().sees(&NAMES));
+            running.iter().for_each(|node| node.wait_ready().wait_for_members(&NAMES));
         }
         load.over.store(true, Ordering::Relaxed);
         clients.join().unwrap()

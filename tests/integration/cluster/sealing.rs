@@ -1,12 +1,12 @@
 //! Dead actors sealed by real nodes: clocks forget them, and nothing else.
 
-use crate::support::join_cluster::{Cluster, Node, free_pair, until};
+use crate::support::join_cluster::{Cluster, Node, free_port_pair, wait_for};
 use dunlin::base::Key;
 use dunlin::causal::{Actor, Dot, DotSet};
 use dunlin::client::Request;
 use dunlin::ring::{PartitionId, Partitioning};
 use dunlin::runtime::disk::RealDisk;
-use dunlin::store::{Birth, Body, CodecOptions, Durability, OpenOptions, Record, open};
+use dunlin::store::{Body, CodecOptions, Durability, InitialState, OpenOptions, Record, open};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -21,16 +21,16 @@ const ENTRY_BYTES: usize = 8;
 fn wear(data: &Path, partition: PartitionId) {
     for boot in 1..=DEAD {
         let options = OpenOptions {
-            fresh_actor: Actor::drawn(0, boot.wrapping_mul(0x9e37_79b9_7f4a_7c15)),
+            fresh_actor: Actor::from_random(0, boot.wrapping_mul(0x9e37_79b9_7f4a_7c15)),
             segment_bytes: 1 << 20,
             durability: Durability::Os,
             boot,
-            birth: Birth::Filling,
+            initial_state: InitialState::Filling,
             codec: CodecOptions::default(),
         };
         let mut store = open(Arc::new(RealDisk::open(data).unwrap()), options).unwrap();
         let dots = DotSet::from(Dot { actor: store.recovered.actor, counter: 1 });
-        store.log.append(&[Record { partition, body: Body::Void { dots, minted: 1 } }]).unwrap();
+        store.log.append(&[Record { partition, body: Body::Void { dots, allocated: 1 } }]).unwrap();
     }
 }
 
@@ -43,7 +43,7 @@ fn token_of(node: &Node, key: &str) -> usize {
 
 #[test]
 fn clocks_full_of_the_dead_are_sealed_and_nothing_is_lost() {
-    let cluster = Cluster::init(&[("a", free_pair()), ("b", free_pair())]);
+    let cluster = Cluster::init(&[("a", free_port_pair()), ("b", free_port_pair())]);
     let key = "worn";
     let partition = Partitioning::new(8).unwrap().of(&Key::new(key).unwrap());
     wear(&cluster.home().join("a").join("data"), partition);
@@ -52,13 +52,13 @@ fn clocks_full_of_the_dead_are_sealed_and_nothing_is_lost() {
     let serve = |sealing| ["a", "b"].map(|name| cluster.serve(name, &["--cluster-sealing", sealing]));
     let nodes = serve("never");
     for node in &nodes {
-        node.ready();
+        node.wait_ready();
     }
     let keys: Vec<String> = (0..50).map(|number| number.to_string()).chain([key.to_owned()]).collect();
     for key in &keys {
         assert!(nodes[0].send(Request::put(key.as_bytes(), key.as_bytes().to_vec())).status.is_success());
     }
-    let worn = until("both clocks have all the dead", || {
+    let worn = wait_for("both clocks have all the dead", || {
         let bytes = nodes.each_ref().map(|node| token_of(node, key));
         bytes.iter().all(|bytes| *bytes > DEAD as usize * ENTRY_BYTES).then_some(bytes)
     });
@@ -66,9 +66,9 @@ fn clocks_full_of_the_dead_are_sealed_and_nothing_is_lost() {
 
     let nodes = serve("automatic");
     for node in &nodes {
-        node.ready();
+        node.wait_ready();
     }
-    until("both clocks have forgotten them", || {
+    wait_for("both clocks have forgotten them", || {
         let bytes = nodes.each_ref().map(|node| token_of(node, key));
         bytes.iter().zip(worn).all(|(bytes, worn)| *bytes < worn / 2).then_some(())
     });

@@ -28,7 +28,7 @@ fn all_keys() -> Vec<String> {
 }
 
 /// Each client has a connection to each node, and a thread.
-fn by_clients(cluster: &Cluster, work: impl Fn(usize, &dyn Fn(Request) -> dunlin::client::Answer) + Sync) {
+fn by_clients(cluster: &Cluster, work: impl Fn(usize, &dyn Fn(Request) -> dunlin::client::Response) + Sync) {
     std::thread::scope(|scope| {
         for number in 0..CLIENTS {
             let work = &work;

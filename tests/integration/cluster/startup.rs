@@ -3,7 +3,9 @@
 use dunlin::causal::{Actor, DotSet};
 use dunlin::ring::PartitionId;
 use dunlin::runtime::disk::RealDisk;
-use dunlin::store::{Birth, Body, CodecOptions, Disk, Durability, Encryption, OpenOptions, Record, SecretKey, open};
+use dunlin::store::{
+    Body, CodecOptions, Disk, Durability, Encryption, InitialState, OpenOptions, Record, SecretKey, open,
+};
 use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, chown};
@@ -149,7 +151,7 @@ fn encrypt(node: &Node, master: u8) {
         segment_bytes: 1 << 20,
         durability: Durability::Fsync,
         boot: 1,
-        birth: Birth::Complete,
+        initial_state: InitialState::Complete,
         codec: CodecOptions {
             encryption: Some(Encryption {
                 master_keys: vec![SecretKey::new([master; 32])],

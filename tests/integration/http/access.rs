@@ -4,10 +4,10 @@
 use crate::support::dev_cluster::Cluster;
 use dunlin::base::{NodeId, WallTime};
 use dunlin::causal::TokenSecret;
-use dunlin::client::{Answer, Client, Lanes, Method, Request, Security};
+use dunlin::client::{Client, Lanes, Method, Request, Response, Security};
 use dunlin::policy::Policies;
 use dunlin::replication::Options;
-use dunlin::runtime::access::{BearerToken, Gate, Openness, Role};
+use dunlin::runtime::access::{AnonymousAccess, Authenticator, BearerToken, Role};
 use dunlin::runtime::http::{
     BodyBudget, CoreHandle, Drain, HttpAccess, HttpLimits, HttpState, HttpTls, HttpTlsFiles, TokenSecrets, permissions,
     serve, system_wall_clock,
@@ -62,7 +62,7 @@ fn with_door(access: HttpAccess, limits: HttpLimits, test: impl AsyncFnOnce(Sock
 
 /// One token with these grants, as JSON.
 fn policies(grants: &str) -> (Policies, String) {
-    let (token, mut policies) = (BearerToken::draw(), Policies::default());
+    let (token, mut policies) = (BearerToken::generate(), Policies::default());
     let hash = token.hash().to_hex();
     let text = format!(r#"{{"hash":"{hash}","grants":{grants},"created_at":1}}"#);
     policies.write(WallTime(1), NodeId(1), &format!("token/{}", token.id()), Some(text)).unwrap();
@@ -70,20 +70,20 @@ fn policies(grants: &str) -> (Policies, String) {
 }
 
 /// A gate that knows one token with these grants, as JSON.
-fn gate(grants: &str) -> (Arc<Gate>, String) {
+fn gate(grants: &str) -> (Arc<Authenticator>, String) {
     let (policies, token) = policies(grants);
-    (Arc::new(Gate::new(&policies, Openness::Open, None)), token)
+    (Arc::new(Authenticator::new(&policies, AnonymousAccess::Allowed, None)), token)
 }
 
-fn door(gate: Arc<Gate>) -> HttpAccess {
-    HttpAccess { gate, ..HttpAccess::default() }
+fn door(gate: Arc<Authenticator>) -> HttpAccess {
+    HttpAccess { authenticator: gate, ..HttpAccess::default() }
 }
 
 fn bearer(address: SocketAddr, token: &str) -> Client {
-    Client::secured([format!("http://{address}")], Security::default().token(token).unwrap()).unwrap()
+    Client::with_security([format!("http://{address}")], Security::default().token(token).unwrap()).unwrap()
 }
 
-fn code(answer: &Answer) -> (u16, String) {
+fn code(answer: &Response) -> (u16, String) {
     (answer.status.as_u16(), answer.code().unwrap_or_default())
 }
 
@@ -91,11 +91,11 @@ fn code(answer: &Answer) -> (u16, String) {
 fn every_role_against_every_route() {
     let routes = permissions();
     assert!(routes.len() > 25 && routes.iter().any(|(_, _, role)| *role == Role::Admin));
-    for held in Role::GRANTED {
+    for held in Role::GRANTABLE {
         let (gate, token) = gate(&format!(r#"[{{"role":"{}"}}]"#, held.name()));
         with_door(door(gate), HttpLimits::default(), async |address| {
             let (known, stranger) = (bearer(address, &token), Client::new([format!("http://{address}")]).unwrap());
-            let wrong = bearer(address, &BearerToken::draw().reveal());
+            let wrong = bearer(address, &BearerToken::generate().reveal());
             for (method, path, needed) in &routes {
                 let request = || {
                     let path = path.replace("{key}", "k");
@@ -141,8 +141,8 @@ fn a_grant_reaches_as_far_as_its_prefix() {
 /// Removed while the node was away, it could make itself another admin here, for the whole cluster.
 #[test]
 fn an_admin_of_before_waits_until_the_node_has_heard_the_others() {
-    let ((policies, token), own) = (policies(r#"[{"role":"admin"}]"#), BearerToken::draw());
-    let gate = Arc::new(Gate::new(&policies, Openness::Open, Some(own.clone())).early());
+    let ((policies, token), own) = (policies(r#"[{"role":"admin"}]"#), BearerToken::generate());
+    let gate = Arc::new(Authenticator::new(&policies, AnonymousAccess::Allowed, Some(own.clone())).unsynchronized());
     with_door(door(Arc::clone(&gate)), HttpLimits::default(), async |address| {
         let status = async |token: &str, path: &str| {
             let answer = bearer(address, token).send(Request::raw(Method::GET, path)).await.unwrap();
@@ -151,18 +151,18 @@ fn an_admin_of_before_waits_until_the_node_has_heard_the_others() {
         assert_eq!(status(&token, "/admin/users").await, (503, true));
         assert_eq!(status(&token, "/kv/k").await, (503, false), "keys are served: there is no core here to answer");
         assert_eq!(status(&own.reveal(), "/admin/users").await.0, 200, "whoever reads the node's files");
-        gate.compared();
+        gate.mark_synchronized();
         assert_eq!(status(&token, "/admin/users").await.0, 200);
     });
 }
 
 #[test]
 fn an_expired_token_is_worth_nothing() {
-    let (token, mut policies) = (BearerToken::draw(), Policies::default());
+    let (token, mut policies) = (BearerToken::generate(), Policies::default());
     let hash = token.hash().to_hex();
     let text = format!(r#"{{"hash":"{hash}","grants":[{{"role":"admin"}}],"created_at":1,"expires_at":2}}"#);
     policies.write(WallTime(1), NodeId(1), &format!("token/{}", token.id()), Some(text)).unwrap();
-    let gate = Arc::new(Gate::new(&policies, Openness::Open, None));
+    let gate = Arc::new(Authenticator::new(&policies, AnonymousAccess::Allowed, None));
     with_door(door(gate), HttpLimits::default(), async |address| {
         let answer = bearer(address, &token.reveal()).get(b"k").await.unwrap();
         assert_eq!(code(&answer), (401, "unauthenticated".into()));
@@ -177,7 +177,7 @@ fn of_those_who_guess_passwords_so_many_may_wait_and_others_are_told_429() {
         let (go_on, held_up) = std::sync::mpsc::channel::<()>();
         let held_up = tokio::task::spawn_blocking(move || held_up.recv());
         let guess = Security::default().user("root:guess").unwrap();
-        let guesser = Client::secured([format!("http://{address}")], guess).unwrap();
+        let guesser = Client::with_security([format!("http://{address}")], guess).unwrap();
         let mut guesses: FuturesUnordered<_> = (0..=MAX_WAITING).map(|_| guesser.get(b"k")).collect();
         let refused = guesses.next().await.unwrap().unwrap();
         assert_eq!(code(&refused), (429, "too_many_requests".into()));
@@ -290,7 +290,7 @@ fn https_is_served_by_new_certificates_without_a_failed_request() {
     with_door(access, HttpLimits::default(), async |address| {
         let trusting = |pem: &str| {
             let security = Security::default().authorities(pem.as_bytes()).unwrap();
-            Client::secured([format!("https://{address}")], security).unwrap()
+            Client::with_security([format!("https://{address}")], security).unwrap()
         };
         let live = || Request::raw(Method::GET, "/livez");
         let standing = trusting(&old_pem);
@@ -457,7 +457,7 @@ fn users_tokens_and_namespaces_hold_at_every_node() {
     });
     let status_at = |node: usize, token: &str, request: Request| {
         let security = if token.is_empty() { Security::default() } else { Security::default().token(token).unwrap() };
-        let client = Client::secured([cluster.urls[node].clone()], security).unwrap();
+        let client = Client::with_security([cluster.urls[node].clone()], security).unwrap();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(client.send(request)).unwrap().status.as_u16()
     };

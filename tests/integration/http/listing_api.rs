@@ -2,15 +2,15 @@
 
 use dunlin::base::{HybridTime, Key, WallTime};
 use dunlin::causal::{Actor, Content, Dot, Filled, Token, TokenSecret, Version};
-use dunlin::client::{Answer, Client, Method, Request};
+use dunlin::client::{Client, Method, Request, Response};
 use dunlin::replication::{Command, Failure, ListCommand, Options, Outcome, ReadResult};
 use dunlin::runtime::http::{
-    Asked, BodyBudget, CoreHandle, CoreRequest, Drain, HttpAccess, HttpLimits, HttpState, TokenSecrets, serve,
+    BodyBudget, ClientRequest, CoreHandle, CoreRequest, Drain, HttpAccess, HttpLimits, HttpState, TokenSecrets, serve,
     system_wall_clock,
 };
 use dunlin::runtime::metrics::Metrics;
 use dunlin::runtime::status::ClusterStatus;
-use dunlin::store::{KeyPage, KeyQuery, Reach};
+use dunlin::store::{KeyPage, KeyQuery, PageEnd};
 use hyper::header::HeaderName;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, VecDeque};
@@ -47,7 +47,7 @@ impl FakeCore {
         let context = versions.iter().map(|version| version.dot).collect();
         Outcome::Read(ReadResult {
             state: Filled { versions: versions.into(), context },
-            answers: 2,
+            responses: 2,
             replicas: 3,
             hinted: 0,
         })
@@ -62,8 +62,8 @@ impl FakeCore {
         let asked_for = |key: &&Key| key.as_bytes().starts_with(prefix) && key.as_bytes() >= from.as_ref();
         let keys: Vec<Key> = self.objects.keys().filter(asked_for).take(*limit).cloned().collect();
         let reach = match keys.last() {
-            Some(last) if keys.len() == *limit => Reach::Through(last.clone()),
-            _ => Reach::End,
+            Some(last) if keys.len() == *limit => PageEnd::Through(last.clone()),
+            _ => PageEnd::End,
         };
         Outcome::Listed(KeyPage { keys, reach })
     }
@@ -75,11 +75,11 @@ struct Api {
 }
 
 impl Api {
-    async fn get(&self, path: &str) -> Answer {
+    async fn get(&self, path: &str) -> Response {
         crate::support::declared::send(&self.client, Request::raw(Method::GET, path)).await
     }
 
-    async fn lines(&self, path: &str) -> Answer {
+    async fn lines(&self, path: &str) -> Response {
         let accept = HeaderName::from_static("accept");
         let request = Request::raw(Method::GET, path).header(accept, "application/x-ndjson");
         crate::support::declared::send(&self.client, request).await
@@ -98,8 +98,8 @@ fn with_api(prepare: impl FnOnce(&mut FakeCore), test: impl AsyncFnOnce(Api)) {
         tokio::spawn(async move {
             while let Some((asked, answer)) = requests.recv().await {
                 let outcome = match asked {
-                    Asked::Command(command) => answering.lock().unwrap().read(&command),
-                    Asked::List(command) => answering.lock().unwrap().list(&command),
+                    ClientRequest::Command(command) => answering.lock().unwrap().read(&command),
+                    ClientRequest::List(command) => answering.lock().unwrap().list(&command),
                 };
                 let _ = answer.send(outcome);
             }
@@ -158,7 +158,7 @@ fn an_item_says_what_there_is_and_with_values_the_value_and_its_context() {
         assert_eq!((&item["value"], &item["metadata"]), (&json!("text"), &json!({"colour": "red"})));
         let token = |item: &Value, key: &'static str| {
             let text = item["context"].as_str().unwrap();
-            Token::open(&[TokenSecret::new([1; 32])], &Key::new(key).unwrap(), text).unwrap()
+            Token::verify(&[TokenSecret::new([1; 32])], &Key::new(key).unwrap(), text).unwrap()
         };
         assert!(token(item, "one").context.contains(Dot { actor: Actor(1), counter: 1 }));
         let two = &page["items"][1];
@@ -216,7 +216,7 @@ fn a_page_may_be_empty_and_not_the_last() {
     let prepare = |core: &mut FakeCore| {
         core.put(b"z", &[b"v"]);
         let keys = vec![Key::new("gone").unwrap()];
-        let reach = Reach::Through(Key::new("m").unwrap());
+        let reach = PageEnd::Through(Key::new("m").unwrap());
         core.forced.push_back(Outcome::Listed(KeyPage { keys, reach }));
         core.forced.push_back(Outcome::Failed(Failure::Overloaded));
     };
@@ -233,7 +233,7 @@ fn a_failure_before_the_first_item_is_the_answer() {
     let prepare = |core: &mut FakeCore| {
         numbered(core, 3);
         core.forced.push_back(Outcome::Failed(Failure::TooFewReplicas { required: 2, reachable: 1 }));
-        core.forced.push_back(Outcome::Failed(Failure::ReadTimeout { required: 2, answers: 1 }));
+        core.forced.push_back(Outcome::Failed(Failure::ReadTimeout { required: 2, responses: 1 }));
     };
     with_api(prepare, async |api| {
         let refused = api.get("/kv").await;

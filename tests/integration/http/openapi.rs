@@ -1,7 +1,7 @@
 //! The served OpenAPI document against a real cluster: every example runs, and every answer is as it says.
 
 use crate::support::dev_cluster::Cluster;
-use dunlin::client::{Answer, Method, Request};
+use dunlin::client::{Method, Request, Response};
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderName};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -110,7 +110,7 @@ fn faults(document: &Value, schema: &Value, value: &Value, at: &str) -> Vec<Stri
 }
 
 /// What of an answer the document does not say.
-fn judge(document: &Value, operation: &Value, answer: &Answer) -> Vec<String> {
+fn judge(document: &Value, operation: &Value, answer: &Response) -> Vec<String> {
     let Some(response) = operation["responses"].get(answer.status.as_str()) else {
         return vec![format!("{} is not declared: {}", answer.status, String::from_utf8_lossy(&answer.body))];
     };
@@ -135,13 +135,13 @@ struct Tour {
 }
 
 impl Tour {
-    fn ask(&self, request: Request) -> Answer {
+    fn ask(&self, request: Request) -> Response {
         // A staged change lies at the node that was told of it.
         self.cluster.send(request.at(0).header(AUTHORIZATION, &self.authorization))
     }
 
     /// Sends a request, whose answer must be as the document says. It is no failure if a condition does not hold.
-    fn try_out(&self, operation: &Operation<'_>, request: Request) -> Answer {
+    fn try_out(&self, operation: &Operation<'_>, request: Request) -> Response {
         let asked = format!("{request:?}");
         let answer = self.ask(request);
         let told = String::from_utf8_lossy(&answer.body);
@@ -159,7 +159,7 @@ impl Tour {
     }
 
     /// Takes from an answer what a link says, and sends the request that it is for.
-    fn follow(&self, link: &Value, answer: &Answer) {
+    fn follow(&self, link: &Value, answer: &Response) {
         let operations = operations(&self.document);
         let taker = operations.iter().find(|taker| taker.described["operationId"] == link["operationId"]).unwrap();
         let given = link["parameters"].as_object().unwrap().iter().filter(|(name, _)| *name != "path.key");

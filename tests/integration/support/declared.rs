@@ -1,6 +1,6 @@
 //! The headers of answers, held against the OpenAPI document that the same node serves.
 
-use dunlin::client::{Answer, Client, Method, Request};
+use dunlin::client::{Client, Method, Request, Response};
 use serde_json::Value;
 use tokio::sync::OnceCell;
 
@@ -9,7 +9,7 @@ const TOLD: [&str; 3] = ["etag", "location", "retry-after"];
 
 /// Sends a request. Panics if the answer has a header with a meaning that is not declared for its route and status.
 #[allow(dead_code, reason = "tests with a client of their own use only what is below")]
-pub(crate) async fn send(client: &Client, request: Request) -> Answer {
+pub(crate) async fn send(client: &Client, request: Request) -> Response {
     static DOCUMENT: OnceCell<Value> = OnceCell::const_new();
     let (method, path) = (request.method.clone(), request.path.clone());
     let answer = client.send(request).await.unwrap();
@@ -33,7 +33,7 @@ fn operation<'a>(document: &'a Value, method: &Method, path: &str) -> Option<&'a
 }
 
 /// The headers with a meaning that an answer has and the document does not declare for its status.
-pub(crate) fn undeclared(operation: &Value, answer: &Answer) -> Vec<String> {
+pub(crate) fn undeclared(operation: &Value, answer: &Response) -> Vec<String> {
     let declared = operation["responses"][answer.status.as_str()]["headers"].as_object();
     let known: Vec<String> = declared.into_iter().flatten().map(|(name, _)| name.to_lowercase()).collect();
     let is_known = |name: &str| {
@@ -52,7 +52,7 @@ fn a_header_that_is_not_declared_is_noticed() {
     let answered = |status: u16| {
         let names = ["etag", "dunlin-meta-colour", "dunlin-node", "vary"];
         let headers = names.map(|name| (name.parse().unwrap(), "a".parse().unwrap())).into_iter().collect();
-        Answer { status: status.try_into().unwrap(), headers, body: Vec::new().into() }
+        Response { status: status.try_into().unwrap(), headers, body: Vec::new().into() }
     };
     assert_eq!(undeclared(&operation, &answered(200)), ["dunlin-node"]);
     assert_eq!(undeclared(&operation, &answered(404)).len(), 3);

@@ -1,7 +1,7 @@
 //! `dunlin dev` as tests use it.
 #![allow(dead_code, reason = "each test that has this module uses a part of it")]
 
-use dunlin::client::{Answer, Client, Method, Request};
+use dunlin::client::{Client, Method, Request, Response};
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -35,7 +35,7 @@ impl Cluster {
     }
 
     /// Sends a request to one of the nodes.
-    pub(crate) fn send(&self, request: Request) -> Answer {
+    pub(crate) fn send(&self, request: Request) -> Response {
         self.runtime.block_on(self.client.send(request)).unwrap()
     }
 

@@ -1,7 +1,7 @@
 //! Clusters made by hand, as an operator makes them: `cluster init`, `serve`, `cluster invite`.
 #![allow(dead_code, reason = "each test that has this module uses a part of it")]
 
-use dunlin::client::{Answer, Client, Method, Request};
+use dunlin::client::{Client, Method, Request, Response};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -12,10 +12,10 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 /// Only a broken program comes to this.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Between two looks.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Of each node's log when a test fails: few enough that a cluster's fit what CI keeps of the output.
 const SHOWN_LINES: usize = 8;
@@ -29,21 +29,21 @@ pub(crate) fn dunlin() -> Command {
 
 /// Looks until there is something to see.
 #[track_caller]
-pub(crate) fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
+pub(crate) fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     let since = Instant::now();
     loop {
         if let Some(seen) = look() {
             return seen;
         }
-        assert!(since.elapsed() < PATIENCE, "never came: {what}");
-        std::thread::sleep(LOOK);
+        assert!(since.elapsed() < TIMEOUT, "never came: {what}");
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
 /// A port of 127.0.0.1 that is free, and the next one: the kernel picks, and none is given out twice.
-pub(crate) fn free_pair() -> u16 {
+pub(crate) fn free_port_pair() -> u16 {
     static GIVEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
-    until("two ports in a row", || {
+    wait_for("two ports in a row", || {
         let first = UdpSocket::bind("127.0.0.1:0").unwrap();
         let port = first.local_addr().unwrap().port();
         let next = port.checked_add(1)?;
@@ -86,7 +86,7 @@ impl Cluster {
     }
 
     /// A directory beside, for a new node.
-    pub(crate) fn place(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.directory.path().join(name)
     }
 
@@ -95,7 +95,7 @@ impl Cluster {
         let mut command = dunlin();
         command.args(["serve", "--node-http-address", "127.0.0.1:0", "--config"]);
         command.arg(self.home().join(name).join("node.toml")).args(more);
-        Node::start(command, self.place(&format!("{name}.log")))
+        Node::start(command, self.path(&format!("{name}.log")))
     }
 
     /// A node in a directory of its own, with nothing but flags.
@@ -122,13 +122,13 @@ impl Cluster {
     }
 
     /// What a call of `serve` that ends by itself says last, with its status.
-    pub(crate) fn refused(&self, place: &str, more: &[&str]) -> (Option<i32>, String) {
-        said(self.command_in(&self.place(place), free_pair(), more).output().unwrap())
+    pub(crate) fn serve_until_exit(&self, place: &str, more: &[&str]) -> (Option<i32>, String) {
+        status_and_last_line(self.command_in(&self.path(place), free_port_pair(), more).output().unwrap())
     }
 }
 
 /// Exit status and last line.
-pub(crate) fn said(output: Output) -> (Option<i32>, String) {
+pub(crate) fn status_and_last_line(output: Output) -> (Option<i32>, String) {
     let words = String::from_utf8(output.stderr).unwrap();
     (output.status.code(), words.lines().last().unwrap_or_default().to_owned())
 }
@@ -153,14 +153,14 @@ impl Node {
 
     /// Waits for words in its log.
     #[track_caller]
-    pub(crate) fn says(&self, words: &str) -> String {
-        until(words, || self.log().lines().find(|line| line.contains(words)).map(str::to_owned))
+    pub(crate) fn wait_for_log(&self, words: &str) -> String {
+        wait_for(words, || self.log().lines().find(|line| line.contains(words)).map(str::to_owned))
     }
 
     /// Where it serves clients; waits until it does.
     #[track_caller]
     pub(crate) fn url(&self) -> String {
-        let line = until("the node serves", || {
+        let line = wait_for("the node serves", || {
             let log = self.log();
             let line = log.lines().find(|line| line.contains(" serving ") || line.ends_with(" serving"))?;
             line.split("http=").nth(1).map(str::to_owned)
@@ -169,15 +169,15 @@ impl Node {
     }
 
     /// Asks it something.
-    pub(crate) fn send(&self, request: Request) -> Answer {
+    pub(crate) fn send(&self, request: Request) -> Response {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(Client::new([self.url()]).unwrap().send(request)).unwrap()
     }
 
     /// Waits until clients may be sent there.
     #[track_caller]
-    pub(crate) fn ready(&self) -> &Node {
-        until("the node is ready", || (self.send(Request::raw(Method::GET, "/readyz")).status == 200).then_some(()));
+    pub(crate) fn wait_ready(&self) -> &Node {
+        wait_for("the node is ready", || (self.send(Request::raw(Method::GET, "/readyz")).status == 200).then_some(()));
         self
     }
 
@@ -191,14 +191,14 @@ impl Node {
 
     /// Waits until it sees exactly these alive.
     #[track_caller]
-    pub(crate) fn sees(&self, names: &[&str]) {
+    pub(crate) fn wait_for_members(&self, names: &[&str]) {
         let alive = || {
             let mut names: Vec<String> =
                 self.members().into_iter().filter(|member| member.2 == "alive").map(|member| member.0).collect();
             names.sort();
             names
         };
-        until(&format!("{names:?} alive"), || (alive() == names).then_some(()));
+        wait_for(&format!("{names:?} alive"), || (alive() == names).then_some(()));
     }
 
     /// The id under which it knows this name.
@@ -214,12 +214,12 @@ impl Node {
     }
 
     /// Its exit status, if it has ended.
-    pub(crate) fn ended(&mut self) -> Option<Option<i32>> {
+    pub(crate) fn exit_status(&mut self) -> Option<Option<i32>> {
         self.process.try_wait().unwrap().map(|status| status.code())
     }
 
     /// How it is, and the end of its log, which goes with the directory. Does not panic: a test has already.
-    fn last_words(&mut self) -> String {
+    fn log_tail(&mut self) -> String {
         let state = match self.process.try_wait() {
             Ok(Some(status)) => format!("ended with {status}"),
             Ok(None) => "runs".into(),
@@ -234,7 +234,7 @@ impl Node {
 impl Drop for Node {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            eprintln!("{}", self.last_words());
+            eprintln!("{}", self.log_tail());
         }
         // It may have ended already.
         let _ = self.process.kill();

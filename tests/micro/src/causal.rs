@@ -84,12 +84,12 @@ fn token() -> (Token, TokenSecret) {
 
 fn seal() -> Operation {
     let ((token, secret), key) = (token(), key(1));
-    operation(move || black_box(&token).seal(&secret, black_box(&key), &DotSet::EMPTY))
+    operation(move || black_box(&token).sign(&secret, black_box(&key), &DotSet::EMPTY))
 }
 
 fn open() -> Operation {
     let ((token, secret), key) = (token(), key(1));
-    let text = token.seal(&secret, &key, &DotSet::EMPTY);
+    let text = token.sign(&secret, &key, &DotSet::EMPTY);
     let secrets = [secret];
-    operation(move || Token::open(&secrets, black_box(&key), black_box(&text)).expect("it was sealed for this key"))
+    operation(move || Token::verify(&secrets, black_box(&key), black_box(&text)).expect("it was sealed for this key"))
 }

@@ -4,7 +4,7 @@ use super::samples::{actor, dot, filled, key, new_content};
 use super::{Case, Operation, operation};
 use dunlin::causal::DotSet;
 use dunlin::replication::{
-    Claim, Command, Condition, Known, Message, Operation as Asked, Options, ReadReply, StoreReply, Want,
+    Command, Condition, Eligibility, KnownState, Message, Operation as Asked, Options, ReadReply, StoreReply, Want,
 };
 use serde::{Deserialize, Serialize};
 use std::hint::black_box;
@@ -51,16 +51,16 @@ fn decode(message: &Message) -> Operation {
 fn forward() -> Message {
     let operation = Asked::Write { content: Some(new_content()), seen: None, condition: Condition::Always };
     let command = Command { key: key(1), operation, options: Options::default() };
-    Message::Forward { request: 1 << 20, command, claim: Claim::Complete }
+    Message::Forward { request: 1 << 20, command, eligibility: Eligibility::Complete }
 }
 
 fn read() -> Message {
-    let known = Known { live_hash: u64::MAX / 3, context_hash: u64::MAX / 5 };
+    let known = KnownState { live_hash: u64::MAX / 3, context_hash: u64::MAX / 5 };
     Message::Read { request: 1 << 20, key: key(1), known: Some(known), want: Want::Values, layout: 1 }
 }
 
 fn answer(reply: ReadReply) -> Message {
-    Message::ReadAnswer { request: 1 << 20, reply }
+    Message::ReadResponse { request: 1 << 20, reply }
 }
 
 fn state() -> ReadReply {
@@ -75,6 +75,6 @@ pub(crate) fn replicate() -> Message {
 }
 
 fn replicated() -> Message {
-    let reply = StoreReply::Durable { actor: actor(1), refilled: Vec::new() };
-    Message::Replicated { request: 1 << 20, reply }
+    let reply = StoreReply::Durable { actor: actor(1), rebuilt: Vec::new() };
+    Message::ReplicateResponse { request: 1 << 20, reply }
 }

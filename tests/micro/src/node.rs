@@ -38,13 +38,13 @@ fn write() -> Asked {
 fn loaded(nodes: u64) -> Cluster {
     let mut cluster = Cluster::of(nodes);
     let mut next = in_turn(write);
-    (0..2 * KEYS).for_each(|_| written(&cluster.ask(next())));
+    (0..2 * KEYS).for_each(|_| written(&cluster.execute(next())));
     cluster
 }
 
 fn put(nodes: u64) -> Operation {
     let (mut cluster, mut next) = (loaded(nodes), in_turn(write));
-    operation(move || written(&cluster.ask(next())))
+    operation(move || written(&cluster.execute(next())))
 }
 
 fn written(outcome: &Option<Outcome>) {
@@ -54,7 +54,7 @@ fn written(outcome: &Option<Outcome>) {
 fn get(nodes: u64) -> Operation {
     let (mut cluster, mut next) = (loaded(nodes), in_turn(|| Asked::Get));
     operation(move || {
-        let outcome = cluster.ask(next());
+        let outcome = cluster.execute(next());
         let Some(Outcome::Read(result)) = &outcome else { panic!("a healthy cluster reads: {outcome:?}") };
         assert_eq!(result.state.versions.len(), 1, "writes one after the other leave no siblings");
         outcome
@@ -67,7 +67,7 @@ fn put_with_token(nodes: u64) -> Operation {
     let mut seen = None;
     operation(move || {
         let asked = Asked::Write { content: Some(new_content()), seen: seen.take(), condition: Condition::Always };
-        let outcome = cluster.ask(Command { key: key(1), operation: asked, options: Options::default() });
+        let outcome = cluster.execute(Command { key: key(1), operation: asked, options: Options::default() });
         let Some(Outcome::Written(result)) = outcome else { panic!("a healthy cluster writes: {outcome:?}") };
         seen = Some(result.context);
     })

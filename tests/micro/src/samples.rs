@@ -63,7 +63,7 @@ pub(crate) fn version(dot: Dot) -> Version {
 
 /// One live version, nothing left over.
 pub(crate) fn object(dot: Dot) -> Object {
-    Object { versions: [version(dot)].into(), leftover: DotSet::EMPTY }
+    Object { versions: [version(dot)].into(), residual: DotSet::EMPTY }
 }
 
 /// The same, as it leaves a node.
@@ -75,6 +75,6 @@ pub(crate) fn filled(dot: Dot) -> Filled {
 pub(crate) fn record(key_number: u64, counter: u64) -> Record {
     let (key, dot) = (key(key_number), dot(0, counter));
     let partition = partition_of(&key);
-    let body = Body::Object { key, object: object(dot), dots: DotSet::from(dot), minted: Some(counter) };
+    let body = Body::Object { key, object: object(dot), dots: DotSet::from(dot), allocated: Some(counter) };
     Record { partition, body }
 }

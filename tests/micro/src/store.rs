@@ -8,8 +8,8 @@ use dunlin::causal::{Dot, DotSet};
 use dunlin::ring::PartitionId;
 use dunlin::runtime::disk::RealDisk;
 use dunlin::store::{
-    Birth, Body, CodecOptions, DEFAULT_SEGMENT_BYTES, Durability, Index, OpenOptions, Opened, PartitionTable, Place,
-    Published, Record, open,
+    Body, CodecOptions, DEFAULT_SEGMENT_BYTES, Durability, Index, InitialState, OpenOptions, Opened, PartitionTable,
+    PreviousEntry, Record, RecordLocation, open,
 };
 use std::hint::black_box;
 use std::sync::Arc;
@@ -44,7 +44,7 @@ fn store() -> (TempDir, Opened<RealDisk>) {
         segment_bytes: DEFAULT_SEGMENT_BYTES,
         durability: Durability::Os,
         boot: 1,
-        birth: Birth::Complete,
+        initial_state: InitialState::Complete,
         codec: CodecOptions::default(),
     };
     let disk = RealDisk::open(directory.path()).expect("the directory opens");
@@ -75,8 +75,8 @@ fn read() -> Operation {
 }
 
 /// The place with this number. There are far more of them than keys.
-fn place(number: u64) -> Place {
-    Place { segment: 1, offset: (number % (16 * KEYS)) as u32 * 256, length: 256 }
+fn place(number: u64) -> RecordLocation {
+    RecordLocation { segment: 1, offset: (number % (16 * KEYS)) as u32 * 256, length: 256 }
 }
 
 fn index() -> Index {
@@ -116,15 +116,15 @@ fn replace() -> Operation {
 fn publish() -> Operation {
     let mut table = PartitionTable::default();
     let keys: Vec<Key> = (0..BUSY_KEYS).map(key).collect();
-    let mut slots = vec![Published::default(); keys.len()];
+    let mut slots = vec![PreviousEntry::default(); keys.len()];
     let mut records: Vec<Record> = keys.iter().map(|key| next_record(key, 1)).collect();
     let mut counter = 0;
     let mut once = move || {
         let at = (counter % BUSY_KEYS) as usize;
         counter += 1;
         if let Some((record, slot)) = records.get_mut(at).zip(slots.get_mut(at)) {
-            mint(record, counter);
-            *slot = table.publish(black_box(record), place(counter), slot);
+            set_dot(record, counter);
+            *slot = table.apply(black_box(record), place(counter), slot);
         }
     };
     // Until the map of recent dots is full.
@@ -134,12 +134,13 @@ fn publish() -> Operation {
 
 fn next_record(key: &Key, counter: u64) -> Record {
     let dot = Dot { actor: actor(0), counter };
-    let body = Body::Object { key: key.clone(), object: object(dot), dots: DotSet::from(dot), minted: Some(counter) };
+    let body =
+        Body::Object { key: key.clone(), object: object(dot), dots: DotSet::from(dot), allocated: Some(counter) };
     Record { partition: PartitionId(0), body }
 }
 
-fn mint(record: &mut Record, counter: u64) {
-    let Body::Object { object, dots, minted, .. } = &mut record.body else { return };
+fn set_dot(record: &mut Record, counter: u64) {
+    let Body::Object { object, dots, allocated: minted, .. } = &mut record.body else { return };
     let dot = Dot { actor: actor(0), counter };
     object.versions.iter_mut().for_each(|version| version.dot = dot);
     (*dots, *minted) = (DotSet::from(dot), Some(counter));

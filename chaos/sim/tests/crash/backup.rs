@@ -2,10 +2,11 @@
 
 use crate::crash::power::{crashes, run};
 use dunlin_core::store::{
-    Durability, Linked, Log, OpenError, OpenOptions, Opened, Opening, RenewalReason, back_up as back_up_between, open,
+    Durability, Linked, Log, OpenError, OpenOptions, OpenOutcome, Opened, RotationReason, back_up as back_up_between,
+    open,
 };
 use dunlin_sim::SimDisk;
-use dunlin_sim::crash::Pace;
+use dunlin_sim::crash::JobSchedule;
 use dunlin_sim::crash::model::{ACTOR, Model, encrypted, options, workload};
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ fn source() -> (SimDisk, Log<SimDisk>) {
     let mut store = open(disk.clone(), options(7)).unwrap();
     for batch in workload() {
         store.log.append(&batch).unwrap();
-        store.log.do_jobs().unwrap();
+        store.log.run_jobs().unwrap();
     }
     (disk.snapshot(), store.log)
 }
@@ -44,10 +45,10 @@ fn a_backup_cut_short_anywhere_is_refused_or_whole_and_its_source_unharmed() {
                 Err(OpenError::UnfinishedBackup) if !done => refused += 1,
                 Err(error) => panic!("{calls}: {error}"),
                 // Not even the marker is there: nothing is.
-                Ok(store) if store.recovered.opening == Opening::New => assert!(calls <= 2 && !done, "{calls}"),
+                Ok(store) if store.recovered.outcome == OpenOutcome::New => assert!(calls <= 2 && !done, "{calls}"),
                 Ok(store) => {
-                    let restored = Opening::Renewed { reason: RenewalReason::Restored };
-                    assert_eq!((store.recovered.opening, &store.recovered.findings), (restored, &vec![]), "{calls}");
+                    let restored = OpenOutcome::NewActor { reason: RotationReason::Restored };
+                    assert_eq!((store.recovered.outcome, &store.recovered.findings), (restored, &vec![]), "{calls}");
                     let model = Model::read(&store);
                     let keys = |model: &Model| -> Vec<_> {
                         let partitions = model.partitions.iter();
@@ -71,7 +72,7 @@ fn an_opening_of_a_backup_that_is_cut_short_leaves_a_backup() {
     let (source, _log) = source();
     let (target, done) = back_up(&source, u64::MAX);
     assert!(done);
-    let restored = Opening::Renewed { reason: RenewalReason::Restored };
+    let restored = OpenOutcome::NewActor { reason: RotationReason::Restored };
     let (mut again, mut over) = (0, 0);
     for calls in 0.. {
         let disk = Arc::new(target.copied(3));
@@ -85,9 +86,9 @@ fn an_opening_of_a_backup_that_is_cut_short_leaves_a_backup() {
                 store.recovered.tables.values().all(|table| !table.complete),
                 "{calls}: it counts without its suffix"
             );
-            match store.recovered.opening {
+            match store.recovered.outcome {
                 opening if opening == restored => again += 1,
-                Opening::Kept => over += 1,
+                OpenOutcome::SameActor => over += 1,
                 other => panic!("{calls}: {other:?}"),
             }
         }
@@ -105,7 +106,7 @@ pub(crate) fn nothing_is_in_a_backup_that_its_source_may_still_lose() {
     let mut backups = 0;
     for durability in [Durability::Fsync, Durability::Os] {
         for calls in 0.. {
-            let run = run(calls, OpenOptions { durability, ..options(ACTOR) }, Pace::StepByStep);
+            let run = run(calls, OpenOptions { durability, ..options(ACTOR) }, JobSchedule::StepByStep);
             // The process stands between two calls: the power is there, for the backup too.
             run.disk.cut_power_after(u64::MAX);
             let (backup, done) = back_up(&run.disk, u64::MAX);
@@ -145,9 +146,9 @@ fn a_backup_takes_the_good_copy_of_the_data_keys_when_the_other_cannot_be_read()
         let (target, done) = back_up(&disk, u64::MAX);
         assert!(done && target.contents("keys").as_ref() == Some(&keys), "{unreadable}");
         assert!(open(Arc::new(target), encrypted(options(9), &[1], 0x82)).is_ok());
-        disk.heal_reads();
+        disk.clear_read_errors();
     }
     [0, keys.len() / 2].iter().for_each(|at| disk.make_unreadable("keys", *at));
     let refused = back_up_between(&*disk, &SimDisk::new(3), &[], &mut |_| Ok(Linked::No)).err();
-    assert_eq!(refused, Some(OpenError::DamagedKeys.into()));
+    assert_eq!(refused, Some(OpenError::CorruptKeys.into()));
 }

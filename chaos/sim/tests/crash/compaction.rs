@@ -4,11 +4,11 @@ use crate::crash::model::{ACTOR, Model, delete, dot, hint, options, plain, put, 
 use crate::crash::power::{Run, check, check_lasting, crashes};
 use dunlin_core::ring::PartitionId;
 use dunlin_core::store::{
-    AppendError, Body, CompactionError, Durability, FindingKind, OpenOptions, Opening, Record, RenewalReason, open,
+    AppendError, Body, CompactionError, Durability, FindingKind, OpenOptions, OpenOutcome, Record, RotationReason, open,
 };
 use dunlin_sim::SimDisk;
-use dunlin_sim::crash::{Pace, Scene, Stage, Worker};
-use dunlin_sim::disk::Fate;
+use dunlin_sim::crash::{JobRunner, JobSchedule, Stage, StoreHarness};
+use dunlin_sim::disk::CrashOutcome;
 use std::sync::Arc;
 
 /// Puts, overwrites and deletes over many small segments, behind one record of every kind.
@@ -32,13 +32,13 @@ fn overwrites() -> Vec<Vec<Record>> {
 }
 
 /// Runs the workload with `pieces` of a compaction behind each batch, until the power goes.
-fn run(calls: u64, options: OpenOptions, pieces: usize, pace: Pace) -> (Run, usize) {
+fn run(calls: u64, options: OpenOptions, pieces: usize, pace: JobSchedule) -> (Run, usize) {
     let disk = Arc::new(SimDisk::new(1));
     disk.cut_power_after(calls);
     let (mut acknowledged, mut tried, mut finished, mut retired) = (0, 0, false, 0);
-    if let Ok(mut scene) = Scene::open(&disk, options) {
+    if let Ok(mut scene) = StoreHarness::open(&disk, options) {
         finished = true;
-        scene.jobs = Worker::new(pace);
+        scene.jobs = JobRunner::new(pace);
         for batch in overwrites() {
             tried += batch.len();
             if scene.append(&batch).is_err() {
@@ -46,7 +46,7 @@ fn run(calls: u64, options: OpenOptions, pieces: usize, pace: Pace) -> (Run, usi
                 break;
             }
             acknowledged += batch.len();
-            if scene.work().is_err() || (0..pieces).any(|_| scene.go_on().is_err()) {
+            if scene.step_jobs().is_err() || (0..pieces).any(|_| scene.step_compaction().is_err()) {
                 finished = false;
                 break;
             }
@@ -57,7 +57,7 @@ fn run(calls: u64, options: OpenOptions, pieces: usize, pace: Pace) -> (Run, usi
     (Run { disk: disk.snapshot(), acknowledged, tried, finished }, retired)
 }
 
-fn every_crash(durability: Durability, pieces: usize, pace: Pace) {
+fn every_crash(durability: Durability, pieces: usize, pace: JobSchedule) {
     let records: Vec<Record> = overwrites().into_iter().flatten().collect();
     let options = OpenOptions { durability, ..options(ACTOR) };
     for calls in 0.. {
@@ -79,36 +79,36 @@ fn every_crash(durability: Durability, pieces: usize, pace: Pace) {
 
 #[test]
 pub(crate) fn every_crash_while_compacting_leaves_what_was_acknowledged() {
-    every_crash(Durability::Fsync, 3, Pace::AtOnce);
+    every_crash(Durability::Fsync, 3, JobSchedule::Immediate);
 }
 
 #[test]
 pub(crate) fn every_crash_while_compacting_and_sealing_at_once_leaves_what_was_acknowledged() {
-    every_crash(Durability::Fsync, 4, Pace::StepByStep);
+    every_crash(Durability::Fsync, 4, JobSchedule::StepByStep);
 }
 
 #[test]
 pub(crate) fn every_crash_of_a_slow_compaction_leaves_what_was_acknowledged() {
-    every_crash(Durability::Fsync, 1, Pace::AtOnce);
+    every_crash(Durability::Fsync, 1, JobSchedule::Immediate);
 }
 
 #[test]
 pub(crate) fn without_syncs_a_crash_while_compacting_still_leaves_a_prefix() {
-    every_crash(Durability::Os, 3, Pace::AtOnce);
+    every_crash(Durability::Os, 3, JobSchedule::Immediate);
 }
 
 #[test]
 pub(crate) fn a_crash_inside_the_recovery_of_a_compacted_log_changes_nothing() {
     let records: Vec<Record> = overwrites().into_iter().flatten().collect();
     for calls in (0..).step_by(3) {
-        let (run, _) = run(calls, options(ACTOR), 3, Pace::AtOnce);
+        let (run, _) = run(calls, options(ACTOR), 3, JobSchedule::Immediate);
         let disk = run.disk.snapshot();
-        disk.crash_with(|_| Fate::Kept);
+        disk.crash_with(|_| CrashOutcome::Kept);
         for inside in 0.. {
             let again = Arc::new(disk.snapshot());
             again.cut_power_after(inside);
             let opened = open(again.clone(), options(8)).is_ok();
-            for fate in [Fate::Dropped, Fate::Kept, Fate::Torn(inside)] {
+            for fate in [CrashOutcome::Dropped, CrashOutcome::Kept, CrashOutcome::Torn(inside)] {
                 let last = Arc::new(again.snapshot());
                 last.crash_with(|_| fate);
                 check(&last, &records, &run, 9);
@@ -124,12 +124,12 @@ pub(crate) fn a_crash_inside_the_recovery_of_a_compacted_log_changes_nothing() {
 }
 
 /// A store into which all batches were written.
-fn written(batches: &[Vec<Record>]) -> (Arc<SimDisk>, Scene, Vec<Record>) {
+fn written(batches: &[Vec<Record>]) -> (Arc<SimDisk>, StoreHarness, Vec<Record>) {
     let disk = Arc::new(SimDisk::new(1));
-    let mut scene = Scene::open(&disk, options(ACTOR)).unwrap();
+    let mut scene = StoreHarness::open(&disk, options(ACTOR)).unwrap();
     for batch in batches {
         scene.append(batch).unwrap();
-        scene.work().unwrap();
+        scene.step_jobs().unwrap();
     }
     (disk, scene, batches.iter().flatten().cloned().collect())
 }
@@ -143,11 +143,11 @@ fn segment_bytes(disk: &SimDisk) -> usize {
 /// Crashes, opens and compares with all records.
 fn compare(disk: &SimDisk, records: &[Record]) -> Arc<SimDisk> {
     let crashed = Arc::new(disk.snapshot());
-    crashed.crash_with(|_| Fate::Dropped);
+    crashed.crash_with(|_| CrashOutcome::Dropped);
     let run = Run { disk: disk.snapshot(), acknowledged: records.len(), tried: records.len(), finished: true };
     check_lasting(&crashed, records, &run);
     let again = Arc::new(disk.snapshot());
-    again.crash_with(|_| Fate::Dropped);
+    again.crash_with(|_| CrashOutcome::Dropped);
     again
 }
 
@@ -183,8 +183,8 @@ pub(crate) fn deletes_and_what_they_hide_vanish() {
     compare(&disk, &records);
     scene.store.log.close().unwrap();
     disk.end_process();
-    let inspected = dunlin_core::store::inspect(&disk, dunlin_core::store::Depth::Records).unwrap();
-    assert!(!inspected.is_damaged());
+    let inspected = dunlin_core::store::inspect(&disk, dunlin_core::store::InspectDepth::Records).unwrap();
+    assert!(!inspected.is_corrupt());
     assert!(inspected.contents.unwrap().kinds["object"] < 20, "deletes are left");
 }
 
@@ -204,7 +204,7 @@ pub(crate) fn a_compacted_log_reads_and_compacts_again() {
         for n in 0..12 {
             let batch = [put(0, &format!("key-{}", n % 5), dot(ACTOR, 1000 + 20 * round + n), 700)];
             scene.append(&batch).unwrap();
-            scene.work().unwrap();
+            scene.step_jobs().unwrap();
             records.extend(batch);
         }
         compare(&disk, &records);
@@ -226,7 +226,7 @@ pub(crate) fn a_full_disk_only_puts_compaction_off() {
         disk.set_capacity(1 << 30);
         let more = [put(0, "more", dot(ACTOR, 1000), 10)];
         scene.append(&more).unwrap();
-        scene.work().unwrap();
+        scene.step_jobs().unwrap();
         records.extend(more);
         scene.compact().unwrap();
         assert!(scene.retired > 0);
@@ -241,7 +241,7 @@ fn every_failure(fail: fn(&SimDisk, u64)) -> u64 {
         let (disk, mut scene, _) = written(&overwrites());
         fail(&disk, *nth);
         let compacted = scene.compact();
-        if disk.is_armed() {
+        if disk.has_pending_faults() {
             assert_eq!((compacted, scene.retired), (Ok(()), 1));
             return false;
         }
@@ -249,7 +249,7 @@ fn every_failure(fail: fn(&SimDisk, u64)) -> u64 {
         assert!(matches!(scene.append(&[put(0, "more", dot(ACTOR, 1000), 10)]), Err(AppendError::Poisoned(_))));
         disk.end_process();
         let store = open(disk, options(8)).unwrap();
-        assert_eq!(store.recovered.opening, Opening::Renewed { reason: RenewalReason::Poisoned });
+        assert_eq!(store.recovered.outcome, OpenOutcome::NewActor { reason: RotationReason::Poisoned });
         true
     };
     (0..).take_while(poisons).count() as u64
@@ -270,7 +270,7 @@ pub(crate) fn a_damaged_segment_is_left_as_it_is() {
     assert!(disk.flip_bit(&name, place.offset as usize + 30, 1));
     let mut found = None;
     for _ in 0..40 {
-        if let Err(CompactionError::Damaged(finding)) = scene.compact() {
+        if let Err(CompactionError::Corrupt(finding)) = scene.compact() {
             assert_eq!((finding.kind, finding.segment), (FindingKind::DamagedBytes, place.segment));
             found = Some(finding);
         }
@@ -291,20 +291,21 @@ pub(crate) fn a_compacted_log_without_its_manifest_or_checkpoint_gives_what_is_l
     for name in ["identity".to_owned(), checkpoint] {
         for inside in 0.. {
             let lost = Arc::new(disk.snapshot());
-            lost.crash_with(|_| Fate::Dropped);
+            lost.crash_with(|_| CrashOutcome::Dropped);
             lost.lose_file(&name);
             lost.cut_power_after(inside);
             let cut_short = open(lost.clone(), options(69)).is_err();
             if cut_short {
-                lost.crash_with(|_| Fate::Torn(inside));
+                lost.crash_with(|_| CrashOutcome::Torn(inside));
             } else {
                 lost.end_process();
             }
             lost.cut_power_after(u64::MAX);
             let store = open(lost.clone(), options(70)).unwrap();
-            if cut_short && store.recovered.opening != Opening::Kept {
-                let resets = matches!(store.recovered.opening, Opening::Renewed { reason } if reason.resets());
-                assert!(resets, "{name}: {:?}", store.recovered.opening);
+            if cut_short && store.recovered.outcome != OpenOutcome::SameActor {
+                let resets =
+                    matches!(store.recovered.outcome, OpenOutcome::NewActor { reason } if reason.resets_clocks());
+                assert!(resets, "{name}: {:?}", store.recovered.outcome);
             }
             let model = Model::read(&store);
             for (id, partition) in &full.partitions {
@@ -326,7 +327,7 @@ pub(crate) fn copies_rank_as_what_they_are_copies_of() {
     // Each key is overwritten between its copy and the copy's coming into force.
     let (disk, mut scene, mut records) = written(&overwrites());
     while !matches!(scene.stage, Stage::Installed(_)) {
-        scene.go_on().unwrap();
+        scene.step_compaction().unwrap();
     }
     for n in 0..5 {
         let batch: Vec<Record> = (0..2).map(|p| put(p, &format!("key-{n}"), dot(ACTOR, 1000 + n), 20)).collect();

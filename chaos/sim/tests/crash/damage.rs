@@ -5,22 +5,22 @@ use dunlin_core::base::Key;
 use dunlin_core::causal::{Actor, DotSet, Object};
 use dunlin_core::ring::PartitionId;
 use dunlin_core::store::{
-    AppendError, Body, Depth, Durability, FindingKind, OpenError, OpenOptions, Opened, Opening, Place, Record,
-    RenewalReason, inspect, open,
+    AppendError, Body, Durability, FindingKind, InspectDepth, OpenError, OpenOptions, OpenOutcome, Opened, Record,
+    RecordLocation, RotationReason, inspect, open,
 };
 use dunlin_sim::SimDisk;
-use dunlin_sim::disk::Fate;
+use dunlin_sim::disk::CrashOutcome;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// A store of several segments and openings, and all it was told.
-fn written(clean: bool) -> (Arc<SimDisk>, Vec<Record>, Vec<Place>) {
+fn written(clean: bool) -> (Arc<SimDisk>, Vec<Record>, Vec<RecordLocation>) {
     let disk = Arc::new(SimDisk::new(1));
     let (mut records, mut places) = (Vec::new(), Vec::new());
     let mut store = open(disk.clone(), options(ACTOR)).unwrap();
     for (at, batch) in workload().into_iter().enumerate() {
         places.extend(store.log.append(&batch).unwrap().into_iter().map(|(place, _)| place));
-        store.log.do_jobs().unwrap();
+        store.log.run_jobs().unwrap();
         records.extend(batch);
         if at == 6 {
             disk.end_process();
@@ -30,7 +30,7 @@ fn written(clean: bool) -> (Arc<SimDisk>, Vec<Record>, Vec<Place>) {
     if clean {
         store.log.close().unwrap();
     }
-    disk.crash_with(|_| Fate::Dropped);
+    disk.crash_with(|_| CrashOutcome::Dropped);
     (disk, records, places)
 }
 
@@ -56,11 +56,11 @@ fn check_damaged(disk: &Arc<SimDisk>, records: &[Record], what: &str) -> Opened<
             assert!(ever[&(*id, key.clone())].contains(object), "{what}: {key} was never {object:?}");
         }
     }
-    match store.recovered.opening {
-        Opening::Kept => {
+    match store.recovered.outcome {
+        OpenOutcome::SameActor => {
             assert_eq!(model, without_unreadable(&full, &model, &unreadable), "{what}: lost without a word")
         }
-        Opening::Renewed { reason: RenewalReason::TornTail } => {
+        OpenOutcome::NewActor { reason: RotationReason::TornTail } => {
             let prefix = (records.len() - 3..=records.len()).any(|length| {
                 let mut expected = Model::of(records.iter().take(length));
                 expected.partitions.values_mut().for_each(|partition| partition.minted = 0);
@@ -68,7 +68,7 @@ fn check_damaged(disk: &Arc<SimDisk>, records: &[Record], what: &str) -> Opened<
             });
             assert!(prefix, "{what}: a torn tail took more than the last batch");
         }
-        Opening::Renewed { .. } => {
+        OpenOutcome::NewActor { .. } => {
             assert_eq!(unreadable, [], "{what}: what cannot be read is still claimed");
             assert!(!store.recovered.complete_by_default, "{what}");
             for (id, partition) in &model.partitions {
@@ -78,27 +78,27 @@ fn check_damaged(disk: &Arc<SimDisk>, records: &[Record], what: &str) -> Opened<
                 assert!(!store.recovered.tables[id].complete && partition.minted == 0, "{what}");
             }
         }
-        Opening::New => panic!("{what}: taken for new"),
+        OpenOutcome::New => panic!("{what}: taken for new"),
     }
-    if store.recovered.opening != Opening::Kept {
-        let fresh = [Actor(70), Actor(70).timeless()];
+    if store.recovered.outcome != OpenOutcome::SameActor {
+        let fresh = [Actor(70), Actor(70).provisional()];
         assert!(fresh.contains(&store.recovered.actor), "{what}: the actor is kept");
     }
     disk.end_process();
-    if !unreadable.is_empty() && store.recovered.opening == Opening::Kept {
+    if !unreadable.is_empty() && store.recovered.outcome == OpenOutcome::SameActor {
         // Now that it has been read, the next opening knows.
         let store = check_damaged(disk, records, &format!("{what}, known"));
-        assert_eq!(store.recovered.opening, Opening::Renewed { reason: RenewalReason::Damage }, "{what}");
+        assert_eq!(store.recovered.outcome, OpenOutcome::NewActor { reason: RotationReason::Damage }, "{what}");
         return store;
     }
     let again = open(disk.clone(), options(71)).unwrap();
-    assert_eq!(again.recovered.opening, Opening::Kept, "{what}: {:?}", again.recovered.findings);
+    assert_eq!(again.recovered.outcome, OpenOutcome::SameActor, "{what}: {:?}", again.recovered.findings);
     assert_same(&again.recovered, &store.recovered, what);
     store
 }
 
 /// What a store should give out some of whose records cannot be read.
-fn without_unreadable(full: &Model, read: &Model, unreadable: &[Place]) -> Model {
+fn without_unreadable(full: &Model, read: &Model, unreadable: &[RecordLocation]) -> Model {
     let mut expected = full.clone();
     let mut gone = 0;
     for (id, partition) in &mut expected.partitions {
@@ -166,10 +166,13 @@ pub(crate) fn every_lost_file_is_noticed() {
             name.starts_with("checkpoint-").then_some(FindingKind::DamagedCheckpoint)
         };
         let Some(finding) = rewritten else {
-            assert!(matches!(store.recovered.opening, Opening::Renewed { reason } if reason.resets()), "{name}");
+            assert!(
+                matches!(store.recovered.outcome, OpenOutcome::NewActor { reason } if reason.resets_clocks()),
+                "{name}"
+            );
             continue;
         };
-        assert_eq!(store.recovered.opening, Opening::Kept, "{name}");
+        assert_eq!(store.recovered.outcome, OpenOutcome::SameActor, "{name}");
         assert!(store.recovered.findings.iter().any(|found| found.kind == finding), "{name}");
     }
 }
@@ -194,11 +197,11 @@ pub(crate) fn a_torn_tail_is_told_from_damage_in_the_midst() {
         let place = places[at];
         disk.flip_bit(&format!("segment-{:08x}.log", place.segment), place.offset as usize + 30, 1);
         let store = check_damaged(&disk, &records, &format!("record {at}"));
-        (store.recovered.opening, store.recovered.findings.iter().map(|f| f.kind).collect::<Vec<_>>())
+        (store.recovered.outcome, store.recovered.findings.iter().map(|f| f.kind).collect::<Vec<_>>())
     };
     let (last, before) = (flip(places.len() - 1), flip(places.len() - 2));
-    assert_eq!(last, (Opening::Renewed { reason: RenewalReason::TornTail }, vec![FindingKind::TornTail]));
-    assert_eq!(before.0, Opening::Renewed { reason: RenewalReason::Damage });
+    assert_eq!(last, (OpenOutcome::NewActor { reason: RotationReason::TornTail }, vec![FindingKind::TornTail]));
+    assert_eq!(before.0, OpenOutcome::NewActor { reason: RotationReason::Damage });
     assert!(before.1.contains(&FindingKind::LostRecords) && before.1.contains(&FindingKind::DamagedBytes));
 }
 
@@ -210,7 +213,7 @@ pub(crate) fn a_block_that_belongs_elsewhere_is_not_believed() {
             continue;
         }
         let moved = Arc::new(disk.snapshot());
-        let name = |place: Place| format!("segment-{:08x}.log", place.segment);
+        let name = |place: RecordLocation| format!("segment-{:08x}.log", place.segment);
         let bytes = moved.contents(&name(from)).unwrap();
         let bytes = &bytes[from.offset as usize..(from.offset + from.length) as usize];
         moved.overwrite(&name(to), to.offset as usize, bytes);
@@ -249,8 +252,8 @@ pub(crate) fn after_a_failed_sync_nothing_is_answered() {
             }
         }
         // It may not have come to that sync.
-        disk.disarm();
-        disk.crash_with(|_| Fate::Dropped);
+        disk.clear_pending_faults();
+        disk.crash_with(|_| CrashOutcome::Dropped);
         let store = open(disk.clone(), options(8)).unwrap();
         for (place, record) in answered {
             assert_eq!(store.reader.read(place).as_ref(), Ok(&record), "sync {nth} has failed");
@@ -271,17 +274,17 @@ pub(crate) fn after_a_failed_sync_or_write_the_next_opening_trusts_nothing() {
         let (mut records, mut failed) = (Vec::new(), false);
         for batch in workload() {
             records.extend(batch.clone());
-            match store.log.append(&batch).and_then(|_| store.log.do_jobs()) {
+            match store.log.append(&batch).and_then(|_| store.log.run_jobs()) {
                 Ok(()) => assert!(!failed, "a poisoned log took a batch"),
                 Err(error) => failed = matches!(error, AppendError::Poisoned(_)),
             }
         }
-        assert_eq!(failed, !disk.is_armed(), "call {nth}");
+        assert_eq!(failed, !disk.has_pending_faults(), "call {nth}");
         if failed {
             assert!(store.log.close().is_err());
             disk.end_process();
             let store = check_damaged(&disk, &records, &format!("failed call {nth}"));
-            assert_eq!(store.recovered.opening, Opening::Renewed { reason: RenewalReason::Poisoned });
+            assert_eq!(store.recovered.outcome, OpenOutcome::NewActor { reason: RotationReason::Poisoned });
         }
     }
 }
@@ -290,10 +293,10 @@ pub(crate) fn after_a_failed_sync_or_write_the_next_opening_trusts_nothing() {
 #[test]
 pub(crate) fn after_a_failed_call_for_a_name_all_that_was_answered_is_there() {
     let mut poisoned = 0;
-    for (nth, fate) in (0..40).flat_map(|nth| [(nth, Fate::Kept), (nth, Fate::Dropped)]) {
+    for (nth, fate) in (0..40).flat_map(|nth| [(nth, CrashOutcome::Kept), (nth, CrashOutcome::Dropped)]) {
         let disk = Arc::new(SimDisk::new(1));
         let mut store = open(disk.clone(), options(ACTOR)).unwrap();
-        disk.fail_names(nth);
+        disk.fail_directory_call(nth);
         let (mut answered, mut failed) = (Vec::new(), false);
         for batch in workload() {
             match store.log.append(&batch) {
@@ -301,15 +304,15 @@ pub(crate) fn after_a_failed_call_for_a_name_all_that_was_answered_is_there() {
                 Ok(places) => answered.extend(places.into_iter().map(|(place, _)| place).zip(batch)),
                 Err(error) => failed |= matches!(error, AppendError::Poisoned(_)),
             }
-            failed |= matches!(store.log.do_jobs(), Err(AppendError::Poisoned(_)));
+            failed |= matches!(store.log.run_jobs(), Err(AppendError::Poisoned(_)));
         }
-        disk.disarm();
+        disk.clear_pending_faults();
         disk.crash_with(|_| fate);
         let store = open(disk, options(8)).unwrap();
         for (place, record) in answered {
             assert_eq!(store.reader.read(place).as_ref(), Ok(&record), "call {nth} has failed");
         }
-        let distrusted = matches!(store.recovered.opening, Opening::Renewed { reason } if reason.resets());
+        let distrusted = matches!(store.recovered.outcome, OpenOutcome::NewActor { reason } if reason.resets_clocks());
         assert_eq!(distrusted, failed, "call {nth} has failed");
         poisoned += u32::from(failed);
     }
@@ -321,7 +324,7 @@ pub(crate) fn a_copied_directory_claims_only_what_it_has() {
     let (disk, records, _) = written(true);
     check_damaged(&Arc::new(disk.copied(2)), &records, "copy");
     let store = open(Arc::new(disk.copied(2)), options(70)).unwrap();
-    assert_eq!(store.recovered.opening, Opening::Renewed { reason: RenewalReason::Copied });
+    assert_eq!(store.recovered.outcome, OpenOutcome::NewActor { reason: RotationReason::Copied });
     let full = Model::of(&records);
     let model = Model::read(&store);
     assert_eq!(model.hints, full.hints);
@@ -336,13 +339,13 @@ pub(crate) fn a_copied_directory_claims_only_what_it_has() {
 }
 
 /// Flips a bit of a record.
-fn flip(disk: &SimDisk, place: Place) {
+fn flip(disk: &SimDisk, place: RecordLocation) {
     assert!(disk.flip_bit(&format!("segment-{:08x}.log", place.segment), place.offset as usize + 30, 1));
 }
 
 /// A store with a record of the tail damaged, which every opening notices, and one of a sealed segment,
 /// which only that makes recovery look at.
-fn damaged() -> (Arc<SimDisk>, Vec<Record>, [Place; 2]) {
+fn damaged() -> (Arc<SimDisk>, Vec<Record>, [RecordLocation; 2]) {
     let (disk, records, places) = written(false);
     assert!(disk.file_names().contains(&format!("keys-{:08x}.idx", places[3].segment)));
     let flipped = [places[3], places[places.len() - 2]];
@@ -354,21 +357,23 @@ fn damaged() -> (Arc<SimDisk>, Vec<Record>, [Place; 2]) {
 pub(crate) fn damage_cut_short_by_a_crash_is_dealt_with_again() {
     let (disk, records, flipped) = damaged();
     for inside in 0.. {
-        for style in [Fate::Dropped, Fate::Kept, Fate::Torn(inside), Fate::Torn(inside + 1)] {
+        for style in
+            [CrashOutcome::Dropped, CrashOutcome::Kept, CrashOutcome::Torn(inside), CrashOutcome::Torn(inside + 1)]
+        {
             let again = Arc::new(disk.snapshot());
             again.cut_power_after(inside);
             let opened = open(again.clone(), options(69)).is_ok();
             again.crash_with(|_| style);
             if opened {
-                assert_eq!(open(again, options(70)).unwrap().recovered.opening, Opening::Kept);
+                assert_eq!(open(again, options(70)).unwrap().recovered.outcome, OpenOutcome::SameActor);
                 return;
             }
             let settled = Arc::new(again.snapshot());
             let store = open(settled, options(70)).unwrap();
-            if store.recovered.opening == Opening::Kept {
+            if store.recovered.outcome == OpenOutcome::SameActor {
                 // Only the last steps, after the new identity, were missing.
                 assert_eq!(store.recovered.actor, Actor(69));
-                assert!(store.recovered.tables.values().all(|table| !table.complete && table.minted == 0));
+                assert!(store.recovered.tables.values().all(|table| !table.complete && table.allocated == 0));
                 continue;
             }
             // The sectors may read well now: that must not bring the old claims back.
@@ -378,7 +383,7 @@ pub(crate) fn damage_cut_short_by_a_crash_is_dealt_with_again() {
                 check_damaged(&healed, &records, "healed");
             }
             let store = check_damaged(&again, &records, &format!("call {inside}"));
-            assert!(matches!(store.recovered.opening, Opening::Renewed { reason } if reason.resets()));
+            assert!(matches!(store.recovered.outcome, OpenOutcome::NewActor { reason } if reason.resets_clocks()));
         }
     }
 }
@@ -404,7 +409,7 @@ pub(crate) fn a_key_file_and_its_segment_damaged_together_reset_the_clocks() {
     flip(&disk, place);
     assert!(disk.flip_bit(&format!("keys-{:08x}.idx", place.segment), 40, 1));
     let store = check_damaged(&disk, &records, "both");
-    assert_eq!(store.recovered.opening, Opening::Renewed { reason: RenewalReason::Damage });
+    assert_eq!(store.recovered.outcome, OpenOutcome::NewActor { reason: RotationReason::Damage });
 }
 
 #[test]
@@ -414,9 +419,9 @@ pub(crate) fn the_directory_is_held_once_and_written_on_after_damage() {
     assert_eq!(open(disk.clone(), options(71)).err(), Some(OpenError::Locked));
     let new = put(0, "key-0", dot(70, 1), 10);
     store.log.append(std::slice::from_ref(&new)).unwrap();
-    disk.crash_with(|_| Fate::Dropped);
+    disk.crash_with(|_| CrashOutcome::Dropped);
     let store = open(disk, options(72)).unwrap();
-    assert_eq!((store.recovered.opening, store.recovered.actor), (Opening::Kept, Actor(70)));
+    assert_eq!((store.recovered.outcome, store.recovered.actor), (OpenOutcome::SameActor, Actor(70)));
     let model = Model::read(&store);
     assert!(model.partitions[&PartitionId(0)].clock.contains(&dot(70, 1)));
     assert!(model.partitions.len() <= Model::of(&records).partitions.len());
@@ -428,14 +433,14 @@ fn a_record_is_read_though_the_bytes_behind_it_cannot_be() {
     let store = open(disk.clone(), options(8)).unwrap();
     for (record, place) in records.iter().zip(places) {
         // What an index says of a length is an upper bound.
-        let rounded = Place { length: place.length + 1024, ..place };
+        let rounded = RecordLocation { length: place.length + 1024, ..place };
         let behind = (place.offset + place.length).next_multiple_of(512) as usize;
         disk.make_unreadable(&format!("segment-{:08x}.log", place.segment), behind);
         assert_eq!(store.reader.read(rounded).as_ref(), Ok(record));
         assert_eq!(store.reader.read(place).as_ref(), Ok(record));
-        let short = Place { length: place.length - 8, ..place };
+        let short = RecordLocation { length: place.length - 8, ..place };
         assert!(store.reader.read(short).is_err());
-        disk.heal_reads();
+        disk.clear_read_errors();
     }
 }
 
@@ -454,9 +459,9 @@ fn an_original_that_stands_in_for_its_damaged_copy_is_made_durable() {
         damage(&disk, "segment-00000002.log");
         let before = Model::read(&open(disk.clone(), options(9)).unwrap());
         assert_eq!(before.partitions[&PartitionId(0)].objects.len(), 2);
-        disk.crash_with(|_| Fate::Dropped);
+        disk.crash_with(|_| CrashOutcome::Dropped);
         let after = open(disk, options(10)).unwrap();
-        assert_eq!((after.recovered.opening, Model::read(&after)), (Opening::Kept, before));
+        assert_eq!((after.recovered.outcome, Model::read(&after)), (OpenOutcome::SameActor, before));
     }
 }
 
@@ -473,11 +478,11 @@ fn an_original_between_copies_takes_none_of_them_away_when_it_is_sealed() {
             job.run();
             store.log.finish_job(job).unwrap();
         }
-        disk.crash_with(|_| Fate::Dropped);
+        disk.crash_with(|_| CrashOutcome::Dropped);
         let after = open(disk, options(10)).unwrap();
-        let found = (after.recovered.opening, Model::read(&after));
+        let found = (after.recovered.outcome, Model::read(&after));
         let all = Model::of_actor(after.recovered.actor, &records);
-        assert_eq!(found, (Opening::Kept, all), "copy {damaged}, {jobs} jobs");
+        assert_eq!(found, (OpenOutcome::SameActor, all), "copy {damaged}, {jobs} jobs");
     }
 }
 
@@ -488,7 +493,7 @@ fn an_original_between_copies_is_played_in_its_turn() {
     let records = [put(0, "a", dot(ACTOR, 1), 50), drop, put(0, "b", dot(ACTOR, 2), 50), complete];
     for damaged in 0..records.len() {
         let disk = with_a_damaged_copy(&records, damaged);
-        assert_eq!(inspect(&disk, Depth::Records).unwrap().contradictions, [], "copy {damaged}");
+        assert_eq!(inspect(&disk, InspectDepth::Records).unwrap().inconsistencies, [], "copy {damaged}");
         let store = open(disk, options(9)).unwrap();
         assert_eq!(Model::read(&store), Model::of_actor(store.recovered.actor, &records), "copy {damaged}");
     }
@@ -507,8 +512,8 @@ fn copies_of_an_opening_that_was_cut_short_are_not_taken_for_durable() {
         }
         disk.end_process();
         let mut store = open(disk.clone(), options(11)).unwrap();
-        store.log.do_jobs().unwrap();
-        disk.crash_with(|_| Fate::Dropped);
+        store.log.run_jobs().unwrap();
+        disk.crash_with(|_| CrashOutcome::Dropped);
         let after = Model::read(&open(disk, options(12)).unwrap());
         assert_eq!(after.partitions[&PartitionId(0)].objects.len(), records.len(), "cut after {calls} calls");
     }

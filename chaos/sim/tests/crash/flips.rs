@@ -1,13 +1,13 @@
 //! A slice of the flips of `chaos flips`.
 
-use dunlin_sim::crash::{Coverage, Leaving, Secrecy, flip};
+use dunlin_sim::crash::{Coverage, EncryptionMode, ShutdownKind, flip};
 
 /// A second's worth of an unoptimised build.
 const SLICE: Coverage = Coverage { every: 9, all_bits_every: 16 };
 
 #[test]
 fn a_flipped_byte_costs_at_most_the_record_that_it_is_in() {
-    let stores = Secrecy::ALL.map(|secrecy| [(Leaving::Crash, secrecy), (Leaving::Close, secrecy)]);
+    let stores = EncryptionMode::ALL.map(|secrecy| [(ShutdownKind::Crash, secrecy), (ShutdownKind::Close, secrecy)]);
     for (seed, (leaving, secrecy)) in (1..).zip(stores.concat()) {
         let (flips, broken) = flip(seed, leaving, secrecy, SLICE);
         assert_eq!(broken, None, "\n{flips}");

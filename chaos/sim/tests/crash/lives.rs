@@ -3,11 +3,11 @@
 use crate::crash::model::{Model, delete_by, options, put_by};
 use dunlin_core::base::Random;
 use dunlin_core::store::{
-    AppendError, CompactionError, Depth, Durability, Linked, OpenOptions, Opened, Opening, Record, RenewalReason,
-    back_up as back_up_between, inspect, open,
+    AppendError, CompactionError, Durability, InspectDepth, Linked, OpenOptions, OpenOutcome, Opened, Record,
+    RotationReason, back_up as back_up_between, inspect, open,
 };
 use dunlin_sim::SimDisk;
-use dunlin_sim::crash::{Pace, Scene, Worker};
+use dunlin_sim::crash::{JobRunner, JobSchedule, StoreHarness};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -45,16 +45,16 @@ impl History {
 fn live(disk: &Arc<SimDisk>, random: &mut Random, history: &mut History, life: u64, seed: u64) {
     let durability = if seed.is_multiple_of(5) { Durability::Os } else { Durability::Fsync };
     let fresh = OpenOptions { durability, boot: history.boot, ..options(1000 + life) };
-    let mut scene = Scene::open(disk, fresh).unwrap_or_else(|error| panic!("seed {seed}, life {life}: {error}"));
+    let mut scene = StoreHarness::open(disk, fresh).unwrap_or_else(|error| panic!("seed {seed}, life {life}: {error}"));
     compare(&scene.store, history, seed, life);
     let actor = scene.store.recovered.actor.0;
     let mut next = [0u64; 2];
     for (partition, next) in next.iter_mut().enumerate() {
         let table = scene.tables.get(&dunlin_core::ring::PartitionId(partition as u32));
-        *next = table.map_or(0, |table| table.minted);
+        *next = table.map_or(0, |table| table.allocated);
     }
     disk.cut_power_after(random.below(200));
-    scene.jobs = Worker::new(*random.pick(&Pace::ALL).unwrap());
+    scene.jobs = JobRunner::new(*random.pick(&JobSchedule::ALL).unwrap());
     for _ in 0..random.below(12) {
         let mut batch = Vec::new();
         for _ in 0..random.between(1, 4) {
@@ -78,11 +78,11 @@ fn live(disk: &Arc<SimDisk>, random: &mut Random, history: &mut History, life: u
                 dots.for_each(|dot| assert!(history.minted.insert(dot), "seed {seed}: {dot:?} was minted twice"));
             }
         }
-        if scene.work().is_err() {
+        if scene.step_jobs().is_err() {
             return;
         }
         for _ in 0..random.below(8) {
-            match scene.go_on() {
+            match scene.step_compaction() {
                 Ok(_) => {}
                 Err(CompactionError::Failed(_)) => return,
                 Err(error) => panic!("seed {seed}, life {life}: {error}"),
@@ -97,8 +97,10 @@ fn live(disk: &Arc<SimDisk>, random: &mut Random, history: &mut History, life: u
 
 fn compare(store: &Opened<SimDisk>, history: &mut History, seed: u64, life: u64) {
     let model = Model::read(store);
-    let lowest = match store.recovered.opening {
-        Opening::Renewed { reason } if reason.resets() => panic!("seed {seed}, life {life}: {reason:?} after a crash"),
+    let lowest = match store.recovered.outcome {
+        OpenOutcome::NewActor { reason } if reason.resets_clocks() => {
+            panic!("seed {seed}, life {life}: {reason:?} after a crash")
+        }
         _ => history.acknowledged,
     };
     let prefix = (lowest..=history.records.len())
@@ -117,8 +119,8 @@ fn back_up(disk: &SimDisk) -> Option<Arc<SimDisk>> {
 /// Opened elsewhere it has everything that was answered, and claims no more than it has.
 fn compare_restored(backup: &Arc<SimDisk>, history: &History, seed: u64, life: u64) {
     let store = open(backup.clone(), options(3000 + life)).unwrap();
-    let restored = Opening::Renewed { reason: RenewalReason::Restored };
-    assert_eq!(store.recovered.opening, restored, "seed {seed}, life {life}: {:?}", store.recovered.findings);
+    let restored = OpenOutcome::NewActor { reason: RotationReason::Restored };
+    assert_eq!(store.recovered.outcome, restored, "seed {seed}, life {life}: {:?}", store.recovered.findings);
     let kept = |model: Model| -> Vec<_> {
         model.partitions.into_iter().map(|(id, found)| (id, found.clock, found.objects)).collect()
     };
@@ -127,7 +129,7 @@ fn compare_restored(backup: &Arc<SimDisk>, history: &History, seed: u64, life: u
     let found = kept(model);
     let mut prefixes = (history.acknowledged..=history.records.len()).map(|length| history.records.iter().take(length));
     assert!(prefixes.any(|records| kept(Model::of(records)) == found), "seed {seed}, life {life}");
-    assert_eq!(inspect(backup, Depth::Records).unwrap().contradictions, [], "seed {seed}, life {life}");
+    assert_eq!(inspect(backup, InspectDepth::Records).unwrap().inconsistencies, [], "seed {seed}, life {life}");
 }
 
 #[test]
@@ -144,8 +146,8 @@ fn no_life_loses_an_answer_or_mints_a_dot_twice() {
             } else {
                 disk.end_process()
             }
-            let inspection = inspect(&disk, Depth::Records).unwrap();
-            assert_eq!(inspection.contradictions, [], "seed {seed}, life {life}");
+            let inspection = inspect(&disk, InspectDepth::Records).unwrap();
+            assert_eq!(inspection.inconsistencies, [], "seed {seed}, life {life}");
             if let Some(backup) = backup {
                 history.backups += 1;
                 compare_restored(&backup, &history, seed, life);

@@ -2,10 +2,10 @@
 
 use crate::crash::model::{ACTOR, Model, assert_same, options, put, workload};
 use dunlin_core::causal::Actor;
-use dunlin_core::store::{AppendError, Durability, OpenOptions, Opened, Opening, Record, RenewalReason, open};
+use dunlin_core::store::{AppendError, Durability, OpenOptions, OpenOutcome, Opened, Record, RotationReason, open};
 use dunlin_sim::SimDisk;
-use dunlin_sim::crash::{Pace, Worker};
-use dunlin_sim::disk::Fate;
+use dunlin_sim::crash::{JobRunner, JobSchedule};
+use dunlin_sim::disk::CrashOutcome;
 use std::sync::Arc;
 
 /// Runs the workload until the power goes after `calls` changing calls; how many records were
@@ -24,13 +24,13 @@ impl Run {
     }
 }
 
-pub(crate) fn run(calls: u64, options: OpenOptions, pace: Pace) -> Run {
+pub(crate) fn run(calls: u64, options: OpenOptions, pace: JobSchedule) -> Run {
     let disk = Arc::new(SimDisk::new(1));
     disk.cut_power_after(calls);
     let (mut acknowledged, mut tried, mut finished) = (0, 0, false);
     if let Ok(mut store) = open(disk.clone(), options) {
         finished = true;
-        let mut jobs = Worker::new(pace);
+        let mut jobs = JobRunner::new(pace);
         for batch in workload() {
             tried += batch.len();
             if store.log.append(&batch).is_err() {
@@ -50,15 +50,17 @@ pub(crate) fn run(calls: u64, options: OpenOptions, pace: Pace) -> Run {
 
 /// Every crash worth telling apart: nothing kept, everything kept, each change alone lost, each alone
 /// kept, and torn in several ways.
-pub(crate) fn crashes(unsynced: usize) -> Vec<Box<dyn Fn(usize) -> Fate>> {
-    let mut crashes: Vec<Box<dyn Fn(usize) -> Fate>> = vec![Box::new(|_| Fate::Dropped), Box::new(|_| Fate::Kept)];
+pub(crate) fn crashes(unsynced: usize) -> Vec<Box<dyn Fn(usize) -> CrashOutcome>> {
+    let mut crashes: Vec<Box<dyn Fn(usize) -> CrashOutcome>> =
+        vec![Box::new(|_| CrashOutcome::Dropped), Box::new(|_| CrashOutcome::Kept)];
     for one in 0..unsynced {
-        crashes.push(Box::new(move |at| if at == one { Fate::Dropped } else { Fate::Kept }));
-        crashes.push(Box::new(move |at| if at == one { Fate::Kept } else { Fate::Dropped }));
+        crashes.push(Box::new(move |at| if at == one { CrashOutcome::Dropped } else { CrashOutcome::Kept }));
+        crashes.push(Box::new(move |at| if at == one { CrashOutcome::Kept } else { CrashOutcome::Dropped }));
     }
     for seed in 0..6u64 {
-        crashes.push(Box::new(move |at| if at + 1 == unsynced { Fate::Torn(seed) } else { Fate::Kept }));
-        crashes.push(Box::new(move |at| Fate::Torn(seed * 31 + at as u64)));
+        crashes
+            .push(Box::new(move |at| if at + 1 == unsynced { CrashOutcome::Torn(seed) } else { CrashOutcome::Kept }));
+        crashes.push(Box::new(move |at| CrashOutcome::Torn(seed * 31 + at as u64)));
     }
     crashes
 }
@@ -66,9 +68,9 @@ pub(crate) fn crashes(unsynced: usize) -> Vec<Box<dyn Fn(usize) -> Fate>> {
 /// Opens after a crash and compares: some prefix that holds all that was acknowledged.
 pub(crate) fn check(disk: &Arc<SimDisk>, records: &[Record], run: &Run, actor: u64) -> (Opened<SimDisk>, usize) {
     let store = open(disk.clone(), options(actor)).unwrap();
-    let counters_proven = match store.recovered.opening {
-        Opening::New | Opening::Kept => true,
-        Opening::Renewed { reason: RenewalReason::TornTail } => false,
+    let counters_proven = match store.recovered.outcome {
+        OpenOutcome::New | OpenOutcome::SameActor => true,
+        OpenOutcome::NewActor { reason: RotationReason::TornTail } => false,
         renewed => panic!("a mere crash was taken for {renewed:?}: {:?}", store.recovered.findings),
     };
     let model = Model::read(&store);
@@ -97,12 +99,12 @@ pub(crate) fn check_lasting(disk: &Arc<SimDisk>, records: &[Record], run: &Run) 
     let mut longer: Vec<Record> = records.iter().take(prefix).cloned().collect();
     longer.push(put(2, "after", crate::crash::model::dot(1234, 1), 10));
     second.log.append(&longer[prefix..]).unwrap();
-    disk.crash_with(|_| Fate::Dropped);
+    disk.crash_with(|_| CrashOutcome::Dropped);
     let run = Run { disk: disk.snapshot(), acknowledged: prefix + 1, tried: prefix + 1, finished: false };
     check(disk, &longer, &run, 10);
 }
 
-pub(crate) fn every_crash(durability: Durability, pace: Pace) {
+pub(crate) fn every_crash(durability: Durability, pace: JobSchedule) {
     let records: Vec<Record> = workload().into_iter().flatten().collect();
     let options = OpenOptions { durability, ..options(ACTOR) };
     let mut sealing = 0;
@@ -128,30 +130,30 @@ pub(crate) fn every_crash(durability: Durability, pace: Pace) {
 
 #[test]
 pub(crate) fn every_crash_leaves_a_prefix_that_holds_what_was_acknowledged() {
-    every_crash(Durability::Fsync, Pace::AtOnce);
+    every_crash(Durability::Fsync, JobSchedule::Immediate);
 }
 
 #[test]
 pub(crate) fn every_crash_while_segments_are_made_and_sealed_elsewhere_leaves_what_was_acknowledged() {
-    every_crash(Durability::Fsync, Pace::StepByStep);
+    every_crash(Durability::Fsync, JobSchedule::StepByStep);
 }
 
 #[test]
 pub(crate) fn every_crash_of_a_log_whose_jobs_nobody_does_leaves_what_was_acknowledged() {
-    every_crash(Durability::Fsync, Pace::Never);
+    every_crash(Durability::Fsync, JobSchedule::Never);
 }
 
 #[test]
 pub(crate) fn without_syncs_every_crash_still_leaves_a_prefix() {
-    every_crash(Durability::Os, Pace::StepByStep);
+    every_crash(Durability::Os, JobSchedule::StepByStep);
 }
 
 #[test]
 pub(crate) fn a_crash_inside_recovery_changes_nothing() {
     let records: Vec<Record> = workload().into_iter().flatten().collect();
     for calls in 0.. {
-        let run = run(calls, options(ACTOR), Pace::AtOnce);
-        for style in [Fate::Dropped, Fate::Kept, Fate::Torn(calls)] {
+        let run = run(calls, options(ACTOR), JobSchedule::Immediate);
+        for style in [CrashOutcome::Dropped, CrashOutcome::Kept, CrashOutcome::Torn(calls)] {
             let disk = run.disk.snapshot();
             disk.crash_with(|_| style);
             for inside in 0.. {
@@ -178,13 +180,13 @@ pub(crate) fn a_crash_inside_recovery_changes_nothing() {
 pub(crate) fn a_killed_process_loses_nothing_that_the_page_cache_has() {
     let records: Vec<Record> = workload().into_iter().flatten().collect();
     for calls in 0.. {
-        let run = run(calls, options(ACTOR), Pace::AtOnce);
+        let run = run(calls, options(ACTOR), JobSchedule::Immediate);
         let disk = Arc::new(run.disk.snapshot());
         disk.end_process();
         let (store, prefix) = check(&disk, &records, &run, 8);
         drop(store);
         // What was served must survive a crash now, although the dead process never synced it.
-        disk.crash_with(|_| Fate::Dropped);
+        disk.crash_with(|_| CrashOutcome::Dropped);
         check(&disk, &records, &Run { disk: disk.snapshot(), acknowledged: prefix, ..run }, 9);
         if run.finished {
             return;
@@ -198,13 +200,13 @@ pub(crate) fn after_a_machine_restart_unsynced_writes_cost_the_actor() {
     let lazy = OpenOptions { durability: Durability::Os, ..options(ACTOR) };
     let mut store = open(disk.clone(), lazy.clone()).unwrap();
     store.log.append(&workload()[0]).unwrap();
-    disk.crash_with(|_| Fate::Dropped);
+    disk.crash_with(|_| CrashOutcome::Dropped);
     let store = open(disk.clone(), OpenOptions { boot: 2, ..options(8) }).unwrap();
-    assert_eq!(store.recovered.opening, Opening::Renewed { reason: RenewalReason::MachineRestart });
+    assert_eq!(store.recovered.outcome, OpenOutcome::NewActor { reason: RotationReason::MachineRestart });
     assert_eq!(store.recovered.actor, Actor(8));
     store.log.close().unwrap();
     disk.end_process();
-    assert_eq!(open(disk, OpenOptions { boot: 3, ..lazy }).unwrap().recovered.opening, Opening::Kept);
+    assert_eq!(open(disk, OpenOptions { boot: 3, ..lazy }).unwrap().recovered.outcome, OpenOutcome::SameActor);
 }
 
 #[test]
@@ -220,7 +222,7 @@ pub(crate) fn a_full_disk_refuses_a_batch_whole_and_takes_the_next_when_there_is
             assert_eq!(outcome, Err(AppendError::Full));
             refused += 1;
             let crashed = Arc::new(disk.snapshot());
-            crashed.crash_with(|_| Fate::Kept);
+            crashed.crash_with(|_| CrashOutcome::Kept);
             let run = Run { disk: disk.snapshot(), acknowledged: taken.len(), tried: taken.len(), finished: false };
             // Full or not, it opens with what was acknowledged once there is space.
             crashed.set_capacity(1 << 30);
@@ -236,7 +238,7 @@ pub(crate) fn a_full_disk_refuses_a_batch_whole_and_takes_the_next_when_there_is
         outcome.unwrap();
         taken.extend(batch);
         let crashed = Arc::new(disk.snapshot());
-        crashed.crash_with(|_| Fate::Dropped);
+        crashed.crash_with(|_| CrashOutcome::Dropped);
         crashed.set_capacity(1 << 30);
         let run = Run { disk: disk.snapshot(), acknowledged: taken.len(), tried: taken.len(), finished: false };
         check(&crashed, &taken, &run, 8);
@@ -259,7 +261,7 @@ pub(crate) fn a_segment_that_could_not_be_finished_cuts_nothing() {
         records.push(small);
         disk.set_capacity(1 << 30);
         store.log.close().unwrap();
-        disk.crash_with(|_| Fate::Dropped);
+        disk.crash_with(|_| CrashOutcome::Dropped);
         let run = Run { disk: disk.snapshot(), acknowledged: 2, tried: 2, finished: true };
         check_lasting(&disk, &records, &run);
     }
@@ -280,7 +282,7 @@ pub(crate) fn a_clean_restart_reads_no_record_but_hints_and_leftovers() {
         (512..worn.contents(name).unwrap().len()).step_by(512).for_each(|at| worn.make_unreadable(name, at));
     }
     let (blind, sighted) = (open(worn, options(8)).unwrap(), open(disk, options(8)).unwrap());
-    assert_eq!((blind.recovered.opening, &blind.recovered.findings), (Opening::Kept, &vec![]));
+    assert_eq!((blind.recovered.outcome, &blind.recovered.findings), (OpenOutcome::SameActor, &vec![]));
     assert_same(&blind.recovered, &sighted.recovered, "unreadable");
     assert_eq!(Model::read(&sighted), Model::of(&records));
 }
@@ -299,7 +301,7 @@ pub(crate) fn a_full_disk_only_puts_sealing_off() {
                 disk.set_capacity(disk.used() + spare);
             }
             let taken = store.log.append(std::slice::from_ref(record));
-            store.log.do_jobs().unwrap();
+            store.log.run_jobs().unwrap();
             if at == 3 {
                 put_off += u32::from(taken.is_ok() && !disk.file_names().contains(&"keys-00000001.idx".to_owned()));
                 disk.set_capacity(1 << 30);
@@ -310,7 +312,7 @@ pub(crate) fn a_full_disk_only_puts_sealing_off() {
             }
         }
         assert!(disk.file_names().contains(&"keys-00000001.idx".to_owned()), "never sealed");
-        disk.crash_with(|_| Fate::Dropped);
+        disk.crash_with(|_| CrashOutcome::Dropped);
         let run = Run { disk: disk.snapshot(), acknowledged: 8, tried: 8, finished: true };
         check_lasting(&disk, &records, &run);
     }

@@ -19,4 +19,4 @@ mod rehearsal;
 mod table;
 
 pub use options::Inject;
-pub(super) use rehearsal::strace_is_there;
+pub(super) use rehearsal::require_strace;

@@ -1,6 +1,6 @@
 //! One node of a cluster of its own, perhaps under strace.
 
-use super::super::cluster::{free_tcp, free_udp_pairs, initialise};
+use super::super::cluster::{free_tcp, free_udp_pairs, init_cluster};
 use dunlin::client::{Client, Method, Request};
 use std::fs::OpenOptions;
 use std::net::SocketAddr;
@@ -10,10 +10,10 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 /// How long a node may take to be ready or to end; it has a loaded machine and strace against it.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Between two looks.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The only node's name.
 const NAME: &str = "node1";
@@ -35,13 +35,13 @@ pub(super) enum Started {
     /// It serves.
     Ready,
     /// It has ended before it did.
-    Ended(ExitStatus),
+    Exited(ExitStatus),
 }
 
 impl Node {
     /// Makes the files of a cluster of one in `home`, which must not exist yet. Segments are as small as they may be.
-    pub(super) fn make(binary: &Path, home: &Path, flags: &[&str]) -> Result<Node, String> {
-        initialise(binary, home, &[NAME.to_owned()], &free_udp_pairs(1)?, 1)?;
+    pub(super) fn create(binary: &Path, home: &Path, flags: &[&str]) -> Result<Node, String> {
+        init_cluster(binary, home, &[NAME.to_owned()], &free_udp_pairs(1)?, 1)?;
         let http = free_tcp(1)?.pop().ok_or("no free port")?;
         let flags = ["--storage-segment-bytes", "1MiB"].iter().chain(flags).map(|flag| (*flag).to_owned()).collect();
         Ok(Node { binary: binary.into(), home: home.into(), http, flags, child: None, starts: 0 })
@@ -71,21 +71,21 @@ impl Node {
         self.child = Some(child);
         let client = self.client()?;
         let begun = Instant::now();
-        while begun.elapsed() < PATIENCE {
-            if let Some(status) = self.ended()? {
-                return Ok(Started::Ended(status));
+        while begun.elapsed() < TIMEOUT {
+            if let Some(status) = self.exit_status()? {
+                return Ok(Started::Exited(status));
             }
             let ready = client.send(Request::raw(Method::GET, "/readyz")).await;
             if ready.is_ok_and(|answer| answer.status == 200) {
                 return Ok(Started::Ready);
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
-        Err(format!("not ready within {PATIENCE:?}; its last words:\n{}", self.last_words()))
+        Err(format!("not ready within {TIMEOUT:?}; its last words:\n{}", self.log_tail()))
     }
 
     /// How it ended, if it has.
-    pub(super) fn ended(&mut self) -> Result<Option<ExitStatus>, String> {
+    pub(super) fn exit_status(&mut self) -> Result<Option<ExitStatus>, String> {
         let Some(child) = &mut self.child else { return Ok(None) };
         let status = child.try_wait().map_err(|error| format!("the node: {error}"))?;
         if status.is_some() {
@@ -97,12 +97,12 @@ impl Node {
     /// SIGKILL to the node itself, not to strace; waits for the end.
     pub(super) async fn kill(&mut self) -> Result<(), String> {
         let begun = Instant::now();
-        while self.child.is_some() && self.ended()?.is_none() {
-            if begun.elapsed() > PATIENCE {
+        while self.child.is_some() && self.exit_status()?.is_none() {
+            if begun.elapsed() > TIMEOUT {
                 return Err("the node does not end".into());
             }
             self.signal();
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
@@ -122,12 +122,12 @@ impl Node {
     }
 
     /// What its process has told since it was started last.
-    pub(super) fn words(&self) -> String {
+    pub(super) fn log_text(&self) -> String {
         std::fs::read_to_string(self.log()).unwrap_or_default()
     }
 
-    fn last_words(&self) -> String {
-        let words = self.words();
+    fn log_tail(&self) -> String {
+        let words = self.log_text();
         let lines: Vec<&str> = words.lines().collect();
         lines[lines.len().saturating_sub(5)..].join("\n")
     }

@@ -2,11 +2,11 @@
 
 use super::disk_full;
 use super::point::{Outcome, Point};
-use super::rehearsal::{Fault, rehearse, strace_is_there};
+use super::rehearsal::{Fault, count_syscalls, require_strace};
 use super::table::Table;
 use crate::live::cluster::find_binary;
-use crate::live::directory::{Directory, Keep};
-use crate::live::no_run::NoRun;
+use crate::live::directory::{Keep, RunDirectory};
+use crate::live::no_run::RunError;
 use dunlin::base::Random;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -73,39 +73,39 @@ impl Inject {
             Err(error) => return failed(&format!("cannot start the runtime: {error}")),
         };
         let keep = if self.keep { Keep::Everything } else { Keep::Nothing };
-        let directory = match Directory::make(keep) {
+        let directory = match RunDirectory::create(keep) {
             Ok(directory) => directory,
             Err(error) => return failed(&error),
         };
-        let ended = runtime.block_on(self.play(directory.path()));
+        let ended = runtime.block_on(self.execute(directory.path()));
         drop(runtime);
         drop(directory);
         match ended {
             Ok(()) => ExitCode::SUCCESS,
-            Err(no_run) => no_run.tell(),
+            Err(no_run) => no_run.report(),
         }
     }
 
-    async fn play(&self, directory: &Path) -> Result<(), NoRun> {
+    async fn execute(&self, directory: &Path) -> Result<(), RunError> {
         let binary = find_binary(self.binary.as_deref())?;
         if self.disk_full {
             return disk_full::run(&binary, directory, self.seed).await;
         }
-        strace_is_there().map_err(NoRun::Skipped)?;
+        require_strace().map_err(RunError::Skipped)?;
         let begun = Instant::now();
-        let short = rehearse(&binary, &directory.join("short"), FLAGS, SHORT).await?;
-        let long = rehearse(&binary, &directory.join("long"), FLAGS, LONG).await?;
+        let short = count_syscalls(&binary, &directory.join("short"), FLAGS, SHORT).await?;
+        let long = count_syscalls(&binary, &directory.join("long"), FLAGS, LONG).await?;
         eprintln!("chaos: calls of the busiest thread: {short:?}; with compaction {long:?}");
         let points = draw(self.seed, self.points, &short, &long);
         let table = self.run_points(&binary, directory, points).await?;
         print!("{table}");
-        let (reached, broken) = (table.reached(), table.broken.len());
+        let (reached, broken) = (table.reached(), table.violations.len());
         println!(
             "{reached} points reached, {broken} broken, {:.0} s, seed {}",
             begun.elapsed().as_secs_f64(),
             self.seed
         );
-        if broken == 0 { Ok(()) } else { Err(NoRun::Failed(table.broken.join("\n"))) }
+        if broken == 0 { Ok(()) } else { Err(RunError::Failed(table.violations.join("\n"))) }
     }
 
     async fn run_points(&self, binary: &Path, directory: &Path, points: Vec<Point>) -> Result<Table, String> {
@@ -125,7 +125,7 @@ impl Inject {
                     let _ = std::fs::remove_dir_all(&home);
                     outcome = point.run(&binary, &home, FLAGS).await;
                 }
-                if !keep && outcome.as_ref().is_ok_and(|outcome| outcome.broken.is_empty()) {
+                if !keep && outcome.as_ref().is_ok_and(|outcome| outcome.violations.is_empty()) {
                     // What was held is of no interest; what is left goes with the whole directory.
                     let _ = std::fs::remove_dir_all(&home);
                 }
@@ -159,7 +159,7 @@ fn draw(seed: u64, points: u64, short: &BTreeMap<&'static str, u64>, long: &BTre
         let (few, many) = (seen(short), seen(long));
         let is_long = random.below(LONG_EVERY) == 0 && many > few;
         let nth = if is_long { random.between(few + 1, many) } else { random.between(1, few) };
-        drawn.push(Point { call, fault, nth, longest: if is_long { LONG } else { SHORT }, seed: random.u64() });
+        drawn.push(Point { call, fault, nth, max_duration: if is_long { LONG } else { SHORT }, seed: random.u64() });
     }
     drawn
 }
@@ -180,7 +180,7 @@ mod tests {
         let points = draw(1, 100, &short, &long);
         assert_eq!((points.len(), &points), (100, &draw(1, 100, &short, &long)));
         assert!(points.iter().all(|point| point.call != "unlink" && point.nth >= 1 && point.nth <= 36));
-        assert!(points.iter().any(|point| point.nth > 10 && point.longest == LONG));
+        assert!(points.iter().any(|point| point.nth > 10 && point.max_duration == LONG));
         assert!(draw(1, 5, &BTreeMap::new(), &long).is_empty());
     }
 }

@@ -25,7 +25,7 @@ pub(super) struct Point {
     /// The how-manieth such call of a thread.
     pub(super) nth: u64,
     /// How long the load goes on if nothing happens.
-    pub(super) longest: Duration,
+    pub(super) max_duration: Duration,
     /// Which load.
     pub(super) seed: u64,
 }
@@ -38,11 +38,11 @@ pub(super) struct Outcome {
     /// How the next opening went on.
     pub(super) opening: &'static str,
     /// Writes that had been answered.
-    pub(super) answered: u64,
+    pub(super) acknowledged: u64,
     /// Keys read back.
     pub(super) read: u64,
     /// What is wrong.
-    pub(super) broken: Vec<String>,
+    pub(super) violations: Vec<String>,
 }
 
 /// When the process ended.
@@ -59,53 +59,59 @@ pub(super) enum Phase {
 impl Outcome {
     /// Was the call never made, and nothing else wrong?
     pub(super) fn is_miss(&self) -> bool {
-        self.phase == Phase::NotReached && self.broken.is_empty()
+        self.phase == Phase::NotReached && self.violations.is_empty()
     }
 }
 
 impl Point {
     /// Runs it in a new directory. An error means that it could not be run.
     pub(super) async fn run(&self, binary: &Path, home: &Path, flags: &[&str]) -> Result<Outcome, String> {
-        let mut node = Node::make(binary, home, flags)?;
+        let mut node = Node::create(binary, home, flags)?;
         let trace = home.join("trace");
         let (started, mut broken) =
             (node.start(&tracer(self.call, Some((self.fault, self.nth)), &trace)).await?, Vec::new());
         let mut ledger = Default::default();
         let phase = match started {
-            Started::Ended(status) => {
-                broken.extend(self.misended(status, Phase::Opening, &node.words()));
+            Started::Exited(status) => {
+                broken.extend(self.check_exit(status, Phase::Opening, &node.log_text()));
                 Phase::Opening
             }
             Started::Ready => {
-                ledger = load::run(&mut node, self.seed, self.longest).await?;
-                self.end(&mut node, &trace, &mut broken).await?
+                ledger = load::run(&mut node, self.seed, self.max_duration).await?;
+                self.wait_for_exit(&mut node, &trace, &mut broken).await?
             }
         };
         match node.start(&[]).await? {
             Started::Ready => {}
-            Started::Ended(status) => {
-                broken.push(format!("does not start again ({status}): {}", node.words()));
-                return Ok(Outcome { phase, opening: "none", answered: ledger.answered, read: 0, broken });
+            Started::Exited(status) => {
+                broken.push(format!("does not start again ({status}): {}", node.log_text()));
+                return Ok(Outcome {
+                    phase,
+                    opening: "none",
+                    acknowledged: ledger.acknowledged,
+                    read: 0,
+                    violations: broken,
+                });
             }
         }
-        let words = node.words();
+        let words = node.log_text();
         let opening = opening(&words);
-        broken.extend(self.misopened(phase, opening, &words));
+        broken.extend(self.check_recovery(phase, opening, &words));
         let read = load::read_back(&node.client()?, &ledger).await.unwrap_or_else(|what| {
             broken.push(what);
             0
         });
         node.kill().await?;
-        Ok(Outcome { phase, opening, answered: ledger.answered, read, broken })
+        Ok(Outcome { phase, opening, acknowledged: ledger.acknowledged, read, violations: broken })
     }
 
     /// Waits for the end of a node whose load has stopped.
-    async fn end(&self, node: &mut Node, trace: &Path, broken: &mut Vec<String>) -> Result<Phase, String> {
+    async fn wait_for_exit(&self, node: &mut Node, trace: &Path, broken: &mut Vec<String>) -> Result<Phase, String> {
         let injected = std::fs::read_to_string(trace).is_ok_and(|text| text.contains("(INJECTED)"));
         let patience = if injected { 500 } else { 50 };
         for _ in 0..patience {
-            if let Some(status) = node.ended()? {
-                broken.extend(self.misended(status, Phase::Serving, &node.words()));
+            if let Some(status) = node.exit_status()? {
+                broken.extend(self.check_exit(status, Phase::Serving, &node.log_text()));
                 return Ok(Phase::Serving);
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -119,12 +125,12 @@ impl Point {
     }
 
     /// What is wrong with such an end.
-    fn misended(&self, status: ExitStatus, phase: Phase, words: &str) -> Option<String> {
+    fn check_exit(&self, status: ExitStatus, phase: Phase, words: &str) -> Option<String> {
         let as_told = match (self.fault, phase) {
             // strace ends as what it traces does.
             (Fault::Kill, _) => status.signal() == Some(SIGKILL),
             (Fault::Error, Phase::Opening) => {
-                matches!(status.code(), Some(FAILED | STORE_POISONED)) && says_error(words)
+                matches!(status.code(), Some(FAILED | STORE_POISONED)) && reports_io_error(words)
             }
             (Fault::Error, _) => status.code() == Some(STORE_POISONED) && words.contains("the store is poisoned: "),
         };
@@ -132,7 +138,7 @@ impl Point {
     }
 
     /// What is wrong with such an opening.
-    fn misopened(&self, phase: Phase, opening: &str, words: &str) -> Option<String> {
+    fn check_recovery(&self, phase: Phase, opening: &str, words: &str) -> Option<String> {
         let as_told = match (self.fault, phase) {
             (Fault::Error, Phase::Serving) => opening == "reset",
             (_, Phase::Opening) => opening != "torn",
@@ -142,7 +148,7 @@ impl Point {
     }
 }
 
-fn says_error(words: &str) -> bool {
+fn reports_io_error(words: &str) -> bool {
     words.lines().any(|line| line.starts_with("dunlin: ") && line.contains("os error 5"))
 }
 

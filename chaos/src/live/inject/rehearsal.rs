@@ -31,7 +31,7 @@ impl fmt::Display for Fault {
 }
 
 /// Is there a strace? If not, what to do.
-pub(in crate::live) fn strace_is_there() -> Result<(), String> {
+pub(in crate::live) fn require_strace() -> Result<(), String> {
     let version = Command::new("strace").arg("--version").stdin(Stdio::null()).output();
     match version {
         Ok(output) if output.status.success() => Ok(()),
@@ -54,18 +54,18 @@ pub(super) fn tracer(call: &str, fault: Option<(Fault, u64)>, trace: &Path) -> V
 }
 
 /// How often the busiest thread makes each call in `longest` of load and the opening before it.
-pub(super) async fn rehearse(
+pub(super) async fn count_syscalls(
     binary: &Path,
     home: &Path,
     flags: &[&str],
     longest: Duration,
 ) -> Result<BTreeMap<&'static str, u64>, String> {
-    let mut node = Node::make(binary, home, flags)?;
+    let mut node = Node::create(binary, home, flags)?;
     let trace = home.join("trace");
     match node.start(&tracer(&CALLS.join(","), None, &trace)).await? {
         Started::Ready => {}
-        Started::Ended(status) => {
-            return Err(format!("the node ended under strace ({status}); may this user trace?\n{}", node.words()));
+        Started::Exited(status) => {
+            return Err(format!("the node ended under strace ({status}); may this user trace?\n{}", node.log_text()));
         }
     }
     load::run(&mut node, 0, longest).await?;

@@ -11,9 +11,9 @@ struct Line {
     points: u64,
     phases: BTreeMap<Phase, u64>,
     openings: BTreeMap<&'static str, u64>,
-    answered: u64,
+    acknowledged: u64,
     read: u64,
-    broken: u64,
+    failed: u64,
 }
 
 /// Outcomes, counted.
@@ -21,7 +21,7 @@ struct Line {
 pub(super) struct Table {
     lines: BTreeMap<(Fault, &'static str), Line>,
     /// What is wrong, point by point.
-    pub(super) broken: Vec<String>,
+    pub(super) violations: Vec<String>,
 }
 
 impl Table {
@@ -30,11 +30,11 @@ impl Table {
         line.points += 1;
         *line.phases.entry(outcome.phase).or_default() += 1;
         *line.openings.entry(outcome.opening).or_default() += 1;
-        line.answered += outcome.answered;
+        line.acknowledged += outcome.acknowledged;
         line.read += outcome.read;
-        line.broken += u64::from(!outcome.broken.is_empty());
+        line.failed += u64::from(!outcome.violations.is_empty());
         let place = format!("{} at {} {} (load {})", point.fault, point.call, point.nth, point.seed);
-        self.broken.extend(outcome.broken.into_iter().map(|what| format!("{place}: {what}")));
+        self.violations.extend(outcome.violations.into_iter().map(|what| format!("{place}: {what}")));
     }
 
     /// Points whose call was reached.
@@ -78,9 +78,9 @@ impl fmt::Display for Table {
                 opening("torn"),
                 opening("reset"),
                 opening("new"),
-                line.answered,
+                line.acknowledged,
                 line.read,
-                line.broken
+                line.failed
             )?;
         }
         Ok(())

@@ -1,7 +1,7 @@
 //! What the clients of one register asked for, and what they were told.
 
 use super::lineage::Lineage;
-use crate::live::outcome::{Doubt, Outcome};
+use crate::live::outcome::{Outcome, WriteEffect};
 use dunlin_sim::{WriteId, WriteSet};
 
 /// One key's history. Moments are places in the order of everything that was sent and answered.
@@ -19,10 +19,10 @@ pub(super) struct Register {
 #[derive(Debug, Clone)]
 pub(super) struct Write {
     pub(super) kind: Kind,
-    pub(super) over: Over,
+    pub(super) supersedes: Supersedes,
     pub(super) quorum: Quorum,
     pub(super) began: u64,
-    pub(super) end: End,
+    pub(super) status: WriteStatus,
 }
 
 /// What it leaves.
@@ -36,7 +36,7 @@ pub(super) enum Kind {
 
 /// What it is to supersede.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Over {
+pub(super) enum Supersedes {
     /// Whatever its coordinator sees.
     Anything,
     /// These, which an answer showed to the client, and what they had superseded: it handed back that answer's context.
@@ -56,11 +56,11 @@ pub(super) enum Quorum {
 
 /// How a write ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum End {
+pub(super) enum WriteStatus {
     /// It was acknowledged then.
-    Done(u64),
+    Acknowledged(u64),
     /// It was answered that nothing was written.
-    NotDone,
+    NotWritten,
     /// Nobody knows; it may still happen.
     Unknown,
 }
@@ -74,13 +74,13 @@ pub(super) struct Read {
     pub(super) shown: Vec<WriteId>,
 }
 
-impl End {
+impl WriteStatus {
     /// Of a write whose request has ended so, at this moment.
-    pub(super) fn of(outcome: Outcome, now: u64) -> End {
+    pub(super) fn of(outcome: Outcome, now: u64) -> WriteStatus {
         match outcome {
-            Outcome::Acknowledged => End::Done(now),
-            Outcome::Failed(_, Doubt::NothingWritten) => End::NotDone,
-            Outcome::Failed(_, Doubt::InDoubt) => End::Unknown,
+            Outcome::Acknowledged => WriteStatus::Acknowledged(now),
+            Outcome::Failed(_, WriteEffect::NothingWritten) => WriteStatus::NotWritten,
+            Outcome::Failed(_, WriteEffect::InDoubt) => WriteStatus::Unknown,
         }
     }
 }
@@ -91,7 +91,7 @@ impl Register {
         let mut pasts: Vec<WriteSet> = Vec::with_capacity(self.writes.len());
         for write in &self.writes {
             let mut past = WriteSet::default();
-            if let Over::Exactly(seen) = &write.over {
+            if let Supersedes::Exactly(seen) = &write.supersedes {
                 for id in seen {
                     past.insert(*id);
                     // Whatever was seen is older than who had seen it.

@@ -1,8 +1,8 @@
 //! A register on three replicas in one thread: the judge must accept whatever it does, and notice when it is broken.
 
 use super::exact;
-use super::judge::{Disks, judge};
-use super::register::{End, Kind, Over, Quorum, Read, Register, Write};
+use super::judge::{Disks, check};
+use super::register::{Kind, Quorum, Read, Register, Supersedes, Write, WriteStatus};
 use dunlin::base::Random;
 use dunlin::causal::{Actor, Dot};
 use dunlin_sim::WriteId;
@@ -17,7 +17,7 @@ enum Fault {
     /// What is answered as not written is written all the same.
     WritesRefused,
     /// One replica takes no writes of others.
-    Deaf,
+    DropsWrites,
     /// At the end a value is gone everywhere.
     LosesValue,
 }
@@ -41,7 +41,7 @@ impl Replica {
 /// What a client was shown, and what it thereby knows.
 type Context = (Vec<WriteId>, BTreeSet<WriteId>);
 
-struct Toy {
+struct ModelRegister {
     random: Random,
     fault: Fault,
     /// The share of strict requests.
@@ -54,25 +54,25 @@ struct Toy {
     moment: u64,
 }
 
-impl Toy {
+impl ModelRegister {
     /// What the judge of values and the exact one find.
-    fn play(seed: u64, fault: Fault) -> (Vec<super::judge::Wrong>, Vec<exact::Wrong>) {
+    fn run(seed: u64, fault: Fault) -> (Vec<super::judge::Violation>, Vec<exact::Violation>) {
         let (random, replicas) = (Random::from_seed(seed), Default::default());
         let (contexts, late, register, moment) = (Vec::new(), Vec::new(), Register::default(), 0);
         let strict = (seed % 3) as f64 / 2.0;
-        let mut toy = Toy { random, fault, strict, replicas, contexts, late, register, moment };
+        let mut toy = ModelRegister { random, fault, strict, replicas, contexts, late, register, moment };
         for _ in 0..60 {
             toy.step();
         }
         toy.end();
-        (judge(&toy.register, Disks::Sound), exact::judge(&toy.register))
+        (check(&toy.register, Disks::Intact), exact::check(&toy.register))
     }
 
     fn step(&mut self) {
         let quorum = if self.random.chance(self.strict) { Quorum::Strict } else { Quorum::Sloppy };
         self.moment += 2;
         match self.random.below(6) {
-            0 => self.exchange(),
+            0 => self.anti_entropy(),
             1 => self.catch_up(),
             2 | 3 => self.read(quorum),
             _ => self.write(quorum),
@@ -80,7 +80,7 @@ impl Toy {
     }
 
     /// A strict quorum, or anybody; they are asked, or written to.
-    fn some(&mut self, quorum: Quorum) -> Vec<usize> {
+    fn pick_replicas(&mut self, quorum: Quorum) -> Vec<usize> {
         let mut some = vec![0, 1, 2];
         self.random.shuffle(&mut some);
         some.truncate(if quorum == Quorum::Strict { 2 } else { 1 });
@@ -89,13 +89,13 @@ impl Toy {
 
     fn view(&mut self, quorum: Quorum) -> Replica {
         let mut view = Replica::default();
-        for replica in self.some(quorum) {
+        for replica in self.pick_replicas(quorum) {
             view.merge(&self.replicas[replica], Fault::None);
         }
         view
     }
 
-    fn exchange(&mut self) {
+    fn anti_entropy(&mut self) {
         let (from, to) = (self.random.below(3) as usize, self.random.below(3) as usize);
         let other = self.replicas[from].clone();
         self.replicas[to].merge(&other, self.fault);
@@ -114,31 +114,31 @@ impl Toy {
         let kind = if kind == 0 { Kind::Delete } else { Kind::Put };
         // An old context as well as a fresh one.
         let context = self.random.pick(&self.contexts).cloned().filter(|_| id.0 % 2 == 0);
-        let over = context.as_ref().map_or(Over::Anything, |(shown, _)| Over::Exactly(shown.clone()));
+        let over = context.as_ref().map_or(Supersedes::Anything, |(shown, _)| Supersedes::Exactly(shown.clone()));
         // Few in doubt, as in truth: a plain delete that may still happen excuses much.
         let (end, holders) = match self.random.below(50) {
-            0..5 if self.fault == Fault::WritesRefused => (End::NotDone, self.some(quorum)),
-            0..5 => (End::NotDone, Vec::new()),
+            0..5 if self.fault == Fault::WritesRefused => (WriteStatus::NotWritten, self.pick_replicas(quorum)),
+            0..5 => (WriteStatus::NotWritten, Vec::new()),
             5 => {
                 self.late.push((id, context.clone()));
-                (End::Unknown, Vec::new())
+                (WriteStatus::Unknown, Vec::new())
             }
-            _ => (End::Done(self.moment + 1), self.some(quorum)),
+            _ => (WriteStatus::Acknowledged(self.moment + 1), self.pick_replicas(quorum)),
         };
-        self.register.writes.push(Write { kind, over, quorum, began: self.moment, end });
-        self.happen(id, context, quorum, holders);
+        self.register.writes.push(Write { kind, supersedes: over, quorum, began: self.moment, status: end });
+        self.apply_write(id, context, quorum, holders);
     }
 
     /// A write in doubt happens, if there is one, long after whoever asked for it has given up.
     fn catch_up(&mut self) {
         let Some((id, context)) = self.late.pop() else { return };
-        let holders = self.some(Quorum::Sloppy);
-        self.happen(id, context, Quorum::Sloppy, holders);
+        let holders = self.pick_replicas(Quorum::Sloppy);
+        self.apply_write(id, context, Quorum::Sloppy, holders);
     }
 
     /// These replicas get a write, over what its context covers, or else over what is seen now.
-    fn happen(&mut self, id: WriteId, context: Option<Context>, quorum: Quorum, mut holders: Vec<usize>) {
-        let is_told = context.is_some() || matches!(self.register.write(id).end, End::Done(_));
+    fn apply_write(&mut self, id: WriteId, context: Option<Context>, quorum: Quorum, mut holders: Vec<usize>) {
+        let is_told = context.is_some() || matches!(self.register.write(id).status, WriteStatus::Acknowledged(_));
         let superseded: BTreeSet<WriteId> = context.map(|(_, known)| known).unwrap_or_else(|| {
             let view = self.view(quorum);
             view.live.union(&view.superseded).copied().collect()
@@ -148,7 +148,7 @@ impl Toy {
         }
         let is_put = self.register.write(id).kind == Kind::Put;
         let written = Replica { live: is_put.then_some(id).into_iter().collect(), superseded };
-        holders.retain(|holder| *holder != 0 || self.fault != Fault::Deaf);
+        holders.retain(|holder| *holder != 0 || self.fault != Fault::DropsWrites);
         holders.into_iter().for_each(|holder| self.replicas[holder].merge(&written, Fault::None));
     }
 
@@ -174,16 +174,16 @@ fn dot_of(id: &WriteId) -> Dot {
 #[test]
 fn a_register_that_keeps_its_promises_is_never_blamed() {
     for seed in 0..500 {
-        assert_eq!(Toy::play(seed, Fault::None), (vec![], vec![]), "seed {seed}");
+        assert_eq!(ModelRegister::run(seed, Fault::None), (vec![], vec![]), "seed {seed}");
     }
 }
 
 #[test]
 fn a_register_that_breaks_one_is_noticed() {
-    for fault in [Fault::ForgetsSuperseded, Fault::WritesRefused, Fault::Deaf, Fault::LosesValue] {
-        assert!((0..100).any(|seed| !Toy::play(seed, fault).0.is_empty()), "{fault:?} went unnoticed");
+    for fault in [Fault::ForgetsSuperseded, Fault::WritesRefused, Fault::DropsWrites, Fault::LosesValue] {
+        assert!((0..100).any(|seed| !ModelRegister::run(seed, fault).0.is_empty()), "{fault:?} went unnoticed");
     }
-    for fault in [Fault::ForgetsSuperseded, Fault::Deaf, Fault::LosesValue] {
-        assert!((0..100).any(|seed| !Toy::play(seed, fault).1.is_empty()), "{fault:?} went unnoticed in dots");
+    for fault in [Fault::ForgetsSuperseded, Fault::DropsWrites, Fault::LosesValue] {
+        assert!((0..100).any(|seed| !ModelRegister::run(seed, fault).1.is_empty()), "{fault:?} went unnoticed in dots");
     }
 }

@@ -1,20 +1,20 @@
 //! A register's values: each names its write, and carries its own hash.
 
-use crate::live::input::{carries_its_hash, hashed, unhashed};
+use crate::live::input::{has_valid_hash, strip_hash, with_hash};
 use bytes::Bytes;
 use dunlin_sim::WriteId;
 
 /// The value that a write leaves, so many bytes longer than it needs to be.
 pub(super) fn value_of(register: usize, write: WriteId, padding: usize) -> Bytes {
-    hashed(format!("{register} {} {}", write.0, ".".repeat(padding)).as_bytes())
+    with_hash(format!("{register} {} {}", write.0, ".".repeat(padding)).as_bytes())
 }
 
 /// Which of the register's writes left this value; an error says what it is instead.
 pub(super) fn write_of(register: usize, value: &[u8]) -> Result<WriteId, String> {
-    if !carries_its_hash(value) {
+    if !has_valid_hash(value) {
         return Err(format!("a value that nobody wrote: {} bytes, torn or mixed up", value.len()));
     }
-    let text = String::from_utf8_lossy(unhashed(value));
+    let text = String::from_utf8_lossy(strip_hash(value));
     let mut words = text.split(' ').map(|word| word.parse::<usize>().ok());
     match (words.next().flatten(), words.next().flatten()) {
         (Some(own), Some(write)) if own == register => Ok(WriteId(write as u32)),

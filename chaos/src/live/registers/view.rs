@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use dunlin::causal::{Actor, Dot};
-use dunlin::client::{Answer, ClientError, Reading};
+use dunlin::client::{ClientError, ReadResult, Response};
 use serde::Deserialize;
 
 /// The form of an answer that names the dot of each value (docs/http-api.md).
@@ -19,49 +19,52 @@ pub(super) struct View {
 #[derive(Deserialize)]
 struct Envelope {
     context: String,
-    siblings: Vec<Enclosed>,
+    siblings: Vec<EnvelopeSibling>,
 }
 
 /// The harness writes nothing but text.
 #[derive(Deserialize)]
-struct Enclosed {
+struct EnvelopeSibling {
     id: String,
     value: String,
 }
 
 /// Why an answer shows nothing.
 #[derive(Debug)]
-pub(super) enum Unseen {
+pub(super) enum ReadError {
     /// There was none, or one that a node in trouble may give.
     Failed(String),
     /// No node may answer so.
-    Wrong(String),
+    Invalid(String),
 }
 
 impl View {
     /// Understands what came of a GET, in either form.
-    pub(super) fn of(result: &Result<Answer, ClientError>) -> Result<View, Unseen> {
-        let answer = result.as_ref().map_err(|error| Unseen::Failed(error.to_string()))?;
+    pub(super) fn of(result: &Result<Response, ClientError>) -> Result<View, ReadError> {
+        let answer = result.as_ref().map_err(|error| ReadError::Failed(error.to_string()))?;
         let told = || format!("{} {}", answer.status, answer.code().unwrap_or_default());
         match answer.status.as_u16() {
-            200 if answer.header("content-type") == Some(ENVELOPE) => View::enclosed(answer).map_err(Unseen::Wrong),
-            200 | 404 | 409 => View::plain(answer).map_err(Unseen::Wrong),
-            429 | 503 | 504 => Err(Unseen::Failed(told())),
-            _ => Err(Unseen::Wrong(format!("a GET was answered {}", told()))),
+            200 if answer.header("content-type") == Some(ENVELOPE) => {
+                View::from_envelope(answer).map_err(ReadError::Invalid)
+            }
+            200 | 404 | 409 => View::from_plain(answer).map_err(ReadError::Invalid),
+            429 | 503 | 504 => Err(ReadError::Failed(told())),
+            _ => Err(ReadError::Invalid(format!("a GET was answered {}", told()))),
         }
     }
 
-    fn plain(answer: &Answer) -> Result<View, String> {
-        let Reading { siblings, left_out, context } = Reading::of(answer)?;
+    fn from_plain(answer: &Response) -> Result<View, String> {
+        let ReadResult { siblings, omitted: left_out, context } = ReadResult::parse(answer)?;
         if left_out > 0 {
             return Err(format!("{left_out} values did not fit into the answer, short as they are"));
         }
         Ok(View { values: siblings.into_iter().map(|sibling| (sibling.value, None)).collect(), token: context })
     }
 
-    fn enclosed(answer: &Answer) -> Result<View, String> {
+    fn from_envelope(answer: &Response) -> Result<View, String> {
         let Envelope { context, siblings } = serde_json::from_slice(&answer.body).map_err(|error| error.to_string())?;
-        let value = |Enclosed { id, value }| Ok((value.into(), Some(dot_of(&id).ok_or(format!("{id} is no dot"))?)));
+        let value =
+            |EnvelopeSibling { id, value }| Ok((value.into(), Some(dot_of(&id).ok_or(format!("{id} is no dot"))?)));
         Ok(View { values: siblings.into_iter().map(value).collect::<Result<_, String>>()?, token: context })
     }
 }

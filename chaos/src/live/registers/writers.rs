@@ -1,19 +1,19 @@
 //! The clients of the registers.
 
 use super::exact;
-use super::judge::{Disks, judge};
-use super::register::{End, Kind, Over, Quorum, Read, Register, Write};
+use super::judge::{Disks, check};
+use super::register::{Kind, Quorum, Read, Register, Supersedes, Write, WriteStatus};
 use super::set::Set;
 use super::tally::RegisterReport;
 use super::value::{value_of, write_of};
-use super::view::{ENVELOPE, Unseen, View};
-use crate::live::book::Answered;
-use crate::live::fleet::{Fleet, Mark};
+use super::view::{ENVELOPE, ReadError, View};
+use crate::live::book::Latency;
+use crate::live::fleet::{Attempt, NodeTracker};
 use crate::live::history::History;
-use crate::live::outcome::{Class, Outcome, Seen};
+use crate::live::outcome::{FailureClass, Observed, Outcome};
 use dunlin::base::{Key, Random};
 use dunlin::causal::{Token, TokenSecret};
-use dunlin::client::{Answer, Client, ClientError, Request};
+use dunlin::client::{Client, ClientError, Request, Response};
 use dunlin_sim::WriteId;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -24,16 +24,16 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 /// Registers in use at the same time: few, so that clients meet.
-const TOGETHER: u64 = 45;
+const ACTIVE_REGISTERS: u64 = 45;
 
 /// Requests until the next ones take their place: a judge compares every read of a register with all its writes.
-const REQUESTS_TOGETHER: u64 = TOGETHER * 500;
+const REQUESTS_PER_GENERATION: u64 = ACTIVE_REGISTERS * 500;
 
 /// The share of a client's turns in which it adds to a set: about as many as deletes.
 const SHARE_OF_ADDITIONS: f64 = 0.15;
 
 /// How long a client waits for an answer; above [`ALL_TIMEOUT`].
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How long all replicas may take to answer at the end.
 const ALL_TIMEOUT: &str = "10s";
@@ -45,16 +45,16 @@ const PAUSE: Duration = Duration::from_millis(20);
 const MAX_PADDING: u64 = 500;
 
 /// Tries of one read at the end: a replica may be late once, not for ever.
-const MAX_TRIES: u32 = 3;
+const MAX_ATTEMPTS: u32 = 3;
 
 /// Broken promises told in full.
-const MAX_TOLD: usize = 20;
+const MAX_REPORTED: usize = 20;
 
 /// All registers of a run and what their clients were told.
 #[derive(Debug)]
 pub(in crate::live) struct Registers {
     client: Client,
-    pub(super) fleet: Arc<Fleet>,
+    pub(super) tracker: Arc<NodeTracker>,
     history: Arc<History>,
     /// What all keys begin with.
     pub(super) prefix: String,
@@ -74,10 +74,10 @@ pub(super) struct Inner {
     pub(super) additions_drawn: usize,
     pub(super) sets: Vec<Set>,
     /// The reads that were answered while the load ran.
-    gets: Vec<Answered>,
+    gets: Vec<Latency>,
     pub(super) report: RegisterReport,
     /// What was wrong at first sight.
-    pub(super) wrong: Vec<String>,
+    pub(super) violations: Vec<String>,
 }
 
 /// What an answer has shown of a register, and the context that says so.
@@ -90,21 +90,21 @@ struct Context {
 /// What came of a request.
 #[derive(Debug)]
 pub(super) struct Sent {
-    pub(super) result: Result<Answer, ClientError>,
+    pub(super) result: Result<Response, ClientError>,
     latency_us: u32,
 }
 
 /// One request that is to be made.
 #[derive(Debug)]
 struct Task {
-    mark: Mark,
+    attempt: Attempt,
     register: usize,
     quorum: Quorum,
-    deed: Deed,
+    action: Action,
 }
 
 #[derive(Debug)]
-enum Deed {
+enum Action {
     Read,
     Write(Kind, Option<Context>),
 }
@@ -113,20 +113,29 @@ impl Registers {
     /// No register has a value yet.
     pub(in crate::live) fn new(
         client: Client,
-        fleet: Arc<Fleet>,
+        fleet: Arc<NodeTracker>,
         history: Arc<History>,
         prefix: String,
         random: Random,
     ) -> Registers {
         let (registers, additions_drawn, sets, gets, report, wrong) = Default::default();
-        let inner =
-            Mutex::new(Inner { random, moment: 0, drawn: 0, registers, additions_drawn, sets, gets, report, wrong });
-        let client = client.with_timeout(ANSWER_TIMEOUT);
-        Registers { client, fleet, history, prefix, secret: None, halted: AtomicBool::new(false), inner }
+        let inner = Mutex::new(Inner {
+            random,
+            moment: 0,
+            drawn: 0,
+            registers,
+            additions_drawn,
+            sets,
+            gets,
+            report,
+            violations: wrong,
+        });
+        let client = client.with_timeout(RESPONSE_TIMEOUT);
+        Registers { client, tracker: fleet, history, prefix, secret: None, halted: AtomicBool::new(false), inner }
     }
 
     /// The same, judged in dots as well.
-    pub(in crate::live) fn opening_tokens(self, secret: TokenSecret) -> Registers {
+    pub(in crate::live) fn with_token_secret(self, secret: TokenSecret) -> Registers {
         Registers { secret: Some(secret), ..self }
     }
 
@@ -136,7 +145,7 @@ impl Registers {
         let mut running = JoinSet::new();
         for _ in 0..clients {
             let registers = Arc::clone(self);
-            running.spawn(async move { registers.use_them().await });
+            running.spawn(async move { registers.run_client().await });
         }
         running
     }
@@ -146,7 +155,7 @@ impl Registers {
         self.halted.store(true, Ordering::Relaxed);
     }
 
-    async fn use_them(&self) {
+    async fn run_client(&self) {
         let mut contexts = BTreeMap::new();
         while !self.halted.load(Ordering::Relaxed) {
             if self.inner().random.chance(SHARE_OF_ADDITIONS) {
@@ -160,7 +169,7 @@ impl Registers {
                 continue;
             };
             let register = task.register;
-            match self.carry_out(task).await {
+            match self.execute(task).await {
                 Some(context) => drop(contexts.insert(register, context)),
                 None => sleep(PAUSE).await,
             }
@@ -172,10 +181,10 @@ impl Registers {
     /// judge can say most of those that know no mixture.
     fn draw(&self, contexts: &mut BTreeMap<usize, Context>) -> Option<Task> {
         let inner = &mut *self.inner();
-        let mark = self.fleet.choose(&mut inner.random)?;
-        let first = inner.drawn / REQUESTS_TOGETHER * TOGETHER;
+        let mark = self.tracker.choose(&mut inner.random)?;
+        let first = inner.drawn / REQUESTS_PER_GENERATION * ACTIVE_REGISTERS;
         inner.drawn += 1;
-        let register = (first + inner.random.below(TOGETHER)) as usize;
+        let register = (first + inner.random.below(ACTIVE_REGISTERS)) as usize;
         // What was seen of those no longer in use is forgotten.
         *contexts = contexts.split_off(&(first as usize));
         let context = contexts.remove(&register);
@@ -191,32 +200,32 @@ impl Registers {
         };
         let quorum = if is_strict { Quorum::Strict } else { Quorum::Sloppy };
         let deed = match inner.random.below(10) {
-            _ if is_seen && context.is_none() => Deed::Read,
-            0..3 => Deed::Read,
-            3..5 => Deed::Write(Kind::Delete, context.filter(|_| is_seen)),
-            _ => Deed::Write(Kind::Put, context.filter(|_| is_seen)),
+            _ if is_seen && context.is_none() => Action::Read,
+            0..3 => Action::Read,
+            3..5 => Action::Write(Kind::Delete, context.filter(|_| is_seen)),
+            _ => Action::Write(Kind::Put, context.filter(|_| is_seen)),
         };
-        Some(Task { mark, register, quorum, deed })
+        Some(Task { attempt: mark, register, quorum, action: deed })
     }
 
     /// What the answer has shown; none if there was no good one.
-    async fn carry_out(&self, task: Task) -> Option<Context> {
-        let Task { mark, register, quorum, deed } = task;
+    async fn execute(&self, task: Task) -> Option<Context> {
+        let Task { attempt: mark, register, quorum, action: deed } = task;
         match deed {
-            Deed::Read => self.read_timed(register, mark, quorum).await,
-            Deed::Write(kind, context) => self.write(register, mark, quorum, kind, context).await,
+            Action::Read => self.read_timed(register, mark, quorum).await,
+            Action::Write(kind, context) => self.write(register, mark, quorum, kind, context).await,
         }
     }
 
     async fn write(
         &self,
         register: usize,
-        mark: Mark,
+        mark: Attempt,
         quorum: Quorum,
         kind: Kind,
         context: Option<Context>,
     ) -> Option<Context> {
-        let over = context.as_ref().map_or(Over::Anything, |context| Over::Exactly(context.shown.clone()));
+        let over = context.as_ref().map_or(Supersedes::Anything, |context| Supersedes::Exactly(context.shown.clone()));
         let (id, padding) = self.begin(register, kind, over, quorum);
         let key = self.key(register);
         let mut request = match kind {
@@ -227,11 +236,11 @@ impl Registers {
             request = request.context(&context.token);
         }
         let name = format!("{kind:?} {id:?} of register {register}, {quorum:?}");
-        let result = self.send(&name, asked(request, "w", quorum), mark.node).await.result;
-        let outcome = self.fleet.outcome(mark, Seen::of(&result));
+        let result = self.send(&name, with_quorum(request, "w", quorum), mark.node).await.result;
+        let outcome = self.tracker.outcome(mark, Observed::of(&result));
         self.end(register, id, outcome, &result);
         self.inner().count(quorum, outcome);
-        let answered = result.as_ref().ok().filter(|_| outcome == Outcome::Acknowledged).and_then(Answer::context);
+        let answered = result.as_ref().ok().filter(|_| outcome == Outcome::Acknowledged).and_then(Response::context);
         let sent = context.and_then(|context| self.open(register, &context.token));
         let opened = answered.and_then(|token| self.open(register, token));
         self.inner().register(register).lineage.written(id, sent, opened);
@@ -241,78 +250,82 @@ impl Registers {
     /// What a token of this register says; none without the secret. One that the secret does not open is wrong.
     fn open(&self, register: usize, token: &str) -> Option<Token> {
         let key = Key::new(self.key(register)).expect("it is short, and not empty");
-        let opened = Token::open(std::slice::from_ref(self.secret.as_ref()?), &key, token);
-        opened.map_err(|why| self.inner().wrong.push(format!("register {register}: the token {token}: {why}"))).ok()
+        let opened = Token::verify(std::slice::from_ref(self.secret.as_ref()?), &key, token);
+        opened
+            .map_err(|why| self.inner().violations.push(format!("register {register}: the token {token}: {why}")))
+            .ok()
     }
 
     /// Sends a request, between its two lines of the history.
     pub(super) async fn send(&self, name: &str, request: Request, node: usize) -> Sent {
-        self.history.sending(self.fleet.now_ms(), name, node);
+        self.history.log_request(self.tracker.now_ms(), name, node);
         let begun = Instant::now();
         let result = self.client.send(request.at(node)).await;
         let latency_us = begun.elapsed().as_micros() as u32;
-        self.history.came(self.fleet.now_ms(), name, node, Seen::of(&result));
+        self.history.log_response(self.tracker.now_ms(), name, node, Observed::of(&result));
         Sent { result, latency_us }
     }
 
     /// A read of the load has ended so.
-    pub(super) fn count_read(&self, mark: Mark, quorum: Quorum, result: &Result<Answer, ClientError>) {
+    pub(super) fn count_read(&self, mark: Attempt, quorum: Quorum, result: &Result<Response, ClientError>) {
         let answered = matches!(result, Ok(answer) if matches!(answer.status.as_u16(), 200 | 404 | 409));
-        let outcome = if answered { Outcome::Acknowledged } else { self.fleet.outcome(mark, Seen::of(result)) };
+        let outcome = if answered { Outcome::Acknowledged } else { self.tracker.outcome(mark, Observed::of(result)) };
         self.inner().count(quorum, outcome);
     }
 
-    fn begin(&self, register: usize, kind: Kind, over: Over, quorum: Quorum) -> (WriteId, usize) {
+    fn begin(&self, register: usize, kind: Kind, over: Supersedes, quorum: Quorum) -> (WriteId, usize) {
         let inner = &mut *self.inner();
         let began = inner.tick();
         let writes = &mut inner.register(register).writes;
         let id = WriteId(writes.len() as u32);
-        writes.push(Write { kind, over, quorum, began, end: End::Unknown });
+        writes.push(Write { kind, supersedes: over, quorum, began, status: WriteStatus::Unknown });
         (id, inner.random.below(MAX_PADDING) as usize)
     }
 
-    fn end(&self, register: usize, id: WriteId, outcome: Outcome, result: &Result<Answer, ClientError>) {
+    fn end(&self, register: usize, id: WriteId, outcome: Outcome, result: &Result<Response, ClientError>) {
         let inner = &mut *self.inner();
         let now = inner.tick();
         let write = &mut inner.register(register).writes[id.0 as usize];
         let kind = write.kind;
-        write.end = End::of(outcome, now);
-        *match (write.end, kind) {
-            (End::Done(_), Kind::Put) => &mut inner.report.puts,
-            (End::Done(_), Kind::Delete) => &mut inner.report.deletes,
-            (End::NotDone, _) => &mut inner.report.refused,
-            (End::Unknown, _) => &mut inner.report.in_doubt,
+        write.status = WriteStatus::of(outcome, now);
+        *match (write.status, kind) {
+            (WriteStatus::Acknowledged(_), Kind::Put) => &mut inner.report.puts,
+            (WriteStatus::Acknowledged(_), Kind::Delete) => &mut inner.report.deletes,
+            (WriteStatus::NotWritten, _) => &mut inner.report.refused,
+            (WriteStatus::Unknown, _) => &mut inner.report.in_doubt,
         } += 1;
-        if let (Outcome::Failed(Class::Rejected, _), Ok(answer)) = (outcome, result) {
+        if let (Outcome::Failed(FailureClass::Rejected, _), Ok(answer)) = (outcome, result) {
             let body = String::from_utf8_lossy(&answer.body);
-            inner.wrong.push(format!("register {register}: {kind:?} {id:?} was answered {}: {body}", answer.status));
+            inner
+                .violations
+                .push(format!("register {register}: {kind:?} {id:?} was answered {}: {body}", answer.status));
         }
     }
 
     /// What a client reads while the load runs.
-    async fn read_timed(&self, register: usize, mark: Mark, quorum: Quorum) -> Option<Context> {
+    async fn read_timed(&self, register: usize, mark: Attempt, quorum: Quorum) -> Option<Context> {
         let (began, Sent { result, latency_us }) = self.get(register, mark.node, quorum).await;
-        let read = self.take(register, mark.node, quorum, began, &result);
+        let read = self.record_read(register, mark.node, quorum, began, &result);
         self.count_read(mark, quorum, &result);
-        self.inner().gets.extend(read.is_ok().then_some(Answered { latency_us, node: mark.node }));
+        self.inner().gets.extend(read.is_ok().then_some(Latency { latency_us, node: mark.node }));
         read.ok()
     }
 
     /// Looks at the reads that were answered while the load ran.
-    pub(in crate::live) fn with_gets<T>(&self, look: impl FnOnce(&[Answered]) -> T) -> T {
+    pub(in crate::live) fn with_gets<T>(&self, look: impl FnOnce(&[Latency]) -> T) -> T {
         look(&self.inner().gets)
     }
 
     /// Reads a register; an error says why there is nothing to be judged.
     async fn read(&self, register: usize, node: usize, quorum: Quorum) -> Result<Context, String> {
         let (began, sent) = self.get(register, node, quorum).await;
-        self.take(register, node, quorum, began, &sent.result)
+        self.record_read(register, node, quorum, began, &sent.result)
     }
 
     async fn get(&self, register: usize, node: usize, quorum: Quorum) -> (u64, Sent) {
         let began = self.inner().tick();
         let name = format!("Get {began} of register {register}, {quorum:?}");
-        let mut request = asked(Request::get(&self.key(register)), "r", quorum);
+        let mut request = with_quorum(Request::get(&self.key(register)), "r", quorum);
         // The envelope names dots; the other form is what most clients get.
         if self.secret.is_some() && self.inner().random.chance(0.5) {
             request = request.header("accept".parse().expect("the name of a header"), ENVELOPE);
@@ -321,17 +334,18 @@ impl Registers {
     }
 
     /// Enters what a read that began then was answered.
-    fn take(
+    fn record_read(
         &self,
         register: usize,
         node: usize,
         quorum: Quorum,
         began: u64,
-        result: &Result<Answer, ClientError>,
+        result: &Result<Response, ClientError>,
     ) -> Result<Context, String> {
         let inner = &mut *self.inner();
         let ended = inner.tick();
-        let view = View::of(result).map_err(|unseen| inner.unread(&format!("register {register}"), unseen))?;
+        let view =
+            View::of(result).map_err(|unseen| inner.record_read_error(&format!("register {register}"), unseen))?;
         let sent = inner.register(register).writes.len();
         let write = |value: &[u8]| match write_of(register, value)? {
             WriteId(write) if write as usize >= sent => Err("the value of a write that never was".to_owned()),
@@ -339,8 +353,8 @@ impl Registers {
         };
         let shown: Result<Vec<WriteId>, String> = view.values.iter().map(|(value, _)| write(value)).collect();
         let shown = shown.inspect_err(|wrong| {
-            let name = self.fleet.name(node);
-            inner.wrong.push(format!("register {register} through {name}: {wrong}"));
+            let name = self.tracker.name(node);
+            inner.violations.push(format!("register {register} through {name}: {wrong}"));
         })?;
         inner.report.reads += u64::from(quorum != Quorum::All);
         inner.report.most_siblings = inner.report.most_siblings.max(shown.len());
@@ -360,7 +374,7 @@ impl Registers {
             running.spawn(async move {
                 // One after the other through all nodes: then they must say the same.
                 while let Some(register) = Some(next.fetch_add(1, Ordering::Relaxed)).filter(|next| *next < count) {
-                    for node in 0..registers.fleet.count() {
+                    for node in 0..registers.tracker.count() {
                         registers.read_all(register, node).await;
                     }
                 }
@@ -371,20 +385,20 @@ impl Registers {
     }
 
     async fn read_all(&self, register: usize, node: usize) {
-        if let Err(why) = insisting(|| self.read(register, node, Quorum::All)).await {
-            let name = self.fleet.name(node);
-            self.inner().wrong.push(format!("register {register} through {name} cannot be read: {why}"));
+        if let Err(why) = with_retries(|| self.read(register, node, Quorum::All)).await {
+            let name = self.tracker.name(node);
+            self.inner().violations.push(format!("register {register} through {name} cannot be read: {why}"));
         }
     }
 
     /// What became of all registers, and the promises broken. The histories of those that broke any go into new files that
     /// begin with this path.
-    pub(in crate::live) fn judge(&self, disks: Disks, histories: &Path) -> (RegisterReport, Vec<String>) {
+    pub(in crate::live) fn check(&self, disks: Disks, histories: &Path) -> (RegisterReport, Vec<String>) {
         let inner = &mut *self.inner();
-        let mut wrong = std::mem::take(&mut inner.wrong);
+        let mut wrong = std::mem::take(&mut inner.violations);
         for (number, register) in inner.registers.iter().enumerate() {
-            let mut broken: Vec<String> = judge(register, disks).iter().map(ToString::to_string).collect();
-            broken.extend(exact::judge(register).iter().map(ToString::to_string));
+            let mut broken: Vec<String> = check(register, disks).iter().map(ToString::to_string).collect();
+            broken.extend(exact::check(register).iter().map(ToString::to_string));
             if !broken.is_empty() {
                 // For people: a full disk costs the history, not the verdict.
                 let _ = std::fs::write(histories.with_extension(number.to_string()), format!("{register:#?}\n"));
@@ -397,11 +411,11 @@ impl Registers {
         if self.secret.is_some() && held > 0 && dots == 0 {
             wrong.push("no answer named a dot: the exact judge had nothing to go by".into());
         }
-        let held = held + inner.sets.iter().filter(|set| set.is_held).count() as u64;
+        let held = held + inner.sets.iter().filter(|set| set.has_value).count() as u64;
         let report =
             RegisterReport { registers: inner.registers.len(), held, dots, wrong: wrong.len(), ..inner.report.clone() };
-        let untold = wrong.len().saturating_sub(MAX_TOLD);
-        wrong.truncate(MAX_TOLD);
+        let untold = wrong.len().saturating_sub(MAX_REPORTED);
+        wrong.truncate(MAX_REPORTED);
         wrong.extend((untold > 0).then(|| format!("and {untold} more promises about registers")));
         (report, wrong)
     }
@@ -425,7 +439,7 @@ impl Registers {
 impl Inner {
     /// A request of the load has ended so.
     pub(super) fn count(&mut self, quorum: Quorum, outcome: Outcome) {
-        let failed = matches!(outcome, Outcome::Failed(class, _) if !class.excused());
+        let failed = matches!(outcome, Outcome::Failed(class, _) if !class.is_excused());
         if quorum == Quorum::Sloppy {
             self.report.sloppy += 1;
             self.report.failed += u64::from(failed);
@@ -433,12 +447,12 @@ impl Inner {
     }
 
     /// A read of this key has shown nothing; returns why.
-    pub(super) fn unread(&mut self, key: &str, unseen: Unseen) -> String {
+    pub(super) fn record_read_error(&mut self, key: &str, unseen: ReadError) -> String {
         self.report.unread += 1;
         match unseen {
-            Unseen::Failed(why) => why,
-            Unseen::Wrong(why) => {
-                self.wrong.push(format!("{key}: {why}"));
+            ReadError::Failed(why) => why,
+            ReadError::Invalid(why) => {
+                self.violations.push(format!("{key}: {why}"));
                 why
             }
         }
@@ -458,7 +472,7 @@ impl Inner {
 }
 
 /// `count` is the parameter that says how many replicas must take part: their own defaults may be lower.
-pub(super) fn asked(request: Request, count: &str, quorum: Quorum) -> Request {
+pub(super) fn with_quorum(request: Request, count: &str, quorum: Quorum) -> Request {
     match quorum {
         Quorum::Sloppy => request,
         Quorum::Strict => request.query("sloppy", "false").query(count, "quorum"),
@@ -467,8 +481,8 @@ pub(super) fn asked(request: Request, count: &str, quorum: Quorum) -> Request {
 }
 
 /// The first of [`MAX_TRIES`] reads that succeeds, or why the last has not.
-pub(super) async fn insisting<T, F: Future<Output = Result<T, String>>>(read: impl Fn() -> F) -> Result<T, String> {
-    for _ in 1..MAX_TRIES {
+pub(super) async fn with_retries<T, F: Future<Output = Result<T, String>>>(read: impl Fn() -> F) -> Result<T, String> {
+    for _ in 1..MAX_ATTEMPTS {
         match read().await {
             Ok(found) => return Ok(found),
             Err(_) => sleep(PAUSE).await,

@@ -1,7 +1,7 @@
 //! Links and processes broken at the same time, under wrong clocks, while the layout changes.
 
 use super::links::{BAD, LOSSY, SLOW};
-use crate::live::stage::Stage;
+use crate::live::stage::Harness;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
@@ -10,26 +10,26 @@ const AWAY_MS: (u64, u64) = (200, 6_000);
 
 /// In every round the last node leaves the layout or comes back, if the others can do without it. Amid that one thing happens to
 /// links and another to a node; between rounds the cluster is whole.
-pub(super) async fn everything(stage: &mut Stage) -> Result<(), String> {
+pub(super) async fn everything(stage: &mut Harness) -> Result<(), String> {
     let all: Vec<usize> = (0..stage.cluster.nodes.len()).collect();
     let spare = (all.len() > stage.cluster.replicas).then(|| stage.names(&[all.len() - 1]).join(""));
-    stage.begin().await;
+    stage.run_baseline().await;
     let (begun, mut mended_ms, mut is_gone) = (Instant::now(), 0, false);
-    while begun.elapsed() < stage.cut_length() || is_gone {
+    while begun.elapsed() < stage.fault_duration() || is_gone {
         let Some(name) = &spare else {
-            mended_ms = break_and_mend(stage, &all).await?;
+            mended_ms = inject_and_heal(stage, &all).await?;
             continue;
         };
         let version = stage.apply(0, &[if is_gone { "join" } else { "leave" }, name]).await?;
-        mended_ms = break_and_mend(stage, &all).await?;
+        mended_ms = inject_and_heal(stage, &all).await?;
         stage.until_alone(version).await?;
         is_gone = !is_gone;
     }
-    stage.settle(mended_ms).await
+    stage.finish_and_verify(mended_ms).await
 }
 
 /// Returns once all are ready again, with the time when all was mended.
-async fn break_and_mend(stage: &mut Stage, all: &[usize]) -> Result<u64, String> {
+async fn inject_and_heal(stage: &mut Harness, all: &[usize]) -> Result<u64, String> {
     let (side, victim) = (stage.minority(), stage.any_node());
     match stage.random.below(5) {
         0 => stage.cut_off(&side)?,
@@ -47,6 +47,6 @@ async fn break_and_mend(stage: &mut Stage, all: &[usize]) -> Result<u64, String>
     sleep(away).await;
     stage.bring_back(victim)?;
     let mended_ms = stage.heal()?;
-    stage.until_ready().await?;
+    stage.wait_until_ready().await?;
     Ok(mended_ms)
 }

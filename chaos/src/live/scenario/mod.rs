@@ -14,13 +14,13 @@ mod overload;
 mod processes;
 mod soak;
 
-use super::memory::UnderWay;
-use super::no_run::NoRun;
+use super::memory::BodyMemory;
+use super::no_run::RunError;
 use super::options::Live;
 use super::registers::Disks;
 use super::report::Report;
 use super::rot::SEGMENT_BYTES;
-use super::stage::Stage;
+use super::stage::Harness;
 use super::verdict::Strictness;
 use clap::ValueEnum;
 use std::fmt;
@@ -29,7 +29,7 @@ use std::fmt;
 const FEW_HINT_BYTES: &str = "64KiB";
 
 /// How fast replicas fill where the layout changes every few seconds: so fast that clients feel it.
-const HASTY_FILL_RATE: &str = "512MiB";
+const FAST_BOOTSTRAP_RATE: &str = "512MiB";
 
 /// Of no more nodes than these a minority is one.
 const MINORITY_IS_ONE: u64 = 4;
@@ -142,17 +142,17 @@ impl Scenario {
             Scenario::Rot | Scenario::Truncation => Some(("DUNLIN_STORAGE_SEGMENT_BYTES", SEGMENT_BYTES)),
             Scenario::LongAbsence => Some(("DUNLIN_REPAIR_HINT_BYTES", FEW_HINT_BYTES)),
             Scenario::LayoutFaults | Scenario::TwoOperators | Scenario::Everything => {
-                Some(("DUNLIN_REPAIR_FILL_RATE", HASTY_FILL_RATE))
+                Some(("DUNLIN_REPAIR_FILL_RATE", FAST_BOOTSTRAP_RATE))
             }
             _ => None,
         }
     }
 
     /// Do values of clients count in the nodes' memory?
-    pub(super) fn values_under_way(self) -> UnderWay {
+    pub(super) fn body_memory(self) -> BodyMemory {
         match self {
-            Scenario::Overload => UnderWay::Much,
-            _ => UnderWay::Little,
+            Scenario::Overload => BodyMemory::AtLimit,
+            _ => BodyMemory::Negligible,
         }
     }
 
@@ -160,42 +160,42 @@ impl Scenario {
     pub(super) fn strictness(self, nodes: u64) -> Strictness {
         match self {
             // P6 is about one node away, not about two of five that go on by themselves.
-            Scenario::Partition if nodes <= MINORITY_IS_ONE => Strictness::Budget,
-            Scenario::KillOne | Scenario::KillMinority | Scenario::KillAll | Scenario::Pause => Strictness::Budget,
-            Scenario::Hints | Scenario::Rot | Scenario::Truncation | Scenario::Wipe => Strictness::Budget,
-            Scenario::LongAbsence | Scenario::Clocks | Scenario::SyncError => Strictness::Budget,
-            Scenario::RollingRestart | Scenario::Certificates => Strictness::NoneFails,
-            Scenario::Partition | Scenario::OneWay | Scenario::Flapping => Strictness::Share,
-            Scenario::Lossy | Scenario::BadNetwork => Strictness::Share,
-            Scenario::LayoutChanges | Scenario::LayoutFaults | Scenario::TwoOperators => Strictness::Share,
-            Scenario::HotKey | Scenario::Soak | Scenario::DiskFull => Strictness::Share,
-            Scenario::SlowLink | Scenario::Clogged => Strictness::Steady,
-            Scenario::SlowCpu | Scenario::SlowDisk | Scenario::IdleConnections => Strictness::Steady,
+            Scenario::Partition if nodes <= MINORITY_IS_ONE => Strictness::ShortWindow,
+            Scenario::KillOne | Scenario::KillMinority | Scenario::KillAll | Scenario::Pause => Strictness::ShortWindow,
+            Scenario::Hints | Scenario::Rot | Scenario::Truncation | Scenario::Wipe => Strictness::ShortWindow,
+            Scenario::LongAbsence | Scenario::Clocks | Scenario::SyncError => Strictness::ShortWindow,
+            Scenario::RollingRestart | Scenario::Certificates => Strictness::NoFailures,
+            Scenario::Partition | Scenario::OneWay | Scenario::Flapping => Strictness::SmallShare,
+            Scenario::Lossy | Scenario::BadNetwork => Strictness::SmallShare,
+            Scenario::LayoutChanges | Scenario::LayoutFaults | Scenario::TwoOperators => Strictness::SmallShare,
+            Scenario::HotKey | Scenario::Soak | Scenario::DiskFull => Strictness::SmallShare,
+            Scenario::SlowLink | Scenario::Clogged => Strictness::SteadyLatency,
+            Scenario::SlowCpu | Scenario::SlowDisk | Scenario::IdleConnections => Strictness::SteadyLatency,
             Scenario::Overload => Strictness::Refusals,
             // Nor about two that both see a third.
-            Scenario::Bridge | Scenario::Ring => Strictness::Nothing,
-            Scenario::KillMajority | Scenario::Everything => Strictness::Nothing,
+            Scenario::Bridge | Scenario::Ring => Strictness::AnyFailures,
+            Scenario::KillMajority | Scenario::Everything => Strictness::AnyFailures,
         }
     }
 
     /// Does any node lose data in it?
     pub(super) fn disks(self) -> Disks {
         if matches!(self, Scenario::Rot | Scenario::Truncation | Scenario::Wipe) {
-            Disks::Damaged
+            Disks::Corrupted
         } else {
-            Disks::Sound
+            Disks::Intact
         }
     }
 
     /// Nodes that join in the course of it.
-    pub(super) fn more_nodes(self) -> usize {
+    pub(super) fn joining_nodes(self) -> usize {
         match self {
             Scenario::LayoutChanges => 3,
             _ => 0,
         }
     }
 
-    async fn play(self, stage: &mut Stage) -> Result<(), String> {
+    async fn play(self, stage: &mut Harness) -> Result<(), String> {
         match self {
             Scenario::KillOne => processes::kill_one(stage).await,
             Scenario::KillMinority => processes::kill_minority(stage).await,
@@ -242,10 +242,10 @@ impl fmt::Display for Scenario {
 }
 
 /// Runs a scenario. An error means that it could not begin; what was broken is in the report.
-pub(super) async fn run(scenario: Scenario, options: &Live) -> Result<Report, NoRun> {
-    let mut stage = Stage::set(scenario, options).await?;
+pub(super) async fn run(scenario: Scenario, options: &Live) -> Result<Report, RunError> {
+    let mut stage = Harness::start(scenario, options).await?;
     if let Err(why) = scenario.play(&mut stage).await {
-        stage.break_off(why).await?;
+        stage.abort(why).await?;
     }
     Ok(stage.close().await)
 }

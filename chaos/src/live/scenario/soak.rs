@@ -1,20 +1,20 @@
 //! A long quiet run with a fault now and then.
 
-use crate::live::stage::{Part, Stage};
+use crate::live::stage::{Fraction, Harness};
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
 /// The part of the duration in which new records are written. From then on they are written again and again, so that nothing has a
 /// reason to grow.
-const NEW_RECORDS: Part = Part(1, 10);
+const NEW_RECORDS: Fraction = Fraction(1, 10);
 
 /// How long a fault lasts: shorter and longer than it takes to give a node up.
 const FAULT_MS: (u64, u64) = (200, 6_000);
 
 /// How much longer the cluster is whole after it.
-const REST: u32 = 4;
+const RECOVERY_FACTOR: u32 = 4;
 
-pub(super) async fn soak(stage: &mut Stage) -> Result<(), String> {
+pub(super) async fn soak(stage: &mut Harness) -> Result<(), String> {
     let begun = Instant::now();
     stage.begin_rounds(NEW_RECORDS).await;
     while begun.elapsed() < stage.duration() {
@@ -29,8 +29,8 @@ pub(super) async fn soak(stage: &mut Stage) -> Result<(), String> {
         sleep(away).await;
         stage.bring_back(victim)?;
         stage.heal()?;
-        stage.until_ready().await?;
-        sleep(away * REST).await;
+        stage.wait_until_ready().await?;
+        sleep(away * RECOVERY_FACTOR).await;
     }
     stage.end_rounds().await
 }

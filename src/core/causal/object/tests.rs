@@ -84,12 +84,12 @@ proptest! {
         let mut clock = filled(&clock).context;
         let state = filled(&a);
         let stripped = state.clone().strip(&clock);
-        prop_assert!(stripped.leftover.is_subset(&state.context));
+        prop_assert!(stripped.residual.is_subset(&state.context));
         let mut whole = state.clone();
         whole.context.union(&clock);
         prop_assert_eq!(stripped.fill(&clock), whole.clone());
         clock.union(&state.context);
-        prop_assert!(state.strip(&clock).leftover.is_empty());
+        prop_assert!(state.strip(&clock).residual.is_empty());
     }
 
     #[test]

@@ -18,35 +18,35 @@ pub(super) struct Acceptor {
 
 /// What to answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum Vote {
     /// Done now: answer once it is durable.
-    Done,
+    Granted,
     /// Done before. Silence: the answer is under way, or lost, and then a higher attempt follows.
-    Repeated,
+    Duplicate,
     /// This one was promised.
-    Refused(Ballot),
+    Rejected(Ballot),
 }
 
 impl Acceptor {
-    pub(super) fn prepare(&mut self, ballot: Ballot) -> Verdict {
+    pub(super) fn prepare(&mut self, ballot: Ballot) -> Vote {
         match self.promised {
-            Some(promised) if promised > ballot => Verdict::Refused(promised),
-            Some(promised) if promised == ballot => Verdict::Repeated,
+            Some(promised) if promised > ballot => Vote::Rejected(promised),
+            Some(promised) if promised == ballot => Vote::Duplicate,
             _ => {
                 self.promised = Some(ballot);
-                Verdict::Done
+                Vote::Granted
             }
         }
     }
 
-    pub(super) fn accept(&mut self, ballot: Ballot, layout: &Arc<Layout>) -> Verdict {
+    pub(super) fn accept(&mut self, ballot: Ballot, layout: &Arc<Layout>) -> Vote {
         match (self.promised, &self.accepted) {
-            (Some(promised), _) if promised > ballot => Verdict::Refused(promised),
-            (_, Some((accepted, _))) if *accepted == ballot => Verdict::Repeated,
+            (Some(promised), _) if promised > ballot => Vote::Rejected(promised),
+            (_, Some((accepted, _))) if *accepted == ballot => Vote::Duplicate,
             _ => {
                 self.promised = Some(ballot);
                 self.accepted = Some((ballot, Arc::clone(layout)));
-                Verdict::Done
+                Vote::Granted
             }
         }
     }

@@ -1,12 +1,12 @@
 //! How the next version is decided: Paxos for one value, among the nodes of the newest version.
 
-use super::acceptor::Verdict;
+use super::acceptor::Vote;
 use super::effect::{ApplyError, LayoutEffect};
-use super::keeper::{Held, LayoutKeeper, Turn};
+use super::keeper::{Held, LayoutReplicator, Turn};
 use super::live::MAX_LIVE_LAYOUTS;
 use super::proposal::{Exposure, Phase, Proposal, Wish};
 use crate::base::{NodeId, Time};
-use crate::replication::{Ballot, Hearing, LayoutMessage};
+use crate::replication::{Ballot, LayoutMessage, VoterCoverage};
 use crate::ring::Layout;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,7 +20,7 @@ const KEPT_FOR_DEATHS: usize = 1;
 /// promised before, as far as its clock goes forward. Good until the year 2500.
 const ROUNDS_PER_MS: u64 = 1 << 20;
 
-impl LayoutKeeper {
+impl LayoutReplicator {
     // -----------------------------------------------------------------------------------------------------------------
     // The proposer
 
@@ -85,11 +85,11 @@ impl LayoutKeeper {
         let until = turn.now + self.timings.attempt_timeout;
         let Some(proposal) = &mut self.proposal else { return };
         let round = self.state.acceptor.next_round().max(proposal.highest_round.saturating_add(1));
-        let unused = if self.state.has_forgotten() { turn.wall.0.saturating_mul(ROUNDS_PER_MS) } else { 0 };
+        let unused = if self.state.is_recovering() { turn.wall.0.saturating_mul(ROUNDS_PER_MS) } else { 0 };
         let round = round.max(unused);
         let ballot = Ballot { round, proposer: self.me };
         proposal.until = until;
-        if self.state.acceptor.prepare(ballot) != Verdict::Done {
+        if self.state.acceptor.prepare(ballot) != Vote::Granted {
             return;
         }
         proposal.phase = Phase::Promising { ballot, promises: BTreeMap::new(), forgetful: BTreeSet::new() };
@@ -123,8 +123,8 @@ impl LayoutKeeper {
         let Some(proposal) = self.proposal.as_ref().filter(|p| p.ballot() == Some(ballot)) else { return };
         let (version, others) = (proposal.version, self.other_voters());
         let (lenders, others) = others.into_iter().partition(|node| proposal.lenders.contains(node));
-        turn.send(lenders, LayoutMessage::Prepare { version, ballot, hearing: Hearing::Complete });
-        turn.send(others, LayoutMessage::Prepare { version, ballot, hearing: Hearing::Partial });
+        turn.send(lenders, LayoutMessage::Prepare { version, ballot, hearing: VoterCoverage::Complete });
+        turn.send(others, LayoutMessage::Prepare { version, ballot, hearing: VoterCoverage::Partial });
         if self.has_voice() {
             let own = self.saved.acceptor.accepted.clone();
             self.on_promise(self.me, version, ballot, own, turn);
@@ -171,7 +171,7 @@ impl LayoutKeeper {
         proposal.phase = Phase::Accepting { ballot, layout: Arc::clone(&layout), accepted: BTreeMap::new() };
         proposal.until = turn.now + self.timings.attempt_timeout;
         let version = proposal.version;
-        if self.is_voter(self.me) && self.state.acceptor.accept(ballot, &layout) == Verdict::Done {
+        if self.is_voter(self.me) && self.state.acceptor.accept(ballot, &layout) == Vote::Granted {
             self.held.push(Held::OwnAccept { version, ballot, reading: self.state.reading });
         }
         turn.send(self.other_voters(), LayoutMessage::Accept { version, ballot, layout });
@@ -237,23 +237,23 @@ impl LayoutKeeper {
         from: NodeId,
         version: u64,
         ballot: Ballot,
-        hearing: Hearing,
+        hearing: VoterCoverage,
         turn: &mut Turn<'_>,
     ) {
         if !self.is_asked_rightly(from, version, ballot, turn) {
             return;
         }
-        let may_lend = hearing == Hearing::Complete && self.is_up_to_date();
+        let may_lend = hearing == VoterCoverage::Complete && self.is_up_to_date();
         if !self.remembers() && !may_lend {
             return turn.send(vec![from], LayoutMessage::Forgotten { version, ballot });
         }
         match self.state.acceptor.prepare(ballot) {
-            Verdict::Done => {
+            Vote::Granted => {
                 let accepted = self.state.acceptor.accepted.clone();
                 self.hold(from, LayoutMessage::Promise { version, ballot, accepted });
             }
-            Verdict::Repeated => {}
-            Verdict::Refused(promised) => {
+            Vote::Duplicate => {}
+            Vote::Rejected(promised) => {
                 turn.send(vec![from], LayoutMessage::Refused { version, ballot, promised });
             }
         }
@@ -273,11 +273,11 @@ impl LayoutKeeper {
             return;
         }
         match self.state.acceptor.accept(ballot, layout) {
-            Verdict::Done => {
+            Vote::Granted => {
                 self.hold(from, LayoutMessage::Accepted { version, ballot, reading: self.state.reading });
             }
-            Verdict::Repeated => {}
-            Verdict::Refused(promised) => {
+            Vote::Duplicate => {}
+            Vote::Rejected(promised) => {
                 turn.send(vec![from], LayoutMessage::Refused { version, ballot, promised });
             }
         }

@@ -30,17 +30,17 @@ pub enum LayoutEffect {
         result: Result<(), ApplyError>,
     },
     /// Answers an [`super::LayoutInput::Transfers`]: the order is durable here, and on its way to the others.
-    Ordered {
+    TransfersSet {
         /// As in the input.
         request: u64,
     },
     /// For logs and metrics.
-    Notice(LayoutNotice),
+    Event(LayoutEvent),
 }
 
 /// What an operator may want to read about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LayoutNotice {
+pub enum LayoutEvent {
     /// This version is live here.
     Adopted {
         /// The version.
@@ -52,7 +52,7 @@ pub enum LayoutNotice {
         version: u64,
     },
     /// Reads go by this version.
-    Reading {
+    ReadsSwitched {
         /// The version.
         version: u64,
     },
@@ -72,7 +72,7 @@ pub enum LayoutNotice {
     },
     /// Peers remember more of this node than it does itself: its state was lost or set back. It must treat every
     /// partition of its as filling (PROTOCOL R6), unless its store is known to be whole.
-    SetBack,
+    RolledBack,
 }
 
 /// Why a layout is not in force.

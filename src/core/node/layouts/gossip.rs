@@ -1,16 +1,16 @@
 //! How layouts and trackers spread.
 
 use super::confirmation::Confirmation;
-use super::effect::LayoutNotice;
+use super::effect::LayoutEvent;
 use super::input::LayoutInput;
-use super::keeper::{LayoutKeeper, Turn};
+use super::keeper::{LayoutReplicator, Turn};
 use super::live::MAX_LIVE_LAYOUTS;
 use super::recall::FIRST_RECALL_AFTER;
 use super::removal::Standing;
-use super::state::Bearings;
-use super::state::{LAST_ORDER_TIME, LayoutState, follows};
+use super::state::LayoutFreshness;
+use super::state::{LayoutState, MAX_CHANGE_TIME_MS, follows};
 use crate::base::{NodeId, Time};
-use crate::replication::{LayoutDigest, LayoutMessage, LayoutNews};
+use crate::replication::{LayoutDigest, LayoutMessage, LayoutUpdate};
 use crate::ring::Layout;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -32,9 +32,9 @@ pub(super) const BRISK_DIGESTS: u32 = 15;
 const SELDOM_TIMES: u32 = 10;
 
 /// Above the number of any order (`LayoutState::order`): a greater one is none, and would be the last word for ever.
-pub(super) const MAX_PAUSES: u64 = 4 * LAST_ORDER_TIME;
+pub(super) const MAX_PAUSES: u64 = 4 * MAX_CHANGE_TIME_MS;
 
-impl LayoutKeeper {
+impl LayoutReplicator {
     /// A digest to one random peer, when it is time.
     pub(super) fn gossip(&mut self, turn: &mut Turn<'_>) {
         if self.next_digest.is_some_and(|at| turn.now < at) {
@@ -57,9 +57,9 @@ impl LayoutKeeper {
     fn awaits_word(&self) -> bool {
         let live = self.live();
         live.versions.len() > 1
-            || live.bearings == Bearings::Lost
-            || self.confirmation == Confirmation::Awaited
-            || (live.sealing().is_some() && live.sealable().is_none())
+            || live.freshness == LayoutFreshness::Lost
+            || self.confirmation == Confirmation::Pending
+            || (live.gc_layout().is_some() && live.closed_gc_layout().is_none())
     }
 
     /// Whatever is not routine ends the seldom digests (as in Trickle, RFC 6206).
@@ -120,9 +120,9 @@ impl LayoutKeeper {
     }
 
     /// What is durable here, for a peer with this newest version.
-    fn news(&self, its_newest: u64) -> LayoutNews {
+    fn news(&self, its_newest: u64) -> LayoutUpdate {
         let versions = self.saved.versions.iter().filter(|layout| layout.version > its_newest);
-        LayoutNews {
+        LayoutUpdate {
             digest: self.digest(),
             versions: versions.cloned().collect(),
             reading: self.saved.reading,
@@ -140,14 +140,14 @@ impl LayoutKeeper {
         }
     }
 
-    pub(super) fn on_state(&mut self, from: NodeId, news: &LayoutNews, turn: &mut Turn<'_>) {
+    pub(super) fn on_state(&mut self, from: NodeId, news: &LayoutUpdate, turn: &mut Turn<'_>) {
         if !is_sound(news) || self.conflicts(from, &news.digest, &news.versions, turn) {
             return;
         }
         match self.standing_by(news) {
             Standing::Reckoned => {}
             Standing::Unclear => return turn.send(vec![from], LayoutMessage::Digest(self.digest())),
-            Standing::Dead => return turn.notice(LayoutNotice::Removed { version: news.digest.newest }),
+            Standing::Dead => return turn.notice(LayoutEvent::Removed { version: news.digest.newest }),
         }
         self.take_trackers(news, turn);
         self.state.pauses = self.state.pauses.max(news.digest.pauses);
@@ -190,12 +190,12 @@ impl LayoutKeeper {
         let other = versions.iter().find(differs).map(|layout| layout.version);
         let conflict = other.or(other_hash.then_some(digest.newest));
         if let Some(version) = conflict {
-            turn.notice(LayoutNotice::Conflict { from, version });
+            turn.notice(LayoutEvent::Conflict { from, version });
         }
         conflict.is_some()
     }
 
-    fn take_trackers(&mut self, news: &LayoutNews, turn: &mut Turn<'_>) {
+    fn take_trackers(&mut self, news: &LayoutUpdate, turn: &mut Turn<'_>) {
         for (node, tracker) in &news.trackers {
             if *node != self.me {
                 self.state.trackers.raise(*node, *tracker);
@@ -203,7 +203,7 @@ impl LayoutKeeper {
                 self.remembered = Some(*tracker);
                 // A node's own tracker leaves it only once durable: nobody can know more of it than the node itself, unless
                 // its state was set back. What it had acknowledged it has to come to anew, from owning nothing.
-                turn.notice(LayoutNotice::SetBack);
+                turn.notice(LayoutEvent::RolledBack);
             }
         }
     }
@@ -211,7 +211,7 @@ impl LayoutKeeper {
     /// Takes the next versions one by one, or, if the peer's oldest is newer than all known here, all it has. Then this
     /// node has been away while everyone who counts went on: it owns nothing that is still asked for, unless its
     /// state was set back.
-    fn take_versions(&mut self, news: &LayoutNews) {
+    fn take_versions(&mut self, news: &LayoutUpdate) {
         let newest = self.state.newest().version;
         if news.digest.oldest > newest {
             let whole = news.versions.first().is_some_and(|first| first.version == news.digest.oldest);
@@ -238,7 +238,7 @@ impl LayoutKeeper {
     }
 
     /// Is there anything durable here that the sender of this lacks?
-    fn knows_more_than(&self, news: &LayoutNews) -> bool {
+    fn knows_more_than(&self, news: &LayoutUpdate) -> bool {
         let saved: &LayoutState = &self.saved;
         let newer = saved.newest().version > news.digest.newest;
         let ended = saved.oldest() > news.digest.oldest;
@@ -246,7 +246,7 @@ impl LayoutKeeper {
         newer || ended || ordered || self.has_later_trackers(news)
     }
 
-    fn has_later_trackers(&self, news: &LayoutNews) -> bool {
+    fn has_later_trackers(&self, news: &LayoutUpdate) -> bool {
         // Those it does not name are of versions it does not know, or that have ended there.
         news.trackers.iter().any(|(node, theirs)| {
             let own = self.saved.trackers.of(*node);
@@ -259,8 +259,8 @@ impl LayoutKeeper {
 }
 
 /// Could an honest peer have sent it?
-fn is_sound(news: &LayoutNews) -> bool {
-    let LayoutNews { digest, versions, .. } = news;
+fn is_sound(news: &LayoutUpdate) -> bool {
+    let LayoutUpdate { digest, versions, .. } = news;
     let span = digest.newest.checked_sub(digest.oldest).is_some_and(|span| span < MAX_LIVE_LAYOUTS as u64);
     let chain = versions.iter().zip(versions.iter().skip(1)).all(|(before, after)| follows(before, after));
     let ends = versions.last().is_none_or(|last| last.version == digest.newest);

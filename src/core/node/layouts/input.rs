@@ -1,6 +1,6 @@
 //! What can happen to a keeper of layouts.
 
-use super::live::Transfers;
+use super::live::TransferMode;
 use crate::base::NodeId;
 use crate::replication::LayoutMessage;
 use crate::ring::Layout;
@@ -30,11 +30,11 @@ pub enum LayoutInput {
     },
     /// An operator stops the transfers of changes in the whole cluster, or lets them go on. Answered by
     /// [`super::LayoutEffect::Ordered`] once that is durable.
-    Transfers {
+    SetTransfers {
         /// The driver's number, unique while it is open.
         request: u64,
         /// Which of the two.
-        order: Transfers,
+        mode: TransferMode,
     },
     /// The oldest [`super::LayoutEffect::Persist`] not yet answered is durable.
     Persisted,

@@ -2,7 +2,7 @@
 
 use super::bearings::FellowLost;
 use super::confirmation::Confirmation;
-use super::effect::{LayoutEffect, LayoutNotice};
+use super::effect::{LayoutEffect, LayoutEvent};
 use super::input::{LayoutInput, LayoutTimings};
 use super::live::LiveLayouts;
 use super::proposal::Proposal;
@@ -26,7 +26,7 @@ pub(super) const MAX_HELD: usize = 256;
 /// One node's layouts: how they are agreed on, how they spread, when they end. The same inputs at the same times give
 /// the same effects.
 #[derive(Debug)]
-pub struct LayoutKeeper {
+pub struct LayoutReplicator {
     pub(super) me: NodeId,
     pub(super) timings: LayoutTimings,
     pub(super) random: Random,
@@ -86,7 +86,7 @@ pub(super) enum Held {
 
 impl Held {
     fn is_for_operator(&self) -> bool {
-        matches!(self, Held::Effect(LayoutEffect::Applied { .. } | LayoutEffect::Ordered { .. }))
+        matches!(self, Held::Effect(LayoutEffect::Applied { .. } | LayoutEffect::TransfersSet { .. }))
     }
 }
 
@@ -104,12 +104,12 @@ impl Turn<'_> {
         }
     }
 
-    pub(super) fn notice(&mut self, notice: LayoutNotice) {
-        self.effects.push(LayoutEffect::Notice(notice));
+    pub(super) fn notice(&mut self, notice: LayoutEvent) {
+        self.effects.push(LayoutEffect::Event(notice));
     }
 }
 
-impl LayoutKeeper {
+impl LayoutReplicator {
     /// A keeper for the node `me` that goes on from this durable state. [`LayoutKeeper::live`] is its revision 1: the
     /// shards begin with it, and the driver says `Drained` of it once they have given up what it names.
     pub fn new(me: NodeId, timings: LayoutTimings, state: LayoutState, random: Random) -> Self {
@@ -136,7 +136,7 @@ impl LayoutKeeper {
             corrected: BTreeMap::new(),
             remembered: None,
             fellow_lost: FellowLost::default(),
-            confirmation: Confirmation::Awaited,
+            confirmation: Confirmation::Pending,
         };
         keeper.confirm_if_indispensable();
         keeper
@@ -153,9 +153,9 @@ impl LayoutKeeper {
         match input {
             LayoutInput::Message { from, message } => self.receive(from, message, &mut turn),
             LayoutInput::Apply { request, expected, layout } => self.apply(request, expected, layout, &mut turn),
-            LayoutInput::Transfers { request, order } => {
-                self.state.order(order, now.wall);
-                self.held.push(Held::Effect(LayoutEffect::Ordered { request }));
+            LayoutInput::SetTransfers { request, mode: order } => {
+                self.state.set_transfers(order, now.wall);
+                self.held.push(Held::Effect(LayoutEffect::TransfersSet { request }));
             }
             LayoutInput::Persisted => self.persisted(&mut turn),
             LayoutInput::Drained { revision } => self.drained(revision),
@@ -168,7 +168,7 @@ impl LayoutKeeper {
         self.run_due(&mut turn);
         self.adopt_chosen(&mut turn);
         self.state.advance();
-        self.state.forget_strangers(self.me);
+        self.state.prune_trackers(self.me);
         self.conclude();
         self.watch_accepted(turn.now);
         self.save(&mut turn);
@@ -216,15 +216,15 @@ impl LayoutKeeper {
 
     fn drained(&mut self, revision: u64) {
         let Some(live) = self.published_by(revision) else { return };
-        self.state.given_up(&live.ending);
+        self.state.remove_ended(&live.ending);
         let own = self.state.trackers.of(self.me);
         let (acknowledged, sync_acknowledged) = (live.newest().version, live.reading);
         self.raise_own(LayoutTracker { acknowledged, sync_acknowledged, ..own });
-        self.state.has_caught_up(self.state.trackers.of(self.me));
+        self.state.note_caught_up(self.state.trackers.of(self.me));
     }
 
     fn closed(&mut self, version: u64) {
-        if self.live.sealing().is_some_and(|sealing| sealing.version == version) {
+        if self.live.gc_layout().is_some_and(|sealing| sealing.version == version) {
             let own = self.state.trackers.of(self.me);
             self.raise_own(LayoutTracker { closed: version, ..own });
         }
@@ -299,13 +299,13 @@ impl LayoutKeeper {
             self.published.pop_front();
         }
         for layout in live.versions.iter().filter(|layout| layout.version > before.newest().version) {
-            turn.notice(LayoutNotice::Adopted { version: layout.version });
+            turn.notice(LayoutEvent::Adopted { version: layout.version });
         }
         if live.reading > before.reading {
-            turn.notice(LayoutNotice::Reading { version: live.reading });
+            turn.notice(LayoutEvent::ReadsSwitched { version: live.reading });
         }
         for layout in before.versions.iter().filter(|layout| layout.version < live.oldest().version) {
-            turn.notice(LayoutNotice::Ended { version: layout.version });
+            turn.notice(LayoutEvent::Ended { version: layout.version });
         }
         turn.effects.push(LayoutEffect::Live(live));
     }
@@ -337,6 +337,6 @@ fn live_of(me: NodeId, state: &LayoutState, revision: u64) -> LiveLayouts {
         acknowledged: state.trackers.of(me).acknowledged,
         closed: state.closed(),
         transfers: state.transfers(),
-        bearings: state.bearings(),
+        freshness: state.freshness(),
     }
 }

@@ -1,6 +1,6 @@
 //! The live versions as the shards see them.
 
-use super::state::Bearings;
+use super::state::LayoutFreshness;
 use crate::base::{NodeId, Nodes};
 use crate::ring::{Layout, PartitionId};
 use serde::{Deserialize, Serialize};
@@ -33,15 +33,15 @@ pub struct LiveLayouts {
     /// Every node that counts has closed this version.
     pub closed: u64,
     /// Whether replicas fill.
-    pub transfers: Transfers,
+    pub transfers: TransferMode,
     /// Without them this node asks nobody for anything.
-    pub bearings: Bearings,
+    pub freshness: LayoutFreshness,
 }
 
 /// What becomes of the transfers of a change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Transfers {
+pub enum TransferMode {
     /// They go on.
     #[default]
     Running,
@@ -51,7 +51,7 @@ pub enum Transfers {
 
 impl LiveLayouts {
     /// One version alone, settled: a cluster at rest.
-    pub fn only(layout: Arc<Layout>) -> Self {
+    pub fn single(layout: Arc<Layout>) -> Self {
         let version = layout.version;
         let (versions, ending) = (vec![layout], Vec::new());
         Self {
@@ -62,8 +62,8 @@ impl LiveLayouts {
             settled: version,
             acknowledged: version,
             closed: version,
-            transfers: Transfers::Running,
-            bearings: Bearings::Known,
+            transfers: TransferMode::Running,
+            freshness: LayoutFreshness::Known,
         }
     }
 
@@ -94,20 +94,20 @@ impl LiveLayouts {
     }
 
     /// The version that this node lives by alone, if that one seals the epochs before its own.
-    pub fn sealing(&self) -> Option<&Arc<Layout>> {
+    pub fn gc_layout(&self) -> Option<&Arc<Layout>> {
         let alone = self.versions.len() == 1 && self.ending.is_empty();
         Some(self.newest()).filter(|newest| alone && self.is_settled() && !newest.actors.is_empty())
     }
 
     /// The same, once every node has closed it: from then on nothing can bring a dot of an older epoch that is not with
     /// some owner already.
-    pub fn sealable(&self) -> Option<&Arc<Layout>> {
-        self.sealing().filter(|newest| self.closed >= newest.version)
+    pub fn closed_gc_layout(&self) -> Option<&Arc<Layout>> {
+        self.gc_layout().filter(|newest| self.closed >= newest.version)
     }
 
     /// Was this node away while the others may have sealed epochs that it minted in? They did not wait for it, so what it
     /// still holds for them may be what they have given up.
-    pub fn sealed_meanwhile(&self) -> bool {
+    pub fn missed_actor_gc(&self) -> bool {
         let (oldest, before) = (self.oldest(), self.ending.last());
         self.acknowledged < oldest.version && before.is_some_and(|before| before.epoch < oldest.epoch)
     }
@@ -135,7 +135,7 @@ impl LiveLayouts {
 
     /// Did the node own the partition in a version that has ended, and does it own it again after one in which it did not? In
     /// between it has missed writes.
-    pub fn owned_again(&self, partition: PartitionId, node: NodeId) -> bool {
+    pub fn regained(&self, partition: PartitionId, node: NodeId) -> bool {
         let Some(since) = self.owned_since(partition, node) else { return false };
         let before = self.ending.iter().chain(&self.versions).filter(|layout| layout.version < since);
         let owned: Vec<bool> = before.map(|layout| layout.is_primary(partition, node)).collect();
@@ -143,7 +143,7 @@ impl LiveLayouts {
     }
 
     /// Did the node own the partition in a version that has ended, and owns it in no live one?
-    pub fn gives_up(&self, partition: PartitionId, node: NodeId) -> bool {
+    pub fn must_drop(&self, partition: PartitionId, node: NodeId) -> bool {
         self.ending.iter().any(|layout| layout.is_primary(partition, node)) && !self.is_replica(partition, node)
     }
 
@@ -154,7 +154,7 @@ impl LiveLayouts {
 
     /// Does a peer that nobody waits for, since it is in no live version, still read by a version that this node no longer
     /// reads by? Others may have ended it already, and write past its owners.
-    pub fn is_behind(&self, peer: NodeId, layout: u64) -> bool {
+    pub fn is_stale_non_member(&self, peer: NodeId, layout: u64) -> bool {
         layout < self.reading && self.versions.iter().all(|version| version.node(peer).is_none())
     }
 
@@ -164,7 +164,7 @@ impl LiveLayouts {
     }
 
     /// Those who count: nodes of a live version that are not declared dead.
-    pub fn counted(&self) -> BTreeSet<NodeId> {
+    pub fn active_members(&self) -> BTreeSet<NodeId> {
         counted(&self.versions)
     }
 }

@@ -31,8 +31,8 @@ mod trackers;
 mod tests;
 
 pub use confirmation::Confirmation;
-pub use effect::{ApplyError, LayoutEffect, LayoutNotice};
+pub use effect::{ApplyError, LayoutEffect, LayoutEvent};
 pub use input::{LayoutInput, LayoutTimings};
-pub use keeper::LayoutKeeper;
-pub use live::{LiveLayouts, MAX_LIVE_LAYOUTS, Transfers};
-pub use state::{Bearings, LayoutState, LayoutStateError, Loss};
+pub use keeper::LayoutReplicator;
+pub use live::{LiveLayouts, MAX_LIVE_LAYOUTS, TransferMode};
+pub use state::{DiskLoss, LayoutFreshness, LayoutState, LayoutStateError};

@@ -1,7 +1,7 @@
 //! An attempt, or several, to have a version decided.
 
 use crate::base::{NodeId, Time};
-use crate::replication::{Ballot, Hearing};
+use crate::replication::{Ballot, VoterCoverage};
 use crate::ring::Layout;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,7 +23,7 @@ pub(super) struct Proposal {
     /// Who answered the last attempt.
     pub(super) answered: BTreeSet<NodeId>,
     /// Of what the voters remember.
-    pub(super) hearing: Hearing,
+    pub(super) hearing: VoterCoverage,
     /// Who had forgotten when hearing became complete. Whoever forgets later may have helped another proposer since.
     pub(super) lenders: BTreeSet<NodeId>,
     /// The layout accepted in the highest attempt, once hearing is complete: who told it may be away later.
@@ -111,7 +111,7 @@ impl Proposal {
         if voters.all(|node| promises.contains_key(&node) || forgetful.contains(&node) || is_declared(&node)) {
             self.lenders.extend(forgetful.iter().copied());
             self.carried = self.accepted().cloned();
-            self.hearing = Hearing::Complete;
+            self.hearing = VoterCoverage::Complete;
         }
     }
 

@@ -7,18 +7,18 @@
 //! If too few are left for that, a proposer that has heard of everyone, those left out whom its change declares dead, may count the
 //! votes of those who had forgotten by then: nobody remembers more than it has heard. Such a vote is for this proposal alone.
 
-use super::keeper::{Held, LayoutKeeper};
+use super::keeper::{Held, LayoutReplicator};
 use super::proposal::Phase;
-use super::state::Bearings;
+use super::state::LayoutFreshness;
 use crate::base::NodeId;
-use crate::replication::{Ballot, Hearing};
+use crate::replication::{Ballot, VoterCoverage};
 use std::time::Duration;
 
 /// Until a node first asks, at least. It is short because the node fills meanwhile, and who sees it complete may take the next
 /// disk away, with the last word of a layout on it. Doubled with each attempt, for those whom it needs may be away for days.
 pub(super) const FIRST_RECALL_AFTER: Duration = Duration::from_millis(20);
 
-impl LayoutKeeper {
+impl LayoutReplicator {
     /// Does it know all that it has ever said as a voter, if it is one?
     pub(super) fn remembers(&self) -> bool {
         self.state.forgotten.is_none() || !self.is_voter(self.me)
@@ -31,7 +31,7 @@ impl LayoutKeeper {
 
     /// Does its own vote count in its proposal? Also if nobody is left who remembers more than it has heard.
     pub(super) fn has_voice(&self) -> bool {
-        let has_heard_all = self.proposal.as_ref().is_some_and(|proposal| proposal.hearing == Hearing::Complete);
+        let has_heard_all = self.proposal.as_ref().is_some_and(|proposal| proposal.hearing == VoterCoverage::Complete);
         self.remembers() || (has_heard_all && self.is_up_to_date())
     }
 
@@ -72,6 +72,6 @@ impl LayoutKeeper {
     /// Does it go by what the others do, so that nothing is left to be concluded from what it has forgotten?
     pub(super) fn is_up_to_date(&self) -> bool {
         let confirmed = self.state.trackers.of(self.me).sync_acknowledged;
-        self.state.bearings() == Bearings::Known && confirmed >= self.state.oldest()
+        self.state.freshness() == LayoutFreshness::Known && confirmed >= self.state.oldest()
     }
 }

@@ -1,9 +1,9 @@
 //! A node that the cluster goes on without.
 
-use super::keeper::LayoutKeeper;
+use super::keeper::LayoutReplicator;
 use super::live::declared_dead;
-use super::state::Loss;
-use crate::replication::LayoutNews;
+use super::state::DiskLoss;
+use crate::replication::LayoutUpdate;
 use crate::ring::Layout;
 use std::sync::Arc;
 
@@ -19,12 +19,12 @@ pub(super) enum Standing {
     Dead,
 }
 
-impl LayoutKeeper {
+impl LayoutReplicator {
     /// The last word counts: who is a member and was declared dead since is dead, also if both are heard at once. A version
     /// ends without a word of its nodes only if they are declared dead; that may have been in one that has ended as well.
     /// Only newer layouts count: a message may be late. Nothing follows from that for one which has forgotten its word and has
     /// nothing to give up.
-    pub(super) fn standing_by(&self, news: &LayoutNews) -> Standing {
+    pub(super) fn standing_by(&self, news: &LayoutUpdate) -> Standing {
         let owns = |layout: &Arc<Layout>| layout.node(self.me).is_some();
         let (own, newest) = (&self.state.versions, self.state.newest().version);
         if news.digest.newest <= newest {
@@ -32,7 +32,7 @@ impl LayoutKeeper {
         }
         let newer: Vec<Arc<Layout>> = news.versions.iter().filter(|layout| layout.version > newest).cloned().collect();
         let unconfirmed = self.state.trackers.of(self.me).sync_acknowledged..news.digest.oldest;
-        let remembers = self.state.forgotten.is_none_or(|forgotten| forgotten.loss != Loss::Empty);
+        let remembers = self.state.forgotten.is_none_or(|forgotten| forgotten.loss != DiskLoss::Empty);
         let passed_over = remembers && own.iter().any(|layout| unconfirmed.contains(&layout.version) && owns(layout));
         if newer.is_empty() {
             return if passed_over { Standing::Unclear } else { Standing::Reckoned };

@@ -1,7 +1,7 @@
 //! What a node knows of the layouts, all of it durable.
 
 use super::acceptor::Acceptor;
-use super::live::{MAX_LIVE_LAYOUTS, Transfers, counted, members};
+use super::live::{MAX_LIVE_LAYOUTS, TransferMode, counted, members};
 use super::trackers::Trackers;
 use crate::base::{NodeId, WallTime};
 use crate::causal::Actor;
@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 /// Orders are numbered by the wall clock up to here, in milliseconds: beyond the year 10,000, and no clock that is wrong uses
 /// the numbers up.
-pub(super) const LAST_ORDER_TIME: u64 = 1 << 48;
+pub(super) const MAX_CHANGE_TIME_MS: u64 = 1 << 48;
 
 /// The durable state of a [`super::LayoutKeeper`]. Decoding validates.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,7 +31,7 @@ pub struct LayoutState {
     pub(super) pauses: u64,
     /// None once others have told what matters of it.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) forgotten: Option<Forgotten>,
+    pub(super) forgotten: Option<LostState>,
     /// The actor of the store for which it was last asked whether anything is forgotten.
     #[serde(skip_serializing_if = "Option::is_none")]
     asked_for: Option<Actor>,
@@ -39,15 +39,15 @@ pub struct LayoutState {
 
 /// What a node has lost with a disk on which it knew more than now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Forgotten {
-    pub(super) loss: Loss,
-    pub(super) bearings: Bearings,
+pub(super) struct LostState {
+    pub(super) loss: DiskLoss,
+    pub(super) bearings: LayoutFreshness,
 }
 
 /// How a node came to forget what it knew of the layouts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Loss {
+pub enum DiskLoss {
     /// Its disk is that of an earlier time.
     SetBack,
     /// Its disk is a new one.
@@ -57,7 +57,7 @@ pub enum Loss {
 /// Does a node know which versions others go by?
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Bearings {
+pub enum LayoutFreshness {
     /// As well as any node does.
     Known,
     /// Not since its disk was lost: the others may have counted on it to go by a newer version, and no longer serve its older
@@ -76,7 +76,7 @@ struct Unchecked {
     #[serde(default)]
     pauses: u64,
     #[serde(default)]
-    forgotten: Option<Forgotten>,
+    forgotten: Option<LostState>,
     #[serde(default)]
     asked_for: Option<Actor>,
 }
@@ -115,64 +115,64 @@ impl LayoutState {
     }
 
     /// The same, of a node that may once have known more. One that is alone has nobody to ask.
-    pub fn after_loss(self, loss: Loss) -> Self {
+    pub fn after_loss(self, loss: DiskLoss) -> Self {
         if self.newest().nodes.len() == 1 {
             return self;
         }
         // Its promises of that time are not the last that it gave.
         let acceptor = Acceptor { promised: None, ..self.acceptor };
-        Self { forgotten: Some(Forgotten { loss, bearings: Bearings::Lost }), acceptor, ..self }
+        Self { forgotten: Some(LostState { loss, bearings: LayoutFreshness::Lost }), acceptor, ..self }
     }
 
     /// Has it been settled what a store under this actor may have forgotten?
-    pub fn is_settled_for(&self, actor: Actor) -> bool {
+    pub fn is_checked_for(&self, actor: Actor) -> bool {
         self.asked_for == Some(actor)
     }
 
     /// The same, and that is settled.
-    pub fn settled_for(self, actor: Actor) -> Self {
+    pub fn checked_for(self, actor: Actor) -> Self {
         Self { asked_for: Some(actor), ..self }
     }
 
     /// Has it not heard yet all that it may have known?
-    pub fn has_forgotten(&self) -> bool {
+    pub fn is_recovering(&self) -> bool {
         self.forgotten.is_some()
     }
 
     /// Does it say what programs did not know that were there before nodes could forget?
     pub fn is_of_lost_disk(&self) -> bool {
-        self.has_forgotten() || self.asked_for.is_some()
+        self.is_recovering() || self.asked_for.is_some()
     }
 
-    pub(super) fn find_bearings(&mut self) {
+    pub(super) fn mark_fresh(&mut self) {
         if let Some(forgotten) = &mut self.forgotten {
-            forgotten.bearings = Bearings::Known;
+            forgotten.bearings = LayoutFreshness::Known;
         }
     }
 
     /// By now its own word is what others count on, and it has data that may be missed.
-    pub(super) fn has_caught_up(&mut self, own: LayoutTracker) {
+    pub(super) fn note_caught_up(&mut self, own: LayoutTracker) {
         let oldest = self.oldest();
-        let is_told = |forgotten: &&mut Forgotten| forgotten.bearings == Bearings::Known;
+        let is_told = |forgotten: &&mut LostState| forgotten.bearings == LayoutFreshness::Known;
         if let Some(forgotten) = self.forgotten.as_mut().filter(is_told).filter(|_| own.sync_acknowledged >= oldest) {
-            forgotten.loss = Loss::SetBack;
+            forgotten.loss = DiskLoss::SetBack;
         }
     }
 
-    pub(super) fn bearings(&self) -> Bearings {
-        self.forgotten.map_or(Bearings::Known, |forgotten| forgotten.bearings)
+    pub(super) fn freshness(&self) -> LayoutFreshness {
+        self.forgotten.map_or(LayoutFreshness::Known, |forgotten| forgotten.bearings)
     }
 
     /// Whether replicas fill.
-    pub(super) fn transfers(&self) -> Transfers {
-        if self.pauses.is_multiple_of(2) { Transfers::Running } else { Transfers::Paused }
+    pub(super) fn transfers(&self) -> TransferMode {
+        if self.pauses.is_multiple_of(2) { TransferMode::Running } else { TransferMode::Paused }
     }
 
     /// An operator's order. Its number is above all that have been heard of, and follows the clock: of two orders at nodes
     /// that had not heard of one another's the later holds, as far as their clocks agree.
-    pub(super) fn order(&mut self, transfers: Transfers, wall: WallTime) {
-        let least = self.pauses.saturating_add(1).max(wall.0.min(LAST_ORDER_TIME) * 2);
-        let pause = u64::from(transfers == Transfers::Paused);
+    pub(super) fn set_transfers(&mut self, transfers: TransferMode, wall: WallTime) {
+        let least = self.pauses.saturating_add(1).max(wall.0.min(MAX_CHANGE_TIME_MS) * 2);
+        let pause = u64::from(transfers == TransferMode::Paused);
         self.pauses = least.saturating_add(u64::from(least % 2 != pause));
     }
 
@@ -275,13 +275,13 @@ impl LayoutState {
     }
 
     /// What was owned in these versions and no live one is given up.
-    pub(super) fn given_up(&mut self, ended: &[Arc<Layout>]) {
+    pub(super) fn remove_ended(&mut self, ended: &[Arc<Layout>]) {
         let newest = ended.last().map_or(0, |layout| layout.version);
         self.ending.retain(|layout| layout.version > newest);
     }
 
     /// Forgets the trackers of others who have left.
-    pub(super) fn forget_strangers(&mut self, me: NodeId) {
+    pub(super) fn prune_trackers(&mut self, me: NodeId) {
         let members = self.members();
         self.trackers.keep(|node| node == me || members.contains(&node));
     }

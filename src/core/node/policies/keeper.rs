@@ -1,6 +1,6 @@
 //! The keeper of a node's copy as one machine: inputs in, effects out.
 
-use super::comparison::Comparison;
+use super::comparison::InitialSync;
 use crate::base::{NodeId, Now, Random, Time};
 use crate::policy::{Policies, PolicyError};
 use crate::replication::PolicyMessage;
@@ -12,14 +12,14 @@ use std::time::Duration;
 const DIGEST_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Most peers told at once of what is new here; they tell others.
-const MAX_TOLD_AT_ONCE: usize = 16;
+const MAX_FANOUT: usize = 16;
 
 /// More entries than an operator changes at once: who has learnt so many was behind, and others know them.
-const MAX_NEWS: usize = 64;
+const MAX_DELTA_ENTRIES: usize = 64;
 
 /// One node's copy of the policies. The same inputs at the same times give the same effects.
 #[derive(Debug)]
-pub struct PolicyKeeper {
+pub struct PolicyReplicator {
     me: NodeId,
     random: Random,
     /// Ahead of what is durable.
@@ -30,24 +30,24 @@ pub struct PolicyKeeper {
     /// On its way to the disk.
     saving: Option<Arc<Policies>>,
     /// What waits for the state on its way to the disk.
-    held_by_saving: Vec<Held>,
+    deferred_by_saving: Vec<Deferred>,
     /// What waits for the state as it is now.
-    held: Vec<Held>,
+    deferred: Vec<Deferred>,
     peers: BTreeSet<NodeId>,
     next_digest: Time,
     /// Under way since the start, until this copy can be gone by.
-    comparison: Option<Comparison>,
+    initial_sync: Option<InitialSync>,
 }
 
 /// What may only leave once the state it rests on is durable.
 #[derive(Debug, PartialEq, Eq)]
-enum Held {
+enum Deferred {
     /// The answer to a write.
     Written(u64),
     /// The whole document, to a peer that lacks some of it.
-    Inform(NodeId),
+    SendDocument(NodeId),
     /// That others have been heard.
-    Compared,
+    Synced,
 }
 
 /// One thing that happened.
@@ -92,10 +92,10 @@ pub enum PolicyEffect {
     /// more than one unanswered. If it fails the process ends.
     Persist(Arc<Policies>),
     /// These are in force.
-    InForce(Arc<Policies>),
+    Publish(Arc<Policies>),
     /// What is in force is what the cluster has agreed on, as far as others have told since the start. Once, and only from a
     /// keeper [`PolicyKeeper::among`] others.
-    Compared,
+    Synced,
     /// Answers a [`PolicyInput::Write`].
     Written {
         /// As in the input.
@@ -105,7 +105,7 @@ pub enum PolicyEffect {
     },
 }
 
-impl PolicyKeeper {
+impl PolicyReplicator {
     /// A keeper for the node `me` that goes on from this durable document.
     pub fn new(me: NodeId, policies: Policies, random: Random) -> Self {
         let saved = Arc::new(policies);
@@ -116,24 +116,24 @@ impl PolicyKeeper {
             saved_hash: saved.hash(),
             saved,
             saving: None,
-            held_by_saving: Vec::new(),
-            held: Vec::new(),
+            deferred_by_saving: Vec::new(),
+            deferred: Vec::new(),
             peers: BTreeSet::new(),
             next_digest: Time::NEVER,
-            comparison: None,
+            initial_sync: None,
         }
     }
 
     /// The same in a cluster of these nodes: they may have agreed on something while this one was away, so it asks them
     /// first, and says [`PolicyEffect::Compared`] when it knows.
-    pub fn among(mut self, nodes: impl IntoIterator<Item = NodeId>) -> Self {
-        self.comparison = Comparison::with(self.me, nodes);
+    pub fn with_initial_sync(mut self, nodes: impl IntoIterator<Item = NodeId>) -> Self {
+        self.initial_sync = InitialSync::with(self.me, nodes);
         self
     }
 
     /// Is what is in force what the cluster has agreed on, as far as others have told?
-    pub fn is_compared(&self) -> bool {
-        self.comparison.is_none()
+    pub fn is_synced(&self) -> bool {
+        self.initial_sync.is_none()
     }
 
     /// What is in force here.
@@ -147,16 +147,16 @@ impl PolicyKeeper {
             PolicyInput::Message { from, message } => self.receive(now.time, from, message, effects),
             PolicyInput::Write { request, name, value } => {
                 match Arc::make_mut(&mut self.state).write(now.wall, self.me, &name, value) {
-                    Ok(()) => self.held.push(Held::Written(request)),
+                    Ok(()) => self.deferred.push(Deferred::Written(request)),
                     Err(error) => effects.push(PolicyEffect::Written { request, result: Err(error) }),
                 }
             }
             PolicyInput::Persisted => self.persisted(effects),
-            PolicyInput::Peers(peers) => self.meet(peers, effects),
+            PolicyInput::Peers(peers) => self.set_peers(peers, effects),
             PolicyInput::Tick => {}
         }
-        if self.comparison.as_ref().is_some_and(|comparison| comparison.is_over(now.time)) {
-            self.hold(Held::Compared);
+        if self.initial_sync.as_ref().is_some_and(|comparison| comparison.is_complete(now.time)) {
+            self.defer(Deferred::Synced);
         }
         self.save(effects);
         self.gossip(now.time, effects);
@@ -170,38 +170,38 @@ impl PolicyKeeper {
     fn receive(&mut self, now: Time, from: NodeId, message: PolicyMessage, effects: &mut Vec<PolicyEffect>) {
         match message {
             PolicyMessage::Digest(hash) if hash == self.saved_hash => {}
-            PolicyMessage::Digest(_) => self.inform(from, effects),
-            PolicyMessage::News(news) => self.take(|state| state.learn(&news)),
-            PolicyMessage::Question => self.hold(Held::Inform(from)),
+            PolicyMessage::Digest(_) => self.send_document(from, effects),
+            PolicyMessage::News(news) => self.update(|state| state.merge_entries(&news)),
+            PolicyMessage::Question => self.defer(Deferred::SendDocument(from)),
             PolicyMessage::Whole(theirs) => {
                 self.merge(from, &theirs);
-                if self.comparison.is_some() {
-                    self.hold(Held::Compared);
+                if self.initial_sync.is_some() {
+                    self.defer(Deferred::Synced);
                 }
             }
             PolicyMessage::Draft(theirs) => {
                 self.merge(from, &theirs);
-                self.comparison.iter_mut().for_each(|comparison| comparison.hear(now, from));
+                self.initial_sync.iter_mut().for_each(|comparison| comparison.on_starting_peer(now, from));
             }
         }
     }
 
     fn merge(&mut self, from: NodeId, theirs: &Policies) {
-        self.take(|state| state.merge(theirs));
+        self.update(|state| state.merge(theirs));
         if *self.state != *theirs {
-            self.hold(Held::Inform(from));
+            self.defer(Deferred::SendDocument(from));
         }
     }
 
     /// Until the state as it is now is durable. Once is enough.
-    fn hold(&mut self, held: Held) {
-        if !self.held.contains(&held) {
-            self.held.push(held);
+    fn defer(&mut self, held: Deferred) {
+        if !self.deferred.contains(&held) {
+            self.deferred.push(held);
         }
     }
 
     /// Leaves the state as it is, the very same, if there is nothing new.
-    fn take(&mut self, change: impl FnOnce(&mut Policies)) {
+    fn update(&mut self, change: impl FnOnce(&mut Policies)) {
         let mut merged = Policies::clone(&self.state);
         change(&mut merged);
         if merged != *self.state {
@@ -214,57 +214,60 @@ impl PolicyKeeper {
             return;
         }
         if self.state == self.saved {
-            let held = std::mem::take(&mut self.held);
+            let held = std::mem::take(&mut self.deferred);
             return self.release(held, effects);
         }
         self.saving = Some(Arc::clone(&self.state));
-        self.held_by_saving = std::mem::take(&mut self.held);
+        self.deferred_by_saving = std::mem::take(&mut self.deferred);
         effects.push(PolicyEffect::Persist(Arc::clone(&self.state)));
     }
 
     fn persisted(&mut self, effects: &mut Vec<PolicyEffect>) {
         let Some(saved) = self.saving.take() else { return };
-        let news = saved.since(&self.saved);
+        let news = saved.changes_since(&self.saved);
         (self.saved_hash, self.saved) = (saved.hash(), saved);
-        effects.push(PolicyEffect::InForce(Arc::clone(&self.saved)));
-        let message =
-            if news.len() > MAX_NEWS { PolicyMessage::Digest(self.saved_hash) } else { PolicyMessage::News(news) };
-        let to = self.some_of(self.peers.iter().copied().collect());
+        effects.push(PolicyEffect::Publish(Arc::clone(&self.saved)));
+        let message = if news.len() > MAX_DELTA_ENTRIES {
+            PolicyMessage::Digest(self.saved_hash)
+        } else {
+            PolicyMessage::News(news)
+        };
+        let to = self.sample(self.peers.iter().copied().collect());
         send(to, message, effects);
-        let held = std::mem::take(&mut self.held_by_saving);
+        let held = std::mem::take(&mut self.deferred_by_saving);
         self.release(held, effects);
     }
 
-    fn release(&mut self, held: Vec<Held>, effects: &mut Vec<PolicyEffect>) {
+    fn release(&mut self, held: Vec<Deferred>, effects: &mut Vec<PolicyEffect>) {
         for held in held {
             match held {
-                Held::Written(request) => effects.push(PolicyEffect::Written { request, result: Ok(()) }),
-                Held::Inform(peer) => self.inform(peer, effects),
-                Held::Compared => effects.extend(self.comparison.take().map(|_| PolicyEffect::Compared)),
+                Deferred::Written(request) => effects.push(PolicyEffect::Written { request, result: Ok(()) }),
+                Deferred::SendDocument(peer) => self.send_document(peer, effects),
+                Deferred::Synced => effects.extend(self.initial_sync.take().map(|_| PolicyEffect::Synced)),
             }
         }
     }
 
-    fn inform(&self, peer: NodeId, effects: &mut Vec<PolicyEffect>) {
+    fn send_document(&self, peer: NodeId, effects: &mut Vec<PolicyEffect>) {
         let known = Arc::clone(&self.saved);
-        let message = if self.is_compared() { PolicyMessage::Whole(known) } else { PolicyMessage::Draft(known) };
+        let message = if self.is_synced() { PolicyMessage::Whole(known) } else { PolicyMessage::Draft(known) };
         send(vec![peer], message, effects);
     }
 
     /// Tells whoever has just come up what there is.
-    fn meet(&mut self, mut peers: BTreeSet<NodeId>, effects: &mut Vec<PolicyEffect>) {
+    fn set_peers(&mut self, mut peers: BTreeSet<NodeId>, effects: &mut Vec<PolicyEffect>) {
         peers.remove(&self.me);
         let new: Vec<NodeId> = peers.difference(&self.peers).copied().collect();
         self.peers = peers;
-        if let Some(greeting) = self.greeting() {
-            let some = self.some_of(new);
+        if let Some(greeting) = self.gossip_message() {
+            let some = self.sample(new);
             send(some, greeting, effects);
         }
     }
 
     /// What there is to say unasked. Who has nothing has nothing to say: those who have something ask.
-    fn greeting(&self) -> Option<PolicyMessage> {
-        if !self.is_compared() {
+    fn gossip_message(&self) -> Option<PolicyMessage> {
+        if !self.is_synced() {
             return Some(PolicyMessage::Question);
         }
         (!self.saved.is_empty()).then_some(PolicyMessage::Digest(self.saved_hash))
@@ -272,7 +275,7 @@ impl PolicyKeeper {
 
     /// When it is time: a digest to one random peer, or questions to some as long as no answer will do.
     fn gossip(&mut self, now: Time, effects: &mut Vec<PolicyEffect>) {
-        let Some(greeting) = self.greeting() else {
+        let Some(greeting) = self.gossip_message() else {
             self.next_digest = Time::NEVER;
             return;
         };
@@ -286,15 +289,15 @@ impl PolicyKeeper {
         let peers: Vec<NodeId> = self.peers.iter().copied().collect();
         let one = self.random.pick(&peers).copied();
         if due {
-            let to = if self.is_compared() { one.into_iter().collect() } else { self.some_of(peers) };
+            let to = if self.is_synced() { one.into_iter().collect() } else { self.sample(peers) };
             send(to, greeting, effects);
         }
     }
 
-    fn some_of(&mut self, mut peers: Vec<NodeId>) -> Vec<NodeId> {
-        if peers.len() > MAX_TOLD_AT_ONCE {
+    fn sample(&mut self, mut peers: Vec<NodeId>) -> Vec<NodeId> {
+        if peers.len() > MAX_FANOUT {
             self.random.shuffle(&mut peers);
-            peers.truncate(MAX_TOLD_AT_ONCE);
+            peers.truncate(MAX_FANOUT);
         }
         peers
     }

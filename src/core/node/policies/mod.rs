@@ -15,4 +15,4 @@ mod keeper;
 #[cfg(test)]
 mod tests;
 
-pub use keeper::{PolicyEffect, PolicyInput, PolicyKeeper};
+pub use keeper::{PolicyEffect, PolicyInput, PolicyReplicator};

@@ -1,13 +1,13 @@
 //! Keepers with a post that loses, and disks that outlive them.
 
-use super::{PolicyEffect, PolicyInput, PolicyKeeper};
+use super::{PolicyEffect, PolicyInput, PolicyReplicator};
 use crate::base::{NodeId, Now, Random, Time, WallTime};
 use crate::policy::Policies;
 use crate::replication::PolicyMessage;
 use std::collections::{BTreeSet, VecDeque};
 
 struct Flock {
-    keepers: Vec<PolicyKeeper>,
+    keepers: Vec<PolicyReplicator>,
     disks: Vec<Policies>,
     now: Time,
     random: Random,
@@ -20,7 +20,7 @@ struct Flock {
 
 impl Flock {
     fn new(nodes: usize, loss: f64) -> Self {
-        let keeper = |node| PolicyKeeper::new(NodeId(node), Policies::default(), Random::from_seed(node));
+        let keeper = |node| PolicyReplicator::new(NodeId(node), Policies::default(), Random::from_seed(node));
         let (keepers, disks) = ((0..nodes as u64).map(keeper).collect(), vec![Policies::default(); nodes]);
         let random = Random::from_seed(9);
         let (answered, compared) = (Vec::new(), Vec::new());
@@ -57,8 +57,8 @@ impl Flock {
                         self.disks[node] = Policies::clone(&policies);
                         post.push_back((node, PolicyInput::Persisted));
                     }
-                    PolicyEffect::InForce(policies) => assert_eq!(*policies, self.disks[node], "only what is durable"),
-                    PolicyEffect::Compared => self.compared.push((node, self.disks[node].clone())),
+                    PolicyEffect::Publish(policies) => assert_eq!(*policies, self.disks[node], "only what is durable"),
+                    PolicyEffect::Synced => self.compared.push((node, self.disks[node].clone())),
                     PolicyEffect::Written { request, result } => {
                         result.unwrap();
                         self.answered.push(request);
@@ -78,7 +78,8 @@ impl Flock {
         let seed = self.random.u64();
         let everyone = (0..self.keepers.len() as u64).map(NodeId);
         self.keepers[node] =
-            PolicyKeeper::new(NodeId(node as u64), self.disks[node].clone(), Random::from_seed(seed)).among(everyone);
+            PolicyReplicator::new(NodeId(node as u64), self.disks[node].clone(), Random::from_seed(seed))
+                .with_initial_sync(everyone);
         self.meet(node);
     }
 
@@ -176,7 +177,7 @@ fn with_equal_ones_there_is_a_digest_a_second() {
 
 #[test]
 fn nothing_is_said_before_it_is_durable() {
-    let mut keeper = PolicyKeeper::new(NodeId(1), Policies::default(), Random::from_seed(1));
+    let mut keeper = PolicyReplicator::new(NodeId(1), Policies::default(), Random::from_seed(1));
     let mut effects = Vec::new();
     let mut handle = |input| {
         keeper.handle(Now { time: Time(1), wall: WallTime(1) }, input, &mut effects);

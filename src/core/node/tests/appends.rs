@@ -40,7 +40,7 @@ fn burnt_dots_are_voided_before_the_next_is_minted() {
     let actor = scene.actor(a);
     let next = scene.command(a, put("k", "4").having_seen(&DotSet::EMPTY));
     let bodies: Vec<Body> = scene.appended(a).into_iter().map(|record| record.body).collect();
-    let [Body::Void { dots, minted: 3 }, Body::Object { minted: Some(4), .. }] = &bodies[..] else {
+    let [Body::Void { dots, allocated: 3 }, Body::Object { allocated: Some(4), .. }] = &bodies[..] else {
         panic!("{bodies:?}")
     };
     assert_eq!(dots.of(actor).map(|own| own.ranges().collect::<Vec<_>>()), Some(vec![(2, 3)]));
@@ -89,7 +89,7 @@ fn a_replica_whose_append_failed_says_so() {
     scene.deliver(a, b);
     scene.fail_appends(b);
     let refusal = StoreReply::Refused(Refusal::DiskFull);
-    assert!(matches!(&scene.letters(b, a)[0].message, Message::Replicated { reply, .. } if *reply == refusal));
+    assert!(matches!(&scene.letters(b, a)[0].message, Message::ReplicateResponse { reply, .. } if *reply == refusal));
 }
 
 #[test]

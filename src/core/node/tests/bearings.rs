@@ -2,7 +2,7 @@
 
 use super::scene::{PARTITION, Scene, Wish, failure, get, put, written};
 use crate::base::NodeId;
-use crate::node::{Bearings, LiveLayouts, Sealing};
+use crate::node::{ActorGcMode, LayoutFreshness, LiveLayouts};
 use crate::replication::{Failure, Quorum, Sloppiness};
 use crate::ring::Layout;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ fn an_owner_without_bearings_takes_no_write() {
     wipe_with_layout(&mut scene, a, &first);
     let write = || put("k", "1").with(|own| (own.w, own.sloppiness) = (Quorum::Count(1), Sloppiness::Strict));
     assert_eq!(failure(Some(scene.ask(a, write()))), Failure::NotReady);
-    scene.goes_by(a, LiveLayouts::only(first));
+    scene.goes_by(a, LiveLayouts::single(first));
     written(scene.ask(a, write()));
 }
 
@@ -28,13 +28,13 @@ fn the_only_owner_is_not_complete_without_bearings() {
     scene.exchange();
     let read = get("k").with(|own| (own.r, own.sloppiness) = (Quorum::Count(1), Sloppiness::Strict));
     assert_eq!(failure(Some(scene.ask(owner, read))), Failure::TooFewReplicas { required: 1, reachable: 0 });
-    scene.goes_by(owner, LiveLayouts::only(single));
+    scene.goes_by(owner, LiveLayouts::single(single));
     scene.settle();
     assert!(scene.is_complete(owner));
 }
 
 fn wipe_with_layout(scene: &mut Scene, node: NodeId, known: &Arc<Layout>) {
-    scene.timings.sealing = Sealing::Never;
-    scene.goes_by(node, LiveLayouts { bearings: Bearings::Lost, ..LiveLayouts::only(Arc::clone(known)) });
+    scene.timings.actor_gc = ActorGcMode::Never;
+    scene.goes_by(node, LiveLayouts { freshness: LayoutFreshness::Lost, ..LiveLayouts::single(Arc::clone(known)) });
     scene.wipe(node);
 }

@@ -3,7 +3,7 @@
 use super::scene::{Letter, Scene, Wish, put, written};
 use crate::base::NodeId;
 use crate::causal::DotSet;
-use crate::node::Notice;
+use crate::node::NodeEvent;
 use crate::node::clock_digests::ROUNDS_PER_QUERY;
 use crate::replication::{Message, Sloppiness};
 
@@ -93,7 +93,7 @@ fn equal_clocks_over_other_data_have_other_digests() {
     come_to_rest(&mut scene);
     assert_eq!(scene.report(c).clock, scene.report(a).clock);
     rounds(&mut scene, c, 1);
-    assert!([a, b, c].into_iter().any(|node| scene.noticed(node, Notice::DataHashesDiffer) > 0));
+    assert!([a, b, c].into_iter().any(|node| scene.noticed(node, NodeEvent::DataHashesDiffer) > 0));
 }
 
 #[test]

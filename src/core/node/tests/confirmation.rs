@@ -14,7 +14,7 @@ fn a_node_that_the_others_went_on_without_answers_no_strict_read() {
     let mut scene = Scene::of(4);
     let ([gone, b, c], [new]) = (scene.primaries(), scene.fallbacks());
     let without = Arc::new(scene.next_layout(&scene.first_layout(), &[b, c, new]));
-    [b, c, new].into_iter().for_each(|node| scene.goes_by(node, LiveLayouts::only(Arc::clone(&without))));
+    [b, c, new].into_iter().for_each(|node| scene.goes_by(node, LiveLayouts::single(Arc::clone(&without))));
     await_confirmation(&mut scene, gone, &[]);
     assert_eq!(read_and_list(&mut scene, gone, Quorum::Count(1), Sloppiness::Strict), [REFUSED, REFUSED]);
 }
@@ -42,7 +42,7 @@ fn with_one_peer_no_read_waits_for_confirmation() {
 }
 
 fn await_confirmation(scene: &mut Scene, node: NodeId, down: &[NodeId]) {
-    let view = View { confirmation: Confirmation::Awaited, ..View::clone(&scene.view(node, down)) };
+    let view = View { confirmation: Confirmation::Pending, ..View::clone(&scene.view(node, down)) };
     scene.feed(node, Input::View(Arc::new(view)));
 }
 

@@ -3,7 +3,7 @@
 use crate::base::{ClusterId, NodeId, Now, Random, Time, WallTime};
 use crate::membership::{Detector, DetectorConfig, DetectorInput, Identity, MemberEvent};
 use crate::node::{
-    Control, ControlEffect, ControlInput, LayoutKeeper, LayoutState, LayoutTimings, PeerState, PolicyKeeper,
+    Control, ControlEffect, ControlInput, LayoutReplicator, LayoutState, LayoutTimings, PeerState, PolicyReplicator,
 };
 use crate::policy::Policies;
 use crate::ring::{Layout, LayoutNode, Partitioning};
@@ -41,8 +41,8 @@ fn control(layout: &Arc<Layout>, node: u64) -> Control {
     let seeds = vec![address(1), address(2)];
     let detector = Detector::new(DetectorConfig::default(), identity, seeds, Random::from_seed(node)).unwrap();
     let state = LayoutState::new(layout.clone());
-    let keeper = LayoutKeeper::new(NodeId(node), LayoutTimings::default(), state, Random::from_seed(node));
-    let policies = PolicyKeeper::new(NodeId(node), Policies::default(), Random::from_seed(node));
+    let keeper = LayoutReplicator::new(NodeId(node), LayoutTimings::default(), state, Random::from_seed(node));
+    let policies = PolicyReplicator::new(NodeId(node), Policies::default(), Random::from_seed(node));
     Control::new(NodeId(node), keeper, policies, detector, 1)
 }
 
@@ -119,10 +119,10 @@ impl Pair {
 fn a_peer_is_up_only_with_a_verdict_and_a_connection() {
     let mut pair = Pair::new();
     pair.link(Some(9));
-    assert!(pair.peer().is_none_or(|state| state == PeerState::Up { epoch: 9 }));
+    assert!(pair.peer().is_none_or(|state| state == PeerState::Up { boot_id: 9 }));
     pair.pass(2);
     assert_eq!(pair.events, [MemberEvent::Joined(NodeId(2))]);
-    assert_eq!(pair.peer(), Some(PeerState::Up { epoch: 9 }));
+    assert_eq!(pair.peer(), Some(PeerState::Up { boot_id: 9 }));
     pair.link(None);
     assert_eq!(pair.peer(), Some(PeerState::Down));
     let before = pair.views;
@@ -147,9 +147,9 @@ fn a_peer_that_says_goodbye_finishes_what_it_has_begun() {
     pair.link(Some(9));
     pair.pass(2);
     pair.tell_node(2, ControlInput::Detector(DetectorInput::Leave));
-    assert_eq!(pair.peer(), Some(PeerState::Leaving { epoch: 9 }));
+    assert_eq!(pair.peer(), Some(PeerState::Leaving { boot_id: 9 }));
     let view = Arc::clone(pair.one().view());
-    assert!(!view.is_up(NodeId(2)) && view.epoch_of(NodeId(2)) == Some(9));
+    assert!(!view.is_up(NodeId(2)) && view.boot_id_of(NodeId(2)) == Some(9));
     pair.link(None);
     assert_eq!(pair.peer(), Some(PeerState::Down));
 }
@@ -161,7 +161,7 @@ fn another_process_of_a_peer_is_another_view() {
     pair.pass(2);
     let before = pair.views;
     pair.link(Some(10));
-    assert_eq!((pair.views, pair.peer()), (before + 1, Some(PeerState::Up { epoch: 10 })));
+    assert_eq!((pair.views, pair.peer()), (before + 1, Some(PeerState::Up { boot_id: 10 })));
     pair.link(Some(10));
     assert_eq!(pair.views, before + 1, "nothing new is not told");
 }

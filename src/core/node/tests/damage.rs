@@ -4,7 +4,7 @@
 use super::scene::{Letter, PARTITION, Scene, Wish, delete, get, put, values, written};
 use crate::base::NodeId;
 use crate::causal::{Actor, DotSet};
-use crate::node::{Input, Notice};
+use crate::node::{Input, NodeEvent};
 use crate::replication::{Failure, Message, Outcome, Quorum, Refusal, StoreReply};
 use crate::store::{Body, LostRecord};
 use std::collections::BTreeSet;
@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 const NEW: Actor = Actor(77_777);
 
 fn damaged(scene: &mut Scene, at: NodeId) {
-    scene.feed(at, Input::Damaged(BTreeSet::from([PARTITION])));
+    scene.feed(at, Input::Corrupted(BTreeSet::from([PARTITION])));
 }
 
 /// All of it, up to the exchange.
@@ -42,7 +42,7 @@ pub(super) fn a_lost_record_comes_back_from_the_others() {
     let mut alone = get("k");
     alone.options.r = Quorum::Count(1);
     assert_eq!(values(&scene.ask(a, alone)), ["1"]);
-    assert_eq!(scene.noticed(a, Notice::PartitionVoided), 1);
+    assert_eq!(scene.noticed(a, NodeEvent::PartitionReset), 1);
 }
 
 #[test]
@@ -143,7 +143,7 @@ fn what_came_before_the_new_actor_is_acknowledged_by_the_old() {
     scene.flush(a);
     let acknowledged: Vec<Actor> = (scene.letters(a, b).into_iter())
         .filter_map(|letter| match letter.message {
-            Message::Replicated { reply: StoreReply::Durable { actor, .. }, .. } => Some(actor),
+            Message::ReplicateResponse { reply: StoreReply::Durable { actor, .. }, .. } => Some(actor),
             _ => None,
         })
         .collect();
@@ -159,10 +159,10 @@ fn a_clock_whose_voiding_failed_is_voided_later_and_takes_no_writes_before() {
     scene.give_actor(a, NEW);
     scene.fail_appends(a);
     scene.ask(b, put("k", "2"));
-    assert_eq!(scene.noticed(a, Notice::PartitionVoided), 0);
+    assert_eq!(scene.noticed(a, NodeEvent::PartitionReset), 0);
     assert_eq!(scene.appended(a), []);
     scene.exchange();
-    assert_eq!(scene.noticed(a, Notice::PartitionVoided), 1);
+    assert_eq!(scene.noticed(a, NodeEvent::PartitionReset), 1);
     assert!(scene.is_complete(a));
     assert_eq!(scene.report(a), scene.report(b));
 }
@@ -180,7 +180,7 @@ fn a_damaged_partition_refuses_what_it_would_forget() {
     damaged(&mut scene, a);
     scene.deliver(b, a);
     let refused = |letter: &Letter| {
-        matches!(letter.message, Message::Replicated { reply: StoreReply::Refused(Refusal::Unreadable), .. })
+        matches!(letter.message, Message::ReplicateResponse { reply: StoreReply::Refused(Refusal::Unreadable), .. })
     };
     assert!(scene.letters(a, b).iter().any(refused));
 }
@@ -221,7 +221,7 @@ fn a_hint_that_is_lost_is_given_up_under_a_new_actor() {
     [a, c, fallback].into_iter().for_each(|by| scene.down(by, b));
     scene.ask(a, put("k", "1"));
     let lost = scene.lose_hint(fallback);
-    scene.feed(fallback, Input::Damaged(BTreeSet::new()));
+    scene.feed(fallback, Input::Corrupted(BTreeSet::new()));
     scene.feed(fallback, Input::Lost(vec![lost.clone()]));
     assert_eq!(scene.hints(fallback, b), 1, "not before the actor is another");
     scene.give_actor(fallback, NEW);

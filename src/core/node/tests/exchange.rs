@@ -1,7 +1,7 @@
 use super::scene::{Letter, Scene, Wish, delete, get, put, put_beside, values, written};
 use crate::base::{Key, NodeId};
 use crate::causal::DotSet;
-use crate::node::Notice;
+use crate::node::NodeEvent;
 use crate::replication::{Command, Message, Options, Quorum, Sloppiness};
 use crate::store::Body;
 use std::time::Duration;
@@ -31,8 +31,8 @@ fn missing_dots_are_pulled_and_joined() {
         let (left, right) = (scene.report(a), scene.report(node));
         assert_eq!(left, right);
     }
-    assert!(scene.noticed(c, Notice::ExchangeByDots) >= 1);
-    assert_eq!(scene.noticed(c, Notice::ExchangeByListing), 0);
+    assert!(scene.noticed(c, NodeEvent::AntiEntropyByDots) >= 1);
+    assert_eq!(scene.noticed(c, NodeEvent::AntiEntropyFullSync), 0);
     scene.assert_idle();
 }
 
@@ -44,8 +44,8 @@ fn missing_dots_are_pulled_from_a_node_that_was_restarted_cleanly() {
     scene.isolate(b);
     scene.exchange();
     assert_eq!(at(&mut scene, c, "k"), ["1"]);
-    assert!(scene.noticed(c, Notice::ExchangeByDots) >= 1);
-    assert_eq!(scene.noticed(c, Notice::ExchangeByListing), 0);
+    assert!(scene.noticed(c, NodeEvent::AntiEntropyByDots) >= 1);
+    assert_eq!(scene.noticed(c, NodeEvent::AntiEntropyFullSync), 0);
 }
 
 #[test]
@@ -59,7 +59,7 @@ fn a_delete_reaches_who_missed_it_and_leaves_nothing() {
     scene.exchange();
     assert_eq!(at(&mut scene, c, "k"), Vec::<String>::new());
     for node in [a, b, c] {
-        assert_eq!((scene.report(node).keys, scene.report(node).leftovers), (0, 0));
+        assert_eq!((scene.report(node).keys, scene.report(node).residual_contexts), (0, 0));
     }
 }
 
@@ -95,7 +95,7 @@ fn a_session_whose_source_cannot_read_joins_nothing() {
         }
         scene.flush(c);
     }
-    assert!(scene.noticed(c, Notice::ExchangeAborted) >= 1);
+    assert!(scene.noticed(c, NodeEvent::AntiEntropyAborted) >= 1);
     assert!(scene.report(c).clock.is_empty());
 }
 
@@ -121,7 +121,7 @@ fn a_session_does_not_outlive_its_source() {
     scene.isolate(source);
     scene.hand_over(pull);
     scene.deliver(source, c);
-    assert_eq!(scene.noticed(c, Notice::ExchangeAborted), 1);
+    assert_eq!(scene.noticed(c, NodeEvent::AntiEntropyAborted), 1);
     assert!(scene.appended(c).is_empty());
 }
 
@@ -159,7 +159,7 @@ fn a_listing_says_something_about_keys_it_does_not_name() {
         scene.settle_without(&[c]);
     }
     scene.exchange();
-    assert!(scene.noticed(c, Notice::ExchangeByListing) >= 1);
+    assert!(scene.noticed(c, NodeEvent::AntiEntropyFullSync) >= 1);
     assert_eq!(at(&mut scene, c, "k"), Vec::<String>::new());
     let (left, right) = (scene.report(a), scene.report(c));
     assert_eq!((left.clock, left.data_hash, left.keys), (right.clock, right.data_hash, right.keys));
@@ -409,7 +409,7 @@ fn a_key_not_named_goes_though_it_looks_like_one_that_is() {
     // The source forgets which keys the dots belong to, and must list.
     (0..1100).for_each(|_| change(&mut scene, &[a, b], &far, put("k", "2")));
     scene.exchange();
-    assert!(scene.noticed(c, Notice::ExchangeByListing) >= 1);
+    assert!(scene.noticed(c, NodeEvent::AntiEntropyFullSync) >= 1);
     assert_eq!(scene.report(c).keys, 2, "the far key and the one named");
     assert_eq!(scene.report(c).data_hash, scene.report(a).data_hash);
 }
@@ -432,8 +432,8 @@ fn a_key_beyond_a_page_is_not_absent_though_it_looks_like_one_within() {
     let far = keys().find(|key| key.hash64() >> 63 == 1).unwrap();
     change(&mut scene, &[c], &far, put("k", "1"));
     // It asks one peer a round, and b hears nothing.
-    while scene.noticed(c, Notice::ExchangeJoined) == 0 {
-        if scene.noticed(c, Notice::ExchangeStarted) == scene.noticed(c, Notice::ExchangeAborted) {
+    while scene.noticed(c, NodeEvent::AntiEntropyCompleted) == 0 {
+        if scene.noticed(c, NodeEvent::AntiEntropyStarted) == scene.noticed(c, NodeEvent::AntiEntropyAborted) {
             scene.wait(5_000_000);
         }
         scene.isolate(b);
@@ -442,7 +442,7 @@ fn a_key_beyond_a_page_is_not_absent_though_it_looks_like_one_within() {
         to_asker.filter(|l| !matches!(l.message, Message::ClockQuery { .. })).for_each(|l| scene.hand_over(l));
         scene.flush(c);
     }
-    assert!(scene.noticed(c, Notice::ExchangeByListing) >= 1);
+    assert!(scene.noticed(c, NodeEvent::AntiEntropyFullSync) >= 1);
     assert_eq!((scene.report(a).keys, scene.report(c).keys), (258, 259));
 }
 
@@ -477,7 +477,7 @@ pub(super) fn a_write_that_comes_late_into_a_listing_stays_deleted() {
         for source in [a, b] {
             scene.deliver(c, source);
             for letter in scene.lose(source, c) {
-                let page = matches!(&letter.message, Message::Pulled { next: Some(_), .. });
+                let page = matches!(&letter.message, Message::PullResponse { next: Some(_), .. });
                 scene.hand_over(letter);
                 scene.flush(c);
                 if page {
@@ -523,7 +523,7 @@ fn shown_beside_a_leftover(scene: &mut Scene) -> Vec<Letter> {
     scene.command(a, strictly(delete("k"), &seen));
     scene.settle_without(&[c]);
     ask_for_the_clock(scene);
-    assert_eq!(scene.report(a).leftovers, 1);
+    assert_eq!(scene.report(a).residual_contexts, 1);
     late
 }
 
@@ -576,7 +576,7 @@ fn assert_a_later_delete_spreads(mut scene: Scene) {
         scene.settle_without(&[a]);
     }
     assert_eq!(scene.report(b).data_hash, scene.report(c).data_hash);
-    assert_eq!([b, c].map(|at| scene.noticed(at, Notice::DataHashesDiffer)), [0, 0]);
+    assert_eq!([b, c].map(|at| scene.noticed(at, NodeEvent::DataHashesDiffer)), [0, 0]);
 }
 
 #[test]
@@ -616,7 +616,7 @@ fn an_earlier_delete_that_is_named_takes_nothing_where_equal_clocks_hide_differe
     scene.restart(b);
     scene.wait(1);
     scene.settle();
-    assert!(scene.noticed(b, Notice::DataHashesDiffer) > 0);
+    assert!(scene.noticed(b, NodeEvent::DataHashesDiffer) > 0);
     assert_eq!([a, b, c].map(|at| scene.report(at).keys), [0, 1, 1]);
 }
 
@@ -655,7 +655,7 @@ fn what_a_listing_did_not_name_is_read_in_bounded_pieces() {
 fn repair_waits_until_what_it_took_is_paid_for() {
     let mut scene = Scene::of(3);
     let [a, _, c] = scene.primaries();
-    scene.timings.fill_bytes_per_second = 1;
+    scene.timings.bootstrap_bytes_per_second = 1;
     scene.restart(c);
     let miss = |scene: &mut Scene, key| {
         let value = vec![1; 96 << 10].into();
@@ -680,15 +680,15 @@ fn who_fills_finishes_partitions_before_it_begins_more() {
     const PARTITIONS: usize = 256;
     let mut scene = Scene::new(PARTITIONS as u32, &[1, 1, 1]);
     let [.., c] = scene.primaries();
-    scene.timings.exchange_interval = Duration::from_millis(200);
+    scene.timings.anti_entropy_interval = Duration::from_millis(200);
     scene.wipe(c);
     let mut most_half_done = 0;
     for _ in 0..1_000 {
         scene.wait(5);
         scene.settle();
-        let complete = PARTITIONS - scene.status(c).filling.len();
-        most_half_done = most_half_done.max(scene.noticed(c, Notice::ExchangeJoined) - 2 * complete);
+        let complete = PARTITIONS - scene.status(c).bootstrapping.len();
+        most_half_done = most_half_done.max(scene.noticed(c, NodeEvent::AntiEntropyCompleted) - 2 * complete);
     }
-    assert_eq!(scene.status(c).filling, []);
+    assert_eq!(scene.status(c).bootstrapping, []);
     assert!((1..=24).contains(&most_half_done), "{most_half_done}");
 }

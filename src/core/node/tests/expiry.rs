@@ -3,7 +3,7 @@
 use super::scene::{Letter, Scene, Wish, get, put, put_beside, values};
 use crate::base::{NodeId, WallTime};
 use crate::causal::Actor;
-use crate::node::Notice;
+use crate::node::NodeEvent;
 use crate::replication::{Command, Condition, Message, Operation, Outcome};
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ fn expiring(mut command: Command, ttl_ms: u64) -> Command {
 
 /// What `from` says of its wall clock.
 fn tell_clock(scene: &mut Scene, from: NodeId, to: NodeId, wall: WallTime) {
-    let message = Message::ClockAnswer { session: 0, source: (Actor(0), 0), clocks: Vec::new(), wall };
+    let message = Message::ClockResponse { session: 0, source: (Actor(0), 0), clocks: Vec::new(), wall };
     scene.hand_over(Letter { from, to, message });
 }
 
@@ -40,8 +40,8 @@ pub(super) fn an_expired_version_goes_by_a_delete_that_has_seen_it_alone() {
         reports.iter().all(|report| (&report.clock, report.data_hash) == (&reports[0].clock, reports[0].data_hash))
     );
     assert!(reports[0].clock.of(scene.actor(leader)).is_some(), "the delete has a dot of its coordinator");
-    assert!(scene.noticed(leader, Notice::VersionExpired) >= 2);
-    assert_eq!(scene.noticed(other, Notice::VersionExpired), 0);
+    assert!(scene.noticed(leader, NodeEvent::VersionExpired) >= 2);
+    assert_eq!(scene.noticed(other, NodeEvent::VersionExpired), 0);
     scene.assert_idle();
 }
 

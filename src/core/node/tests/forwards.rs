@@ -51,7 +51,7 @@ fn a_coordinator_that_answers_of_its_own_doubt_is_not_named() {
     let Message::Forward { request: number, .. } = scene.letters(f, a)[0].message.clone() else { panic!() };
     let unknown = Failure::OutcomeUnknown { required: 3, acks: 1, coordinator: None };
     let outcome = Outcome::Failed(unknown.clone());
-    scene.feed(f, Input::Message { from: a, message: Message::Forwarded { request: number, outcome } });
+    scene.feed(f, Input::Message { from: a, message: Message::ForwardResponse { request: number, outcome } });
     assert_eq!(failure(scene.answer(request)), unknown);
 }
 
@@ -146,7 +146,7 @@ fn an_answer_from_someone_else_is_no_answer() {
     let request = scene.command(f, put("k", "1"));
     let Message::Forward { request: number, .. } = scene.letters(f, a)[0].message.clone() else { panic!() };
     let outcome = Outcome::Failed(Failure::NotReady);
-    scene.feed(f, Input::Message { from: b, message: Message::Forwarded { request: number, outcome } });
+    scene.feed(f, Input::Message { from: b, message: Message::ForwardResponse { request: number, outcome } });
     assert_eq!(scene.answer(request), None);
     assert!(scene.letters(f, b).is_empty());
 }

@@ -3,9 +3,9 @@ use crate::base::{Key, NodeId};
 use crate::causal::{Actor, Dot, DotSet, Filled};
 use crate::node::hints::Hints;
 use crate::node::pace::Pace;
-use crate::node::{LiveLayouts, Notice, Presence};
+use crate::node::{ClientActivity, LiveLayouts, NodeEvent};
 use crate::replication::{Message, Quorum, StoreReply};
-use crate::store::{HintBody, Place, Sequence};
+use crate::store::{HintBody, RecordLocation, Sequence};
 use std::sync::Arc;
 
 /// A write whose hint `f` holds for `c`; `f` still takes `c` for up.
@@ -32,7 +32,7 @@ pub(super) fn a_hint_goes_when_its_target_says_durable_and_not_before() {
     scene.deliver(c, f);
     assert_eq!(scene.hints(f, c), 1, "the log does not say so yet");
     scene.flush(f);
-    assert_eq!((scene.hints(f, c), scene.noticed(f, Notice::HintDrained)), (0, 1));
+    assert_eq!((scene.hints(f, c), scene.noticed(f, NodeEvent::HintDelivered)), (0, 1));
     assert_eq!(scene.report(c).clock.len(), 1);
 }
 
@@ -97,7 +97,7 @@ fn a_refused_hint_stays() {
     scene.wait(250);
     scene.deliver(f, c);
     scene.fail_appends(c);
-    assert!(matches!(scene.letters(c, f)[0].message, Message::Replicated { .. }));
+    assert!(matches!(scene.letters(c, f)[0].message, Message::ReplicateResponse { .. }));
     scene.settle();
     assert_eq!(scene.hints(f, c), 1);
     scene.wait(2_500);
@@ -161,10 +161,10 @@ fn hints_go_gently_while_clients_are_served() {
 #[test]
 fn there_is_room_for_a_hint_until_as_much_is_held_as_may_be() {
     let (key, state, dots) = (Key::new("k").unwrap(), Filled::default(), DotSet::EMPTY);
-    let hint = HintBody { targets: vec![NodeId(1)], key, state, dots, minted: None };
+    let hint = HintBody { targets: vec![NodeId(1)], key, state, dots, allocated: None };
     let has_room = |held: u64, limit_bytes: u64| {
-        let mut hints = Hints::new(limit_bytes, Pace::new(1, Presence::default()));
-        let place = Place { segment: 1, offset: 0, length: 100 };
+        let mut hints = Hints::new(limit_bytes, Pace::new(1, ClientActivity::default()));
+        let place = RecordLocation { segment: 1, offset: 0, length: 100 };
         (0..held).for_each(|number| hints.durable(number, Sequence(number), PARTITION, &hint, place));
         hints.has_room()
     };
@@ -178,14 +178,14 @@ pub(super) fn who_is_not_in_the_layout_holds_no_hint() {
     let mut scene = Scene::of(4);
     let ([a, b, c], [f]) = (scene.primaries(), scene.fallbacks());
     let without = Arc::new(scene.next_layout(&scene.first_layout(), &[a, b, c]));
-    scene.goes_by(f, LiveLayouts::only(without));
+    scene.goes_by(f, LiveLayouts::single(without));
     let dots = DotSet::from(Dot { actor: Actor(7), counter: 1 });
     let (key, state) = (Key::new("k").unwrap(), Filled { versions: Default::default(), context: dots.clone() });
     let message = Message::Replicate { request: 9, key, state, dots, hint_for: vec![c], layout: 2 };
     scene.hand_over(Letter { from: a, to: f, message });
     scene.flush(f);
     let replies: Vec<Message> = scene.lose(f, a).into_iter().map(|letter| letter.message).collect();
-    let refused = |said: &Message| matches!(said, Message::Replicated { reply: StoreReply::Refused(_), .. });
+    let refused = |said: &Message| matches!(said, Message::ReplicateResponse { reply: StoreReply::Refused(_), .. });
     assert!(replies.iter().any(refused), "{replies:?}");
     assert_eq!(scene.hints(f, c), 0);
 }
@@ -208,7 +208,7 @@ fn a_hint_goes_whose_target_becomes_an_heir_between_its_answer_and_the_log() {
     // So that the hint is not on its way again before the log has the answer.
     scene.down(f, b);
     let without = Arc::new(scene.next_layout(&scene.first_layout(), &[a, b, f]));
-    [a, b, f].into_iter().for_each(|node| scene.goes_by(node, LiveLayouts::only(Arc::clone(&without))));
+    [a, b, f].into_iter().for_each(|node| scene.goes_by(node, LiveLayouts::single(Arc::clone(&without))));
     scene.flush(f);
     assert_eq!(scene.hints(f, c), 1);
     scene.up(f, b);

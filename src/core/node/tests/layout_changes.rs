@@ -3,7 +3,7 @@
 use super::scene::{PARTITION, Scene, Wish, failure, get, put, values, written};
 use crate::base::NodeId;
 use crate::causal::DotSet;
-use crate::node::{LiveLayouts, Notice, Transfer, TransferError, Transfers};
+use crate::node::{LiveLayouts, NodeEvent, Transfer, TransferError, TransferMode};
 use crate::replication::{Failure, Message, Options, Quorum, Sloppiness};
 use crate::ring::Layout;
 use crate::store::Body;
@@ -50,7 +50,7 @@ impl Move {
     fn goes_by_again(&mut self, node: NodeId, again: &Arc<Layout>) {
         let versions = vec![Arc::clone(&self.after), Arc::clone(again)];
         let (settled, acknowledged) = (again.version, self.after.version);
-        let both = LiveLayouts { versions, settled, acknowledged, ..LiveLayouts::only(Arc::clone(&self.after)) };
+        let both = LiveLayouts { versions, settled, acknowledged, ..LiveLayouts::single(Arc::clone(&self.after)) };
         self.scene.goes_by(node, both);
     }
 
@@ -62,7 +62,7 @@ impl Move {
     fn both(&self, settled: u64) -> LiveLayouts {
         let versions = vec![Arc::clone(&self.before), Arc::clone(&self.after)];
         let acknowledged = self.before.version;
-        LiveLayouts { versions, settled, acknowledged, ..LiveLayouts::only(Arc::clone(&self.before)) }
+        LiveLayouts { versions, settled, acknowledged, ..LiveLayouts::single(Arc::clone(&self.before)) }
     }
 
     /// Every node goes by both versions, and everyone knows.
@@ -101,7 +101,7 @@ fn an_owner_that_has_forgotten_the_layout_is_none_of_a_read_quorum() {
     let mut change = Move::new();
     let ([a, b], to) = (change.kept, change.to);
     for node in [a, b] {
-        change.scene.goes_by(node, LiveLayouts::only(Arc::clone(&change.after)));
+        change.scene.goes_by(node, LiveLayouts::single(Arc::clone(&change.after)));
     }
     change.scene.wipe(to);
     change.scene.down(a, b);
@@ -117,8 +117,8 @@ fn an_owner_of_an_ended_version_stands_in_for_nobody() {
         let ([a, b], from, leaver) = (change.kept, change.from, change.to);
         let back = Arc::new(Layout { version: change.after.version + 1, ..Layout::clone(&change.before) });
         let versions = [&change.after, &back].into_iter().take(known).cloned().collect();
-        change.scene.goes_by(leaver, LiveLayouts { versions, ..LiveLayouts::only(Arc::clone(&change.after)) });
-        change.scene.goes_by(a, LiveLayouts::only(back));
+        change.scene.goes_by(leaver, LiveLayouts { versions, ..LiveLayouts::single(Arc::clone(&change.after)) });
+        change.scene.goes_by(a, LiveLayouts::single(back));
         change.scene.down(a, b);
         change.scene.down(a, from);
         let request = change.scene.command(a, put("k", "1").having_seen(&DotSet::EMPTY));
@@ -172,7 +172,7 @@ fn what_is_gained_does_not_fill_before_the_node_has_drained() {
     let patient = |options: &mut Options| (options.r, options.timeout_ms) = (Quorum::All, 100_000);
     let request = change.scene.command(to, get("k").with(strict).with(patient));
     change.scene.lose(to, from);
-    let after = LiveLayouts::only(Arc::clone(&change.after));
+    let after = LiveLayouts::single(Arc::clone(&change.after));
     [a, b].into_iter().for_each(|node| change.scene.goes_by(node, after.clone()));
     let away = LiveLayouts { acknowledged: change.before.version, ..after };
     for _ in 0..2 {
@@ -219,7 +219,7 @@ fn what_becomes_complete_does_not_count_in_a_later_version() {
     }
     assert!(becomes_complete(&mut change.scene));
     let again = Arc::new(change.scene.next_layout(&change.after, &[a, b, node]));
-    let away = LiveLayouts { acknowledged: change.before.version, ..LiveLayouts::only(again) };
+    let away = LiveLayouts { acknowledged: change.before.version, ..LiveLayouts::single(again) };
     change.scene.goes_by(node, away);
     change.scene.wait(100);
     assert_eq!(change.scene.drained(node).last(), Some(&1), "a crash now would leave it complete");
@@ -238,17 +238,17 @@ fn what_a_version_in_between_left_out_is_filled_anew_when_the_first_ends() {
     let again = Arc::new(change.scene.next_layout(&change.after, &[a, b, node]));
     let versions = vec![Arc::clone(&change.before), Arc::clone(&change.after), Arc::clone(&again)];
     let (settled, acknowledged) = (change.after.version, again.version);
-    let first = LiveLayouts { versions, settled, acknowledged, ..LiveLayouts::only(Arc::clone(&change.before)) };
+    let first = LiveLayouts { versions, settled, acknowledged, ..LiveLayouts::single(Arc::clone(&change.before)) };
     change.scene.goes_by(node, first);
     change.scene.flush(node);
     assert!(change.scene.is_complete(node), "it is read by the first version");
-    [a, to].into_iter().for_each(|other| change.scene.goes_by(other, LiveLayouts::only(Arc::clone(&change.after))));
+    [a, to].into_iter().for_each(|other| change.scene.goes_by(other, LiveLayouts::single(Arc::clone(&change.after))));
     change.scene.command(a, put("k", "1").having_seen(&DotSet::EMPTY).with(strict));
     change.scene.settle_without(&[b, node]);
     let versions = vec![Arc::clone(&change.after), Arc::clone(&again)];
     let ending = vec![Arc::clone(&change.before)];
     let second =
-        LiveLayouts { versions, ending, settled: 3, acknowledged, ..LiveLayouts::only(Arc::clone(&change.after)) };
+        LiveLayouts { versions, ending, settled: 3, acknowledged, ..LiveLayouts::single(Arc::clone(&change.after)) };
     change.scene.goes_by(node, second);
     change.scene.flush(node);
     assert!(!change.scene.is_complete(node));
@@ -269,7 +269,7 @@ fn a_new_owner_lists_one_source_alone() {
     change.scene.exchange();
     assert!(change.scene.is_complete(to));
     assert_eq!(change.scene.report(to).keys, 2);
-    assert_eq!(change.scene.noticed(to, Notice::ExchangeByListing), 1);
+    assert_eq!(change.scene.noticed(to, NodeEvent::AntiEntropyFullSync), 1);
 }
 
 /// The same, of a copy that the node owned once and gains again.
@@ -281,7 +281,7 @@ pub(super) fn what_is_left_of_another_time_is_listed_from_each_source() {
     change.scene.command(new, put("k", "new"));
     change.scene.settle_without(&[old]);
     let again = Arc::new(change.scene.next_layout(&change.after, &[old, new, node]));
-    change.scene.goes_by(node, LiveLayouts::only(Arc::clone(&change.after)));
+    change.scene.goes_by(node, LiveLayouts::single(Arc::clone(&change.after)));
     change.scene.flush_one(node);
     // Its keys stay: it owns them again before they are dropped.
     change.goes_by_again(node, &again);
@@ -298,7 +298,7 @@ fn what_is_lost_is_dropped() {
     let ([a, _], node) = (change.kept, change.from);
     ["k", "l", "m"].into_iter().for_each(|key| drop(change.scene.ask(a, put(key, "1"))));
     change.scene.settle();
-    change.scene.goes_by(node, LiveLayouts::only(Arc::clone(&change.after)));
+    change.scene.goes_by(node, LiveLayouts::single(Arc::clone(&change.after)));
     change.scene.flush_one(node);
     change.scene.wait(100);
     assert_eq!(change.scene.appended(node).len(), 1);
@@ -307,7 +307,7 @@ fn what_is_lost_is_dropped() {
     change.scene.wait(100);
     change.scene.flush(node);
     assert_eq!((change.scene.report(node).keys, change.scene.report(node).data_hash), (0, 0));
-    assert_eq!(change.scene.noticed(node, Notice::PartitionDropped), 1);
+    assert_eq!(change.scene.noticed(node, NodeEvent::PartitionDropped), 1);
     change.scene.wait(100);
     assert!(change.scene.appended(node).is_empty(), "once is enough");
     assert_eq!(change.scene.replayed(node).index.len(), 0);
@@ -328,7 +328,7 @@ fn what_is_gained_while_it_is_dropped_begins_with_nothing() {
     change.scene.flush(a);
     change.scene.deliver(a, node);
     assert_eq!(change.scene.reads_waiting(node), 1);
-    change.scene.goes_by(node, LiveLayouts::only(Arc::clone(&change.after)));
+    change.scene.goes_by(node, LiveLayouts::single(Arc::clone(&change.after)));
     change.scene.flush_one(node);
     change.scene.wait(100);
     assert_eq!(change.scene.appended(node).len(), 1, "the keys are being dropped");
@@ -406,7 +406,7 @@ fn a_transfer_without_progress_is_seen_and_so_is_its_end() {
     assert!(stalled.transfer_idle >= Duration::from_secs(60) && stalled.transfers.is_empty(), "{stalled:?}");
     change.scene.exchange();
     let ended = change.scene.status(to);
-    assert_eq!((ended.filling.len(), ended.transfer_idle), (0, Duration::ZERO));
+    assert_eq!((ended.bootstrapping.len(), ended.transfer_idle), (0, Duration::ZERO));
     let sum = |of: fn(&Transfer) -> u64| ended.transfers.values().map(of).sum::<u64>();
     assert!(sum(|of| of.copies) >= 2);
     assert_eq!((sum(|of| of.objects), sum(|of| of.bytes)), (1, 2), "from one of the sources alone");
@@ -427,7 +427,7 @@ fn a_copy_that_fails_says_why() {
     change.scene.wait(5_000);
     let failed: Vec<Transfer> = change.scene.status(to).transfers.into_values().collect();
     assert!(
-        matches!(&failed[..], [Transfer { retries: 1, last_error: Some(TransferError::NoAnswer), .. }]),
+        matches!(&failed[..], [Transfer { retries: 1, last_error: Some(TransferError::Timeout), .. }]),
         "{failed:?}"
     );
 }
@@ -473,7 +473,7 @@ fn a_paused_transfer_goes_on_when_it_is_told_to() {
     let ([a, _], to) = (change.kept, change.to);
     change.scene.ask(a, put("k", "1"));
     change.settle_both();
-    change.scene.goes_by(to, LiveLayouts { transfers: Transfers::Paused, ..change.both(2) });
+    change.scene.goes_by(to, LiveLayouts { transfers: TransferMode::Paused, ..change.both(2) });
     change.scene.exchange();
     assert!(!change.scene.is_complete(to));
     change.settle_both();
@@ -533,18 +533,18 @@ pub(super) fn a_session_does_not_outlive_the_clock_it_was_begun_with() {
     let pull = change.scene.lose(puller, source);
     assert!(pull.iter().any(|letter| matches!(letter.message, Message::Pull { .. })));
     // Meanwhile the source is no owner, and then is one again.
-    let without = LiveLayouts { acknowledged: 2, ..LiveLayouts::only(Arc::clone(&change.after)) };
+    let without = LiveLayouts { acknowledged: 2, ..LiveLayouts::single(Arc::clone(&change.after)) };
     change.scene.goes_by(source, without.clone());
     for _ in 0..2 {
         change.scene.flush(source);
         change.scene.wait(100);
     }
     let again = Arc::new(change.scene.next_layout(&change.after, &[change.kept[0], change.kept[1], source]));
-    change.scene.goes_by(source, LiveLayouts { acknowledged: 2, ..LiveLayouts::only(again) });
+    change.scene.goes_by(source, LiveLayouts { acknowledged: 2, ..LiveLayouts::single(again) });
     change.scene.flush(source);
     assert_eq!(change.scene.report(source).keys, 0);
     pull.into_iter().for_each(|letter| change.scene.hand_over(letter));
     change.scene.talk(puller, source);
-    assert!(change.scene.noticed(puller, Notice::ExchangeAborted) >= 1);
+    assert!(change.scene.noticed(puller, NodeEvent::AntiEntropyAborted) >= 1);
     assert_eq!(values(&change.scene.ask(puller, get("k"))), ["1"]);
 }

@@ -2,7 +2,7 @@ use super::scene::{Scene, delete, put};
 use crate::base::NodeId;
 use crate::node::LiveLayouts;
 use crate::replication::{Failure, ListCommand, Options, Outcome, Quorum};
-use crate::store::{KeyQuery, Reach};
+use crate::store::{KeyQuery, PageEnd};
 use std::sync::Arc;
 
 fn list(limit: usize) -> ListCommand {
@@ -10,7 +10,7 @@ fn list(limit: usize) -> ListCommand {
     ListCommand { query, options: Options::default() }
 }
 
-fn listed(outcome: Option<Outcome>) -> (Vec<String>, Reach) {
+fn listed(outcome: Option<Outcome>) -> (Vec<String>, PageEnd) {
     match outcome {
         Some(Outcome::Listed(page)) => (page.keys.iter().map(ToString::to_string).collect(), page.reach),
         other => panic!("{other:?}"),
@@ -33,11 +33,11 @@ fn every_node_lists_what_is_written_anywhere() {
     scene.ask(NodeId(2), delete("17"));
     for node in 1..=5 {
         let (keys, reach) = listed(ask(&mut scene, NodeId(node), list(1000)));
-        assert_eq!((keys.len(), reach), (39, Reach::End));
+        assert_eq!((keys.len(), reach), (39, PageEnd::End));
         assert!(keys.is_sorted() && !keys.contains(&"17".to_owned()));
         let (keys, reach) = listed(ask(&mut scene, NodeId(node), list(7)));
         assert_eq!(keys, ["00", "01", "02", "03", "04", "05", "06"]);
-        assert!(matches!(reach, Reach::Through(key) if key.to_string() == "06"));
+        assert!(matches!(reach, PageEnd::Through(key) if key.to_string() == "06"));
     }
 }
 
@@ -113,7 +113,7 @@ fn a_listing_that_nobody_answers_ends_with_its_time() {
     [b, c].iter().for_each(|node| scene.isolate(*node));
     assert_eq!(scene.answer(request), None);
     scene.wait(200);
-    let failed = Failure::ReadTimeout { required: 2, answers: 1 };
+    let failed = Failure::ReadTimeout { required: 2, responses: 1 };
     assert_eq!(scene.answer(request), Some(Outcome::Failed(failed)));
 }
 
@@ -124,7 +124,7 @@ fn a_node_that_the_others_went_on_without_gets_no_page() {
     let ([gone, b, c], [new]) = (scene.primaries(), scene.fallbacks());
     assert!(matches!(ask(&mut scene, gone, list(9)), Some(Outcome::Listed(_))));
     let without = Arc::new(scene.next_layout(&scene.first_layout(), &[b, c, new]));
-    [b, c, new].into_iter().for_each(|node| scene.goes_by(node, LiveLayouts::only(Arc::clone(&without))));
+    [b, c, new].into_iter().for_each(|node| scene.goes_by(node, LiveLayouts::single(Arc::clone(&without))));
     assert!(matches!(ask(&mut scene, gone, list(9)), Some(Outcome::Failed(Failure::TooFewReplicas { .. }))));
     assert!(matches!(ask(&mut scene, b, list(9)), Some(Outcome::Listed(_))));
 }

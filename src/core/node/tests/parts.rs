@@ -2,7 +2,7 @@
 
 use crate::base::{ClusterId, NodeId, Now, Time, WallTime};
 use crate::causal::Actor;
-use crate::node::{Confirmation, Effect, Input, LiveLayouts, Node, NodeOptions, Timings, View};
+use crate::node::{Confirmation, Effect, Input, LiveLayouts, Node, NodeConfig, NodeOptions, View};
 use crate::replication::Message;
 use crate::ring::{Layout, LayoutNode, PartitionId, Partitioning};
 use crate::store::{KeyQuery, Recovered};
@@ -23,12 +23,12 @@ fn parts() -> Vec<Node> {
     let layout = Layout::first(ClusterId(1), Partitioning::new(4).unwrap(), 1, vec![node]).unwrap();
     let view = Arc::new(View {
         me: NodeId(1),
-        confirmation: Confirmation::Given,
-        layouts: Arc::new(LiveLayouts::only(Arc::new(layout))),
+        confirmation: Confirmation::Confirmed,
+        layouts: Arc::new(LiveLayouts::single(Arc::new(layout))),
         peers: BTreeMap::new(),
     });
     let recovered = Recovered::empty(Actor(1));
-    let options = NodeOptions { node: NodeId(1), epoch: 1, shards: SHARDS, seed: 1, timings: Timings::default() };
+    let options = NodeOptions { node: NodeId(1), epoch: 1, shards: SHARDS, seed: 1, config: NodeConfig::default() };
     let parts = Node::new(options, view, recovered).into_parts();
     assert_eq!(parts.len(), SHARDS);
     parts
@@ -57,13 +57,13 @@ fn listed(effects: &[Effect]) -> Vec<(u64, Vec<u32>)> {
 #[test]
 fn only_the_first_asks_for_a_new_actor() {
     let mut parts = parts();
-    let damage = Input::Damaged(BTreeSet::from([PartitionId(1)]));
+    let damage = Input::Corrupted(BTreeSet::from([PartitionId(1)]));
     let renewals: Vec<usize> = parts
         .iter_mut()
         .rev()
         .map(|part| {
             let effects = tell(part, damage.clone());
-            effects.iter().filter(|effect| matches!(effect, Effect::Renew { .. })).count()
+            effects.iter().filter(|effect| matches!(effect, Effect::RotateActor { .. })).count()
         })
         .collect();
     assert_eq!(renewals, [0, 1]);
@@ -75,11 +75,11 @@ fn a_page_is_of_no_partition_that_another_shard_knows_to_be_damaged() {
     let mut parts = parts();
     let begun = listed(&tell(&mut parts[0], asked_for(&[0, 1, 2, 3])));
     assert_eq!(begun.iter().map(|(_, partitions)| partitions.as_slice()).collect::<Vec<_>>(), [[0, 1, 2, 3]]);
-    tell(&mut parts[1], Input::Damaged(BTreeSet::from([PartitionId(3)])));
+    tell(&mut parts[1], Input::Corrupted(BTreeSet::from([PartitionId(3)])));
     assert_eq!(listed(&tell(&mut parts[0], asked_for(&[2, 3])))[0].1, [2]);
     let effects = tell(&mut parts[0], Input::Listed { id: begun[0].0, page: None });
     let refused = effects.iter().find_map(|effect| match effect {
-        Effect::Send { message: Message::Listed { request: 5, refused, .. }, .. } => Some(refused.clone()),
+        Effect::Send { message: Message::ListResponse { request: 5, refused, .. }, .. } => Some(refused.clone()),
         _ => None,
     });
     assert_eq!(refused, Some(vec![PartitionId(3)]));

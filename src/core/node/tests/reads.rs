@@ -1,6 +1,6 @@
 use super::scene::{Scene, Wish, failure, get, put, values, written};
 use crate::causal::DotSet;
-use crate::node::Notice;
+use crate::node::NodeEvent;
 use crate::replication::{Failure, Message, Outcome, Quorum, ReadReply, Sloppiness};
 
 #[test]
@@ -9,7 +9,7 @@ fn equal_replicas_answer_same() {
     let [a, ..] = scene.primaries();
     scene.ask(a, put("k", "1"));
     assert_eq!(values(&scene.ask(a, get("k"))), ["1"]);
-    assert_eq!(scene.noticed(a, Notice::ReadAnsweredSame), 1);
+    assert_eq!(scene.noticed(a, NodeEvent::ReadUnchanged), 1);
     scene.assert_idle();
 }
 
@@ -61,7 +61,7 @@ fn whoever_is_behind_is_repaired() {
     scene.settle_without(&[c]);
     written(scene.answer(request).unwrap());
     assert_eq!(values(&scene.ask(c, get("k"))), ["1"]);
-    assert_eq!(scene.noticed(c, Notice::ReadRepaired), 1);
+    assert_eq!(scene.noticed(c, NodeEvent::ReadRepaired), 1);
     scene.settle();
     assert_eq!(scene.report(c).clock, scene.report(a).clock);
 }
@@ -76,7 +76,7 @@ fn repair_hands_on_no_context_as_seen_dots() {
     }
     scene.ask(c, get("k"));
     assert_eq!(scene.report(c).clock.len(), 1, "the dot of `other` has no effect here, and is not claimed");
-    assert_eq!(scene.report(c).leftovers, 1);
+    assert_eq!(scene.report(c).residual_contexts, 1);
 }
 
 #[test]
@@ -95,7 +95,7 @@ fn a_silent_replica_is_hedged_and_a_deadline_answers() {
     scene.wait(200);
     scene.isolate(a);
     scene.wait(2_000);
-    assert_eq!(failure(scene.answer(request)), Failure::ReadTimeout { required: 2, answers: 1 });
+    assert_eq!(failure(scene.answer(request)), Failure::ReadTimeout { required: 2, responses: 1 });
     scene.assert_idle();
 }
 
@@ -143,7 +143,7 @@ pub(super) fn a_filling_replica_does_not_count() {
     scene.isolate(b);
     let request = scene.command(a, get("k").with(|o| o.r = Quorum::All));
     scene.deliver(a, b);
-    assert!(matches!(&scene.letters(b, a)[0].message, Message::ReadAnswer { reply: ReadReply::Filling, .. }));
+    assert!(matches!(&scene.letters(b, a)[0].message, Message::ReadResponse { reply: ReadReply::NotReady, .. }));
     scene.deliver(b, a);
     scene.deliver(a, c);
     scene.deliver(c, a);

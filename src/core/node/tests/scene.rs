@@ -4,16 +4,17 @@
 use crate::base::{ClusterId, Key, NodeId, Now, Time, WallTime};
 use crate::causal::{Actor, DotSet, entry_hash};
 use crate::node::{
-    Confirmation, Effect, Input, LiveLayouts, Node, NodeOptions, NodeStatus, Notice, PartitionReport, PeerState,
-    Sealing, StoreAnswer, Timings, View,
+    ActorGcMode, Confirmation, Effect, Input, LiveLayouts, Node, NodeConfig, NodeEvent, NodeOptions, NodeStatus,
+    PartitionReport, PeerState, StoreResponse, View,
 };
 use crate::replication::{
     Command, Condition, Failure, ListCommand, Message, NewContent, Operation, Options, Outcome, WriteResult,
 };
 use crate::ring::{Layout, LayoutNode, PartitionId, Partitioning};
 use crate::store::{
-    Birth, Body, CodecOptions, Durability, Holder, KeyPage, KeyQuery, LostRecord, MemoryDisk, Moved, OpenOptions,
-    Opened, Opening, PartitionTable, Place, Published, Reach, Reader, Record, Recovered, RenewalReason, Sequence, open,
+    Body, CodecOptions, Durability, InitialState, KeyPage, KeyQuery, LostRecord, MemoryDisk, OpenOptions, OpenOutcome,
+    Opened, PageEnd, PartitionTable, PreviousEntry, Reader, Record, RecordLocation, RecordOwner, Recovered, Relocation,
+    RotationReason, Sequence, open,
 };
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -39,7 +40,7 @@ pub(super) struct Scene {
     generation: u64,
     shards: BTreeMap<NodeId, usize>,
     /// Of nodes that start from now on.
-    pub(super) timings: Timings,
+    pub(super) timings: NodeConfig,
 }
 
 /// One node and its disk.
@@ -49,7 +50,7 @@ struct Station {
     /// So many of the log's first records were copied and are gone.
     gone: usize,
     appends: VecDeque<(usize, u64, Record)>,
-    reads: VecDeque<(usize, u64, Place)>,
+    reads: VecDeque<(usize, u64, RecordLocation)>,
     lists: VecDeque<(u64, KeyQuery, Vec<PartitionId>)>,
     reading: Reading,
     /// What was written before the last clean restart.
@@ -59,7 +60,7 @@ struct Station {
     lost: BTreeSet<usize>,
     /// New actors asked for and not given.
     renewals: Vec<Actor>,
-    notices: Vec<Notice>,
+    notices: Vec<NodeEvent>,
     drained: Vec<u64>,
     filled: Vec<u64>,
     closed: Vec<u64>,
@@ -108,10 +109,10 @@ impl Scene {
             next_request: 0,
             generation: 0,
             shards: (1..).map(NodeId).zip(shards.iter().copied()).collect(),
-            timings: Timings {
-                exchange_interval: EXCHANGE_INTERVAL,
-                sealing: Sealing::OnRequest,
-                ..Timings::default()
+            timings: NodeConfig {
+                anti_entropy_interval: EXCHANGE_INTERVAL,
+                actor_gc: ActorGcMode::OnRequest,
+                ..NodeConfig::default()
             },
         };
         for id in scene.shards.keys().copied().collect::<Vec<_>>() {
@@ -126,15 +127,15 @@ impl Scene {
     }
 
     fn open_with(&mut self, id: NodeId, complete: bool, log: Vec<Record>) {
-        self.open_as(id, Opening::New, complete, log);
+        self.open_as(id, OpenOutcome::New, complete, log);
     }
 
-    fn open_as(&mut self, id: NodeId, opening: Opening, complete: bool, log: Vec<Record>) {
+    fn open_as(&mut self, id: NodeId, opening: OpenOutcome, complete: bool, log: Vec<Record>) {
         let fresh = Actor(id.0 * 100 + self.generation + 1);
-        let restored = opening == Opening::Renewed { reason: RenewalReason::Restored };
+        let restored = opening == OpenOutcome::NewActor { reason: RotationReason::Restored };
         let recovered = Recovered {
-            actor: if restored { fresh.timeless() } else { fresh },
-            opening,
+            actor: if restored { fresh.provisional() } else { fresh },
+            outcome: opening,
             tables: replay(&log, complete),
             hints: BTreeMap::new(),
             complete_by_default: complete,
@@ -150,7 +151,7 @@ impl Scene {
             epoch: self.generation,
             shards: self.shards[&id],
             seed: self.generation,
-            timings: self.timings,
+            config: self.timings,
         };
         let down = self.stations.get(&id).map(|station| station.down.clone()).unwrap_or_default();
         let layouts = self.stations.get(&id).and_then(|station| station.layouts.clone());
@@ -199,7 +200,7 @@ impl Scene {
             segment_bytes: 1 << 16,
             durability: Durability::Fsync,
             boot: 1,
-            birth: Birth::Complete,
+            initial_state: InitialState::Complete,
             codec: CodecOptions::default(),
         };
         let mut log = open(disk.clone(), options.clone()).unwrap().log;
@@ -227,14 +228,14 @@ impl Scene {
     }
 
     pub(super) fn view(&self, me: NodeId, down: &[NodeId]) -> Arc<View> {
-        let state = |id: &NodeId| if down.contains(id) { PeerState::Down } else { PeerState::Up { epoch: 0 } };
+        let state = |id: &NodeId| if down.contains(id) { PeerState::Down } else { PeerState::Up { boot_id: 0 } };
         let peers = self.layout.nodes.iter().map(|node| node.id).filter(|id| *id != me);
         let layouts = self.stations.get(&me).and_then(|station| station.layouts.clone());
         Arc::new(View {
             me,
-            layouts: layouts.unwrap_or_else(|| Arc::new(LiveLayouts::only(Arc::clone(&self.layout)))),
+            layouts: layouts.unwrap_or_else(|| Arc::new(LiveLayouts::single(Arc::clone(&self.layout)))),
             peers: peers.map(|id| (id, state(&id))).collect(),
-            confirmation: Confirmation::Given,
+            confirmation: Confirmation::Confirmed,
         })
     }
 
@@ -332,15 +333,15 @@ impl Scene {
             }
             Effect::Append { shard, id, record } => station.appends.push_back((shard, id, record)),
             Effect::Read { shard, id, place, .. } => station.reads.push_back((shard, id, place)),
-            Effect::Renew { actor } => station.renewals.push(actor),
+            Effect::RotateActor { actor } => station.renewals.push(actor),
             Effect::Closed { version, .. } => station.closed.push(version),
-            Effect::Crowded { .. } => station.crowded += 1,
+            Effect::ActorGcNeeded { .. } => station.crowded += 1,
             Effect::List { id, query, partitions } => station.lists.push_back((id, query, partitions)),
             Effect::Resume { .. } => station.resumed += 1,
-            Effect::Answer { request, outcome } => self.answers.entry(request).or_default().push(outcome),
+            Effect::Respond { request, outcome } => self.answers.entry(request).or_default().push(outcome),
             Effect::Drained { revision, .. } => station.drained.push(revision),
-            Effect::Filled { version, .. } => station.filled.push(version),
-            Effect::Notice(notice) => station.notices.push(notice),
+            Effect::Bootstrapped { version, .. } => station.filled.push(version),
+            Effect::Event(notice) => station.notices.push(notice),
         }
     }
 
@@ -362,7 +363,7 @@ impl Scene {
         station.log.push(record);
         let number = station.log.len() as u32;
         let (place, sequence) = (place(number), Sequence(number.into()));
-        self.feed(at, Input::Store { shard, id, answer: StoreAnswer::Appended { place, sequence } });
+        self.feed(at, Input::Store { shard, id, response: StoreResponse::Appended { place, sequence } });
     }
 
     /// Everything the node has appended fails, one answer each, in order, as a driver does until the
@@ -370,7 +371,7 @@ impl Scene {
     pub(super) fn fail_appends(&mut self, at: NodeId) {
         let failing: Vec<_> = self.station(at).appends.drain(..).collect();
         for (shard, id, _) in failing {
-            self.feed(at, Input::Store { shard, id, answer: StoreAnswer::AppendFailed });
+            self.feed(at, Input::Store { shard, id, response: StoreResponse::AppendFailed });
         }
     }
 
@@ -400,10 +401,10 @@ impl Scene {
                 _ => station.log.get(number).filter(|_| there).cloned(),
             };
             let answer = match record {
-                Some(record) => StoreAnswer::Read(Arc::new(record)),
-                None => StoreAnswer::ReadFailed,
+                Some(record) => StoreResponse::Read(Arc::new(record)),
+                None => StoreResponse::ReadFailed,
             };
-            self.feed(at, Input::Store { shard, id, answer });
+            self.feed(at, Input::Store { shard, id, response: answer });
         }
     }
 
@@ -418,8 +419,8 @@ impl Scene {
         station.lost.insert(number);
         let Record { partition, body } = &station.log[number];
         let Body::Object { key, object, .. } = body else { panic!("it has a slot key") };
-        let (holder, entry_hash) = (Holder::Key(key.clone()), entry_hash(key, &object.versions));
-        LostRecord { partition: *partition, holder, place: place(number as u32 + 1), entry_hash }
+        let (holder, entry_hash) = (RecordOwner::Key(key.clone()), entry_hash(key, &object.versions));
+        LostRecord { partition: *partition, owner: holder, location: place(number as u32 + 1), entry_hash }
     }
 
     /// The one hint the node holds cannot be read from now on.
@@ -427,20 +428,20 @@ impl Scene {
         let station = self.station(at);
         let number = station.log.iter().rposition(|record| matches!(record.body, Body::Hint(_))).expect("it holds one");
         station.lost.insert(number);
-        let (holder, place) = (Holder::Hint(Sequence(number as u64 + 1)), place(number as u32 + 1));
-        LostRecord { partition: station.log[number].partition, holder, place, entry_hash: 0 }
+        let (holder, place) = (RecordOwner::Hint(Sequence(number as u64 + 1)), place(number as u32 + 1));
+        LostRecord { partition: station.log[number].partition, owner: holder, location: place, entry_hash: 0 }
     }
 
     /// The new actor that the node waits for.
     pub(super) fn give_actor(&mut self, at: NodeId, actor: Actor) {
         assert_eq!(std::mem::take(&mut self.station(at).renewals).len(), 1, "asked for once");
-        self.feed(at, Input::Renewed { actor });
+        self.feed(at, Input::ActorRotated { actor });
     }
 
     /// The node goes on under the actors that it has asked for.
     pub(super) fn follow(&mut self, at: NodeId) {
         for actor in std::mem::take(&mut self.station(at).renewals) {
-            self.feed(at, Input::Renewed { actor });
+            self.feed(at, Input::ActorRotated { actor });
         }
     }
 
@@ -461,7 +462,7 @@ impl Scene {
 
     /// The node comes back with this log in place of its own, filling, under a new actor.
     pub(super) fn restore(&mut self, at: NodeId, log: Vec<Record>) {
-        self.open_as(at, Opening::Renewed { reason: RenewalReason::Restored }, false, log);
+        self.open_as(at, OpenOutcome::NewActor { reason: RotationReason::Restored }, false, log);
     }
 
     /// The node's process ends and begins again before it has filled what it restored.
@@ -470,7 +471,7 @@ impl Scene {
         let tables = replay(&log, false);
         let (hints, findings) = Default::default();
         let recovered =
-            Recovered { actor, opening: Opening::Kept, tables, hints, complete_by_default: false, findings };
+            Recovered { actor, outcome: OpenOutcome::SameActor, tables, hints, complete_by_default: false, findings };
         self.start(at, recovered, log);
     }
 
@@ -481,7 +482,7 @@ impl Scene {
 
     /// Does this record still count at the node?
     pub(super) fn is_current(&mut self, at: NodeId, lost: &LostRecord) -> bool {
-        self.station(at).node.is_current(lost.partition, &lost.holder, lost.place)
+        self.station(at).node.is_current(lost.partition, &lost.owner, lost.location)
     }
 
     /// What the node's log alone gives back: the keys of an opening that trusts it.
@@ -520,13 +521,13 @@ impl Scene {
             let record = station.log[number].clone();
             let (partition, from) = (record.partition, place(number as u32 + 1));
             let holder = match &record.body {
-                Body::Object { key, .. } => Holder::Key(key.clone()),
-                Body::Hint(_) => Holder::Hint(Sequence(number as u64 + 1)),
+                Body::Object { key, .. } => RecordOwner::Key(key.clone()),
+                Body::Hint(_) => RecordOwner::Hint(Sequence(number as u64 + 1)),
                 _ => continue,
             };
             if station.node.is_current(partition, &holder, from) {
                 station.log.push(record);
-                moved.push(Moved { partition, holder, from, to: place(station.log.len() as u32) });
+                moved.push(Relocation { partition, owner: holder, from, to: place(station.log.len() as u32) });
             }
         }
         station.gone = station.log.len() - moved.len();
@@ -537,7 +538,7 @@ impl Scene {
     pub(super) fn fail_reads(&mut self, at: NodeId) {
         let failing: Vec<_> = self.station(at).reads.drain(..).collect();
         for (shard, id, _) in failing {
-            self.feed(at, Input::Store { shard, id, answer: StoreAnswer::ReadFailed });
+            self.feed(at, Input::Store { shard, id, response: StoreResponse::ReadFailed });
         }
     }
 
@@ -632,7 +633,7 @@ impl Scene {
 
     /// Nodes that start from now on have their rounds of exchange so far apart.
     pub(super) fn exchanging_every(&mut self, interval: Duration) {
-        self.timings.exchange_interval = interval;
+        self.timings.anti_entropy_interval = interval;
     }
 
     /// One round of exchange everywhere, with everybody.
@@ -644,7 +645,7 @@ impl Scene {
     }
 
     /// What the node has noticed so often.
-    pub(super) fn noticed(&mut self, at: NodeId, notice: Notice) -> usize {
+    pub(super) fn noticed(&mut self, at: NodeId, notice: NodeEvent) -> usize {
         self.station(at).notices.iter().filter(|seen| **seen == notice).count()
     }
 
@@ -665,7 +666,7 @@ impl Scene {
 
     /// Does the node count towards R?
     pub(super) fn is_complete(&mut self, at: NodeId) -> bool {
-        self.station(at).node.status().filling.is_empty()
+        self.station(at).node.status().bootstrapping.is_empty()
     }
 
     /// Letters between these two alone arrive, until none is left; their logs flush.
@@ -711,11 +712,11 @@ impl Scene {
 /// The tables a log gives back, counters left out: they belong to the actor of before.
 fn replay(log: &[Record], complete: bool) -> BTreeMap<PartitionId, PartitionTable> {
     let mut tables: BTreeMap<PartitionId, PartitionTable> = BTreeMap::new();
-    let mut slots: BTreeMap<(PartitionId, Key), Published> = BTreeMap::new();
+    let mut slots: BTreeMap<(PartitionId, Key), PreviousEntry> = BTreeMap::new();
     for (record, number) in log.iter().zip(1u32..) {
         let table = tables.entry(record.partition).or_default();
         let before = record.body.slot_key().and_then(|key| slots.get(&(record.partition, key.clone())));
-        let now = table.publish(record, place(number), &before.cloned().unwrap_or_default());
+        let now = table.apply(record, place(number), &before.cloned().unwrap_or_default());
         if let Some(key) = record.body.slot_key() {
             slots.insert((record.partition, key.clone()), now);
         }
@@ -724,13 +725,13 @@ fn replay(log: &[Record], complete: bool) -> BTreeMap<PartitionId, PartitionTabl
         }
     }
     for table in tables.values_mut() {
-        (table.minted, table.complete) = (0, complete);
+        (table.allocated, table.complete) = (0, complete);
     }
     tables
 }
 
-fn place(number: u32) -> Place {
-    Place { segment: SEGMENT, offset: number * 8, length: 104 }
+fn place(number: u32) -> RecordLocation {
+    RecordLocation { segment: SEGMENT, offset: number * 8, length: 104 }
 }
 
 fn layout_node(id: u64) -> LayoutNode {
@@ -836,9 +837,9 @@ fn page_of(log: &[Record], query: &KeyQuery, partitions: &[PartitionId]) -> KeyP
         newest.into_iter().filter(|(key, (partition, live))| *live && partitions.contains(partition) && asked_for(key));
     let mut keys: Vec<Key> = live.map(|(key, _)| key.clone()).collect();
     if keys.len() < query.limit {
-        return KeyPage { keys, reach: Reach::End };
+        return KeyPage { keys, reach: PageEnd::End };
     }
     keys.truncate(query.limit);
-    let reach = keys.last().cloned().map_or(Reach::End, Reach::Through);
+    let reach = keys.last().cloned().map_or(PageEnd::End, PageEnd::Through);
     KeyPage { keys, reach }
 }

@@ -4,7 +4,7 @@ use super::scene::{Letter, PARTITION, Scene, Wish, delete, failure, get, put, va
 use crate::base::limits::MAX_EPOCH;
 use crate::base::{Key, NodeId};
 use crate::causal::{Actor, Dot, DotSet, Filled};
-use crate::node::{LiveLayouts, Notice};
+use crate::node::{LiveLayouts, NodeEvent};
 use crate::replication::{Command, Failure, Message, Outcome, Quorum, StoreReply};
 use crate::ring::Layout;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ impl Sealing {
     fn of(mut scene: Scene) -> Self {
         let before = scene.first_layout();
         let actors = before.nodes.iter().map(|node| scene.actor(node.id).0).collect();
-        let layout = Arc::new(before.sealing(actors).unwrap());
+        let layout = Arc::new(before.next_for_actor_gc(actors).unwrap());
         Self { scene, layout }
     }
 
@@ -30,7 +30,7 @@ impl Sealing {
     /// Every node lives by it alone; everyone has closed this version.
     fn goes_by(&mut self, closed: u64) {
         for node in self.nodes() {
-            self.scene.goes_by(node, LiveLayouts { closed, ..LiveLayouts::only(Arc::clone(&self.layout)) });
+            self.scene.goes_by(node, LiveLayouts { closed, ..LiveLayouts::single(Arc::clone(&self.layout)) });
             self.scene.follow(node);
         }
     }
@@ -45,7 +45,7 @@ impl Sealing {
 
     fn floors(&mut self) -> Vec<u64> {
         let owners = self.scene.primaries();
-        owners.into_iter().map(|node| self.scene.report_of(node, PARTITION).clock.floor()).collect()
+        owners.into_iter().map(|node| self.scene.report_of(node, PARTITION).clock.gc_watermark()).collect()
     }
 }
 
@@ -63,7 +63,7 @@ fn the_dead_leave_every_clock() {
     sealing.seal();
     assert_eq!(sealing.floors(), [1, 1, 1]);
     let scene = &mut sealing.scene;
-    assert_eq!(scene.report(a).clock, DotSet::sealed(1));
+    assert_eq!(scene.report(a).clock, DotSet::from_gc_watermark(1));
     assert_eq!(scene.report(a), scene.report(c));
     assert_eq!(values(&scene.ask(c, get("k"))), ["1"]);
     let new = written(scene.ask(a, put("k", "3")));
@@ -77,7 +77,7 @@ fn the_dead_leave_every_clock() {
 pub(super) fn who_mints_in_an_older_epoch_does_not_acknowledge() {
     let mut sealing = Sealing::of(Scene::of(3));
     let [a, ..] = sealing.scene.primaries();
-    sealing.scene.goes_by(a, LiveLayouts::only(Arc::clone(&sealing.layout)));
+    sealing.scene.goes_by(a, LiveLayouts::single(Arc::clone(&sealing.layout)));
     sealing.scene.wait(100);
     assert!(!sealing.scene.drained(a).contains(&2));
     sealing.scene.follow(a);
@@ -111,7 +111,7 @@ pub(super) fn a_hint_of_before_keeps_its_holder_from_closing() {
 fn who_is_not_to_seal_never_closes() {
     let mut scene = Scene::of(3);
     let [a, b, _] = scene.primaries();
-    scene.timings.sealing = crate::node::Sealing::Never;
+    scene.timings.actor_gc = crate::node::ActorGcMode::Never;
     scene.restart(a);
     scene.settle();
     let mut sealing = Sealing::of(scene);
@@ -160,7 +160,7 @@ pub(super) fn nobody_seals_while_an_owner_lacks_something() {
         for _ in 0..3 {
             for (from, to) in [(a, b), (b, a), (a, c), (c, a), (b, c), (c, b)] {
                 let letters = sealing.scene.lose(from, to);
-                let clocks = |m: &Message| matches!(m, Message::ClockQuery { .. } | Message::ClockAnswer { .. });
+                let clocks = |m: &Message| matches!(m, Message::ClockQuery { .. } | Message::ClockResponse { .. });
                 letters.into_iter().filter(|l| clocks(&l.message)).for_each(|l| sealing.scene.hand_over(l));
             }
             [a, b, c].into_iter().for_each(|node| sealing.scene.flush(node));
@@ -205,21 +205,21 @@ fn sealed_but_for_one_with_a_leftover() -> Sealing {
         sealing.scene.wait(4_500_000);
         for _ in 0..3 {
             for (from, to) in [(a, b), (b, a), (c, a), (c, b), (a, c), (b, c)] {
-                let deaf = |m: &Message| to == c && matches!(m, Message::ClockAnswer { .. });
+                let deaf = |m: &Message| to == c && matches!(m, Message::ClockResponse { .. });
                 let letters = sealing.scene.lose(from, to);
                 letters.into_iter().filter(|l| !deaf(&l.message)).for_each(|l| sealing.scene.hand_over(l));
             }
             [a, b, c].into_iter().for_each(|node| sealing.scene.flush(node));
         }
     }
-    assert_eq!([a, b, c].map(|node| sealing.scene.report(node).clock.floor()), [1, 1, 0]);
+    assert_eq!([a, b, c].map(|node| sealing.scene.report(node).clock.gc_watermark()), [1, 1, 0]);
     let unseen = DotSet::from(Dot { actor: Actor(7), counter: 1 });
     let (key, state) = (Key::new("gone").unwrap(), Filled { versions: Default::default(), context: unseen });
     let layout = sealing.layout.version;
     let message = Message::Replicate { request: 0, key, state, dots: DotSet::EMPTY, hint_for: Vec::new(), layout };
     sealing.scene.hand_over(Letter { from: b, to: c, message });
     sealing.scene.flush(c);
-    assert_eq!(sealing.scene.report(c).leftovers, 1);
+    assert_eq!(sealing.scene.report(c).residual_contexts, 1);
     sealing
 }
 
@@ -239,8 +239,8 @@ pub(super) fn a_complete_replica_does_not_get_the_floor_by_a_listing() {
         scene.wait(4_500_000);
         scene.settle_without(&[b]);
     }
-    assert!(scene.noticed(c, Notice::ExchangeByListing) > 0 && scene.report(c).keys == 2);
-    assert_eq!(scene.report(c).clock.floor(), 0, "one owner has not got the leftover");
+    assert!(scene.noticed(c, NodeEvent::AntiEntropyFullSync) > 0 && scene.report(c).keys == 2);
+    assert_eq!(scene.report(c).clock.gc_watermark(), 0, "one owner has not got the leftover");
     scene.exchange();
     assert_eq!(sealing.floors(), [1, 1, 1]);
 }
@@ -254,18 +254,18 @@ fn a_leftover_does_not_wait_for_the_dead() {
         sealing.scene.wait(4_500_000);
         sealing.scene.settle_without(&[b]);
     }
-    assert_eq!(sealing.scene.report(c).clock.floor(), 0);
+    assert_eq!(sealing.scene.report(c).clock.gc_watermark(), 0);
     let after = Arc::new(sealing.scene.next_layout(&sealing.layout, &[a, c, f]).declaring_dead([b]).unwrap());
     for node in [a, c, f] {
         let versions = vec![Arc::clone(&sealing.layout), Arc::clone(&after)];
-        let layouts = LiveLayouts { versions, settled: 3, ..LiveLayouts::only(Arc::clone(&sealing.layout)) };
+        let layouts = LiveLayouts { versions, settled: 3, ..LiveLayouts::single(Arc::clone(&sealing.layout)) };
         sealing.scene.goes_by(node, layouts);
     }
     for _ in 0..8 {
         sealing.scene.wait(4_500_000);
         sealing.scene.settle_without(&[b]);
     }
-    assert_eq!(sealing.scene.report(c).clock.floor(), 1);
+    assert_eq!(sealing.scene.report(c).clock.gc_watermark(), 1);
 }
 
 /// It lies below the floor, and is gone as it comes: said to be durable, it would count as a copy.
@@ -282,8 +282,8 @@ pub(super) fn what_is_sealed_is_taken_from_nobody() {
         sealing.scene.hand_over(Letter { from: b, to: c, message });
         sealing.scene.flush(c);
         let replies = sealing.scene.lose(c, b).into_iter().map(|letter| letter.message);
-        let replies: Vec<Message> = replies.filter(|said| matches!(said, Message::Replicated { .. })).collect();
-        let refused = |said: &Message| matches!(said, Message::Replicated { reply: StoreReply::Refused(_), .. });
+        let replies: Vec<Message> = replies.filter(|said| matches!(said, Message::ReplicateResponse { .. })).collect();
+        let refused = |said: &Message| matches!(said, Message::ReplicateResponse { reply: StoreReply::Refused(_), .. });
         assert!(replies.len() == 1 && replies.iter().all(refused), "by {layout}: {replies:?}");
     }
 }
@@ -346,7 +346,7 @@ fn assert_lost_to_a_seal(write: Command) {
     let first = written(scene.answer(first).unwrap());
     scene.command(c, write.having_seen(&first.context));
     scene.settle_without(&[a, b]);
-    assert_eq!(scene.report(c).leftovers, 1);
+    assert_eq!(scene.report(c).residual_contexts, 1);
     let backup = scene.log(c);
     scene.wipe(c);
     scene.exchange();
@@ -398,7 +398,7 @@ pub(super) fn a_backup_takes_no_writes_before_it_was_compared() {
     for (node, backup) in [(a, backup_a), (b, backup_b), (c, backup_c)] {
         scene.restore(node, backup);
     }
-    [a, b].into_iter().for_each(|node| scene.goes_by(node, LiveLayouts::only(Arc::clone(&before))));
+    [a, b].into_iter().for_each(|node| scene.goes_by(node, LiveLayouts::single(Arc::clone(&before))));
     // Else they would hand the write to the third, which may be complete.
     [a, b].into_iter().for_each(|node| scene.down(node, c));
     let early = scene.command(a, put("k", "2").having_seen(&first.context));
@@ -413,7 +413,7 @@ pub(super) fn a_backup_takes_no_writes_before_it_was_compared() {
     written(scene.ask(a, put("k", "2").having_seen(&first.context)));
     scene.exchange();
     assert_eq!(values(&scene.ask(c, get("k").with(|o| o.r = Quorum::All))), ["2"]);
-    assert_eq!((scene.report(a), scene.report(a).clock.floor()), (scene.report(c), 1));
+    assert_eq!((scene.report(a), scene.report(a).clock.gc_watermark()), (scene.report(c), 1));
 }
 
 /// It says to have seen all of an epoch in which the cluster writes again.
@@ -428,10 +428,10 @@ pub(super) fn a_token_from_before_the_cluster_went_back_supersedes_nothing() {
     sealing.seal();
     let scene = &mut sealing.scene;
     let Outcome::Read(read) = scene.ask(b, get("k")) else { panic!("it is there") };
-    assert_eq!(read.state.context.floor(), 1);
+    assert_eq!(read.state.context.gc_watermark(), 1);
     for (node, backup) in [a, b, c].into_iter().zip(backups) {
         scene.restore(node, backup);
-        scene.goes_by(node, LiveLayouts::only(Arc::clone(&before)));
+        scene.goes_by(node, LiveLayouts::single(Arc::clone(&before)));
     }
     scene.exchange();
     [a, b, c].into_iter().for_each(|node| scene.follow(node));
@@ -448,7 +448,8 @@ pub(super) fn a_token_from_before_the_cluster_went_back_supersedes_nothing() {
 fn entries_that_no_seal_takes_are_no_crowd() {
     let mut scene = Scene::of(3);
     let [a, b, c] = scene.primaries();
-    let dots = |epoch| (1..=20).map(move |low| Dot { actor: Actor::drawn(epoch, low), counter: 1 }).collect::<DotSet>();
+    let dots =
+        |epoch| (1..=20).map(move |low| Dot { actor: Actor::from_random(epoch, low), counter: 1 }).collect::<DotSet>();
     let layout = scene.first_layout().version;
     for (epoch, expected) in [(MAX_EPOCH, false), (0, true)] {
         let (key, state) = (Key::new("k").unwrap(), Filled { versions: Default::default(), context: dots(epoch) });
@@ -474,7 +475,7 @@ fn the_hints_of_who_was_away_are_given_up() {
     assert_eq!(scene.hints(f, c), 1);
     let mut sealing = Sealing::of(scene);
     let before = sealing.scene.first_layout();
-    let layouts = LiveLayouts::only(Arc::clone(&sealing.layout));
+    let layouts = LiveLayouts::single(Arc::clone(&sealing.layout));
     sealing.scene.goes_by(f, LiveLayouts { ending: vec![before], acknowledged: 1, ..layouts });
     sealing.scene.flush(f);
     assert_eq!(sealing.scene.hints(f, c), 0);
@@ -488,12 +489,12 @@ fn a_hint_of_the_last_epoch_outlives_the_news_of_a_seal() {
     let owners = scene.primaries();
     let [f] = scene.fallbacks();
     scene.restore(f, Vec::new());
-    assert!(scene.actor(f).is_timeless());
+    assert!(scene.actor(f).is_provisional());
     owners.into_iter().for_each(|owner| scene.down(f, owner));
     written(scene.ask(f, put("k", "1").with(|o| o.w = Quorum::Count(1))));
     let mut sealing = Sealing::of(scene);
     let before = sealing.scene.first_layout();
-    let layouts = LiveLayouts::only(Arc::clone(&sealing.layout));
+    let layouts = LiveLayouts::single(Arc::clone(&sealing.layout));
     sealing.scene.goes_by(f, LiveLayouts { ending: vec![before], acknowledged: 1, ..layouts });
     sealing.scene.flush(f);
     assert_eq!(sealing.scene.hints(f, owners[0]), 1);

@@ -2,7 +2,7 @@ use super::scene::{Scene, Wish, delete, failure, get, put, put_beside, values, w
 use crate::base::limits::MAX_OBJECT_BYTES;
 use crate::base::{HybridTime, Key, WallTime};
 use crate::causal::{Actor, Content, Dot, DotSet, Filled};
-use crate::node::{Input, Notice, Space};
+use crate::node::{DiskSpace, Input, NodeEvent};
 use crate::replication::{Condition, Explain, Failure, Message, Outcome, Quorum, Sloppiness, StoreReply};
 use bytes::Bytes;
 
@@ -107,7 +107,7 @@ fn a_token_supersedes_what_it_covers_and_nothing_else() {
     scene.ask(c, delete("k"));
     assert_eq!(values(&scene.ask(a, get("k"))), Vec::<String>::new());
     for node in [a, b, c] {
-        assert_eq!((scene.report(node).keys, scene.report(node).leftovers), (0, 0), "a delete leaves nothing");
+        assert_eq!((scene.report(node).keys, scene.report(node).residual_contexts), (0, 0), "a delete leaves nothing");
     }
 }
 
@@ -294,7 +294,7 @@ pub(super) fn a_fallback_coordinates_when_no_primary_is_up_with_one_record_for_a
     let result = written(scene.answer(request).unwrap());
     assert_eq!((result.acks, result.hinted), (2, 2));
     assert_eq!((scene.hints(f, a), scene.hints(g, b)), (1, 1));
-    assert_eq!(scene.noticed(f, Notice::FallbackCoordinated), 1);
+    assert_eq!(scene.noticed(f, NodeEvent::FallbackCoordinated), 1);
     scene.assert_idle();
 }
 
@@ -308,7 +308,7 @@ fn a_fallback_without_room_for_hints_does_not_coordinate() {
     scene.primaries().into_iter().for_each(|primary| scene.down(f, primary));
     let request = scene.command(f, put("k", "1").having_seen(&DotSet::EMPTY));
     assert_eq!(failure(scene.answer(request)), Failure::Overloaded);
-    assert_eq!((scene.appended(f).len(), scene.noticed(f, Notice::HintRefused)), (0, 1));
+    assert_eq!((scene.appended(f).len(), scene.noticed(f, NodeEvent::HintRefused)), (0, 1));
 }
 
 #[test]
@@ -349,7 +349,7 @@ fn a_replica_that_is_no_primary_refuses_a_primary_s_copy() {
     letter.to = f;
     scene.hand_over(letter);
     assert!(scene.appended(f).is_empty());
-    assert!(matches!(&scene.letters(f, a)[0].message, Message::Replicated { .. }));
+    assert!(matches!(&scene.letters(f, a)[0].message, Message::ReplicateResponse { .. }));
 }
 
 #[test]
@@ -437,7 +437,7 @@ fn a_node_whose_counter_is_behind_its_own_dots_mints_nothing() {
     let own = DotSet::from(Dot { actor, counter: 2 });
     written(scene.ask(a, put("k", "1").having_seen(&own)));
     assert!(scene.report(a).clock.of(actor).is_none(), "another node has minted");
-    assert_eq!(scene.noticed(a, Notice::CounterBehind), 1);
+    assert_eq!(scene.noticed(a, NodeEvent::CounterBehind), 1);
 }
 
 /// Half of what one object may hold, and a bit.
@@ -483,7 +483,9 @@ fn a_merge_too_long_for_one_record_is_refused_and_other_keys_go_on() {
         .letters(a, b)
         .iter()
         .filter_map(|letter| match &letter.message {
-            Message::Replicated { request, reply } => Some((*request, matches!(reply, StoreReply::Durable { .. }))),
+            Message::ReplicateResponse { request, reply } => {
+                Some((*request, matches!(reply, StoreReply::Durable { .. })))
+            }
             _ => None,
         })
         .collect();
@@ -496,14 +498,14 @@ fn at_the_reserve_puts_are_refused_and_deletes_taken() {
     let mut scene = Scene::of(3);
     let [a, b, c] = scene.primaries();
     scene.ask(a, put("k", "1"));
-    [a, b, c].into_iter().for_each(|node| scene.feed(node, Input::Space(Space::Reserve)));
+    [a, b, c].into_iter().for_each(|node| scene.feed(node, Input::Space(DiskSpace::ReserveOnly)));
     let refused = scene.command(a, put("k", "2"));
     scene.settle();
     assert_eq!(failure(scene.answer(refused)), Failure::DiskFull);
     assert!(scene.appended(a).is_empty(), "refused before anything is minted");
     written(scene.ask(a, delete("k")));
-    scene.feed(a, Input::Space(Space::Plenty));
-    scene.feed(b, Input::Space(Space::Plenty));
+    scene.feed(a, Input::Space(DiskSpace::Available));
+    scene.feed(b, Input::Space(DiskSpace::Available));
     written(scene.ask(a, put("k", "3")));
 }
 
@@ -511,7 +513,7 @@ fn at_the_reserve_puts_are_refused_and_deletes_taken() {
 fn a_put_at_a_full_primary_is_coordinated_by_another() {
     let mut scene = Scene::of(3);
     let [a, b, c] = scene.primaries();
-    scene.feed(a, Input::Space(Space::Reserve));
+    scene.feed(a, Input::Space(DiskSpace::ReserveOnly));
     let result = written(scene.ask(a, put("k", "1")));
     assert_eq!((result.acks, scene.report(a).keys), (2, 0), "the full replica took no copy");
     assert_eq!((scene.report(b).keys, scene.report(c).keys), (1, 1));

@@ -3,14 +3,14 @@
 use super::{Gathering, Seat};
 use crate::base::{NodeId, Nodes};
 use crate::causal::Object;
-use crate::node::Notice;
+use crate::node::NodeEvent;
 use crate::node::loads::UpdateStep;
 use crate::node::peers::Work;
 use crate::node::shard::{Shard, Turn};
 use crate::node::timers::Timer;
 use crate::replication::{Condition, Failure, Message, Quorum, ReadReply, Want};
 use crate::ring::PartitionId;
-use crate::store::Published;
+use crate::store::PreviousEntry;
 use std::time::Duration;
 
 impl Shard {
@@ -50,9 +50,9 @@ impl Shard {
 
     /// When to ask one more: the peer's usual answer, at least the floor, at most a tenth of the time-out.
     pub(in crate::node) fn hedge_after(&self, peer: Option<NodeId>, want: Want, timeout_ms: u64) -> Duration {
-        let longest = Duration::from_millis(timeout_ms / 10).max(self.timings.hedge_floor);
+        let longest = Duration::from_millis(timeout_ms / 10).max(self.timings.min_hedge_delay);
         let usual = peer.and_then(|node| self.peers.hedge_delay(node, want)).unwrap_or(longest);
-        usual.clamp(self.timings.hedge_floor, longest)
+        usual.clamp(self.timings.min_hedge_delay, longest)
     }
 
     /// A replica's context of the key arrived.
@@ -62,7 +62,7 @@ impl Shard {
         };
         let Some(asked_at) = write.awaited.remove(&from) else { return };
         self.peers.in_time(from, Want::Outline, asked_at, turn.now.time);
-        let counted = write.contexts.answer(from, reply);
+        let counted = write.contexts.add_response(from, reply);
         if write.contexts.is_enough() {
             return self.contexts_gathered(turn, id);
         }
@@ -82,7 +82,7 @@ impl Shard {
             return self.contexts_gathered(turn, id);
         }
         if !write.unasked.is_empty() {
-            turn.notice(Notice::ReadHedged);
+            turn.notice(NodeEvent::ReadHedged);
             self.ask_contexts(turn, id, 1);
         } else {
             self.timers.set(write.deadline - half, Timer::WriteContexts(id));
@@ -95,7 +95,7 @@ impl Shard {
             return;
         };
         write.gathering = Gathering::Done;
-        let missing = write.contexts_needed.saturating_sub(write.contexts.answers());
+        let missing = write.contexts_needed.saturating_sub(write.contexts.responses());
         if write.condition != Condition::Always && missing > 0 {
             // Its own context is one of them.
             let required = self.view.layout().primaries(write.partition).len() / 2 + 1;
@@ -108,8 +108,8 @@ impl Shard {
         } else {
             // What the hints have seen is one more answer. It is not the object's own state: the values stay
             // on disk, and a context that covered their versions without holding them would erase them.
-            write.contexts.answer(self.me.node, ReadReply::Outline(self.hints.outline_of(&key)));
-            self.mint(turn, id, Object::default(), Published::default());
+            write.contexts.add_response(self.me.node, ReadReply::Outline(self.hints.outline_of(&key)));
+            self.mint(turn, id, Object::default(), PreviousEntry::default());
         }
     }
 }

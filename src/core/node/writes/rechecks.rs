@@ -5,20 +5,20 @@
 use crate::base::NodeId;
 use crate::causal::{Actor, DotSet};
 use crate::node::shard::{Shard, Turn};
-use crate::replication::{DoubtedCopy, Message, StoreReply};
+use crate::replication::{Message, StoreReply, UnconfirmedCopy};
 
 /// A write that was sent once more to a node that has acknowledged it.
 #[derive(Debug, PartialEq, Eq)]
 pub(in crate::node) struct Recheck {
     pub(super) write: u64,
-    doubted: DoubtedCopy,
+    doubted: UnconfirmedCopy,
 }
 
 impl Shard {
     /// Asks once for each doubt, as long as a client waits.
     pub(super) fn recheck_doubted(&mut self, turn: &mut Turn<'_>, id: u64) {
         let Some(write) = self.writes.get(&id).filter(|write| write.origin.is_some()) else { return };
-        let others = write.tally.doubted().filter(|doubted| doubted.node != self.me.node);
+        let others = write.tally.unconfirmed().filter(|doubted| doubted.node != self.me.node);
         let rechecks: Vec<Recheck> = others.map(|doubted| Recheck { write: id, doubted }).collect();
         for recheck in rechecks {
             if !self.rechecks.values().any(|sent| *sent == recheck) {
@@ -39,11 +39,11 @@ impl Shard {
 
     /// The node has answered again. If it refuses, its copy goes on not counting.
     pub(in crate::node) fn rechecked(&mut self, turn: &mut Turn<'_>, from: NodeId, request: u64, reply: StoreReply) {
-        let StoreReply::Durable { actor, refilled } = reply else { return };
+        let StoreReply::Durable { actor, rebuilt: refilled } = reply else { return };
         let Some(recheck) = self.rechecks.get(&request).filter(|recheck| recheck.doubted.node == from) else { return };
         let id = recheck.write;
         let Some(write) = self.writes.get_mut(&id) else { return };
-        write.tally.reaffirm(&recheck.doubted, actor, &of_others(refilled, self.me.node));
+        write.tally.reconfirm(&recheck.doubted, actor, &of_others(refilled, self.me.node));
         self.settle_write(turn, id);
         self.recheck_doubted(turn, id);
     }

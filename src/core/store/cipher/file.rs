@@ -3,7 +3,7 @@
 
 use crate::store::checkpoint::remove_if_there;
 use crate::store::frame::u32_at;
-use crate::store::identity::sync_names;
+use crate::store::identity::sync_directory;
 use crate::store::{Disk, DiskError, DiskErrorKind, FileName, OpenError, envelope};
 use serde::{Deserialize, Serialize};
 
@@ -69,7 +69,7 @@ pub(super) fn read<D: Disk>(disk: &D) -> Result<Option<FoundKeys>, OpenError> {
             (None, _) => {}
         }
     }
-    found.map(Some).ok_or(OpenError::DamagedKeys)
+    found.map(Some).ok_or(OpenError::CorruptKeys)
 }
 
 /// The file as it was written: one damaged or unreadable copy is put right. None without a file.
@@ -89,12 +89,12 @@ pub(super) fn replace<D: Disk>(disk: &D, keys: &[WrappedKey]) -> Result<(), Disk
     disk.write_at(&file, 0, &encode(keys))?;
     disk.sync(&file)?;
     disk.rename(&new_keys_name(), &keys_name())?;
-    sync_names(disk)
+    sync_directory(disk)
 }
 
 fn encode(keys: &[WrappedKey]) -> Vec<u8> {
     let payload = rmp_serde::to_vec(keys).expect("wrapped keys hold nothing MessagePack cannot say");
-    let mut copy = envelope::seal(MAGIC, FORMAT, &payload);
+    let mut copy = envelope::encode(MAGIC, FORMAT, &payload);
     copy.resize(copy.len().next_multiple_of(COPY_ALIGNMENT), 0);
     copy.repeat(COPIES)
 }
@@ -102,7 +102,7 @@ fn encode(keys: &[WrappedKey]) -> Vec<u8> {
 /// The copy that begins with these bytes; none if it is damaged.
 fn decode(bytes: &[u8]) -> Result<Option<Vec<WrappedKey>>, OpenError> {
     let length = u32_at(bytes, 12).map(|payload| envelope::ENVELOPE_BYTES.saturating_add(payload as usize));
-    let copy = length.and_then(|length| bytes.get(..length)).and_then(|bytes| envelope::open(MAGIC, bytes));
+    let copy = length.and_then(|length| bytes.get(..length)).and_then(|bytes| envelope::decode(MAGIC, bytes));
     match copy {
         Some(copy) if copy.format != FORMAT => {
             Err(OpenError::UnknownFormat { file: keys_name().0, format: copy.format })
@@ -136,6 +136,6 @@ mod tests {
         }
         disk.write_at(&file, 30, &[0xff]).unwrap();
         disk.write_at(&file, length / 2 + 50, &[0xff]).unwrap();
-        assert_eq!(read(&disk), Err(OpenError::DamagedKeys));
+        assert_eq!(read(&disk), Err(OpenError::CorruptKeys));
     }
 }

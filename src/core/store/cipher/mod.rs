@@ -18,9 +18,9 @@ mod secret;
 #[cfg(test)]
 mod tests;
 
-pub(super) use data_key::{DataKey, Spot, TAG_BYTES};
+pub(super) use data_key::{CipherPosition, DataKey, TAG_BYTES};
 pub(super) use file::{intact_keys, keys_name, new_keys_name};
-pub(super) use ring::{DataKeys, Seal};
+pub(super) use ring::{DataKeys, SegmentKey};
 pub use secret::SecretKey;
 
 /// How a directory is encrypted.

@@ -18,14 +18,14 @@ pub(in crate::store) struct DataKeys {
 
 /// Under which data key a segment and its key file are sealed.
 #[derive(Clone, Default)]
-pub(in crate::store) struct Seal {
+pub(in crate::store) struct SegmentKey {
     /// 0: under none.
     pub(in crate::store) number: u8,
     /// None without a number, or if it is not known.
     pub(in crate::store) key: Option<Arc<DataKey>>,
 }
 
-impl Seal {
+impl SegmentKey {
     /// Is it under a data key that is not known?
     pub(in crate::store) fn is_locked(&self) -> bool {
         self.number > 0 && self.key.is_none()
@@ -113,8 +113,8 @@ impl DataKeys {
     }
 
     /// The same for whoever keeps it.
-    pub(in crate::store) fn seal(&self, number: u8) -> Seal {
-        Seal { number, key: self.keys.get(&number).cloned() }
+    pub(in crate::store) fn segment_key(&self, number: u8) -> SegmentKey {
+        SegmentKey { number, key: self.keys.get(&number).cloned() }
     }
 
     /// Takes these out of the file; here they go on to be known.
@@ -141,7 +141,7 @@ impl DataKeys {
 }
 
 /// The number alone.
-impl fmt::Debug for Seal {
+impl fmt::Debug for SegmentKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Seal({})", self.number)
     }

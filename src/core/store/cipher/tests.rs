@@ -7,9 +7,9 @@ use crate::store::memory::MemoryDisk;
 use crate::store::scan::Scan;
 use crate::store::segment::{SEGMENT_HEADER_BYTES, SegmentHeader, segment_name};
 use crate::store::{
-    Birth, Body, CodecOptions, Contents, Depth, Disk, Durability, FileName, FindingKind, HintBody, Linked, Locked,
-    OpenError, OpenOptions, Opened, Opening, Progress, Record, RenewalReason, back_up, inspect, inspect_encrypted,
-    open,
+    Body, CodecOptions, Disk, Durability, FileName, FindingKind, HintBody, InitialState, InspectDepth, Linked,
+    LockedFiles, OpenError, OpenOptions, OpenOutcome, Opened, Progress, Record, RecordCounts, RotationReason, back_up,
+    inspect, inspect_encrypted, open,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ fn options(actor: u64, masters: &[u8]) -> OpenOptions {
         segment_bytes: 4096,
         durability: Durability::Fsync,
         boot: 1,
-        birth: Birth::Complete,
+        initial_state: InitialState::Complete,
         codec: CodecOptions { encryption: under(masters), ..CodecOptions::default() },
     }
 }
@@ -58,10 +58,10 @@ fn record(counter: u64) -> Record {
     let (dots, minted) = (DotSet::from(version.dot), Some(counter));
     let body = if counter.is_multiple_of(10) {
         let state = Filled { versions: [version].into(), context: dots.clone() };
-        Body::Hint(HintBody { targets: vec![NodeId(1)], key, state, dots, minted })
+        Body::Hint(HintBody { targets: vec![NodeId(1)], key, state, dots, allocated: minted })
     } else {
-        let object = Object { versions: [version].into(), leftover: DotSet::EMPTY };
-        Body::Object { key, object, dots, minted }
+        let object = Object { versions: [version].into(), residual: DotSet::EMPTY };
+        Body::Object { key, object, dots, allocated: minted }
     };
     Record { partition: PartitionId(0), body }
 }
@@ -103,14 +103,14 @@ fn readable(disk: &MemoryDisk) -> Vec<FileName> {
 
 /// Every key of a store that opens under these masters is there.
 fn assert_whole(disk: &Arc<MemoryDisk>, masters: &[u8]) {
-    assert_whole_after(Opening::Kept, disk, masters);
+    assert_whole_after(OpenOutcome::SameActor, disk, masters);
 }
 
-fn assert_whole_after(opening: Opening, disk: &Arc<MemoryDisk>, masters: &[u8]) {
+fn assert_whole_after(opening: OpenOutcome, disk: &Arc<MemoryDisk>, masters: &[u8]) {
     let store = open(disk.clone(), options(90, masters)).unwrap();
     // A compaction that was not finished may have left something.
     let mut found = store.recovered.findings.iter().map(|finding| finding.kind);
-    assert!(store.recovered.opening == opening && found.all(|kind| kind == FindingKind::SpentSegment));
+    assert!(store.recovered.outcome == opening && found.all(|kind| kind == FindingKind::SpentSegment));
     for number in (0..KEYS).filter(|number| number % 10 != 0) {
         let place = store.recovered.tables[&PartitionId(0)].index.candidates(key(number).hash64()).next().unwrap();
         let Body::Object { key: found, object, .. } = store.reader.read(place).unwrap().body else {
@@ -175,7 +175,7 @@ fn nothing_is_in_a_quarantined_file_either() {
         write(&mut open(disk.clone(), options(7, masters)).unwrap(), 1..50);
         behead(&disk, 1);
         let store = open(disk.clone(), options(8, masters)).unwrap();
-        assert!(matches!(store.recovered.opening, Opening::Renewed { .. }));
+        assert!(matches!(store.recovered.outcome, OpenOutcome::NewActor { .. }));
         let quarantined = FileName("damaged-00000001.log".into());
         assert!(disk.open(&quarantined).is_ok());
         assert_eq!(readable(&disk).contains(&quarantined), !encrypted);
@@ -223,7 +223,7 @@ fn without_the_right_key_a_directory_is_refused_and_left_alone() {
     assert_eq!(refused(&[1]), Some(OpenError::MissingKey { number: 1 }));
     assert_eq!(refused(&[]), Some(OpenError::KeyNeeded));
     disk.write_at(&disk.create(&keys).unwrap(), 0, &[0; 8192]).unwrap();
-    assert_eq!(refused(&[1]), Some(OpenError::DamagedKeys));
+    assert_eq!(refused(&[1]), Some(OpenError::CorruptKeys));
     disk.write_at(&disk.create(&keys).unwrap(), 0, &before[&keys]).unwrap();
     assert_eq!(files(&disk), before);
     write(&mut open(disk.clone(), options(8, &[1])).unwrap(), 100..200);
@@ -300,7 +300,7 @@ fn a_data_key_stays_while_a_segment_that_is_being_sealed_is_under_it() {
     let mut sealed_after_a_compaction = 0;
     while let Some(mut job) = store.log.next_job() {
         compact(&mut store);
-        let is_tail = store.log.tails().any(|tail| tail.run.seal().number == 1);
+        let is_tail = store.log.tails().any(|tail| tail.run.segment_key().number == 1);
         assert_eq!(data_keys(&disk), if is_tail { 2 } else { 1 });
         sealed_after_a_compaction += usize::from(is_tail);
         job.run();
@@ -311,7 +311,7 @@ fn a_data_key_stays_while_a_segment_that_is_being_sealed_is_under_it() {
     assert_eq!(data_keys(&disk), 1);
     store.log.close().unwrap();
     let store = open(disk, options(9, &[2])).unwrap();
-    assert_eq!((store.recovered.opening, store.recovered.findings), (Opening::Kept, vec![]));
+    assert_eq!((store.recovered.outcome, store.recovered.findings), (OpenOutcome::SameActor, vec![]));
 }
 
 #[test]
@@ -337,17 +337,17 @@ fn an_inspection_sees_the_structure_without_the_key_and_everything_with_it() {
     let mut store = open(disk.clone(), options(7, &[1])).unwrap();
     write(&mut store, 1..100);
     store.log.close().unwrap();
-    let blind = inspect(&disk, Depth::Records).unwrap();
-    let sighted = inspect_encrypted(&disk, &under(&[1]).unwrap(), Depth::Records).unwrap();
+    let blind = inspect(&disk, InspectDepth::Records).unwrap();
+    let sighted = inspect_encrypted(&disk, &under(&[1]).unwrap(), InspectDepth::Records).unwrap();
     assert!(blind.sealed.iter().all(|sealed| sealed.data_key == 1 && sealed.current_bytes.is_none()));
     assert!(sighted.sealed.iter().all(|sealed| sealed.data_key == 1 && sealed.current_bytes.is_some()));
     let sealed = blind.sealed.len() as u64;
-    let locked = Locked { segments: sealed, key_files: sealed };
-    assert_eq!((blind.locked, sighted.locked), (locked, Locked::default()));
-    assert!(!blind.is_damaged() && !sighted.is_damaged());
+    let locked = LockedFiles { segments: sealed, key_files: sealed };
+    assert_eq!((blind.locked, sighted.locked), (locked, LockedFiles::default()));
+    assert!(!blind.is_corrupt() && !sighted.is_corrupt());
     assert_eq!(blind.contents.unwrap().kinds, BTreeMap::new());
     assert_eq!(sighted.contents.unwrap().kinds, BTreeMap::from([("hint", 9), ("object", 90)]));
-    let wrong = inspect_encrypted(&disk, &under(&[2]).unwrap(), Depth::Records);
+    let wrong = inspect_encrypted(&disk, &under(&[2]).unwrap(), InspectDepth::Records);
     assert_eq!(wrong.err(), Some(OpenError::WrongKey { number: 1 }));
 }
 
@@ -363,8 +363,8 @@ fn an_inspection_without_the_key_finds_what_a_checksum_outside_the_ciphertext_sh
         let at = at(rotten.len(&file).unwrap() as usize) as u64;
         let byte = rotten.read_at(&file, at, 1).unwrap();
         rotten.write_at(&file, at, &[byte[0] ^ 1]).unwrap();
-        let inspection = inspect(&rotten, Depth::Records).unwrap();
-        (inspection.is_damaged(), inspection.findings.iter().map(|finding| finding.kind).collect::<Vec<_>>())
+        let inspection = inspect(&rotten, InspectDepth::Records).unwrap();
+        (inspection.is_corrupt(), inspection.findings.iter().map(|finding| finding.kind).collect::<Vec<_>>())
     };
     let lost = vec![FindingKind::DamagedBytes, FindingKind::LostRecords];
     assert_eq!(found_with("segment-00000001.log", &|_| SEGMENT_HEADER_BYTES + 50), (true, lost));
@@ -373,7 +373,7 @@ fn an_inspection_without_the_key_finds_what_a_checksum_outside_the_ciphertext_sh
     assert_eq!(found_with("keys-00000001.idx", &|_| 40), (false, vec![]));
     let keyless = Arc::new(disk.copied());
     keyless.remove(&FileName("keys".into())).unwrap();
-    assert_eq!(inspect(&keyless, Depth::Records).err(), Some(OpenError::MissingKey { number: 1 }));
+    assert_eq!(inspect(&keyless, InspectDepth::Records).err(), Some(OpenError::MissingKey { number: 1 }));
 }
 
 #[test]
@@ -387,13 +387,13 @@ fn an_inspection_without_the_key_reads_what_is_plain_and_finds_no_fault_with_the
     for (counters, is_sealed) in [(100..105, false), (105..150, true)] {
         let written = counters.end - 1;
         write(&mut store, counters);
-        store.log.do_jobs().unwrap();
-        let blind = inspect(&disk, Depth::Records).unwrap();
-        let sighted = inspect_encrypted(&disk, &under(&[1]).unwrap(), Depth::Records).unwrap();
+        store.log.run_jobs().unwrap();
+        let blind = inspect(&disk, InspectDepth::Records).unwrap();
+        let sighted = inspect_encrypted(&disk, &under(&[1]).unwrap(), InspectDepth::Records).unwrap();
         assert_eq!(blind.sealed.iter().any(|sealed| sealed.data_key == 1), is_sealed);
-        assert!(blind.locked.segments > 0 && sighted.locked == Locked::default());
-        assert!(!blind.is_damaged() && !sighted.is_damaged());
-        let count = |contents: Option<Contents>| contents.unwrap().kinds.values().sum::<u64>();
+        assert!(blind.locked.segments > 0 && sighted.locked == LockedFiles::default());
+        assert!(!blind.is_corrupt() && !sighted.is_corrupt());
+        let count = |contents: Option<RecordCounts>| contents.unwrap().kinds.values().sum::<u64>();
         assert_eq!((count(blind.contents), count(sighted.contents)), (99, written));
     }
 }
@@ -422,7 +422,7 @@ fn a_backup_during_which_a_data_key_is_dropped_has_the_key_of_all_that_is_in_it(
         assert!(calls > at && data_keys(&target) == 1 && readable(&target).is_empty());
         let refused = open(Arc::new(target.copied()), options(90, &[1])).err();
         assert_eq!(refused, Some(OpenError::WrongKey { number: 2 }));
-        assert_whole_after(Opening::Renewed { reason: RenewalReason::Restored }, &target, &[2]);
+        assert_whole_after(OpenOutcome::NewActor { reason: RotationReason::Restored }, &target, &[2]);
     }
 }
 
@@ -435,8 +435,8 @@ fn an_inspection_during_which_a_data_key_is_dropped_looks_again() {
     let mut store = open(disk.clone(), options(8, &[2, 1])).unwrap();
     write(&mut store, 200..220);
     disk.interrupt(FileName("keys".into()), move || compact(&mut store));
-    let inspection = inspect_encrypted(&disk, &under(&[2]).unwrap(), Depth::Records).unwrap();
-    assert!(!inspection.is_damaged() && inspection.locked == Locked::default());
+    let inspection = inspect_encrypted(&disk, &under(&[2]).unwrap(), InspectDepth::Records).unwrap();
+    assert!(!inspection.is_corrupt() && inspection.locked == LockedFiles::default());
     assert!(inspection.sealed.iter().all(|sealed| sealed.data_key == 2) && data_keys(&disk) == 1);
 }
 

@@ -19,7 +19,7 @@ pub use packed::PackedRecord;
 pub use rules::{CompressionChoice, CompressionRules};
 
 use super::Record;
-use super::cipher::{DataKeys, Encryption, Seal, Spot, TAG_BYTES};
+use super::cipher::{CipherPosition, DataKeys, Encryption, SegmentKey, TAG_BYTES};
 use super::frame::{MAX_PAYLOAD_BYTES, MAX_RECORD_BYTES};
 use crate::base::Key;
 use serde::Deserialize;
@@ -96,8 +96,8 @@ impl Codec {
     }
 
     /// Under which data key a new segment is sealed.
-    pub(super) fn current_seal(&self) -> Seal {
-        self.keys.seal(self.keys.current())
+    pub(super) fn current_key(&self) -> SegmentKey {
+        self.keys.segment_key(self.keys.current())
     }
 
     /// A record's payload.
@@ -108,14 +108,24 @@ impl Codec {
     }
 
     /// Encrypts a payload in the place where it is to stay; what belongs behind it.
-    pub(super) fn seal(&self, encoding: Encoding, spot: Spot<'_>, payload: &mut [u8]) -> Option<[u8; TAG_BYTES]> {
-        self.keys.get(encoding.data_key).map(|key| key.seal_frame(spot, payload))
+    pub(super) fn encrypt(
+        &self,
+        encoding: Encoding,
+        spot: CipherPosition<'_>,
+        payload: &mut [u8],
+    ) -> Option<[u8; TAG_BYTES]> {
+        self.keys.get(encoding.data_key).map(|key| key.encrypt_frame(spot, payload))
     }
 
     /// What was encrypted in a place.
-    pub(super) fn open(&self, encoding: Encoding, spot: Spot<'_>, payload: &[u8]) -> Result<Vec<u8>, Undecodable> {
+    pub(super) fn decrypt(
+        &self,
+        encoding: Encoding,
+        spot: CipherPosition<'_>,
+        payload: &[u8],
+    ) -> Result<Vec<u8>, Undecodable> {
         let key = self.keys.get(encoding.data_key).ok_or(Undecodable::NoKey)?;
-        key.open_frame(spot, payload).ok_or(Undecodable::Forged)
+        key.decrypt_frame(spot, payload).ok_or(Undecodable::Forged)
     }
 
     /// The record in an opened payload.
@@ -149,7 +159,7 @@ impl Codec {
 
 impl Stored {
     /// Bytes in a frame.
-    pub(super) fn sealed_bytes(&self) -> usize {
+    pub(super) fn stored_bytes(&self) -> usize {
         self.bytes.len() + if self.encoding.data_key == 0 { 0 } else { TAG_BYTES }
     }
 }

@@ -47,7 +47,10 @@ impl PackedRecord {
 
 /// The short form, if the record has one.
 pub(super) fn pack(record: &Record) -> Option<Vec<u8>> {
-    let Body::Object { key, object: Object { versions, leftover }, dots, minted } = &record.body else { return None };
+    let Body::Object { key, object: Object { versions, residual: leftover }, dots, allocated: minted } = &record.body
+    else {
+        return None;
+    };
     let [Version { dot, content }] = versions.as_slice() else { return None };
     let Content { value, content_type, metadata, written_at, expires_at } = &**content;
     let is_one_write = *dots == DotSet::from(*dot) && minted.is_none_or(|minted| minted == dot.counter);
@@ -93,9 +96,9 @@ pub(super) fn unpack(mut bytes: &[u8]) -> Option<Record> {
     let expires_at = if flags & EXPIRES == 0 { None } else { Some(WallTime(take_varint(rest)?)) };
     let (value, content_type) = (Bytes::copy_from_slice(rest), content_type.to_owned());
     let content = Arc::new(Content { value, content_type, metadata: Vec::new(), written_at, expires_at });
-    let object = Object { versions: [Version { dot, content }].into(), leftover: DotSet::EMPTY };
+    let object = Object { versions: [Version { dot, content }].into(), residual: DotSet::EMPTY };
     let minted = (flags & MINTED != 0).then_some(dot.counter);
-    Some(Record { partition, body: Body::Object { key, object, dots: dot.into(), minted } })
+    Some(Record { partition, body: Body::Object { key, object, dots: dot.into(), allocated: minted } })
 }
 
 fn put_counted(out: &mut Vec<u8>, bytes: &[u8]) {
@@ -130,7 +133,10 @@ mod tests {
             Object { versions: [Version { dot: DOT, content: content.into() }].into(), ..Object::default() };
         let (mut dots, mut minted) = (DOT.into(), Some(DOT.counter));
         change(&mut object, &mut dots, &mut minted);
-        Record { partition: PartitionId(3), body: Body::Object { key: Key::new("k").unwrap(), object, dots, minted } }
+        Record {
+            partition: PartitionId(3),
+            body: Body::Object { key: Key::new("k").unwrap(), object, dots, allocated: minted },
+        }
     }
 
     fn content(object: &mut Object) -> &mut Content {
@@ -149,7 +155,7 @@ mod tests {
         for unusual in [
             record(|object, _, _| object.versions.clear()),
             record(|object, _, _| object.versions.push(Version { dot: other, ..object.versions[0].clone() })),
-            record(|object, _, _| object.leftover.insert(other)),
+            record(|object, _, _| object.residual.insert(other)),
             record(|object, _, _| content(object).metadata.push(("a".into(), "b".into()))),
             record(|_, dots, _| dots.insert(other)),
             record(|_, dots, _| *dots = DotSet::EMPTY),

@@ -25,9 +25,9 @@ fn put(key: &str, value: Vec<u8>) -> Record {
         written_at: HybridTime(1),
         expires_at: None,
     };
-    let object = Object { versions: [Version { dot, content: content.into() }].into(), leftover: DotSet::EMPTY };
+    let object = Object { versions: [Version { dot, content: content.into() }].into(), residual: DotSet::EMPTY };
     let key = Key::new(key).unwrap();
-    Record { partition: PartitionId(3), body: Body::Object { key, object, dots: dot.into(), minted: Some(1) } }
+    Record { partition: PartitionId(3), body: Body::Object { key, object, dots: dot.into(), allocated: Some(1) } }
 }
 
 /// Bytes that do not repeat.

@@ -2,13 +2,13 @@
 
 use super::CompactionError;
 use super::output::Output;
-use super::source::{Question, Source, may_fill_a_slot, place_of};
+use super::source::{RecordRef, Source, may_fill_a_slot, place_of};
 use super::work::Ask;
 use crate::base::Key;
 use crate::causal::{DotSet, Object};
 use crate::ring::PartitionId;
 use crate::store::codec::{Codec, Stored, Undecodable};
-use crate::store::frame::{self, Entry, Frame, FrameHeader, Seat};
+use crate::store::frame::{self, EncodedRecord, Frame, FrameHeader, FramePosition};
 use crate::store::key_file::{EntryKind, KeyEntry, KeyFileError, Merge};
 use crate::store::sealed::SealedSegment;
 use crate::store::{Body, Disk, ReadError, Record, Sequence};
@@ -122,8 +122,8 @@ impl<D: Disk> Copying<D> {
         }
         let looked_at = candidates.len();
         let asked = candidates.iter().filter(|candidate| may_fill_a_slot(candidate.entry.kind));
-        let questions: Vec<Question> =
-            asked.map(|candidate| Question::about(candidate.segment, &candidate.entry)).collect();
+        let questions: Vec<RecordRef> =
+            asked.map(|candidate| RecordRef::about(candidate.segment, &candidate.entry)).collect();
         let answers = if questions.is_empty() { Vec::new() } else { ask(&questions) };
         let mut answers = answers.into_iter();
         for Candidate { segment, entry, newest } in candidates {
@@ -177,15 +177,15 @@ impl<D: Disk> Copying<D> {
         let damaged = |error| CompactionError::of_read(segment, error);
         let again = |frame: &Frame<'_>, codec: &Codec| (frame.header, frame.payload_again(codec, &entry.key));
         let (header, payload) = match source.reader.read_frame(place, again) {
-            Err(ReadError::Damaged { .. }) if entry.kind == EntryKind::Gone => {
+            Err(ReadError::Corrupt { .. }) if entry.kind == EntryKind::Gone => {
                 rewritten_delete(source.reader.codec(), entry)
             }
             read => read.map_err(damaged)?,
         };
-        let payload = payload.map_err(|why| damaged(ReadError::Damaged { place, what: why.what() }))?;
+        let payload = payload.map_err(|why| damaged(ReadError::Corrupt { location: place, reason: why.what() }))?;
         if header.sequence != entry.sequence {
             let what = "another record than the key file says";
-            return Err(damaged(ReadError::Damaged { place, what }));
+            return Err(damaged(ReadError::Corrupt { location: place, reason: what }));
         }
         let disk = &*source.disk;
         let output = match &mut self.output {
@@ -199,11 +199,11 @@ impl<D: Disk> Copying<D> {
 /// A delete that cannot be read says nothing that its key file's entry does not: the checkpoint has its dots.
 fn rewritten_delete(codec: &Codec, entry: &KeyEntry) -> Again {
     let (key, object, dots) = (entry.key.clone(), Object::default(), DotSet::EMPTY);
-    let record = Record { partition: entry.partition, body: Body::Object { key, object, dots, minted: None } };
-    let seat = Seat { segment: 0, generation: 0, offset: 0 };
+    let record = Record { partition: entry.partition, body: Body::Object { key, object, dots, allocated: None } };
+    let seat = FramePosition { segment: 0, generation: 0, offset: 0 };
     let mut bytes = Vec::new();
     let before = Sequence(entry.sequence.0.saturating_sub(1));
-    Entry::of(codec, entry.sequence, &record).put(codec, &mut bytes, seat, before);
+    EncodedRecord::of(codec, entry.sequence, &record).put(codec, &mut bytes, seat, before);
     let frame = frame::verify(seat, &bytes).expect("a frame is valid where it was put");
     (frame.header, frame.payload_again(codec, &entry.key))
 }

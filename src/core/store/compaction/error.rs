@@ -11,7 +11,7 @@ pub enum CompactionError {
     Full,
     /// A segment cannot be read; it stays as it is.
     #[error("segment {:08x} is damaged", .0.segment)]
-    Damaged(Finding),
+    Corrupt(Finding),
     /// A write or sync failed: the process must end, as after a failed append.
     #[error(transparent)]
     Failed(DiskError),
@@ -28,7 +28,7 @@ impl CompactionError {
         match error {
             ReadError::Disk(error) if is_short(&error) => CompactionError::Full,
             ReadError::Disk(_) => CompactionError::about(FindingKind::UnreadableBytes, segment, 0, 0),
-            ReadError::Damaged { place, .. } => CompactionError::about(
+            ReadError::Corrupt { location: place, .. } => CompactionError::about(
                 FindingKind::DamagedBytes,
                 segment,
                 u64::from(place.offset),
@@ -46,7 +46,7 @@ impl CompactionError {
     }
 
     fn about(kind: FindingKind, segment: u32, offset: u64, bytes: u64) -> CompactionError {
-        CompactionError::Damaged(Finding { kind, segment, offset, bytes })
+        CompactionError::Corrupt(Finding { kind, segment, offset, bytes })
     }
 }
 

@@ -1,7 +1,7 @@
 //! How much of a segment is current: a sample of its key file.
 
 use super::CompactionError;
-use super::source::{Question, Source, may_fill_a_slot};
+use super::source::{RecordRef, Source, may_fill_a_slot};
 use super::work::Ask;
 use crate::base::Random;
 use crate::store::Disk;
@@ -46,7 +46,7 @@ impl Estimate {
         let drawn = file.sample(random, SAMPLED_ENTRIES);
         let drawn = drawn.map_err(|error| CompactionError::of_key_file(segment, error))?;
         let asked = drawn.iter().filter(|entry| may_fill_a_slot(entry.kind));
-        let questions: Vec<Question> = asked.map(|entry| Question::about(segment, entry)).collect();
+        let questions: Vec<RecordRef> = asked.map(|entry| RecordRef::about(segment, entry)).collect();
         let answers = if questions.is_empty() { Vec::new() } else { ask(&questions) };
         let (mut answers, mut live) = (answers.into_iter(), 0);
         for entry in &drawn {

@@ -43,7 +43,7 @@ mod work;
 
 pub use elsewhere::MAX_COMPACTION_KEY_FILES;
 pub use error::CompactionError;
-pub use source::Question;
+pub use source::RecordRef;
 pub(super) use source::may_fill_a_slot;
 pub(super) use swap::Compacted;
 pub use work::{Compaction, CompactionOptions, DEFAULT_LIVE_SHARE, Progress};

@@ -4,8 +4,8 @@ use super::CompactionError;
 use super::source::Source;
 use crate::base::{Mutation, broken};
 use crate::store::codec::{Codec, Stored};
-use crate::store::frame::{FrameHeader, Seat, put_again};
-use crate::store::identity::sync_names;
+use crate::store::frame::{FrameHeader, FramePosition, put_again};
+use crate::store::identity::sync_directory;
 use crate::store::key_file::{KeyEntry, KeyRun, key_file_name, write_key_file};
 use crate::store::sealed::SealedSegment;
 use crate::store::segment::{Origin, SEGMENT_HEADER_BYTES, SegmentHeader, segment_name, unfinished_name};
@@ -57,7 +57,7 @@ impl<F> Output<F> {
             synced: 0,
             sync_bytes: (source.segment_bytes / SYNCS_PER_SEGMENT).min(MAX_SYNC_BYTES.into()) as u32,
             pending: Vec::new(),
-            run: KeyRun::new(number, generation, codec.current_seal()),
+            run: KeyRun::new(number, generation, codec.current_key()),
             sequences: None,
             bytes: 0,
             codec,
@@ -76,7 +76,7 @@ impl<F> Output<F> {
         if broken(Mutation::CompactByPosition) {
             header.sequence = Sequence(self.through.0 + self.run.len() as u64 + 1);
         }
-        let seat = Seat { segment: self.number, generation: self.generation, offset: self.end };
+        let seat = FramePosition { segment: self.number, generation: self.generation, offset: self.end };
         let place = put_again(&self.codec, &mut self.pending, seat, &header, payload);
         self.end = self.end.checked_add(place.length).ok_or(CompactionError::Full)?;
         self.bytes += u64::from(place.length);
@@ -106,14 +106,14 @@ impl<F> Output<F> {
             predecessor_end: 0,
             cut_after: Sequence(u64::MAX),
             origin: Origin::Compacted,
-            data_key: self.run.seal().number,
+            data_key: self.run.segment_key().number,
         };
         let written = disk.write_at(&self.file, 0, &header.encode());
         let sync = || if broken(Mutation::CompactBeforeDurable) { Ok(()) } else { disk.sync(&self.file) };
         let named = || disk.rename(&unfinished_name(self.number), &segment_name(self.number));
         written.and_then(|()| sync()).and_then(|()| named()).map_err(CompactionError::of_write)?;
         let key_file = write_key_file(disk, &self.run).map_err(CompactionError::of_write)?;
-        sync_names(disk).map_err(CompactionError::of_write)?;
+        sync_directory(disk).map_err(CompactionError::of_write)?;
         Ok(SealedSegment {
             segment: self.number,
             generation: self.generation,
@@ -122,7 +122,7 @@ impl<F> Output<F> {
             records: self.run.len() as u64,
             bytes: self.bytes,
             key_file: key_file.into(),
-            data_key: self.run.seal().number,
+            data_key: self.run.segment_key().number,
         })
     }
 

@@ -5,7 +5,7 @@ use super::copy::key_file_failed;
 use super::source::{Source, place_of};
 use crate::store::key_file::{EntryKind, KeyEntry, KeyFile, Merge};
 use crate::store::sealed::SealedSegment;
-use crate::store::{Disk, Holder, Moved};
+use crate::store::{Disk, RecordOwner, Relocation};
 use std::collections::BTreeSet;
 
 /// Entries looked at for one list: bounds what the node does at once.
@@ -26,7 +26,7 @@ impl<D: Disk> Relocations<D> {
         output: &SealedSegment,
     ) -> Result<Self, CompactionError> {
         let failed = |error| CompactionError::of_key_file(output.segment, error);
-        let seal = source.reader.codec().keys().seal(output.data_key);
+        let seal = source.reader.codec().keys().segment_key(output.data_key);
         let own = KeyFile::open(source.disk.clone(), output.segment, output.generation, seal).map_err(failed)?;
         let mut sources = vec![own.iter_from(&[])];
         for segment in inputs {
@@ -37,7 +37,7 @@ impl<D: Disk> Relocations<D> {
     }
 
     /// The next of them, perhaps none yet; no list once there are no more.
-    pub(super) fn next(&mut self) -> Result<Option<Vec<Moved>>, CompactionError> {
+    pub(super) fn next(&mut self) -> Result<Option<Vec<Relocation>>, CompactionError> {
         let mut moved = Vec::new();
         for looked_at in 0..ENTRIES_AT_ONCE {
             let Some((segment, entry)) = self.merge.next().map_err(key_file_failed)? else {
@@ -52,13 +52,18 @@ impl<D: Disk> Relocations<D> {
         Ok(Some(moved))
     }
 
-    fn moved(&self, segment: u32, entry: &KeyEntry, copy: &KeyEntry) -> Option<Moved> {
+    fn moved(&self, segment: u32, entry: &KeyEntry, copy: &KeyEntry) -> Option<Relocation> {
         let identity = |entry: &KeyEntry| (entry.key.clone(), entry.partition, entry.sequence);
         let holder = match entry.kind {
-            EntryKind::Hint => Holder::Hint(entry.sequence),
-            _ => Holder::Key(entry.key.clone()),
+            EntryKind::Hint => RecordOwner::Hint(entry.sequence),
+            _ => RecordOwner::Key(entry.key.clone()),
         };
         let (from, to) = (place_of(segment, entry), place_of(self.output, copy));
-        (identity(entry) == identity(copy)).then_some(Moved { partition: entry.partition, holder, from, to })
+        (identity(entry) == identity(copy)).then_some(Relocation {
+            partition: entry.partition,
+            owner: holder,
+            from,
+            to,
+        })
     }
 }

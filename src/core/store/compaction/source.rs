@@ -4,7 +4,7 @@ use super::CompactionError;
 use crate::ring::PartitionId;
 use crate::store::key_file::{EntryKind, KeyEntry, KeyFile, KeyFileError};
 use crate::store::sealed::SealedSegment;
-use crate::store::{Disk, Holder, LostRecord, Place, Reader, Sequence};
+use crate::store::{Disk, LostRecord, Reader, RecordLocation, RecordOwner, Sequence};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -30,24 +30,28 @@ pub(super) struct Source<D: Disk> {
 
 /// Is this the record that the key's slot says?
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Question {
+pub struct RecordRef {
     /// The partition.
     pub partition: PartitionId,
     /// Whose record it is.
-    pub holder: Holder,
+    pub owner: RecordOwner,
     /// Where it lies.
-    pub place: Place,
+    pub location: RecordLocation,
 }
 
-impl Question {
-    pub(super) fn about(segment: u32, entry: &KeyEntry) -> Question {
-        Question { partition: entry.partition, holder: Holder::Key(entry.key.clone()), place: place_of(segment, entry) }
+impl RecordRef {
+    pub(super) fn about(segment: u32, entry: &KeyEntry) -> RecordRef {
+        RecordRef {
+            partition: entry.partition,
+            owner: RecordOwner::Key(entry.key.clone()),
+            location: place_of(segment, entry),
+        }
     }
 }
 
-impl From<&LostRecord> for Question {
-    fn from(lost: &LostRecord) -> Question {
-        Question { partition: lost.partition, holder: lost.holder.clone(), place: lost.place }
+impl From<&LostRecord> for RecordRef {
+    fn from(lost: &LostRecord) -> RecordRef {
+        RecordRef { partition: lost.partition, owner: lost.owner.clone(), location: lost.location }
     }
 }
 
@@ -60,7 +64,7 @@ impl<D: Disk> Source<D> {
         let damaged = |error| CompactionError::of_key_file(segment, error);
         let another = || damaged(KeyFileError::Damaged { segment, what: "not the one the manifest speaks of" });
         let sealed = self.sealed.iter().find(|sealed| sealed.segment == segment).ok_or_else(another)?;
-        let seal = self.reader.codec().keys().seal(sealed.data_key);
+        let seal = self.reader.codec().keys().segment_key(sealed.data_key);
         let file = KeyFile::open(self.disk.clone(), segment, sealed.generation, seal).map_err(damaged)?;
         if sealed.key_file != file.summary().into() {
             return Err(another());
@@ -71,8 +75,8 @@ impl<D: Disk> Source<D> {
 }
 
 /// Where the record of an entry lies.
-pub(super) fn place_of(segment: u32, entry: &KeyEntry) -> Place {
-    Place { segment, offset: entry.offset, length: entry.length }
+pub(super) fn place_of(segment: u32, entry: &KeyEntry) -> RecordLocation {
+    RecordLocation { segment, offset: entry.offset, length: entry.length }
 }
 
 /// May a slot say a record of this kind?

@@ -5,7 +5,7 @@ use super::source::Source;
 use super::{Compaction, CompactionError, CompactionOptions};
 use crate::store::checkpoint::remove_if_there;
 use crate::store::cipher::DataKeys;
-use crate::store::identity::{Identity, sync_names};
+use crate::store::identity::{Manifest, sync_directory};
 use crate::store::key_file::key_file_name;
 use crate::store::log::generation;
 use crate::store::segment::{is_quarantine, segment_name};
@@ -50,8 +50,8 @@ impl<D: Disk> Log<D> {
         let source = Source {
             disk: self.disk.clone(),
             reader: self.reader.clone(),
-            sealed: self.identity.sealed.segments.clone(),
-            through: self.identity.sealed.through,
+            sealed: self.manifest.sealed.segments.clone(),
+            through: self.manifest.sealed.through,
             hints: self.tracker.hints.keys().copied().collect(),
             shunned: self.compacted.shunned.clone(),
             condemned: self.compacted.condemned.clone(),
@@ -66,7 +66,7 @@ impl<D: Disk> Log<D> {
     pub fn install(&mut self, compaction: &Compaction<D>) -> Result<(), AppendError> {
         let Some(output) = compaction.copied().and_then(|copied| copied.output.clone()) else { return Ok(()) };
         let (segment, generation) = (output.segment, output.generation);
-        let mut next = Identity { durable: self.durable, ..self.identity.clone() };
+        let mut next = Manifest { durable: self.durable, ..self.manifest.clone() };
         next.sealed.put(output);
         self.replace_manifest(next)?;
         self.compacted.relocating = Some(segment);
@@ -81,7 +81,7 @@ impl<D: Disk> Log<D> {
     /// opening must make damage, not a torn tail.
     pub fn retire(&mut self, compaction: &Compaction<D>) -> Result<(), AppendError> {
         let Some(copied) = compaction.copied() else { return Ok(()) };
-        let installed = |segment| self.identity.sealed.get(segment).is_some();
+        let installed = |segment| self.manifest.sealed.get(segment).is_some();
         if !copied.output.as_ref().is_none_or(|output| installed(output.segment)) {
             return Ok(());
         }
@@ -91,7 +91,7 @@ impl<D: Disk> Log<D> {
         if self.durable < self.last {
             self.sync()?;
         }
-        let mut next = Identity { durable: self.durable, ..self.identity.clone() };
+        let mut next = Manifest { durable: self.durable, ..self.manifest.clone() };
         next.sealed.segments.retain(|sealed| !copied.inputs.contains(&sealed.segment));
         self.replace_manifest(next)?;
         self.compacted.relocating = None;
@@ -109,25 +109,25 @@ impl<D: Disk> Log<D> {
         match why {
             CompactionError::Failed(error) => return Err(self.poison(error)),
             // Which of the inputs it is in, a key file that the disk cannot read does not say.
-            CompactionError::Damaged(finding) if finding.segment == 0 => {
+            CompactionError::Corrupt(finding) if finding.segment == 0 => {
                 self.compacted.shunned.extend(inputs);
             }
-            CompactionError::Damaged(finding) => drop(self.compacted.shunned.insert(finding.segment)),
+            CompactionError::Corrupt(finding) => drop(self.compacted.shunned.insert(finding.segment)),
             CompactionError::Full => {}
         }
-        if self.identity.sealed.get(number).is_none() {
+        if self.manifest.sealed.get(number).is_none() {
             remove_output(&*self.disk, number);
         }
         Ok(())
     }
 
-    pub(in crate::store) fn replace_manifest(&mut self, next: Identity) -> Result<(), AppendError> {
+    pub(in crate::store) fn replace_manifest(&mut self, next: Manifest) -> Result<(), AppendError> {
         if let Some(error) = &self.failed {
             return Err(AppendError::Poisoned(error.clone()));
         }
         match next.replace(&*self.disk) {
             Ok(()) => {
-                self.identity = next;
+                self.manifest = next;
                 Ok(())
             }
             Err(DiskError { kind: DiskErrorKind::Full | DiskErrorKind::TooManyOpenFiles, .. }) => {
@@ -172,8 +172,8 @@ impl<D: Disk> Log<D> {
     /// The data keys of all that is read: sealed segments, and the others, from which key files are still made. A
     /// segment made ahead has none yet.
     fn data_keys_in_use(&self) -> BTreeSet<u8> {
-        let sealed = self.identity.sealed.segments.iter().map(|sealed| sealed.data_key);
-        let tails = self.tails().map(|tail| tail.run.seal().number);
+        let sealed = self.manifest.sealed.segments.iter().map(|sealed| sealed.data_key);
+        let tails = self.tails().map(|tail| tail.run.segment_key().number);
         sealed.chain(tails).chain([self.reader.codec().keys().current()]).collect()
     }
 
@@ -182,7 +182,7 @@ impl<D: Disk> Log<D> {
         if self.disk.list()?.iter().any(is_quarantine) {
             return Ok(());
         }
-        sync_names(&*self.disk)?;
+        sync_directory(&*self.disk)?;
         keys.remove(&*self.disk, unused)?;
         self.compacted.dropped_keys = unused.clone();
         Ok(())

@@ -1,5 +1,5 @@
 use super::output::MAX_SYNC_BYTES;
-use super::{Compaction, CompactionError, CompactionOptions, Progress, Question};
+use super::{Compaction, CompactionError, CompactionOptions, Progress, RecordRef};
 use crate::base::{HybridTime, Key, NodeId};
 use crate::causal::{Actor, Content, Dot, DotSet, Filled, Object, Version};
 use crate::ring::PartitionId;
@@ -7,10 +7,10 @@ use crate::store::key_file::key_file_name;
 use crate::store::memory::MemoryDisk;
 use crate::store::segment::{segment_name, unfinished_name};
 use crate::store::{
-    Birth, Body, CodecOptions, Compression, Durability, HintBody, Holder, Moved, OpenOptions, Opened, Opening, Record,
-    Sequence, inspect, open,
+    Body, CodecOptions, Compression, Durability, HintBody, InitialState, OpenOptions, OpenOutcome, Opened, Record,
+    RecordOwner, Relocation, Sequence, inspect, open,
 };
-use crate::store::{Depth, Disk};
+use crate::store::{Disk, InspectDepth};
 use std::sync::Arc;
 
 /// Whatever is in them, all segments are worth it.
@@ -22,7 +22,7 @@ fn options(actor: u64) -> OpenOptions {
         segment_bytes: 4096,
         durability: Durability::Fsync,
         boot: 1,
-        birth: Birth::Complete,
+        initial_state: InitialState::Complete,
         codec: CodecOptions::default(),
     }
 }
@@ -43,9 +43,9 @@ fn version(counter: u64) -> Version {
 }
 
 fn put(key: &str, counter: u64) -> Record {
-    let object = Object { versions: [version(counter)].into(), leftover: DotSet::EMPTY };
+    let object = Object { versions: [version(counter)].into(), residual: DotSet::EMPTY };
     let (key, dots) = (Key::new(key).unwrap(), dot(counter).into());
-    Record { partition: PartitionId(0), body: Body::Object { key, object, dots, minted: Some(counter) } }
+    Record { partition: PartitionId(0), body: Body::Object { key, object, dots, allocated: Some(counter) } }
 }
 
 fn hint(counter: u64) -> Record {
@@ -54,7 +54,7 @@ fn hint(counter: u64) -> Record {
         key: Key::new("held").unwrap(),
         state: Filled { versions: [version(counter)].into(), context: dot(counter).into() },
         dots: dot(counter).into(),
-        minted: Some(counter),
+        allocated: Some(counter),
     };
     Record { partition: PartitionId(0), body: Body::Hint(body) }
 }
@@ -65,18 +65,18 @@ fn store(records: &[Record]) -> (Arc<MemoryDisk>, Opened<MemoryDisk>) {
     let mut store = open(disk.clone(), options(7)).unwrap();
     for record in records {
         store.log.append(std::slice::from_ref(record)).unwrap();
-        store.log.do_jobs().unwrap();
+        store.log.run_jobs().unwrap();
     }
     (disk, store)
 }
 
-fn copied(store: &mut Opened<MemoryDisk>, ask: &mut dyn FnMut(&[Question]) -> Vec<bool>) -> Compaction<MemoryDisk> {
+fn copied(store: &mut Opened<MemoryDisk>, ask: &mut dyn FnMut(&[RecordRef]) -> Vec<bool>) -> Compaction<MemoryDisk> {
     let mut compaction = store.log.begin_compaction(ALL);
     while compaction.step(1000, ask).unwrap() == Progress::More {}
     compaction
 }
 
-fn moves(compaction: &mut Compaction<MemoryDisk>) -> Vec<Moved> {
+fn moves(compaction: &mut Compaction<MemoryDisk>) -> Vec<Relocation> {
     let mut all = Vec::new();
     while let Some(moved) = compaction.relocations().unwrap() {
         all.extend(moved);
@@ -91,11 +91,11 @@ fn what_is_not_answered_is_kept_and_every_move_is_told() {
     let mut compaction = copied(&mut store, &mut |_| Vec::new());
     store.log.install(&compaction).unwrap();
     let moved = moves(&mut compaction);
-    assert!(moved.len() > 5 && moved.is_sorted_by_key(|moved| moved.holder.clone()));
-    for Moved { holder, from, to, .. } in &moved {
+    assert!(moved.len() > 5 && moved.is_sorted_by_key(|moved| moved.owner.clone()));
+    for Relocation { owner: holder, from, to, .. } in &moved {
         let record = store.reader.read(*from).unwrap();
         assert_eq!(store.reader.read(*to).unwrap(), record);
-        assert_eq!(record.body.slot_key().cloned().map(Holder::Key).as_ref(), Some(holder));
+        assert_eq!(record.body.slot_key().cloned().map(RecordOwner::Key).as_ref(), Some(holder));
     }
     store.log.retire(&compaction).unwrap();
     assert!(moved.iter().all(|moved| store.reader.read(moved.from).is_ok()), "files stay for reads under way");
@@ -140,7 +140,8 @@ fn a_copy_has_the_compression_that_the_rules_give_by_now() {
     let records: Vec<Record> = (1..40).map(|counter| put(&format!("key {counter:02}"), counter)).collect();
     let (disk, store) = store(&records);
     store.log.close().unwrap();
-    let bytes = |disk: &Arc<MemoryDisk>| inspect(disk, Depth::Frames).unwrap().sealed.iter().map(|s| s.bytes).sum();
+    let bytes =
+        |disk: &Arc<MemoryDisk>| inspect(disk, InspectDepth::Frames).unwrap().sealed.iter().map(|s| s.bytes).sum();
     let mut lengths: Vec<u64> = vec![bytes(&disk)];
     for (life, compression) in [(8, Compression::Lz4), (9, Compression::Lz4), (10, Compression::None)] {
         let codec = CodecOptions { compression: compression.into(), encryption: None };
@@ -170,12 +171,12 @@ fn a_hint_goes_once_the_checkpoint_has_it_closed() {
     let (disk, mut store) = store(&records);
     let mut compaction = copied(&mut store, &mut |asked| vec![false; asked.len()]);
     store.log.install(&compaction).unwrap();
-    let held: Vec<Holder> = moves(&mut compaction).into_iter().map(|moved| moved.holder).collect();
-    assert_eq!(held, [Holder::Hint(Sequence(2))]);
+    let held: Vec<RecordOwner> = moves(&mut compaction).into_iter().map(|moved| moved.owner).collect();
+    assert_eq!(held, [RecordOwner::Hint(Sequence(2))]);
     store.log.retire(&compaction).unwrap();
     store.log.close().unwrap();
     let recovered = open(disk, options(8)).unwrap().recovered;
-    assert_eq!(recovered.opening, Opening::Kept);
+    assert_eq!(recovered.outcome, OpenOutcome::SameActor);
     assert_eq!(recovered.hints.keys().copied().collect::<Vec<_>>(), [Sequence(2)]);
 }
 
@@ -183,7 +184,7 @@ fn a_hint_goes_once_the_checkpoint_has_it_closed() {
 fn nothing_is_retired_whose_copy_is_not_installed() {
     let records: Vec<Record> = (1..40).map(|counter| put(&format!("key {counter:02}"), counter)).collect();
     let (disk, mut store) = store(&records);
-    let sealed = |disk: &Arc<MemoryDisk>| inspect(disk, Depth::Frames).unwrap().sealed;
+    let sealed = |disk: &Arc<MemoryDisk>| inspect(disk, InspectDepth::Frames).unwrap().sealed;
     let before = sealed(&disk);
     let compaction = copied(&mut store, &mut |_| Vec::new());
     store.log.retire(&compaction).unwrap();
@@ -211,12 +212,12 @@ fn a_step_that_has_failed_is_not_made_up_for_by_another() {
         let (disk, store) = store(&records);
         store.log.close().unwrap();
         let mut store = open(disk.clone(), OpenOptions { segment_bytes, ..options(8) }).unwrap();
-        let before = inspect(&disk, Depth::Frames).unwrap().sealed;
+        let before = inspect(&disk, InspectDepth::Frames).unwrap().sealed;
         let mut compaction = refused(&disk, &mut store);
         let again = compaction.step(1000, &mut |_| Vec::new());
         store.log.install(&compaction).unwrap();
         store.log.retire(&compaction).unwrap();
-        assert_eq!(inspect(&disk, Depth::Frames).unwrap().sealed, before);
+        assert_eq!(inspect(&disk, InspectDepth::Frames).unwrap().sealed, before);
         assert_eq!(again, Err(CompactionError::Full));
     }
 }
@@ -240,12 +241,12 @@ fn a_long_output_is_synced_piece_by_piece() {
     let records: Vec<Record> = (1..=30_000).map(|counter| put(&format!("key {counter:05}"), counter)).collect();
     for batch in records.chunks(100) {
         store.log.append(batch).unwrap();
-        store.log.do_jobs().unwrap();
+        store.log.run_jobs().unwrap();
     }
     let compaction = refused(&disk, &mut store);
     let written = disk.contents()[&unfinished_name(compaction.number.0)].len() as u32;
     assert_eq!(written / MAX_SYNC_BYTES, 1, "{written} bytes before the first sync");
-    let held = compaction.hold_output();
+    let held = compaction.open_output_files();
     store.log.abandon(compaction, CompactionError::Full).unwrap();
     assert_eq!(held.iter().map(Arc::strong_count).collect::<Vec<_>>(), [1], "its holder closes it last");
     let mut compaction = copied(&mut store, &mut |_| Vec::new());
@@ -262,13 +263,13 @@ fn nothing_current_leaves_no_output() {
     let mut compaction = copied(&mut store, &mut |asked| vec![false; asked.len()]);
     store.log.install(&compaction).unwrap();
     assert_eq!(moves(&mut compaction), []);
-    let segments = inspect(&disk, Depth::Frames).unwrap().sealed.len();
+    let segments = inspect(&disk, InspectDepth::Frames).unwrap().sealed.len();
     assert!(segments > 1);
     store.log.retire(&compaction).unwrap();
-    assert_eq!(inspect(&disk, Depth::Frames).unwrap().sealed, []);
+    assert_eq!(inspect(&disk, InspectDepth::Frames).unwrap().sealed, []);
     store.log.close().unwrap();
     let recovered = open(disk, options(8)).unwrap().recovered;
-    assert_eq!((recovered.opening, recovered.tables[&PartitionId(0)].index.len()), (Opening::Kept, 1));
+    assert_eq!((recovered.outcome, recovered.tables[&PartitionId(0)].index.len()), (OpenOutcome::SameActor, 1));
 }
 
 #[test]
@@ -278,11 +279,11 @@ fn a_step_goes_on_until_its_budget_is_spent_whatever_it_drops() {
     let mut store = open(Arc::new(MemoryDisk::default()), roomy).unwrap();
     for counter in 1..=RECORDS {
         store.log.append(&[put("often", counter)]).unwrap();
-        store.log.do_jobs().unwrap();
+        store.log.run_jobs().unwrap();
     }
     let mut compaction = store.log.begin_compaction(ALL);
     let (mut looked_at, mut steps) = (0, 0);
-    let mut ask = |questions: &[Question]| {
+    let mut ask = |questions: &[RecordRef]| {
         looked_at += questions.len();
         vec![false; questions.len()]
     };

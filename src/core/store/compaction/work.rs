@@ -6,10 +6,10 @@ use super::copy::Copying;
 use super::estimate::Estimate;
 use super::output::output_names;
 use super::relocate::Relocations;
-use super::source::{Question, Source};
+use super::source::{RecordRef, Source};
 use crate::base::Random;
 use crate::store::sealed::SealedSegment;
-use crate::store::{Disk, Moved};
+use crate::store::{Disk, Relocation};
 use std::collections::BTreeSet;
 use std::mem;
 
@@ -25,7 +25,7 @@ const ESTIMATE_COST: u64 = 64 << 10;
 
 /// Asks which records are current, all at once: an answer for each, true if it is. What is not answered counts
 /// as current.
-pub(super) type Ask<'a> = &'a mut dyn FnMut(&[Question]) -> Vec<bool>;
+pub(super) type Ask<'a> = &'a mut dyn FnMut(&[RecordRef]) -> Vec<bool>;
 
 /// How to compact.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -108,7 +108,7 @@ impl<D: Disk> Compaction<D> {
     pub fn step(
         &mut self,
         budget_bytes: usize,
-        ask: &mut dyn FnMut(&[Question]) -> Vec<bool>,
+        ask: &mut dyn FnMut(&[RecordRef]) -> Vec<bool>,
     ) -> Result<Progress, CompactionError> {
         self.retired.clear();
         self.unless_failed(|compaction| compaction.go_on(budget_bytes, ask))
@@ -170,11 +170,11 @@ impl<D: Disk> Compaction<D> {
 
     /// What has moved, a list at a time; no list once there are no more. To be asked once the output is installed,
     /// and to be given to the node before the inputs are retired. After an error they cannot be.
-    pub fn relocations(&mut self) -> Result<Option<Vec<Moved>>, CompactionError> {
+    pub fn relocations(&mut self) -> Result<Option<Vec<Relocation>>, CompactionError> {
         self.unless_failed(Self::next_relocations)
     }
 
-    fn next_relocations(&mut self) -> Result<Option<Vec<Moved>>, CompactionError> {
+    fn next_relocations(&mut self) -> Result<Option<Vec<Relocation>>, CompactionError> {
         let Stage::Copied(copied) = &mut self.stage else { return Ok(None) };
         let Some(output) = &copied.output else { return Ok(None) };
         let relocations = match &mut copied.relocations {
@@ -185,7 +185,7 @@ impl<D: Disk> Compaction<D> {
     }
 
     /// Opens the files that go if it is abandoned, for the reason of [`Compaction::take_retired`].
-    pub fn hold_output(&self) -> Vec<D::File> {
+    pub fn open_output_files(&self) -> Vec<D::File> {
         output_names(self.number.0).iter().filter_map(|name| self.source.disk.open(name).ok()).collect()
     }
 

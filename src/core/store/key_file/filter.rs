@@ -1,7 +1,7 @@
 //! Which keys a file certainly does not hold, told by one read of 64 bytes: a blocked Bloom filter.
 
-use super::layout::Seat;
-use crate::store::cipher::Seal;
+use super::layout::PartPosition;
+use crate::store::cipher::SegmentKey;
 use crate::store::frame::u32_at;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -39,7 +39,7 @@ impl Filter {
     }
 
     /// The lines as they are written, the first at `seat`.
-    pub(super) fn into_lines(self, seat: Seat) -> impl Iterator<Item = [u8; LINE_BYTES]> {
+    pub(super) fn into_lines(self, seat: PartPosition) -> impl Iterator<Item = [u8; LINE_BYTES]> {
         self.lines.into_iter().zip(0..).map(move |(bits, number)| {
             let sum = seat_of(seat, number).checksum(&bits);
             let mut line = [0; LINE_BYTES];
@@ -53,7 +53,7 @@ impl Filter {
 
 /// The hash by which a filter knows a key. With a data key it is a keyed one: the other would tell whoever has the
 /// file which of the keys he can think of are there.
-pub(super) fn key_hash(seal: &Seal, key: &[u8]) -> u64 {
+pub(super) fn key_hash(seal: &SegmentKey, key: &[u8]) -> u64 {
     seal.key.as_ref().map_or_else(|| xxh3_64(key), |data_key| data_key.filter_hash(key))
 }
 
@@ -64,12 +64,12 @@ pub(super) fn line_of(hash: u64, lines: u64) -> u64 {
 }
 
 /// Where a line lies in a filter that begins at `seat`.
-pub(super) fn seat_of(seat: Seat, number: u64) -> Seat {
-    Seat { offset: seat.offset + number * LINE_BYTES as u64, ..seat }
+pub(super) fn seat_of(seat: PartPosition, number: u64) -> PartPosition {
+    PartPosition { offset: seat.offset + number * LINE_BYTES as u64, ..seat }
 }
 
 /// Does the line at `seat` allow the key of this hash? None if it is damaged.
-pub(super) fn line_allows(seat: Seat, line: &[u8], hash: u64) -> Option<bool> {
+pub(super) fn line_allows(seat: PartPosition, line: &[u8], hash: u64) -> Option<bool> {
     let bits = line.get(..BIT_BYTES)?;
     if u32_at(line, BIT_BYTES)? != seat.checksum(bits) {
         return None;
@@ -99,7 +99,7 @@ mod tests {
     use super::*;
     use crate::base::Random;
 
-    const SEAT: Seat = Seat { segment: 1, generation: 2, offset: 4096 };
+    const SEAT: PartPosition = PartPosition { segment: 1, generation: 2, offset: 4096 };
 
     fn allows(lines: &[[u8; LINE_BYTES]], hash: u64) -> bool {
         let number = line_of(hash, lines.len() as u64);

@@ -1,7 +1,7 @@
 //! The two ends of a key file, and how its checksums are bound to it.
 
 use crate::store::Sequence;
-use crate::store::cipher::Spot;
+use crate::store::cipher::CipherPosition;
 use crate::store::frame::{u32_at, u64_at};
 
 /// Bytes before the first block.
@@ -22,7 +22,7 @@ const HEADER_CHECKSUM_AT: usize = 28;
 
 /// Where a part of a key file lies: part of its checksum, so that it is valid in one place only.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Seat {
+pub(super) struct PartPosition {
     pub(super) segment: u32,
     pub(super) generation: u64,
     pub(super) offset: u64,
@@ -49,7 +49,7 @@ pub(super) struct Footer {
     pub(super) highest: Sequence,
 }
 
-impl Seat {
+impl PartPosition {
     /// crc32c over the seat and the bytes.
     pub(super) fn checksum(self, bytes: &[u8]) -> u32 {
         let mut sum = crc32c::crc32c(&self.segment.to_le_bytes());
@@ -59,8 +59,8 @@ impl Seat {
     }
 
     /// The same as what encryption binds bytes to; `beside` is [`Seat::beside`].
-    pub(super) fn spot(self, beside: &[u8]) -> Spot<'_> {
-        Spot { generation: self.generation, offset: self.offset, beside }
+    pub(super) fn spot(self, beside: &[u8]) -> CipherPosition<'_> {
+        CipherPosition { generation: self.generation, offset: self.offset, associated_data: beside }
     }
 
     pub(super) fn beside(self) -> [u8; 12] {

@@ -5,10 +5,10 @@ use super::block_list::BlockList;
 use super::cursor::Blocks;
 use super::filter::{LINE_BYTES, key_hash, line_allows, line_of, seat_of};
 use super::key_file_name;
-use super::layout::{FOOTER_BYTES, FOOTER_CHECKSUM_AT, Footer, HEADER_BYTES, HeaderError, Seat, check_header};
+use super::layout::{FOOTER_BYTES, FOOTER_CHECKSUM_AT, Footer, HEADER_BYTES, HeaderError, PartPosition, check_header};
 use super::{KeyCursor, KeyEntry, KeyFileError, KeyFileSummary};
 use crate::base::{Key, Random};
-use crate::store::cipher::Seal;
+use crate::store::cipher::SegmentKey;
 use crate::store::frame::u32_at;
 use crate::store::{Disk, DiskError, Sequence};
 use std::sync::Arc;
@@ -56,7 +56,7 @@ struct Bytes<D: Disk> {
     file: Option<D::File>,
     segment: u32,
     generation: u64,
-    seal: Seal,
+    seal: SegmentKey,
 }
 
 impl<D: Disk> Clone for KeyFile<D> {
@@ -72,7 +72,7 @@ impl<D: Disk> KeyFile<D> {
         disk: Arc<D>,
         segment: u32,
         generation: u64,
-        seal: Seal,
+        seal: SegmentKey,
     ) -> Result<Self, KeyFileError> {
         Self::open_as(disk, segment, generation, seal, Descriptor::Kept)
     }
@@ -82,7 +82,7 @@ impl<D: Disk> KeyFile<D> {
         disk: Arc<D>,
         segment: u32,
         generation: u64,
-        seal: Seal,
+        seal: SegmentKey,
         descriptor: Descriptor,
     ) -> Result<Self, KeyFileError> {
         let file = disk.open(&key_file_name(segment))?;
@@ -99,7 +99,7 @@ impl<D: Disk> KeyFile<D> {
         disk: Arc<D>,
         segment: u32,
         generation: u64,
-        seal: Seal,
+        seal: SegmentKey,
     ) -> Result<KeyFileSummary, KeyFileError> {
         let file = Some(disk.open(&key_file_name(segment))?);
         Bytes { disk, file, segment, generation, seal }.frame().map(|frame| frame.summary)
@@ -268,10 +268,10 @@ impl<D: Disk> Bytes<D> {
     fn opened(&self, offset: u64, part: Vec<u8>) -> Result<Vec<u8>, KeyFileError> {
         let seat = self.seat(offset);
         match &self.seal {
-            Seal { number: 0, .. } => Ok(part),
-            Seal { key: None, .. } => Err(self.damaged("its data key is not known")),
-            Seal { key: Some(key), .. } => key
-                .open_part(seat.spot(&seat.beside()), &part)
+            SegmentKey { number: 0, .. } => Ok(part),
+            SegmentKey { key: None, .. } => Err(self.damaged("its data key is not known")),
+            SegmentKey { key: Some(key), .. } => key
+                .decrypt_part(seat.spot(&seat.beside()), &part)
                 .ok_or_else(|| self.damaged("the checksum of a part fits, it was not encrypted for this place")),
         }
     }
@@ -287,8 +287,8 @@ impl<D: Disk> Bytes<D> {
         Ok(checksum)
     }
 
-    fn seat(&self, offset: u64) -> Seat {
-        Seat { segment: self.segment, generation: self.generation, offset }
+    fn seat(&self, offset: u64) -> PartPosition {
+        PartPosition { segment: self.segment, generation: self.generation, offset }
     }
 
     fn damaged(&self, what: &'static str) -> KeyFileError {

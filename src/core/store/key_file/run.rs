@@ -4,7 +4,7 @@ use super::cursor::Blocks;
 use super::piece::Piece;
 use super::{KeyCursor, KeyEntry, Merge};
 use crate::store::Disk;
-use crate::store::cipher::Seal;
+use crate::store::cipher::SegmentKey;
 use std::sync::Arc;
 
 /// A piece is closed at so many entries: the storage thread sorts and packs them, and a listing copies those that are still
@@ -22,7 +22,7 @@ const PACKED_HERE: &str = "a piece is in memory, and holds what was packed into 
 pub(crate) struct KeyRun {
     segment: u32,
     generation: u64,
-    seal: Seal,
+    segment_key: SegmentKey,
     closed: Vec<Arc<Piece>>,
     open: Vec<KeyEntry>,
     open_key_bytes: usize,
@@ -31,8 +31,16 @@ pub(crate) struct KeyRun {
 
 impl KeyRun {
     /// An empty run for the segment of this number and generation, whose key file is sealed as it is.
-    pub(in crate::store) fn new(segment: u32, generation: u64, seal: Seal) -> KeyRun {
-        KeyRun { segment, generation, seal, closed: Vec::new(), open: Vec::new(), open_key_bytes: 0, len: 0 }
+    pub(in crate::store) fn new(segment: u32, generation: u64, seal: SegmentKey) -> KeyRun {
+        KeyRun {
+            segment,
+            generation,
+            segment_key: seal,
+            closed: Vec::new(),
+            open: Vec::new(),
+            open_key_bytes: 0,
+            len: 0,
+        }
     }
 
     /// The segment it belongs to.
@@ -46,8 +54,8 @@ impl KeyRun {
     }
 
     /// Under which data key the segment and its key file are encrypted.
-    pub(in crate::store) fn seal(&self) -> &Seal {
-        &self.seal
+    pub(in crate::store) fn segment_key(&self) -> &SegmentKey {
+        &self.segment_key
     }
 
     /// How many entries.

@@ -9,7 +9,7 @@ use super::{
 use crate::base::limits::MAX_KEY_BYTES;
 use crate::base::{Key, Random};
 use crate::ring::PartitionId;
-use crate::store::cipher::Seal;
+use crate::store::cipher::SegmentKey;
 use crate::store::memory::MemoryDisk;
 use crate::store::{Disk, DiskError, DiskErrorKind, FileName, Sequence};
 use proptest::prelude::*;
@@ -47,7 +47,7 @@ fn entry(key: Key, sequence: u64) -> KeyEntry {
 }
 
 fn run_of(segment: u32, entries: &[KeyEntry]) -> KeyRun {
-    let mut run = KeyRun::new(segment, GENERATION, Seal::default());
+    let mut run = KeyRun::new(segment, GENERATION, SegmentKey::default());
     entries.iter().for_each(|entry| run.push(entry.clone()));
     run
 }
@@ -61,7 +61,7 @@ fn sorted(mut entries: Vec<KeyEntry>) -> Vec<KeyEntry> {
 fn file_of(entries: &[KeyEntry]) -> KeyFile<MemoryDisk> {
     let disk = Arc::new(MemoryDisk::default());
     let summary = write_key_file(&*disk, &run_of(SEGMENT, entries)).unwrap();
-    let file = KeyFile::open(disk, SEGMENT, GENERATION, Seal::default()).unwrap();
+    let file = KeyFile::open(disk, SEGMENT, GENERATION, SegmentKey::default()).unwrap();
     assert_eq!((file.summary(), file.segment(), file.iter_from(&[]).segment()), (summary, SEGMENT, SEGMENT));
     file
 }
@@ -76,7 +76,7 @@ fn drained<D: Disk>(mut cursor: KeyCursor<D>) -> Result<Vec<KeyEntry>, KeyFileEr
 
 /// Everything a reader can ask of a file, as long as nothing fails.
 fn read_all<D: Disk>(disk: Arc<D>) -> Result<Vec<KeyEntry>, KeyFileError> {
-    drained(KeyFile::open(disk, SEGMENT, GENERATION, Seal::default())?.iter_from(&[]))
+    drained(KeyFile::open(disk, SEGMENT, GENERATION, SegmentKey::default())?.iter_from(&[]))
 }
 
 /// Keys that share prefixes, from 1 to 1,024 bytes long.
@@ -147,7 +147,7 @@ proptest! {
             write_key_file(&*disk, run).unwrap();
         }
         let sources = || runs.iter().flat_map(|run| match in_files >> run.segment() & 1 {
-            1 => vec![KeyFile::open(disk.clone(), run.segment(), GENERATION, Seal::default()).unwrap().iter_from(&[])],
+            1 => vec![KeyFile::open(disk.clone(), run.segment(), GENERATION, SegmentKey::default()).unwrap().iter_from(&[])],
             _ => run.cursors_from(&[]).collect(),
         }).collect();
         let mut merge = Merge::<MemoryDisk>::new(sources()).unwrap();
@@ -306,7 +306,7 @@ fn a_bit_flipped_after_the_opening_is_noticed_or_changes_nothing() {
     let model = sorted(small_entries());
     for bit in 0..bytes.len() * 8 {
         let disk = disk_with(&bytes);
-        let file = KeyFile::open(disk.clone(), SEGMENT, GENERATION, Seal::default()).unwrap();
+        let file = KeyFile::open(disk.clone(), SEGMENT, GENERATION, SegmentKey::default()).unwrap();
         let handle = disk.open(&key_file_name(SEGMENT)).unwrap();
         disk.write_at(&handle, bit as u64 / 8, &[bytes[bit / 8] ^ 1 << (bit % 8)]).unwrap();
         let read = drained(file.iter_from(&[]));
@@ -346,11 +346,11 @@ fn a_stale_block_at_the_place_of_a_good_one_is_noticed() {
 #[test]
 fn the_file_of_another_segment_or_generation_is_damaged() {
     let disk = disk_with(&small_file());
-    assert!(is_damaged(&KeyFile::open(disk.clone(), SEGMENT, GENERATION + 1, Seal::default())));
+    assert!(is_damaged(&KeyFile::open(disk.clone(), SEGMENT, GENERATION + 1, SegmentKey::default())));
     disk.rename(&key_file_name(SEGMENT), &key_file_name(SEGMENT + 1)).unwrap();
-    let opened = KeyFile::open(disk.clone(), SEGMENT + 1, GENERATION, Seal::default());
+    let opened = KeyFile::open(disk.clone(), SEGMENT + 1, GENERATION, SegmentKey::default());
     assert!(matches!(opened, Err(KeyFileError::Damaged { segment, .. }) if segment == SEGMENT + 1));
-    let missing = KeyFile::open(disk, SEGMENT, GENERATION, Seal::default());
+    let missing = KeyFile::open(disk, SEGMENT, GENERATION, SegmentKey::default());
     assert!(matches!(missing, Err(KeyFileError::Disk(DiskError { kind: DiskErrorKind::NotFound, .. }))));
 }
 
@@ -443,8 +443,8 @@ impl Disk for FailingDisk {
     fn lock(&self) -> Result<(), DiskError> {
         self.disk.lock()
     }
-    fn identity(&self) -> Result<u64, DiskError> {
-        self.disk.identity()
+    fn directory_id(&self) -> Result<u64, DiskError> {
+        self.disk.directory_id()
     }
 }
 
@@ -491,9 +491,12 @@ fn a_failed_read_is_told_and_never_an_entry_skipped() {
     let disk = failing(DiskErrorKind::Failed);
     write_key_file(&*disk, &run_of(SEGMENT, &entries)).unwrap();
     disk.arm(0, u64::MAX);
-    assert!(matches!(KeyFile::open(disk.clone(), SEGMENT, GENERATION, Seal::default()), Err(KeyFileError::Disk(_))));
+    assert!(matches!(
+        KeyFile::open(disk.clone(), SEGMENT, GENERATION, SegmentKey::default()),
+        Err(KeyFileError::Disk(_))
+    ));
     disk.arm(0, 0);
-    let file = KeyFile::open(disk.clone(), SEGMENT, GENERATION, Seal::default()).unwrap();
+    let file = KeyFile::open(disk.clone(), SEGMENT, GENERATION, SegmentKey::default()).unwrap();
     let mut cursor = file.iter_from(&[]);
     let mut read = Vec::new();
     disk.arm(3, 2);
@@ -517,7 +520,7 @@ fn a_merge_that_failed_gives_nothing_more() {
     let entries = many_entries();
     let disk = failing(DiskErrorKind::Failed);
     write_key_file(&*disk, &run_of(SEGMENT, &entries)).unwrap();
-    let file = KeyFile::open(disk.clone(), SEGMENT, GENERATION, Seal::default()).unwrap();
+    let file = KeyFile::open(disk.clone(), SEGMENT, GENERATION, SegmentKey::default()).unwrap();
     let own = run_of(SEGMENT + 1, &small_entries());
     let mut merge = Merge::new([file.iter_from(&[])].into_iter().chain(own.cursors_from(&[])).collect()).unwrap();
     disk.arm(2, 1);

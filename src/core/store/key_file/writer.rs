@@ -3,7 +3,7 @@
 use super::block::{BLOCK_BYTES, BlockBuilder, shared_bytes};
 use super::filter::{Filter, key_hash};
 use super::key_file_name;
-use super::layout::{Footer, Seat, encode_header};
+use super::layout::{Footer, PartPosition, encode_header};
 use super::{KeyEntry, KeyFileSummary, KeyRun};
 use crate::base::Key;
 use crate::store::varint::put_varint;
@@ -29,7 +29,7 @@ pub(crate) fn write_key_file<D: Disk>(disk: &D, run: &KeyRun) -> Result<KeyFileS
 fn write_parts<D: Disk>(disk: &D, file: &D::File, run: &KeyRun) -> Result<KeyFileSummary, DiskError> {
     let (range, keys) = survey(run.entries::<D>());
     let mut output = Output { disk, file, written: 0, pending: Vec::new() };
-    let header = encode_header(run.segment(), run.generation(), run.seal().number);
+    let header = encode_header(run.segment(), run.generation(), run.segment_key().number);
     output.put(&header)?;
     let (mut index, filter) = write_blocks(&mut output, run, range.0, Filter::for_keys(keys))?;
     let index_at = output.at();
@@ -37,7 +37,9 @@ fn write_parts<D: Disk>(disk: &D, file: &D::File, run: &KeyRun) -> Result<KeyFil
     output.put(&index)?;
     let filter_at = output.at();
     let mut checksum = crc32c::crc32c_append(crc32c::crc32c(&header), &index);
-    for line in filter.into_lines(Seat { segment: run.segment(), generation: run.generation(), offset: filter_at }) {
+    for line in
+        filter.into_lines(PartPosition { segment: run.segment(), generation: run.generation(), offset: filter_at })
+    {
         checksum = crc32c::crc32c_append(checksum, &line);
         output.put(&line)?;
     }
@@ -62,7 +64,7 @@ fn write_blocks<D: Disk>(
     let (mut before, mut separator) = (None, Vec::new());
     for entry in run.entries::<D>() {
         if before.as_ref() != Some(&entry.key) {
-            filter.insert(key_hash(run.seal(), entry.key.as_bytes()));
+            filter.insert(key_hash(run.segment_key(), entry.key.as_bytes()));
         }
         if block.bytes.is_empty() {
             separator = separator_of(before.as_ref().map_or(&[], Key::as_bytes), entry.key.as_bytes()).to_vec();
@@ -98,10 +100,10 @@ fn end_block<D: Disk>(
 }
 
 /// Encrypts a part that is to lie at `offset`, if the segment is; the part's seat.
-fn seal_part(run: &KeyRun, offset: u64, part: &mut Vec<u8>) -> Seat {
-    let seat = Seat { segment: run.segment(), generation: run.generation(), offset };
-    if let Some(key) = &run.seal().key {
-        key.seal_part(seat.spot(&seat.beside()), part);
+fn seal_part(run: &KeyRun, offset: u64, part: &mut Vec<u8>) -> PartPosition {
+    let seat = PartPosition { segment: run.segment(), generation: run.generation(), offset };
+    if let Some(key) = &run.segment_key().key {
+        key.encrypt_part(seat.spot(&seat.beside()), part);
     }
     seat
 }

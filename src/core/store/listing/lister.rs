@@ -97,7 +97,7 @@ impl<D: Disk> KeyLister<D> {
         }
         let (segment, generation) = (sealed.segment, sealed.generation);
         // Without the lock: others list from what is open.
-        let seal = snapshot.codec.keys().seal(sealed.data_key);
+        let seal = snapshot.codec.keys().segment_key(sealed.data_key);
         let file = KeyFile::open_as(self.disk.clone(), segment, generation, seal, descriptor)?;
         if sealed.key_file != file.summary().into() {
             return Err(KeyFileError::Damaged { segment, what: "not the one the manifest speaks of" });

@@ -24,5 +24,5 @@ mod snapshot;
 mod tests;
 
 pub use lister::{KeyLister, ListError, MAX_OPEN_KEY_FILES};
-pub use page::{KeyPage, KeyQuery, Reach};
+pub use page::{KeyPage, KeyQuery, PageEnd};
 pub use snapshot::KeySnapshot;

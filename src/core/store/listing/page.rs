@@ -32,24 +32,24 @@ pub struct KeyPage {
     /// Each has a version in its newest record.
     pub keys: Vec<Key>,
     /// How far no key is missing.
-    pub reach: Reach,
+    pub reach: PageEnd,
 }
 
 /// How far a page is complete.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Reach {
+pub enum PageEnd {
     /// Up to this key, it included. It need not be on the page.
     Through(Key),
     /// To the end of what was asked for.
     End,
 }
 
-impl Reach {
+impl PageEnd {
     /// The last key that is covered; none if all are.
     pub fn through(&self) -> Option<&Key> {
         match self {
-            Reach::Through(key) => Some(key),
-            Reach::End => None,
+            PageEnd::Through(key) => Some(key),
+            PageEnd::End => None,
         }
     }
 }
@@ -93,7 +93,7 @@ impl<D: Disk> Merge<D> {
                 break;
             }
             let Some((key, found)) = self.next_key(&query.prefix, wanted)? else {
-                return Ok(KeyPage { keys, reach: Reach::End });
+                return Ok(KeyPage { keys, reach: PageEnd::End });
             };
             if found == Found::Live {
                 keys.push(key.clone());
@@ -102,7 +102,7 @@ impl<D: Disk> Merge<D> {
         }
         // Who has all of it is not sent on for nothing.
         let goes_on = self.heads.peek().is_some_and(|head| head.entry.key.as_bytes().starts_with(&query.prefix));
-        let reach = last.filter(|_| goes_on).map_or(Reach::End, Reach::Through);
+        let reach = last.filter(|_| goes_on).map_or(PageEnd::End, PageEnd::Through);
         Ok(KeyPage { keys, reach })
     }
 

@@ -33,7 +33,7 @@ impl<D: Disk> Log<D> {
     /// The entries of now. Everything that an append has been answered for is in it.
     pub fn key_snapshot(&self) -> KeySnapshot {
         KeySnapshot {
-            sealed: self.identity.sealed.segments.clone(),
+            sealed: self.manifest.sealed.segments.clone(),
             runs: self.tails().map(|tail| tail.run.clone()).collect(),
             codec: self.reader.codec().clone(),
             dropped: self.dropped(),

@@ -1,11 +1,11 @@
-use super::{KeyLister, KeyPage, KeyQuery, KeySnapshot, ListError, Reach};
+use super::{KeyLister, KeyPage, KeyQuery, KeySnapshot, ListError, PageEnd};
 use crate::base::{HybridTime, Key, NodeId, Random};
 use crate::causal::{Actor, Content, Dot, DotSet, Filled, Object, Version, Versions};
 use crate::ring::PartitionId;
 use crate::store::memory::MemoryDisk;
 use crate::store::{
-    Birth, Body, CodecOptions, CompactionOptions, Durability, HintBody, Holder, OpenOptions, Opened, Place, Progress,
-    Question, Record, open,
+    Body, CodecOptions, CompactionOptions, Durability, HintBody, InitialState, OpenOptions, Opened, Progress, Record,
+    RecordLocation, RecordOwner, RecordRef, open,
 };
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ fn options(segment_bytes: u32) -> OpenOptions {
         segment_bytes,
         durability: Durability::Fsync,
         boot: 1,
-        birth: Birth::Complete,
+        initial_state: InitialState::Complete,
         codec: CodecOptions::default(),
     }
 }
@@ -41,8 +41,8 @@ fn version(counter: u64, bytes: usize) -> Version {
 fn object(key: &str, counter: u64, versions: Versions) -> Record {
     let partition = PartitionId(u32::from(key.as_bytes()[0]));
     let key = Key::new(key).unwrap();
-    let object = Object { versions, leftover: DotSet::EMPTY };
-    Record { partition, body: Body::Object { key, object, dots: dots(counter), minted: Some(counter) } }
+    let object = Object { versions, residual: DotSet::EMPTY };
+    Record { partition, body: Body::Object { key, object, dots: dots(counter), allocated: Some(counter) } }
 }
 
 fn put(key: &str, counter: u64) -> Record {
@@ -59,7 +59,7 @@ fn hint(key: &str, counter: u64) -> Record {
         key: Key::new(key).unwrap(),
         state: Filled { versions: [version(counter, 40)].into(), context: dots(counter) },
         dots: dots(counter),
-        minted: Some(counter),
+        allocated: Some(counter),
     };
     Record { partition: PartitionId(0), body: Body::Hint(body) }
 }
@@ -77,7 +77,7 @@ struct Scene {
     disk: Arc<MemoryDisk>,
     store: Opened<MemoryDisk>,
     lister: KeyLister<MemoryDisk>,
-    live: BTreeMap<String, Place>,
+    live: BTreeMap<String, RecordLocation>,
     counter: u64,
 }
 
@@ -110,10 +110,10 @@ impl Scene {
         let options = CompactionOptions { seed: self.counter, lowest_live_share: 2.0 };
         let mut compaction = self.store.log.begin_compaction(options);
         let live = self.live.clone();
-        let mut ask = |questions: &[Question]| {
-            let current = |question: &Question| match &question.holder {
-                Holder::Key(_) => live.values().any(|place| place.is(&question.place)),
-                Holder::Hint(_) => false,
+        let mut ask = |questions: &[RecordRef]| {
+            let current = |question: &RecordRef| match &question.owner {
+                RecordOwner::Key(_) => live.values().any(|place| place.is_same_record(&question.location)),
+                RecordOwner::Hint(_) => false,
             };
             questions.iter().map(current).collect()
         };
@@ -121,7 +121,10 @@ impl Scene {
         self.store.log.install(&compaction).unwrap();
         while let Some(moved) = compaction.relocations().unwrap() {
             for moved in moved {
-                self.live.values_mut().filter(|place| place.is(&moved.from)).for_each(|place| *place = moved.to);
+                self.live
+                    .values_mut()
+                    .filter(|place| place.is_same_record(&moved.from))
+                    .for_each(|place| *place = moved.to);
             }
         }
         self.store.log.retire(&compaction).unwrap();
@@ -138,8 +141,8 @@ impl Scene {
             let page = self.page(&self.store.log.key_snapshot(), &query(prefix, &from, limit));
             found.extend(names(&page));
             match page.reach {
-                Reach::End => return found,
-                Reach::Through(key) => from = [key.as_bytes(), &[0]].concat(),
+                PageEnd::End => return found,
+                PageEnd::Through(key) => from = [key.as_bytes(), &[0]].concat(),
             }
         }
     }
@@ -223,13 +226,17 @@ fn a_page_says_how_far_it_is_complete_and_keeps_to_the_partitions_asked_for() {
     ["a1", "a2", "b1", "b2", "c1"].iter().for_each(|key| scene.put(key));
     let snapshot = scene.store.log.key_snapshot();
     let page = scene.page(&snapshot, &query("", b"", 2));
-    assert_eq!((names(&page), page.reach), (vec!["a1".into(), "a2".into()], Reach::Through(Key::new("a2").unwrap())));
+    assert_eq!((names(&page), page.reach), (vec!["a1".into(), "a2".into()], PageEnd::Through(Key::new("a2").unwrap())));
     let page = scene.page(&snapshot, &query("b", b"", 2));
-    assert_eq!((names(&page), page.reach), (vec!["b1".into(), "b2".into()], Reach::End), "nothing follows a full page");
+    assert_eq!(
+        (names(&page), page.reach),
+        (vec!["b1".into(), "b2".into()], PageEnd::End),
+        "nothing follows a full page"
+    );
     let page = scene.page(&snapshot, &query("b", b"", 3));
-    assert_eq!((names(&page), page.reach), (vec!["b1".into(), "b2".into()], Reach::End));
+    assert_eq!((names(&page), page.reach), (vec!["b1".into(), "b2".into()], PageEnd::End));
     let page = scene.lister.page(&snapshot, &query("", b"", 9), &|partition| partition.0 == u32::from(b'b')).unwrap();
-    assert_eq!((names(&page), page.reach), (vec!["b1".into(), "b2".into()], Reach::End));
+    assert_eq!((names(&page), page.reach), (vec!["b1".into(), "b2".into()], PageEnd::End));
 }
 
 #[test]
@@ -279,7 +286,7 @@ fn a_page_passes_over_many_deletes_in_bounded_pieces() {
     scene.put("z");
     let page = scene.page(&scene.store.log.key_snapshot(), &query("", b"", 9));
     assert!(page.keys.is_empty());
-    assert_eq!(page.reach, Reach::Through(Key::new("k016383").unwrap()));
+    assert_eq!(page.reach, PageEnd::Through(Key::new("k016383").unwrap()));
     assert_eq!(scene.list("", "", 9), ["z"]);
 }
 

@@ -96,7 +96,7 @@ fn a_preamble_survives_and_strangers_are_told_apart() {
         other[at] = value;
         Preamble::decode(other)
     };
-    assert_eq!(with(0, b'X'), Err(FrameError::NotOurs));
+    assert_eq!(with(0, b'X'), Err(FrameError::BadPreamble));
     assert_eq!(with(4, 9), Err(FrameError::Version(9)));
-    assert_eq!(with(6, 9), Err(FrameError::NotOurs));
+    assert_eq!(with(6, 9), Err(FrameError::BadPreamble));
 }

@@ -2,20 +2,20 @@
 
 use dunlin::base::{HybridTime, Key, NodeId, WallTime};
 use dunlin::causal::{Actor, Content, Dot, DotSet, Filled, TokenSecret};
-use dunlin::client::{Answer, Client, Method, Request};
+use dunlin::client::{Client, Method, Request, Response};
 use dunlin::replication::{
     Command, Condition, ListCommand, NewContent, Operation, Options, Outcome, ReadResult, WriteResult,
 };
 use dunlin::runtime::http::{
-    Asked, BodyBudget, CoreHandle, CoreRequest, Drain, HttpAccess, HttpLimits, HttpState, TokenSecrets, serve,
+    BodyBudget, ClientRequest, CoreHandle, CoreRequest, Drain, HttpAccess, HttpLimits, HttpState, TokenSecrets, serve,
     system_wall_clock,
 };
 use dunlin::runtime::metrics::Metrics;
 use dunlin::runtime::status::{
-    ClusterStatus, HintStatus, Holding, MemberAddresses, MemberState, MemberStatus, NodeStatus, PartitionRow,
+    ClusterStatus, HintStatus, MemberAddresses, MemberState, MemberStatus, NodeStatus, PartitionRow, PartitionStatus,
     TransferStatus,
 };
-use dunlin::store::{KeyPage, KeyQuery, Reach};
+use dunlin::store::{KeyPage, KeyQuery, PageEnd};
 use hyper::header::HeaderName;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
@@ -45,7 +45,7 @@ impl FakeCore {
         }
         let state = self.objects.entry(command.key).or_default();
         match command.operation {
-            Operation::Get => Outcome::Read(ReadResult { state: state.clone(), answers: 2, replicas: 3, hinted: 0 }),
+            Operation::Get => Outcome::Read(ReadResult { state: state.clone(), responses: 2, replicas: 3, hinted: 0 }),
             Operation::Write { content, seen, condition } => {
                 let holds = match condition {
                     Condition::Always => true,
@@ -74,8 +74,8 @@ impl FakeCore {
         let asked_for = |key: &&Key| key.as_bytes().starts_with(prefix) && key.as_bytes() >= from.as_ref();
         let keys: Vec<Key> = self.objects.keys().filter(asked_for).take(*limit).cloned().collect();
         let reach = match keys.last() {
-            Some(last) if keys.len() == *limit => Reach::Through(last.clone()),
-            _ => Reach::End,
+            Some(last) if keys.len() == *limit => PageEnd::Through(last.clone()),
+            _ => PageEnd::End,
         };
         Outcome::Listed(KeyPage { keys, reach })
     }
@@ -110,15 +110,15 @@ pub(crate) struct Api {
 }
 
 impl Api {
-    pub(crate) async fn ask(&self, request: Request) -> Answer {
+    pub(crate) async fn ask(&self, request: Request) -> Response {
         crate::support::declared::send(&self.client, request).await
     }
 
-    pub(crate) async fn get(&self, path: &str) -> Answer {
+    pub(crate) async fn get(&self, path: &str) -> Response {
         self.ask(Request::raw(Method::GET, path)).await
     }
 
-    pub(crate) async fn put(&self, path: &str, value: &str) -> Answer {
+    pub(crate) async fn put(&self, path: &str, value: &str) -> Response {
         self.ask(Request::raw(Method::PUT, path).body(value.to_owned())).await
     }
 
@@ -187,7 +187,13 @@ pub(crate) fn status() -> ClusterStatus {
         ready: true,
         reasons: Vec::new(),
         rows: Arc::new(rows.collect()),
-        holdings: Arc::new(vec![Holding { partition: 3, clock: 0x0a, complete: true, keys: 9, ..Holding::default() }]),
+        holdings: Arc::new(vec![PartitionStatus {
+            partition: 3,
+            clock: 0x0a,
+            complete: true,
+            keys: 9,
+            ..PartitionStatus::default()
+        }]),
         actors: Arc::new(BTreeMap::from([(Actor(1), "n1".to_owned())])),
     }
 }
@@ -213,8 +219,8 @@ pub(crate) async fn start(
         while let Some((asked, answer)) = requests.recv().await {
             let mut core = answering_core.lock().unwrap();
             let outcome = match asked {
-                Asked::Command(command) => core.answer(command),
-                Asked::List(command) => {
+                ClientRequest::Command(command) => core.answer(command),
+                ClientRequest::List(command) => {
                     if let Some(held) = &mut core.held {
                         held.push(answer);
                         continue;
@@ -268,7 +274,7 @@ pub(crate) fn header(name: &'static str) -> HeaderName {
     HeaderName::from_static(name)
 }
 
-pub(crate) fn told(answer: &Answer) -> (u16, String) {
+pub(crate) fn told(answer: &Response) -> (u16, String) {
     (answer.status.as_u16(), answer.code().unwrap_or_default())
 }
 

@@ -48,7 +48,7 @@ fn failures_say_whether_anything_was_written() {
         let unheard = unheard.json().unwrap();
         assert_eq!((&unheard["coordinator"], &unheard["in_doubt"]), (&json!("n3"), &json!(true)));
         assert!(unheard["detail"].as_str().unwrap().starts_with("n3 "), "{unheard}");
-        api.force(Outcome::Failed(Failure::ReadTimeout { required: 2, answers: 1 }));
+        api.force(Outcome::Failed(Failure::ReadTimeout { required: 2, responses: 1 }));
         let read = api.get("/kv/k").await;
         assert_eq!((told(&read), &read.json().unwrap()["acks"]), (problem(504, "outcome_unknown"), &json!(1)));
         api.force(Outcome::Failed(Failure::QuorumTooLarge { replicas: 3 }));
@@ -129,7 +129,7 @@ fn requests_are_counted_by_operation_and_status() {
     with_api(async |api| {
         api.put("/kv/k", "v").await;
         api.get("/kv/none").await;
-        api.metrics.count_notice(dunlin::node::Notice::ReadRepaired);
+        api.metrics.count_event(dunlin::node::NodeEvent::ReadRepaired);
         let answer = api.get("/metrics").await;
         let text = String::from_utf8(answer.body.to_vec()).unwrap();
         assert!(answer.header("content-type").unwrap().starts_with("application/openmetrics-text"));

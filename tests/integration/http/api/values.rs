@@ -5,7 +5,8 @@ use dunlin::base::{HybridTime, Key, NodeId, WallTime};
 use dunlin::causal::{Actor, Content, Dot, DotSet, Filled};
 use dunlin::client::{Method, Request};
 use dunlin::replication::{
-    Asked as Purpose, Explain, Explanation, Failure, Operation, Options, Outcome, Part, Quorum, Said, Sloppiness,
+    CallKind as Purpose, CallResult, Explain, Explanation, Failure, Operation, Options, Outcome, Quorum, ReplicaCall,
+    Sloppiness,
 };
 use serde_json::json;
 
@@ -236,11 +237,17 @@ fn knobs_reach_the_core_and_bad_ones_do_not() {
 #[test]
 fn an_account_goes_out_only_if_it_was_asked_for() {
     with_api(async |api| {
-        let part = |node, asked, said| Part { node: NodeId(node), asked, asked_us: 5, answered_us: Some(90), said };
-        let hint = Part { answered_us: None, ..part(4, Purpose::Hint(vec![NodeId(3)]), Said::Nothing) };
-        let seen = Said::Versions(vec![Dot { actor: Actor(1), counter: 2 }]);
-        let parts = vec![part(1, Purpose::State, seen), part(2, Purpose::Copy, Said::Stored), hint];
-        let explanation = Explanation { coordinator: NodeId(2), took_us: 99, parts };
+        let part = |node, asked, said| ReplicaCall {
+            node: NodeId(node),
+            kind: asked,
+            sent_us: 5,
+            responded_us: Some(90),
+            result: said,
+        };
+        let hint = ReplicaCall { responded_us: None, ..part(4, Purpose::Hint(vec![NodeId(3)]), CallResult::Nothing) };
+        let seen = CallResult::Versions(vec![Dot { actor: Actor(1), counter: 2 }]);
+        let parts = vec![part(1, Purpose::State, seen), part(2, Purpose::Copy, CallResult::Stored), hint];
+        let explanation = Explanation { coordinator: NodeId(2), took_us: 99, calls: parts };
         api.force(Outcome::Explained(Box::new(Outcome::Failed(Failure::NotReady)), explanation));
         let answer = api.put("/kv/k?explain=1", "v").await;
         assert_eq!((told(&answer), api.last_command().options.explain), (problem(503, "not_ready"), Explain::Yes));

@@ -14,10 +14,10 @@ const ACCEPTED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/counts.json");
 const MANIFEST: &str = include_str!("../../../../Cargo.toml");
 
 /// Moves above this are said, in percent: what unrelated changes do to inlining is mostly below it.
-const WORTH_SAYING_PERCENT: f64 = 2.0;
+const THRESHOLD_PERCENT: f64 = 2.0;
 
 /// And above this: from run to run a count moves by an instruction or two.
-const WORTH_SAYING_INSTRUCTIONS: u64 = 2;
+const THRESHOLD_INSTRUCTIONS: u64 = 2;
 
 /// What is counted, and under what.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -39,7 +39,7 @@ pub(crate) struct Toolchain {
 
 impl Toolchain {
     /// The one at hand.
-    pub(crate) fn present() -> Result<Self, String> {
+    pub(crate) fn current() -> Result<Self, String> {
         let rustc = Command::new("rustc").arg("--version").output();
         let rustc = rustc.map_err(|error| format!("rustc does not say its version: {error}"))?;
         Ok(Self {
@@ -87,8 +87,8 @@ impl Counts {
         let before = |label: &String| accepted.instructions.get(label).copied();
         let moved = self.instructions.iter().filter(|(label, now)| moved_percent(**now, before(label)).is_some());
         match moved.count() {
-            0 => format!("nothing has moved by more than {WORTH_SAYING_PERCENT} %"),
-            moved => format!("moved by more than {WORTH_SAYING_PERCENT} %: {moved} of {}", self.instructions.len()),
+            0 => format!("nothing has moved by more than {THRESHOLD_PERCENT} %"),
+            moved => format!("moved by more than {THRESHOLD_PERCENT} %: {moved} of {}", self.instructions.len()),
         }
     }
 }
@@ -103,7 +103,7 @@ pub(crate) fn row(label: &str, now: u64, accepted: Option<u64>) -> String {
 fn moved_percent(now: u64, accepted: Option<u64>) -> Option<f64> {
     let accepted = accepted?;
     let percent = (now as f64 - accepted as f64) / accepted.max(1) as f64 * 100.0;
-    let moved = percent.abs() > WORTH_SAYING_PERCENT && now.abs_diff(accepted) > WORTH_SAYING_INSTRUCTIONS;
+    let moved = percent.abs() > THRESHOLD_PERCENT && now.abs_diff(accepted) > THRESHOLD_INSTRUCTIONS;
     moved.then_some(percent)
 }
 

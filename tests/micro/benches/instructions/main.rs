@@ -59,7 +59,7 @@ fn operate(wanted: &str, operations: u32) -> Result<(), String> {
 }
 
 fn count(arguments: &Arguments) -> Result<(), String> {
-    let toolchain = Toolchain::present()?;
+    let toolchain = Toolchain::current()?;
     let accepted = Counts::accepted()?;
     let wanted = |case: &&Case| arguments.filter.as_ref().is_none_or(|filter| case.label().contains(filter));
     if !arguments.json {

@@ -3,8 +3,8 @@
 use super::{Scene, first, is_persist, message_of, next, send};
 use crate::base::NodeId;
 use crate::node::layouts::keeper::MAX_HELD;
-use crate::node::layouts::{ApplyError, LayoutEffect, LayoutInput, LayoutNotice, Transfers};
-use crate::replication::{Ballot, Hearing, LayoutMessage};
+use crate::node::layouts::{ApplyError, LayoutEffect, LayoutEvent, LayoutInput, TransferMode};
+use crate::replication::{Ballot, LayoutMessage, VoterCoverage};
 use crate::ring::Layout;
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ fn ballot(round: u64, proposer: u64) -> Ballot {
 }
 
 fn prepare(ballot: Ballot) -> LayoutMessage {
-    LayoutMessage::Prepare { version: 2, ballot, hearing: Hearing::Partial }
+    LayoutMessage::Prepare { version: 2, ballot, hearing: VoterCoverage::Partial }
 }
 
 fn promise(ballot: Ballot, accepted: Option<(Ballot, Arc<Layout>)>) -> LayoutMessage {
@@ -98,7 +98,7 @@ fn a_majority_brings_the_layout_into_force() {
     assert_eq!(scene.settle(LayoutInput::Persisted), [send(&[2, 3], prepare(at))]);
     assert_eq!(scene.hear(3, promise(at, None)), [send(&[2, 3], accept(at, &two))]);
     let effects = scene.hear(2, accepted(at));
-    assert!(effects.contains(&LayoutEffect::Notice(LayoutNotice::Adopted { version: 2 })));
+    assert!(effects.contains(&LayoutEffect::Event(LayoutEvent::Adopted { version: 2 })));
     assert_eq!(effects.last(), Some(&LayoutEffect::Applied { request: 9, result: Ok(()) }));
     assert_eq!(scene.versions(), [1, 2]);
 }
@@ -252,12 +252,12 @@ fn the_last_place_is_kept_for_a_change_that_declares_a_death() {
 fn votes_do_not_pile_up_behind_a_full_disk_and_no_operator_is_forgotten() {
     let mut scene = Scene::of(2, &first(&[1, 2, 3]));
     assert!(is_persist(&scene.feed(message_of(1, prepare(ballot(1, 1))))));
-    scene.feed(LayoutInput::Transfers { request: 9, order: Transfers::Paused });
+    scene.feed(LayoutInput::SetTransfers { request: 9, mode: TransferMode::Paused });
     for round in 2..=1_000 {
         assert_eq!(scene.feed(message_of(1, prepare(ballot(round, 1)))), []);
         assert!(scene.keeper.held.len() <= MAX_HELD);
     }
     let effects = scene.settle(LayoutInput::Persisted);
-    assert!(effects.contains(&LayoutEffect::Ordered { request: 9 }));
+    assert!(effects.contains(&LayoutEffect::TransfersSet { request: 9 }));
     assert!(effects.contains(&send(&[1], promise(ballot(1_000, 1), None))));
 }

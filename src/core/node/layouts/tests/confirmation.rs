@@ -2,24 +2,24 @@
 
 use super::{Scene, first, next};
 use crate::base::NodeId;
-use crate::node::layouts::{Confirmation, LayoutEffect, LayoutInput, LayoutState, Loss};
+use crate::node::layouts::{Confirmation, DiskLoss, LayoutEffect, LayoutInput, LayoutState};
 use crate::replication::{Ballot, LayoutMessage};
 
 #[test]
 fn a_member_confirms_in_one_round_trip_though_it_has_nothing_new() {
     let one = first(&[1, 2, 3]);
     let mut scene = Scene::of(1, &one);
-    assert_eq!(scene.keeper.confirmation(), Confirmation::Awaited);
-    assert_eq!(meet(&mut scene, Scene::of(2, &one)), Confirmation::Given);
+    assert_eq!(scene.keeper.confirmation(), Confirmation::Pending);
+    assert_eq!(meet(&mut scene, Scene::of(2, &one)), Confirmation::Confirmed);
     assert_eq!(scene.keeper.asking_digest(), scene.keeper.digest());
 }
 
 #[test]
 fn no_stranger_confirms_nor_a_member_that_has_forgotten_or_knows_better() {
     let one = first(&[1, 2, 3]);
-    let restored = Scene::new(2, LayoutState::new(one.clone()).after_loss(Loss::SetBack));
+    let restored = Scene::new(2, LayoutState::new(one.clone()).after_loss(DiskLoss::SetBack));
     for peer in [Scene::of(9, &one), restored, Scene::of(2, &next(&one, &[2, 3]))] {
-        assert_eq!(meet(&mut Scene::of(1, &one), peer), Confirmation::Awaited);
+        assert_eq!(meet(&mut Scene::of(1, &one), peer), Confirmation::Pending);
     }
 }
 
@@ -27,12 +27,12 @@ fn no_stranger_confirms_nor_a_member_that_has_forgotten_or_knows_better() {
 fn one_of_two_needs_nobody_unless_it_may_have_voted() {
     let one = first(&[1, 2]);
     let mut scene = Scene::of(1, &one);
-    assert_eq!(scene.keeper.confirmation(), Confirmation::Given);
-    let restored = Scene::new(1, LayoutState::new(one.clone()).after_loss(Loss::SetBack));
-    assert_eq!(restored.keeper.confirmation(), Confirmation::Awaited);
+    assert_eq!(scene.keeper.confirmation(), Confirmation::Confirmed);
+    let restored = Scene::new(1, LayoutState::new(one.clone()).after_loss(DiskLoss::SetBack));
+    assert_eq!(restored.keeper.confirmation(), Confirmation::Pending);
     let ballot = Ballot { round: 1, proposer: NodeId(2) };
     scene.hear(2, LayoutMessage::Accept { version: 2, ballot, layout: next(&one, &[1, 2, 3]) });
-    assert_eq!(Scene::new(1, scene.keeper.saved.clone()).keeper.confirmation(), Confirmation::Awaited);
+    assert_eq!(Scene::new(1, scene.keeper.saved.clone()).keeper.confirmation(), Confirmation::Pending);
 }
 
 /// The peer comes up, is asked, and answers.

@@ -3,8 +3,8 @@
 use super::{Scene, first, is_persist, message_of, next, send, tracker};
 use crate::base::{NodeId, WallTime};
 use crate::node::layouts::gossip::BRISK_DIGESTS;
-use crate::node::layouts::{LayoutEffect, LayoutInput, LayoutNotice, LayoutState, Transfers};
-use crate::replication::{LayoutDigest, LayoutMessage, LayoutNews, LayoutTracker};
+use crate::node::layouts::{LayoutEffect, LayoutEvent, LayoutInput, LayoutState, TransferMode};
+use crate::replication::{LayoutDigest, LayoutMessage, LayoutTracker, LayoutUpdate};
 use crate::ring::Layout;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 /// What a node with these live versions says, everyone's tracker given.
 fn news(live: &[&Arc<Layout>], sent: &[&Arc<Layout>], trackers: &[(u64, LayoutTracker)]) -> LayoutMessage {
     let (oldest, newest) = (live[0], live[live.len() - 1]);
-    LayoutMessage::State(LayoutNews {
+    LayoutMessage::State(LayoutUpdate {
         digest: LayoutDigest {
             oldest: oldest.version,
             newest: newest.version,
@@ -48,46 +48,46 @@ fn equal_digests_are_silent_and_different_ones_answered() {
 fn an_order_to_pause_is_told_at_once_and_the_later_of_two_counts() {
     let one = first(&[1, 2, 3]);
     let mut scene = Scene::of(1, &one);
-    let order = |request, order| LayoutInput::Transfers { request, order };
+    let order = |request, order| LayoutInput::SetTransfers { request, mode: order };
     scene.settle(LayoutInput::Peers([NodeId(2)].into()));
-    let effects = scene.settle(order(1, Transfers::Paused));
-    assert!(effects.contains(&LayoutEffect::Ordered { request: 1 }));
+    let effects = scene.settle(order(1, TransferMode::Paused));
+    assert!(effects.contains(&LayoutEffect::TransfersSet { request: 1 }));
     let told = effects.iter().any(|effect| match effect {
         LayoutEffect::Send { message: LayoutMessage::State(news), .. } => news.digest.pauses == 1,
         _ => false,
     });
-    assert!(told && scene.keeper.live().transfers == Transfers::Paused);
+    assert!(told && scene.keeper.live().transfers == TransferMode::Paused);
     let resumed = |pauses| match news(&[&one], &[], &[]) {
         LayoutMessage::State(news) => {
-            LayoutMessage::State(LayoutNews { digest: LayoutDigest { pauses, ..news.digest }, ..news })
+            LayoutMessage::State(LayoutUpdate { digest: LayoutDigest { pauses, ..news.digest }, ..news })
         }
         other => other,
     };
     scene.hear(2, resumed(0));
-    assert_eq!(scene.keeper.live().transfers, Transfers::Paused, "that was before");
+    assert_eq!(scene.keeper.live().transfers, TransferMode::Paused, "that was before");
     scene.hear(2, resumed(2));
-    assert_eq!(scene.keeper.live().transfers, Transfers::Running);
+    assert_eq!(scene.keeper.live().transfers, TransferMode::Running);
     // Given here as if nobody had paused meanwhile, later than another node's pause that has not come here yet.
-    let effects = scene.feed(order(2, Transfers::Running));
+    let effects = scene.feed(order(2, TransferMode::Running));
     assert!(is_persist(&effects), "answered before it is durable: {effects:?}");
     scene.feed(LayoutInput::Persisted);
     scene.hear(2, resumed(3));
-    assert_eq!(scene.keeper.live().transfers, Transfers::Running);
+    assert_eq!(scene.keeper.live().transfers, TransferMode::Running);
 }
 
 #[test]
 fn of_two_orders_at_nodes_that_have_not_heard_the_later_holds_by_the_clock() {
     let state = || LayoutState::new(first(&[1, 2, 3]));
     let (mut here, mut there) = (state(), state());
-    here.order(Transfers::Paused, WallTime(1_000));
-    here.order(Transfers::Running, WallTime(1_010));
-    there.order(Transfers::Paused, WallTime(1_020));
-    assert!(there.pauses > here.pauses && there.transfers() == Transfers::Paused);
+    here.set_transfers(TransferMode::Paused, WallTime(1_000));
+    here.set_transfers(TransferMode::Running, WallTime(1_010));
+    there.set_transfers(TransferMode::Paused, WallTime(1_020));
+    assert!(there.pauses > here.pauses && there.transfers() == TransferMode::Paused);
     // A clock set back is no reason to be overruled by what was heard.
-    there.order(Transfers::Running, WallTime(5));
-    assert!(there.pauses > 2_040 && there.transfers() == Transfers::Running);
-    there.order(Transfers::Paused, WallTime(u64::MAX));
-    assert!(there.pauses < super::super::gossip::MAX_PAUSES && there.transfers() == Transfers::Paused);
+    there.set_transfers(TransferMode::Running, WallTime(5));
+    assert!(there.pauses > 2_040 && there.transfers() == TransferMode::Running);
+    there.set_transfers(TransferMode::Paused, WallTime(u64::MAX));
+    assert!(there.pauses < super::super::gossip::MAX_PAUSES && there.transfers() == TransferMode::Paused);
 }
 
 #[test]
@@ -101,8 +101,8 @@ fn a_report_counts_however_often_transfers_were_paused_meanwhile() {
     scene.hear(2, news(&[&one, &two], &[], &everyone));
     let revision = scene.live().revision;
     for request in 0..100 {
-        let order = if request % 2 == 0 { Transfers::Paused } else { Transfers::Running };
-        scene.settle(LayoutInput::Transfers { request, order });
+        let order = if request % 2 == 0 { TransferMode::Paused } else { TransferMode::Running };
+        scene.settle(LayoutInput::SetTransfers { request, mode: order });
     }
     scene.settle(LayoutInput::Complete { revision, version: 2 });
     assert_eq!(scene.keeper.trackers()[&NodeId(4)].synced, 2);
@@ -132,7 +132,7 @@ fn another_layout_under_a_known_number_is_an_alarm() {
     let one = first(&[1, 2, 3]);
     let mut scene = Scene::of(1, &one);
     let other = first(&[1, 2, 4]);
-    let alarm = [LayoutEffect::Notice(LayoutNotice::Conflict { from: NodeId(2), version: 1 })];
+    let alarm = [LayoutEffect::Event(LayoutEvent::Conflict { from: NodeId(2), version: 1 })];
     let two = next(&other, &[1, 2]);
     assert_eq!(scene.hear(2, news(&[&other], &[], &[(1, tracker(9))])), alarm);
     assert_eq!(scene.hear(2, news(&[&other, &two], &[&other, &two], &[])), alarm);
@@ -170,7 +170,7 @@ fn who_was_declared_dead_takes_nothing_and_says_so() {
     let one = first(&[1, 2, 3]);
     let two = Arc::new(Layout::clone(&next(&one, &[1, 2])).declaring_dead([NodeId(3)]).unwrap());
     let three = next(&two, &[1, 2, 4]);
-    let removed = |version| [LayoutEffect::Notice(LayoutNotice::Removed { version })];
+    let removed = |version| [LayoutEffect::Event(LayoutEvent::Removed { version })];
     let mut scene = Scene::of(3, &one);
     assert_eq!(scene.hear(1, news(&[&one, &two], &[&two], &[])), removed(2));
     // Long ago: the version that declared it has ended as well. Without the layouts nothing can be told, nor taken.
@@ -200,7 +200,7 @@ fn who_is_a_member_and_was_declared_dead_since_takes_nothing() {
     let two = next(&one, &[1, 2, 3, 4]);
     let three = Arc::new(Layout::clone(&next(&two, &[1, 2, 4])).declaring_dead([NodeId(3)]).unwrap());
     let four = next(&three, &[1, 2, 4, 5]);
-    let removed = |version| [LayoutEffect::Notice(LayoutNotice::Removed { version })];
+    let removed = |version| [LayoutEffect::Event(LayoutEvent::Removed { version })];
     let mut scene = Scene::of(3, &one);
     assert_eq!(scene.hear(1, news(&[&one, &two, &three], &[&two, &three], &[])), removed(3));
     assert_eq!(scene.hear(1, news(&[&two, &three], &[&two, &three], &[])), removed(3));
@@ -238,7 +238,7 @@ fn what_has_ended_for_one_has_ended_for_all() {
 fn who_is_remembered_better_by_others_was_set_back() {
     let one = first(&[1, 2, 3]);
     let two = next(&one, &[1, 2, 3, 4]);
-    let alarm = LayoutEffect::Notice(LayoutNotice::SetBack);
+    let alarm = LayoutEffect::Event(LayoutEvent::RolledBack);
     let mut scene = Scene::of(1, &one);
     let more = news(&[&one, &two], &[&two], &[(1, LayoutTracker { acknowledged: 2, ..tracker(1) })]);
     assert!(scene.hear(2, more.clone()).contains(&alarm));

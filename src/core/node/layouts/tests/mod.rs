@@ -9,7 +9,7 @@ mod state;
 mod trackers;
 mod world;
 
-use super::{LayoutEffect, LayoutInput, LayoutKeeper, LayoutState, LayoutTimings, LiveLayouts};
+use super::{LayoutEffect, LayoutInput, LayoutReplicator, LayoutState, LayoutTimings, LiveLayouts};
 use crate::base::{ClusterId, NodeId, Now, Random, Time, WallTime};
 use crate::replication::{LayoutMessage, LayoutTracker};
 use crate::ring::{Layout, LayoutNode, Partitioning};
@@ -38,13 +38,13 @@ fn next(layout: &Layout, ids: &[u64]) -> Arc<Layout> {
 
 /// One keeper, its disk as slow as the test wants.
 struct Scene {
-    keeper: LayoutKeeper,
+    keeper: LayoutReplicator,
     now: Time,
 }
 
 impl Scene {
     fn new(me: u64, state: LayoutState) -> Self {
-        let keeper = LayoutKeeper::new(NodeId(me), LayoutTimings::default(), state, Random::from_seed(me));
+        let keeper = LayoutReplicator::new(NodeId(me), LayoutTimings::default(), state, Random::from_seed(me));
         let mut scene = Self { keeper, now: Time(1) };
         // Peers are not known yet, so the first digest goes to nobody.
         let effects = scene.feed(LayoutInput::Tick);

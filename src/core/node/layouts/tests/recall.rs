@@ -2,8 +2,8 @@
 
 use super::{Scene, first, message_of, next, send};
 use crate::base::NodeId;
-use crate::node::layouts::{Bearings, LayoutEffect, LayoutInput, LayoutState, Loss};
-use crate::replication::{Ballot, Hearing, LayoutMessage, LayoutNews};
+use crate::node::layouts::{DiskLoss, LayoutEffect, LayoutFreshness, LayoutInput, LayoutState};
+use crate::replication::{Ballot, LayoutMessage, LayoutUpdate, VoterCoverage};
 use crate::ring::Layout;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,20 +13,20 @@ const LONG: Duration = Duration::from_secs(40);
 
 /// Node 2, whose disk is new, in a cluster at rest.
 fn wiped(layout: &Arc<Layout>) -> Scene {
-    Scene::new(2, LayoutState::new(Arc::clone(layout)).after_loss(Loss::Empty))
+    Scene::new(2, LayoutState::new(Arc::clone(layout)).after_loss(DiskLoss::Empty))
 }
 
 /// The same once a member has told it what holds, and it goes by that.
 fn told(layout: &Arc<Layout>) -> Scene {
     let mut scene = wiped(layout);
     scene.hear(1, LayoutMessage::State(news_of(layout)));
-    assert_eq!(scene.keeper.live().bearings, Bearings::Known);
+    assert_eq!(scene.keeper.live().freshness, LayoutFreshness::Known);
     scene
 }
 
-fn news_of(layout: &Arc<Layout>) -> LayoutNews {
+fn news_of(layout: &Arc<Layout>) -> LayoutUpdate {
     let other = Scene::of(1, layout).keeper;
-    LayoutNews { digest: other.digest(), versions: Vec::new(), reading: 1, trackers: other.trackers() }
+    LayoutUpdate { digest: other.digest(), versions: Vec::new(), reading: 1, trackers: other.trackers() }
 }
 
 /// The attempt that it begins of itself, by the messages it sends.
@@ -46,7 +46,7 @@ fn begun(effects: &[LayoutEffect]) -> Ballot {
 
 fn is_asked_to_promise(scene: &mut Scene) -> Vec<LayoutEffect> {
     let ballot = Ballot { round: u64::MAX - 1, proposer: NodeId(1) };
-    scene.hear(1, LayoutMessage::Prepare { version: 2, ballot, hearing: Hearing::Partial })
+    scene.hear(1, LayoutMessage::Prepare { version: 2, ballot, hearing: VoterCoverage::Partial })
 }
 
 fn has_voice(scene: &mut Scene) -> bool {
@@ -60,13 +60,13 @@ fn has_voice(scene: &mut Scene) -> bool {
 fn without_bearings_it_asks_until_a_member_has_told_it() {
     let one = first(&[1, 2, 3]);
     let mut scene = wiped(&one);
-    assert_eq!(scene.keeper.live().bearings, Bearings::Lost);
+    assert_eq!(scene.keeper.live().freshness, LayoutFreshness::Lost);
     let news = news_of(&one);
     assert_ne!(scene.keeper.digest(), news.digest, "else nobody would answer it");
     scene.hear(9, LayoutMessage::State(news.clone()));
-    assert_eq!(scene.keeper.live().bearings, Bearings::Lost, "9 is no member");
+    assert_eq!(scene.keeper.live().freshness, LayoutFreshness::Lost, "9 is no member");
     scene.hear(1, LayoutMessage::State(news.clone()));
-    assert_eq!(scene.keeper.live().bearings, Bearings::Known);
+    assert_eq!(scene.keeper.live().freshness, LayoutFreshness::Known);
     assert_eq!(scene.keeper.digest(), news.digest);
 }
 
@@ -96,7 +96,7 @@ fn it_neither_promises_nor_accepts_before_it_has_asked() {
     let ballot = Ballot { round: 1, proposer: NodeId(1) };
     let forgotten = send(&[1], LayoutMessage::Forgotten { version: 2, ballot });
     assert_eq!(
-        scene.feed(message_of(1, LayoutMessage::Prepare { version: 2, ballot, hearing: Hearing::Partial })),
+        scene.feed(message_of(1, LayoutMessage::Prepare { version: 2, ballot, hearing: VoterCoverage::Partial })),
         [forgotten]
     );
     let layout = next(&one, &[1, 2, 3, 4]);
@@ -157,7 +157,7 @@ fn a_proposer_who_has_heard_of_everyone_has_its_vote() {
     let mut scene = told(&one);
     let at = |round| Ballot { round, proposer: NodeId(1) };
     let accept = |round| LayoutMessage::Accept { version: 2, ballot: at(round), layout: next(&one, &[1, 2, 4]) };
-    let prepare = LayoutMessage::Prepare { version: 2, ballot: at(2), hearing: Hearing::Complete };
+    let prepare = LayoutMessage::Prepare { version: 2, ballot: at(2), hearing: VoterCoverage::Complete };
     let promise = LayoutMessage::Promise { version: 2, ballot: at(2), accepted: None };
     assert_eq!(scene.hear(1, prepare), [send(&[1], promise)]);
     assert_eq!(scene.hear(1, accept(3)), [], "not promised");

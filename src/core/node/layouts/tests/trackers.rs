@@ -3,7 +3,7 @@
 use super::{Scene, first, next, tracker};
 use crate::base::NodeId;
 use crate::node::layouts::trackers::Trackers;
-use crate::node::layouts::{LayoutEffect, LayoutInput, LayoutNotice, LayoutState};
+use crate::node::layouts::{LayoutEffect, LayoutEvent, LayoutInput, LayoutState};
 use crate::replication::LayoutTracker;
 use crate::ring::Layout;
 use std::sync::Arc;
@@ -64,7 +64,7 @@ fn everyone_who_counts_must_be_complete_before_it_is_read_by() {
     let mut scene = changing(&two, &one, &all);
     assert!(scene.live().is_settled());
     let effects = scene.settle(LayoutInput::Persisted);
-    assert!(effects.contains(&LayoutEffect::Notice(LayoutNotice::Reading { version: 2 })));
+    assert!(effects.contains(&LayoutEffect::Event(LayoutEvent::ReadsSwitched { version: 2 })));
     assert_eq!((scene.live().reading, scene.versions()), (2, vec![1, 2]));
 }
 
@@ -89,7 +89,7 @@ fn who_comes_back_after_its_death_counts() {
     state.adopt(three);
     let scene = Scene::new(1, state);
     assert!(!scene.live().declared_dead(NodeId(3)));
-    assert!(scene.live().counted().contains(&NodeId(3)));
+    assert!(scene.live().active_members().contains(&NodeId(3)));
 }
 
 #[test]
@@ -98,13 +98,13 @@ fn an_ended_version_is_given_up_and_then_forgotten() {
     let two = next(&one, &[2, 3]);
     let mut scene = changing(&two, &one, &[(1, tracker(2)), (2, tracker(2)), (3, tracker(2))]);
     let effects = scene.settle(LayoutInput::Persisted);
-    assert!(effects.contains(&LayoutEffect::Notice(LayoutNotice::Ended { version: 1 })));
+    assert!(effects.contains(&LayoutEffect::Event(LayoutEvent::Ended { version: 1 })));
     let live = scene.live();
     assert_eq!((scene.versions(), &live.ending[..]), (vec![2], &[Arc::clone(&one)][..]));
     let owned: Vec<_> = one.partitions_of(NodeId(1)).collect();
-    assert!(!owned.is_empty() && owned.iter().all(|partition| live.gives_up(*partition, NodeId(1))));
+    assert!(!owned.is_empty() && owned.iter().all(|partition| live.must_drop(*partition, NodeId(1))));
     let lasting: Vec<_> = two.partitions_of(NodeId(2)).collect();
-    assert!(!lasting.iter().any(|partition| live.gives_up(*partition, NodeId(2))));
+    assert!(!lasting.iter().any(|partition| live.must_drop(*partition, NodeId(2))));
 
     scene.settle(LayoutInput::Drained { revision: live.revision });
     assert!(scene.live().ending.is_empty());

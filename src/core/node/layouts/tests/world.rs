@@ -4,8 +4,8 @@
 use super::{first, node};
 use crate::base::{NodeId, Now, Random, Time, WallTime};
 use crate::node::layouts::{
-    ApplyError, Bearings, LayoutEffect, LayoutInput, LayoutKeeper, LayoutNotice, LayoutState, LayoutTimings,
-    LiveLayouts, Loss,
+    ApplyError, DiskLoss, LayoutEffect, LayoutEvent, LayoutFreshness, LayoutInput, LayoutReplicator, LayoutState,
+    LayoutTimings, LiveLayouts,
 };
 use crate::replication::LayoutMessage;
 use crate::ring::Layout;
@@ -38,7 +38,7 @@ pub(super) enum Weather {
 
 /// One node: its machine, its disk, and what its shards are at.
 pub(super) struct Host {
-    keeper: Option<LayoutKeeper>,
+    keeper: Option<LayoutReplicator>,
     life: u64,
     pub(super) disk: LayoutState,
     /// Asked to be durable, in this order.
@@ -215,7 +215,7 @@ impl World {
         }
         host.life += 1;
         host.disk = rmp_serde::from_slice(&rmp_serde::to_vec_named(&host.disk).unwrap()).unwrap();
-        let keeper = LayoutKeeper::new(id, LayoutTimings::default(), host.disk.clone(), random);
+        let keeper = LayoutReplicator::new(id, LayoutTimings::default(), host.disk.clone(), random);
         let live = Arc::clone(keeper.live());
         host.keeper = Some(keeper);
         host.next_tick = Time::NEVER;
@@ -272,13 +272,13 @@ impl World {
             }
             LayoutEffect::Live(live) => self.take_live(id, live),
             LayoutEffect::Applied { request, result } => self.answered(request, result),
-            LayoutEffect::Notice(LayoutNotice::Conflict { version, .. }) => {
+            LayoutEffect::Event(LayoutEvent::Conflict { version, .. }) => {
                 self.fail(format!("{id} sees two layouts under {version}"));
             }
-            LayoutEffect::Notice(LayoutNotice::SetBack) if !self.wipes => {
+            LayoutEffect::Event(LayoutEvent::RolledBack) if !self.wipes => {
                 self.fail(format!("{id} takes itself for set back"));
             }
-            LayoutEffect::Ordered { .. } | LayoutEffect::Notice(_) => {}
+            LayoutEffect::TransfersSet { .. } | LayoutEffect::Event(_) => {}
         }
     }
 
@@ -395,14 +395,14 @@ impl World {
     fn check_pair(&mut self, one: NodeId, other: NodeId) {
         let (Some(host), Some(peer)) = (self.hosts.get(&one), self.hosts.get(&other)) else { return };
         let (Some(live), Some(theirs)) = (host.open.last(), peer.open.last()) else { return };
-        let counts = theirs.counted().contains(&other) && !self.declared.contains(&other);
+        let counts = theirs.active_members().contains(&other) && !self.declared.contains(&other);
         // Before it joined, and once its last version has ended for others, it is a gateway: nobody waits for it, and
         // replicas refuse what it reads by.
         let floor = self.oldest.get(&live.oldest().version).copied().unwrap_or(1);
         let member = |view: &&Arc<LiveLayouts>| {
             let owner = |layout: &Arc<Layout>| layout.version >= floor && layout.node(other).is_some();
             // Without bearings it asks nobody.
-            view.bearings == Bearings::Known && view.versions.iter().any(owner)
+            view.freshness == LayoutFreshness::Known && view.versions.iter().any(owner)
         };
         let as_member: Vec<_> = peer.open.iter().filter(member).collect();
         let reads_by = as_member.iter().map(|view| view.reading).min().unwrap_or(u64::MAX);
@@ -411,7 +411,7 @@ impl World {
         if counts && peer.keeper.is_some() && reads_by < live.oldest().version {
             wrong = Some(format!("{other} reads by {reads_by} and {one} has ended it"));
         }
-        let counted = live.counted();
+        let counted = live.active_members();
         // One whose disk was lost writes nothing before it has filled.
         if counted.contains(&other) && counts && peer.disk.forgotten.is_none() {
             let routes_by = if peer.keeper.is_some() { routes_by } else { peer.disk.newest().version };
@@ -537,7 +537,7 @@ impl World {
         let newest = live.newest();
         let mut nodes = newest.nodes.clone();
         // Also one that has just left: its old version cannot end without it.
-        let dead = self.killed.filter(|killed| live.counted().contains(killed));
+        let dead = self.killed.filter(|killed| live.active_members().contains(killed));
         if let Some(dead) = dead {
             nodes.retain(|node| node.id != dead);
         }
@@ -576,7 +576,7 @@ impl World {
         let Some(&id) = self.random.pick(&ids).filter(|_| self.hosts.iter().all(remembers)) else { return };
         self.crash_of(id);
         let first = Arc::clone(&self.chosen[&1]);
-        self.hosts.get_mut(&id).unwrap().disk = LayoutState::new(first).after_loss(Loss::Empty);
+        self.hosts.get_mut(&id).unwrap().disk = LayoutState::new(first).after_loss(DiskLoss::Empty);
     }
 
     fn crash_of(&mut self, id: NodeId) {
