@@ -3,8 +3,8 @@
 
 use dunlin::causal::{Actor, Dot, DotSet};
 use dunlin::ring::PartitionId;
-use dunlin::runtime::disk::RealDisk;
-use dunlin::runtime::open_files::OpenFiles;
+use dunlin::runtime::process::open_files::OpenFiles;
+use dunlin::runtime::storage::disk::RealDisk;
 use dunlin::store::{
     AppendError, Body, CodecOptions, Durability, InitialState, OpenOptions, OpenOutcome, Record, open,
 };

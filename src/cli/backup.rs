@@ -2,8 +2,8 @@
 
 use super::exit::Failure;
 use super::stdout::OutputFormat;
-use crate::runtime::backup::back_up;
-use crate::runtime::open_files::OpenFiles;
+use crate::runtime::maintenance::backup::back_up;
+use crate::runtime::process::open_files::OpenFiles;
 use crate::store::{BackupError, BackupSummary, DiskErrorKind};
 use serde_json::json;
 use std::path::PathBuf;

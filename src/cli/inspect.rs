@@ -4,8 +4,8 @@ mod as_json;
 
 use super::exit::Failure;
 use super::stdout::OutputFormat;
-use crate::runtime::disk::RealDisk;
-use crate::runtime::encryption::{KEY_VARIABLE, encryption, key_variable};
+use crate::runtime::storage::disk::RealDisk;
+use crate::runtime::storage::encryption::{KEY_VARIABLE, encryption, key_variable};
 use crate::store::{
     Closed, Encryption, Finding, FindingKind, Inconsistency, InspectDepth, InspectedSealed, InspectedSegment,
     Inspection, LockedFiles, OpenError, OpenOutcome, RotationReason, Sequence, inspect as look, inspect_encrypted,

@@ -6,13 +6,13 @@ use super::logging;
 use super::overrides::Overrides;
 use super::pid_file::PidFile;
 use super::shutdown::{Parent, Signals, requested};
-use crate::runtime::disk::RealDisk;
 #[cfg(feature = "otlp")]
 use crate::runtime::http::Traces;
 use crate::runtime::http::WallClock;
 use crate::runtime::join::{Candidate, Prepared, Ticket, load_joined_settings, prepare};
 use crate::runtime::server;
 use crate::runtime::settings::{Settings, SettingsError, Sources};
+use crate::runtime::storage::disk::RealDisk;
 use std::path::{Path, PathBuf};
 
 /// Run one node.

@@ -1,9 +1,9 @@
 //! How a node is entered by HTTP, as its settings and files say.
 
 use super::access::{ADMIN_TOKEN_FILE, AnonymousAccess, Authenticator, BearerToken};
+use super::data_dir::identity::{NodeIdentity, write_durably};
 use super::http::{HttpTls, HttpTlsFiles};
-use super::identity::{NodeIdentity, write_durably};
-use super::serve_error::ServeError;
+use super::process::error::ServeError;
 use super::settings::Settings;
 use std::sync::Arc;
 

@@ -1,33 +1,33 @@
 //! A node as a process: everything opened in order, run, and closed in order.
 
 use super::access::{AccessAdmin, Authenticator, NamespaceCompression};
-use super::certificate_watch::CertificateWatcher;
-use super::certificates::TlsFiles;
-use super::control_handle::{ControlInbox, control_channel};
-use super::detector::{DetectorCertificates, DetectorEndpoint};
-use super::disk::RealDisk;
-use super::driver::DriverExit;
-use super::drivers::{Drivers, Parts};
-use super::encryption::{encryption, key_variable};
+use super::cluster::control_handle::{ControlInbox, control_channel};
+use super::cluster::layout_service::LayoutService;
+use super::control::addresses::{last_addresses, persist_addresses};
+use super::control::member_log::MemberLog;
+use super::control::task::{ClusterSnapshot, ControlTask, LEAVE_GRACE, Lifecycle, entropy};
+use super::data_dir::identity::NodeIdentity;
+use super::data_dir::layouts::layouts_after_recovery;
 use super::front_door::{gate, open_front_door};
 use super::http::{
     self, Audit, CoreHandle, Drain, HttpAccess, HttpState, MAX_ASSIGNED_CONNECTIONS, TokenSecrets, WallClock,
 };
-use super::identity::NodeIdentity;
 use super::join::JoinServer;
-use super::kept_addresses::{last_addresses, persist_addresses};
-use super::kept_layouts::layouts_after_recovery;
-use super::layout_desk::LayoutService;
-use super::member_log::MemberLog;
-use super::membership::{ClusterSnapshot, ControlTask, LEAVE_GRACE, Lifecycle, entropy};
-use super::metrics::Metrics;
-use super::open_files::OpenFiles;
-pub use super::serve_error::ServeError;
+use super::maintenance::unknown_files;
+pub use super::process::error::ServeError;
+use super::process::open_files::OpenFiles;
 use super::settings::Settings;
-use super::shards::{ShardThreads, ShardWork, Started};
-use super::transport::limits::max_frame_bytes;
+use super::shard::builder::{Drivers, Parts};
+use super::shard::driver::DriverExit;
+use super::shard::threads::{ShardThreads, ShardWork, Started};
+use super::storage::disk::RealDisk;
+use super::storage::encryption::{encryption, key_variable};
+use super::telemetry::metrics::Metrics;
+use super::tls::certificates::TlsFiles;
+use super::tls::watcher::CertificateWatcher;
+use super::transport::detector::{DetectorCertificates, DetectorEndpoint};
+use super::transport::quic::limits::max_frame_bytes;
 use super::transport::{JOIN_PROTOCOL, Received, Transport, TransportConfig};
-use super::unknown_files;
 use crate::base::{ClusterId, NodeId};
 use crate::causal::{Actor, TokenSecret};
 use crate::membership::{Detector, Identity};

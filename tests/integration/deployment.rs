@@ -3,9 +3,9 @@
 use dunlin::base::NodeId;
 use dunlin::node::NodeEvent;
 use dunlin::replication::{Failure, Outcome};
-use dunlin::runtime::metrics::Metrics;
 use dunlin::runtime::settings::KNOBS;
-use dunlin::runtime::status::{ClusterStatus, HintStatus, TransferStatus};
+use dunlin::runtime::telemetry::metrics::Metrics;
+use dunlin::runtime::telemetry::status::{ClusterStatus, HintStatus, TransferStatus};
 use dunlin::runtime::transport::TransportCounters;
 use std::collections::BTreeSet;
 use std::fs;
@@ -39,10 +39,9 @@ fn metrics() -> String {
 
 /// The names by which the program registers metrics. Those with labels are not told before they have met something.
 fn registered() -> Vec<String> {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/runtime/metrics");
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/runtime/telemetry/metrics");
     let files = fs::read_dir(directory).expect("modules of metrics").map(|file| file.expect("a module").path());
-    let texts = files.chain([Path::new(env!("CARGO_MANIFEST_DIR")).join("src/runtime/metrics.rs")]);
-    let texts: String = texts.map(|file| fs::read_to_string(file).expect("a module")).collect();
+    let texts: String = files.map(|file| fs::read_to_string(file).expect("a module")).collect();
     let calls =
         texts.split(".register(").skip(1).filter_map(|call| call.trim_start().strip_prefix('"')?.split('"').next());
     calls.map(String::from).collect()

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use dunlin::base::{ClusterId, HybridTime, Key, NodeId};
 use dunlin::causal::{Actor, Content, Dot, DotSet, Filled, Version};
 use dunlin::replication::{ClockEntry, Message};
-use dunlin::runtime::certificates::{Authority, IssuedCertificate, TlsFiles, cluster_name, node_name};
-use dunlin::runtime::detector::{DetectorEndpoint, DetectorPacket};
+use dunlin::runtime::tls::certificates::{Authority, IssuedCertificate, TlsFiles, cluster_name, node_name};
+use dunlin::runtime::transport::detector::{DetectorEndpoint, DetectorPacket};
 use dunlin::runtime::transport::limits::{IDLE_TIMEOUT, KEEP_ALIVE, max_frame_bytes};
 use dunlin::runtime::transport::{
     Preamble, Received, StreamKind, Transport, TransportConfig, TransportCounters, TransportError,

@@ -6,7 +6,7 @@ use dunlin_core::base::Time;
 use dunlin_core::membership::{Detector, DetectorInput};
 use std::collections::VecDeque;
 
-/// As `runtime::detector::RECEIVED`: what a process that stands still finds when it goes on; the rest is
+/// As `runtime::transport::detector::RECEIVED`: what a process that stands still finds when it goes on; the rest is
 /// dropped.
 const MAX_QUEUED: usize = 1024;
 

@@ -1,4 +1,4 @@
-//! The connections of one node, as `runtime::detector` has them: one for both directions, dialled when there is
+//! The connections of one node, as `runtime::transport::detector` has them: one for both directions, dialled when there is
 //! something to say, given up when nothing was heard for a while.
 
 use dunlin_core::base::Time;

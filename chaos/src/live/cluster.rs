@@ -9,7 +9,7 @@ use super::small_disk::SmallDisk;
 use dunlin::base::Random;
 use dunlin::causal::TokenSecret;
 use dunlin::client::Client;
-use dunlin::runtime::reserved_port::ReservedPort;
+use dunlin::runtime::process::reserved_port::ReservedPort;
 use std::fs::DirBuilder;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::os::unix::fs::DirBuilderExt;

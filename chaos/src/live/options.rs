@@ -11,7 +11,7 @@ use super::visit;
 use clap::Parser;
 use dunlin::cli::login::{LoginArgs, Secret};
 use dunlin::client::Client;
-use dunlin::runtime::open_files::OpenFiles;
+use dunlin::runtime::process::open_files::OpenFiles;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

@@ -33,7 +33,7 @@ use super::exit::Failure;
 use super::shutdown::Signals;
 use super::stdout::print;
 use crate::client::Client;
-use crate::runtime::open_files::OpenFiles;
+use crate::runtime::process::open_files::OpenFiles;
 pub(super) use options::Bench;
 use options::Output;
 use plan::Plan;

@@ -166,7 +166,7 @@ async fn placement(client: &Client) -> Result<Placement, String> {
 mod tests {
     use super::*;
     use crate::client::Security;
-    use crate::runtime::reserved_port::ReservedPort;
+    use crate::runtime::process::reserved_port::ReservedPort;
     use std::net::TcpListener;
 
     #[test]

@@ -1,8 +1,8 @@
 //! The files a cluster is born with.
 
 use super::plan::{Plan, PlannedNode};
-use crate::runtime::certificates::Authority;
 use crate::runtime::settings::file_with;
+use crate::runtime::tls::certificates::Authority;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};

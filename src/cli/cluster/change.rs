@@ -6,7 +6,7 @@ use crate::cli::exit::Failure;
 use crate::client::Method;
 use crate::node::TransferMode;
 use crate::ring::ChangePlan;
-use crate::runtime::layout_desk::{ChangeRequest, LayoutReport, NodeProgress};
+use crate::runtime::cluster::layout_service::{ChangeRequest, LayoutReport, NodeProgress};
 use serde_json::Value;
 
 /// Let a member that holds nothing yet hold partitions (staged until `apply`)

@@ -37,7 +37,7 @@ pub struct DiskError {
     pub detail: String,
 }
 
-/// One directory. Two implementations: the real file system (`runtime::disk`) and the simulated one of
+/// One directory. Two implementations: the real file system (`runtime::storage::disk`) and the simulated one of
 /// the chaos crate. Calls are synchronous: recovery and compaction are sequences.
 ///
 /// Contract: after `sync` returns, all earlier writes to that file survive a crash, provided the file's

@@ -9,7 +9,7 @@ use super::rules::{Token, User, policy_of_namespace, policy_of_token, policy_of_
 use super::token::BearerToken;
 use crate::base::WallTime;
 use crate::policy::PolicyError;
-use crate::runtime::control_handle::ControlHandle;
+use crate::runtime::cluster::control_handle::ControlHandle;
 use crate::runtime::http::MAX_TTL_MS;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;

@@ -5,7 +5,7 @@ use super::drain::Drain;
 use super::path;
 use super::problem::{Code, Problem, RETRY_AFTER_SECONDS};
 use super::siblings;
-use crate::runtime::status::ClusterStatus;
+use crate::runtime::telemetry::status::ClusterStatus;
 use hyper::StatusCode;
 use hyper::header::{HeaderValue, RETRY_AFTER};
 use serde_json::{Value, json};

@@ -2,7 +2,7 @@
 
 use crate::node::{Input, Sharding};
 use crate::replication::{Command, Failure, ListCommand, Operation, Options, Outcome, Quorum};
-use crate::runtime::status::ClusterStatus;
+use crate::runtime::telemetry::status::ClusterStatus;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc::error::TrySendError;

@@ -3,7 +3,7 @@
 use super::answer::{self, Response};
 use super::core::CoreHandle;
 use crate::replication::{CallKind, CallResult, Explanation, ReplicaCall};
-use crate::runtime::status::ClusterStatus;
+use crate::runtime::telemetry::status::ClusterStatus;
 use hyper::header::HeaderName;
 use serde_json::{Map, Value, json};
 

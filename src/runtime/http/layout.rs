@@ -5,7 +5,7 @@ use super::audit::changing;
 use super::problem::{Code, Problem};
 use crate::node::{ApplyError, TransferMode};
 use crate::ring::ChangeError;
-use crate::runtime::layout_desk::{ChangeRequest, LayoutService, LayoutServiceError};
+use crate::runtime::cluster::layout_service::{ChangeRequest, LayoutService, LayoutServiceError};
 use hyper::StatusCode;
 use serde_json::json;
 

@@ -2,7 +2,7 @@
 
 use super::answer::{self, Response};
 use crate::replication::Failure;
-use crate::runtime::status::ClusterStatus;
+use crate::runtime::telemetry::status::ClusterStatus;
 use hyper::StatusCode;
 use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER};
 use serde_json::{Map, Value, json};

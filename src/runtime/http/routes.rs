@@ -8,7 +8,7 @@ use super::route_parameters::{
     CONTEXT, CURSOR, EXPLAIN, IF_MATCH, IF_NONE_MATCH, LIMIT, METADATA, PREFIX, R, RESOLVE, SIBLING, SLOPPY, START,
     TIMEOUT, TTL, TTL_HEADER, VALUES, W,
 };
-use crate::runtime::metrics;
+use crate::runtime::telemetry::metrics;
 
 /// Every route. `/kv/{key}` comes first: nearly every request is one.
 pub(super) static ROUTES: &[Route] = &[

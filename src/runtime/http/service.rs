@@ -20,7 +20,7 @@ use super::state::HttpState;
 use crate::base::Key;
 use crate::node::TransferMode;
 use crate::runtime::access::{Authenticator, Caller, Role};
-use crate::runtime::metrics;
+use crate::runtime::telemetry::metrics;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hyper::body::Incoming;

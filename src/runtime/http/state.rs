@@ -14,7 +14,7 @@ use crate::causal::TokenSecret;
 use crate::policy::Policies;
 use crate::replication::Options;
 use crate::runtime::access::{AccessAdmin, AnonymousAccess, Authenticator};
-use crate::runtime::metrics::Metrics;
+use crate::runtime::telemetry::metrics::Metrics;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use tokio::sync::Semaphore;
@@ -55,7 +55,7 @@ pub struct HttpState {
     /// Seal and open tokens.
     pub secrets: TokenSecrets,
     /// Where operators change the layout; none in a process that has none.
-    pub layouts: Option<crate::runtime::layout_desk::LayoutService>,
+    pub layouts: Option<crate::runtime::cluster::layout_service::LayoutService>,
     /// What a request gets that does not say otherwise.
     pub defaults: Options,
     /// Bytes of bodies held at once: [`HttpLimits::bodies`].

@@ -1,7 +1,7 @@
 //! HTTPS: the certificate that clients see, who may show one of its own, and new ones without a restart.
 
-use crate::runtime::beat::next_tick;
-use crate::runtime::certificates::{CertificateError, expires_at, provider};
+use crate::runtime::process::aligned_timer::next_tick;
+use crate::runtime::tls::certificates::{CertificateError, expires_at, provider};
 use arc_swap::ArcSwap;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};

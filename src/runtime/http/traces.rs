@@ -5,7 +5,7 @@ use super::answer::Response;
 use super::core::CoreHandle;
 use super::route::Found;
 use crate::replication::{CallKind, Command, Explain, Explanation, Outcome, ReplicaCall};
-use crate::runtime::status::ClusterStatus;
+use crate::runtime::telemetry::status::ClusterStatus;
 use hyper::Request;
 use hyper::body::Incoming;
 use opentelemetry::trace::{FutureExt, Span, SpanKind, Status, TraceContextExt, Tracer};

@@ -1,20 +1,20 @@
 //! A node that is not one yet: what it draws, whom it asks, what it keeps of the answer.
 
-use super::files::{
-    AUTHORITY_FILE, CERTIFICATE_FILE, JOINING_FILE, KEY_FILE, SECRET_FILES, SETTINGS_FILE, is_ignorable,
-    load_joined_settings,
-};
-use super::inquiry::{JoinClient, JoinClientError};
+use super::client::{JoinClient, JoinClientError};
 use super::message::{Admission, JoinRequest, JoinResponse};
 use super::ticket::Ticket;
 use crate::base::NodeId;
 use crate::node::ActorGcMode;
 use crate::ring::Layout;
-use crate::runtime::certificates::TlsFiles;
-use crate::runtime::identity::{self, write_durably};
-use crate::runtime::kept_policies::save_policies;
-use crate::runtime::serve_error::ServeError;
+use crate::runtime::data_dir::identity::{self, write_durably};
+use crate::runtime::data_dir::join_files::{
+    AUTHORITY_FILE, CERTIFICATE_FILE, JOINING_FILE, KEY_FILE, SECRET_FILES, SETTINGS_FILE, is_ignorable,
+    load_joined_settings,
+};
+use crate::runtime::data_dir::policies::save_policies;
+use crate::runtime::process::error::ServeError;
 use crate::runtime::settings::{HostPort, Settings, file_with};
+use crate::runtime::tls::certificates::TlsFiles;
 use crate::store::FileName;
 use rcgen::{CertificateParams, KeyPair};
 use serde_bytes::ByteBuf;
@@ -285,9 +285,9 @@ impl Candidate {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runtime::certificates::Authority;
     use crate::runtime::join::ticket::Invitation;
     use crate::runtime::join::ticket::tests::{CLUSTER, invitation};
+    use crate::runtime::tls::certificates::Authority;
 
     fn ticket(invitation: Invitation) -> Ticket {
         let authority = Authority::generate(CLUSTER).unwrap();

@@ -11,18 +11,16 @@
 //! layout says so. Invariant: a ticket lets in one node, once, before it expires (decision 0042); nothing
 //! is believed of the other side before the pinned authority, or the ticket's secret, has proved it.
 
-mod book;
 mod candidate;
-mod desk;
-mod files;
-mod inquiry;
+mod client;
 mod message;
-mod pinned;
+mod pinned_verifier;
+mod server;
 mod ticket;
+mod used_tickets;
 
+pub use crate::runtime::data_dir::join_files::load_joined_settings;
 pub use candidate::{Candidate, Prepared, prepare};
-pub use files::load_joined_settings;
 pub use ticket::{Invitation, Ticket, TicketError};
 
-pub(super) use desk::JoinServer;
-pub(super) use files::{JOINED_FILES, is_join_file};
+pub(super) use server::JoinServer;

@@ -1,7 +1,7 @@
 //! The ticket: one line that an operator carries from a cluster to a new node.
 
 use crate::base::{ClusterId, NodeId};
-use crate::runtime::certificates::{Authority, CertificateError};
+use crate::runtime::tls::certificates::{Authority, CertificateError};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::{Deserialize, Serialize};

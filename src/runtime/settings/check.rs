@@ -1,6 +1,6 @@
 //! How settings must fit together.
 
-use super::problem::Problem;
+use super::error::Problem;
 use super::value::Values;
 use super::{Settings, duration_text};
 use crate::base::ClusterId;

@@ -1,6 +1,6 @@
 //! The configuration file: TOML, with the place of every value kept for messages.
 
-use super::problem::{Origin, Problem};
+use super::error::{Origin, Problem};
 use super::value::{Raw, Values};
 use super::{KNOBS, SECTIONS};
 use std::ops::Range;

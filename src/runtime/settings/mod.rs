@@ -10,25 +10,25 @@
 //! else; `configs/node.toml` and `docs/configuration.md` are written from it (tests/configs.rs compares).
 
 mod check;
+mod conversions;
 mod document;
+mod error;
 mod file;
 mod host_port;
-mod kinds;
-mod knob;
-mod parts;
-mod problem;
 mod sources;
+mod spec;
 mod table;
+mod types;
 mod units;
 mod value;
 
 pub use crate::store::Durability;
 pub use check::{NAME_RULE, is_name};
 pub use document::{example_file, file_with, reference_page};
+pub use error::{Problem, SettingsError};
 pub use host_port::{HostPort, HostPortError};
-pub use kinds::{LogFormat, LogLevel};
-pub use knob::{Bounds, SettingSpec, Shape};
-pub use problem::{Problem, SettingsError};
 pub use sources::Sources;
+pub use spec::{Bounds, SettingSpec, Shape};
 pub use table::{Cluster, Defaults, KNOBS, Limits, Log, Membership, Node, Repair, SECTIONS, Settings, Storage, Tls};
+pub use types::{LogFormat, LogLevel};
 pub use units::{Size, duration_text, parse_duration};

@@ -1,10 +1,10 @@
 //! Where settings come from, and which source wins.
 
 use super::check::check;
-use super::problem::{Origin, Problem, SettingsError};
+use super::error::{Origin, Problem, SettingsError};
 use super::value::{Raw, Values};
 use super::{KNOBS, SECTIONS, Settings, file};
-use crate::runtime::encryption::KEY_VARIABLE;
+use crate::runtime::storage::encryption::KEY_VARIABLE;
 use std::path::{Path, PathBuf};
 
 /// Largest configuration file that is read: far above any real one, and no device or log by mistake.

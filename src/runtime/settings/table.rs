@@ -1,6 +1,6 @@
 //! The table: every setting there is, with type, unit, default, bounds, meaning and when to change it.
 
-use super::knob::{Bounds, SettingSpec, settings};
+use super::spec::{Bounds, SettingSpec, settings};
 use super::value::{Setting, Values};
 use super::{HostPort, LogFormat, LogLevel, Size};
 use crate::base::limits::{MAX_OPEN_COMMANDS, MAX_VALUE_BYTES};

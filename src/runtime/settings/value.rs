@@ -1,7 +1,7 @@
 //! From what a source says to a typed value.
 
-use super::knob::{SettingSpec, list_items};
-use super::problem::{Origin, Problem};
+use super::error::{Origin, Problem};
+use super::spec::{SettingSpec, list_items};
 use super::{Bounds, Shape};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -1,6 +1,6 @@
 //! How a message looks on the wire: preamble of a stream, frame of a message.
 
-use super::limits::{MAX_DEPTH, READ_BYTES, RETAINED_BUFFER_BYTES};
+use super::quic::limits::{MAX_DEPTH, READ_BYTES, RETAINED_BUFFER_BYTES};
 use crate::replication::Message;
 use bytes::{Buf, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};

@@ -1,16 +1,16 @@
 //! The dialling side: one task per peer dials it, for ever, and writes what waits for it.
 
-use super::close::Close;
-use super::counters::Counters;
-use super::endpoint::{DialError, dial};
 use super::frame::{FrameError, PREAMBLE_BYTES, Preamble, StreamKind};
-use super::limits::{
+use super::queue::{Pushed, Queue};
+use super::quic::close::Close;
+use super::quic::counters::Counters;
+use super::quic::endpoint::{DialError, dial};
+use super::quic::limits::{
     BULK_FROM_BYTES, BULK_QUEUE_BYTES, FOREGROUND_QUEUE_BYTES, HANDSHAKE_TIMEOUT, IDLE_TIMEOUT, INITIAL_BACKOFF,
     KEEP_ALIVE, MAX_BACKOFF, STABLE_CONNECTION_AGE, STALE_DIAL, WRITE_BYTES,
 };
-use super::queue::{Pushed, Queue};
 use crate::base::NodeId;
-use crate::runtime::beat::next_tick;
+use crate::runtime::process::aligned_timer::next_tick;
 use bytes::{Bytes, BytesMut};
 use quinn::{ClientConfig, Connection, ConnectionError, Endpoint, SendStream, WriteError};
 use std::collections::BTreeMap;

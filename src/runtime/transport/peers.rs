@@ -1,20 +1,20 @@
 //! The transport: every peer of this node.
 
-use super::accept::{Acceptor, JoinHandler};
-use super::close::Close;
-use super::counters::{Counters, TransportCounters};
-use super::endpoint::{EndpointKeys, Purpose, TransportError, configs, open};
 use super::frame::Encoder;
 use super::inboxes::Inboxes;
-use super::limits::{CLOSE_TIMEOUT, RECEIVED_BATCHES};
 use super::peer::{Dialler, Links, Peer, Priority};
 use super::queue::Pushed;
+use super::quic::accept::{Acceptor, JoinHandler};
+use super::quic::close::Close;
+use super::quic::counters::{Counters, TransportCounters};
+use super::quic::endpoint::{EndpointKeys, Purpose, TransportError, configs, open};
+use super::quic::limits::{CLOSE_TIMEOUT, RECEIVED_BATCHES};
 use super::reader::StreamReader;
 use super::received::Received;
 use crate::base::{ClusterId, NodeId};
 use crate::node::Sharding;
 use crate::replication::Message;
-use crate::runtime::certificates::{CertificateError, TlsFiles, node_name};
+use crate::runtime::tls::certificates::{CertificateError, TlsFiles, node_name};
 use bytes::Bytes;
 use quinn::{ClientConfig, Endpoint};
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,7 +40,7 @@ pub struct TransportConfig {
     pub connection_key: u64,
     /// This process: random, new at every start.
     pub epoch: u64,
-    /// Longest message sent or taken, in bytes of its encoding ([`super::limits::max_frame_bytes`]).
+    /// Longest message sent or taken, in bytes of its encoding ([`super::quic::limits::max_frame_bytes`]).
     /// Equal on all nodes, else the longest objects do not reach all.
     pub max_frame_bytes: usize,
 }

@@ -1,6 +1,6 @@
 //! What waits for one stream to a peer.
 
-use super::limits::QUEUED_FRAME_BYTES;
+use super::quic::limits::QUEUED_FRAME_BYTES;
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};

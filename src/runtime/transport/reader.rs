@@ -1,10 +1,10 @@
 //! The dialled side of a connection: reads a peer's streams, decodes, hands over whole batches.
 
-use super::close::Close;
-use super::counters::Counters;
 use super::frame::{Decoder, FrameError, PREAMBLE_BYTES, Preamble, StreamKind};
 use super::inboxes::{Closed, Inboxes};
-use super::limits::{BULK_RECEIVED_BYTES, FOREGROUND_RECEIVED_BYTES, HANDSHAKE_TIMEOUT, MAX_RESERVED_MESSAGES};
+use super::quic::close::Close;
+use super::quic::counters::Counters;
+use super::quic::limits::{BULK_RECEIVED_BYTES, FOREGROUND_RECEIVED_BYTES, HANDSHAKE_TIMEOUT, MAX_RESERVED_MESSAGES};
 use crate::base::NodeId;
 use crate::replication::Message;
 use quinn::{Connection, RecvStream};

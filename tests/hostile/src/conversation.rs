@@ -7,8 +7,8 @@ use dunlin::replication::{Command, NewContent, Operation, Options, Outcome, Read
 use dunlin::runtime::http::{
     ClientRequest, CoreHandle, CoreRequest, Drain, HttpAccess, HttpLimits, HttpState, TokenSecrets, serve_stream,
 };
-use dunlin::runtime::metrics::Metrics;
-use dunlin::runtime::status::ClusterStatus;
+use dunlin::runtime::telemetry::metrics::Metrics;
+use dunlin::runtime::telemetry::status::ClusterStatus;
 use dunlin::store::{KeyPage, KeyQuery, PageEnd};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -300,7 +300,7 @@ fn strangers_cost_the_issuer_little_and_keep_nobody_out_for_long() {
     let (cluster, a, port) = one();
     let layout = fs::read_to_string(cluster.home().join("layout.json")).unwrap();
     let layout: dunlin::ring::Layout = serde_json::from_str(&layout).unwrap();
-    let name = dunlin::runtime::certificates::cluster_name(layout.cluster);
+    let name = dunlin::runtime::tls::certificates::cluster_name(layout.cluster);
     let address = format!("127.0.0.1:{port}").parse().unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let idle = runtime.block_on(async {

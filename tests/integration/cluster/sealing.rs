@@ -5,7 +5,7 @@ use dunlin::base::Key;
 use dunlin::causal::{Actor, Dot, DotSet};
 use dunlin::client::Request;
 use dunlin::ring::{PartitionId, Partitioning};
-use dunlin::runtime::disk::RealDisk;
+use dunlin::runtime::storage::disk::RealDisk;
 use dunlin::store::{Body, CodecOptions, Durability, InitialState, OpenOptions, Record, open};
 use std::path::Path;
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 
 use dunlin::causal::{Actor, DotSet};
 use dunlin::ring::PartitionId;
-use dunlin::runtime::disk::RealDisk;
+use dunlin::runtime::storage::disk::RealDisk;
 use dunlin::store::{
     Body, CodecOptions, Disk, Durability, Encryption, InitialState, OpenOptions, Record, SecretKey, open,
 };

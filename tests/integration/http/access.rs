@@ -12,8 +12,8 @@ use dunlin::runtime::http::{
     BodyBudget, CoreHandle, Drain, HttpAccess, HttpLimits, HttpState, HttpTls, HttpTlsFiles, TokenSecrets, permissions,
     serve, system_wall_clock,
 };
-use dunlin::runtime::metrics::Metrics;
-use dunlin::runtime::status::ClusterStatus;
+use dunlin::runtime::telemetry::metrics::Metrics;
+use dunlin::runtime::telemetry::status::ClusterStatus;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};

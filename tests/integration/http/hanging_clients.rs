@@ -3,7 +3,7 @@
 
 use crate::support::dev_cluster::Cluster;
 use dunlin::client::{Lane, Lanes, Security};
-use dunlin::runtime::open_files::OpenFiles;
+use dunlin::runtime::process::open_files::OpenFiles;
 use futures_util::future::join_all;
 use serde_json::Value;
 use std::cell::Cell;

@@ -8,8 +8,8 @@ use dunlin::runtime::http::{
     BodyBudget, ClientRequest, CoreHandle, CoreRequest, Drain, HttpAccess, HttpLimits, HttpState, TokenSecrets, serve,
     system_wall_clock,
 };
-use dunlin::runtime::metrics::Metrics;
-use dunlin::runtime::status::ClusterStatus;
+use dunlin::runtime::telemetry::metrics::Metrics;
+use dunlin::runtime::telemetry::status::ClusterStatus;
 use dunlin::store::{KeyPage, KeyQuery, PageEnd};
 use hyper::header::HeaderName;
 use serde_json::{Value, json};

@@ -6,7 +6,7 @@ use super::{Case, Operation, operation};
 use dunlin::base::Key;
 use dunlin::causal::{Dot, DotSet};
 use dunlin::ring::PartitionId;
-use dunlin::runtime::disk::RealDisk;
+use dunlin::runtime::storage::disk::RealDisk;
 use dunlin::store::{
     Body, CodecOptions, DEFAULT_SEGMENT_BYTES, Durability, Index, InitialState, OpenOptions, Opened, PartitionTable,
     PreviousEntry, Record, RecordLocation, open,

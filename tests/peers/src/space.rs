@@ -9,7 +9,7 @@ use crate::engine::{Committer, Durable, Engine};
 use crate::engines::dunlin::{Dunlin, LogCommitter};
 use crate::measure::disk_bytes;
 use crate::plan::Bench;
-use dunlin::runtime::disk::RealDisk;
+use dunlin::runtime::storage::disk::RealDisk;
 use dunlin::store::{
     Compaction, CompactionOptions, DEFAULT_LIVE_SHARE, DEFAULT_SEGMENT_BYTES, Holder, Progress, Question,
 };

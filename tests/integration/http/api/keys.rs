@@ -10,8 +10,8 @@ use dunlin::runtime::http::{
     BodyBudget, ClientRequest, CoreHandle, CoreRequest, Drain, HttpAccess, HttpLimits, HttpState, TokenSecrets, serve,
     system_wall_clock,
 };
-use dunlin::runtime::metrics::Metrics;
-use dunlin::runtime::status::{
+use dunlin::runtime::telemetry::metrics::Metrics;
+use dunlin::runtime::telemetry::status::{
     ClusterStatus, HintStatus, MemberAddresses, MemberState, MemberStatus, NodeStatus, PartitionRow, PartitionStatus,
     TransferStatus,
 };

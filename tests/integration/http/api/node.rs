@@ -4,8 +4,8 @@ use super::keys::*;
 use dunlin::base::{Key, NodeId};
 use dunlin::client::{Method, Request};
 use dunlin::replication::{Failure, Outcome, Quorum};
-use dunlin::runtime::reserved_port::ReservedPort;
-use dunlin::runtime::status::ClusterStatus;
+use dunlin::runtime::process::reserved_port::ReservedPort;
+use dunlin::runtime::telemetry::status::ClusterStatus;
 use serde_json::json;
 use std::sync::Arc;
 

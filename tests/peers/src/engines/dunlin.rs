@@ -5,8 +5,8 @@ use crate::engine::{Committer, Durable, Engine};
 use dunlin::base::{HybridTime, Key};
 use dunlin::causal::{Actor, Content, Dot, DotSet, Object, Version, entry_hash};
 use dunlin::ring::{PartitionId, Partitioning};
-use dunlin::runtime::disk::RealDisk;
-use dunlin::runtime::log_jobs::LogJobs;
+use dunlin::runtime::storage::disk::RealDisk;
+use dunlin::runtime::storage::log_jobs::LogJobs;
 use dunlin::store::{
     Birth, Body, CodecOptions, DEFAULT_SEGMENT_BYTES, Durability, Log, OpenOptions, PartitionTable, Place, Published,
     Reader, Record, Sequence, open,

@@ -1,0 +1,7 @@
+//! The control thread, which runs failure detection, layout changes and policy replication.
+//!
+//! It has its own async runtime and UDP socket, so client load cannot delay the failure detector.
+
+pub(crate) mod addresses;
+pub(crate) mod member_log;
+pub(crate) mod task;

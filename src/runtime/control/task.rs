@@ -1,0 +1,363 @@
+//! The thread of [`Control`]: its own runtime, socket and endpoint, so that load cannot starve the detector.
+
+use super::member_log::MemberLog;
+use crate::base::{NodeId, Now, Random, Time, WallTime};
+use crate::membership::{DetectorInput, MemberEvent, MemberTable};
+use crate::node::{ApplyError, Control, ControlEffect, ControlInput, LayoutEvent, LayoutState, PolicyInput, View};
+use crate::policy::{Policies, PolicyError};
+use crate::replication::{LayoutTracker, Message};
+use crate::runtime::access::Authenticator;
+use crate::runtime::cluster::control_handle::{ControlInbox, ControlRequest};
+use crate::runtime::data_dir::layouts::{PersistStall, save_layouts_with_retry};
+use crate::runtime::data_dir::policies::save_policies;
+use crate::runtime::process::error::ServeError;
+use crate::runtime::telemetry::metrics::Metrics;
+use crate::runtime::transport::Transport;
+use crate::runtime::transport::detector::{DetectorEndpoint, DetectorPacket};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::{oneshot, watch};
+use tokio::task::JoinHandle;
+
+/// How long a node that leaves goes on telling so, and finishing what others have asked of it.
+pub(crate) const LEAVE_GRACE: Duration = Duration::from_secs(1);
+
+/// How long the node has to do with the others.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Lifecycle {
+    /// It is a member.
+    Running,
+    /// It says goodbye: nobody asks it for anything new.
+    Leaving,
+    /// Nobody here needs to know of the others any more.
+    Stopped,
+}
+
+/// Everyone known, as one snapshot.
+#[derive(Debug, Clone)]
+pub(crate) struct ClusterSnapshot {
+    pub(crate) members: MemberTable,
+    /// What requests are routed by.
+    pub(crate) view: Arc<View>,
+    /// How far the nodes of the live layouts have come.
+    pub(crate) trackers: BTreeMap<NodeId, LayoutTracker>,
+    /// Why this node must stop, if it must.
+    pub(crate) halted: Option<ServeError>,
+    /// Why it cannot keep the layouts for now, if it cannot.
+    pub(crate) persist_stall: Option<String>,
+    /// Whom the cluster lets in, as far as this node knows.
+    pub(crate) policies: Arc<Policies>,
+    /// Does it know anybody, or for certain that the cluster does not?
+    pub(crate) credentials_synced: bool,
+}
+
+impl ClusterSnapshot {
+    /// Nobody is known yet.
+    pub(crate) fn initial(view: Arc<View>) -> Self {
+        let knows_clients = view.layout().nodes.iter().all(|node| node.id == view.me);
+        Self {
+            members: MemberTable::default(),
+            view,
+            trackers: BTreeMap::new(),
+            halted: None,
+            persist_stall: None,
+            policies: Arc::default(),
+            credentials_synced: knows_clients,
+        }
+    }
+}
+
+/// A file on its way to the disk, if one is.
+type Saving = Option<JoinHandle<Result<(), String>>>;
+
+/// The thread's share of the node.
+pub(crate) struct ControlTask {
+    pub(crate) control: Control,
+    pub(crate) endpoint: DetectorEndpoint,
+    pub(crate) wall_clock: fn() -> WallTime,
+    /// Peers that have let this node in, with the epoch of their process.
+    pub(crate) links: watch::Receiver<BTreeMap<NodeId, u64>>,
+    pub(crate) members: watch::Sender<Arc<ClusterSnapshot>>,
+    pub(crate) stay: watch::Receiver<Lifecycle>,
+    /// Why the node must stop, once it must.
+    pub(crate) halted: Option<ServeError>,
+    pub(crate) inbox: ControlInbox,
+    pub(crate) transport: Arc<Transport>,
+    /// Where the layouts and the policies are kept.
+    pub(crate) directory: PathBuf,
+    /// The layouts on their way to the disk, on a thread that may wait for it.
+    pub(crate) saving: Saving,
+    pub(crate) shortage: PersistStall,
+    /// The policies on theirs.
+    pub(crate) saving_policies: Saving,
+    /// Operators who wait, by the number of their change or order.
+    pub(crate) operators: BTreeMap<u64, oneshot::Sender<Result<(), ApplyError>>>,
+    /// The same who set policies.
+    pub(crate) policy_writers: BTreeMap<u64, oneshot::Sender<Result<(), PolicyError>>>,
+    pub(crate) next_change: u64,
+    /// Goes by the policies.
+    pub(crate) gate: Arc<Authenticator>,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) log: MemberLog,
+}
+
+impl ControlTask {
+    /// Runs as long as the node stays.
+    pub(crate) async fn run(mut self) {
+        let started = Instant::now();
+        let (mut effects, mut shortage) = (Vec::new(), self.shortage.subscribe());
+        let links = self.links.borrow_and_update().clone();
+        self.handle(started, ControlInput::Links(links), &mut effects);
+        // Of a node that is alone there is never any other news.
+        self.publish();
+        loop {
+            // Never is far away.
+            let due = started + Duration::from_micros(self.control.deadline().0);
+            let next = tokio::select! {
+                _ = self.stay.wait_for(|stay| *stay >= Lifecycle::Leaving) => break,
+                heard = self.endpoint.heard() => match heard {
+                    Some(heard) => Next::Input(heard.into()),
+                    None => break,
+                },
+                changed = self.links.changed() => match changed {
+                    Ok(()) => Next::Input(ControlInput::Links(self.links.borrow_and_update().clone())),
+                    // The transport is gone, and with it the node.
+                    Err(_) => break,
+                },
+                asked = self.inbox.next() => match asked {
+                    Some(asked) => Next::Asked(asked),
+                    None => break,
+                },
+                next = saved(&mut self.saving, ControlInput::Persisted) => next,
+                next = saved(&mut self.saving_policies, ControlInput::Policies(PolicyInput::Persisted)) => next,
+                Ok(()) = shortage.changed() => Next::Publish,
+                // A new timer each time: nearly every deadline is of a ping that is answered, and must not wake the thread.
+                () = tokio::time::sleep_until(due.into()) => {
+                    self.metrics.observe_lag("membership", due.elapsed());
+                    Next::Input(ControlInput::Detector(DetectorInput::Tick))
+                }
+            };
+            let input = match next {
+                Next::Input(input) => input,
+                Next::Asked(asked) => self.take(asked),
+                Next::Publish => {
+                    self.publish();
+                    continue;
+                }
+                Next::Failed(why) => {
+                    // Nothing more may be said that rests on what was not kept.
+                    self.halted = Some(ServeError::Failed(why));
+                    self.publish();
+                    // Whoever would stop it may be gone already.
+                    let _ = self.stay.wait_for(|stay| *stay >= Lifecycle::Leaving).await;
+                    break;
+                }
+            };
+            self.handle(started, input, &mut effects);
+        }
+        self.handle(started, ControlInput::Detector(DetectorInput::Leave), &mut effects);
+        self.say_goodbye(started, &mut effects).await;
+        // Until then the drivers route by what it has told them. Whoever would say so may be gone already. Who ends unasked ends
+        // at once: its end is how the drivers learn that the node cannot go on.
+        if *self.stay.borrow() >= Lifecycle::Leaving {
+            let _ = self.stay.wait_for(|stay| *stay == Lifecycle::Stopped).await;
+        }
+    }
+
+    async fn say_goodbye(&mut self, started: Instant, effects: &mut Vec<ControlEffect>) {
+        let farewell = async {
+            while let Some(heard) = self.endpoint.heard().await {
+                self.handle(started, heard.into(), effects);
+            }
+        };
+        // The time is up for everyone alike; whoever did not hear will find out.
+        let _ = tokio::time::timeout(LEAVE_GRACE, farewell).await;
+    }
+
+    fn take(&mut self, asked: ControlRequest) -> ControlInput {
+        match asked {
+            ControlRequest::Input(input) => input,
+            ControlRequest::Apply { expected, layout, answer } => {
+                ControlInput::Apply { request: self.awaited(answer), expected, layout }
+            }
+            ControlRequest::SetPolicy { name, value, answer } => {
+                self.next_change += 1;
+                self.policy_writers.insert(self.next_change, answer);
+                ControlInput::Policies(PolicyInput::Write { request: self.next_change, name, value })
+            }
+            ControlRequest::Order { order, answer } => {
+                ControlInput::SetTransfers { request: self.awaited(answer), mode: order }
+            }
+        }
+    }
+
+    /// The number under which an operator is answered.
+    fn awaited(&mut self, answer: oneshot::Sender<Result<(), ApplyError>>) -> u64 {
+        self.next_change += 1;
+        self.operators.insert(self.next_change, answer);
+        self.next_change
+    }
+
+    fn answer(&mut self, request: u64, result: Result<(), ApplyError>) {
+        if let Some(operator) = self.operators.remove(&request) {
+            // One who has gone away will look at the layout.
+            let _ = operator.send(result);
+        }
+    }
+
+    /// Off this thread: a disk that takes its time must not make the node look dead.
+    fn persist(&mut self, state: LayoutState) {
+        self.saving = Some(tokio::spawn(save_layouts_with_retry(self.directory.clone(), state, self.shortage.clone())));
+    }
+
+    /// A full disk is not waited for: meanwhile the node would let in whom the cluster has shut out.
+    fn persist_policies(&mut self, policies: Arc<Policies>) {
+        let directory = self.directory.clone();
+        self.saving_policies = Some(tokio::task::spawn_blocking(move || {
+            save_policies(&directory, &policies).map_err(|error| error.to_string())
+        }));
+    }
+
+    fn handle(&mut self, started: Instant, input: ControlInput, effects: &mut Vec<ControlEffect>) {
+        let now = now(started, self.wall_clock);
+        self.control.handle(now, input, effects);
+        self.log.end_period(now.time);
+        let mut news = false;
+        for effect in effects.drain(..) {
+            match effect {
+                ControlEffect::SendDatagram { to, bytes } => self.endpoint.send(to, bytes),
+                ControlEffect::SendFullSync { to, bytes } => self.endpoint.send_full_sync(to, bytes),
+                ControlEffect::IdentityRejected(error) => {
+                    tracing::error!(%error, "the node's own identity cannot be gossiped")
+                }
+                ControlEffect::View(_) => news = true,
+                ControlEffect::SendLayout { to, message } => self.transport.send(&to, &Message::Layout(message)),
+                ControlEffect::Persist(state) => self.persist(*state),
+                ControlEffect::SendPolicy { to, message } => self.transport.send(&to, &Message::Policy(message)),
+                ControlEffect::PersistPolicies(policies) => self.persist_policies(policies),
+                ControlEffect::Policies(policies) => {
+                    tracing::info!(entries = policies.iter().count(), "the cluster's policies have changed");
+                    self.gate.publish(&policies);
+                    news = true;
+                }
+                ControlEffect::PoliciesSynced => {
+                    self.gate.mark_synchronized();
+                    news = true;
+                }
+                ControlEffect::PolicyWritten { request, result } => {
+                    if let Some(operator) = self.policy_writers.remove(&request) {
+                        // One who has gone away will look at the policies.
+                        let _ = operator.send(result);
+                    }
+                }
+                ControlEffect::Applied { request, result } => self.answer(request, result),
+                ControlEffect::TransfersSet { request } => self.answer(request, Ok(())),
+                ControlEffect::LayoutEvent(notice) => {
+                    log_layout(notice);
+                    self.halted = self.halted.take().or(removed(notice));
+                    news = true;
+                }
+                ControlEffect::Members(events) => {
+                    events.iter().for_each(|event| self.log.log(event));
+                    self.halted = self.halted.take().or(events.iter().find_map(fatal));
+                    news = true;
+                }
+            }
+        }
+        if news {
+            self.publish();
+        }
+    }
+
+    fn publish(&self) {
+        let (members, view) = (self.control.members().clone(), Arc::clone(self.control.view()));
+        self.members.send_replace(Arc::new(ClusterSnapshot {
+            members,
+            view,
+            trackers: self.control.trackers(),
+            halted: self.halted.clone(),
+            persist_stall: self.shortage.borrow().clone(),
+            policies: Arc::clone(self.control.policies()),
+            credentials_synced: self.control.policies_synced() || self.gate.rules().requires_authentication,
+        }));
+    }
+}
+
+impl From<DetectorPacket> for ControlInput {
+    fn from(heard: DetectorPacket) -> Self {
+        ControlInput::Detector(match heard {
+            DetectorPacket::Datagram { sender, from, bytes } => DetectorInput::Datagram { sender, from, bytes },
+            DetectorPacket::FullSync { sender, from, bytes } => DetectorInput::FullSync { sender, from, bytes },
+        })
+    }
+}
+
+/// What the thread has woken up for.
+enum Next {
+    Input(ControlInput),
+    Asked(ControlRequest),
+    /// A shortage has begun or ended.
+    Publish,
+    /// Layouts or policies could not be kept.
+    Failed(String),
+}
+
+/// `persisted` when a file on its way to the disk has come there; never while none is on its way.
+async fn saved(saving: &mut Saving, persisted: ControlInput) -> Next {
+    let Some(task) = saving else { return std::future::pending().await };
+    let saved =
+        task.await.unwrap_or_else(|error| Err(format!("what the cluster has agreed on cannot be kept: {error}")));
+    *saving = None;
+    saved.map_or_else(Next::Failed, |()| Next::Input(persisted))
+}
+
+fn log_layout(notice: LayoutEvent) {
+    match notice {
+        LayoutEvent::Adopted { version } => tracing::info!(version, "layout adopted"),
+        LayoutEvent::ReadsSwitched { version } => {
+            tracing::info!(version, "reads go by this layout: its data is complete")
+        }
+        LayoutEvent::Ended { version } => tracing::info!(version, "layout ended"),
+        LayoutEvent::Conflict { from, version } => {
+            tracing::error!(node = %from, version, "a node has another layout under the same number; nothing is taken from it");
+        }
+        LayoutEvent::Removed { version } => tracing::error!(version, "this node was declared dead"),
+        LayoutEvent::RolledBack => {
+            tracing::error!(
+                "other nodes remember more of this node's layouts than it does: its disk was lost, or set back"
+            );
+        }
+    }
+}
+
+fn now(started: Instant, wall_clock: fn() -> WallTime) -> Now {
+    Now { time: Time(u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX)), wall: wall_clock() }
+}
+
+fn removed(notice: LayoutEvent) -> Option<ServeError> {
+    let LayoutEvent::Removed { version } = notice else { return None };
+    Some(ServeError::Refused(format!(
+        "this node was declared dead, and the cluster goes on without it (layout {version}). Its data are as they \
+         were. To come back it joins as a new node: set its data directory aside, and begin with an empty one and a ticket \
+         of `dunlin cluster invite`, under a name that no node of the layout has"
+    )))
+}
+
+fn fatal(event: &MemberEvent) -> Option<ServeError> {
+    match event {
+        MemberEvent::IdentityLost => Some(ServeError::IdentityTaken(
+            "another process runs under this node's identity, and it goes on; \
+             a copied directory must not be started beside its original. Stop one of the two; to make a further node, \
+             begin with an empty directory and a ticket of `dunlin cluster invite`"
+                .into(),
+        )),
+        _ => None,
+    }
+}
+
+/// A detector's own randomness.
+pub(crate) fn entropy() -> Random {
+    Random::from_seed(rand::random())
+}

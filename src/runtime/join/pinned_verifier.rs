@@ -1,0 +1,74 @@
+//! TLS for who knows of a cluster no more than its authority's fingerprint.
+
+use crate::runtime::tls::certificates::{fingerprint, provider};
+use rustls::client::WebPkiServerVerifier;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::{CryptoProvider, verify_tls13_signature};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// Believes a node whose certificate is signed by the authority with this fingerprint, which the node shows beside
+/// its own, and that is the one it is dialled as.
+#[derive(Debug)]
+pub(super) struct PinnedVerifier {
+    authority: [u8; 32],
+    provider: Arc<CryptoProvider>,
+    mismatch: AtomicBool,
+}
+
+impl PinnedVerifier {
+    pub(super) fn new(authority: [u8; 32]) -> Arc<Self> {
+        Arc::new(Self { authority, provider: provider(), mismatch: AtomicBool::new(false) })
+    }
+
+    /// Was there somebody without that authority?
+    pub(super) fn saw_other_authority(&self) -> bool {
+        self.mismatch.load(Ordering::Relaxed)
+    }
+}
+
+impl ServerCertVerifier for PinnedVerifier {
+    fn verify_server_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        server_name: &ServerName<'_>,
+        ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let Some(authority) = intermediates.iter().find(|shown| fingerprint(shown) == self.authority) else {
+            self.mismatch.store(true, Ordering::Relaxed);
+            return Err(CertificateError::UnknownIssuer.into());
+        };
+        let mut roots = RootCertStore::empty();
+        roots.add(authority.clone().into_owned())?;
+        let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&self.provider))
+            .build()
+            .map_err(|error| Error::General(error.to_string()))?;
+        verifier.verify_server_cert(end_entity, &[], server_name, ocsp_response, now)
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Err(Error::General("TLS 1.2 is not spoken here".into()))
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature(message, certificate, signed, &self.provider.signature_verification_algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.provider.signature_verification_algorithms.supported_schemes()
+    }
+}

@@ -1,0 +1,56 @@
+//! Backing up a data directory, whether its node runs or not (docs/backup.md).
+
+use crate::runtime::data_dir::identity::BACKED_UP_FILES;
+use crate::runtime::data_dir::join_files::JOINED_FILES;
+use crate::runtime::storage::disk::{RealDisk, kind_of};
+use crate::store::{self, BackupError, BackupSummary, DiskError, DiskErrorKind, FileName, Linked};
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::Path;
+
+/// Makes a backup of the data directory `data` in `to`, which is made if it is not there, with those above it, and must be
+/// empty. Files are linked where both are on one file system, and copied otherwise. All of it is durable when this returns.
+pub fn back_up(data: &Path, to: &Path) -> Result<BackupSummary, BackupError> {
+    let source = RealDisk::open_read_only(data)?;
+    make(data, to).map_err(|error| failure("make", to, &error))?;
+    let target = RealDisk::open(to)?;
+    let beside: Vec<FileName> =
+        BACKED_UP_FILES.iter().chain(&JOINED_FILES).map(|name| FileName((*name).into())).collect();
+    store::back_up(&source, &target, &beside, &mut |name| link(&source, &target, name))
+}
+
+/// Nobody but its owner reads a backup: it holds what the node does.
+fn make(data: &Path, to: &Path) -> io::Result<()> {
+    // A relative name goes on from here.
+    let to = std::path::absolute(to)?;
+    let missing: Vec<&Path> = to.ancestors().take_while(|directory| !directory.exists()).collect();
+    if missing.iter().any(|directory| directory.file_name().is_none()) {
+        return Err(io::Error::new(ErrorKind::InvalidInput, "name it without .. after a directory that is not there"));
+    }
+    let there = to.ancestors().find(|directory| directory.exists()).unwrap_or(Path::new("/"));
+    if fs::canonicalize(there)?.starts_with(fs::canonicalize(data)?) {
+        return Err(io::Error::new(ErrorKind::InvalidInput, "it lies in the data directory"));
+    }
+    for directory in missing.into_iter().rev() {
+        DirBuilder::new().mode(0o700).create(directory)?;
+        File::open(directory.parent().unwrap_or(there))?.sync_all()?;
+    }
+    Ok(())
+}
+
+fn link(source: &RealDisk, target: &RealDisk, name: &FileName) -> Result<Linked, DiskError> {
+    match fs::hard_link(source.path().join(&name.0), target.path().join(&name.0)) {
+        Ok(()) => Ok(Linked::Yes),
+        Err(error) if kind_of(&error) == DiskErrorKind::Full => {
+            Err(failure("link", &target.path().join(&name.0), &error))
+        }
+        Err(error) if error.kind() == ErrorKind::NotFound => Err(failure("link", Path::new(&name.0), &error)),
+        // Another file system, one without links, somebody else's file, a file with too many names: it can be read.
+        Err(_) => Ok(Linked::No),
+    }
+}
+
+fn failure(operation: &'static str, path: &Path, error: &io::Error) -> DiskError {
+    DiskError { kind: kind_of(error), operation, file: path.display().to_string(), detail: error.to_string() }
+}

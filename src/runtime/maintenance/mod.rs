@@ -1,0 +1,8 @@
+//! Maintenance of the data directory: background compaction and scrubbing, and backups.
+
+pub mod backup;
+mod compaction_throttle;
+pub(crate) mod compactor;
+pub(crate) mod handle;
+pub(crate) mod scrubber;
+pub(crate) mod unknown_files;

@@ -1,0 +1,18 @@
+//! The threads and caches between the shard drivers and the log.
+//!
+//! ```text
+//!   driver --appends---> flusher thread (owns the log, group commit) --> log job thread (creates and seals segments)
+//!          --reads-----> record cache, page cache, read pool
+//!          --listings--> listing pool
+//! ```
+
+pub(crate) mod append_queue;
+mod batch_yield;
+pub mod disk;
+pub mod encryption;
+pub(crate) mod flusher;
+pub(crate) mod listing_pool;
+pub mod log_jobs;
+pub(crate) mod read_pool;
+pub(crate) mod record_cache;
+pub(crate) mod space_monitor;

@@ -1,0 +1,121 @@
+//! Watches the room on the disk, so that puts are refused before it is full.
+
+use crate::node::DiskSpace;
+use crate::runtime::telemetry::metrics::Metrics;
+use crate::store::Disk;
+use std::sync::Arc;
+
+/// Puts are taken again when this much more than the reserve is free, as a share of it: a disk at the edge must
+/// not change its mind with every segment.
+const HYSTERESIS_DIVISOR: u64 = 8;
+
+/// Compares free space with the reserve.
+pub(crate) struct SpaceMonitor<D> {
+    disk: Arc<D>,
+    reserve_bytes: u64,
+    space: DiskSpace,
+    metrics: Arc<Metrics>,
+}
+
+impl<D: Disk> SpaceMonitor<D> {
+    /// `reserve_bytes` are kept free of puts; 0 keeps none.
+    pub(crate) fn new(disk: Arc<D>, reserve_bytes: u64, metrics: Arc<Metrics>) -> Self {
+        Self { disk, reserve_bytes, space: DiskSpace::Available, metrics }
+    }
+
+    /// What there is room for, if that has changed. A file system that does not say keeps its last answer.
+    pub(crate) fn poll(&mut self) -> Option<DiskSpace> {
+        let (free, _) =
+            self.disk.free_space().inspect_err(|error| tracing::warn!(%error, "free space unknown")).ok()?;
+        self.metrics.disk_free(free);
+        let wanted = match self.space {
+            DiskSpace::Available => self.reserve_bytes,
+            DiskSpace::ReserveOnly => self.reserve_bytes.saturating_add(self.reserve_bytes / HYSTERESIS_DIVISOR),
+        };
+        let space = if free < wanted { DiskSpace::ReserveOnly } else { DiskSpace::Available };
+        if space == self.space {
+            return None;
+        }
+        match space {
+            DiskSpace::ReserveOnly => {
+                tracing::error!(free, reserve = self.reserve_bytes, "disk reserve reached: puts are refused")
+            }
+            DiskSpace::Available => tracing::info!(free, "disk has room again: puts are taken"),
+        }
+        self.space = space;
+        Some(space)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::{DiskError, FileName};
+    use std::sync::atomic::{AtomicU64, Ordering};
+
+    /// A disk that only says how much of it is free.
+    struct Free(AtomicU64);
+
+    impl Disk for Free {
+        type File = ();
+        fn create(&self, _: &FileName) -> Result<(), DiskError> {
+            unreachable!()
+        }
+        fn open(&self, _: &FileName) -> Result<(), DiskError> {
+            unreachable!()
+        }
+        fn allocate(&self, (): &(), _: u64) -> Result<(), DiskError> {
+            unreachable!()
+        }
+        fn write_at(&self, (): &(), _: u64, _: &[u8]) -> Result<(), DiskError> {
+            unreachable!()
+        }
+        fn read_at(&self, (): &(), _: u64, _: usize) -> Result<Vec<u8>, DiskError> {
+            unreachable!()
+        }
+        fn sync(&self, (): &()) -> Result<(), DiskError> {
+            unreachable!()
+        }
+        fn len(&self, (): &()) -> Result<u64, DiskError> {
+            unreachable!()
+        }
+        fn list(&self) -> Result<Vec<FileName>, DiskError> {
+            unreachable!()
+        }
+        fn remove(&self, _: &FileName) -> Result<(), DiskError> {
+            unreachable!()
+        }
+        fn rename(&self, _: &FileName, _: &FileName) -> Result<(), DiskError> {
+            unreachable!()
+        }
+        fn sync_dir(&self) -> Result<(), DiskError> {
+            unreachable!()
+        }
+        fn free_space(&self) -> Result<(u64, u64), DiskError> {
+            Ok((self.0.load(Ordering::Relaxed), 1 << 40))
+        }
+        fn lock(&self) -> Result<(), DiskError> {
+            unreachable!()
+        }
+        fn directory_id(&self) -> Result<u64, DiskError> {
+            unreachable!()
+        }
+    }
+
+    #[test]
+    fn puts_stop_at_the_reserve_and_go_on_well_above_it() {
+        let disk = Arc::new(Free(AtomicU64::new(1000)));
+        let mut watch = SpaceMonitor::new(disk.clone(), 800, Arc::new(Metrics::new()));
+        let looks = [
+            (1000, None),
+            (800, None),
+            (799, Some(DiskSpace::ReserveOnly)),
+            (850, None),
+            (900, Some(DiskSpace::Available)),
+        ];
+        for (free, expected) in looks {
+            disk.0.store(free, Ordering::Relaxed);
+            assert_eq!(watch.poll(), expected, "{free} bytes free");
+        }
+    }
+}

@@ -1,0 +1,464 @@
+//! What a node counts, in the OpenMetrics text form that Prometheus reads. Names are stable.
+
+mod partitions;
+mod peers;
+mod process;
+mod quorums;
+mod thread_family;
+mod transfers;
+
+use super::status::{ClusterStatus, MemberState};
+use crate::node::NodeEvent;
+use crate::replication::Outcome;
+use crate::runtime::transport::TransportCounters;
+use partitions::PartitionMetrics;
+use peers::PeerMetrics;
+use process::ProcessMetrics;
+use prometheus_client::encoding::text::{encode, encode_registry};
+use prometheus_client::encoding::{EncodeLabelSet, LabelSetEncoder};
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::histogram::Histogram;
+use prometheus_client::registry::Registry;
+use quorums::QuorumMetrics;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use thread_family::{Count, Latencies, ThreadFamily};
+use transfers::TransferMetrics;
+
+/// Upper bounds in seconds: a lone read from the page cache takes 0.1 ms, a time-out is seconds.
+const LATENCY_BUCKETS: [f64; 14] =
+    [0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5];
+
+/// Content type of [`Metrics::render`].
+pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+
+/// Every metric of a node. Shared: counting needs no owner.
+#[derive(Debug)]
+pub struct Metrics {
+    registry: Registry,
+    process: ProcessMetrics,
+    requests: ThreadFamily<RequestLabels, Count>,
+    latency: ThreadFamily<OperationLabel, Latencies>,
+    events: ThreadFamily<EventLabel, Count>,
+    connections: Gauge,
+    certificates: Family<CertificateLabel, Gauge>,
+    hints: Family<TargetLabel, Gauge>,
+    hint_bytes: Family<TargetLabel, Gauge>,
+    members: Family<StateLabel, Gauge>,
+    partitions_bootstrapping: Gauge,
+    transfers: TransferMetrics,
+    holdings: PartitionMetrics,
+    peers: PeerMetrics,
+    quorums: QuorumMetrics,
+    lag: Family<ThreadLabel, Histogram, fn() -> Histogram>,
+    requests_in_flight: Family<InFlightLabels, Gauge>,
+    flushes: Histogram,
+    flushed_records: Counter,
+    layout_version: Gauge,
+    live_layouts: Gauge,
+    ready: Gauge,
+    disk_free_bytes: Gauge,
+    compactions: Counter,
+    scrub_bytes: Counter,
+    scrub_rounds: Counter,
+    corrupt_records: Counter,
+    repaired_records: Counter,
+    restart_needed: Gauge,
+    cache_hits: Counter,
+    cache_misses: Counter,
+    cache_bytes: Gauge,
+}
+
+/// How a look into the cache of hot records ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Lookup {
+    /// The record was there.
+    Hit,
+    /// It has to be read.
+    Miss,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, EncodeLabelSet)]
+struct RequestLabels {
+    operation: &'static str,
+    status: u16,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, EncodeLabelSet)]
+struct OperationLabel {
+    operation: &'static str,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct CertificateLabel {
+    certificate: &'static str,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct EventLabel(NodeEvent);
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct TargetLabel {
+    target: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct ThreadLabel {
+    thread: &'static str,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct InFlightLabels {
+    shard: u64,
+    state: &'static str,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct StateLabel {
+    state: &'static str,
+}
+
+impl Metrics {
+    /// All metrics at zero.
+    pub fn new() -> Metrics {
+        let mut metrics = Metrics {
+            registry: Registry::with_prefix("dunlin"),
+            process: ProcessMetrics::new(),
+            requests: ThreadFamily::default(),
+            latency: ThreadFamily::default(),
+            events: ThreadFamily::default(),
+            connections: Gauge::default(),
+            certificates: Family::default(),
+            hints: Family::default(),
+            hint_bytes: Family::default(),
+            members: Family::default(),
+            partitions_bootstrapping: Gauge::default(),
+            transfers: TransferMetrics::default(),
+            holdings: PartitionMetrics::default(),
+            peers: PeerMetrics::default(),
+            quorums: QuorumMetrics::default(),
+            lag: Family::new_with_constructor(|| Histogram::new(LATENCY_BUCKETS)),
+            requests_in_flight: Family::default(),
+            flushes: Histogram::new(LATENCY_BUCKETS),
+            flushed_records: Counter::default(),
+            layout_version: Gauge::default(),
+            live_layouts: Gauge::default(),
+            ready: Gauge::default(),
+            disk_free_bytes: Gauge::default(),
+            compactions: Counter::default(),
+            scrub_bytes: Counter::default(),
+            scrub_rounds: Counter::default(),
+            corrupt_records: Counter::default(),
+            repaired_records: Counter::default(),
+            restart_needed: Gauge::default(),
+            cache_hits: Counter::default(),
+            cache_misses: Counter::default(),
+            cache_bytes: Gauge::default(),
+        };
+        metrics.register();
+        metrics
+    }
+
+    fn register(&mut self) {
+        let registry = &mut self.registry;
+        registry.register("http_requests", "HTTP requests answered", self.requests.clone());
+        registry.register("http_request_duration_seconds", "Time from head to answer", self.latency.clone());
+        registry.register("http_connections", "Open client connections", self.connections.clone());
+        let expiry = "When certificates expire, in seconds since 1970";
+        registry.register("certificate_expiration_timestamp_seconds", expiry, self.certificates.clone());
+        registry.register("notices", "Things worth noting that the node did or met", self.events.clone());
+        registry.register("hints", "Writes held for nodes that could not be reached", self.hints.clone());
+        registry.register("hint_bytes", "Size of those writes in the log", self.hint_bytes.clone());
+        registry.register("members", "Members by state, as this node sees them", self.members.clone());
+        registry.register(
+            "partitions_filling",
+            "Partitions not yet held completely",
+            self.partitions_bootstrapping.clone(),
+        );
+        self.transfers.register(registry);
+        self.holdings.register(registry);
+        self.peers.register(registry);
+        self.quorums.register(registry);
+        let lag = "How late a thread wakes up that was to do something at a certain time";
+        registry.register("scheduler_lag_seconds", lag, self.lag.clone());
+        registry.register(
+            "commands",
+            "Commands of clients that a shard works on, or that wait for it",
+            self.requests_in_flight.clone(),
+        );
+        registry.register("flush_duration_seconds", "Time until a batch of records is durable", self.flushes.clone());
+        registry.register("flushed_records", "Records made durable", self.flushed_records.clone());
+        registry.register("layout_version", "Version of the layout in force", self.layout_version.clone());
+        registry.register(
+            "live_layouts",
+            "Versions that writes go to: above 1 while a change is under way",
+            self.live_layouts.clone(),
+        );
+        registry.register("disk_free_bytes", "Free space where the data is", self.disk_free_bytes.clone());
+        registry.register("compactions", "Compactions that gave space back", self.compactions.clone());
+        registry.register("scrub_bytes", "Bytes of the log verified in the background", self.scrub_bytes.clone());
+        registry.register(
+            "scrub_rounds",
+            "How often the scrub has verified all that is sealed",
+            self.scrub_rounds.clone(),
+        );
+        registry.register("damaged_records", "Records found damaged while running", self.corrupt_records.clone());
+        let repaired = "Damaged records that do not count any more: their partitions fill from the other replicas";
+        registry.register("repaired_records", repaired, self.repaired_records.clone());
+        let restart = "1 if damage was found that only a restart repairs";
+        registry.register("damage_needs_restart", restart, self.restart_needed.clone());
+        registry.register("cache_hits", "Records found in the cache of hot ones", self.cache_hits.clone());
+        registry.register("cache_misses", "Records read from the log instead", self.cache_misses.clone());
+        registry.register("cache_bytes", "Size of the cache of hot records", self.cache_bytes.clone());
+        registry.register("ready", "1 if clients may be sent here", self.ready.clone());
+    }
+
+    /// A read or write of a key has ended; `operation` is its name.
+    pub fn count_quorum(&self, operation: &'static str, outcome: &Outcome) {
+        self.quorums.count(operation, outcome);
+    }
+
+    /// A thread woke up so late.
+    pub fn observe_lag(&self, thread: &'static str, late: Duration) {
+        self.lag.get_or_create(&ThreadLabel { thread }).observe(late.as_secs_f64());
+    }
+
+    /// A shard has so many commands under way, and so many that wait.
+    pub fn observe_in_flight(&self, shard: usize, (under_way, waiting): (usize, usize)) {
+        for (state, count) in [("under_way", under_way), ("waiting", waiting)] {
+            self.requests_in_flight.get_or_create(&InFlightLabels { shard: shard as u64, state }).set(count as i64);
+        }
+    }
+
+    /// So many records became durable together.
+    pub fn flushed(&self, records: usize, took: Duration) {
+        self.flushes.observe(took.as_secs_f64());
+        self.flushed_records.inc_by(records as u64);
+    }
+
+    /// What the transport has counted so far.
+    pub fn observe_peers(&self, counters: &TransportCounters) {
+        self.peers.observe(counters);
+    }
+
+    /// A compaction came to its end.
+    pub fn compacted(&self) {
+        self.compactions.inc();
+    }
+
+    /// So much of the log was verified.
+    pub fn scrubbed(&self, bytes: u64) {
+        self.scrub_bytes.inc_by(bytes);
+    }
+
+    /// All that is sealed was verified.
+    pub fn scrubbed_round(&self) {
+        self.scrub_rounds.inc();
+    }
+
+    /// Records were found damaged.
+    pub fn count_corrupt(&self, records: u64) {
+        self.corrupt_records.inc_by(records);
+    }
+
+    /// Damaged records do not count any more.
+    pub fn count_repaired(&self, records: u64) {
+        self.repaired_records.inc_by(records);
+    }
+
+    /// Damage was found that only an opening can deal with.
+    pub fn restart_needed(&self) {
+        self.restart_needed.set(1);
+    }
+
+    /// A record was looked up in the cache of hot ones.
+    pub fn count_cache_lookup(&self, lookup: Lookup) {
+        match lookup {
+            Lookup::Hit => self.cache_hits.inc(),
+            Lookup::Miss => self.cache_misses.inc(),
+        };
+    }
+
+    /// One of the caches of hot records had so many bytes, and has so many now.
+    pub fn observe_cache_resize(&self, before: u64, now: u64) {
+        self.cache_bytes.inc_by(gauge(now) - gauge(before));
+    }
+
+    /// Room on the disk.
+    pub fn disk_free(&self, bytes: u64) {
+        self.disk_free_bytes.set(gauge(bytes));
+    }
+
+    /// Counts an answered request.
+    pub fn record(&self, operation: &'static str, status: u16, took: Duration) {
+        self.requests.count(RequestLabels { operation, status });
+        self.latency.observe(OperationLabel { operation }, took);
+    }
+
+    /// Counts a notice of the core under its name in snake case.
+    pub fn count_event(&self, notice: NodeEvent) {
+        self.events.count(EventLabel(notice));
+    }
+
+    /// A client connection was opened.
+    pub fn connection_opened(&self) {
+        self.connections.inc();
+    }
+
+    /// A client connection was closed.
+    pub fn connection_closed(&self) {
+        self.connections.dec();
+    }
+
+    /// One of this node's certificates is good until then, in seconds since 1970; nothing is told of one without an end.
+    pub fn certificate(&self, certificate: &'static str, expires_at: Option<i64>) {
+        if let Some(expires_at) = expires_at {
+            self.certificates.get_or_create(&CertificateLabel { certificate }).set(expires_at);
+        }
+    }
+
+    /// The whole text, gauges as of `status`.
+    pub fn render(&self, status: &ClusterStatus) -> String {
+        self.observe(status);
+        let mut text = String::new();
+        // Writing into a String cannot fail; an encoder that did would leave the text short of its `# EOF`.
+        let process = encode_registry(&mut text, &self.process.registry);
+        if process.and_then(|()| encode(&mut text, &self.registry)).is_err() {
+            text.clear();
+        }
+        text
+    }
+
+    fn observe(&self, status: &ClusterStatus) {
+        self.process.observe();
+        self.hints.clear();
+        self.hint_bytes.clear();
+        for hint in &status.hints {
+            let label = TargetLabel { target: status.name_of(hint.target) };
+            self.hints.get_or_create(&label).set(gauge(hint.count));
+            self.hint_bytes.get_or_create(&label).set(gauge(hint.bytes));
+        }
+        for state in MemberState::ALL {
+            let count = status.members.iter().filter(|member| member.state == state).count();
+            self.members.get_or_create(&StateLabel { state: state.name() }).set(gauge(count as u64));
+        }
+        self.partitions_bootstrapping.set(gauge(status.partitions_filling.len() as u64));
+        self.transfers.observe(status);
+        self.holdings.observe(status);
+        self.layout_version.set(gauge(status.layout_version));
+        self.live_layouts.set(gauge(status.live_layouts as u64));
+        self.ready.set(i64::from(status.ready));
+    }
+}
+
+impl Default for Metrics {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+impl EncodeLabelSet for EventLabel {
+    fn encode(&self, encoder: &mut LabelSetEncoder) -> std::fmt::Result {
+        [("notice", snake_case(&format!("{:?}", self.0)))].encode(encoder)
+    }
+}
+
+/// Sets what somebody else has counted.
+fn total(counter: &Counter, count: u64) {
+    counter.inner().store(count, Ordering::Relaxed);
+}
+
+fn gauge(value: u64) -> i64 {
+    i64::try_from(value).unwrap_or(i64::MAX)
+}
+
+fn snake_case(name: &str) -> String {
+    let mut snake = String::with_capacity(name.len() + 4);
+    for letter in name.chars() {
+        if letter.is_ascii_uppercase() && !snake.is_empty() {
+            snake.push('_');
+        }
+        snake.push(letter.to_ascii_lowercase());
+    }
+    snake
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::NodeId;
+    use crate::replication::Failure;
+    use crate::runtime::telemetry::status::{HintStatus, PartitionStatus};
+    use std::sync::Arc;
+
+    #[test]
+    fn names_and_labels_are_as_documented() {
+        let metrics = Metrics::new();
+        metrics.record("put", 204, Duration::from_millis(2));
+        metrics.count_event(NodeEvent::HintStored);
+        metrics.count_event(NodeEvent::HintStored);
+        metrics.connection_opened();
+        metrics.certificate("peer", Some(4_000_000_000));
+        for lookup in [Lookup::Hit, Lookup::Hit, Lookup::Miss] {
+            metrics.count_cache_lookup(lookup);
+        }
+        metrics.observe_cache_resize(0, 70);
+        metrics.count_quorum("write", &Outcome::Failed(Failure::NotReady));
+        metrics.count_quorum("write", &Outcome::PreconditionFailed { live_hash: 1 });
+        metrics.observe_lag("shard", Duration::from_millis(2));
+        metrics.flushed(7, Duration::from_millis(2));
+        metrics.observe_peers(&TransportCounters { dropped_full: 5, ..TransportCounters::default() });
+        let held = PartitionStatus { keys: 3, bytes: 30, leftovers: 1, gaps: 2, ..PartitionStatus::default() };
+        let holdings = Arc::new(vec![held.clone(), held]);
+        metrics.observe_cache_resize(0, 10);
+        metrics.observe_cache_resize(10, 7);
+        let hints = vec![HintStatus { target: NodeId(7), count: 3, bytes: 99 }];
+        let text = metrics.render(&ClusterStatus {
+            hints,
+            holdings,
+            ready: true,
+            layout_version: 4,
+            live_layouts: 2,
+            ..ClusterStatus::default()
+        });
+        for line in [
+            "dunlin_http_requests_total{operation=\"put\",status=\"204\"} 1",
+            "dunlin_http_request_duration_seconds_bucket{le=\"0.0025\",operation=\"put\"} 1",
+            "dunlin_notices_total{notice=\"hint_stored\"} 2",
+            "dunlin_http_connections 1",
+            "dunlin_certificate_expiration_timestamp_seconds{certificate=\"peer\"} 4000000000",
+            "dunlin_hints{target=\"0000000000000007\"} 3",
+            "dunlin_hint_bytes{target=\"0000000000000007\"} 99",
+            "dunlin_members{state=\"alive\"} 0",
+            "dunlin_layout_version 4",
+            "dunlin_live_layouts 2",
+            "dunlin_cache_hits_total 2",
+            "dunlin_cache_misses_total 1",
+            "dunlin_cache_bytes 77",
+            "dunlin_quorums_total{operation=\"write\",outcome=\"not_ready\"} 1",
+            "dunlin_quorums_total{operation=\"write\",outcome=\"reached\"} 1",
+            "dunlin_scheduler_lag_seconds_count{thread=\"shard\"} 1",
+            "dunlin_flush_duration_seconds_count 1",
+            "dunlin_flushed_records_total 7",
+            "dunlin_peer_messages_total{fate=\"dropped_full\"} 5",
+            "dunlin_keys 6",
+            "dunlin_record_bytes 60",
+            "dunlin_leftovers 2",
+            "dunlin_clock_gaps 4",
+            "dunlin_ready 1",
+            "# EOF",
+        ] {
+            assert!(text.lines().any(|found| found == line), "{line} in\n{text}");
+        }
+    }
+
+    #[test]
+    fn a_target_without_hints_disappears() {
+        let metrics = Metrics::new();
+        let hints = vec![HintStatus { target: NodeId(7), count: 3, bytes: 99 }];
+        metrics.render(&ClusterStatus { hints, ..ClusterStatus::default() });
+        assert!(!metrics.render(&ClusterStatus::default()).contains("target="));
+    }
+}

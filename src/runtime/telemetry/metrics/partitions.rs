@@ -1,0 +1,34 @@
+//! What a node holds, and what its clocks lack.
+
+use super::gauge;
+use crate::runtime::telemetry::status::{ClusterStatus, PartitionStatus};
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+
+/// Over all partitions that this node is a primary of.
+#[derive(Debug, Default)]
+pub(super) struct PartitionMetrics {
+    keys: Gauge,
+    record_bytes: Gauge,
+    residual_contexts: Gauge,
+    clock_gaps: Gauge,
+}
+
+impl PartitionMetrics {
+    pub(super) fn register(&self, registry: &mut Registry) {
+        registry.register("keys", "Keys held here as a primary", self.keys.clone());
+        registry.register("record_bytes", "Their records in the log", self.record_bytes.clone());
+        let leftovers = "Keys that have seen writes which their partition's clock has not";
+        registry.register("leftovers", leftovers, self.residual_contexts.clone());
+        let gaps = "Stretches of writes that clocks lack and exchanges will bring";
+        registry.register("clock_gaps", gaps, self.clock_gaps.clone());
+    }
+
+    pub(super) fn observe(&self, status: &ClusterStatus) {
+        let sum = |part: fn(&PartitionStatus) -> u64| gauge(status.holdings.iter().map(part).sum());
+        self.keys.set(sum(|held| held.keys as u64));
+        self.record_bytes.set(sum(|held| held.bytes));
+        self.residual_contexts.set(sum(|held| held.leftovers as u64));
+        self.clock_gaps.set(sum(|held| held.gaps as u64));
+    }
+}

@@ -1,0 +1,4 @@
+//! Prometheus metrics and the cluster status that a node reports.
+
+pub mod metrics;
+pub mod status;

@@ -1,0 +1,11 @@
+//! QUIC endpoint setup and connection handling, shared by the data transport, the failure detector and the join protocol.
+
+pub(crate) mod accept;
+mod ack_frequency;
+pub(crate) mod close;
+pub(crate) mod counters;
+pub(crate) mod endpoint;
+pub mod limits;
+pub(crate) mod refusal;
+mod runtime;
+mod trickle;
