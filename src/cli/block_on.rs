@@ -1,7 +1,7 @@
 //! Running what waits.
 
 use super::exit::Failure;
-use crate::runtime::server::SHUTDOWN_TIMEOUT;
+use crate::runtime::process::SHUTDOWN_TIMEOUT;
 use std::future::Future;
 use std::io;
 

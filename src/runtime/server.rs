@@ -3,9 +3,10 @@
 use super::access::{AccessAdmin, Authenticator, NamespaceCompression};
 use super::cluster::control_handle::{ControlInbox, control_channel};
 use super::cluster::layout_service::LayoutService;
+use super::cluster::snapshot::{ClusterSnapshot, Lifecycle};
 use super::control::addresses::{last_addresses, persist_addresses};
 use super::control::member_log::MemberLog;
-use super::control::task::{ClusterSnapshot, ControlTask, LEAVE_GRACE, Lifecycle, entropy};
+use super::control::task::{ControlTask, LEAVE_GRACE, entropy};
 use super::data_dir::identity::NodeIdentity;
 use super::data_dir::layouts::layouts_after_recovery;
 use super::front_door::{gate, open_front_door};
@@ -14,6 +15,7 @@ use super::http::{
 };
 use super::join::JoinServer;
 use super::maintenance::unknown_files;
+use super::process::SHUTDOWN_TIMEOUT;
 pub use super::process::error::ServeError;
 use super::process::open_files::OpenFiles;
 use super::settings::Settings;
@@ -26,7 +28,7 @@ use super::telemetry::metrics::Metrics;
 use super::tls::certificates::TlsFiles;
 use super::tls::watcher::CertificateWatcher;
 use super::transport::detector::{DetectorCertificates, DetectorEndpoint};
-use super::transport::quic::limits::max_frame_bytes;
+use super::transport::limits::max_frame_bytes;
 use super::transport::{JOIN_PROTOCOL, Received, Transport, TransportConfig};
 use crate::base::{ClusterId, NodeId};
 use crate::causal::{Actor, TokenSecret};
@@ -37,18 +39,13 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
-
-/// How long threads that wait for the system may hold a process at its end: a name server that does not
-/// answer may take half a minute, and nobody wants to know any more.
-pub const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Runs a node until `shutdown`. Certificates are judged by the machine's time, whatever the clock says.
 pub async fn run(settings: Settings, clock: WallClock, shutdown: impl Future<Output = ()>) -> Result<(), ServeError> {
     let open_files = OpenFiles::raise();
-    open_files.report(settings.limits.http().max_connections);
+    open_files.report(settings.limits.max_connections as usize);
     let identity = NodeIdentity::load(&settings, clock())?;
     let epoch: u64 = rand::random();
     let certificates = CertificateWatcher::new([&settings.tls.ca, &settings.tls.certificate, &settings.tls.key]);
@@ -111,7 +108,7 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: impl Future<Out
     })?;
     let desk = Some(AccessAdmin::new(control.clone(), Arc::clone(&gate)));
     let access = HttpAccess { authenticator: gate, admin: desk, tls: http_tls, audit: Audit::default() };
-    let desk = LayoutService::new(control, members, drivers.core.clone(), &settings);
+    let desk = LayoutService::new(control, members, drivers.status.clone(), &settings);
     let state = Arc::new(http_state(&settings, clock, drivers.core.clone(), metrics, desk, access)?);
     tracing::info!(node = %identity.node, name = settings.node.name, http = %http_address, "serving");
     serve_until(shutdown, drivers, http, state, membership).await
@@ -322,7 +319,7 @@ fn open_store(
         )),
         error => ServeError::from_store(directory, &error),
     })?;
-    opened.reader.set_max_open_segments(open_files.for_segments(settings.limits.http().max_connections));
+    opened.reader.set_max_open_segments(open_files.for_segments(settings.limits.max_connections as usize));
     report(&opened.recovered);
     Ok(opened)
 }
@@ -471,7 +468,7 @@ fn http_state(
     let mut secrets = settings.cluster.secret_file.iter().map(|path| token_secret(path));
     let sealing = secrets.next().ok_or_else(|| ServeError::Refused("cluster.secret_file: none".into()))??;
     let previous = secrets.next().transpose()?;
-    let limits = settings.limits.http();
+    let limits = http::HttpLimits::from(&settings.limits);
     Ok(HttpState {
         name: settings.node.name.clone(),
         core,

@@ -111,7 +111,7 @@ pub enum AccessError {
 
 impl AccessAdmin {
     /// The desk of the node with this gate.
-    pub(in crate::runtime) fn new(control: ControlHandle, gate: Arc<Authenticator>) -> AccessAdmin {
+    pub(crate) fn new(control: ControlHandle, gate: Arc<Authenticator>) -> AccessAdmin {
         AccessAdmin { control, authenticator: gate }
     }
 
@@ -174,7 +174,7 @@ impl AccessAdmin {
 
     /// Forgets tokens some time after they have expired, for as long as it is polled. Every node does; the first to come
     /// spares the others the work.
-    pub(in crate::runtime) async fn sweep_expired_tokens(&self, wall_clock: fn() -> WallTime) {
+    pub(crate) async fn sweep_expired_tokens(&self, wall_clock: fn() -> WallTime) {
         let mut due = tokio::time::interval(SWEEP_INTERVAL);
         due.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {

@@ -20,9 +20,7 @@ mod role;
 mod rules;
 mod token;
 
-/// In the data directory: the secret by which whoever can read it is let in as an admin; made anew at each start.
-pub const ADMIN_TOKEN_FILE: &str = "admin-token";
-
+pub use crate::runtime::data_dir::ADMIN_TOKEN_FILE;
 pub use caller::Caller;
 pub use compression::NamespaceCompression;
 pub use desk::{AccessAdmin, AccessError, NewToken, TokenRequest, UserRequest};

@@ -1,6 +1,7 @@
 //! Where operators change the layout: what is staged at this node, what it means, and the way to put it in force.
 
 use super::control_handle::ControlHandle;
+use super::snapshot::ClusterSnapshot;
 use super::transfer_estimate::TransferEstimate;
 use crate::base::NodeId;
 use crate::membership::Identity;
@@ -9,9 +10,8 @@ use crate::replication::{LayoutTracker, Quorum};
 use crate::ring::{
     ALL_COPIES, Change, ChangeError, ChangePlan, Departure, Estimates, Layout, LayoutNode, StagedChanges,
 };
-use crate::runtime::control::task::ClusterSnapshot;
-use crate::runtime::http::CoreHandle;
 use crate::runtime::settings::Settings;
+use crate::runtime::telemetry::status::ClusterStatus;
 use serde::{Deserialize, Serialize};
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::watch;
@@ -23,7 +23,7 @@ pub struct LayoutService {
     control: ControlHandle,
     members: watch::Receiver<Arc<ClusterSnapshot>>,
     /// What this node holds, to judge sizes by.
-    core: CoreHandle,
+    status: watch::Receiver<Arc<ClusterStatus>>,
     bootstrap_bytes_per_second: u64,
     /// R and W of requests that do not say.
     quorums: [Quorum; 2],
@@ -152,7 +152,7 @@ impl LayoutService {
     pub(crate) fn new(
         control: ControlHandle,
         members: watch::Receiver<Arc<ClusterSnapshot>>,
-        core: CoreHandle,
+        status: watch::Receiver<Arc<ClusterStatus>>,
         settings: &Settings,
     ) -> LayoutService {
         let (fill_bytes_per_second, defaults) = (settings.repair.fill_rate.0, &settings.defaults);
@@ -160,7 +160,7 @@ impl LayoutService {
         LayoutService {
             control,
             members,
-            core,
+            status,
             bootstrap_bytes_per_second: fill_bytes_per_second,
             quorums,
             staged: Mutex::new(None),
@@ -218,7 +218,8 @@ impl LayoutService {
         let down: Vec<NodeId> = nodes.filter(|node| !view.is_up(*node)).collect();
         let [reads, writes] = self.quorums.map(quorum_size);
         let partitions = layout.partitioning.count() as usize;
-        let estimate = TransferEstimate::of(&self.core.status().holdings, partitions, self.bootstrap_bytes_per_second);
+        let status = Arc::clone(&self.status.borrow());
+        let estimate = TransferEstimate::of(&status.holdings, partitions, self.bootstrap_bytes_per_second);
         let estimates = estimate.as_ref().map(TransferEstimate::for_plan).unwrap_or_default();
         let now = Estimates { down: &down, reading: Some(reading), synced: &synced, reads, writes, ..estimates };
         Ok(ChangePlan::of(&layout, &next, &now))

@@ -5,4 +5,5 @@
 
 pub(crate) mod control_handle;
 pub mod layout_service;
+pub(crate) mod snapshot;
 mod transfer_estimate;

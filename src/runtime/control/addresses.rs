@@ -1,10 +1,11 @@
 //! The file `addresses`: where nodes have moved to since the layout was agreed on. Without it, a node that moves last would call only at
 //! places that the others have left.
 
-use super::task::ClusterSnapshot;
 use crate::base::NodeId;
 use crate::membership::MemberTable;
 use crate::ring::Layout;
+use crate::runtime::cluster::snapshot::ClusterSnapshot;
+use crate::runtime::data_dir::ADDRESSES_FILE;
 use crate::runtime::data_dir::identity::write_durably;
 use crate::runtime::process::error::ServeError;
 use std::collections::BTreeMap;
@@ -14,9 +15,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
-
-/// A line for each node that has moved: its id and its membership address.
-pub(crate) const ADDRESSES_FILE: &str = "addresses";
 
 /// Between two writes: a node that moves again and again must not keep the others' disks busy.
 const PAUSE: Duration = Duration::from_secs(1);

@@ -2,12 +2,13 @@
 
 use super::member_log::MemberLog;
 use crate::base::{NodeId, Now, Random, Time, WallTime};
-use crate::membership::{DetectorInput, MemberEvent, MemberTable};
-use crate::node::{ApplyError, Control, ControlEffect, ControlInput, LayoutEvent, LayoutState, PolicyInput, View};
+use crate::membership::{DetectorInput, MemberEvent};
+use crate::node::{ApplyError, Control, ControlEffect, ControlInput, LayoutEvent, LayoutState, PolicyInput};
 use crate::policy::{Policies, PolicyError};
-use crate::replication::{LayoutTracker, Message};
+use crate::replication::Message;
 use crate::runtime::access::Authenticator;
 use crate::runtime::cluster::control_handle::{ControlInbox, ControlRequest};
+use crate::runtime::cluster::snapshot::{ClusterSnapshot, Lifecycle};
 use crate::runtime::data_dir::layouts::{PersistStall, save_layouts_with_retry};
 use crate::runtime::data_dir::policies::save_policies;
 use crate::runtime::process::error::ServeError;
@@ -23,51 +24,6 @@ use tokio::task::JoinHandle;
 
 /// How long a node that leaves goes on telling so, and finishing what others have asked of it.
 pub(crate) const LEAVE_GRACE: Duration = Duration::from_secs(1);
-
-/// How long the node has to do with the others.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Lifecycle {
-    /// It is a member.
-    Running,
-    /// It says goodbye: nobody asks it for anything new.
-    Leaving,
-    /// Nobody here needs to know of the others any more.
-    Stopped,
-}
-
-/// Everyone known, as one snapshot.
-#[derive(Debug, Clone)]
-pub(crate) struct ClusterSnapshot {
-    pub(crate) members: MemberTable,
-    /// What requests are routed by.
-    pub(crate) view: Arc<View>,
-    /// How far the nodes of the live layouts have come.
-    pub(crate) trackers: BTreeMap<NodeId, LayoutTracker>,
-    /// Why this node must stop, if it must.
-    pub(crate) halted: Option<ServeError>,
-    /// Why it cannot keep the layouts for now, if it cannot.
-    pub(crate) persist_stall: Option<String>,
-    /// Whom the cluster lets in, as far as this node knows.
-    pub(crate) policies: Arc<Policies>,
-    /// Does it know anybody, or for certain that the cluster does not?
-    pub(crate) credentials_synced: bool,
-}
-
-impl ClusterSnapshot {
-    /// Nobody is known yet.
-    pub(crate) fn initial(view: Arc<View>) -> Self {
-        let knows_clients = view.layout().nodes.iter().all(|node| node.id == view.me);
-        Self {
-            members: MemberTable::default(),
-            view,
-            trackers: BTreeMap::new(),
-            halted: None,
-            persist_stall: None,
-            policies: Arc::default(),
-            credentials_synced: knows_clients,
-        }
-    }
-}
 
 /// A file on its way to the disk, if one is.
 type Saving = Option<JoinHandle<Result<(), String>>>;

@@ -3,12 +3,11 @@
 use super::join_files::is_join_file;
 use super::layouts::{LAYOUTS_FILE, load_layouts};
 use super::policies::{POLICIES_FILE, load_policies};
+use super::{ADDRESSES_FILE, ADMIN_TOKEN_FILE};
 use crate::base::{ClusterId, NodeId, WallTime};
 use crate::node::LayoutState;
 use crate::policy::Policies;
 use crate::ring::Layout;
-use crate::runtime::access::ADMIN_TOKEN_FILE;
-use crate::runtime::control::addresses::ADDRESSES_FILE;
 use crate::runtime::process::error::ServeError;
 use crate::runtime::settings::Settings;
 use crate::store::{FileName, is_store_file};

@@ -6,3 +6,9 @@ pub(crate) mod identity;
 pub(crate) mod join_files;
 pub(crate) mod layouts;
 pub(crate) mod policies;
+
+/// File with a bearer token that grants admin rights on this node. A new token is generated at each start.
+pub const ADMIN_TOKEN_FILE: &str = "admin-token";
+
+/// File with the id and membership address of each node that has moved since the layout was committed, one per line.
+pub(crate) const ADDRESSES_FILE: &str = "addresses";

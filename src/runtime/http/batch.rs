@@ -11,6 +11,7 @@ use super::timestamp;
 use super::write::MAX_METADATA_BYTES;
 use crate::base::Key;
 use crate::runtime::access::Caller;
+use crate::runtime::settings::MAX_BATCH_OPERATIONS;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -24,12 +25,6 @@ use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicUsize, Ordering};
-
-/// Most operations of a batch by default: beyond that a client gains nothing by putting more into one request.
-pub const DEFAULT_MAX_BATCH_OPERATIONS: usize = 1000;
-
-/// So many may be allowed at most: they are held at once.
-pub const MAX_BATCH_OPERATIONS: usize = 10_000;
 
 /// Longest body of a batch by default: it is held whole, and its values once more.
 pub const MAX_BATCH_BYTES: usize = 16 << 20;

@@ -54,8 +54,9 @@ mod walk;
 mod write;
 
 pub use self::core::{ClientRequest, CoreHandle, CoreRequest, REQUEST_QUEUE_CAPACITY};
+pub use crate::runtime::settings::{DEFAULT_MAX_BATCH_OPERATIONS, MAX_BATCH_OPERATIONS};
 pub use audit::Audit;
-pub use batch::{DEFAULT_MAX_BATCH_OPERATIONS, MAX_BATCH_BYTES, MAX_BATCH_OPERATIONS, MAX_BATCH_VALUE_BYTES};
+pub use batch::{MAX_BATCH_BYTES, MAX_BATCH_VALUE_BYTES};
 pub use body_budget::BodyBudget;
 pub use drain::Drain;
 pub use list::MAX_LISTINGS;

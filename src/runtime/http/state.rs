@@ -1,7 +1,7 @@
 //! What every request shares.
 
 use super::audit::Audit;
-use super::batch::{DEFAULT_MAX_BATCH_OPERATIONS, MAX_BATCH_BYTES};
+use super::batch::MAX_BATCH_BYTES;
 use super::body_budget::BodyBudget;
 use super::core::CoreHandle;
 use super::drain::Drain;
@@ -14,6 +14,7 @@ use crate::causal::TokenSecret;
 use crate::policy::Policies;
 use crate::replication::Options;
 use crate::runtime::access::{AccessAdmin, AnonymousAccess, Authenticator};
+use crate::runtime::settings::{DEFAULT_MAX_BATCH_OPERATIONS, Limits, Size};
 use crate::runtime::telemetry::metrics::Metrics;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -158,6 +159,26 @@ impl HttpLimits {
     /// Room for the listings of all clients.
     pub fn listings(&self) -> Arc<Semaphore> {
         Arc::new(Semaphore::new(self.max_listings))
+    }
+}
+
+impl From<&Limits> for HttpLimits {
+    fn from(limits: &Limits) -> Self {
+        let bytes = |size: Size| usize::try_from(size.0).unwrap_or(usize::MAX);
+        HttpLimits {
+            max_value_bytes: bytes(limits.max_value_bytes),
+            max_connections: limits.max_connections as usize,
+            max_requests_in_flight: limits.max_commands_under_way as usize,
+            max_header_bytes: bytes(limits.max_header_bytes),
+            max_held_body_bytes: bytes(limits.max_held_body_bytes),
+            max_batch_operations: limits.max_batch_operations as usize,
+            max_batch_bytes: bytes(limits.max_batch_bytes),
+            max_page_keys: limits.max_page_keys as usize,
+            max_listings: limits.max_listings as usize,
+            header_timeout: limits.header_timeout,
+            body_timeout: limits.body_timeout,
+            write_timeout: limits.write_timeout,
+        }
     }
 }
 

@@ -5,7 +5,7 @@ use super::ticket::unix_seconds;
 use super::used_tickets::{RedeemError, UsedTickets};
 use crate::base::{ClusterId, NodeId};
 use crate::ring::Layout;
-use crate::runtime::control::task::ClusterSnapshot;
+use crate::runtime::cluster::snapshot::ClusterSnapshot;
 use crate::runtime::process::error::ServeError;
 use crate::runtime::settings::{Settings, is_name};
 use crate::runtime::tls::certificates::Authority;

@@ -2,7 +2,8 @@
 
 use crate::runtime::data_dir::identity::BACKED_UP_FILES;
 use crate::runtime::data_dir::join_files::JOINED_FILES;
-use crate::runtime::storage::disk::{RealDisk, kind_of};
+use crate::runtime::process::error::kind_of;
+use crate::runtime::storage::disk::RealDisk;
 use crate::store::{self, BackupError, BackupSummary, DiskError, DiskErrorKind, FileName, Linked};
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind};

@@ -1,7 +1,7 @@
 //! Why a node does not start, or ends.
 
-use crate::runtime::storage::disk::kind_of;
 use crate::store::{DiskErrorKind, OpenError, ReadError};
+use rustix::io::Errno;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
@@ -71,11 +71,22 @@ fn advice(kind: DiskErrorKind) -> &'static str {
     }
 }
 
+/// What an error of the system is to the store.
+pub(crate) fn kind_of(error: &io::Error) -> DiskErrorKind {
+    let number = error.raw_os_error().map(Errno::from_raw_os_error);
+    match error.kind() {
+        _ if matches!(number, Some(Errno::MFILE | Errno::NFILE)) => DiskErrorKind::TooManyOpenFiles,
+        ErrorKind::NotFound => DiskErrorKind::NotFound,
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => DiskErrorKind::Full,
+        ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => DiskErrorKind::Refused,
+        _ => DiskErrorKind::Failed,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::store::DiskError;
-    use rustix::io::Errno;
 
     #[test]
     fn only_what_the_operator_has_to_mend_is_refused() {

@@ -1,37 +1,15 @@
 //! What the parts of a node are given of the settings.
 
-use super::{Defaults, Limits, Membership, Repair, Size};
+use super::{Defaults, Membership, Repair};
 use crate::membership::{DetectorConfig, Lifeguard};
 use crate::node::NodeConfig;
 use crate::replication::{Explain, Options};
-use crate::runtime::http::HttpLimits;
 
 impl Defaults {
     /// What a request gets that does not say otherwise.
     pub fn options(&self) -> Options {
         let timeout_ms = u64::try_from(self.timeout.as_millis()).unwrap_or(u64::MAX);
         Options { r: self.r, w: self.w, sloppiness: self.sloppy, timeout_ms, explain: Explain::No }
-    }
-}
-
-impl Limits {
-    /// What clients may use up.
-    pub fn http(&self) -> HttpLimits {
-        let bytes = |size: Size| usize::try_from(size.0).unwrap_or(usize::MAX);
-        HttpLimits {
-            max_value_bytes: bytes(self.max_value_bytes),
-            max_connections: self.max_connections as usize,
-            max_requests_in_flight: self.max_commands_under_way as usize,
-            max_header_bytes: bytes(self.max_header_bytes),
-            max_held_body_bytes: bytes(self.max_held_body_bytes),
-            max_batch_operations: self.max_batch_operations as usize,
-            max_batch_bytes: bytes(self.max_batch_bytes),
-            max_page_keys: self.max_page_keys as usize,
-            max_listings: self.max_listings as usize,
-            header_timeout: self.header_timeout,
-            body_timeout: self.body_timeout,
-            write_timeout: self.write_timeout,
-        }
     }
 }
 
@@ -70,6 +48,7 @@ impl Repair {
 mod tests {
     use super::super::{Bounds, KNOBS, SettingSpec, Settings, Sources};
     use super::*;
+    use crate::runtime::http::HttpLimits;
     use crate::store::DEFAULT_SEGMENT_BYTES;
 
     fn defaults() -> Settings {
@@ -93,7 +72,7 @@ mod tests {
     fn every_setting_is_taken_within_its_bounds_alone_and_handed_on() {
         let parts = |settings: &Settings| {
             (
-                settings.limits.http(),
+                HttpLimits::from(&settings.limits),
                 settings.repair.timings(),
                 settings.membership.detector(1),
                 settings.defaults.options(),
@@ -119,7 +98,7 @@ mod tests {
     fn defaults_are_those_of_the_parts() {
         let settings = defaults();
         assert_eq!(settings.defaults.options(), Options::default());
-        assert_eq!(settings.limits.http(), HttpLimits::default());
+        assert_eq!(HttpLimits::from(&settings.limits), HttpLimits::default());
         assert_eq!(settings.membership.detector(1), DetectorConfig::default());
         assert_eq!(settings.repair.timings(), NodeConfig::default());
         assert_eq!(settings.storage.segment_bytes.0, u64::from(DEFAULT_SEGMENT_BYTES));

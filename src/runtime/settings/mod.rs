@@ -27,8 +27,11 @@ pub use check::{NAME_RULE, is_name};
 pub use document::{example_file, file_with, reference_page};
 pub use error::{Problem, SettingsError};
 pub use host_port::{HostPort, HostPortError};
-pub use sources::Sources;
+pub use sources::{KEY_VARIABLE, Sources};
 pub use spec::{Bounds, SettingSpec, Shape};
-pub use table::{Cluster, Defaults, KNOBS, Limits, Log, Membership, Node, Repair, SECTIONS, Settings, Storage, Tls};
+pub use table::{
+    Cluster, DEFAULT_MAX_BATCH_OPERATIONS, Defaults, KNOBS, Limits, Log, MAX_BATCH_OPERATIONS, Membership, Node,
+    Repair, SECTIONS, Settings, Storage, Tls,
+};
 pub use types::{LogFormat, LogLevel};
 pub use units::{Size, duration_text, parse_duration};

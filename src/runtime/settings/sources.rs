@@ -4,8 +4,11 @@ use super::check::check;
 use super::error::{Origin, Problem, SettingsError};
 use super::value::{Raw, Values};
 use super::{KNOBS, SECTIONS, Settings, file};
-use crate::runtime::storage::encryption::KEY_VARIABLE;
 use std::path::{Path, PathBuf};
+
+/// Environment variable with one or two comma-separated keys for encryption at rest, in hexadecimal. It is not a setting,
+/// because every setting is also a flag, and flags are visible to all processes on the machine.
+pub const KEY_VARIABLE: &str = "DUNLIN_STORAGE_ENCRYPTION_KEY";
 
 /// Largest configuration file that is read: far above any real one, and no device or log by mistake.
 const MAX_FILE_BYTES: u64 = 1 << 20;

@@ -3,17 +3,22 @@
 use super::spec::{Bounds, SettingSpec, settings};
 use super::value::{Setting, Values};
 use super::{HostPort, LogFormat, LogLevel, Size};
-use crate::base::limits::{MAX_OPEN_COMMANDS, MAX_VALUE_BYTES};
+use crate::base::limits::{MAX_OPEN_COMMANDS, MAX_TIMEOUT_MS, MAX_VALUE_BYTES};
 use crate::base::{ClusterId, NodeId};
 use crate::membership::{MAX_NAME_BYTES, MAX_ZONE_BYTES};
 use crate::node::ActorGcMode;
-use crate::replication::{Quorum, Sloppiness};
+use crate::replication::{MAX_PAGE_KEYS, Quorum, Sloppiness};
 use crate::ring::{MAX_REPLICAS, Partitioning};
-use crate::runtime::http::{DEFAULT_MAX_BATCH_OPERATIONS, MAX_BATCH_OPERATIONS, MAX_LIMIT, MAX_TIMEOUT_MS};
 use crate::store::{CompressionRules, Durability};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
+
+/// Default and smallest allowed value of `limits.max_batch_operations`. Larger batches do not improve throughput.
+pub const DEFAULT_MAX_BATCH_OPERATIONS: usize = 1000;
+
+/// Largest allowed value of `limits.max_batch_operations`. All operations of a batch are held in memory at once.
+pub const MAX_BATCH_OPERATIONS: usize = 10_000;
 
 /// Most nodes that are kept out: for every connection they are looked through.
 const MAX_BANNED: u64 = 1024;
@@ -197,7 +202,7 @@ settings! {
         max_batch_bytes: Size = "16MiB", Bounds::between(16 << 20, 1 << 30);
         "Larger for batches of large values; each is held whole. The same on all nodes."
         /// Keys of one page of a listing. Clients count on 1000.
-        max_page_keys: u32 = "1000", Bounds::between(MAX_LIMIT as u64, 100_000);
+        max_page_keys: u32 = "1000", Bounds::between(MAX_PAGE_KEYS as u64, 100_000);
         "Larger to list with fewer requests; a stream needs no pages. The same on all nodes."
         /// Listings at once; each may hold 40 MiB of values. Further ones are refused (503).
         max_listings: u32 = "16", Bounds::between(1, 10_000);

@@ -3,9 +3,10 @@
 use super::admission::AdmissionQueue;
 use super::driver::{Driver, Lead};
 use super::status_aggregator::StatusAggregator;
+use super::status_builder::StatusBuilder;
 use crate::node::{DiskSpace, Node, NodeConfig, NodeOptions, Sharding, View};
 use crate::runtime::cluster::control_handle::ControlHandle;
-use crate::runtime::control::task::{ClusterSnapshot, Lifecycle};
+use crate::runtime::cluster::snapshot::{ClusterSnapshot, Lifecycle};
 use crate::runtime::http::{CoreHandle, REQUEST_QUEUE_CAPACITY, WallClock};
 use crate::runtime::maintenance::compactor::{self, NodeLoad};
 use crate::runtime::maintenance::handle::{MaintenanceHandle, MaintenanceSenders, StopOnDrop};
@@ -20,7 +21,7 @@ use crate::runtime::storage::read_pool::ReadPool;
 use crate::runtime::storage::record_cache::{CacheBudget, RecordCache};
 use crate::runtime::storage::space_monitor::SpaceMonitor;
 use crate::runtime::telemetry::metrics::Metrics;
-use crate::runtime::telemetry::status::{ClusterStatus, StatusBuilder};
+use crate::runtime::telemetry::status::ClusterStatus;
 use crate::runtime::transport::{Received, Transport};
 use crate::store::{Log, Reader, Recovered};
 use std::sync::Arc;
@@ -53,6 +54,7 @@ pub(crate) struct Drivers {
     pub(crate) first: Driver,
     pub(crate) others: Vec<Driver>,
     pub(crate) core: CoreHandle,
+    pub(crate) status: watch::Receiver<Arc<ClusterStatus>>,
     /// To say goodbye if the first driver does not come to it.
     pub(crate) transport: Arc<Transport>,
 }
@@ -123,7 +125,7 @@ impl Drivers {
                 asked,
                 space: space.clone(),
                 metrics: Arc::clone(&metrics),
-                backlog: AdmissionQueue::new(settings.limits.http().max_requests_in_flight),
+                backlog: AdmissionQueue::new(settings.limits.max_commands_under_way as usize),
                 waiting: Default::default(),
                 next_request: 0,
                 effects: Vec::new(),
@@ -132,7 +134,7 @@ impl Drivers {
         }
         let others = drivers.split_off(drivers.len().min(1));
         let first = drivers.pop().ok_or_else(|| ServeError::Failed("a node without a shard".into()))?;
-        Ok(Drivers { first, others, core: CoreHandle::sharded(commands, sharding, status), transport })
+        Ok(Drivers { first, others, core: CoreHandle::sharded(commands, sharding, status.clone()), status, transport })
     }
 }
 

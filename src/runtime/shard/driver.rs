@@ -4,12 +4,13 @@ use super::admission::AdmissionQueue;
 use super::deadline_timer::DeadlineTimer;
 use super::housekeeping::{HousekeepingTimer, is_routine};
 use super::status_aggregator::StatusAggregator;
+use super::status_builder::{StatusBuilder, partition_status};
 use crate::base::{Now, Time, WallTime};
 use crate::causal::Actor;
 use crate::node::{ControlInput, DiskSpace, Effect, Input, Node, PolicyInput, StoreResponse, View};
 use crate::replication::{Failure, Message, Outcome};
 use crate::runtime::cluster::control_handle::ControlHandle;
-use crate::runtime::control::task::{ClusterSnapshot, Lifecycle};
+use crate::runtime::cluster::snapshot::{ClusterSnapshot, Lifecycle};
 use crate::runtime::http::CoreRequest;
 use crate::runtime::maintenance::handle::{MaintenanceRequest, StopOnDrop};
 use crate::runtime::process::error::ServeError;
@@ -20,7 +21,7 @@ use crate::runtime::storage::listing_pool::{CompletedPage, ListingPool};
 use crate::runtime::storage::read_pool::{CompletedRead, ReadPool};
 use crate::runtime::storage::space_monitor::SpaceMonitor;
 use crate::runtime::telemetry::metrics::Metrics;
-use crate::runtime::telemetry::status::{ClusterStatus, StatusBuilder, partition_status};
+use crate::runtime::telemetry::status::ClusterStatus;
 use crate::runtime::transport::{Received, Transport};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -41,57 +42,57 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A driver's ends of all channels.
 pub(crate) struct Driver {
     /// One shard of the node.
-    pub(crate) node: Node,
+    pub(super) node: Node,
     pub(crate) shard: usize,
     /// What only the first shard's driver has to do.
-    pub(crate) lead: Option<Lead>,
-    pub(crate) started: Instant,
-    pub(crate) wall_clock: fn() -> WallTime,
-    pub(crate) transport: Arc<Transport>,
-    pub(crate) reads: ReadPool,
-    pub(crate) appends: AppendQueue,
-    pub(crate) commands: mpsc::Receiver<CoreRequest>,
-    pub(crate) received: mpsc::Receiver<Received>,
-    pub(crate) flushed: mpsc::UnboundedReceiver<FlushResponse>,
-    pub(crate) members: watch::Receiver<Arc<ClusterSnapshot>>,
-    pub(crate) stay: watch::Receiver<Lifecycle>,
-    pub(crate) view: Arc<View>,
-    pub(crate) board: StatusAggregator,
+    pub(super) lead: Option<Lead>,
+    pub(super) started: Instant,
+    pub(super) wall_clock: fn() -> WallTime,
+    pub(super) transport: Arc<Transport>,
+    pub(super) reads: ReadPool,
+    pub(super) appends: AppendQueue,
+    pub(super) commands: mpsc::Receiver<CoreRequest>,
+    pub(super) received: mpsc::Receiver<Received>,
+    pub(super) flushed: mpsc::UnboundedReceiver<FlushResponse>,
+    pub(super) members: watch::Receiver<Arc<ClusterSnapshot>>,
+    pub(super) stay: watch::Receiver<Lifecycle>,
+    pub(super) view: Arc<View>,
+    pub(super) board: StatusAggregator,
     /// Something may have changed what partitions hold. Looking at all of them each time was a quarter of what an idle
     /// node did.
-    pub(crate) holdings_stale: bool,
+    pub(super) holdings_stale: bool,
     /// It has shown that it fills: then a tick may change its status.
-    pub(crate) fills: bool,
-    pub(crate) asked: mpsc::Receiver<MaintenanceRequest>,
-    pub(crate) space: watch::Receiver<DiskSpace>,
-    pub(crate) metrics: Arc<Metrics>,
-    pub(crate) backlog: AdmissionQueue,
+    pub(super) fills: bool,
+    pub(super) asked: mpsc::Receiver<MaintenanceRequest>,
+    pub(super) space: watch::Receiver<DiskSpace>,
+    pub(super) metrics: Arc<Metrics>,
+    pub(super) backlog: AdmissionQueue,
     /// Who waits for the answer to which command that has begun.
-    pub(crate) waiting: BTreeMap<u64, oneshot::Sender<Outcome>>,
-    pub(crate) next_request: u64,
+    pub(super) waiting: BTreeMap<u64, oneshot::Sender<Outcome>>,
+    pub(super) next_request: u64,
     /// Empty between two turns.
-    pub(crate) effects: Vec<Effect>,
+    pub(super) effects: Vec<Effect>,
     /// Why this node must stop, if it must.
-    pub(crate) halted: Option<ServeError>,
+    pub(super) halted: Option<ServeError>,
     /// For what concerns layouts.
-    pub(crate) control: ControlHandle,
+    pub(super) control: ControlHandle,
 }
 
 /// What concerns the node as a whole.
-pub(crate) struct Lead {
-    pub(crate) listings: ListingPool,
-    pub(crate) status: watch::Sender<Arc<ClusterStatus>>,
-    pub(crate) status_source: StatusBuilder,
+pub(super) struct Lead {
+    pub(super) listings: ListingPool,
+    pub(super) status: watch::Sender<Arc<ClusterStatus>>,
+    pub(super) status_source: StatusBuilder,
     /// The threads that look after the log.
     #[expect(dead_code, reason = "their end with the driver is the signal")]
-    pub(crate) upkeep: [StopOnDrop; 2],
+    pub(super) upkeep: [StopOnDrop; 2],
     /// The actor that the node has asked for last.
-    pub(crate) renewal: Option<Actor>,
+    pub(super) renewal: Option<Actor>,
     /// It waits for that, and the disk had no room for it.
-    pub(crate) renewal_due: bool,
-    pub(crate) space_watch: SpaceMonitor<RealDisk>,
+    pub(super) renewal_due: bool,
+    pub(super) space_watch: SpaceMonitor<RealDisk>,
     /// To all drivers.
-    pub(crate) space: watch::Sender<DiskSpace>,
+    pub(super) space: watch::Sender<DiskSpace>,
 }
 
 impl Lead {

@@ -10,4 +10,5 @@ mod deadline_timer;
 pub(crate) mod driver;
 mod housekeeping;
 mod status_aggregator;
+mod status_builder;
 pub(crate) mod threads;

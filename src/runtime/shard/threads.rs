@@ -5,8 +5,8 @@
 
 use super::driver::{Driver, DriverExit};
 use crate::runtime::http::{self, AssignedConnection, HttpState};
+use crate::runtime::process::SHUTDOWN_TIMEOUT;
 use crate::runtime::process::error::ServeError;
-use crate::runtime::server::SHUTDOWN_TIMEOUT;
 use std::convert::Infallible;
 use std::sync::Arc;
 use tokio::sync::{mpsc, watch};

@@ -1,5 +1,6 @@
 //! The store's disk on a real file system.
 
+use crate::runtime::process::error::kind_of;
 use crate::store::{Disk, DiskError, DiskErrorKind, FileName};
 use rustix::fs::{FallocateFlags, FlockOperation};
 use rustix::io::{Errno, ReadWriteFlags, preadv2};
@@ -235,18 +236,6 @@ fn write_zeros(file: &File, length: u64) -> io::Result<()> {
 
 fn failure(operation: &'static str, file: &str, error: &io::Error) -> DiskError {
     DiskError { kind: kind_of(error), operation, file: file.to_owned(), detail: error.to_string() }
-}
-
-/// What an error of the system is to the store.
-pub(crate) fn kind_of(error: &io::Error) -> DiskErrorKind {
-    let number = error.raw_os_error().map(Errno::from_raw_os_error);
-    match error.kind() {
-        _ if matches!(number, Some(Errno::MFILE | Errno::NFILE)) => DiskErrorKind::TooManyOpenFiles,
-        ErrorKind::NotFound => DiskErrorKind::NotFound,
-        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => DiskErrorKind::Full,
-        ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => DiskErrorKind::Refused,
-        _ => DiskErrorKind::Failed,
-    }
 }
 
 #[cfg(test)]

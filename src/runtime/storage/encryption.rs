@@ -1,12 +1,9 @@
 //! The operator's keys for encryption at rest: from files, or from the environment.
 
+pub use crate::runtime::settings::KEY_VARIABLE;
 use crate::store::{Encryption, SecretKey};
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
-
-/// Holds keys in hexadecimal digits, with a comma between two, where no file is named. It is no setting: settings
-/// can be flags, and flags are seen by every process of the machine.
-pub const KEY_VARIABLE: &str = "DUNLIN_STORAGE_ENCRYPTION_KEY";
 
 /// Most keys: the one in force, and the one before while it is replaced.
 const MAX_KEYS: usize = 2;

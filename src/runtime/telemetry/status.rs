@@ -2,18 +2,9 @@
 
 use crate::base::{Key, NodeId};
 use crate::causal::Actor;
-use crate::membership::Member;
-use crate::node::{LayoutFreshness, PartitionReport, Transfer, View};
-use crate::ring::PartitionId;
-use crate::runtime::control::task::ClusterSnapshot;
 use serde::{Serialize, Serializer};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
-
-/// Copies without progress for so long are a reason not to be ready: a source that is down is noticed within ten
-/// seconds, and others are asked.
-const TRANSFER_STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// One instant of the cluster in the eyes of this node. The driver replaces it as a whole.
 #[derive(Debug, Clone, Default, Serialize)]
@@ -233,158 +224,6 @@ impl MemberState {
     }
 }
 
-/// What a status is made of, beside the node's own.
-#[derive(Debug)]
-pub(crate) struct StatusBuilder {
-    pub(crate) members: Arc<ClusterSnapshot>,
-    node: NodeStatus,
-    rows: Arc<Vec<PartitionRow>>,
-    rows_version: u64,
-}
-
-impl StatusBuilder {
-    /// The layout's rows are made once for each version: they are long.
-    pub(crate) fn new(view: &Arc<View>, name: &str) -> Self {
-        let rows = rows_of(view);
-        let node = NodeStatus { id: view.me, name: name.to_owned() };
-        let members = Arc::new(ClusterSnapshot::initial(Arc::clone(view)));
-        Self { members, node, rows, rows_version: view.layout().version }
-    }
-
-    /// The cluster at this instant.
-    pub(crate) fn status(
-        &mut self,
-        view: &View,
-        node: &crate::node::NodeStatus,
-        holdings: Arc<Vec<PartitionStatus>>,
-    ) -> ClusterStatus {
-        if self.rows_version != view.layout().version {
-            (self.rows, self.rows_version) = (rows_of(view), view.layout().version);
-        }
-        let members: Vec<MemberStatus> = self.members.members.values().map(member_status).collect();
-        let actors =
-            self.members.members.values().map(|m| (Actor(m.identity.actor), m.identity.name.clone())).collect();
-        let transfers: Vec<TransferStatus> = node.transfers.iter().map(|of| self.transfer(of)).collect();
-        let reasons = self.reasons(view, node, &transfers);
-        ClusterStatus {
-            node: self.node.clone(),
-            transfers,
-            transfer_idle_seconds: node.transfer_idle.as_secs(),
-            members,
-            layout_version: view.layout().version,
-            live_layouts: view.layouts.versions.len(),
-            partitions: view.layout().partitioning.count(),
-            replicas: view.layout().replicas,
-            hints: node
-                .hints
-                .iter()
-                .map(|(target, held)| HintStatus { target: *target, count: held.0, bytes: held.1 })
-                .collect(),
-            partitions_filling: node.bootstrapping.iter().map(|partition| partition.0).collect(),
-            ready: reasons.is_empty(),
-            reasons,
-            rows: Arc::clone(&self.rows),
-            holdings,
-            actors: Arc::new(actors),
-        }
-    }
-
-    /// Why clients should be sent elsewhere: too few nodes for a quorum, or data still to be copied.
-    fn reasons(&self, view: &View, node: &crate::node::NodeStatus, transfers: &[TransferStatus]) -> Vec<String> {
-        let mut reasons = Vec::new();
-        let (up, all) = (view.layout().nodes.iter().filter(|n| view.is_up(n.id)).count(), view.layout().nodes.len());
-        let needed = view.layout().copies() / 2 + 1;
-        if up < needed {
-            reasons.push(format!("{up} of {all} nodes can be reached, a quorum needs {needed}"));
-        }
-        if view.layouts.freshness == LayoutFreshness::Lost {
-            reasons.push("its disk is new or restored, and no other node has told yet which layout holds".into());
-        }
-        if !self.members.credentials_synced {
-            reasons.push("no other node has told yet whom the cluster lets in".into());
-        }
-        reasons.extend(self.members.persist_stall.iter().map(|why| format!("the layouts cannot be kept: {why}")));
-        // What a later layout brings is asked of nobody yet.
-        let filling =
-            node.bootstrapping.iter().filter(|partition| view.layout().is_primary(**partition, view.me)).count();
-        if filling > 0 {
-            reasons.push(format!("{filling} partitions are being copied from other replicas"));
-        }
-        if node.transfer_idle >= TRANSFER_STALL_TIMEOUT {
-            reasons.push(stalled(node.transfer_idle, transfers));
-        }
-        reasons
-    }
-
-    fn transfer(&self, (owner, transfer): (&NodeId, &Transfer)) -> TransferStatus {
-        let named = self.members.members.get(owner).map(|member| member.identity.name.clone());
-        let Transfer { copies, objects, bytes, retries, last_error } = *transfer;
-        let last_error = last_error.map(|error| error.to_string());
-        TransferStatus {
-            owner: named.unwrap_or_else(|| owner.to_string()),
-            copies,
-            objects,
-            bytes,
-            retries,
-            last_error,
-        }
-    }
-}
-
-/// What stands in the way of copies that do not come on, as far as it is known.
-fn stalled(idle: Duration, transfers: &[TransferStatus]) -> String {
-    let errors = transfers.iter().filter_map(|of| Some(format!("{}: {}", of.owner, of.last_error.as_ref()?)));
-    let errors: Vec<String> = errors.collect();
-    let why = if errors.is_empty() { "no other replica offers its data".into() } else { errors.join("; ") };
-    format!("nothing has been copied from other replicas for {} s ({why})", idle.as_secs())
-}
-
-fn rows_of(view: &View) -> Arc<Vec<PartitionRow>> {
-    let layout = view.layout();
-    let row = |partition| PartitionRow {
-        primaries: layout.primaries(partition).to_vec(),
-        fallbacks: layout.fallbacks(partition).to_vec(),
-    };
-    Arc::new(layout.partitioning.all().map(row).collect())
-}
-
-/// A partition's report as it is shown.
-pub(crate) fn partition_status(partition: PartitionId, report: &PartitionReport) -> PartitionStatus {
-    PartitionStatus {
-        partition: partition.0,
-        clock: report.clock.hash64(),
-        data: report.data_hash,
-        complete: report.complete,
-        leftovers: report.residual_contexts,
-        gaps: report.clock.iter().map(|(_, counters)| counters.above().len()).sum(),
-        keys: report.keys,
-        bytes: report.bytes,
-    }
-}
-
-fn member_status(member: &Member) -> MemberStatus {
-    let identity = &member.identity;
-    MemberStatus {
-        name: identity.name.clone(),
-        id: identity.node,
-        state: match member.state {
-            crate::membership::MemberState::Alive => MemberState::Alive,
-            crate::membership::MemberState::Suspect => MemberState::Suspect,
-            crate::membership::MemberState::Down => MemberState::Down,
-            crate::membership::MemberState::Left => MemberState::Left,
-        },
-        incarnation: member.incarnation,
-        addresses: MemberAddresses {
-            peer: identity.peer_address.clone(),
-            membership: identity.membership_address.clone(),
-            http: identity.http_address.clone(),
-        },
-        zone: identity.zone.clone(),
-        capacity: u64::from(identity.capacity),
-        version: identity.version.clone(),
-    }
-}
-
 fn as_hex<S: Serializer>(number: &u64, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.collect_str(&format_args!("{number:016x}"))
 }
@@ -397,8 +236,6 @@ fn as_text<S: Serializer>(id: &NodeId, serializer: S) -> Result<S::Ok, S::Error>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::Random;
-    use crate::node::{LayoutReplicator, LayoutTimings};
 
     fn status(partitions: usize) -> ClusterStatus {
         ClusterStatus { rows: Arc::new(vec![PartitionRow::default(); partitions]), ..ClusterStatus::default() }
@@ -410,27 +247,6 @@ mod tests {
         assert_eq!(status(0).partition_of(&key), None);
         assert_eq!(status(1).partition_of(&key), Some(0));
         assert_eq!(status(1024).partition_of(&key), Some((key.hash64() >> 54) as usize));
-    }
-
-    #[test]
-    fn a_stalled_transfer_is_told_with_what_its_sources_said() {
-        let failed = TransferStatus { owner: "b".into(), last_error: Some("it is down".into()), ..Default::default() };
-        let told = stalled(Duration::from_secs(75), &[TransferStatus::default(), failed]);
-        assert_eq!(told, "nothing has been copied from other replicas for 75 s (b: it is down)");
-        assert!(stalled(Duration::from_secs(60), &[]).contains("no other replica"));
-    }
-
-    #[test]
-    fn a_transfer_without_progress_for_a_minute_is_a_reason_not_to_be_ready() {
-        let state = serde_json::from_str(include_str!("../../../tests/golden/layouts-2.json")).unwrap();
-        let keeper = LayoutReplicator::new(NodeId(1), LayoutTimings::default(), state, Random::from_seed(1));
-        let view = Arc::new(View::initial(NodeId(1), &keeper));
-        let alarms = |seconds| {
-            let node = crate::node::NodeStatus { transfer_idle: Duration::from_secs(seconds), ..Default::default() };
-            let status = StatusBuilder::new(&view, "a").status(&view, &node, Arc::default());
-            status.reasons.iter().any(|reason| reason.starts_with("nothing has been copied"))
-        };
-        assert_eq!([0, 59, 60].map(alarms), [false, false, true]);
     }
 
     #[test]
