@@ -77,14 +77,14 @@ groups:
           description: "{{ $value | humanize1024 }}B are free. At storage.reserve_bytes puts are refused; deletes still go."
 
       - alert: DunlinDamage
-        expr: increase(dunlin_damaged_records_total[1d]) > 0
+        expr: increase(dunlin_corrupt_records_total[1d]) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $value | humanize }} damaged records on the disk of {{ $labels.instance }} within a day"
           description: They are copied from the other replicas. A disk that does it again is dying.
 
       - alert: DunlinRestartNeeded
-        expr: dunlin_damage_needs_restart == 1
+        expr: dunlin_corruption_needs_restart == 1
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has met damage that only a restart repairs"
@@ -110,7 +110,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: a change of the layout has been under way for six hours
-          description: "dunlin cluster layout says how far each node is and whom the change waits for; dunlin cluster status, what has come from whom. Much data takes long: repair.fill_rate is the pace."
+          description: "dunlin cluster layout says how far each node is and whom the change waits for; dunlin cluster status, what has come from whom. Much data takes long: repair.bootstrap_rate is the pace."
 
       - alert: DunlinLayoutsDiffer
         expr: max(dunlin_layout_version) != min(dunlin_layout_version)

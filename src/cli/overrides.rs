@@ -1,6 +1,6 @@
 //! Every setting as a flag: `--section-key VALUE`, made from the table.
 
-use crate::runtime::settings::{KNOBS, SettingSpec, Shape};
+use crate::runtime::settings::{SETTING_SPECS, SettingSpec, Shape};
 use clap::{Arg, ArgMatches, Args, Command, Error, FromArgMatches};
 
 /// The flags given, by name, in the order of the table.
@@ -9,7 +9,7 @@ pub(super) struct Overrides(pub(super) Vec<(String, String)>);
 
 impl Args for Overrides {
     fn augment_args(command: Command) -> Command {
-        KNOBS.iter().fold(command, |command, knob| command.arg(argument(knob)))
+        SETTING_SPECS.iter().fold(command, |command, knob| command.arg(argument(knob)))
     }
 
     fn augment_args_for_update(command: Command) -> Command {
@@ -20,7 +20,7 @@ impl Args for Overrides {
 impl FromArgMatches for Overrides {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, Error> {
         let given = |knob: &SettingSpec| Some((knob.flag(), matches.get_one::<String>(&knob.flag())?.clone()));
-        Ok(Self(KNOBS.iter().filter_map(given).collect()))
+        Ok(Self(SETTING_SPECS.iter().filter_map(given).collect()))
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), Error> {

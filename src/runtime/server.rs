@@ -425,7 +425,7 @@ fn start_membership(
     let nodes = identity.layout.nodes.iter().map(|node| node.id);
     let policies = PolicyReplicator::new(view.me, identity.policies.clone(), entropy()).with_initial_sync(nodes);
     let task = ControlTask {
-        control: Control::new(view.me, keeper, policies, detector, shards).with_actor_gc(settings.cluster.sealing),
+        control: Control::new(view.me, keeper, policies, detector, shards).with_actor_gc(settings.cluster.actor_gc),
         endpoint,
         wall_clock: clock,
         links,

@@ -1,7 +1,7 @@
 //! Settings, their documents, and what `dunlin cluster init` writes.
 
 use dunlin::ring::Layout;
-use dunlin::runtime::settings::{KNOBS, Settings, Sources, example_file, reference_page};
+use dunlin::runtime::settings::{SETTING_SPECS, Settings, Sources, example_file, reference_page};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -68,7 +68,7 @@ fn the_example_file_sets_every_knob_to_its_default() {
     let defaults = Sources { file: path.into(), ..Sources::default() }.read().unwrap();
     assert_eq!(example, defaults);
     let table: toml::Table = text.parse().unwrap();
-    for knob in KNOBS {
+    for knob in SETTING_SPECS {
         let set = table.get(knob.section).and_then(|section| section.get(knob.key));
         assert!(set.is_some(), "{} is not set in {}", knob.name(), path.display());
     }
@@ -77,7 +77,7 @@ fn the_example_file_sets_every_knob_to_its_default() {
 #[test]
 fn every_knob_stands_on_the_reference_page() {
     let page = fs::read_to_string(root().join("docs/configuration.md")).unwrap();
-    for knob in KNOBS {
+    for knob in SETTING_SPECS {
         let row = format!("| `{}` | `{}` | {} |", knob.key, knob.default_literal(), knob.allowed());
         assert!(page.contains(&row), "{} is not on the page", knob.name());
     }

@@ -3,7 +3,7 @@
 use dunlin::base::NodeId;
 use dunlin::node::NodeEvent;
 use dunlin::replication::{Failure, Outcome};
-use dunlin::runtime::settings::KNOBS;
+use dunlin::runtime::settings::SETTING_SPECS;
 use dunlin::runtime::telemetry::metrics::Metrics;
 use dunlin::runtime::telemetry::status::{ClusterStatus, HintStatus, TransferStatus};
 use dunlin::runtime::transport::TransportCounters;
@@ -100,7 +100,7 @@ fn every_metric_of_the_dashboard_and_the_alerts_exists() {
 #[test]
 fn every_variable_of_the_containers_is_a_setting() {
     let settings: BTreeSet<String> =
-        KNOBS.iter().map(|knob| format!("DUNLIN_{}_{}", knob.section, knob.key).to_uppercase()).collect();
+        SETTING_SPECS.iter().map(|knob| format!("DUNLIN_{}_{}", knob.section, knob.key).to_uppercase()).collect();
     for path in ["configs/compose.yaml", "configs/kubernetes.yaml"] {
         let text = read(path);
         let set = words(&text, "DUNLIN_");

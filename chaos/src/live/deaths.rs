@@ -19,7 +19,7 @@ const LAYOUT_GOSSIP_DELAY: Duration = Duration::from_secs(1);
 const LAYOUT_PERSIST_FAILED: &str = "the layouts cannot be kept";
 
 /// Counted by a node that was to hold a write for another, and had no room.
-const REFUSED_HINTS: &str = "dunlin_notices_total{notice=\"hint_refused\"}";
+const REFUSED_HINTS: &str = "dunlin_events_total{event=\"hint_refused\"}";
 
 impl Harness {
     /// One of all nodes, at random.
@@ -154,7 +154,7 @@ impl Harness {
     pub(super) async fn until_repaired(&mut self, node: usize) -> Result<(), String> {
         let begun = Instant::now();
         loop {
-            let damaged = self.probe().metric(node, "dunlin_damaged_records_total").await?;
+            let damaged = self.probe().metric(node, "dunlin_corrupt_records_total").await?;
             let repaired = self.probe().metric(node, "dunlin_repaired_records_total").await?;
             let done = damaged > 0 && damaged == repaired;
             let took_ms = begun.elapsed().as_millis() as u64;

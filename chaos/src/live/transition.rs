@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-/// How long a change may take: three times as long as 200,000 keys do where they move to one node, at the usual `repair.fill_rate`.
+/// How long a change may take: three times as long as 200,000 keys do where they move to one node, at the usual `repair.bootstrap_rate`.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(1_800);
 
 /// How long a node may take to use a new certificate: it looks every two seconds.

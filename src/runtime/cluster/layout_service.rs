@@ -155,7 +155,7 @@ impl LayoutService {
         status: watch::Receiver<Arc<ClusterStatus>>,
         settings: &Settings,
     ) -> LayoutService {
-        let (fill_bytes_per_second, defaults) = (settings.repair.fill_rate.0, &settings.defaults);
+        let (fill_bytes_per_second, defaults) = (settings.repair.bootstrap_rate.0, &settings.defaults);
         let quorums = [defaults.r, defaults.w];
         LayoutService {
             control,

@@ -168,7 +168,7 @@ impl From<&Limits> for HttpLimits {
         HttpLimits {
             max_value_bytes: bytes(limits.max_value_bytes),
             max_connections: limits.max_connections as usize,
-            max_requests_in_flight: limits.max_commands_under_way as usize,
+            max_requests_in_flight: limits.max_requests_in_flight as usize,
             max_header_bytes: bytes(limits.max_header_bytes),
             max_held_body_bytes: bytes(limits.max_held_body_bytes),
             max_batch_operations: limits.max_batch_operations as usize,

@@ -272,8 +272,8 @@ impl Candidate {
         ];
         given.extend(settings.node.advertise_address.iter().map(|at| ("node.advertise_address", at.to_string())));
         given.extend(settings.membership.address.iter().map(|at| ("membership.address", at.to_string())));
-        let seals = settings.cluster.sealing == ActorGcMode::Automatic;
-        given.extend(seals.then(|| ("cluster.sealing", "automatic".into())));
+        let seals = settings.cluster.actor_gc == ActorGcMode::Automatic;
+        given.extend(seals.then(|| ("cluster.actor_gc", "automatic".into())));
         let heading = format!(
             "Node {} ({}) as it joined cluster {}. A configuration file, variables and flags count before this.",
             settings.node.name, self.node, layout.cluster

@@ -119,9 +119,9 @@ fn timings(settings: &Settings) -> Vec<Finding> {
 
 /// A store that forgets what it has acknowledged must not say later to have had it (docs/sealing.md).
 fn sealing(settings: &Settings) -> Vec<Finding> {
-    let forgets = settings.storage.durability == Durability::Os && settings.cluster.sealing != ActorGcMode::Never;
+    let forgets = settings.storage.durability == Durability::Os && settings.cluster.actor_gc != ActorGcMode::Never;
     let why = "\"automatic\" needs storage.durability = \"fsync\"; \"never\" is allowed with \"os\"";
-    forgets.then(|| ("cluster.sealing", why.into())).into_iter().collect()
+    forgets.then(|| ("cluster.actor_gc", why.into())).into_iter().collect()
 }
 
 #[cfg(test)]

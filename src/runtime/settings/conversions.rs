@@ -35,9 +35,9 @@ impl Repair {
     /// The core's periods; those that are no settings have their defaults.
     pub fn timings(&self) -> NodeConfig {
         NodeConfig {
-            anti_entropy_interval: self.exchange_interval,
+            anti_entropy_interval: self.anti_entropy_interval,
             hint_interval: self.hint_drain_interval,
-            bootstrap_bytes_per_second: self.fill_rate.0,
+            bootstrap_bytes_per_second: self.bootstrap_rate.0,
             hint_bytes: self.hint_bytes.0,
             ..NodeConfig::default()
         }
@@ -46,7 +46,7 @@ impl Repair {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Bounds, KNOBS, SettingSpec, Settings, Sources};
+    use super::super::{Bounds, SETTING_SPECS, SettingSpec, Settings, Sources};
     use super::*;
     use crate::runtime::http::HttpLimits;
     use crate::store::DEFAULT_SEGMENT_BYTES;
@@ -78,7 +78,7 @@ mod tests {
                 settings.defaults.options(),
             )
         };
-        let bounded: Vec<_> = KNOBS.iter().filter(|knob| knob.bounds != Bounds::NONE).collect();
+        let bounded: Vec<_> = SETTING_SPECS.iter().filter(|knob| knob.bounds != Bounds::NONE).collect();
         assert!(bounded.len() > 30);
         for knob in bounded {
             let Bounds { min: least, max: most } = knob.bounds;

@@ -1,6 +1,6 @@
 //! What is written from the table: the example file, the reference page, the files of new nodes.
 
-use super::{KNOBS, SECTIONS, SettingSpec};
+use super::{SECTIONS, SETTING_SPECS, SettingSpec};
 use std::fmt::Write;
 
 /// Width of the comments in the example file.
@@ -75,7 +75,7 @@ pub fn file_with(heading: &str, given: &[(&str, String)]) -> String {
 }
 
 fn of_section<'a>(section: &'a str) -> impl Iterator<Item = &'static SettingSpec> + 'a {
-    KNOBS.iter().filter(move |knob| knob.section == section)
+    SETTING_SPECS.iter().filter(move |knob| knob.section == section)
 }
 
 fn change(knob: &SettingSpec) -> String {

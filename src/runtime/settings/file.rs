@@ -2,7 +2,7 @@
 
 use super::error::{Origin, Problem};
 use super::value::{Raw, Values};
-use super::{KNOBS, SECTIONS};
+use super::{SECTIONS, SETTING_SPECS};
 use std::ops::Range;
 use std::path::Path;
 use toml::de::{DeTable, DeValue};
@@ -32,7 +32,7 @@ pub(super) fn read(file: &Path, text: &str, base: &Path, values: &mut Values) {
 impl SourceFile<'_> {
     fn section(&self, section: &str, contents: &DeTable, values: &mut Values) {
         for (key, value) in contents {
-            match KNOBS.iter().find(|knob| knob.section == section && knob.key == key.get_ref().as_ref()) {
+            match SETTING_SPECS.iter().find(|knob| knob.section == section && knob.key == key.get_ref().as_ref()) {
                 Some(knob) => values.set(knob, raw(value.get_ref()), self.origin(value.span()), self.base),
                 None => values.problems.push(self.unknown_key(section, key.get_ref(), key.span())),
             }
@@ -46,7 +46,8 @@ impl SourceFile<'_> {
     }
 
     fn unknown_key(&self, section: &str, key: &str, span: Range<usize>) -> Problem {
-        let allowed: Vec<&str> = KNOBS.iter().filter(|knob| knob.section == section).map(|knob| knob.key).collect();
+        let allowed: Vec<&str> =
+            SETTING_SPECS.iter().filter(|knob| knob.section == section).map(|knob| knob.key).collect();
         let text = format!("[{section}] has no setting {key}; allowed: {}", allowed.join(", "));
         Problem { origin: self.origin(span), text }
     }

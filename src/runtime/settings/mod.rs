@@ -4,7 +4,7 @@
 //!   flag --node-name  >  variable DUNLIN_NODE_NAME  >  [node] name in the file  >  default in the table
 //! ```
 //!
-//! Owns: the table of knobs ([`KNOBS`]), the typed [`Settings`] made by the same table, reading them
+//! Owns: the table of knobs ([`SETTING_SPECS`]), the typed [`Settings`] made by the same table, reading them
 //! from their sources, and the documents written from it. Must not know: the command line's library,
 //! what a setting is used for. Invariant: a name, unit, default or bound stands in `table.rs` and nowhere
 //! else; `configs/node.toml` and `docs/configuration.md` are written from it (tests/configs.rs compares).
@@ -30,8 +30,8 @@ pub use host_port::{HostPort, HostPortError};
 pub use sources::{KEY_VARIABLE, Sources};
 pub use spec::{Bounds, SettingSpec, Shape};
 pub use table::{
-    Cluster, DEFAULT_MAX_BATCH_OPERATIONS, Defaults, KNOBS, Limits, Log, MAX_BATCH_OPERATIONS, Membership, Node,
-    Repair, SECTIONS, Settings, Storage, Tls,
+    Cluster, DEFAULT_MAX_BATCH_OPERATIONS, Defaults, Limits, Log, MAX_BATCH_OPERATIONS, Membership, Node, Repair,
+    SECTIONS, SETTING_SPECS, Settings, Storage, Tls,
 };
 pub use types::{LogFormat, LogLevel};
 pub use units::{Size, duration_text, parse_duration};

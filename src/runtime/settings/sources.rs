@@ -3,7 +3,7 @@
 use super::check::check;
 use super::error::{Origin, Problem, SettingsError};
 use super::value::{Raw, Values};
-use super::{KNOBS, SECTIONS, Settings, file};
+use super::{SECTIONS, SETTING_SPECS, Settings, file};
 use std::path::{Path, PathBuf};
 
 /// Environment variable with one or two comma-separated keys for encryption at rest, in hexadecimal. It is not a setting,
@@ -81,7 +81,7 @@ impl Sources {
                 |section: &str| rest.is_some_and(|rest| rest.starts_with(&format!("{}_", section.to_uppercase())));
             SECTIONS.iter().any(|(section, _)| starts(section))
                 && name != KEY_VARIABLE
-                && KNOBS.iter().all(|knob| knob.variable() != name)
+                && SETTING_SPECS.iter().all(|knob| knob.variable() != name)
         };
         self.variables.iter().map(|(name, _)| name.as_str()).filter(|name| looks_like_one(name)).collect()
     }
@@ -94,13 +94,13 @@ impl Sources {
         }
         file::read(&self.file, &self.text, base, &mut values);
         for (name, value) in &self.variables {
-            if let Some(knob) = KNOBS.iter().find(|knob| knob.variable() == *name) {
+            if let Some(knob) = SETTING_SPECS.iter().find(|knob| knob.variable() == *name) {
                 values.set(knob, Raw::Bare(value.clone()), Origin::Variable(name.clone()), Path::new(""));
             }
         }
         for (name, value) in &self.flags {
             let origin = Origin::Flag(name.clone());
-            match KNOBS.iter().find(|knob| knob.flag() == *name) {
+            match SETTING_SPECS.iter().find(|knob| knob.flag() == *name) {
                 Some(knob) => values.set(knob, Raw::Bare(value.clone()), origin, Path::new("")),
                 None => values.problems.push(Problem { origin, text: "there is no such setting".into() }),
             }

@@ -102,7 +102,7 @@ pub(super) fn list_items(bare: &str) -> impl Iterator<Item = &str> {
     bare.split(',').map(str::trim).filter(|item| !item.is_empty())
 }
 
-/// Makes, from one table: a struct per section, [`super::Settings`], [`super::KNOBS`], and the reading.
+/// Makes, from one table: a struct per section, [`super::Settings`], [`super::SETTING_SPECS`], and the reading.
 ///
 /// A line reads: `/// doc`, `key: type = default as in a flag, bounds; "when to change it"`.
 macro_rules! settings {
@@ -126,7 +126,7 @@ macro_rules! settings {
         pub const SECTIONS: &[(&str, &str)] = &[$( (stringify!($section), concat!($($section_doc),+)), )+];
 
         /// Every knob there is, in the order of the file.
-        pub const KNOBS: &[SettingSpec] = &[$($(
+        pub const SETTING_SPECS: &[SettingSpec] = &[$($(
             SettingSpec {
                 section: stringify!($section),
                 key: stringify!($key),
@@ -142,7 +142,7 @@ macro_rules! settings {
         impl Settings {
             /// Takes every knob from `values`, which keeps what is wrong with it.
             pub(super) fn take(values: &mut Values) -> Self {
-                let mut knobs = KNOBS.iter();
+                let mut knobs = SETTING_SPECS.iter();
                 $( let $section = $struct { $( $key: values.take::<$type>(knobs.next()), )+ }; )+
                 Self { $( $section, )+ }
             }

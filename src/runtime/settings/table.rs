@@ -83,7 +83,7 @@ settings! {
         banned: Vec<NodeId> = "", Bounds::between(0, MAX_BANNED);
         "When a node's disk or key is lost to somebody else. List it on all nodes and restart them in turn."
         /// Whether clocks and tokens forget disks and nodes that are gone, once there are sixteen; else they keep some twenty bytes of each. The same on all nodes. automatic: a cluster restored from backups takes writes only once all its nodes have come back or been declared dead.
-        sealing: ActorGcMode = "never", Bounds::NONE;
+        actor_gc: ActorGcMode = "never", Bounds::NONE;
         "automatic where nodes and disks are replaced all the time; needs storage.durability = fsync. Back to never only once no backup is older than that."
     }
 
@@ -165,13 +165,13 @@ settings! {
     /// Making replicas equal again.
     repair: Repair {
         /// Between two comparisons with another replica.
-        exchange_interval: Duration = "1s", Bounds::between(10, 3_600_000);
+        anti_entropy_interval: Duration = "1s", Bounds::between(10, 3_600_000);
         "Longer to spare the network; replicas then stay different for longer after a failure."
         /// Between two looks at the held writes that can be handed over.
         hint_drain_interval: Duration = "250ms", Bounds::between(10, 3_600_000);
         "Longer to spare nodes that have just come back."
         /// Bytes that new, moved and damaged replicas take in a second while clients come; sixteen times as much without them. Twice as much is taken to repair the others, and given to nodes that come back, of what was held for them.
-        fill_rate: Size = "8MiB", Bounds::between(1 << 10, 1 << 40);
+        bootstrap_rate: Size = "8MiB", Bounds::between(1 << 10, 1 << 40);
         "Larger to be done sooner when a change of the layout may be felt; smaller when it must not. A key counts 24 KiB besides its bytes."
         /// Bytes of writes held for other nodes, each with 400 for its memory. At the limit another node is asked.
         hint_bytes: Size = "256MiB", Bounds::between(0, 1 << 40);
@@ -187,7 +187,7 @@ settings! {
         max_connections: u32 = "10240", Bounds::between(1, 1_000_000);
         "With the limit of open files (ulimit -n), which must be higher."
         /// Commands that each shard works on at once. Further ones wait, for half of their time-out at most; then they are refused (503).
-        max_commands_under_way: u32 = "256", Bounds::between(1, MAX_OPEN_COMMANDS as u64);
+        max_requests_in_flight: u32 = "256", Bounds::between(1, MAX_OPEN_COMMANDS as u64);
         "Larger when replicas are far apart: in one round trip a shard does no more than that."
         /// Longest head of a request: its path and headers. Longer ones are refused (431). Clients count on 32 KiB.
         max_header_bytes: Size = "32KiB", Bounds::between(32 << 10, 1 << 20);

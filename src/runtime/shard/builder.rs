@@ -76,7 +76,7 @@ impl Drivers {
         let partitions = u64::from(view.layout().partitioning.count());
         let shares = CacheBudget::of(settings.storage.cache_bytes.0, partitions);
         let timings = NodeConfig {
-            actor_gc: settings.cluster.sealing,
+            actor_gc: settings.cluster.actor_gc,
             cached_versions: shares.versions,
             ..settings.repair.timings()
         };
@@ -125,7 +125,7 @@ impl Drivers {
                 asked,
                 space: space.clone(),
                 metrics: Arc::clone(&metrics),
-                backlog: AdmissionQueue::new(settings.limits.max_commands_under_way as usize),
+                backlog: AdmissionQueue::new(settings.limits.max_requests_in_flight as usize),
                 waiting: Default::default(),
                 next_request: 0,
                 effects: Vec::new(),

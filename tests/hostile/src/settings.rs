@@ -1,7 +1,7 @@
 //! The configuration of a node.
 
 use super::Target;
-use dunlin::runtime::settings::{KNOBS, SettingsError, Sources, example_file, file_with};
+use dunlin::runtime::settings::{SETTING_SPECS, SettingsError, Sources, example_file, file_with};
 use std::path::PathBuf;
 
 /// A file is taken or refused with places in it. A value that is taken from a flag is the same when it is written into a file.
@@ -20,7 +20,7 @@ fn judge(bytes: &[u8]) {
     // The first character says of which setting the rest is a value.
     let mut rest = text.chars();
     if let Some(first) = rest.next() {
-        judge_value(first as usize % KNOBS.len(), rest.as_str());
+        judge_value(first as usize % SETTING_SPECS.len(), rest.as_str());
     }
 }
 
@@ -36,7 +36,7 @@ fn judge_place(text: &str, problem: &str) {
 }
 
 fn judge_value(knob: usize, value: &str) {
-    let knob = &KNOBS[knob];
+    let knob = &SETTING_SPECS[knob];
     let flags = vec![(knob.flag(), value.to_owned())];
     let Ok(by_flag) = (Sources { flags, ..from_file("") }).read() else { return };
     let file = file_with("", &[(knob.name().as_str(), value.to_owned())]);
@@ -47,10 +47,13 @@ fn seeds() -> Vec<(String, Vec<u8>)> {
     let whole: String =
         example_file().lines().filter(|line| !line.starts_with('#')).map(|line| format!("{line}\n")).collect();
     let sound = "[node]\nname = \"a\"\n[cluster]\nid = \"00000000000000000000000000000007\"\n[storage]\ncompression = { \"\" = \"lz4\", \"logs/\" = \"zstd\" }\n";
-    let letter = |at: usize| char::from_u32(at as u32 + KNOBS.len() as u32 * 2).unwrap();
+    let letter = |at: usize| char::from_u32(at as u32 + SETTING_SPECS.len() as u32 * 2).unwrap();
     let value = |(at, knob): (usize, &dunlin::runtime::settings::SettingSpec)| {
         (format!("value-{}", knob.flag()), format!("{}{}", letter(at), knob.default).into_bytes())
     };
     let files = [("whole".to_owned(), whole.into_bytes()), ("sound".to_owned(), sound.into())];
-    files.into_iter().chain(KNOBS.iter().enumerate().filter(|(_, knob)| !knob.default.is_empty()).map(value)).collect()
+    files
+        .into_iter()
+        .chain(SETTING_SPECS.iter().enumerate().filter(|(_, knob)| !knob.default.is_empty()).map(value))
+        .collect()
 }

@@ -211,7 +211,7 @@ fn a_transfer_goes_on_where_it_was_when_either_side_is_killed() {
     let lacking = |filling: &BTreeSet<u64>| partitions.iter().filter(|partition| filling.contains(partition)).count();
 
     // At this pace all of it takes longer than a test waits for anything.
-    let d = join_with(&cluster, "d", &["--repair-fill-rate", "16KiB"]);
+    let d = join_with(&cluster, "d", &["--repair-bootstrap-rate", "16KiB"]);
     [&a, &b, &c, &d].iter().for_each(|node| node.wait_for_members(&["a", "b", "c", "d"]));
     operate(&a, &["replace", "c", "d"]);
     operate(&a, &["apply"]);

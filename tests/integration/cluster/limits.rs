@@ -55,7 +55,7 @@ fn a_node_at_its_limit_holds_no_more_for_another() {
     assert_eq!(code(&write_everywhere("1s")), (504, "outcome_unknown".into()));
     wait_for("it says that it has refused", || {
         let metrics = stand_in.send(Request::raw(Method::GET, "/metrics")).body;
-        String::from_utf8_lossy(&metrics).contains("dunlin_notices_total{notice=\"hint_refused\"} ").then_some(())
+        String::from_utf8_lossy(&metrics).contains("dunlin_events_total{event=\"hint_refused\"} ").then_some(())
     });
     let held = wait_for("what it holds is shown", || {
         stand_in.send(Request::raw(Method::GET, "/cluster")).json().unwrap()["hints"][0]["count"].as_u64()

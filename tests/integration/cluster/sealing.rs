@@ -49,7 +49,7 @@ fn clocks_full_of_the_dead_are_sealed_and_nothing_is_lost() {
     wear(&cluster.home().join("a").join("data"), partition);
 
     // First as nodes are by default: they keep their dead.
-    let serve = |sealing| ["a", "b"].map(|name| cluster.serve(name, &["--cluster-sealing", sealing]));
+    let serve = |sealing| ["a", "b"].map(|name| cluster.serve(name, &["--cluster-actor-gc", sealing]));
     let nodes = serve("never");
     for node in &nodes {
         node.wait_ready();

@@ -88,7 +88,7 @@ fn shards_on_threads_of_their_own_are_one_node_to_clients_and_operators() {
 #[test]
 fn whoever_waits_for_its_turn_gets_it() {
     let cluster = Cluster::start(NODES, |dev| {
-        dev.env("DUNLIN_LIMITS_MAX_COMMANDS_UNDER_WAY", "1");
+        dev.env("DUNLIN_LIMITS_MAX_REQUESTS_IN_FLIGHT", "1");
     });
     by_clients(&cluster, |client, send| {
         let operations: Vec<Value> = (0..KEYS_OF_A_CLIENT)

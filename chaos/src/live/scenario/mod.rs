@@ -142,7 +142,7 @@ impl Scenario {
             Scenario::Rot | Scenario::Truncation => Some(("DUNLIN_STORAGE_SEGMENT_BYTES", SEGMENT_BYTES)),
             Scenario::LongAbsence => Some(("DUNLIN_REPAIR_HINT_BYTES", FEW_HINT_BYTES)),
             Scenario::LayoutFaults | Scenario::TwoOperators | Scenario::Everything => {
-                Some(("DUNLIN_REPAIR_FILL_RATE", FAST_BOOTSTRAP_RATE))
+                Some(("DUNLIN_REPAIR_BOOTSTRAP_RATE", FAST_BOOTSTRAP_RATE))
             }
             _ => None,
         }

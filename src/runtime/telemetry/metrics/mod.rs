@@ -168,12 +168,12 @@ impl Metrics {
         registry.register("http_connections", "Open client connections", self.connections.clone());
         let expiry = "When certificates expire, in seconds since 1970";
         registry.register("certificate_expiration_timestamp_seconds", expiry, self.certificates.clone());
-        registry.register("notices", "Things worth noting that the node did or met", self.events.clone());
+        registry.register("events", "Things worth noting that the node did or met", self.events.clone());
         registry.register("hints", "Writes held for nodes that could not be reached", self.hints.clone());
         registry.register("hint_bytes", "Size of those writes in the log", self.hint_bytes.clone());
         registry.register("members", "Members by state, as this node sees them", self.members.clone());
         registry.register(
-            "partitions_filling",
+            "partitions_bootstrapping",
             "Partitions not yet held completely",
             self.partitions_bootstrapping.clone(),
         );
@@ -184,7 +184,7 @@ impl Metrics {
         let lag = "How late a thread wakes up that was to do something at a certain time";
         registry.register("scheduler_lag_seconds", lag, self.lag.clone());
         registry.register(
-            "commands",
+            "requests_in_flight",
             "Commands of clients that a shard works on, or that wait for it",
             self.requests_in_flight.clone(),
         );
@@ -204,11 +204,11 @@ impl Metrics {
             "How often the scrub has verified all that is sealed",
             self.scrub_rounds.clone(),
         );
-        registry.register("damaged_records", "Records found damaged while running", self.corrupt_records.clone());
+        registry.register("corrupt_records", "Records found damaged while running", self.corrupt_records.clone());
         let repaired = "Damaged records that do not count any more: their partitions fill from the other replicas";
         registry.register("repaired_records", repaired, self.repaired_records.clone());
         let restart = "1 if damage was found that only a restart repairs";
-        registry.register("damage_needs_restart", restart, self.restart_needed.clone());
+        registry.register("corruption_needs_restart", restart, self.restart_needed.clone());
         registry.register("cache_hits", "Records found in the cache of hot ones", self.cache_hits.clone());
         registry.register("cache_misses", "Records read from the log instead", self.cache_misses.clone());
         registry.register("cache_bytes", "Size of the cache of hot records", self.cache_bytes.clone());
@@ -227,7 +227,7 @@ impl Metrics {
 
     /// A shard has so many commands under way, and so many that wait.
     pub fn observe_in_flight(&self, shard: usize, (under_way, waiting): (usize, usize)) {
-        for (state, count) in [("under_way", under_way), ("waiting", waiting)] {
+        for (state, count) in [("in_flight", under_way), ("waiting", waiting)] {
             self.requests_in_flight.get_or_create(&InFlightLabels { shard: shard as u64, state }).set(count as i64);
         }
     }
@@ -361,7 +361,7 @@ impl Default for Metrics {
 
 impl EncodeLabelSet for EventLabel {
     fn encode(&self, encoder: &mut LabelSetEncoder) -> std::fmt::Result {
-        [("notice", snake_case(&format!("{:?}", self.0)))].encode(encoder)
+        [("event", snake_case(&format!("{:?}", self.0)))].encode(encoder)
     }
 }
 
@@ -426,7 +426,7 @@ mod tests {
         for line in [
             "dunlin_http_requests_total{operation=\"put\",status=\"204\"} 1",
             "dunlin_http_request_duration_seconds_bucket{le=\"0.0025\",operation=\"put\"} 1",
-            "dunlin_notices_total{notice=\"hint_stored\"} 2",
+            "dunlin_events_total{event=\"hint_stored\"} 2",
             "dunlin_http_connections 1",
             "dunlin_certificate_expiration_timestamp_seconds{certificate=\"peer\"} 4000000000",
             "dunlin_hints{target=\"0000000000000007\"} 3",
@@ -445,7 +445,7 @@ mod tests {
             "dunlin_peer_messages_total{fate=\"dropped_full\"} 5",
             "dunlin_keys 6",
             "dunlin_record_bytes 60",
-            "dunlin_leftovers 2",
+            "dunlin_residual_contexts 2",
             "dunlin_clock_gaps 4",
             "dunlin_ready 1",
             "# EOF",

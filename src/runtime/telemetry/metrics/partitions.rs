@@ -19,7 +19,7 @@ impl PartitionMetrics {
         registry.register("keys", "Keys held here as a primary", self.keys.clone());
         registry.register("record_bytes", "Their records in the log", self.record_bytes.clone());
         let leftovers = "Keys that have seen writes which their partition's clock has not";
-        registry.register("leftovers", leftovers, self.residual_contexts.clone());
+        registry.register("residual_contexts", leftovers, self.residual_contexts.clone());
         let gaps = "Stretches of writes that clocks lack and exchanges will bring";
         registry.register("clock_gaps", gaps, self.clock_gaps.clone());
     }

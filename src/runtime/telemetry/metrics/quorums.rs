@@ -30,8 +30,8 @@ impl QuorumMetrics {
 /// None if no quorum was wanted: the request itself was not possible.
 fn name_of(outcome: &Outcome) -> Option<&'static str> {
     Some(match outcome {
-        Outcome::Read(result) if result.hinted > 0 => "by_stand_ins",
-        Outcome::Written(result) if result.hinted > 0 => "by_stand_ins",
+        Outcome::Read(result) if result.hinted > 0 => "by_fallbacks",
+        Outcome::Written(result) if result.hinted > 0 => "by_fallbacks",
         Outcome::Failed(failure) => match failure {
             Failure::TooFewReplicas { .. } => "too_few_replicas",
             Failure::OutcomeUnknown { .. } | Failure::ReadTimeout { .. } => "outcome_unknown",
