@@ -12,10 +12,12 @@
 //! | 1 | [`causal`], [`ring`], [`policy`] |
 //! | 2 | [`store`], [`membership`] |
 //! | 3 | [`replication`] |
-//! | 4 | [`node`] |
+//! | 4 | [`control`] |
+//! | 5 | [`node`] |
 
 pub mod base;
 pub mod causal;
+pub mod control;
 pub mod membership;
 pub mod node;
 pub mod policy;

@@ -1,12 +1,12 @@
 //! Everything that can happen to a node.
 
-use super::{Confirmation, LayoutFreshness, LayoutReplicator, LiveLayouts};
-use crate::base::{Mutation, NodeId, broken};
+use crate::base::NodeId;
 use crate::causal::Actor;
-use crate::replication::{Command, ListCommand, Message, Sloppiness};
-use crate::ring::{Layout, PartitionId};
+use crate::control::View;
+use crate::replication::{Command, ListCommand, Message};
+use crate::ring::PartitionId;
 use crate::store::{KeyPage, LostRecord, Record, RecordLocation, Relocation, Sequence};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// One thing that happened.
@@ -102,37 +102,6 @@ pub enum StoreResponse {
     ReadFailed,
 }
 
-/// Who can be reached and who owns what: immutable, replaced as a whole.
-#[derive(Debug, Clone)]
-pub struct View {
-    /// This node.
-    pub me: NodeId,
-    /// The layout versions in force.
-    pub layouts: Arc<LiveLayouts>,
-    /// The other members.
-    pub peers: BTreeMap<NodeId, PeerState>,
-    /// Whether this node is known not to have been declared dead before it started.
-    pub confirmation: Confirmation,
-}
-
-/// What routing needs to know of a peer.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum PeerState {
-    /// Alive, or only suspected, and connected: worth asking.
-    Up {
-        /// The random number of its process. Another one than before: that process has taken the requests it
-        /// had with it.
-        boot_id: u64,
-    },
-    /// It has said goodbye and is still connected: it finishes what it has begun, and is asked for nothing new.
-    Leaving {
-        /// As for one that is up.
-        boot_id: u64,
-    },
-    /// Believed down: skipped, hinted for.
-    Down,
-}
-
 impl Input {
     /// Can it change what the node durably holds, or answers for? What clients and peers ask for does not, before it is appended.
     pub fn may_change_data(&self) -> bool {
@@ -143,45 +112,6 @@ impl Input {
             Input::View(_) | Input::Corrupted(_) | Input::ActorRotated { .. } | Input::Lost(_) => true,
             Input::Command { .. } | Input::List { .. } | Input::Message { .. } | Input::Listed { .. } => false,
             Input::Relocated(_) | Input::Space(_) | Input::Tick => false,
-        }
-    }
-}
-
-impl View {
-    /// What a process begins with: the layouts of its keeper, and no peers.
-    pub fn initial(me: NodeId, keeper: &LayoutReplicator) -> Self {
-        View { me, layouts: Arc::clone(keeper.live()), peers: BTreeMap::new(), confirmation: keeper.confirmation() }
-    }
-
-    /// The layout that reads go by.
-    pub fn layout(&self) -> &Arc<Layout> {
-        if broken(Mutation::ReadUnsynced) {
-            return self.layouts.newest();
-        }
-        self.layouts.reading()
-    }
-
-    /// Is this node worth asking? Oneself always is.
-    pub fn is_up(&self, node: NodeId) -> bool {
-        let is_up = || matches!(self.peers.get(&node), Some(PeerState::Up { .. }));
-        node == self.me || (self.layouts.freshness == LayoutFreshness::Known && is_up())
-    }
-
-    /// May this node's copy be among the `required` of a read? With more than one a peer is asked, which refuses a node declared dead.
-    /// The only copy always may: nobody else can answer, and who declares it dead gives its data up.
-    pub(super) fn trusts_own_copy(&self, required: usize, sloppiness: Sloppiness) -> bool {
-        let is_the_only = || self.layout().copies() == 1;
-        self.confirmation == Confirmation::Confirmed
-            || required > 1
-            || is_the_only()
-            || sloppiness == Sloppiness::Sloppy
-    }
-
-    /// The process of a peer that may still answer.
-    pub(super) fn boot_id_of(&self, node: NodeId) -> Option<u64> {
-        match self.peers.get(&node) {
-            Some(PeerState::Up { boot_id: epoch } | PeerState::Leaving { boot_id: epoch }) => Some(*epoch),
-            Some(PeerState::Down) | None => None,
         }
     }
 }

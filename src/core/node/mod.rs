@@ -22,7 +22,6 @@ mod appends;
 mod change;
 mod clock_digests;
 mod comparison;
-mod control;
 mod core;
 mod counting;
 mod damage;
@@ -39,13 +38,11 @@ mod hedge_delay;
 mod hint;
 mod hints;
 mod input;
-mod layouts;
 mod listings;
 mod loads;
 mod pace;
 mod peers;
 mod pending_keys;
-mod policies;
 mod prefetch;
 mod presence;
 mod pulls;
@@ -55,7 +52,6 @@ mod repair;
 mod replica;
 mod replicas;
 mod rows;
-mod seal_proposer;
 mod seals;
 mod serving;
 mod shard;
@@ -68,17 +64,15 @@ mod writes;
 #[cfg(test)]
 mod tests;
 
-pub use self::control::{Control, ControlEffect, ControlInput};
 pub use self::core::{Node, NodeOptions, NodeStatus, PartitionReport, Route, Sharding};
-pub use effect::{Effect, NodeEvent, Reuse};
-pub use input::{DiskSpace, Input, PeerState, StoreResponse, View};
-pub use layouts::{
-    ApplyError, Confirmation, DiskLoss, LayoutEffect, LayoutEvent, LayoutFreshness, LayoutInput, LayoutReplicator,
-    LayoutState, LayoutStateError, LayoutTimings, LiveLayouts, MAX_LIVE_LAYOUTS, TransferMode,
+pub use crate::control::{
+    ActorGcMode, ApplyError, Confirmation, Control, ControlEffect, ControlInput, DiskLoss, LayoutEffect, LayoutEvent,
+    LayoutFreshness, LayoutInput, LayoutReplicator, LayoutState, LayoutStateError, LayoutTimings, LiveLayouts,
+    MAX_LIVE_LAYOUTS, PeerState, PolicyEffect, PolicyInput, PolicyReplicator, TransferMode, View,
 };
+pub use effect::{Effect, NodeEvent, Reuse};
+pub use input::{DiskSpace, Input, StoreResponse};
 pub use pace::transfer_cost;
-pub use policies::{PolicyEffect, PolicyInput, PolicyReplicator};
 pub use presence::ClientActivity;
-pub use seal_proposer::ActorGcMode;
 pub use timings::NodeConfig;
 pub use transfer::{Transfer, TransferError};

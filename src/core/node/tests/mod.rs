@@ -7,7 +7,6 @@ mod appends;
 mod bearings;
 mod clock_digests;
 mod confirmation;
-mod control;
 mod damage;
 mod exchange;
 mod expiry;

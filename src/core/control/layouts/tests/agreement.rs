@@ -2,8 +2,8 @@
 
 use super::{Scene, first, is_persist, message_of, next, send};
 use crate::base::NodeId;
-use crate::node::layouts::keeper::MAX_HELD;
-use crate::node::layouts::{ApplyError, LayoutEffect, LayoutEvent, LayoutInput, TransferMode};
+use crate::control::layouts::replicator::MAX_HELD;
+use crate::control::layouts::{ApplyError, LayoutEffect, LayoutEvent, LayoutInput, TransferMode};
 use crate::replication::{Ballot, LayoutMessage, VoterCoverage};
 use crate::ring::Layout;
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 mod agreement;
 mod confirmation;
 mod gossip;
-mod recall;
+mod recovery;
 mod simulation;
 mod state;
 mod trackers;

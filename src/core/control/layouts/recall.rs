@@ -7,8 +7,8 @@
 //! If too few are left for that, a proposer that has heard of everyone, those left out whom its change declares dead, may count the
 //! votes of those who had forgotten by then: nobody remembers more than it has heard. Such a vote is for this proposal alone.
 
-use super::keeper::{Held, LayoutReplicator};
 use super::proposal::Phase;
+use super::replicator::{Held, LayoutReplicator};
 use super::state::LayoutFreshness;
 use crate::base::NodeId;
 use crate::replication::{Ballot, VoterCoverage};

@@ -2,7 +2,7 @@
 
 use super::{first, next};
 use crate::base::NodeId;
-use crate::node::layouts::LayoutState;
+use crate::control::layouts::LayoutState;
 use crate::replication::Ballot;
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! A node that the cluster goes on without.
 
-use super::keeper::LayoutReplicator;
 use super::live::declared_dead;
+use super::replicator::LayoutReplicator;
 use super::state::DiskLoss;
 use crate::replication::LayoutUpdate;
 use crate::ring::Layout;

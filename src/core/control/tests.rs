@@ -1,10 +1,10 @@
 //! Control: two of them, with a post that delivers at once.
 
 use crate::base::{ClusterId, NodeId, Now, Random, Time, WallTime};
-use crate::membership::{Detector, DetectorConfig, DetectorInput, Identity, MemberEvent};
-use crate::node::{
+use crate::control::{
     Control, ControlEffect, ControlInput, LayoutReplicator, LayoutState, LayoutTimings, PeerState, PolicyReplicator,
 };
+use crate::membership::{Detector, DetectorConfig, DetectorInput, Identity, MemberEvent};
 use crate::policy::Policies;
 use crate::ring::{Layout, LayoutNode, Partitioning};
 use std::collections::{BTreeMap, VecDeque};

@@ -1,6 +1,6 @@
 //! The keeper of a node's copy as one machine: inputs in, effects out.
 
-use super::comparison::InitialSync;
+use super::initial_sync::InitialSync;
 use crate::base::{NodeId, Now, Random, Time};
 use crate::policy::{Policies, PolicyError};
 use crate::replication::PolicyMessage;

@@ -2,9 +2,9 @@
 
 use super::acceptor::Vote;
 use super::effect::{ApplyError, LayoutEffect};
-use super::keeper::{Held, LayoutReplicator, Turn};
 use super::live::MAX_LIVE_LAYOUTS;
 use super::proposal::{Exposure, Phase, Proposal, Wish};
+use super::replicator::{Held, LayoutReplicator, Turn};
 use crate::base::{NodeId, Time};
 use crate::replication::{Ballot, LayoutMessage, VoterCoverage};
 use crate::ring::Layout;

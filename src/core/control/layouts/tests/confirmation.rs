@@ -2,7 +2,7 @@
 
 use super::{Scene, first, next};
 use crate::base::NodeId;
-use crate::node::layouts::{Confirmation, DiskLoss, LayoutEffect, LayoutInput, LayoutState};
+use crate::control::layouts::{Confirmation, DiskLoss, LayoutEffect, LayoutInput, LayoutState};
 use crate::replication::{Ballot, LayoutMessage};
 
 #[test]

@@ -3,10 +3,10 @@
 use super::confirmation::Confirmation;
 use super::effect::LayoutEvent;
 use super::input::LayoutInput;
-use super::keeper::{LayoutReplicator, Turn};
 use super::live::MAX_LIVE_LAYOUTS;
 use super::recall::FIRST_RECALL_AFTER;
 use super::removal::Standing;
+use super::replicator::{LayoutReplicator, Turn};
 use super::state::LayoutFreshness;
 use super::state::{LayoutState, MAX_CHANGE_TIME_MS, follows};
 use crate::base::{NodeId, Time};

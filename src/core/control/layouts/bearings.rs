@@ -1,6 +1,6 @@
 //! Whom a node believes that no longer knows which versions others go by.
 
-use super::keeper::{LayoutReplicator, Turn};
+use super::replicator::{LayoutReplicator, Turn};
 use super::state::LayoutFreshness;
 use super::trackers::hash;
 use crate::base::{NodeId, Time};

@@ -1,7 +1,7 @@
 //! Who is there, who owns what, and what is agreed on: the detector's verdicts, the standing connections, the layouts and
 //! the policies.
 
-use super::seal_proposer::{ActorGcMode, ActorGcProposer, INTERNAL_REQUEST};
+use super::actor_gc::{ActorGcMode, ActorGcProposer, INTERNAL_REQUEST};
 use super::{
     ApplyError, LayoutEffect, LayoutEvent, LayoutInput, LayoutReplicator, LayoutState, PeerState, PolicyEffect,
     PolicyInput, PolicyReplicator, TransferMode, View,
@@ -16,7 +16,7 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The node's other machine, beside [`super::Node`]: it runs the failure detector, keeps the layouts and the
+/// The node's other machine, beside [`crate::node::Node`]: it runs the failure detector, keeps the layouts and the
 /// policies, and makes the [`View`] that all shards route by. Drivers treat it as they treat the node: inputs in, effects out, a deadline.
 ///
 /// A peer is up if membership says so *and* a connection to it stands (decision 0021): what is sent to one
@@ -83,14 +83,14 @@ pub enum ControlInput {
     Persisted,
     /// For the policies: a peer's message, an operator's change, the one answer to [`PolicyEffect::Persist`].
     Policies(PolicyInput),
-    /// As [`super::Effect::Drained`] says.
+    /// As [`crate::node::Effect::Drained`] says.
     Drained {
         /// Which shard.
         shard: usize,
         /// Under which revision.
         revision: u64,
     },
-    /// As [`super::Effect::Filled`] says.
+    /// As [`crate::node::Effect::Filled`] says.
     Bootstrapped {
         /// Which shard.
         shard: usize,
@@ -99,14 +99,14 @@ pub enum ControlInput {
         /// In which version.
         version: u64,
     },
-    /// As [`super::Effect::Closed`] says.
+    /// As [`crate::node::Effect::Closed`] says.
     Closed {
         /// Which shard.
         shard: usize,
         /// Which version.
         version: u64,
     },
-    /// As [`super::Effect::Crowded`] says.
+    /// As [`crate::node::Effect::Crowded`] says.
     ActorGcNeeded,
     /// The store goes on under this actor: gossip tells everyone.
     ActorRotated {
@@ -178,7 +178,7 @@ pub enum ControlEffect {
         /// As in the input.
         request: u64,
     },
-    /// Hand this to the node: [`super::Input::View`]. Only the newest counts.
+    /// Hand this to the node: [`crate::node::Input::View`]. Only the newest counts.
     View(Arc<View>),
     /// The members changed in these ways; [`Control::members`] shows how they are now.
     Members(Vec<MemberEvent>),

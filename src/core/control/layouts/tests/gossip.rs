@@ -2,8 +2,8 @@
 
 use super::{Scene, first, is_persist, message_of, next, send, tracker};
 use crate::base::{NodeId, WallTime};
-use crate::node::layouts::gossip::BRISK_DIGESTS;
-use crate::node::layouts::{LayoutEffect, LayoutEvent, LayoutInput, LayoutState, TransferMode};
+use crate::control::layouts::gossip::BRISK_DIGESTS;
+use crate::control::layouts::{LayoutEffect, LayoutEvent, LayoutInput, LayoutState, TransferMode};
 use crate::replication::{LayoutDigest, LayoutMessage, LayoutTracker, LayoutUpdate};
 use crate::ring::Layout;
 use std::collections::BTreeMap;

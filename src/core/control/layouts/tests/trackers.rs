@@ -2,8 +2,8 @@
 
 use super::{Scene, first, next, tracker};
 use crate::base::NodeId;
-use crate::node::layouts::trackers::Trackers;
-use crate::node::layouts::{LayoutEffect, LayoutEvent, LayoutInput, LayoutState};
+use crate::control::layouts::trackers::Trackers;
+use crate::control::layouts::{LayoutEffect, LayoutEvent, LayoutInput, LayoutState};
 use crate::replication::LayoutTracker;
 use crate::ring::Layout;
 use std::sync::Arc;

@@ -9,10 +9,10 @@
 //! Owns: this node's copy of the document. Must not know: what its entries say. Invariant: nothing is told to a peer, an
 //! operator or the drivers before it is durable here; so a restart takes nothing back.
 
-mod comparison;
-mod keeper;
+mod initial_sync;
+mod replicator;
 
 #[cfg(test)]
 mod tests;
 
-pub use keeper::{PolicyEffect, PolicyInput, PolicyReplicator};
+pub use replicator::{PolicyEffect, PolicyInput, PolicyReplicator};

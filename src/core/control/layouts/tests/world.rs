@@ -3,7 +3,7 @@
 
 use super::{first, node};
 use crate::base::{NodeId, Now, Random, Time, WallTime};
-use crate::node::layouts::{
+use crate::control::layouts::{
     ApplyError, DiskLoss, LayoutEffect, LayoutEvent, LayoutFreshness, LayoutInput, LayoutReplicator, LayoutState,
     LayoutTimings, LiveLayouts,
 };

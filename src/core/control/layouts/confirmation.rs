@@ -1,7 +1,7 @@
 //! Whether a process has learnt that its node was not declared dead while it was down (decision 0068).
 
 use super::bearings::has_bearings;
-use super::keeper::LayoutReplicator;
+use super::replicator::LayoutReplicator;
 use crate::base::NodeId;
 use crate::replication::{LayoutDigest, LayoutUpdate};
 

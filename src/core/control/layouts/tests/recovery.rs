@@ -2,7 +2,7 @@
 
 use super::{Scene, first, message_of, next, send};
 use crate::base::NodeId;
-use crate::node::layouts::{DiskLoss, LayoutEffect, LayoutFreshness, LayoutInput, LayoutState};
+use crate::control::layouts::{DiskLoss, LayoutEffect, LayoutFreshness, LayoutInput, LayoutState};
 use crate::replication::{Ballot, LayoutMessage, LayoutUpdate, VoterCoverage};
 use crate::ring::Layout;
 use std::sync::Arc;

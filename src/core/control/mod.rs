@@ -1,0 +1,31 @@
+//! The control plane of a node: membership, layouts and policies.
+//!
+//! ```text
+//!  gossip, links ------> +-------------------------+ ----> send (best effort)
+//!  operator requests --> |  Control                | ----> persist
+//!  shard progress -----> |    Detector             | ----> View, for the shards
+//!  persisted, tick ----> |    LayoutReplicator     | ----> responses, events
+//!                        |    PolicyReplicator     |
+//!                        +-------------------------+
+//! ```
+//!
+//! [`Control`] is a state machine that runs next to the data plane in [`crate::node`] and does not depend on it. The
+//! driver passes each new [`View`] to the shards, and passes the shards' progress reports back.
+
+mod actor_gc;
+mod layouts;
+mod plane;
+mod policies;
+mod view;
+
+#[cfg(test)]
+mod tests;
+
+pub use actor_gc::ActorGcMode;
+pub use layouts::{
+    ApplyError, Confirmation, DiskLoss, LayoutEffect, LayoutEvent, LayoutFreshness, LayoutInput, LayoutReplicator,
+    LayoutState, LayoutStateError, LayoutTimings, LiveLayouts, MAX_LIVE_LAYOUTS, TransferMode,
+};
+pub use plane::{Control, ControlEffect, ControlInput};
+pub use policies::{PolicyEffect, PolicyInput, PolicyReplicator};
+pub use view::{PeerState, View};

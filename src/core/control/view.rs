@@ -1,0 +1,79 @@
+//! The routing snapshot that the control plane publishes to the shards.
+
+use super::layouts::{Confirmation, LayoutFreshness, LayoutReplicator, LiveLayouts};
+use crate::base::{Mutation, NodeId, broken};
+use crate::replication::Sloppiness;
+use crate::ring::Layout;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// An immutable snapshot of peer reachability, data ownership and namespace settings.
+#[derive(Debug, Clone)]
+pub struct View {
+    /// This node.
+    pub me: NodeId,
+    /// The live layout versions.
+    pub layouts: Arc<LiveLayouts>,
+    /// The state of every other member.
+    pub peers: BTreeMap<NodeId, PeerState>,
+    /// Whether this node has verified that it was not declared dead while it was down.
+    pub confirmation: Confirmation,
+}
+
+/// The state of a peer for request routing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PeerState {
+    /// The peer is connected, and alive or only suspected.
+    Up {
+        /// A random id of the peer's process. If it changes, requests in flight to the peer are lost.
+        boot_id: u64,
+    },
+    /// The peer is shutting down but still connected. It finishes requests in flight and gets no new ones.
+    Leaving {
+        /// A random id of the peer's process.
+        boot_id: u64,
+    },
+    /// The peer is down or disconnected. Reads skip it, and writes for it become hints.
+    Down,
+}
+
+impl View {
+    /// Returns the view at startup, with the replicator's layouts and without peers or namespaces.
+    pub fn initial(me: NodeId, layouts: &LayoutReplicator) -> Self {
+        View { me, layouts: Arc::clone(layouts.live()), peers: BTreeMap::new(), confirmation: layouts.confirmation() }
+    }
+
+    /// Returns the layout that reads use.
+    pub fn layout(&self) -> &Arc<Layout> {
+        if broken(Mutation::ReadUnsynced) {
+            return self.layouts.newest();
+        }
+        self.layouts.reading()
+    }
+
+    /// Returns whether requests may be sent to `node`. Always true for this node, and never for a peer while the local
+    /// layouts may be stale.
+    pub fn is_up(&self, node: NodeId) -> bool {
+        let is_up = || matches!(self.peers.get(&node), Some(PeerState::Up { .. }));
+        node == self.me || (self.layouts.freshness == LayoutFreshness::Known && is_up())
+    }
+
+    /// Returns whether the local copy may count toward a read quorum of `required`.
+    ///
+    /// A node that may have been declared dead must not serve a strict read alone. With a larger quorum, a peer takes
+    /// part and rejects a dead coordinator. With N = 1 no other copy exists that could be newer.
+    pub(crate) fn trusts_own_copy(&self, required: usize, sloppiness: Sloppiness) -> bool {
+        self.confirmation == Confirmation::Confirmed
+            || required > 1
+            || self.layout().copies() == 1
+            || sloppiness == Sloppiness::Sloppy
+    }
+
+    /// Returns the boot id of a peer that can still respond.
+    pub(crate) fn boot_id_of(&self, node: NodeId) -> Option<u64> {
+        match self.peers.get(&node) {
+            Some(PeerState::Up { boot_id } | PeerState::Leaving { boot_id }) => Some(*boot_id),
+            Some(PeerState::Down) | None => None,
+        }
+    }
+}
