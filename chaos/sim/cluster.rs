@@ -45,6 +45,7 @@ pub(super) fn view_of(layout: &Arc<Layout>, me: usize, up: &[Option<u64>]) -> Ar
     let peers: BTreeMap<NodeId, PeerState> = others.map(|(number, node)| (node.id, state(number))).collect();
     Arc::new(View {
         me: layout.nodes[me].id,
+        namespaces: Arc::default(),
         confirmation: Confirmation::Confirmed,
         layouts: Arc::new(LiveLayouts::single(layout.clone())),
         peers,

@@ -5,9 +5,8 @@ use super::exit::Failure;
 use super::login::Secret;
 use super::password::read_password;
 use crate::client::{Method, escaped};
-use crate::runtime::access::{
-    BearerToken, BlindWrites, Conflicts, Grant, KeyPrefix, NewToken, TokenRequest, UserRequest,
-};
+use crate::policy::{BlindWrites, Conflicts, KeyPrefix};
+use crate::runtime::access::{BearerToken, Grant, NewToken, TokenRequest, UserRequest};
 use crate::runtime::settings::parse_duration;
 use crate::store::Compression;
 use clap::{Args, Subcommand};

@@ -63,7 +63,7 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: impl Future<Out
     let (stay, staying) = watch::channel(Lifecycle::Running);
     let layouts = layouts_after_recovery(&settings.node.data_dir, &identity, &recovered)?;
     let keeper = LayoutReplicator::new(identity.node, LayoutTimings::default(), layouts, entropy());
-    let view = Arc::new(View::initial(identity.node, &keeper));
+    let view = Arc::new(View::initial(identity.node, &keeper).with_namespaces(&identity.policies));
     let (members_sender, members) = watch::channel(Arc::new(ClusterSnapshot::initial(Arc::clone(&view))));
     let transport = Arc::new(transport);
     let (control, inbox) = control_channel();

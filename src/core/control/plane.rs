@@ -197,7 +197,7 @@ impl Control {
         detector: Detector,
         shards: usize,
     ) -> Self {
-        let view = Arc::new(View::initial(me, &keeper));
+        let view = Arc::new(View::initial(me, &keeper).with_namespaces(policies.policies()));
         let progress = vec![ShardProgress::default(); shards.max(1)];
         Self {
             detector,
@@ -300,7 +300,15 @@ impl Control {
     fn run_policies(&mut self, now: Now, input: PolicyInput, effects: &mut Vec<ControlEffect>) {
         let mut from_policies = std::mem::take(&mut self.from_policies);
         self.policies.handle(now, input, &mut from_policies);
-        effects.extend(from_policies.drain(..).map(ControlEffect::from));
+        for effect in from_policies.drain(..) {
+            if let PolicyEffect::Publish(policies) = &effect {
+                let view = View::clone(&self.view).with_namespaces(policies);
+                if view.namespaces != self.view.namespaces {
+                    self.publish_view(view, effects);
+                }
+            }
+            effects.push(effect.into());
+        }
         self.from_policies = from_policies;
     }
 

@@ -2,7 +2,8 @@
 
 use crate::base::{ClusterId, NodeId, Now, Random, Time, WallTime};
 use crate::control::{
-    Control, ControlEffect, ControlInput, LayoutReplicator, LayoutState, LayoutTimings, PeerState, PolicyReplicator,
+    Control, ControlEffect, ControlInput, LayoutReplicator, LayoutState, LayoutTimings, PeerState, PolicyInput,
+    PolicyReplicator,
 };
 use crate::membership::{Detector, DetectorConfig, DetectorInput, Identity, MemberEvent};
 use crate::policy::Policies;
@@ -164,4 +165,18 @@ fn another_process_of_a_peer_is_another_view() {
     assert_eq!((pair.views, pair.peer()), (before + 1, Some(PeerState::Up { boot_id: 10 })));
     pair.link(Some(10));
     assert_eq!(pair.views, before + 1, "nothing new is not told");
+}
+
+#[test]
+fn only_namespace_changes_publish_a_view_and_only_once_durable() {
+    let mut pair = Pair::new();
+    pair.pass(2);
+    for (name, new_views) in [("user/a", 0), ("namespace/logs/", 1)] {
+        let (before, value) = (pair.views, Some(r#"{"ttl_ms":5}"#.into()));
+        pair.tell(ControlInput::Policies(PolicyInput::Write { request: 1, name: name.into(), value }));
+        assert_eq!(pair.views, before, "{name}");
+        pair.tell(ControlInput::Policies(PolicyInput::Persisted));
+        assert_eq!(pair.views, before + new_views, "{name}");
+    }
+    assert_eq!(pair.one().view().namespaces.longest_match(b"logs/a").unwrap().ttl_ms, Some(5));
 }

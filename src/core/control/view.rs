@@ -2,6 +2,7 @@
 
 use super::layouts::{Confirmation, LayoutFreshness, LayoutReplicator, LiveLayouts};
 use crate::base::{Mutation, NodeId, broken};
+use crate::policy::{Namespaces, Policies, parse_namespaces};
 use crate::replication::Sloppiness;
 use crate::ring::Layout;
 use std::collections::BTreeMap;
@@ -18,6 +19,8 @@ pub struct View {
     pub peers: BTreeMap<NodeId, PeerState>,
     /// Whether this node has verified that it was not declared dead while it was down.
     pub confirmation: Confirmation,
+    /// The settings of each key prefix.
+    pub namespaces: Arc<Namespaces>,
 }
 
 /// The state of a peer for request routing.
@@ -40,7 +43,18 @@ pub enum PeerState {
 impl View {
     /// Returns the view at startup, with the replicator's layouts and without peers or namespaces.
     pub fn initial(me: NodeId, layouts: &LayoutReplicator) -> Self {
-        View { me, layouts: Arc::clone(layouts.live()), peers: BTreeMap::new(), confirmation: layouts.confirmation() }
+        View {
+            me,
+            layouts: Arc::clone(layouts.live()),
+            peers: BTreeMap::new(),
+            confirmation: layouts.confirmation(),
+            namespaces: Arc::default(),
+        }
+    }
+
+    /// Returns the view with the namespaces defined in `policies`. Invalid entries are ignored.
+    pub fn with_namespaces(self, policies: &Policies) -> Self {
+        View { namespaces: Arc::new(parse_namespaces(policies, |_, _| {})), ..self }
     }
 
     /// Returns the layout that reads use.

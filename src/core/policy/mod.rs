@@ -1,16 +1,25 @@
-//! Floor 1: what a cluster has agreed on beside its layout: one small document that every node holds whole.
+//! Cluster-wide policies: one small replicated document, and the namespace settings stored in it.
 //!
 //! ```text
-//!   "namespace/logs/"  (time, writer)  "{...}"          Policies::merge: of each entry the later version
-//!   "token/4f1c..."    (time, writer)  removed          a removal stays as a mark, for as long as it may be needed
+//!   "namespace/logs/"  (time, writer)  "{...}"
+//!   "token/4f1c..."    (time, writer)  tombstone
 //! ```
 //!
-//! Owns: names, versions, the merge, the limits. Must not know: what an entry says. It is text, so that a node hands on
-//! what only a later program understands (decision 0050). Invariant: merging is the same in any order and any number
-//! of times, and brings back nothing that was removed.
+//! [`Policies`] is a last-writer-wins map that every node stores in full. Merging is commutative, associative and
+//! idempotent, and never restores a removed entry. Values are opaque text, so a node can replicate entries that only a
+//! newer release can parse. [`parse_namespaces`] interprets the namespace entries; the runtime interprets users and
+//! tokens. See docs/internals/policies.md.
 
+mod compression;
 mod document;
 mod entry;
+mod namespace;
+mod prefix;
+mod quorum;
 
+pub use compression::Compression;
 pub use document::{MAX_DOCUMENT_BYTES, MAX_ENTRIES, MAX_TOMBSTONES, Policies, PolicyError};
 pub use entry::{MAX_NAME_BYTES, MAX_VALUE_BYTES, PolicyEntry, PolicyVersion};
+pub use namespace::{BlindWrites, Conflicts, Namespace, Namespaces, namespace_entry_name, parse_namespaces};
+pub use prefix::{KeyPrefix, PrefixError, PrefixMap};
+pub use quorum::Quorum;

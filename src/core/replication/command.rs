@@ -3,6 +3,7 @@
 use super::{Explain, Explanation};
 use crate::base::{HybridTime, Key, NodeId, WallTime};
 use crate::causal::{DotSet, Filled, bytes_of};
+use crate::policy::{Namespace, Quorum};
 use crate::store::{KeyPage, KeyQuery};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -92,17 +93,6 @@ impl Condition {
     }
 }
 
-/// How many replicas.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Quorum {
-    /// More than half of N.
-    Majority,
-    /// N.
-    All,
-    /// This many, 1..=N.
-    Count(u8),
-}
-
 /// May fallbacks stand in for primaries that cannot be reached?
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Sloppiness {
@@ -128,13 +118,15 @@ pub struct Options {
     pub explain: Explain,
 }
 
-impl Quorum {
-    /// How many of `replicas` that is; none if more than there are, or zero.
-    pub fn of(self, replicas: usize) -> Option<usize> {
-        match self {
-            Quorum::Majority => Some(replicas / 2 + 1),
-            Quorum::All => Some(replicas),
-            Quorum::Count(count) => Some(usize::from(count)).filter(|count| (1..=replicas).contains(count)),
+impl Options {
+    /// Returns these options with the defaults that `namespace` sets applied on top.
+    pub fn with_namespace(self, namespace: &Namespace) -> Options {
+        let sloppiness = namespace.sloppy.map(|sloppy| if sloppy { Sloppiness::Sloppy } else { Sloppiness::Strict });
+        Options {
+            r: namespace.r.unwrap_or(self.r),
+            w: namespace.w.unwrap_or(self.w),
+            sloppiness: sloppiness.unwrap_or(self.sloppiness),
+            ..self
         }
     }
 }
@@ -259,5 +251,19 @@ impl Failure {
     /// Is it certain that nothing was written? Then another node may be tried (PROTOCOL R18).
     pub fn nothing_written(&self) -> bool {
         !matches!(self, Failure::OutcomeUnknown { .. })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn namespace_overrides_only_the_options_that_it_sets() {
+        let defaults = Options::default();
+        assert_eq!(defaults.with_namespace(&Namespace::default()), defaults);
+        let strict = Namespace { w: Some(Quorum::All), sloppy: Some(false), ..Namespace::default() };
+        let expected = Options { w: Quorum::All, sloppiness: Sloppiness::Strict, ..defaults };
+        assert_eq!(defaults.with_namespace(&strict), expected);
     }
 }

@@ -13,8 +13,9 @@ mod policy_message;
 mod read_tally;
 mod write_tally;
 
+pub use crate::policy::Quorum;
 pub use command::{
-    Command, Condition, Failure, ListCommand, NewContent, Operation, Options, Outcome, Quorum, ReadResult, Sloppiness,
+    Command, Condition, Failure, ListCommand, NewContent, Operation, Options, Outcome, ReadResult, Sloppiness,
     WriteResult,
 };
 pub use cover::{ListingTally, MAX_PAGE_KEYS, Uncovered};

@@ -1,14 +1,13 @@
 //! Where operators say who may do what, and what holds for which keys.
 
 use super::gate::Authenticator;
-use super::namespace::Namespace;
 use super::password::{MAX_PASSWORD_BYTES, PasswordHash};
-use super::prefix::KeyPrefix;
 use super::role::{Grant, Role};
-use super::rules::{Token, User, policy_of_namespace, policy_of_token, policy_of_user};
+use super::rules::{Token, User, policy_of_token, policy_of_user};
 use super::token::BearerToken;
 use crate::base::WallTime;
 use crate::policy::PolicyError;
+use crate::policy::{KeyPrefix, Namespace, namespace_entry_name};
 use crate::runtime::cluster::control_handle::ControlHandle;
 use crate::runtime::http::MAX_TTL_MS;
 use serde::{Deserialize, Serialize};
@@ -120,12 +119,12 @@ impl AccessAdmin {
         if namespace.ttl_ms.is_some_and(|ttl_ms| !(1..=MAX_TTL_MS).contains(&ttl_ms)) {
             return Err(AccessError::Invalid(format!("ttl_ms is 1 to {MAX_TTL_MS}; none: values do not expire")));
         }
-        self.set(policy_of_namespace(prefix), namespace).await
+        self.set(namespace_entry_name(prefix), namespace).await
     }
 
     /// Nothing particular holds for them any more.
     pub async fn remove_namespace(&self, prefix: &KeyPrefix) -> Result<(), AccessError> {
-        self.remove(policy_of_namespace(prefix), || format!("namespace {prefix:?}")).await
+        self.remove(namespace_entry_name(prefix), || format!("namespace {prefix:?}")).await
     }
 
     /// Makes a user, or changes one.

@@ -2,12 +2,11 @@
 
 use super::caller::{Caller, RulesFreshness};
 use super::password::{PasswordCheck, PasswordVerifierCache};
-use super::prefix::KeyPrefix;
 use super::role::{Grant, Role};
 use super::rules::AccessRules;
 use super::token::BearerToken;
 use crate::base::WallTime;
-use crate::policy::Policies;
+use crate::policy::{KeyPrefix, Policies};
 use arc_swap::{ArcSwap, Guard};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,6 +1,6 @@
 //! What somebody may do, and to which keys.
 
-use super::prefix::KeyPrefix;
+use crate::policy::KeyPrefix;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;

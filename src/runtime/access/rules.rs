@@ -1,17 +1,14 @@
 //! The cluster's policies, as this program understands them.
 
-use super::namespace::Namespace;
 use super::password::PasswordHash;
-use super::prefix::{KeyPrefix, PrefixMap, escaped};
 use super::role::{Grant, Role};
 use crate::base::WallTime;
-use crate::policy::Policies;
+use crate::policy::{KeyPrefix, Namespaces, Policies, parse_namespaces};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Kinds of policies: what their names begin with.
-const NAMESPACE: &str = "namespace/";
 const USER: &str = "user/";
 const TOKEN: &str = "token/";
 
@@ -19,7 +16,7 @@ const TOKEN: &str = "token/";
 #[derive(Debug, Default)]
 pub struct AccessRules {
     /// What holds for which keys.
-    pub namespaces: PrefixMap<Namespace>,
+    pub namespaces: Namespaces,
     /// By name.
     pub users: BTreeMap<String, User>,
     /// By id.
@@ -61,21 +58,18 @@ impl AccessRules {
     /// Reads what the cluster has agreed on. A user or token that cannot be understood may do nothing; a namespace that
     /// cannot be counts as not set.
     pub fn of(policies: &Policies) -> AccessRules {
-        let mut namespaces = Vec::new();
         let mut rules = AccessRules::default();
         for (name, text) in policies.iter() {
             rules.policy_names.insert(name.to_owned());
             rules.requires_authentication |= name.starts_with(USER) || name.starts_with(TOKEN);
-            if let Some(prefix) = name.strip_prefix(NAMESPACE) {
-                let prefix = prefix.parse::<KeyPrefix>().ok();
-                namespaces.extend(prefix.zip(parse_policy(name, text)));
-            } else if let Some(user) = name.strip_prefix(USER) {
+            if let Some(user) = name.strip_prefix(USER) {
                 rules.users.extend(parse_policy(name, text).map(|value| (unescaped(user), value)));
             } else if let Some(id) = name.strip_prefix(TOKEN) {
                 rules.tokens.extend(parse_policy(name, text).map(|value| (unescaped(id), value)));
             }
         }
-        rules.namespaces = PrefixMap::new(namespaces);
+        rules.namespaces =
+            parse_namespaces(policies, |name, error| tracing::warn!(name, %error, "ignoring an invalid namespace"));
         rules
     }
 
@@ -121,18 +115,13 @@ fn unescaped(text: &str) -> String {
 }
 
 /// The policy's name.
-pub(super) fn policy_of_namespace(prefix: &KeyPrefix) -> String {
-    format!("{NAMESPACE}{prefix}")
-}
-
-/// The policy's name.
 pub(super) fn policy_of_user(name: &str) -> String {
-    format!("{USER}{}", escaped(name))
+    format!("{USER}{}", KeyPrefix::new(name))
 }
 
 /// The policy's name.
 pub(super) fn policy_of_token(id: &str) -> String {
-    format!("{TOKEN}{}", escaped(id))
+    format!("{TOKEN}{}", KeyPrefix::new(id))
 }
 
 #[cfg(test)]

@@ -7,10 +7,9 @@ use super::problem::{Code, Problem};
 use super::timestamp;
 use crate::base::WallTime;
 use crate::policy::PolicyError;
+use crate::policy::{KeyPrefix, Namespace};
 use crate::replication::Failure;
-use crate::runtime::access::{
-    AccessAdmin, AccessError, Authenticator, KeyPrefix, Namespace, TokenRequest, UserRequest,
-};
+use crate::runtime::access::{AccessAdmin, AccessError, Authenticator, TokenRequest, UserRequest};
 use hyper::StatusCode;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
@@ -131,7 +130,7 @@ fn without_values(error: &serde_json::Error) -> String {
 }
 
 fn prefix(raw: &str) -> Result<KeyPrefix, Problem> {
-    raw.parse().map_err(|error: crate::runtime::access::PrefixError| Problem::new(Code::KeyEncoding, error.to_string()))
+    raw.parse().map_err(|error: crate::policy::PrefixError| Problem::new(Code::KeyEncoding, error.to_string()))
 }
 
 fn name(raw: &str) -> Result<String, Problem> {

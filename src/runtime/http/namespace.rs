@@ -7,8 +7,8 @@ use super::state::HttpState;
 use super::write::WriteKind;
 use crate::base::Key;
 use crate::causal::DotSet;
+use crate::policy::{BlindWrites, Conflicts, Namespace};
 use crate::replication::Condition;
-use crate::runtime::access::{BlindWrites, Conflicts, Namespace};
 
 impl HttpState {
     /// What holds for a key.

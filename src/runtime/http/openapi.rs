@@ -235,7 +235,7 @@ fn links(route: &Route, status: u16) -> Map<String, Value> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runtime::access::Namespace;
+    use crate::policy::Namespace;
     use std::collections::BTreeSet;
 
     #[test]

@@ -171,7 +171,7 @@ impl<'a> Exchange<'a> {
 
     /// What the request does not say is as the key's namespace has it.
     fn parameters_of(self, key: &Key) -> Result<Parameters<'a>, Problem> {
-        Parameters::of(self.query, self.route, self.state.namespace(key).options(self.state.defaults))
+        Parameters::of(self.query, self.route, self.state.defaults.with_namespace(&self.state.namespace(key)))
     }
 
     fn node(self) -> Result<Response, Problem> {

@@ -278,8 +278,13 @@ mod tests {
 
     fn desk(directory: &Path) -> JoinServer {
         let layouts = Arc::new(LiveLayouts::single(Arc::new(layout())));
-        let view =
-            Arc::new(View { me: ISSUER, confirmation: Confirmation::Confirmed, layouts, peers: Default::default() });
+        let view = Arc::new(View {
+            me: ISSUER,
+            namespaces: Arc::default(),
+            confirmation: Confirmation::Confirmed,
+            layouts,
+            peers: Default::default(),
+        });
         let secret = directory.join("secret");
         fs::write(&secret, [5; 32]).unwrap();
         let authority = Authority::generate(CLUSTER).unwrap();

@@ -73,7 +73,13 @@ impl TestNode {
         let options = NodeOptions { node: ME, epoch: 1, shards: 1, seed: 1, config: NodeConfig::default() };
         let node = Node::new(
             options,
-            Arc::new(View { me: ME, confirmation: Confirmation::Confirmed, layouts, peers }),
+            Arc::new(View {
+                me: ME,
+                namespaces: Arc::default(),
+                confirmation: Confirmation::Confirmed,
+                layouts,
+                peers,
+            }),
             recovered,
         );
         let now = Now { time: Time(1), wall: WallTime(1 << 40) };

@@ -49,6 +49,7 @@ impl Cluster {
                 id,
                 BenchNode::new(Arc::new(View {
                     me: id,
+                    namespaces: Arc::default(),
                     confirmation: Confirmation::Confirmed,
                     layouts: Arc::new(LiveLayouts::single(Arc::clone(&layout))),
                     peers,

@@ -23,6 +23,7 @@ fn parts() -> Vec<Node> {
     let layout = Layout::first(ClusterId(1), Partitioning::new(4).unwrap(), 1, vec![node]).unwrap();
     let view = Arc::new(View {
         me: NodeId(1),
+        namespaces: Arc::default(),
         confirmation: Confirmation::Confirmed,
         layouts: Arc::new(LiveLayouts::single(Arc::new(layout))),
         peers: BTreeMap::new(),

@@ -233,6 +233,7 @@ impl Scene {
         let layouts = self.stations.get(&me).and_then(|station| station.layouts.clone());
         Arc::new(View {
             me,
+            namespaces: Arc::default(),
             layouts: layouts.unwrap_or_else(|| Arc::new(LiveLayouts::single(Arc::clone(&self.layout)))),
             peers: peers.map(|id| (id, state(&id))).collect(),
             confirmation: Confirmation::Confirmed,

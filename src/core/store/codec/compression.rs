@@ -1,19 +1,6 @@
 //! Which compression a payload has, as a frame's flags say it.
 
-use serde::{Deserialize, Serialize};
-
-/// How a payload is made shorter.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Compression {
-    /// Not at all.
-    #[default]
-    None,
-    /// LZ4: cheap to write, next to nothing to read.
-    Lz4,
-    /// Zstandard: a fifth shorter than LZ4, several times its work.
-    Zstd,
-}
+pub use crate::policy::Compression;
 
 /// How a payload is stored: what the flags of its frame say.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

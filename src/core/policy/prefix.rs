@@ -1,6 +1,6 @@
 //! Prefixes of keys, and what holds for the keys that have them.
 
-use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
+use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
@@ -71,7 +71,7 @@ impl From<KeyPrefix> for String {
 }
 
 /// Values by prefix; for a key the longest of its prefixes counts.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PrefixMap<T> {
     /// Ascending by prefix, each with the place of the longest other one that it begins with.
     entries: Vec<(KeyPrefix, T, Option<usize>)>,
@@ -118,11 +118,6 @@ impl<T> Default for PrefixMap<T> {
     fn default() -> Self {
         PrefixMap { entries: Vec::new() }
     }
-}
-
-/// A name as a segment of a policy's name.
-pub(super) fn escaped(text: &str) -> String {
-    utf8_percent_encode(text, ESCAPED).to_string()
 }
 
 #[cfg(test)]
