@@ -49,7 +49,7 @@ impl World {
         self.replace_policies(node, policies);
         let station = &mut self.stations[node];
         if let Some(layouts) = station.layouts_backup.clone() {
-            station.layouts = layouts.after_loss(DiskLoss::SetBack);
+            station.layouts = layouts.after_loss(DiskLoss::Restored);
             station.set_back = true;
         }
     }

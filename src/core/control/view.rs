@@ -69,7 +69,7 @@ impl View {
     /// layouts may be stale.
     pub fn is_up(&self, node: NodeId) -> bool {
         let is_up = || matches!(self.peers.get(&node), Some(PeerState::Up { .. }));
-        node == self.me || (self.layouts.freshness == LayoutFreshness::Known && is_up())
+        node == self.me || (self.layouts.freshness == LayoutFreshness::Current && is_up())
     }
 
     /// Returns whether the local copy may count toward a read quorum of `required`.

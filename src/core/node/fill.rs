@@ -289,7 +289,7 @@ impl Shard {
         let Some(pulled) = self.exchange.filling.pulled.get(&partition) else {
             // Without bearings there may be owners that this node has forgotten.
             return others.is_empty()
-                && self.view.layouts.freshness == LayoutFreshness::Known
+                && self.view.layouts.freshness == LayoutFreshness::Current
                 && self.may_fill(partition);
         };
         let complete = others.iter().filter(|node| pulled.get(node) == Some(&SourceState::Complete)).count();

@@ -304,7 +304,7 @@ impl Shard {
             self.me.actor.epoch() >= layouts.newest().epoch || layouts.acknowledged >= layouts.oldest().version;
         self.minting == Minting::Allowed
             && in_time
-            && (layouts.freshness == LayoutFreshness::Known || !self.is_replica(partition))
+            && (layouts.freshness == LayoutFreshness::Current || !self.is_replica(partition))
             && self.is_dated(partition)
             && self.replicas.get(partition).is_none_or(|replica| replica.takes_writes())
     }

@@ -27,7 +27,6 @@ pub struct LayoutTracker {
     pub sync_acknowledged: u64,
     /// The node lives by this version alone, which seals, and nothing is left with it of the requests and hints from
     /// before everyone had acknowledged it (docs/layout.md).
-    #[serde(default)]
     pub closed: u64,
 }
 
@@ -43,7 +42,7 @@ pub struct LayoutDigest {
     /// A hash of the trackers of all members.
     pub trackers: u64,
     /// The number of the last order to pause or resume transfers; of two the greater counts. Odd: they pause.
-    pub pauses: u64,
+    pub transfer_stamp: u64,
 }
 
 /// What a node knows of the layouts. Whatever is in it is decided: a layout travels here only once it is chosen.
@@ -87,7 +86,7 @@ pub enum LayoutMessage {
         ballot: Ballot,
         /// Whether the receiver may help it though it has forgotten.
         #[serde(default, skip_serializing_if = "VoterCoverage::is_partial")]
-        hearing: VoterCoverage,
+        coverage: VoterCoverage,
     },
     /// Promised, durably.
     Promise {
@@ -117,7 +116,7 @@ pub enum LayoutMessage {
         reading: u64,
     },
     /// A higher attempt was promised.
-    Refused {
+    Rejected {
         /// As in the question.
         version: u64,
         /// As in the question.
@@ -128,9 +127,9 @@ pub enum LayoutMessage {
     /// This is what I have: answer with the news if you have other.
     Digest(LayoutDigest),
     /// What I know.
-    State(LayoutUpdate),
+    Update(LayoutUpdate),
     /// No promise: the disk was lost that had those before.
-    Forgotten {
+    VotesLost {
         /// As in the prepare.
         version: u64,
         /// As in the prepare.

@@ -11,11 +11,11 @@ pub enum PolicyMessage {
     /// My document has this hash: answer with yours if it has another.
     Digest(u64),
     /// These entries are new here.
-    News(BTreeMap<String, PolicyEntry>),
+    Delta(BTreeMap<String, PolicyEntry>),
     /// All I have.
-    Whole(Arc<Policies>),
+    Document(Arc<Policies>),
     /// I have just started: what do you have?
-    Question,
+    Request,
     /// All I have, but I have just started, too: others may know more.
-    Draft(Arc<Policies>),
+    UnsyncedDocument(Arc<Policies>),
 }

@@ -19,7 +19,7 @@ pub(super) struct LayoutRecord {
     dead: Option<Vec<NodeId>>,
     /// Epoch and actors; written only above epoch 0, for the same reason.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    seal: Option<(u64, Vec<u64>)>,
+    actor_gc: Option<(u64, Vec<u64>)>,
 }
 
 impl From<Layout> for LayoutRecord {
@@ -27,7 +27,7 @@ impl From<Layout> for LayoutRecord {
         let index = |id| layout.index_of(id).and_then(|index| u16::try_from(index).ok());
         // A node that is not in the layout gets an index that decoding refuses.
         let rows = layout.placement.rows().map(|row| row.iter().map(|&id| index(id).unwrap_or(u16::MAX)).collect());
-        let seal = (layout.epoch > 0).then(|| (layout.epoch, layout.actors.clone()));
+        let actor_gc = (layout.epoch > 0).then(|| (layout.epoch, layout.actors.clone()));
         Self {
             rows: rows.collect(),
             version: layout.version,
@@ -35,8 +35,8 @@ impl From<Layout> for LayoutRecord {
             partitions: layout.partitioning,
             replicas: layout.replicas,
             nodes: layout.nodes,
-            dead: Some(layout.dead).filter(|dead| !dead.is_empty() || seal.is_some()),
-            seal,
+            dead: Some(layout.dead).filter(|dead| !dead.is_empty() || actor_gc.is_some()),
+            actor_gc,
         }
     }
 }
@@ -44,8 +44,8 @@ impl From<Layout> for LayoutRecord {
 impl TryFrom<LayoutRecord> for Layout {
     type Error = LayoutError;
     fn try_from(record: LayoutRecord) -> Result<Self, LayoutError> {
-        let LayoutRecord { version, cluster, partitions: partitioning, replicas, nodes, rows, dead, seal } = record;
-        let (dead, (epoch, actors)) = (dead.unwrap_or_default(), seal.unwrap_or_default());
+        let LayoutRecord { version, cluster, partitions: partitioning, replicas, nodes, rows, dead, actor_gc } = record;
+        let (dead, (epoch, actors)) = (dead.unwrap_or_default(), actor_gc.unwrap_or_default());
         let placement = Placement::from_rows(replicas.min(nodes.len()), &nodes, &rows)?;
         let layout = Self { version, cluster, partitioning, replicas, nodes, placement, dead, epoch, actors };
         layout.validate()?;

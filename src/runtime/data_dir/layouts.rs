@@ -17,12 +17,6 @@ pub(crate) const LAYOUTS_FILE: &str = "layouts.json";
 /// Of the file. A promise that a later program has kept in a way that this one does not know must not be forgotten.
 const FORMAT: u32 = 2;
 
-/// It says nothing of epochs: none was sealed.
-const FORMAT_WITHOUT_EPOCHS: u32 = 1;
-
-/// It says what is forgotten with a lost disk: without that a node would vote as if it knew.
-const FORMAT_OF_LOST_DISK: u32 = 3;
-
 /// Between two tries on a full disk. They end when there is room, or with the process.
 const PAUSE_WHILE_FULL: Duration = Duration::from_secs(1);
 
@@ -37,15 +31,10 @@ struct LayoutsFile<'a> {
     state: &'a LayoutState,
 }
 
-/// What is read first; the file had no number once.
+/// Parsed first, so that an unsupported format is reported as such.
 #[derive(Deserialize)]
 struct FormatHeader {
-    #[serde(default = "first_format")]
     format: u32,
-}
-
-fn first_format() -> u32 {
-    FORMAT_WITHOUT_EPOCHS
 }
 
 /// The layouts of this directory; none if its first one has never changed.
@@ -74,7 +63,7 @@ pub(crate) fn layouts_after_recovery(
     let layouts = match (recovered.outcome, identity.prior_membership) {
         (OpenOutcome::New, PriorMembership::None) => layouts,
         (OpenOutcome::New, PriorMembership::Possible) => layouts.after_loss(DiskLoss::Empty),
-        _ => layouts.after_loss(DiskLoss::SetBack),
+        _ => layouts.after_loss(DiskLoss::Restored),
     };
     let layouts = layouts.checked_for(actor);
     save_layouts(directory, &layouts)?;
@@ -121,17 +110,14 @@ fn save_layouts(directory: &Path, layouts: &LayoutState) -> Result<(), ServeErro
 }
 
 fn serialize(layouts: &LayoutState) -> serde_json::Result<String> {
-    let format = if layouts.is_of_lost_disk() { FORMAT_OF_LOST_DISK } else { FORMAT };
-    serde_json::to_string(&LayoutsFile { format, state: layouts })
+    serde_json::to_string(&LayoutsFile { format: FORMAT, state: layouts })
 }
 
 fn parse(text: &str) -> Result<LayoutState, String> {
     let not_layouts = |error| format!("not the layouts of a node: {error}");
     let FormatHeader { format } = serde_json::from_str(text).map_err(not_layouts)?;
-    if ![FORMAT_WITHOUT_EPOCHS, FORMAT, FORMAT_OF_LOST_DISK].contains(&format) {
-        return Err(format!(
-            "format {format}; this program knows format {FORMAT_OF_LOST_DISK}: a later one has written it"
-        ));
+    if format != FORMAT {
+        return Err(format!("format {format}; this program knows format {FORMAT}: a later one has written it"));
     }
     serde_json::from_str(text).map_err(not_layouts)
 }
@@ -143,24 +129,20 @@ mod tests {
 
     /// Kept as they were first written: every later program reads them.
     const GOLDEN: &str = include_str!("../../../tests/golden/layouts-2.json");
-    const GOLDEN_WITHOUT_EPOCHS: &str = include_str!("../../../tests/golden/layouts-1.json");
 
     #[test]
     fn a_file_of_any_format_says_what_it_said() {
         let state = parse(GOLDEN).unwrap();
         let versions: Vec<u64> = state.versions().iter().map(|layout| layout.version).collect();
         assert_eq!(versions, [1, 2]);
-        assert!(serde_json::to_string(&state).unwrap().contains("\"pauses\":1"));
+        assert!(serde_json::to_string(&state).unwrap().contains("\"transfer_stamp\":1"));
         assert_eq!(serialize(&state).unwrap(), GOLDEN.trim_end());
-        let unnumbered = GOLDEN_WITHOUT_EPOCHS.replacen("\"format\":1,", "", 1);
-        assert_eq!([parse(GOLDEN_WITHOUT_EPOCHS), parse(&unnumbered)], [Ok(state.clone()), Ok(state)]);
     }
 
     #[test]
     fn what_a_lost_disk_had_is_missed_until_it_is_settled_for_its_store() {
         let state = parse(GOLDEN).unwrap().after_loss(DiskLoss::Empty).checked_for(Actor(9));
         let text = serialize(&state).unwrap();
-        assert!(text.starts_with("{\"format\":3,"), "{text}");
         let read = parse(&text).unwrap();
         assert_eq!(read, state);
         assert_eq!([9, 8].map(|actor| read.is_checked_for(Actor(actor))), [true, false]);
@@ -169,7 +151,7 @@ mod tests {
     #[test]
     fn a_later_format_is_told_from_nonsense() {
         let later = GOLDEN.replacen("\"format\":2", "\"format\":4", 1);
-        assert!(parse(&later).unwrap_err().contains("format 4; this program knows format 3"));
+        assert!(parse(&later).unwrap_err().contains("format 4; this program knows format 2"));
         assert!(parse("{}").unwrap_err().contains("not the layouts of a node"));
     }
 

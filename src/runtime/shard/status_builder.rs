@@ -81,7 +81,7 @@ impl StatusBuilder {
         if up < needed {
             reasons.push(format!("{up} of {all} nodes can be reached, a quorum needs {needed}"));
         }
-        if view.layouts.freshness == LayoutFreshness::Lost {
+        if view.layouts.freshness == LayoutFreshness::Unknown {
             reasons.push("its disk is new or restored, and no other node has told yet which layout holds".into());
         }
         if !self.members.credentials_synced {

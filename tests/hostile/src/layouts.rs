@@ -34,8 +34,8 @@ fn judge(bytes: &[u8]) {
 fn check_trackers(messages: &[LayoutMessage]) {
     let digest = news_of(&Node::new());
     let news = |message: &LayoutMessage| match message {
-        LayoutMessage::State(news) => {
-            Some(LayoutMessage::State(LayoutUpdate { trackers: news.trackers.clone(), ..digest.clone() }))
+        LayoutMessage::Update(news) => {
+            Some(LayoutMessage::Update(LayoutUpdate { trackers: news.trackers.clone(), ..digest.clone() }))
         }
         _ => None,
     };
@@ -105,7 +105,7 @@ impl Node {
 /// What a node in this state would say.
 fn news_of(node: &Node) -> LayoutUpdate {
     let mut news = super::messages::news(&node.controller.live().versions, 1);
-    news.digest.pauses = 0;
+    news.digest.transfer_stamp = 0;
     news.versions.clear();
     news
 }

@@ -69,7 +69,7 @@ pub(crate) fn news(versions: &[Arc<Layout>], reached: u64) -> LayoutUpdate {
         newest: newest.version,
         newest_hash: newest.hash(),
         trackers: 5,
-        pauses: 2,
+        transfer_stamp: 2,
     };
     let trackers = (1..=4).map(|id| (NodeId(id), tracker)).collect();
     LayoutUpdate { digest, versions: versions.to_vec(), reading: oldest.version, trackers }
@@ -80,16 +80,16 @@ pub(crate) fn about_layouts() -> Vec<LayoutMessage> {
     let layouts = layouts();
     let (version, ballot) = (2, Ballot { round: 3, proposer: NodeId(2) });
     vec![
-        LayoutMessage::Prepare { version, ballot, hearing: VoterCoverage::Complete },
+        LayoutMessage::Prepare { version, ballot, coverage: VoterCoverage::Complete },
         LayoutMessage::Promise { version, ballot, accepted: Some((ballot, layouts[1].clone())) },
         LayoutMessage::Accept { version, ballot, layout: layouts[1].clone() },
         LayoutMessage::Accepted { version, ballot, reading: 1 },
-        LayoutMessage::Refused { version, ballot, promised: Ballot { round: 4, proposer: NodeId(3) } },
-        LayoutMessage::Forgotten { version, ballot },
+        LayoutMessage::Rejected { version, ballot, promised: Ballot { round: 4, proposer: NodeId(3) } },
+        LayoutMessage::VotesLost { version, ballot },
         LayoutMessage::Digest(news(&layouts[..2], 2).digest),
-        LayoutMessage::State(news(&layouts[..2], 2)),
-        LayoutMessage::State(news(&layouts[1..3], 3)),
-        LayoutMessage::State(news(&layouts[3..], 4)),
+        LayoutMessage::Update(news(&layouts[..2], 2)),
+        LayoutMessage::Update(news(&layouts[1..3], 3)),
+        LayoutMessage::Update(news(&layouts[3..], 4)),
     ]
 }
 
@@ -112,10 +112,10 @@ pub(crate) fn messages() -> Vec<Message> {
     messages.extend(
         [
             PolicyMessage::Digest(first.hash()),
-            PolicyMessage::News(second.changes_since(&first)),
-            PolicyMessage::Whole(Arc::new(second)),
-            PolicyMessage::Question,
-            PolicyMessage::Draft(Arc::new(first)),
+            PolicyMessage::Delta(second.changes_since(&first)),
+            PolicyMessage::Document(Arc::new(second)),
+            PolicyMessage::Request,
+            PolicyMessage::UnsyncedDocument(Arc::new(first)),
         ]
         .map(Message::Policy),
     );

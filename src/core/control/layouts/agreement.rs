@@ -123,8 +123,8 @@ impl LayoutReplicator {
         let Some(proposal) = self.proposal.as_ref().filter(|p| p.ballot() == Some(ballot)) else { return };
         let (version, others) = (proposal.version, self.other_voters());
         let (lenders, others) = others.into_iter().partition(|node| proposal.lenders.contains(node));
-        turn.send(lenders, LayoutMessage::Prepare { version, ballot, hearing: VoterCoverage::Complete });
-        turn.send(others, LayoutMessage::Prepare { version, ballot, hearing: VoterCoverage::Partial });
+        turn.send(lenders, LayoutMessage::Prepare { version, ballot, coverage: VoterCoverage::Complete });
+        turn.send(others, LayoutMessage::Prepare { version, ballot, coverage: VoterCoverage::Partial });
         if self.has_voice() {
             let own = self.saved.acceptor.accepted.clone();
             self.on_promise(self.me, version, ballot, own, turn);
@@ -237,15 +237,15 @@ impl LayoutReplicator {
         from: NodeId,
         version: u64,
         ballot: Ballot,
-        hearing: VoterCoverage,
+        coverage: VoterCoverage,
         turn: &mut Turn<'_>,
     ) {
         if !self.is_asked_rightly(from, version, ballot, turn) {
             return;
         }
-        let may_lend = hearing == VoterCoverage::Complete && self.is_up_to_date();
+        let may_lend = coverage == VoterCoverage::Complete && self.is_up_to_date();
         if !self.remembers() && !may_lend {
-            return turn.send(vec![from], LayoutMessage::Forgotten { version, ballot });
+            return turn.send(vec![from], LayoutMessage::VotesLost { version, ballot });
         }
         match self.state.acceptor.prepare(ballot) {
             Vote::Granted => {
@@ -254,7 +254,7 @@ impl LayoutReplicator {
             }
             Vote::Duplicate => {}
             Vote::Rejected(promised) => {
-                turn.send(vec![from], LayoutMessage::Refused { version, ballot, promised });
+                turn.send(vec![from], LayoutMessage::Rejected { version, ballot, promised });
             }
         }
     }
@@ -278,7 +278,7 @@ impl LayoutReplicator {
             }
             Vote::Duplicate => {}
             Vote::Rejected(promised) => {
-                turn.send(vec![from], LayoutMessage::Refused { version, ballot, promised });
+                turn.send(vec![from], LayoutMessage::Rejected { version, ballot, promised });
             }
         }
     }

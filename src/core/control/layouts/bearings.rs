@@ -19,14 +19,14 @@ impl LayoutReplicator {
     /// Of what a digest says of the trackers. Without bearings it is another than anybody's, so that whoever is asked answers, and knows.
     pub(super) fn trackers_hash(&self) -> u64 {
         let hash = hash(&self.trackers());
-        if self.saved.freshness() == LayoutFreshness::Lost { !hash ^ self.me.0 } else { hash }
+        if self.saved.freshness() == LayoutFreshness::Unknown { !hash ^ self.me.0 } else { hash }
     }
 
     /// One member's word is enough: the others have ended a version only if that member, too, reads by a newer one. If it is as
     /// lost, another is waited for, as long as there may be one.
     pub(super) fn take_bearings(&mut self, from: NodeId, news: &LayoutUpdate, turn: &Turn<'_>) {
         let is_level = news.digest.newest == self.state.newest().version;
-        if self.state.freshness() == LayoutFreshness::Known || !is_level || !news.trackers.contains_key(&from) {
+        if self.state.freshness() == LayoutFreshness::Current || !is_level || !news.trackers.contains_key(&from) {
             return;
         }
         if has_bearings(news) {
@@ -45,7 +45,9 @@ impl LayoutReplicator {
 
     pub(super) fn trusts_the_lost_at(&self) -> Time {
         let FellowLost { members, since } = &self.fellow_lost;
-        let Some(since) = since.filter(|_| self.state.freshness() == LayoutFreshness::Lost) else { return Time::NEVER };
+        let Some(since) = since.filter(|_| self.state.freshness() == LayoutFreshness::Unknown) else {
+            return Time::NEVER;
+        };
         let everyone = self.state.members().iter().all(|member| *member == self.me || members.contains(member));
         if everyone { since } else { since + self.timings.resolve_after }
     }

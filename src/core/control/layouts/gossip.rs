@@ -57,7 +57,7 @@ impl LayoutReplicator {
     fn awaits_word(&self) -> bool {
         let live = self.live();
         live.versions.len() > 1
-            || live.freshness == LayoutFreshness::Lost
+            || live.freshness == LayoutFreshness::Unknown
             || self.confirmation == Confirmation::Pending
             || (live.gc_layout().is_some() && live.closed_gc_layout().is_none())
     }
@@ -91,7 +91,7 @@ impl LayoutReplicator {
     pub(super) fn push_news(&mut self, turn: &mut Turn<'_>) {
         let some = self.some_of(self.peers.iter().copied().collect());
         if !some.is_empty() {
-            turn.send(some, LayoutMessage::State(self.news(u64::MAX)));
+            turn.send(some, LayoutMessage::Update(self.news(u64::MAX)));
         }
     }
 
@@ -105,7 +105,7 @@ impl LayoutReplicator {
 
     /// Sends what a peer lacks whose newest version is this one.
     pub(super) fn inform(&self, peer: NodeId, its_newest: u64, turn: &mut Turn<'_>) {
-        turn.send(vec![peer], LayoutMessage::State(self.news(its_newest)));
+        turn.send(vec![peer], LayoutMessage::Update(self.news(its_newest)));
     }
 
     pub(super) fn digest(&self) -> LayoutDigest {
@@ -115,7 +115,7 @@ impl LayoutReplicator {
             newest,
             newest_hash: self.hashes.get(&newest).copied().unwrap_or_default(),
             trackers: self.trackers_hash(),
-            pauses: self.saved.pauses,
+            transfer_stamp: self.saved.transfer_stamp,
         }
     }
 
@@ -150,7 +150,7 @@ impl LayoutReplicator {
             Standing::Dead => return turn.notice(LayoutEvent::Removed { version: news.digest.newest }),
         }
         self.take_trackers(news, turn);
-        self.state.pauses = self.state.pauses.max(news.digest.pauses);
+        self.state.transfer_stamp = self.state.transfer_stamp.max(news.digest.transfer_stamp);
         self.state.end_before(news.digest.oldest.min(self.state.newest().version));
         self.take_versions(news);
         let confirmed = news.trackers.get(&self.me).map_or(0, |tracker| tracker.sync_acknowledged);
@@ -232,7 +232,7 @@ impl LayoutReplicator {
     pub(super) fn take_over_reading(&mut self, reading: u64) {
         let state = &mut self.state;
         let newcomer = state.is_newcomer(self.me) && state.acceptor.accepted.is_none();
-        if (newcomer || state.forgotten.is_some()) && state.version(reading).is_some() {
+        if (newcomer || state.lost.is_some()) && state.version(reading).is_some() {
             state.reading = state.reading.max(reading);
         }
     }
@@ -242,7 +242,7 @@ impl LayoutReplicator {
         let saved: &LayoutState = &self.saved;
         let newer = saved.newest().version > news.digest.newest;
         let ended = saved.oldest() > news.digest.oldest;
-        let ordered = saved.pauses > news.digest.pauses;
+        let ordered = saved.transfer_stamp > news.digest.transfer_stamp;
         newer || ended || ordered || self.has_later_trackers(news)
     }
 
@@ -265,5 +265,5 @@ fn is_sound(news: &LayoutUpdate) -> bool {
     let chain = versions.iter().zip(versions.iter().skip(1)).all(|(before, after)| follows(before, after));
     let ends = versions.last().is_none_or(|last| last.version == digest.newest);
     let begins = versions.first().is_none_or(|first| first.version >= digest.oldest);
-    span && chain && ends && begins && digest.pauses <= MAX_PAUSES
+    span && chain && ends && begins && digest.transfer_stamp <= MAX_PAUSES
 }

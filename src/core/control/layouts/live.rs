@@ -63,7 +63,7 @@ impl LiveLayouts {
             acknowledged: version,
             closed: version,
             transfers: TransferMode::Running,
-            freshness: LayoutFreshness::Known,
+            freshness: LayoutFreshness::Current,
         }
     }
 

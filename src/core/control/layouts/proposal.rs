@@ -23,7 +23,7 @@ pub(super) struct Proposal {
     /// Who answered the last attempt.
     pub(super) answered: BTreeSet<NodeId>,
     /// Of what the voters remember.
-    pub(super) hearing: VoterCoverage,
+    pub(super) coverage: VoterCoverage,
     /// Who had forgotten when hearing became complete. Whoever forgets later may have helped another proposer since.
     pub(super) lenders: BTreeSet<NodeId>,
     /// The layout accepted in the highest attempt, once hearing is complete: who told it may be away later.
@@ -68,8 +68,8 @@ impl Proposal {
     /// Begins with a pause that is over.
     pub(super) fn new(version: u64, wish: Option<Wish>, now: Time, give_up: Time) -> Self {
         let (phase, answered) = (Phase::Pausing, BTreeSet::new());
-        let (hearing, lenders, carried) = Default::default();
-        Self { version, wish, phase, until: now, give_up, highest_round: 0, answered, hearing, lenders, carried }
+        let (coverage, lenders, carried) = Default::default();
+        Self { version, wish, phase, until: now, give_up, highest_round: 0, answered, coverage, lenders, carried }
     }
 
     /// When it wants to be looked at.
@@ -111,7 +111,7 @@ impl Proposal {
         if voters.all(|node| promises.contains_key(&node) || forgetful.contains(&node) || is_declared(&node)) {
             self.lenders.extend(forgetful.iter().copied());
             self.carried = self.accepted().cloned();
-            self.hearing = VoterCoverage::Complete;
+            self.coverage = VoterCoverage::Complete;
         }
     }
 

@@ -21,7 +21,7 @@ pub(super) const FIRST_RECALL_AFTER: Duration = Duration::from_millis(20);
 impl LayoutReplicator {
     /// Does it know all that it has ever said as a voter, if it is one?
     pub(super) fn remembers(&self) -> bool {
-        self.state.forgotten.is_none() || !self.is_voter(self.me)
+        self.state.lost.is_none() || !self.is_voter(self.me)
     }
 
     /// Has it forgotten, and lacks nothing but the answers of the others?
@@ -31,7 +31,7 @@ impl LayoutReplicator {
 
     /// Does its own vote count in its proposal? Also if nobody is left who remembers more than it has heard.
     pub(super) fn has_voice(&self) -> bool {
-        let has_heard_all = self.proposal.as_ref().is_some_and(|proposal| proposal.hearing == VoterCoverage::Complete);
+        let has_heard_all = self.proposal.as_ref().is_some_and(|proposal| proposal.coverage == VoterCoverage::Complete);
         self.remembers() || (has_heard_all && self.is_up_to_date())
     }
 
@@ -64,7 +64,7 @@ impl LayoutReplicator {
         }
         let own = self.state.acceptor.accepted.take();
         self.state.acceptor.accepted = own.into_iter().chain(told).max_by_key(|(ballot, _)| *ballot);
-        self.state.forgotten = None;
+        self.state.lost = None;
         // Its own promise is the last that the attempt lacks, and counts as soon as all this is durable.
         self.held.push(Held::Prepare(ballot));
     }
@@ -72,6 +72,6 @@ impl LayoutReplicator {
     /// Does it go by what the others do, so that nothing is left to be concluded from what it has forgotten?
     pub(super) fn is_up_to_date(&self) -> bool {
         let confirmed = self.state.trackers.of(self.me).sync_acknowledged;
-        self.state.freshness() == LayoutFreshness::Known && confirmed >= self.state.oldest()
+        self.state.freshness() == LayoutFreshness::Current && confirmed >= self.state.oldest()
     }
 }

@@ -32,7 +32,7 @@ impl LayoutReplicator {
         }
         let newer: Vec<Arc<Layout>> = news.versions.iter().filter(|layout| layout.version > newest).cloned().collect();
         let unconfirmed = self.state.trackers.of(self.me).sync_acknowledged..news.digest.oldest;
-        let remembers = self.state.forgotten.is_none_or(|forgotten| forgotten.loss != DiskLoss::Empty);
+        let remembers = self.state.lost.is_none_or(|lost| lost.loss != DiskLoss::Empty);
         let passed_over = remembers && own.iter().any(|layout| unconfirmed.contains(&layout.version) && owns(layout));
         if newer.is_empty() {
             return if passed_over { Standing::Unclear } else { Standing::Reckoned };

@@ -70,7 +70,7 @@ pub(super) struct Announcement {
     oldest: u64,
     newest: u64,
     tracker: LayoutTracker,
-    pauses: u64,
+    transfer_stamp: u64,
 }
 
 /// What may only leave once the state it rests on is durable.
@@ -197,20 +197,20 @@ impl LayoutReplicator {
 
     fn receive(&mut self, from: NodeId, message: LayoutMessage, turn: &mut Turn<'_>) {
         match message {
-            LayoutMessage::Prepare { version, ballot, hearing } => {
-                self.on_prepare(from, version, ballot, hearing, turn);
+            LayoutMessage::Prepare { version, ballot, coverage } => {
+                self.on_prepare(from, version, ballot, coverage, turn);
             }
             LayoutMessage::Promise { version, ballot, accepted } => {
                 self.on_promise(from, version, ballot, accepted, turn);
             }
             LayoutMessage::Accept { version, ballot, layout } => self.on_accept(from, version, ballot, &layout, turn),
             LayoutMessage::Accepted { version, ballot, reading } => self.on_accepted(from, version, ballot, reading),
-            LayoutMessage::Refused { version, ballot, promised } => {
+            LayoutMessage::Rejected { version, ballot, promised } => {
                 self.on_refused(from, version, ballot, promised, turn);
             }
-            LayoutMessage::Forgotten { version, ballot } => self.on_forgotten(from, version, ballot),
+            LayoutMessage::VotesLost { version, ballot } => self.on_forgotten(from, version, ballot),
             LayoutMessage::Digest(digest) => self.on_digest(from, &digest, turn),
-            LayoutMessage::State(news) => self.on_state(from, &news, turn),
+            LayoutMessage::Update(news) => self.on_state(from, &news, turn),
         }
     }
 
@@ -323,7 +323,7 @@ impl LayoutReplicator {
 impl Announcement {
     fn of(me: NodeId, state: &LayoutState) -> Self {
         let (oldest, newest) = (state.oldest(), state.newest().version);
-        Self { oldest, newest, tracker: state.trackers.of(me), pauses: state.pauses }
+        Self { oldest, newest, tracker: state.trackers.of(me), transfer_stamp: state.transfer_stamp }
     }
 }
 

@@ -28,20 +28,20 @@ pub struct LayoutState {
     pub(super) trackers: Trackers,
     pub(super) acceptor: Acceptor,
     /// The number of the last order to pause or resume transfers, in the whole cluster; odd while they pause.
-    pub(super) pauses: u64,
+    pub(super) transfer_stamp: u64,
     /// None once others have told what matters of it.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) forgotten: Option<LostState>,
+    pub(super) lost: Option<LostState>,
     /// The actor of the store for which it was last asked whether anything is forgotten.
     #[serde(skip_serializing_if = "Option::is_none")]
-    asked_for: Option<Actor>,
+    checked_actor: Option<Actor>,
 }
 
 /// What a node has lost with a disk on which it knew more than now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct LostState {
     pub(super) loss: DiskLoss,
-    pub(super) bearings: LayoutFreshness,
+    pub(super) freshness: LayoutFreshness,
 }
 
 /// How a node came to forget what it knew of the layouts.
@@ -49,7 +49,7 @@ pub(super) struct LostState {
 #[serde(rename_all = "lowercase")]
 pub enum DiskLoss {
     /// Its disk is that of an earlier time.
-    SetBack,
+    Restored,
     /// Its disk is a new one.
     Empty,
 }
@@ -59,10 +59,10 @@ pub enum DiskLoss {
 #[serde(rename_all = "lowercase")]
 pub enum LayoutFreshness {
     /// As well as any node does.
-    Known,
+    Current,
     /// Not since its disk was lost: the others may have counted on it to go by a newer version, and no longer serve its older
     /// one in full.
-    Lost,
+    Unknown,
 }
 
 /// A state as it is read.
@@ -73,12 +73,11 @@ struct Unchecked {
     reading: u64,
     trackers: Trackers,
     acceptor: Acceptor,
+    transfer_stamp: u64,
     #[serde(default)]
-    pauses: u64,
+    lost: Option<LostState>,
     #[serde(default)]
-    forgotten: Option<LostState>,
-    #[serde(default)]
-    asked_for: Option<Actor>,
+    checked_actor: Option<Actor>,
 }
 
 /// Why bytes are no state.
@@ -108,9 +107,9 @@ impl LayoutState {
             ending: Vec::new(),
             trackers: Trackers::default(),
             acceptor: Acceptor::default(),
-            pauses: 0,
-            forgotten: None,
-            asked_for: None,
+            transfer_stamp: 0,
+            lost: None,
+            checked_actor: None,
         }
     }
 
@@ -121,59 +120,54 @@ impl LayoutState {
         }
         // Its promises of that time are not the last that it gave.
         let acceptor = Acceptor { promised: None, ..self.acceptor };
-        Self { forgotten: Some(LostState { loss, bearings: LayoutFreshness::Lost }), acceptor, ..self }
+        Self { lost: Some(LostState { loss, freshness: LayoutFreshness::Unknown }), acceptor, ..self }
     }
 
     /// Has it been settled what a store under this actor may have forgotten?
     pub fn is_checked_for(&self, actor: Actor) -> bool {
-        self.asked_for == Some(actor)
+        self.checked_actor == Some(actor)
     }
 
     /// The same, and that is settled.
     pub fn checked_for(self, actor: Actor) -> Self {
-        Self { asked_for: Some(actor), ..self }
+        Self { checked_actor: Some(actor), ..self }
     }
 
     /// Has it not heard yet all that it may have known?
     pub fn is_recovering(&self) -> bool {
-        self.forgotten.is_some()
-    }
-
-    /// Does it say what programs did not know that were there before nodes could forget?
-    pub fn is_of_lost_disk(&self) -> bool {
-        self.is_recovering() || self.asked_for.is_some()
+        self.lost.is_some()
     }
 
     pub(super) fn mark_fresh(&mut self) {
-        if let Some(forgotten) = &mut self.forgotten {
-            forgotten.bearings = LayoutFreshness::Known;
+        if let Some(lost) = &mut self.lost {
+            lost.freshness = LayoutFreshness::Current;
         }
     }
 
     /// By now its own word is what others count on, and it has data that may be missed.
     pub(super) fn note_caught_up(&mut self, own: LayoutTracker) {
         let oldest = self.oldest();
-        let is_told = |forgotten: &&mut LostState| forgotten.bearings == LayoutFreshness::Known;
-        if let Some(forgotten) = self.forgotten.as_mut().filter(is_told).filter(|_| own.sync_acknowledged >= oldest) {
-            forgotten.loss = DiskLoss::SetBack;
+        let is_told = |lost: &&mut LostState| lost.freshness == LayoutFreshness::Current;
+        if let Some(lost) = self.lost.as_mut().filter(is_told).filter(|_| own.sync_acknowledged >= oldest) {
+            lost.loss = DiskLoss::Restored;
         }
     }
 
     pub(super) fn freshness(&self) -> LayoutFreshness {
-        self.forgotten.map_or(LayoutFreshness::Known, |forgotten| forgotten.bearings)
+        self.lost.map_or(LayoutFreshness::Current, |lost| lost.freshness)
     }
 
     /// Whether replicas fill.
     pub(super) fn transfers(&self) -> TransferMode {
-        if self.pauses.is_multiple_of(2) { TransferMode::Running } else { TransferMode::Paused }
+        if self.transfer_stamp.is_multiple_of(2) { TransferMode::Running } else { TransferMode::Paused }
     }
 
     /// An operator's order. Its number is above all that have been heard of, and follows the clock: of two orders at nodes
     /// that had not heard of one another's the later holds, as far as their clocks agree.
     pub(super) fn set_transfers(&mut self, transfers: TransferMode, wall: WallTime) {
-        let least = self.pauses.saturating_add(1).max(wall.0.min(MAX_CHANGE_TIME_MS) * 2);
+        let least = self.transfer_stamp.saturating_add(1).max(wall.0.min(MAX_CHANGE_TIME_MS) * 2);
         let pause = u64::from(transfers == TransferMode::Paused);
-        self.pauses = least.saturating_add(u64::from(least % 2 != pause));
+        self.transfer_stamp = least.saturating_add(u64::from(least % 2 != pause));
     }
 
     /// The version in force.
@@ -321,7 +315,7 @@ pub(super) fn follows(before: &Layout, after: &Layout) -> bool {
 impl TryFrom<Unchecked> for LayoutState {
     type Error = LayoutStateError;
     fn try_from(read: Unchecked) -> Result<Self, LayoutStateError> {
-        let Unchecked { versions, ending, reading, trackers, acceptor, pauses, forgotten, asked_for } = read;
-        LayoutState { versions, ending, reading, trackers, acceptor, pauses, forgotten, asked_for }.check()
+        let Unchecked { versions, ending, reading, trackers, acceptor, transfer_stamp, lost, checked_actor } = read;
+        LayoutState { versions, ending, reading, trackers, acceptor, transfer_stamp, lost, checked_actor }.check()
     }
 }

@@ -171,15 +171,15 @@ impl PolicyReplicator {
         match message {
             PolicyMessage::Digest(hash) if hash == self.saved_hash => {}
             PolicyMessage::Digest(_) => self.send_document(from, effects),
-            PolicyMessage::News(news) => self.update(|state| state.merge_entries(&news)),
-            PolicyMessage::Question => self.defer(Deferred::SendDocument(from)),
-            PolicyMessage::Whole(theirs) => {
+            PolicyMessage::Delta(news) => self.update(|state| state.merge_entries(&news)),
+            PolicyMessage::Request => self.defer(Deferred::SendDocument(from)),
+            PolicyMessage::Document(theirs) => {
                 self.merge(from, &theirs);
                 if self.initial_sync.is_some() {
                     self.defer(Deferred::Synced);
                 }
             }
-            PolicyMessage::Draft(theirs) => {
+            PolicyMessage::UnsyncedDocument(theirs) => {
                 self.merge(from, &theirs);
                 self.initial_sync.iter_mut().for_each(|comparison| comparison.on_starting_peer(now, from));
             }
@@ -230,7 +230,7 @@ impl PolicyReplicator {
         let message = if news.len() > MAX_DELTA_ENTRIES {
             PolicyMessage::Digest(self.saved_hash)
         } else {
-            PolicyMessage::News(news)
+            PolicyMessage::Delta(news)
         };
         let to = self.sample(self.peers.iter().copied().collect());
         send(to, message, effects);
@@ -250,7 +250,8 @@ impl PolicyReplicator {
 
     fn send_document(&self, peer: NodeId, effects: &mut Vec<PolicyEffect>) {
         let known = Arc::clone(&self.saved);
-        let message = if self.is_synced() { PolicyMessage::Whole(known) } else { PolicyMessage::Draft(known) };
+        let message =
+            if self.is_synced() { PolicyMessage::Document(known) } else { PolicyMessage::UnsyncedDocument(known) };
         send(vec![peer], message, effects);
     }
 
@@ -268,7 +269,7 @@ impl PolicyReplicator {
     /// What there is to say unasked. Who has nothing has nothing to say: those who have something ask.
     fn gossip_message(&self) -> Option<PolicyMessage> {
         if !self.is_synced() {
-            return Some(PolicyMessage::Question);
+            return Some(PolicyMessage::Request);
         }
         (!self.saved.is_empty()).then_some(PolicyMessage::Digest(self.saved_hash))
     }

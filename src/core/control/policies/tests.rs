@@ -187,7 +187,7 @@ fn nothing_is_said_before_it_is_durable() {
     let (asked, in_force) = handle(PolicyInput::Write { request: 5, name: "a".into(), value: Some("1".into()) });
     assert!(matches!(asked[..], [PolicyEffect::Persist(_)]) && !in_force, "{asked:?}");
     let (meanwhile, _) = handle(PolicyInput::Message { from: NodeId(2), message: PolicyMessage::Digest(7) });
-    let [PolicyEffect::Send { message: PolicyMessage::Whole(told), .. }] = &meanwhile[..] else {
+    let [PolicyEffect::Send { message: PolicyMessage::Document(told), .. }] = &meanwhile[..] else {
         panic!("{meanwhile:?}");
     };
     assert_eq!(told.get("a"), None);

@@ -35,6 +35,6 @@ fn the_only_owner_is_not_complete_without_bearings() {
 
 fn wipe_with_layout(scene: &mut Scene, node: NodeId, known: &Arc<Layout>) {
     scene.timings.actor_gc = ActorGcMode::Never;
-    scene.goes_by(node, LiveLayouts { freshness: LayoutFreshness::Lost, ..LiveLayouts::single(Arc::clone(known)) });
+    scene.goes_by(node, LiveLayouts { freshness: LayoutFreshness::Unknown, ..LiveLayouts::single(Arc::clone(known)) });
     scene.wipe(node);
 }

@@ -13,7 +13,7 @@ fn ballot(round: u64, proposer: u64) -> Ballot {
 }
 
 fn prepare(ballot: Ballot) -> LayoutMessage {
-    LayoutMessage::Prepare { version: 2, ballot, hearing: VoterCoverage::Partial }
+    LayoutMessage::Prepare { version: 2, ballot, coverage: VoterCoverage::Partial }
 }
 
 fn promise(ballot: Ballot, accepted: Option<(Ballot, Arc<Layout>)>) -> LayoutMessage {
@@ -67,7 +67,7 @@ fn a_repeated_prepare_is_silent_and_a_lower_one_refused() {
     let mut scene = Scene::of(2, &first(&[1, 2, 3]));
     scene.hear(3, prepare(ballot(4, 3)));
     assert_eq!(scene.hear(3, prepare(ballot(4, 3))), []);
-    let refused = LayoutMessage::Refused { version: 2, ballot: ballot(3, 1), promised: ballot(4, 3) };
+    let refused = LayoutMessage::Rejected { version: 2, ballot: ballot(3, 1), promised: ballot(4, 3) };
     assert_eq!(scene.hear(1, prepare(ballot(3, 1))), [send(&[1], refused)]);
 }
 
@@ -130,7 +130,7 @@ fn a_refusal_is_followed_by_a_higher_attempt() {
     let one = first(&[1, 2, 3]);
     let mut scene = Scene::of(1, &one);
     scene.settle(apply(&next(&one, &[1, 2])));
-    scene.hear(2, LayoutMessage::Refused { version: 2, ballot: ballot(1, 1), promised: ballot(7, 2) });
+    scene.hear(2, LayoutMessage::Rejected { version: 2, ballot: ballot(1, 1), promised: ballot(7, 2) });
     let effects = scene.wait();
     assert_eq!(effects, [send(&[2, 3], prepare(ballot(8, 1)))]);
 }
@@ -214,7 +214,7 @@ fn who_knows_the_version_tells_it_instead_of_voting() {
     scene.hear(2, promise(ballot(1, 1), None));
     scene.hear(2, accepted(ballot(1, 1)));
     let effects = scene.hear(3, prepare(ballot(5, 3)));
-    let [LayoutEffect::Send { to, message: LayoutMessage::State(news) }] = &effects[..] else {
+    let [LayoutEffect::Send { to, message: LayoutMessage::Update(news) }] = &effects[..] else {
         panic!("{effects:?}");
     };
     assert_eq!((&to[..], &news.versions[..]), (&[NodeId(3)][..], &[two][..]));

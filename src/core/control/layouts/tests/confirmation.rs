@@ -17,7 +17,7 @@ fn a_member_confirms_in_one_round_trip_though_it_has_nothing_new() {
 #[test]
 fn no_stranger_confirms_nor_a_member_that_has_forgotten_or_knows_better() {
     let one = first(&[1, 2, 3]);
-    let restored = Scene::new(2, LayoutState::new(one.clone()).after_loss(DiskLoss::SetBack));
+    let restored = Scene::new(2, LayoutState::new(one.clone()).after_loss(DiskLoss::Restored));
     for peer in [Scene::of(9, &one), restored, Scene::of(2, &next(&one, &[2, 3]))] {
         assert_eq!(meet(&mut Scene::of(1, &one), peer), Confirmation::Pending);
     }
@@ -28,7 +28,7 @@ fn one_of_two_needs_nobody_unless_it_may_have_voted() {
     let one = first(&[1, 2]);
     let mut scene = Scene::of(1, &one);
     assert_eq!(scene.keeper.confirmation(), Confirmation::Confirmed);
-    let restored = Scene::new(1, LayoutState::new(one.clone()).after_loss(DiskLoss::SetBack));
+    let restored = Scene::new(1, LayoutState::new(one.clone()).after_loss(DiskLoss::Restored));
     assert_eq!(restored.keeper.confirmation(), Confirmation::Pending);
     let ballot = Ballot { round: 1, proposer: NodeId(2) };
     scene.hear(2, LayoutMessage::Accept { version: 2, ballot, layout: next(&one, &[1, 2, 3]) });

@@ -12,13 +12,13 @@ use std::sync::Arc;
 /// What a node with these live versions says, everyone's tracker given.
 fn news(live: &[&Arc<Layout>], sent: &[&Arc<Layout>], trackers: &[(u64, LayoutTracker)]) -> LayoutMessage {
     let (oldest, newest) = (live[0], live[live.len() - 1]);
-    LayoutMessage::State(LayoutUpdate {
+    LayoutMessage::Update(LayoutUpdate {
         digest: LayoutDigest {
             oldest: oldest.version,
             newest: newest.version,
             newest_hash: newest.hash(),
             trackers: 0,
-            pauses: 0,
+            transfer_stamp: 0,
         },
         versions: sent.iter().map(|layout| Arc::clone(layout)).collect(),
         reading: oldest.version,
@@ -38,7 +38,7 @@ fn equal_digests_are_silent_and_different_ones_answered() {
     assert_eq!(scene.hear(2, LayoutMessage::Digest(equal)), []);
     let different = LayoutDigest { trackers: equal.trackers + 1, ..equal };
     let effects = scene.hear(2, LayoutMessage::Digest(different));
-    let [LayoutEffect::Send { message: LayoutMessage::State(news), .. }] = &effects[..] else {
+    let [LayoutEffect::Send { message: LayoutMessage::Update(news), .. }] = &effects[..] else {
         panic!("{effects:?}");
     };
     assert_eq!(news.versions, []);
@@ -53,13 +53,13 @@ fn an_order_to_pause_is_told_at_once_and_the_later_of_two_counts() {
     let effects = scene.settle(order(1, TransferMode::Paused));
     assert!(effects.contains(&LayoutEffect::TransfersSet { request: 1 }));
     let told = effects.iter().any(|effect| match effect {
-        LayoutEffect::Send { message: LayoutMessage::State(news), .. } => news.digest.pauses == 1,
+        LayoutEffect::Send { message: LayoutMessage::Update(news), .. } => news.digest.transfer_stamp == 1,
         _ => false,
     });
     assert!(told && scene.keeper.live().transfers == TransferMode::Paused);
-    let resumed = |pauses| match news(&[&one], &[], &[]) {
-        LayoutMessage::State(news) => {
-            LayoutMessage::State(LayoutUpdate { digest: LayoutDigest { pauses, ..news.digest }, ..news })
+    let resumed = |transfer_stamp| match news(&[&one], &[], &[]) {
+        LayoutMessage::Update(news) => {
+            LayoutMessage::Update(LayoutUpdate { digest: LayoutDigest { transfer_stamp, ..news.digest }, ..news })
         }
         other => other,
     };
@@ -82,12 +82,12 @@ fn of_two_orders_at_nodes_that_have_not_heard_the_later_holds_by_the_clock() {
     here.set_transfers(TransferMode::Paused, WallTime(1_000));
     here.set_transfers(TransferMode::Running, WallTime(1_010));
     there.set_transfers(TransferMode::Paused, WallTime(1_020));
-    assert!(there.pauses > here.pauses && there.transfers() == TransferMode::Paused);
+    assert!(there.transfer_stamp > here.transfer_stamp && there.transfers() == TransferMode::Paused);
     // A clock set back is no reason to be overruled by what was heard.
     there.set_transfers(TransferMode::Running, WallTime(5));
-    assert!(there.pauses > 2_040 && there.transfers() == TransferMode::Running);
+    assert!(there.transfer_stamp > 2_040 && there.transfers() == TransferMode::Running);
     there.set_transfers(TransferMode::Paused, WallTime(u64::MAX));
-    assert!(there.pauses < super::super::gossip::MAX_PAUSES && there.transfers() == TransferMode::Paused);
+    assert!(there.transfer_stamp < super::super::gossip::MAX_PAUSES && there.transfers() == TransferMode::Paused);
 }
 
 #[test]
@@ -266,11 +266,11 @@ fn a_newcomer_reads_by_what_the_others_do_and_an_old_member_by_its_trackers() {
     let one = first(&[1, 2, 3]);
     let two = next(&one, &[1, 2, 3]);
     let three = next(&two, &[1, 2, 3, 4]);
-    let LayoutMessage::State(mut told) = news(&[&one, &two, &three], &[&two, &three], &[]) else { return };
+    let LayoutMessage::Update(mut told) = news(&[&one, &two, &three], &[&two, &three], &[]) else { return };
     told.reading = 2;
     for (node, reading) in [(3, 1), (4, 2), (9, 2)] {
         let mut scene = Scene::of(node, &one);
-        scene.hear(1, LayoutMessage::State(told.clone()));
+        scene.hear(1, LayoutMessage::Update(told.clone()));
         assert_eq!((scene.versions(), scene.live().reading), (vec![1, 2, 3], reading));
     }
 }

@@ -19,8 +19,8 @@ fn wiped(layout: &Arc<Layout>) -> Scene {
 /// The same once a member has told it what holds, and it goes by that.
 fn told(layout: &Arc<Layout>) -> Scene {
     let mut scene = wiped(layout);
-    scene.hear(1, LayoutMessage::State(news_of(layout)));
-    assert_eq!(scene.keeper.live().freshness, LayoutFreshness::Known);
+    scene.hear(1, LayoutMessage::Update(news_of(layout)));
+    assert_eq!(scene.keeper.live().freshness, LayoutFreshness::Current);
     scene
 }
 
@@ -46,7 +46,7 @@ fn begun(effects: &[LayoutEffect]) -> Ballot {
 
 fn is_asked_to_promise(scene: &mut Scene) -> Vec<LayoutEffect> {
     let ballot = Ballot { round: u64::MAX - 1, proposer: NodeId(1) };
-    scene.hear(1, LayoutMessage::Prepare { version: 2, ballot, hearing: VoterCoverage::Partial })
+    scene.hear(1, LayoutMessage::Prepare { version: 2, ballot, coverage: VoterCoverage::Partial })
 }
 
 fn has_voice(scene: &mut Scene) -> bool {
@@ -60,13 +60,13 @@ fn has_voice(scene: &mut Scene) -> bool {
 fn without_bearings_it_asks_until_a_member_has_told_it() {
     let one = first(&[1, 2, 3]);
     let mut scene = wiped(&one);
-    assert_eq!(scene.keeper.live().freshness, LayoutFreshness::Lost);
+    assert_eq!(scene.keeper.live().freshness, LayoutFreshness::Unknown);
     let news = news_of(&one);
     assert_ne!(scene.keeper.digest(), news.digest, "else nobody would answer it");
-    scene.hear(9, LayoutMessage::State(news.clone()));
-    assert_eq!(scene.keeper.live().freshness, LayoutFreshness::Lost, "9 is no member");
-    scene.hear(1, LayoutMessage::State(news.clone()));
-    assert_eq!(scene.keeper.live().freshness, LayoutFreshness::Known);
+    scene.hear(9, LayoutMessage::Update(news.clone()));
+    assert_eq!(scene.keeper.live().freshness, LayoutFreshness::Unknown, "9 is no member");
+    scene.hear(1, LayoutMessage::Update(news.clone()));
+    assert_eq!(scene.keeper.live().freshness, LayoutFreshness::Current);
     assert_eq!(scene.keeper.digest(), news.digest);
 }
 
@@ -94,9 +94,9 @@ fn it_neither_promises_nor_accepts_before_it_has_asked() {
     let one = first(&[1, 2, 3]);
     let mut scene = told(&one);
     let ballot = Ballot { round: 1, proposer: NodeId(1) };
-    let forgotten = send(&[1], LayoutMessage::Forgotten { version: 2, ballot });
+    let forgotten = send(&[1], LayoutMessage::VotesLost { version: 2, ballot });
     assert_eq!(
-        scene.feed(message_of(1, LayoutMessage::Prepare { version: 2, ballot, hearing: VoterCoverage::Partial })),
+        scene.feed(message_of(1, LayoutMessage::Prepare { version: 2, ballot, coverage: VoterCoverage::Partial })),
         [forgotten]
     );
     let layout = next(&one, &[1, 2, 3, 4]);
@@ -123,7 +123,7 @@ fn a_voter_that_has_forgotten_too_is_waited_for_and_not_counted() {
     let mut scene = told(&first(&[1, 2, 3, 4, 5]));
     let ballot = own_attempt(&mut scene);
     for forgetful in [1, 3] {
-        scene.hear(forgetful, LayoutMessage::Forgotten { version: 2, ballot });
+        scene.hear(forgetful, LayoutMessage::VotesLost { version: 2, ballot });
     }
     scene.hear(4, LayoutMessage::Promise { version: 2, ballot, accepted: None });
     assert!(!has_voice(&mut scene));
@@ -157,7 +157,7 @@ fn a_proposer_who_has_heard_of_everyone_has_its_vote() {
     let mut scene = told(&one);
     let at = |round| Ballot { round, proposer: NodeId(1) };
     let accept = |round| LayoutMessage::Accept { version: 2, ballot: at(round), layout: next(&one, &[1, 2, 4]) };
-    let prepare = LayoutMessage::Prepare { version: 2, ballot: at(2), hearing: VoterCoverage::Complete };
+    let prepare = LayoutMessage::Prepare { version: 2, ballot: at(2), coverage: VoterCoverage::Complete };
     let promise = LayoutMessage::Promise { version: 2, ballot: at(2), accepted: None };
     assert_eq!(scene.hear(1, prepare), [send(&[1], promise)]);
     assert_eq!(scene.hear(1, accept(3)), [], "not promised");

@@ -209,7 +209,7 @@ impl World {
         if host.keeper.is_some() {
             return;
         }
-        if host.disk.forgotten.is_some() {
+        if host.disk.lost.is_some() {
             // Connections end with their process: nothing reaches the next one that was not sent to it.
             self.events.retain(|_, event| !matches!(event, Event::Deliver { to, .. } if *to == id));
         }
@@ -402,7 +402,7 @@ impl World {
         let member = |view: &&Arc<LiveLayouts>| {
             let owner = |layout: &Arc<Layout>| layout.version >= floor && layout.node(other).is_some();
             // Without bearings it asks nobody.
-            view.freshness == LayoutFreshness::Known && view.versions.iter().any(owner)
+            view.freshness == LayoutFreshness::Current && view.versions.iter().any(owner)
         };
         let as_member: Vec<_> = peer.open.iter().filter(member).collect();
         let reads_by = as_member.iter().map(|view| view.reading).min().unwrap_or(u64::MAX);
@@ -413,7 +413,7 @@ impl World {
         }
         let counted = live.active_members();
         // One whose disk was lost writes nothing before it has filled.
-        if counted.contains(&other) && counts && peer.disk.forgotten.is_none() {
+        if counted.contains(&other) && counts && peer.disk.lost.is_none() {
             let routes_by = if peer.keeper.is_some() { routes_by } else { peer.disk.newest().version };
             if live.is_settled() && routes_by < live.settled.min(live.newest().version) {
                 wrong = Some(format!("{one} takes {} for settled and {other} routes by {routes_by}", live.settled));
@@ -571,7 +571,7 @@ impl World {
     /// A disk is lost, with all that its node had said, once everyone remembers what there was to remember.
     fn wipe(&mut self) {
         let newest = Arc::clone(self.newest());
-        let remembers = |(id, host): (&NodeId, &Host)| host.disk.forgotten.is_none() || newest.node(*id).is_none();
+        let remembers = |(id, host): (&NodeId, &Host)| host.disk.lost.is_none() || newest.node(*id).is_none();
         let ids: Vec<NodeId> = self.hosts.keys().copied().filter(|id| self.killed != Some(*id)).collect();
         let Some(&id) = self.random.pick(&ids).filter(|_| self.hosts.iter().all(remembers)) else { return };
         self.crash_of(id);
