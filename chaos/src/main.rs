@@ -4,7 +4,6 @@
 
 mod gate;
 mod series;
-mod total;
 
 #[cfg(feature = "live")]
 use chaos::live::{ClockedNode, Inject, Live, Scenario};
@@ -14,12 +13,11 @@ use dunlin_core::ring::Partitioning;
 use dunlin_sim::crash::{Coverage, EncryptionMode, ShutdownKind, enumerate, flip, golden};
 use dunlin_sim::detector::DetectorCommand;
 use dunlin_sim::placement::{SIZE_CLASSES, measure};
-use dunlin_sim::{Counters, Part, example_steps};
+use dunlin_sim::{Part, example_steps};
 use mimalloc::MiMalloc;
 use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use total::{Harness, Stretch, Total};
 
 /// As in `dunlin`, whose part this program plays in the scenario `clocks`. Simulations allocate all the time, too.
 #[global_allocator]
@@ -44,9 +42,6 @@ enum Command {
         /// Which script to begin with.
         #[arg(long, default_value_t = 1)]
         seed: u64,
-        /// Count them in this file, with those of other runs on the same core. One run at a time.
-        #[arg(long, value_name = "FILE")]
-        total: Option<PathBuf>,
     },
     /// Flip every byte of a small store, one at a time, and read all of it each time.
     Flips {
@@ -94,7 +89,7 @@ fn main() -> ExitCode {
     match Arguments::parse().command {
         Command::Sim(series) => series.run(),
         Command::Mutants(gate) => gate.run(),
-        Command::Crash { states, seed, total } => crash(seed, states, total.as_deref()),
+        Command::Crash { states, seed } => crash(seed, states),
         Command::Flips { seed, all_bits_every } => flips(seed, all_bits_every),
         Command::Placement { histories, changes, partitions, seed } => placement(histories, changes, partitions, seed),
         Command::Golden { dir } => match write_golden(&dir) {
@@ -116,12 +111,7 @@ fn main() -> ExitCode {
 }
 
 /// Counts crash states; fails at the first that breaks a promise.
-fn crash(seed: u64, states: u64, total: Option<&Path>) -> ExitCode {
-    // Where the scripts end is not known yet: none that come after may have been counted.
-    let total = match total.map(|file| Total::open(file, Harness::Stores, seed, u64::MAX)).transpose() {
-        Ok(total) => total,
-        Err(error) => return fail(&error),
-    };
+fn crash(seed: u64, states: u64) -> ExitCode {
     let begun = std::time::Instant::now();
     let (judged, broken) = enumerate(seed, states);
     println!("{judged}");
@@ -131,19 +121,7 @@ fn crash(seed: u64, states: u64, total: Option<&Path>) -> ExitCode {
     if let Some(broken) = &broken {
         println!("script {}, after {} calls, in {}: {}", broken.seed, broken.calls, broken.step, broken.what);
     }
-    if let Some(mut total) = total {
-        let stretch = Stretch { first: seed, last: seed + scripts, runs: states, broken: bad, seconds: seconds as u64 };
-        if let Err(error) = total.write(stretch, &Counters::default()) {
-            return fail(&error);
-        }
-        println!("{total}");
-    }
     if broken.is_some() { ExitCode::FAILURE } else { ExitCode::SUCCESS }
-}
-
-fn fail(error: &dyn std::fmt::Display) -> ExitCode {
-    eprintln!("chaos: {error}");
-    ExitCode::FAILURE
 }
 
 /// Flips every byte of a crashed and of a closed store, and of such that are encrypted; fails at the first wrong value.

@@ -1,6 +1,5 @@
 //! `chaos sim`: one seed after the other, or several at a time.
 
-use crate::total::{Harness, Stretch, Total, TotalError};
 use clap::Args;
 use dunlin_core::base::Random;
 use dunlin_sim::{
@@ -12,10 +11,7 @@ use std::process::ExitCode;
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
-use std::time::{Duration, Instant};
-
-/// How often a total is written: seeds behind the last time are not counted if the run is ended.
-const SAVE_EVERY: Duration = Duration::from_secs(30);
+use std::time::Instant;
 
 /// Run whole clusters in one thread, in virtual time, from a seed each.
 #[derive(Args)]
@@ -45,7 +41,7 @@ pub(crate) struct SimCommand {
     #[arg(long, value_name = "FILE", conflicts_with_all = LESS, conflicts_with_all = OF_SEEDS)]
     scenario: Option<PathBuf>,
     /// Look for a smaller run that breaks the same promise as this seed, and print what replays it.
-    #[arg(long, requires = "seed", conflicts_with_all = ["loud", "total"])]
+    #[arg(long, requires = "seed", conflicts_with = "loud")]
     shrink: bool,
     /// With --shrink: play a smaller run so often before it counts as sound.
     #[arg(long, value_name = "COUNT", default_value_t = 20, requires = "shrink")]
@@ -55,22 +51,17 @@ pub(crate) struct SimCommand {
     /// So many seeds at a time.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=256))]
     jobs: u64,
-    /// Count them in this file, with those of other runs on the same core. One run at a time.
-    #[arg(long, value_name = "FILE", conflicts_with_all = LESS)]
-    total: Option<PathBuf>,
 }
 
 /// Options that take something away from runs.
 const LESS: [&str; 8] = ["undisturbed", "without", "nodes", "clients", "keys", "operations", "storm_ms", "dice"];
 
 /// Others that say nothing to a story.
-const OF_SEEDS: [&str; 4] = ["layout_changes", "seals", "total", "shrink"];
+const OF_SEEDS: [&str; 3] = ["layout_changes", "seals", "shrink"];
 
 /// What the seeds of one run came to.
 struct Sum {
     begun: Instant,
-    first: u64,
-    last: u64,
     runs: u64,
     broken: u64,
     successes: u64,
@@ -94,13 +85,9 @@ impl SimCommand {
             Ok(scenario) => scenario,
             Err(error) => return fail(&error),
         };
-        match self.play_all(scenario.as_ref()) {
-            Ok(sum) => {
-                println!("{sum}");
-                if sum.broken == 0 && sum.never_seen.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
-            }
-            Err(error) => fail(&error),
-        }
+        let sum = self.play_all(scenario.as_ref());
+        println!("{sum}");
+        if sum.broken == 0 && sum.never_seen.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
     }
 
     fn shrink(&self, seed: u64) -> ExitCode {
@@ -113,9 +100,8 @@ impl SimCommand {
         ExitCode::SUCCESS
     }
 
-    fn play_all(&self, scenario: Option<&Scenario>) -> Result<Sum, TotalError> {
+    fn play_all(&self, scenario: Option<&Scenario>) -> Sum {
         let (first, last) = self.seeds.or(self.seed.map(|seed| (seed, seed))).unwrap_or((0, 0));
-        let total = self.total.as_ref().map(|file| Total::open(file, Harness::Clusters, first, last)).transpose()?;
         let seeds = Seeds { rest: (first..=last).filter(|seed| self.wants(*seed)), playing: BTreeSet::new() };
         let seeds = Mutex::new(seeds);
         let next = || lock(&seeds).next();
@@ -126,41 +112,26 @@ impl SimCommand {
                 scope.spawn(move || while next().is_some_and(|seed| done.send(self.play(seed, scenario)).is_ok()) {});
             }
             drop(done);
-            self.gather(first, in_order(reports, &seeds), total)
+            self.gather(in_order(reports, &seeds))
         })
     }
 
     /// Drops the reports at its end, so that nobody goes on for nothing.
-    fn gather(
-        &self,
-        first: u64,
-        reports: impl Iterator<Item = Report>,
-        mut total: Option<Total>,
-    ) -> Result<Sum, TotalError> {
-        let mut sum = Sum::since(first);
-        let mut saved = Instant::now();
+    fn gather(&self, reports: impl Iterator<Item = Report>) -> Sum {
+        let mut sum = Sum::new();
         for report in reports {
             sum.add(&report);
             if !report.passed() {
                 print_broken(&report, self.keep_going);
             }
-            if saved.elapsed() >= SAVE_EVERY {
-                saved = Instant::now();
-                total.as_mut().map_or(Ok(()), |total| total.write(sum.stretch(), &sum.tally))?;
-            }
             if !report.passed() && !self.keep_going {
                 break;
             }
         }
-        if let Some(total) = &mut total {
-            total.write(sum.stretch(), &sum.tally)?;
-            println!("{total}");
-        }
         if self.is_whole() && (sum.broken == 0 || self.keep_going) {
-            let (seen, runs) = total.as_ref().map_or((&sum.tally, sum.runs), Total::clusters_seen);
-            sum.never_seen = missing_coverage(seen, runs);
+            sum.never_seen = missing_coverage(&sum.tally, sum.runs);
         }
-        Ok(sum)
+        sum
     }
 
     /// Does it play whole runs, and all of them?
@@ -221,24 +192,18 @@ fn in_order<I: Iterator<Item = u64>>(
 }
 
 impl Sum {
-    fn since(first: u64) -> Self {
+    fn new() -> Self {
         let begun = Instant::now();
         let (tally, never_seen) = (Counters::default(), Vec::new());
-        Self { begun, first, last: first, runs: 0, broken: 0, successes: 0, traces: 0, tally, never_seen }
+        Self { begun, runs: 0, broken: 0, successes: 0, traces: 0, tally, never_seen }
     }
 
     fn add(&mut self, report: &Report) {
-        self.last = self.last.max(report.seed);
         self.runs += 1;
         self.broken += u64::from(!report.passed());
         self.successes += report.succeeded;
         self.traces = self.traces.wrapping_add(report.trace_hash);
         self.tally.merge(&report.counters);
-    }
-
-    fn stretch(&self) -> Stretch {
-        let Sum { first, last, runs, broken, .. } = *self;
-        Stretch { first, last, runs, broken, seconds: self.begun.elapsed().as_secs() }
     }
 }
 

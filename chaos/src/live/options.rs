@@ -201,7 +201,7 @@ impl Live {
         let from = self.input.as_ref().map_or("generated".into(), |path| path.display().to_string());
         let counted = self.duration.is_none().then(|| records.count());
         let mut report = Report {
-            build: BuildReport { binary: None, core: env!("CORE") },
+            build: BuildReport { binary: None },
             scenario: self.scenario.map_or("existing cluster".into(), |scenario| scenario.to_string()),
             seed: self.seed.unwrap_or(0),
             nodes,

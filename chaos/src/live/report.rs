@@ -66,8 +66,6 @@ pub struct Report {
 pub(super) struct BuildReport {
     /// Hash (XXH3) of the binary under test; none of a cluster that exists.
     pub(super) binary: Option<String>,
-    /// The core that the harness was built with, as `chaos sim --total` names it.
-    pub(super) core: &'static str,
 }
 
 /// Something the scenario did.
