@@ -1,86 +1,56 @@
-//! Whole clusters in one thread, in virtual time, from one seed.
+//! Deterministic simulation of Dunlin clusters, in one thread and in virtual time.
 //!
-//! ```text
-//!  swarm --> run --> world: event queue ---> Process (the core, its log, a simulated disk)
-//!                     |  ^      |   ^
-//!            disturb -+  |      |   +--- network (loss, delay, doubles, replays, cuts)
-//!                        |      v
-//!                     workload (clients) ---> oracle <--- checkers (one promise each)
-//! ```
+//! A seed selects a cluster, a workload and a subset of faults (swarm testing). The simulator runs the real core and
+//! store on a simulated disk and network, checks every response during the faults, and then checks that the cluster
+//! converges. The same seed always produces the same trace. See docs/internals/testing.md.
 //!
-//! Owns: time, the network, disks, faults, clients, and the judgement. Must not know: how the core does
-//! what it does; the oracle knows writes and what their authors had seen, nothing else. Invariant: the
-//! same seed gives the same trace.
+//! Each module uses only those listed after it:
+//!
+//! | Module | Contents |
+//! |---|---|
+//! | `scenario` | scripted runs from text files |
+//! | `run` | the main loop, final checks, reports and shrinking |
+//! | `faults` | fault injectors and simulated operators |
+//! | `world` | process lifecycle, the network, and routing of effects |
+//! | `workload` | clients |
+//! | `node` | per-node clocks, disk state and drivers |
+//! | `engine` | the event queue, random streams, trace and counters |
+//! | `machine` | the system under test |
+//! | [`checkers`] | one check per guarantee |
+//! | `config` | the parameters that a seed selects |
+//! | [`oracle`] | the history of writes |
+//! | [`disk`] | an in-memory disk with crash semantics |
+//!
+//! [`crash`], [`detector`] and [`placement`] are separate harnesses for the store, the failure detector and the
+//! placement planner.
 
 #![allow(clippy::indexing_slicing, reason = "the simulator indexes only its own tables; a panic is a simulator bug")]
 
+pub mod checkers;
+mod config;
 pub mod crash;
 pub mod detector;
-pub mod placement;
-
-mod change;
-pub mod checkers;
-mod claims;
-mod cluster;
-mod copies;
-mod deaths;
-mod detection;
 pub mod disk;
-mod disturb;
-mod dunlin;
-mod happening;
-mod layouts;
+mod engine;
+mod faults;
 mod machine;
 #[cfg(feature = "mutants")]
 pub mod mutants;
-mod network;
+mod node;
 pub mod oracle;
-mod outcomes;
-mod pages;
-mod parcel;
-mod policies;
-mod reduction;
-mod renewal;
-mod report;
-mod requests;
-mod rewind;
+pub mod placement;
 mod run;
 mod scenario;
-mod scrub;
-mod seals;
-mod shrink;
-mod sometimes;
-mod station;
-mod stored_states;
-mod survivors;
-mod swarm;
-mod tally;
-mod trace;
-mod upkeep;
-mod value;
-mod wear;
 mod workload;
 mod world;
-mod write_set;
 
-#[cfg(test)]
-mod toy;
-
-pub use cluster::identity_of;
+pub use config::{Fault, Part, Reduction, RunConfig, identity_of};
 pub use disk::SimDisk;
-pub use dunlin::DunlinMachine;
+pub use engine::{Counters, Verbosity};
 pub use machine::{
-    AppendResult, Arming, BootOptions, DiskFaults, EmptyDisk, JobStep, Machine, Process, RotationResult,
+    AppendResult, Arming, BootOptions, Build, DiskFaults, DunlinMachine, EmptyDisk, JobStep, Machine, Process,
+    RotationResult,
 };
-pub use reduction::{Part, Reduction};
-pub use report::Report;
-pub use run::{run, run_reduced};
+pub use oracle::{WriteId, WriteSet, value_of, write_of};
+pub use run::{ChurnReport, ClockSize, Report, Shrunk, actor_churn, missing_coverage, run, run_reduced, shrink};
 pub use scenario::{Scenario, ScenarioError, example_steps};
-pub use shrink::{Shrunk, shrink};
-pub use sometimes::missing_coverage;
-pub use swarm::{Fault, RunConfig};
-pub use tally::Counters;
-pub use trace::Verbosity;
-pub use value::{value_of, write_of};
-pub use wear::{ChurnReport, ClockSize, actor_churn};
-pub use write_set::{WriteId, WriteSet};

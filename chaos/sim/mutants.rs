@@ -109,7 +109,7 @@ fn attempt(mutation: Option<Mutation>, seed: u64) -> Option<String> {
 fn first_violation(report: Option<Report>) -> Option<String> {
     match report {
         None => Some("no panic".into()),
-        Some(report) => report.violations.first().map(|broken| broken.property.to_owned()),
+        Some(report) => report.violations.first().map(|broken| broken.property.to_string()),
     }
 }
 

@@ -2,14 +2,15 @@
 
 #![allow(clippy::indexing_slicing, reason = "see the library's page")]
 
-mod gate;
-mod series;
+mod mutants;
+mod sim;
 
 #[cfg(feature = "live")]
 use chaos::live::{ClockedNode, Inject, Live, Scenario};
 use clap::{Parser, Subcommand};
 use dunlin_core::base::Mutation;
 use dunlin_core::ring::Partitioning;
+use dunlin_sim::checkers::Property;
 use dunlin_sim::crash::{Coverage, EncryptionMode, ShutdownKind, enumerate, flip, golden};
 use dunlin_sim::detector::DetectorCommand;
 use dunlin_sim::placement::{SIZE_CLASSES, measure};
@@ -32,8 +33,8 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    Sim(Box<series::SimCommand>),
-    Mutants(gate::MutantsCommand),
+    Sim(Box<sim::SimCommand>),
+    Mutants(mutants::MutantsCommand),
     /// Take the power from one store at every call of its disk, and judge what recovery makes of it.
     Crash {
         /// Stop after so many different states.
@@ -181,27 +182,6 @@ fn write_golden(directory: &Path) -> std::io::Result<()> {
     std::fs::write(directory.join(golden::EXPECTED), expected)
 }
 
-/// What the simulator judges, by name.
-const PROMISES: &[&str] = &[
-    "P1 durable",
-    "P2 no silent loss",
-    "P3 read your writes",
-    "P4 converges",
-    "P5 no resurrection",
-    "P6 available (without faults, and at the end)",
-    "P7 no corrupt bytes",
-    "P9 safe membership",
-    "P11 honest errors",
-    "R13 no false siblings (without faults)",
-    "R18 never sent twice",
-    "R20 no clock without data",
-    "R9 no counter goes back",
-    "exactly one answer",
-    "answered in time",
-    "messages survive their encoding",
-    "bounded work",
-];
-
 fn list() -> ExitCode {
     let mut text = String::new();
     #[cfg(feature = "live")]
@@ -213,7 +193,7 @@ fn list() -> ExitCode {
     text += "sentences of a scenario (chaos sim --scenario):\n";
     example_steps().for_each(|sentence| text += &format!("  {sentence}\n"));
     text += "promises judged:\n";
-    PROMISES.iter().for_each(|promise| text += &format!("  {promise}\n"));
+    Property::ALL.iter().for_each(|(_, name, check)| text += &format!("  {name:<30} {check}\n"));
     text += "deliberate faults of the core (chaos mutants):\n";
     Mutation::ALL.iter().for_each(|(_, name, rule)| text += &format!("  {name:<30} {rule}\n"));
     match std::io::stdout().write_all(text.as_bytes()) {

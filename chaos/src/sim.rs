@@ -231,7 +231,7 @@ fn print_broken(report: &Report, briefly: bool) {
         return println!("{report}");
     }
     for broken in report.violations.iter().take(1) {
-        println!("seed {}: {}: {}", report.seed, broken.property, broken.detail);
+        println!("seed {}: {broken}", report.seed);
     }
 }
 

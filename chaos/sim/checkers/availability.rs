@@ -1,6 +1,6 @@
 //! P6 in its sharpest form: without faults, everything succeeds.
 
-use super::Violation;
+use super::violation::{Property, Violation};
 use dunlin_core::replication::{Failure, Outcome};
 
 /// Judges one answer of a cluster without faults.
@@ -8,9 +8,10 @@ pub fn check_available(outcome: &Outcome) -> Option<Violation> {
     match outcome {
         // A client's own doing.
         Outcome::Failed(Failure::TooManySiblings { .. }) => None,
-        Outcome::Failed(failure) => {
-            Some(Violation::new("P6 available", format!("no fault is injected, yet a request failed: {failure:?}")))
-        }
+        Outcome::Failed(failure) => Some(Violation::new(
+            Property::Availability,
+            format!("no fault is injected, yet a request failed: {failure:?}"),
+        )),
         _ => None,
     }
 }

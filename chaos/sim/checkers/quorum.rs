@@ -1,6 +1,6 @@
 //! P1: a success counts as many copies as were asked for, and a strict one no hint.
 
-use super::Violation;
+use super::violation::{Property, Violation};
 use dunlin_core::replication::{Outcome, Quorum, Sloppiness};
 
 /// Judges what a success says of itself: W and R are of the N that it names.
@@ -20,13 +20,13 @@ pub fn check_quorum(outcome: &Outcome, [w, r]: [Quorum; 2], sloppiness: Sloppine
         (strict && hinted > 0, format!("a strict request counts {hinted} hints")),
         (strict && got > replicas, format!("{got} copies counted on {replicas} replicas")),
     ];
-    faults.into_iter().filter(|(wrong, _)| *wrong).map(|(_, what)| Violation::new("P1 durable", what)).collect()
+    faults.into_iter().filter(|(wrong, _)| *wrong).map(|(_, what)| Violation::new(Property::Durability, what)).collect()
 }
 
 /// Judges an acknowledgement by the logs themselves: so many nodes have a durable record of the write.
 pub fn check_durable(acks: usize, durable_on: usize) -> Option<Violation> {
     let what = || format!("{acks} copies counted, {durable_on} nodes have a durable record");
-    (durable_on < acks).then(|| Violation::new("P1 durable", what()))
+    (durable_on < acks).then(|| Violation::new(Property::Durability, what()))
 }
 
 #[cfg(test)]

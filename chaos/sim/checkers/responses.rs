@@ -1,6 +1,6 @@
 //! Every command is answered exactly once, and in time.
 
-use super::Violation;
+use super::violation::{Property, Violation};
 use dunlin_core::base::Time;
 use std::collections::BTreeMap;
 
@@ -39,7 +39,7 @@ impl InFlightRequests {
             Some(open) if open.node == node => None,
             other => {
                 let what = format!("node {node} answers request {request}, which waits as {other:?}");
-                Some(Violation::new("exactly one answer", what))
+                Some(Violation::new(Property::SingleResponse, what))
             }
         }
     }
@@ -65,7 +65,7 @@ impl InFlightRequests {
             Some(open) if open.due > now => RequestStatus::Extended(open.due),
             Some(open) => {
                 let what = format!("request {request} at node {} is open past its time-out", open.node);
-                RequestStatus::Overdue(Violation::new("answered in time", what))
+                RequestStatus::Overdue(Violation::new(Property::TimelyResponse, what))
             }
         }
     }

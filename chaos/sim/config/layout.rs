@@ -1,6 +1,6 @@
 //! The cluster's identity and its one layout.
 
-use super::swarm::RunConfig;
+use super::run_config::RunConfig;
 use dunlin_core::base::{ClusterId, NodeId, Random};
 use dunlin_core::membership::Identity;
 use dunlin_core::node::{Confirmation, LiveLayouts, PeerState, View};
@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Plans the layout of a run.
-pub(super) fn full_layout(swarm: &RunConfig, random: &mut Random) -> Arc<Layout> {
+pub(crate) fn full_layout(swarm: &RunConfig, random: &mut Random) -> Arc<Layout> {
     let partitioning = Partitioning::new(swarm.partitions).expect("the swarm draws powers of two");
     let nodes = (0..swarm.nodes)
         .map(|number| LayoutNode {
@@ -26,7 +26,7 @@ pub(super) fn full_layout(swarm: &RunConfig, random: &mut Random) -> Arc<Layout>
 }
 
 /// The layout that a run begins with: of all nodes, or in runs with changes of the first so many of them.
-pub(super) fn first_layout(swarm: &RunConfig, all: &Arc<Layout>) -> Arc<Layout> {
+pub(crate) fn first_layout(swarm: &RunConfig, all: &Arc<Layout>) -> Arc<Layout> {
     if swarm.initial_nodes >= all.nodes.len() {
         return Arc::clone(all);
     }
@@ -36,7 +36,7 @@ pub(super) fn first_layout(swarm: &RunConfig, all: &Arc<Layout>) -> Arc<Layout> 
 }
 
 /// What a node believes when it takes these processes, by the node's number, for up. Others are down.
-pub(super) fn view_of(layout: &Arc<Layout>, me: usize, up: &[Option<u64>]) -> Arc<View> {
+pub(crate) fn view_of(layout: &Arc<Layout>, me: usize, up: &[Option<u64>]) -> Arc<View> {
     let state = |number: usize| match up.get(number) {
         Some(Some(epoch)) => PeerState::Up { boot_id: *epoch },
         _ => PeerState::Down,

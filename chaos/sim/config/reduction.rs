@@ -1,6 +1,6 @@
 //! A run made smaller: what is taken away from that which a seed draws.
 
-use super::swarm::{Encoding, Fault, NetworkFaults, RunConfig, Survivors};
+use super::run_config::{Encoding, Fault, NetworkFaults, RunConfig, Survivors};
 use clap::Args;
 use dunlin_core::base::Random;
 use dunlin_core::node::NodeConfig;

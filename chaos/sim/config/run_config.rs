@@ -1,5 +1,6 @@
 //! What a seed draws: a cluster, a load, and a subset of faults with their rates.
 
+use crate::oracle::FRAME_BYTES;
 use dunlin_core::base::Random;
 use dunlin_core::base::limits::DEFAULT_MAX_VALUE_BYTES;
 use dunlin_core::node::{ActorGcMode, NodeConfig};
@@ -76,7 +77,7 @@ pub struct NetworkFaults {
 }
 
 /// The longest delay of a message that is not replayed: beyond every patience of the core.
-pub(super) const MAX_DELAY: Duration = Duration::from_secs(10);
+pub(crate) const MAX_DELAY: Duration = Duration::from_secs(10);
 
 /// Whether messages pass through their encoding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -109,7 +110,7 @@ pub enum Survivors {
 const MAX_SAFETY_PHASE: Duration = Duration::from_secs(600);
 
 /// Longest fillers of large values: a tenth of what clients may send by default, and all of it.
-const LARGE_PADDINGS: [usize; 2] = [100_000, DEFAULT_MAX_VALUE_BYTES - super::value::FRAME_BYTES];
+const LARGE_PADDINGS: [usize; 2] = [100_000, DEFAULT_MAX_VALUE_BYTES - FRAME_BYTES];
 
 /// Requests of a run with large values: the simulated disks copy each byte several times.
 const LARGE_OPERATIONS: usize = 100;
@@ -176,6 +177,8 @@ pub struct RunConfig {
     pub layout_changes: Option<Duration>,
     /// Mean time between two requests to seal dead actors; none in runs without.
     pub actor_gc_requests: Option<Duration>,
+    /// The actor GC mode of all nodes.
+    pub actor_gc: ActorGcMode,
     /// Do nodes die for good meanwhile?
     pub deaths: bool,
     /// Mean time between two changes of a policy; none in runs without.
@@ -199,6 +202,33 @@ pub struct RunConfig {
 }
 
 impl RunConfig {
+    /// The value of [`RunConfig::layout_changes`] in runs whose changes come from a script and not from the seed.
+    pub(crate) const SCRIPTED: Duration = Duration::MAX;
+
+    /// Draws the configuration of a scripted run, which has real failure detectors and no random faults or operators.
+    pub(crate) fn scripted(random: &mut Random, nodes: usize, replicas: usize) -> Self {
+        Self {
+            nodes,
+            initial_nodes: nodes,
+            replicas,
+            max_replicas: replicas,
+            listings: 0.0,
+            // Differs from `NONE`, so that the run does not count as fault-free and requests may fail.
+            network: NetworkFaults { delay: Duration::from_millis(1), ..NetworkFaults::NONE },
+            detection: Detection::Real,
+            scrub: None,
+            layout_changes: None,
+            actor_gc_requests: None,
+            deaths: false,
+            policy_changes: None,
+            faults: BTreeSet::new(),
+            hint_bytes: NodeConfig::default().hint_bytes,
+            durability: Durability::Fsync,
+            survivors: Survivors::All,
+            ..Self::draw(random)
+        }
+    }
+
     /// What this seed draws.
     pub fn draw(random: &mut Random) -> Self {
         let nodes = pick(random, &[1, 3, 3, 3, 3, 3, 4, 4, 5, 5, 5, 6, 7, 9]);
@@ -234,6 +264,7 @@ impl RunConfig {
             scrub: None,
             layout_changes: None,
             actor_gc_requests: None,
+            actor_gc: ActorGcMode::OnRequest,
             deaths: false,
             policy_changes: None,
             max_replicas: replicas,
@@ -376,7 +407,7 @@ impl RunConfig {
             if page_objects == 1 { SLOW_BOOTSTRAP_RATE } else { NodeConfig::default().bootstrap_bytes_per_second };
         // Where few dots are remembered, hardly a head is: writes read what they supersede, as they do where many keys are written.
         let heads = recent_dots.saturating_sub(2).min(NodeConfig::default().cached_versions);
-        let (sealing, hint_bytes) = (ActorGcMode::OnRequest, self.hint_bytes);
+        let (sealing, hint_bytes) = (self.actor_gc, self.hint_bytes);
         NodeConfig {
             page_objects,
             recent_dots,

@@ -1,7 +1,7 @@
 //! The command `chaos detector`.
 
 use super::case::{Case, Connections};
-use super::figures::TABLE_HEADER;
+use super::results::TABLE_HEADER;
 use super::table;
 use super::world::World;
 use clap::{Args, ValueEnum};

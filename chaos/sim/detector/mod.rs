@@ -13,11 +13,11 @@
 
 mod case;
 mod command;
-mod figures;
+mod detection_log;
 mod host;
-mod ledger;
 mod links;
 mod queue;
+mod results;
 mod table;
 mod wire;
 mod world;
@@ -27,5 +27,5 @@ mod tests;
 
 pub use case::{Case, Connections};
 pub use command::DetectorCommand;
-pub use figures::Results;
+pub use results::Results;
 pub use world::World;

@@ -1,7 +1,7 @@
 //! What a run found.
 
 use super::case::Case;
-use super::ledger::DetectionLog;
+use super::detection_log::DetectionLog;
 use super::wire::Traffic;
 use std::fmt;
 use std::time::Duration;

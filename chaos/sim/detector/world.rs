@@ -1,11 +1,11 @@
 //! The cluster in virtual time.
 
 use super::case::{BETWEEN_STALLS, Case, Connections, DEAD_FOR, LIVES_FOR, SHORTEST_STALL, WARM_UP};
-use super::figures::Results;
+use super::detection_log::DetectionLog;
 use super::host::{Host, Packet, Process};
-use super::ledger::DetectionLog;
 use super::links::{Peer, Route, Sender};
 use super::queue::Queue;
+use super::results::Results;
 use super::wire::{Traffic, delay, handshake, stream_delay};
 use dunlin_core::base::{ClusterId, NodeId, Now, Random, Time, WallTime};
 use dunlin_core::membership::{

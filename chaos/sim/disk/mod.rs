@@ -4,14 +4,16 @@
 //! its name does; until then a crash may keep, drop or tear each write, sector by sector, and keep or
 //! drop each change of a name, in any combination.
 
-use super::change::{DataChange, NameChange, survives};
+mod change;
+
+use change::{DataChange, NameChange, survives};
 use dunlin_core::base::Random;
 use dunlin_core::store::{Disk, DiskError, DiskErrorKind, FileName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use xxhash_rust::xxh3::Xxh3;
 
-pub use super::change::{CrashOutcome, SECTOR_BYTES};
+pub use change::{CrashOutcome, SECTOR_BYTES};
 
 /// Size of the simulated file system unless a test sets another.
 const DEFAULT_CAPACITY_BYTES: u64 = 1 << 40;

@@ -1,75 +1,105 @@
-//! What a run consists of: things that happen, each at its time.
+//! The events of a simulation.
 
-use super::detection::Gossip;
-use super::parcel::Packet;
-use super::station::Answers;
+use super::packet::Packet;
+use bytes::Bytes;
 use dunlin_core::causal::Actor;
-use dunlin_core::node::{ControlInput, Input, LayoutState};
+use dunlin_core::node::{ControlInput, Input, LayoutState, StoreResponse};
 use dunlin_core::ring::PartitionId;
 use dunlin_core::store::{KeyQuery, RecordLocation};
 
-/// Something that will happen.
-pub(super) enum Happening {
-    Deliver { to: usize, from: usize, kind: &'static str, parcel: Packet },
-    Tick { node: usize, boot: u64 },
-    Flush { node: usize, boot: u64 },
-    Flushed { node: usize, boot: u64, answers: Answers },
-    Renewed { node: usize, boot: u64, before: Actor, actor: Actor },
-    Maintain { node: usize, boot: u64 },
-    Scrub { node: usize, boot: u64 },
-    ReadDone { node: usize, boot: u64, shard: usize, id: u64, place: RecordLocation },
-    ListDone { node: usize, boot: u64, id: u64, query: KeyQuery, partitions: Vec<PartitionId> },
-    Ask { node: usize, boot: u64, asked: Box<Input> },
-    Overdue { request: u64 },
-    Hear { to: usize, from: usize, gossip: Gossip },
-    ControlTick { node: usize, boot: u64 },
-    Control { node: usize, boot: u64, input: Box<ControlInput> },
-    LayoutsDurable { node: usize, boot: u64, state: Box<LayoutState> },
-    ChangePolicy,
-    ChangeLayout,
-    Seal,
+/// An entry of the event queue. Nodes and clients are identified by index.
+pub(crate) enum Event {
+    /// An event for one process. It is dropped if the process with this boot number has exited.
+    Process { node: usize, boot: u64, event: ProcessEvent },
+    /// A replication, layout or policy message arrives.
+    Deliver { to: usize, from: usize, kind: &'static str, packet: Packet },
+    /// A failure detector message arrives.
+    Gossip { to: usize, from: usize, gossip: Gossip },
+    /// A node updates its view of its peers.
     Detect { node: usize },
-    Watch { node: usize },
+    /// The periodic check of a node's peers, free disk space and layouts.
+    Poll { node: usize },
+    /// A client sends its next request.
     Client { client: usize },
+    /// The response to a request is due.
+    RequestDeadline { request: u64 },
+    /// A stopped node starts a new process.
     Restart { node: usize },
-    Disturb,
-    Mend,
+    /// The next random fault starts.
+    InjectFault,
+    /// All network partitions end.
+    HealPartitions,
+    /// The temporary faults of a node's disk end.
     RepairDisk { node: usize },
+    /// An operator changes the layout.
+    ChangeLayout,
+    /// An operator sets or removes a policy.
+    ChangePolicy,
+    /// An operator requests actor GC.
+    RequestActorGc,
 }
 
-impl Happening {
-    /// Has a disk been asked for it?
-    pub(super) fn is_of_disk(&self) -> bool {
-        matches!(
-            self,
-            Happening::Flush { .. }
-                | Happening::Flushed { .. }
-                | Happening::Renewed { .. }
-                | Happening::ReadDone { .. }
-                | Happening::ListDone { .. }
-                | Happening::LayoutsDurable { .. }
-        )
+/// A timer, request or I/O completion of one process.
+pub(crate) enum ProcessEvent {
+    /// The core's timer fires.
+    Tick,
+    /// A client request arrives.
+    Request(Box<Input>),
+    /// The log writes the next batch or rotates its actor.
+    Flush,
+    /// The results of a batch reach the core.
+    Flushed(StoreResponses),
+    /// The log has switched from actor `before` to `actor`.
+    ActorRotated { before: Actor, actor: Actor },
+    /// A deferred read of a record completes.
+    Read { shard: usize, id: u64, location: RecordLocation },
+    /// A listing of the store's keys completes.
+    List { id: u64, query: KeyQuery, partitions: Vec<PartitionId> },
+    /// A background job runs its next step.
+    Job(Job),
+    /// The control plane's timer fires.
+    ControlTick,
+    /// The control plane receives an input.
+    Control(Box<ControlInput>),
+    /// The layout state reaches the disk.
+    LayoutsDurable(Box<LayoutState>),
+}
+
+/// A background job of the store.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Job {
+    /// Compaction, interleaved with the log's own jobs.
+    Compaction,
+    /// Verification of sealed segments.
+    Scrub,
+}
+
+/// A failure detector message in transit.
+#[derive(Debug, Clone)]
+pub(crate) enum Gossip {
+    Datagram(Bytes),
+    FullSync(Bytes),
+}
+
+/// Results of appends, as (shard, append id, response).
+pub(crate) type StoreResponses = Vec<(usize, u64, StoreResponse)>;
+
+impl Event {
+    /// Returns whether the event is delayed by a slow disk.
+    pub(crate) fn is_disk_io(&self) -> bool {
+        use ProcessEvent::{ActorRotated, Flush, Flushed, LayoutsDurable, List, Read};
+        let Event::Process { event, .. } = self else { return false };
+        matches!(event, Flush | Flushed(_) | ActorRotated { .. } | Read { .. } | List { .. } | LayoutsDurable(_))
     }
 
-    /// The process it happens to; it waits if that stands still.
-    pub(super) fn node(&self) -> Option<usize> {
+    /// Returns the node whose process handles the event. The event waits while that process is paused.
+    pub(crate) fn node(&self) -> Option<usize> {
         match self {
-            Happening::Deliver { to: node, .. }
-            | Happening::Hear { to: node, .. }
-            | Happening::ControlTick { node, .. }
-            | Happening::Control { node, .. }
-            | Happening::LayoutsDurable { node, .. }
-            | Happening::Tick { node, .. }
-            | Happening::Flush { node, .. }
-            | Happening::Flushed { node, .. }
-            | Happening::Renewed { node, .. }
-            | Happening::Maintain { node, .. }
-            | Happening::Scrub { node, .. }
-            | Happening::ReadDone { node, .. }
-            | Happening::ListDone { node, .. }
-            | Happening::Detect { node }
-            | Happening::Watch { node }
-            | Happening::Ask { node, .. } => Some(*node),
+            Event::Process { node, .. }
+            | Event::Deliver { to: node, .. }
+            | Event::Gossip { to: node, .. }
+            | Event::Detect { node }
+            | Event::Poll { node } => Some(*node),
             _ => None,
         }
     }

@@ -1,13 +1,13 @@
 //! A message on its way: as it is, or encoded as on the wire.
 
-use super::swarm::Encoding;
+use crate::config::Encoding;
 use dunlin_core::replication::Message;
 use std::rc::Rc;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// One message, shared by all its receivers.
 #[derive(Debug, Clone)]
-pub(super) enum Packet {
+pub(crate) enum Packet {
     /// As it is.
     Direct(Rc<Message>),
     /// Encoded.
@@ -16,7 +16,7 @@ pub(super) enum Packet {
 
 impl Packet {
     /// Packs a message; an error says that its encoding does not come back as it went in.
-    pub(super) fn pack(message: Message, passage: Encoding) -> Result<Packet, String> {
+    pub(crate) fn pack(message: Message, passage: Encoding) -> Result<Packet, String> {
         if passage == Encoding::Direct {
             return Ok(Packet::Direct(Rc::new(message)));
         }
@@ -29,7 +29,7 @@ impl Packet {
     }
 
     /// The message again.
-    pub(super) fn unpack(&self) -> Result<Message, String> {
+    pub(crate) fn unpack(&self) -> Result<Message, String> {
         match self {
             Packet::Direct(message) => Ok(Message::clone(message)),
             Packet::Encoded(bytes) => {
@@ -40,7 +40,7 @@ impl Packet {
 }
 
 /// A number that tells messages apart well enough for a trace, without encoding them.
-pub(super) fn fingerprint(message: &Message) -> u64 {
+pub(crate) fn fingerprint(message: &Message) -> u64 {
     let numbers: [u64; 4] = match message {
         Message::Forward { request, command, .. } => [*request, command.key.hash64(), command.options.timeout_ms, 0],
         Message::ForwardResponse { request, .. } => [*request, 0, 0, 0],

@@ -23,7 +23,7 @@ pub(super) struct TraceEntry {
 }
 
 /// A node number that means no node.
-pub(super) const NO_NODE: usize = usize::MAX;
+pub(crate) const NO_NODE: usize = usize::MAX;
 
 /// Whether events are printed as they happen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -37,7 +37,7 @@ pub enum Verbosity {
 
 /// The trace of a run. The same seed gives the same hash.
 #[derive(Debug, Default)]
-pub(super) struct Trace {
+pub(crate) struct Trace {
     hash: u64,
     events: u64,
     last: VecDeque<TraceEntry>,
@@ -69,17 +69,17 @@ impl Trace {
     }
 
     /// The hash of everything so far.
-    pub(super) fn hash(&self) -> u64 {
+    pub(crate) fn hash(&self) -> u64 {
         self.hash
     }
 
     /// How many events.
-    pub(super) fn events(&self) -> u64 {
+    pub(crate) fn events(&self) -> u64 {
         self.events
     }
 
     /// The last events, oldest first, a line each.
-    pub(super) fn last_lines(&self) -> Vec<String> {
+    pub(crate) fn last_lines(&self) -> Vec<String> {
         self.last.iter().map(TraceEntry::line).collect()
     }
 }

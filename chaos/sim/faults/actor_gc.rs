@@ -1,41 +1,39 @@
-//! Sealing dead actors: operators who ask for it at any time, and a last seal that must take in all clocks.
+//! An operator who requests actor GC at random times.
 
-use super::checkers::{ReplicaState, Violation, check_actor_gc};
-use super::trace::NO_NODE;
-use super::world::{Happening, Phase, World};
+use crate::config::RunConfig;
+use crate::engine::{Event, NO_NODE, Phase, Stream};
+use crate::world::World;
 use dunlin_core::node::ControlInput;
 use std::time::Duration;
 
-/// In the calm: after a version that no node has spoiled, all clocks are sealed within less.
-const SEALED_WITHIN: Duration = Duration::from_secs(25);
+/// The time between requests in the liveness phase. A round without faults completes within this time.
+const LIVENESS_INTERVAL: Duration = Duration::from_secs(25);
 
-impl World {
-    /// Asks one node, or now and then several, to seal; then again some time later.
-    pub(super) fn ask_for_seal(&mut self) {
-        let Some(mean) = self.swarm.actor_gc_requests else { return };
-        let living = self.living();
-        let operators = if self.seal_random.chance(0.1) { 2 } else { 1 };
-        for _ in 0..operators {
-            let Some(node) = self.seal_random.pick(&living).copied() else { continue };
-            self.tally.count("seal: asked for");
-            self.note(NO_NODE, "seal", node as u64, 0);
-            self.control_later(node, ControlInput::StartActorGc);
-        }
-        let delay = match self.phase {
-            Phase::Storm => Duration::from_micros(self.seal_random.below(mean.as_micros() as u64 * 2 + 1)),
-            Phase::Calm => SEALED_WITHIN,
-        };
-        self.after(delay, Happening::Seal);
+/// Requests actor GC throughout a run, so that the final check can require one completed round.
+pub(crate) struct ActorGcOperator {
+    mean_interval: Duration,
+}
+
+impl ActorGcOperator {
+    /// Returns `None` if the run has no actor GC requests.
+    pub(crate) fn new(config: &RunConfig) -> Option<Self> {
+        config.actor_gc_requests.map(|mean_interval| Self { mean_interval })
     }
 
-    /// In the calm something must be sealed, and then no clock has an entry of the dead. While that is not so, it is asked
-    /// for again and again.
-    pub(super) fn judge_seals(&self, partitions: &[Vec<ReplicaState>]) -> Vec<Violation> {
-        let epoch = self.newest_layout().epoch;
-        if self.swarm.actor_gc_requests.is_none() {
-            Vec::new()
-        } else {
-            check_actor_gc(partitions, epoch, self.swarm.nodes)
+    /// Sends a request to one node, or occasionally to two, and schedules the next step.
+    pub(crate) fn step(&self, world: &mut World) {
+        let living = world.nodes.living();
+        let requests = if world.cx.stream(Stream::ActorGc).chance(0.1) { 2 } else { 1 };
+        for _ in 0..requests {
+            let Some(node) = world.cx.stream(Stream::ActorGc).pick(&living).copied() else { continue };
+            world.cx.count("actor GC: requested");
+            world.cx.record(NO_NODE, "actor GC", node as u64, 0);
+            world.send_control(node, ControlInput::StartActorGc);
         }
+        let delay = match world.cx.phase() {
+            Phase::Safety => world.cx.interval(Stream::ActorGc, self.mean_interval),
+            Phase::Liveness => LIVENESS_INTERVAL,
+        };
+        world.cx.after(delay, Event::RequestActorGc);
     }
 }

@@ -1,56 +1,100 @@
-//! Whole clusters that go back in time: all nodes are stopped, and every disk is replaced by its last backup, with what the
-//! node knew of the layouts then.
+//! Loss of whole disks, backups, and restores of one node or of the whole cluster.
 
-use super::checkers::KnownLayouts;
-use super::disturb::MOST_LOSSES;
-use super::world::{Happening, World};
-use dunlin_core::node::DiskLoss;
+use crate::engine::{Context, Event, Stream};
+use crate::machine::Arming;
+use crate::world::World;
+use dunlin_core::base::Random;
 use std::time::Duration;
 
-/// Share of the lost disks, in runs that seal, with which all others are lost, too.
-const REWINDS: f64 = 0.3;
+/// The maximum number of disks lost in one run. Each loss takes time to repair.
+pub(super) const MAX_DISK_LOSSES: usize = 3;
 
-/// How long the operator takes for one node, at most.
-const RESTORED_WITHIN: Duration = Duration::from_secs(5);
+/// Share of the faults that are preceded by a backup. It is low because a backup costs as much as 100 requests.
+const BACKUPS: f64 = 0.1;
 
-impl World {
-    /// A disk is to be lost: now and then that makes an operator go back with the whole cluster. Drawn only in runs that seal, so
-    /// that the others are what they were.
-    pub(super) fn goes_back(&mut self) -> bool {
-        let has_backups = self.stations.iter().all(|station| station.machine.has_backup());
-        self.swarm.actor_gc_requests.is_some() && self.seal_random.chance(REWINDS) && has_backups
+/// In runs with actor GC, the share of disk losses after which the whole cluster is restored from backups.
+const CLUSTER_RESTORES: f64 = 0.3;
+
+/// The maximum time that an operator needs to restore one node.
+const MAX_RESTORE_TIME: Duration = Duration::from_secs(5);
+
+/// Takes backups, and replaces disks with empty or restored ones.
+pub(super) struct DiskLossInjector {
+    random: Random,
+}
+
+impl DiskLossInjector {
+    pub(super) fn new(cx: &mut Context) -> Self {
+        Self { random: cx.stream(Stream::Backup).clone() }
     }
 
-    /// Each node to the moment of its own last backup. What clients had been told is void, and so are their tokens: the
-    /// operator makes a new secret (docs/backup.md).
-    pub(super) fn go_back(&mut self) {
-        self.tally.count("backup: whole cluster restored");
-        self.losses = MOST_LOSSES;
-        for _ in 0..=self.workload.oracle.replicas() {
-            self.workload.oracle.lose_disk(self.now);
-        }
-        (0..self.swarm.nodes).for_each(|node| self.kill(node));
-        self.queue.retain(|_, happening| !matches!(happening, Happening::Deliver { .. } | Happening::Hear { .. }));
-        self.workload.forget_tokens();
-        self.known_layouts = KnownLayouts::default();
-        for node in 0..self.swarm.nodes {
-            self.stations[node].machine.restore();
-            self.restore_beside(node);
-            self.stations[node].disk_lost = true;
-            self.stations[node].incarnation = 0;
-            let delay = self.up_to(RESTORED_WITHIN);
-            self.after(delay, Happening::Restart { node });
+    /// Occasionally backs up a random node, whether it is running or not.
+    pub(super) fn maybe_back_up(&mut self, world: &mut World) {
+        if self.random.chance(BACKUPS) {
+            let node = self.random.below(world.nodes.len() as u64) as usize;
+            if world.nodes[node].back_up() {
+                world.cx.count("backup: taken");
+            }
         }
     }
 
-    /// What a backup has beside the store: layouts and policies.
-    pub(super) fn restore_beside(&mut self, node: usize) {
-        let policies = self.stations[node].policies.backup.clone();
-        self.replace_policies(node, policies);
-        let station = &mut self.stations[node];
-        if let Some(layouts) = station.layouts_backup.clone() {
-            station.layouts = layouts.after_loss(DiskLoss::Restored);
-            station.set_back = true;
+    /// Replaces the disk of `node` with an empty one or with its last backup. Returns `false` if the cluster cannot
+    /// tolerate the loss now.
+    pub(super) fn inject(&mut self, world: &mut World, node: usize) -> bool {
+        if !may_lose_disk(world) || world.nodes[node].death().is_some() {
+            return false;
         }
+        if world.cx.config().actor_gc_requests.is_some()
+            && world.cx.stream(Stream::ActorGc).chance(CLUSTER_RESTORES)
+            && world.nodes.iter().all(|node| node.storage.machine().has_backup())
+        {
+            restore_cluster(world);
+            return true;
+        }
+        world.record_disk_loss();
+        world.kill(node);
+        world.nodes[node].storage.forget_corruption();
+        if self.random.chance(0.5) && world.nodes[node].restore() {
+            world.cx.count("backup: restored");
+        } else {
+            world.nodes.wipe(node);
+        }
+        let delay = world.cx.long_tailed(10, 10_000);
+        world.cx.after(delay, Event::Restart { node });
+        true
+    }
+}
+
+/// Returns whether the cluster can repair one more lost disk.
+///
+/// That requires three replicas, and that every living node is running, complete, free of undetected corruption, and
+/// not about to fail a sync.
+pub(super) fn may_lose_disk(world: &mut World) -> bool {
+    let living = world.nodes.living();
+    living.iter().all(|node| world.nodes[*node].update_scrubbed())
+        && living.iter().all(|node| world.nodes[*node].arming() == Arming::Safe)
+        && living.iter().all(|node| world.nodes[*node].is_complete())
+        && world.cx.config().replicas >= 3
+        && world.nodes.disk_losses() < MAX_DISK_LOSSES
+}
+
+/// Restores every node from its own last backup.
+///
+/// No earlier write is guaranteed to survive. Clients lose their tokens, because the operator replaces the token
+/// secret (docs/guide/backup.md).
+fn restore_cluster(world: &mut World) {
+    world.cx.count("backup: whole cluster restored");
+    world.nodes.count_disk_losses(MAX_DISK_LOSSES);
+    for _ in 0..=world.clients.oracle().replicas() {
+        world.clients.oracle_mut().lose_disk(world.cx.now());
+    }
+    (0..world.nodes.len()).for_each(|node| world.kill(node));
+    world.cx.events().cancel(|event| matches!(event, Event::Deliver { .. } | Event::Gossip { .. }));
+    world.clients.workload_mut().forget_tokens();
+    world.monitor.forget_layouts();
+    for node in 0..world.nodes.len() {
+        world.nodes[node].restore();
+        let delay = world.cx.up_to(MAX_RESTORE_TIME);
+        world.cx.after(delay, Event::Restart { node });
     }
 }

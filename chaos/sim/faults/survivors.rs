@@ -1,98 +1,67 @@
-//! Who comes back from the storm: everyone, or in a share of the runs only as few as make a quorum of each partition.
+//! Keeps nodes down in the liveness phase, to check that a bare quorum of each partition makes progress.
 
-use super::deaths::Grave;
-use super::swarm::Survivors;
-use super::world::{Happening, World};
-use dunlin_core::base::{NodeId, Time};
+use crate::config::Survivors;
+use crate::engine::{Context, Event, Stream};
+use crate::node::Death;
+use crate::world::World;
+use dunlin_core::base::{NodeId, Random};
+use dunlin_core::ring::Layout;
 use std::collections::BTreeSet;
 
-impl World {
-    /// Leaves those behind that a core can do without. After the loss of a disk everyone comes back: to fill one takes more
-    /// replicas than a quorum (PROTOCOL R6).
-    pub(super) fn leave_behind(&mut self) {
-        let whole = self.losses == 0 && !self.workload.oracle.lost_any_disk();
-        if self.swarm.survivors == Survivors::All || !whole {
+/// Chooses the nodes that take part in the liveness phase.
+pub(super) struct SurvivorSelector {
+    mode: Survivors,
+    random: Random,
+}
+
+impl SurvivorSelector {
+    pub(super) fn new(cx: &mut Context) -> Self {
+        Self { mode: cx.config().survivors, random: cx.stream(Stream::Survivors).clone() }
+    }
+
+    /// Permanently stops all nodes outside a minimal set that has a quorum of each partition.
+    ///
+    /// All nodes survive after a disk loss, because a bootstrap needs more replicas than a quorum (complete-replica
+    /// rule).
+    pub(super) fn stop_others(&mut self, world: &mut World) {
+        if self.mode == Survivors::All || world.nodes.disk_losses() > 0 || world.clients.oracle().lost_any_disk() {
             return;
         }
-        let core = self.draw_core();
-        for node in (0..self.swarm.nodes).filter(|node| !core.contains(node)) {
-            self.kill(node);
-            self.stations[node].machine.end_process();
-            self.stations[node].grave = Some(Grave::Missing);
-            self.note(node, "left behind", 0, 0);
-            self.tally.count("calm: a node left behind");
+        let survivors = self.choose(world.nodes.full_layout());
+        for node in (0..world.nodes.len()).filter(|node| !survivors.contains(node)) {
+            world.kill(node);
+            world.nodes[node].storage.machine_mut().end_process();
+            world.nodes[node].set_death(Some(Death::Missing));
+            world.cx.record(node, "stays down", 0, 0);
+            world.cx.count("liveness: node stays down");
         }
-        self.workload.oracle.set_missing_nodes(self.swarm.nodes - core.len());
-        self.last_straggler = self.last_straggler.max(self.last_data_from_outside(&core));
+        world.clients.oracle_mut().set_missing_nodes(world.nodes.len() - survivors.len());
+        // A delayed message can carry a write that only its stopped sender has. The final reads must wait for it.
+        let carries_data = |event: &Event| matches!(event, Event::Deliver { from, kind: "replicate" | "pull response", .. } if !survivors.contains(from));
+        if let Some(at) = world.cx.events().last_time_of(carries_data) {
+            world.transport.expect_late_write(at);
+        }
     }
 
-    /// Delay is a fault, and has not ended while a write is on its way that only its absent sender has (seed 146).
-    fn last_data_from_outside(&self, core: &BTreeSet<usize>) -> Time {
-        let brings_data = |happening: &Happening| match happening {
-            Happening::Deliver { from, kind: "replicate" | "pulled", .. } => !core.contains(from),
-            _ => false,
-        };
-        self.queue.iter().rfind(|(_, happening)| brings_data(happening)).map_or(Time(0), |((at, _), _)| *at)
-    }
-
-    /// Takes one after the other away, as long as every partition keeps a majority of its owners.
-    fn draw_core(&mut self) -> BTreeSet<usize> {
-        let mut core: BTreeSet<usize> = (0..self.swarm.nodes).collect();
-        let mut order: Vec<usize> = core.iter().copied().collect();
-        self.core_random.shuffle(&mut order);
+    /// Removes nodes in random order as long as every partition keeps a majority of its primaries.
+    fn choose(&mut self, layout: &Layout) -> BTreeSet<usize> {
+        let mut order: Vec<usize> = (0..layout.nodes.len()).collect();
+        self.random.shuffle(&mut order);
+        let mut survivors: BTreeSet<usize> = order.iter().copied().collect();
         for node in order {
-            core.remove(&node);
-            if !self.has_quorums(&core) {
-                core.insert(node);
+            survivors.remove(&node);
+            if !has_quorums(layout, &survivors) {
+                survivors.insert(node);
             }
         }
-        core
-    }
-
-    fn has_quorums(&self, core: &BTreeSet<usize>) -> bool {
-        let core: BTreeSet<NodeId> = core.iter().map(|node| self.layout.nodes[*node].id).collect();
-        self.layout.partitioning.all().all(|partition| {
-            let owners = self.layout.primaries(partition);
-            2 * owners.iter().filter(|owner| core.contains(owner)).count() > owners.len()
-        })
-    }
-
-    /// Those that were left behind.
-    pub(super) fn missing(&self) -> BTreeSet<NodeId> {
-        let all = self.stations.iter().zip(&self.layout.nodes);
-        all.filter(|(station, _)| station.grave == Some(Grave::Missing)).map(|(_, node)| node.id).collect()
+        survivors
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::{DunlinMachine, Reduction, Verbosity};
-    use dunlin_core::base::Random;
-
-    /// A run of this seed at the end of its storm, if data are on their way from a node left behind; and when they arrive.
-    fn with_late_data(seed: u64) -> Option<(World, Time)> {
-        let mut random = Random::from_seed(seed);
-        let swarm = Reduction::default().draw(&mut random);
-        if swarm.survivors == Survivors::All || swarm.network.tail == 0.0 {
-            return None;
-        }
-        let mut world = World::built(swarm, random, &DunlinMachine::build, Verbosity::Quiet);
-        world.storm();
-        world.heal();
-        let core = (0..world.swarm.nodes).filter(|node| world.stations[*node].grave != Some(Grave::Missing)).collect();
-        let arrival = world.last_data_from_outside(&core);
-        (arrival > world.now).then_some((world, arrival))
-    }
-
-    /// Seed 146 showed it by chance, and need not after a change. One run in a hundred has such data.
-    #[test]
-    fn the_last_reads_wait_for_what_those_left_behind_had_sent() {
-        let mut runs = (0..3000).filter_map(with_late_data);
-        for _ in 0..4 {
-            let (mut world, arrival) = runs.next().unwrap();
-            world.converge();
-            assert!(world.now > arrival, "converged at {:?}, before {arrival:?}", world.now);
-        }
-    }
+fn has_quorums(layout: &Layout, nodes: &BTreeSet<usize>) -> bool {
+    let ids: BTreeSet<NodeId> = nodes.iter().map(|node| layout.nodes[*node].id).collect();
+    layout.partitioning.all().all(|partition| {
+        let primaries = layout.primaries(partition);
+        2 * primaries.iter().filter(|id| ids.contains(id)).count() > primaries.len()
+    })
 }

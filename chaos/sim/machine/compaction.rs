@@ -1,30 +1,23 @@
 //! What a node of the simulator does for its store beside batches: compaction, and the log's own jobs. Every step
 //! is apart, so that anything may happen between two.
 
-use super::checkers::Violation;
-use super::machine::{Arming, JobStep};
-use super::station::Station;
-use super::world::{Happening, World};
-use dunlin_core::node::{DiskSpace, Input, Node};
+use super::traits::JobStep;
+use dunlin_core::node::{Input, Node};
 use dunlin_core::store::{
     AppendError, Compaction, CompactionError, CompactionOptions, Disk, Job, Log, Progress, RecordRef,
 };
-use std::time::Duration;
 
 /// The step in which a job has run, and is not yet taken over.
-const JOB_DONE: &str = "job: done";
+pub(crate) const JOB_DONE: &str = "job: done";
 
 /// The step in which the log has found nothing wrong with it.
-const JOB_COMMITTED: &str = "job: taken over";
+pub(crate) const JOB_COMMITTED: &str = "job: taken over";
 
 /// Bytes copied by one step: several steps to a segment.
 const BUDGET_BYTES: usize = 2048;
 
 /// Segments are compacted early: runs are short.
 const LOWEST_LIVE_SHARE: f64 = 0.9;
-
-/// Between two compactions there is so much more time than between two steps of one.
-const RARELY: u32 = 10;
 
 /// How far the compaction of a process is.
 pub(super) enum CompactionState<D: Disk> {
@@ -143,89 +136,5 @@ fn abandon<D: Disk>(log: &mut Log<D>, compaction: Compaction<D>, error: Compacti
     match log.abandon(compaction, error) {
         Ok(()) => JobStep::Finished("compaction: given up"),
         Err(_) => JobStep::Poisoned,
-    }
-}
-
-impl World {
-    /// A job runs beside the log, which hears of its failed sync only when it takes the job over.
-    fn note_failed_job(&mut self, node: usize, before: Arming, done: &JobStep) {
-        let has_struck = self.has_struck(node, before);
-        let Some(running) = &mut self.stations[node].running else { return };
-        match done.unfinished() {
-            Some(JOB_DONE) if has_struck => running.job_failed_at = Some(self.now),
-            // A log that goes on has not heard of it: whatever ends it later is another loss.
-            Some(JOB_COMMITTED) => running.job_failed_at = None,
-            _ => {}
-        }
-    }
-
-    /// A job's failed sync is a fault that has not ended until its log has heard of it, and the process has ended (seed 655).
-    pub(super) fn unheard_failures(&self) -> Vec<Violation> {
-        let unheard = |(node, station): (usize, &Station)| {
-            let failed_at = station.running.as_ref()?.job_failed_at?;
-            let what = format!("the log of node {node} has not heard of the job that failed at {failed_at:?}");
-            Some(Violation { property: "P1 durable", detail: what })
-        };
-        self.stations.iter().enumerate().filter_map(unheard).collect()
-    }
-
-    /// A step of maintenance, then the next some time later.
-    pub(super) fn maintain(&mut self, node: usize, boot: u64) {
-        if !self.is_current(node, boot) {
-            return;
-        }
-        let (seed, before) = (self.upkeep_random.u64(), self.stations[node].machine.arming());
-        let Some(running) = &mut self.stations[node].running else { return };
-        let done = running.process.maintain(seed);
-        running.upkeep = done.unfinished();
-        self.note_failed_job(node, before, &done);
-        self.note_strike(node, before);
-        let (step, input) = match done {
-            JobStep::Idle | JobStep::NeedsRestart(_) => return,
-            JobStep::Poisoned => return self.poisoned(node),
-            JobStep::Progress(step) => (step, None),
-            JobStep::Notify(step, input) => (step, Some(input)),
-            JobStep::Finished(step) => {
-                self.tally.count(step);
-                self.note(node, step, 0, 0);
-                return self.plan_compaction(node);
-            }
-        };
-        self.tally.count(step);
-        self.note(node, step, 0, 0);
-        if let Some(input) = input {
-            self.feed(node, *input);
-        }
-        self.plan_maintenance(node, 1);
-    }
-
-    /// A driver looks now and then how much room its disk has.
-    pub(super) fn measure(&mut self, node: usize) {
-        let Some(running) = &mut self.stations[node].running else { return };
-        let space = running.process.space();
-        if running.space != space {
-            running.space = space;
-            self.tally.count(if space == DiskSpace::Available {
-                "disk: reserve left"
-            } else {
-                "disk: reserve reached"
-            });
-            self.feed(node, Input::Space(space));
-        }
-    }
-
-    /// Some time later another compaction.
-    pub(super) fn plan_compaction(&mut self, node: usize) {
-        self.plan_maintenance(node, RARELY);
-    }
-
-    fn plan_maintenance(&mut self, node: usize, times: u32) {
-        let Some(mean) = self.swarm.compaction else { return };
-        if self.stations[node].running.is_some() {
-            let longest = (mean * 2 * times).as_micros() as u64;
-            let delay = Duration::from_micros(self.upkeep_random.below(longest + 1));
-            let boot = self.stations[node].boot;
-            self.after(delay, Happening::Maintain { node, boot });
-        }
     }
 }

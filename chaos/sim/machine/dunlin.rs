@@ -1,13 +1,13 @@
 //! The real thing: the core on its store on a simulated disk.
 
-use super::checkers::ReplicaState;
-use super::disk::SimDisk;
-use super::machine::{
+use super::compaction::{CompactionState, LogJobState};
+use super::scrubber::Scrubber;
+use super::stored_states::stored_states;
+use super::traits::{
     AppendResult, Arming, BootOptions, DiskFaults, EmptyDisk, JobStep, Machine, Process, RotationResult,
 };
-use super::scrub::Scrubber;
-use super::stored_states::stored_states;
-use super::upkeep::{CompactionState, LogJobState};
+use crate::checkers::ReplicaState;
+use crate::disk::SimDisk;
 use dunlin_core::base::limits::MAX_EPOCH;
 use dunlin_core::base::{Key, Mutation, NodeId, Now, Random, Time, broken};
 use dunlin_core::causal::{Actor, DotSet, Outline};
@@ -189,7 +189,7 @@ impl Machine for DunlinMachine {
             epoch: boot.epoch,
             shards: boot.shards,
             seed: boot.seed,
-            config: boot.timings,
+            config: boot.config,
         };
         let tables = opened.recovered.tables.iter().map(|(partition, table)| (*partition, table.clock.clone()));
         let opening = opened.recovered.outcome;

@@ -1,6 +1,6 @@
 //! What a disk says of a key, whether a process runs on it or not.
 
-use super::disk::SimDisk;
+use crate::disk::SimDisk;
 use dunlin_core::base::Key;
 use dunlin_core::causal::{DotSet, Object, Outline};
 use dunlin_core::ring::PartitionId;

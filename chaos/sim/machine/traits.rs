@@ -4,7 +4,7 @@
 //! matters; the tests have a toy, so that the harness itself can be tested against a store known to be
 //! right, and against stores known to be wrong.
 
-use super::checkers::ReplicaState;
+use crate::checkers::ReplicaState;
 use dunlin_core::base::{Key, NodeId, Now, Random, Time};
 use dunlin_core::causal::{Actor, DotSet, Outline};
 use dunlin_core::node::{DiskSpace, Effect, Input, NodeConfig, View};
@@ -12,6 +12,9 @@ use dunlin_core::ring::PartitionId;
 use dunlin_core::store::{Durability, KeyPage, KeyQuery, Record, RecordLocation, RotationReason, Sequence};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+
+/// Creates the machine of one node.
+pub type Build<'a> = &'a dyn Fn(NodeId, &mut Random) -> Box<dyn Machine>;
 
 /// A machine: its disk outlives its processes.
 pub trait Machine {
@@ -82,7 +85,7 @@ pub struct BootOptions {
     /// What an empty disk means.
     pub empty_disk: EmptyDisk,
     /// The core's periods and sizes.
-    pub timings: NodeConfig,
+    pub config: NodeConfig,
     /// Segment size in bytes.
     pub segment_bytes: u32,
     /// What an answered append means.
@@ -211,8 +214,16 @@ pub enum JobStep {
 }
 
 impl JobStep {
+    /// Returns the name of the step for the trace and the counters.
+    pub(crate) fn label(&self) -> Option<&'static str> {
+        match self {
+            JobStep::Finished(label) | JobStep::NeedsRestart(label) => Some(label),
+            _ => self.unfinished(),
+        }
+    }
+
     /// What was done, if there is more to do.
-    pub(super) fn unfinished(&self) -> Option<&'static str> {
+    pub(crate) fn unfinished(&self) -> Option<&'static str> {
         match self {
             JobStep::Progress(step) | JobStep::Notify(step, _) => Some(step),
             JobStep::Idle | JobStep::Finished(_) | JobStep::NeedsRestart(_) | JobStep::Poisoned => None,

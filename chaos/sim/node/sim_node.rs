@@ -1,235 +1,328 @@
-//! One node of the world: a machine, perhaps a process on it, its clocks, what it believes.
+//! One simulated node.
 
-use super::deaths::Grave;
-use super::machine::{AppendResult, Machine, Process};
-use super::policies::PolicyShelf;
-use super::scrub::Rotten;
-use dunlin_core::base::{Key, NodeId, Now, Random, Time, WallTime};
+use super::clock::NodeClock;
+use super::driver::Driver;
+use super::metadata::Metadata;
+use super::scripted_detector::ScriptedDetector;
+use super::storage::Storage;
+use crate::engine::{Context, Event, Job, Phase, ProcessEvent, Stream};
+use crate::machine::{Arming, BootOptions, JobStep, Machine, Process};
+use dunlin_core::base::{Key, NodeId, Time};
 use dunlin_core::causal::{Actor, Outline};
-use dunlin_core::node::{Control, DiskSpace, LayoutState, StoreResponse};
-use dunlin_core::ring::PartitionId;
-use dunlin_core::store::Record;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use dunlin_core::node::{Control, ControlInput, Input, StoreResponse, View};
+use dunlin_core::ring::{Layout, PartitionId};
+use dunlin_core::store::{KeyQuery, Record, RecordLocation};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
-/// The wall clock at virtual time zero: some day in 2026, in milliseconds.
-const EPOCH_MS: i64 = 1_790_000_000_000;
+/// The minimum delay of a tick, so that virtual time advances even if a deadline is in the past.
+const MIN_TICK_DELAY: Duration = Duration::from_micros(10);
 
-/// Between two jumps of a clock that strobes.
-const STROBE_US: u64 = 3_000;
+/// The mean time between scrub steps in the liveness phase, where a round must end soon even if the log is long.
+const FAST_SCRUB_STEP: Duration = Duration::from_millis(2);
 
-/// A node, whether it runs or not.
-pub(super) struct Station {
-    /// Its disk.
-    pub machine: Box<dyn Machine>,
-    /// What runs on it.
-    pub running: Option<Running>,
-    /// How many processes there have been: events of earlier ones are void.
-    pub boot: u64,
-    /// It stands still until then.
-    pub paused_until: Time,
-    /// Its disk is slow until then.
-    pub slow_until: Time,
-    /// How slow, at most.
-    pub slow_by: Duration,
-    /// Whether its wall clock runs.
-    pub(super) clock: WallClock,
-    /// What its wall clock is off, in milliseconds.
-    pub skew_ms: i64,
-    /// What its monotonic clock is ahead of virtual time, in microseconds.
-    pub offset: u64,
-    /// Verdicts forced on it: the peer, up or not, until when.
-    pub wrong: BTreeMap<usize, (bool, Time)>,
-    /// What it was told last, peer by peer: the process that it takes for up.
-    pub told: Vec<Option<u64>>,
-    /// SWIM's number of its last process; kept on its disk.
-    pub incarnation: u64,
-    /// What it knows of the layouts; on its disk, beside the store.
-    pub layouts: LayoutState,
-    /// The same, as the last backup has it.
-    pub layouts_backup: Option<LayoutState>,
-    /// Its layouts have been set back to those of a backup.
-    pub set_back: bool,
-    /// What it knows of the policies; there, too.
-    pub policies: PolicyShelf,
-    /// Its disk has rotted, and nobody may have found it yet.
-    pub rotten: Option<Rotten>,
-    /// Its disk has rotted once, in a run that scrubs. What did not count when it was found may still make an opening void all clocks.
-    pub has_rotted: bool,
-    /// An empty disk of this station is not to be taken for complete.
-    pub disk_lost: bool,
-    /// It died for good.
-    pub(super) grave: Option<Grave>,
-}
+/// Share of the reads that complete immediately, as if served from the page cache.
+const CACHED_READS: f64 = 0.7;
 
-/// A process and what its driver holds for it.
-pub(super) struct Running {
-    /// The node.
-    pub process: Box<dyn Process>,
-    /// What is not yet handed to the log, oldest first.
-    pub queue: VecDeque<Queued>,
-    /// Shards whose appends fail until they resume.
-    pub voided: BTreeSet<usize>,
-    /// Appends of such shards, asked for while the answers before theirs are on their way: those come first.
-    pub refused: Vec<(usize, u64)>,
-    /// A flush is due or in flight.
-    pub flushing: bool,
-    /// The tick that is due; others in the event queue are void.
-    pub tick_at: Time,
-    /// Its detector, in runs that have them.
-    pub control: Option<Control>,
-    /// The detector's tick that is due.
-    pub control_at: Time,
-    /// The last step of maintenance, if there is more to do.
-    pub upkeep: Option<&'static str>,
-    /// The last step of the scrub, if there is more to do.
-    pub scrubbing: Option<&'static str>,
-    /// Partitions that it was told are damaged: their clocks become void with its next actor.
-    pub damaged: BTreeSet<PartitionId>,
-    /// When a sync failed in a job that the log has not taken over yet.
-    pub job_failed_at: Option<Time>,
-    /// What it was told last of its disk's room.
-    pub space: DiskSpace,
-    /// The connections it was told of last.
-    pub linked: Option<BTreeMap<NodeId, u64>>,
-}
-
-/// How a wall clock behaves, in milliseconds.
+/// The state of a node that has failed permanently.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum WallClock {
-    /// As it should.
-    Runs,
-    /// It always shows this.
-    Stands(i64),
-    /// It jumps forth and back by this.
-    Strobes(i64),
+pub(crate) enum Death {
+    /// The node never restarts.
+    Final,
+    /// The disk is intact, and the node may restart after it has been declared dead.
+    MayReturn,
+    /// The node restarts after it was declared dead, and its peers must notify it.
+    Returned,
+    /// The node restarts, and none of the layouts on its disk contains it. If a live layout declares it dead, its peers
+    /// notify it. Otherwise it is a member without partitions again.
+    ReturnedUnaware,
+    /// The node stays down in the liveness phase and is never declared dead.
+    Missing,
 }
 
-/// What waits for the log.
-pub(super) enum Queued {
-    /// An append: the shard, its number, the record.
-    Append(usize, u64, Box<Record>),
-    /// This new actor, behind all appends before.
-    Renew(Actor),
+/// A node of the simulated cluster, with or without a running process.
+pub(crate) struct SimNode {
+    pub(crate) clock: NodeClock,
+    pub(crate) storage: Storage,
+    pub(crate) metadata: Metadata,
+    pub(crate) detector: ScriptedDetector,
+    index: usize,
+    id: NodeId,
+    /// The number of start attempts so far, which identifies the current process.
+    boot: u64,
+    driver: Option<Driver>,
+    paused_until: Time,
+    death: Option<Death>,
 }
 
-/// Answers to storage requests: shard, number, answer.
-pub(super) type Answers = Vec<(usize, u64, StoreResponse)>;
-
-/// How a flush went.
-pub(super) enum Flushing {
-    /// These requests are answered, and these records durable.
-    Answered(Answers, Vec<Record>),
-    /// The log is poisoned: the process must end.
-    Poisoned,
-}
-
-impl Station {
-    /// A machine that nothing runs on yet.
-    pub(super) fn new(machine: Box<dyn Machine>, nodes: usize, layouts: LayoutState) -> Self {
+impl SimNode {
+    pub(super) fn new(index: usize, all: &Layout, first: &Arc<Layout>, machine: Box<dyn Machine>) -> Self {
         Self {
-            machine,
-            running: None,
+            clock: NodeClock::default(),
+            storage: Storage::new(machine),
+            metadata: Metadata::new(first),
+            detector: ScriptedDetector::new(all.nodes.len()),
+            index,
+            id: all.nodes[index].id,
             boot: 0,
+            driver: None,
             paused_until: Time(0),
-            slow_until: Time(0),
-            slow_by: Duration::ZERO,
-            clock: WallClock::Runs,
-            skew_ms: 0,
-            offset: 0,
-            wrong: BTreeMap::new(),
-            told: vec![None; nodes],
-            incarnation: 0,
-            layouts,
-            layouts_backup: None,
-            set_back: false,
-            policies: PolicyShelf::default(),
-            rotten: None,
-            has_rotted: false,
-            disk_lost: false,
-            grave: None,
+            death: None,
         }
     }
 
-    /// What its clocks show.
-    pub(super) fn now(&self, now: Time) -> Now {
-        let right = (EPOCH_MS + (now.0 / 1_000) as i64).saturating_add(self.skew_ms);
-        let wall = match self.clock {
-            WallClock::Runs => right,
-            WallClock::Stands(at_ms) => at_ms,
-            WallClock::Strobes(_) if (now.0 / STROBE_US).is_multiple_of(2) => right,
-            WallClock::Strobes(by_ms) => right.saturating_add(by_ms),
+    pub(crate) fn index(&self) -> usize {
+        self.index
+    }
+
+    pub(crate) fn id(&self) -> NodeId {
+        self.id
+    }
+
+    pub(crate) fn boot(&self) -> u64 {
+        self.boot
+    }
+
+    pub(crate) fn is_running(&self) -> bool {
+        self.driver.is_some()
+    }
+
+    pub(crate) fn driver(&self) -> Option<&Driver> {
+        self.driver.as_ref()
+    }
+
+    pub(crate) fn driver_mut(&mut self) -> Option<&mut Driver> {
+        self.driver.as_mut()
+    }
+
+    pub(crate) fn process(&self) -> Option<&dyn Process> {
+        self.driver().map(Driver::process)
+    }
+
+    pub(crate) fn control(&self) -> Option<&Control> {
+        self.driver()?.control()
+    }
+
+    /// Returns the view of the node's control plane, if it is running one.
+    pub(crate) fn view(&self) -> Option<&View> {
+        self.control().map(|control| &**control.view())
+    }
+
+    pub(crate) fn paused_until(&self) -> Time {
+        self.paused_until
+    }
+
+    pub(crate) fn set_paused_until(&mut self, until: Time) {
+        self.paused_until = until;
+    }
+
+    pub(crate) fn death(&self) -> Option<Death> {
+        self.death
+    }
+
+    pub(crate) fn set_death(&mut self, death: Option<Death>) {
+        self.death = death;
+    }
+
+    /// Returns whether the node has failed permanently and must not be restarted.
+    pub(crate) fn stays_down(&self) -> bool {
+        self.death.is_some_and(|death| !matches!(death, Death::Returned | Death::ReturnedUnaware))
+    }
+
+    pub(crate) fn arming(&self) -> Arming {
+        self.storage.machine().arming()
+    }
+
+    pub(super) fn begin_boot(&mut self) {
+        self.boot += 1;
+    }
+
+    /// Opens the store. Returns `None` if recovery fails.
+    pub(super) fn open(&mut self, options: &BootOptions) -> Option<Box<dyn Process>> {
+        self.clock.set_offset(options.epoch % 1_000_000_000);
+        self.storage.machine_mut().boot(options)
+    }
+
+    pub(super) fn run(&mut self, process: Box<dyn Process>, control: Option<Control>) {
+        self.driver = Some(Driver::new(process, control));
+        self.storage.restart_scrub();
+    }
+
+    /// Drops the process with its queued appends. Returns `false` if none was running.
+    pub(crate) fn stop(&mut self, cx: &mut Context) -> bool {
+        let Some(driver) = self.driver.take() else { return false };
+        driver.unfinished_steps().for_each(|step| cx.count(&format!("{step}, then process exit")));
+        cx.record(self.index, "process exit", self.boot, 0);
+        self.paused_until = Time(0);
+        true
+    }
+
+    /// Backs up the store and the metadata. Returns `false` if the store cannot be backed up now.
+    pub(crate) fn back_up(&mut self) -> bool {
+        let taken = self.storage.machine_mut().back_up();
+        if taken {
+            self.metadata.back_up();
+        }
+        taken
+    }
+
+    /// Restores the store and the metadata from the last backup. Returns `false` if there is none.
+    pub(crate) fn restore(&mut self) -> bool {
+        let restored = self.storage.restore();
+        if restored {
+            self.metadata.restore();
+        }
+        restored
+    }
+
+    /// Schedules an event for the current process.
+    pub(crate) fn after(&self, cx: &mut Context, delay: Duration, event: ProcessEvent) {
+        self.schedule(cx, cx.now() + delay, event);
+    }
+
+    /// Schedules an event for the current process after one disk operation.
+    pub(crate) fn after_io(&self, cx: &mut Context, event: ProcessEvent) {
+        let delay = self.storage.latency(cx);
+        self.after(cx, delay, event);
+    }
+
+    /// Passes an input to the control plane in a separate event.
+    pub(crate) fn send_control(&self, cx: &mut Context, input: ControlInput) {
+        self.after(cx, Duration::ZERO, ProcessEvent::Control(Box::new(input)));
+    }
+
+    fn schedule(&self, cx: &mut Context, at: Time, event: ProcessEvent) {
+        cx.schedule(at, Event::Process { node: self.index, boot: self.boot, event });
+    }
+
+    pub(crate) fn schedule_tick(&mut self, cx: &mut Context) {
+        let Some(driver) = &mut self.driver else { return };
+        let at = self.clock.to_virtual(driver.process().deadline()).max(cx.now() + MIN_TICK_DELAY);
+        if driver.tick().arm(at) {
+            self.schedule(cx, at, ProcessEvent::Tick);
+        }
+    }
+
+    pub(crate) fn schedule_control_tick(&mut self, cx: &mut Context) {
+        let Some(deadline) = self.control().map(Control::deadline) else { return };
+        let at = self.clock.to_virtual(deadline).max(cx.now() + MIN_TICK_DELAY);
+        if self.driver_mut().is_some_and(|driver| driver.control_tick().arm(at)) {
+            self.schedule(cx, at, ProcessEvent::ControlTick);
+        }
+    }
+
+    pub(crate) fn schedule_flush(&mut self, cx: &mut Context) {
+        let delay = self.storage.latency(cx);
+        if self.driver_mut().is_some_and(|driver| driver.log().begin_flush()) {
+            self.after(cx, delay, ProcessEvent::Flush);
+        }
+    }
+
+    /// Schedules the next step of `job` after `slowdown` times the usual interval, unless the run disables the job.
+    pub(crate) fn schedule_job(&self, cx: &mut Context, job: Job, slowdown: u32) {
+        let (stream, mean) = match (job, cx.phase()) {
+            (Job::Compaction, _) => (Stream::Compaction, cx.config().compaction),
+            (Job::Scrub, Phase::Safety) => (Stream::Scrub, cx.config().scrub),
+            (Job::Scrub, Phase::Liveness) => (Stream::Scrub, cx.config().scrub.map(|_| FAST_SCRUB_STEP)),
         };
-        Now { time: Time(now.0 + self.offset), wall: WallTime(wall.max(0) as u64) }
-    }
-
-    /// A deadline of its own clock in virtual time.
-    pub(super) fn world_time(&self, deadline: Time) -> Time {
-        if deadline == Time::NEVER { deadline } else { Time(deadline.0.saturating_sub(self.offset)) }
-    }
-
-    /// What it durably knows of a key, running or not; `None` if that cannot be told.
-    pub(super) fn stored_states(&self, partition: PartitionId, key: &Key) -> Option<Vec<Outline>> {
-        let clock = self.running.as_ref().map(|running| running.process.clock(partition));
-        self.machine.stored_states(partition, key, clock.unwrap_or_default())
-    }
-}
-
-impl Running {
-    /// A process that has asked for nothing yet.
-    pub(super) fn new(process: Box<dyn Process>) -> Self {
-        Self {
-            process,
-            queue: VecDeque::new(),
-            voided: BTreeSet::new(),
-            refused: Vec::new(),
-            flushing: false,
-            tick_at: Time::NEVER,
-            control: None,
-            control_at: Time::NEVER,
-            upkeep: None,
-            scrubbing: None,
-            damaged: BTreeSet::new(),
-            job_failed_at: None,
-            space: DiskSpace::Available,
-            linked: None,
+        if let Some(mean) = mean.filter(|_| self.is_running()) {
+            let delay = cx.interval(stream, mean * slowdown);
+            self.after(cx, delay, ProcessEvent::Job(job));
         }
     }
 
-    /// Hands a random prefix of the appends that are first in the queue to the log.
-    pub(super) fn flush(&mut self, random: &mut Random) -> Flushing {
-        let appends = self.queue.iter().take_while(|queued| matches!(queued, Queued::Append(..))).count();
-        let length = random.between(1, appends as u64) as usize;
-        let batch: Vec<(usize, u64, Record)> = (self.queue.drain(..length.min(appends)))
-            .filter_map(|queued| match queued {
-                Queued::Append(shard, id, record) => Some((shard, id, *record)),
-                Queued::Renew(_) => None,
-            })
-            .collect();
-        let records: Vec<Record> = batch.iter().map(|(_, _, record)| record.clone()).collect();
-        match self.process.append(&records) {
-            AppendResult::Durable(places) => {
-                let answered = batch.into_iter().zip(places).map(|((shard, id, _), (place, sequence))| {
-                    (shard, id, StoreResponse::Appended { place, sequence })
-                });
-                Flushing::Answered(answered.collect(), records)
-            }
-            AppendResult::Full => Flushing::Answered(self.void(batch), Vec::new()),
-            AppendResult::Poisoned => Flushing::Poisoned,
+    /// Runs one step of a background job.
+    pub(crate) fn run_job(&mut self, cx: &mut Context, job: Job) -> JobStep {
+        let arming = self.arming();
+        let Some(driver) = &mut self.driver else { return JobStep::Idle };
+        if job == Job::Scrub {
+            return driver.scrub();
+        }
+        let step = driver.compact(cx.stream(Stream::Compaction).u64());
+        if self.storage.sync_failed_since(arming) {
+            driver.note_failed_sync(cx.now());
+        }
+        step
+    }
+
+    pub(crate) fn append(&mut self, cx: &mut Context, shard: usize, id: u64, record: Record) {
+        if self.driver_mut().is_some_and(|driver| driver.log().push_append(shard, id, record)) {
+            cx.record(self.index, "append", id, shard as u64);
+            self.schedule_flush(cx);
         }
     }
 
-    /// Fails a batch, and whatever the shards in it have queued behind it (PROTOCOL R3).
-    fn void(&mut self, batch: Vec<(usize, u64, Record)>) -> Answers {
-        self.voided.extend(batch.iter().map(|(shard, _, _)| *shard));
-        let is_void = |queued: &Queued| matches!(queued, Queued::Append(shard, ..) if self.voided.contains(shard));
-        let (lost, kept): (VecDeque<_>, _) = std::mem::take(&mut self.queue).into_iter().partition(is_void);
-        self.queue = kept;
-        let lost = lost.into_iter().filter_map(|queued| match queued {
-            Queued::Append(shard, id, _) => Some((shard, id)),
-            Queued::Renew(_) => None,
-        });
-        let failed = batch.into_iter().map(|(shard, id, _)| (shard, id)).chain(lost);
-        failed.map(|(shard, id)| (shard, id, StoreResponse::AppendFailed)).collect()
+    /// Queues an actor rotation behind all earlier appends.
+    pub(crate) fn rotate_actor(&mut self, cx: &mut Context, actor: Actor) {
+        let Some(driver) = &mut self.driver else { return };
+        driver.log().push_rotation(actor);
+        cx.record(self.index, "rotate actor", 0, 0);
+        self.schedule_flush(cx);
+    }
+
+    /// Starts to read a record. Returns the result if the read completes immediately, and schedules it otherwise.
+    pub(crate) fn begin_read(
+        &mut self,
+        cx: &mut Context,
+        shard: usize,
+        id: u64,
+        location: RecordLocation,
+    ) -> Option<Input> {
+        cx.record(self.index, "read", id, u64::from(location.offset));
+        if !self.storage.is_slow(cx.now()) && cx.random().chance(CACHED_READS) {
+            return Some(self.read(cx, shard, id, location));
+        }
+        self.after_io(cx, ProcessEvent::Read { shard, id, location });
+        None
+    }
+
+    /// Reads a record and returns the result as an input for the core.
+    pub(crate) fn read(&mut self, cx: &mut Context, shard: usize, id: u64, location: RecordLocation) -> Input {
+        let record = self.driver_mut().and_then(|driver| driver.process_mut().read(location));
+        if record.is_none() {
+            cx.count("disk: read failed");
+        }
+        let response = record.map_or(StoreResponse::ReadFailed, |record| StoreResponse::Read(Arc::new(record)));
+        Input::Store { shard, id, response }
+    }
+
+    /// Lists one page of the store's keys and returns the result as an input for the core.
+    pub(crate) fn list(&mut self, cx: &mut Context, id: u64, query: &KeyQuery, partitions: &[PartitionId]) -> Input {
+        let page = self.driver_mut().and_then(|driver| driver.process_mut().list(query, partitions));
+        cx.count(if page.is_some() { "disk: keys listed" } else { "disk: listing failed" });
+        cx.record(self.index, "keys", id, page.as_ref().map_or(u64::MAX, |page| page.keys.len() as u64));
+        Input::Listed { id, page }
+    }
+
+    /// Returns the durable states of a key, including hints, or `None` if the disk cannot be read.
+    pub(crate) fn stored_states(&self, partition: PartitionId, key: &Key) -> Option<Vec<Outline>> {
+        let clock = self.process().map(|process| process.clock(partition));
+        self.storage.machine().stored_states(partition, key, clock.unwrap_or_default())
+    }
+
+    /// Returns the number of hints that the node holds for `targets`, or 0 if it is not running.
+    pub(crate) fn hints(&mut self, targets: &BTreeSet<NodeId>) -> usize {
+        self.driver_mut().map_or(0, |driver| driver.process_mut().hints(targets))
+    }
+
+    /// Returns whether the node is running and none of its partitions is bootstrapping.
+    pub(crate) fn is_complete(&mut self) -> bool {
+        self.driver_mut().is_some_and(|driver| driver.process_mut().is_complete())
+    }
+
+    /// Returns the number of scrub rounds that the current process has completed.
+    pub(crate) fn scrub_rounds(&self) -> Option<u64> {
+        self.process().map(Process::scrub_rounds)
+    }
+
+    /// Returns whether the scrubber has found all injected corruption, and forgets the corruption if so.
+    pub(crate) fn update_scrubbed(&mut self) -> bool {
+        self.storage.update_scrubbed(self.scrub_rounds())
+    }
+
+    /// Requires one more scrub round if unsealed segments may be corrupt.
+    pub(crate) fn require_tail_scrub(&mut self) {
+        self.storage.require_tail_scrub(self.scrub_rounds());
     }
 }

@@ -3,7 +3,7 @@
 //! Every write remembers the explicit set of writes its author had seen. Nothing here knows of dots,
 //! clocks or contexts: if the protocol's own idea of causality is wrong, the oracle does not share it.
 
-use super::{WriteId, WriteSet};
+use super::write_set::{WriteId, WriteSet};
 use dunlin_core::base::Time;
 use std::collections::BTreeMap;
 

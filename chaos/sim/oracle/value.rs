@@ -1,11 +1,11 @@
 //! Test values: each says which write it is, and carries its own hash.
 
-use super::WriteId;
+use super::write_set::WriteId;
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Number and hash.
-pub(super) const FRAME_BYTES: usize = 4 + 8;
+pub(crate) const FRAME_BYTES: usize = 4 + 8;
 
 /// The value of a write: its number, `filler` bytes that depend on it, and the hash of both.
 pub fn value_of(write: WriteId, filler: usize) -> Bytes {

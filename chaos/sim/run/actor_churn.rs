@@ -1,86 +1,75 @@
-//! What many lost disks and replacements do to clocks and tokens, and what a seal makes of it.
+//! Measures how clocks and tokens grow as disks and nodes are replaced, and how actor GC shrinks them again.
 
-use super::checkers::Violation;
-use super::cluster::full_layout;
-use super::dunlin::DunlinMachine;
-use super::run::{FIRST_MEETING, LOOK};
-use super::swarm::{Detection, Encoding, NetworkFaults, RunConfig, Survivors};
-use super::trace::Verbosity;
-use super::world::World;
+use super::convergence::unfinished_changes;
+use super::simulation::{CHECK_INTERVAL, STARTUP_TIME, Simulation};
+use crate::checkers::{Property, Violation};
+use crate::config::{Encoding, RunConfig};
+use crate::engine::Verbosity;
+use crate::machine::DunlinMachine;
+use crate::node::{Nodes, SimNode};
 use dunlin_core::base::{Key, Random};
 use dunlin_core::causal::{DotSet, Token, TokenSecret};
-use dunlin_core::node::{ActorGcMode, ControlInput, NodeConfig};
-use dunlin_core::ring::{LayoutNode, PartitionId};
-use dunlin_core::store::Durability;
-use std::collections::BTreeSet;
-use std::sync::Arc;
+use dunlin_core::node::{ActorGcMode, ControlInput};
 use std::time::Duration;
 
-/// A lost disk is filled, a node replaced, or everything sealed within less of virtual time.
-const PATIENCE: Duration = Duration::from_secs(120);
+/// A bootstrap, a node replacement or a round of actor GC must complete within this time.
+const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// How long clients go on between two losses: every node writes under its new actor.
-const BETWEEN: Duration = Duration::from_secs(4);
+/// The time between two replacements. It is long enough for every node to write with its new actor.
+const LOAD_TIME: Duration = Duration::from_secs(4);
 
-/// The largest clock of all replicas.
+/// The size of the largest clock of any replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ClockSize {
-    /// Actors in it.
+    /// The number of actors in the clock.
     pub entries: usize,
-    /// How long a token is that carries it.
+    /// The length of a token that contains the clock.
     pub token_bytes: usize,
 }
 
-/// How clocks and tokens fare.
+/// The result of [`actor_churn`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChurnReport {
-    /// With all disks the first.
+    /// The size before the first replacement.
     pub initial: ClockSize,
-    /// After the losses.
+    /// The size after the last replacement.
     pub after_churn: ClockSize,
-    /// After a seal.
+    /// The size after a final round of actor GC.
     pub after_gc: ClockSize,
-    /// How often nodes sealed of themselves before that.
+    /// The number of rounds that the nodes started by themselves before the final one.
     pub automatic_rounds: u64,
-    /// Promises that did not hold.
+    /// The violations that the checkers found.
     pub violations: Vec<Violation>,
 }
 
-/// Four nodes and one to spare, under light load, whose nodes may seal of themselves. In turn a disk is lost, and a node is replaced by one with a new disk.
-pub fn actor_churn(seed: u64, losses: usize, sealing: ActorGcMode) -> ChurnReport {
+/// Runs four nodes and one spare under light load, and alternately replaces a disk and a node, `losses` times in all.
+pub fn actor_churn(seed: u64, losses: usize, actor_gc: ActorGcMode) -> ChurnReport {
     let mut random = Random::from_seed(seed);
-    let swarm = swarm(&mut random);
-    let layout = full_layout(&swarm, &mut random);
-    let machines = layout.nodes.iter().map(|node| DunlinMachine::build(node.id, &mut random)).collect();
-    let mut world = World::new(swarm, layout, random, machines, Verbosity::Quiet);
-    world.sealing = sealing;
-    world.begin();
-    // Changes are asked for here alone, and judged as in other runs.
-    world.swarm.layout_changes = Some(PATIENCE);
-    world.go_on_for(BETWEEN * 4);
-    let new = world.largest_clock();
+    let config = RunConfig { actor_gc, ..config(&mut random) };
+    let mut simulation = Simulation::new(config, random, &DunlinMachine::build, Verbosity::Quiet);
+    simulation.start();
+    simulation.run_for(LOAD_TIME * 4);
+    let initial = largest_clock(&simulation.world.nodes);
     for loss in 0..losses {
         if loss % 2 == 0 {
-            world.lose_a_disk()
+            replace_member_disk(&mut simulation)
         } else {
-            world.replace_a_node()
+            replace_node(&mut simulation)
         }
-        world.go_on_for(BETWEEN);
+        simulation.run_for(LOAD_TIME);
     }
-    let (worn, seals) = (world.largest_clock(), world.newest_layout().epoch);
-    world.seal_now();
-    world.go_on_for(BETWEEN * 4);
-    let sealed = world.largest_clock();
-    world.calm();
-    ChurnReport { initial: new, after_churn: worn, after_gc: sealed, automatic_rounds: seals, violations: world.broken }
+    let after_churn = largest_clock(&simulation.world.nodes);
+    let automatic_rounds = simulation.world.nodes.newest_layout().epoch;
+    collect_actors(&mut simulation);
+    simulation.run_for(LOAD_TIME * 4);
+    let after_gc = largest_clock(&simulation.world.nodes);
+    simulation.run_liveness_phase();
+    let violations = simulation.world.cx.violations().to_vec();
+    ChurnReport { initial, after_churn, after_gc, automatic_rounds, violations }
 }
 
-fn swarm(random: &mut Random) -> RunConfig {
-    let drawn = RunConfig::draw(random);
+fn config(random: &mut Random) -> RunConfig {
     RunConfig {
-        nodes: 5,
-        replicas: 3,
-        max_replicas: 3,
         initial_nodes: 4,
         partitions: 2,
         shards: 2,
@@ -91,103 +80,87 @@ fn swarm(random: &mut Random) -> RunConfig {
         plain: 1.0,
         deletes: 0.2,
         reads: 0.3,
-        listings: 0.0,
         other_quorums: 0.0,
         padding: 0,
-        // Not quite fair: requests may fail while a disk is lost.
-        network: NetworkFaults { delay: Duration::from_millis(1), ..NetworkFaults::NONE },
         encoding: Encoding::Direct,
-        detection: Detection::Real,
         flush_delay: Duration::from_millis(1),
         compaction: None,
-        scrub: None,
-        layout_changes: None,
-        actor_gc_requests: None,
-        faults: BTreeSet::new(),
-        hint_bytes: NodeConfig::default().hint_bytes,
-        durability: Durability::Fsync,
-        survivors: Survivors::All,
-        ..drawn
+        layout_changes: Some(RunConfig::SCRIPTED),
+        ..RunConfig::scripted(random, 5, 3)
     }
 }
 
-impl World {
-    /// Until every node runs and is complete, and no change is under way.
-    fn come_to_rest(&mut self) {
-        let end = self.now + PATIENCE;
-        loop {
-            self.go_on_for(LOOK);
-            let complete =
-                |s: &mut super::station::Station| s.running.as_mut().is_some_and(|r| r.process.is_complete());
-            if self.stations.iter_mut().all(complete) && self.unfinished_changes().is_empty() {
-                return;
-            }
-            if self.now >= end || !self.broken.is_empty() {
-                return self.breaks("P4 converges", format!("not at rest: {:?}", self.unfinished_changes()));
-            }
+/// Runs until every node is running and complete, and no layout change is in progress.
+fn wait_until_stable(simulation: &mut Simulation) {
+    simulation.run_for(STARTUP_TIME);
+    let end = simulation.now() + TIMEOUT;
+    loop {
+        simulation.run_for(CHECK_INTERVAL);
+        let nodes = &mut simulation.world.nodes;
+        let unfinished = unfinished_changes(nodes);
+        if unfinished.is_empty() && nodes.iter_mut().all(SimNode::is_complete) {
+            return;
+        }
+        if simulation.now() >= end || simulation.has_failed() {
+            let detail = format!("the cluster did not stabilize: {unfinished:?}");
+            return simulation.world.cx.fail(Property::Convergence, detail);
         }
     }
+}
 
-    fn new_disk(&mut self, node: usize) {
-        self.losses += 1;
-        self.workload.oracle.lose_disk(self.now);
-        self.kill(node);
-        self.stations[node].machine.wipe();
-        self.stations[node].disk_lost = true;
-        self.restart(node);
-        self.go_on_for(FIRST_MEETING);
-        self.come_to_rest();
-    }
+fn replace_disk(simulation: &mut Simulation, node: usize) {
+    let world = &mut simulation.world;
+    world.record_disk_loss();
+    world.kill(node);
+    world.nodes[node].storage.wipe();
+    world.restart(node);
+    wait_until_stable(simulation);
+}
 
-    fn lose_a_disk(&mut self) {
-        let members = self.newest_layout();
-        let inside =
-            self.layout.nodes.iter().position(|node| members.node(node.id).is_some() && self.random.chance(0.5));
-        self.new_disk(inside.unwrap_or_default());
-    }
+fn replace_member_disk(simulation: &mut Simulation) {
+    let world = &mut simulation.world;
+    let layout = world.nodes.newest_layout();
+    let member = world.nodes.iter().position(|node| layout.node(node.id()).is_some() && world.cx.random().chance(0.5));
+    replace_disk(simulation, member.unwrap_or_default());
+}
 
-    fn replace_a_node(&mut self) {
-        let newest = self.newest_layout();
-        let Some(outside) = self.layout.nodes.iter().position(|node| newest.node(node.id).is_none()) else { return };
-        self.new_disk(outside);
-        let mut nodes: Vec<LayoutNode> = newest.nodes.clone();
-        let leaves = self.random.below(nodes.len() as u64) as usize;
-        nodes[leaves] = self.layout.nodes[outside].clone();
-        let layout = Arc::new(newest.change(nodes, newest.replicas).expect("one node for another is possible"));
-        self.next_change += 1;
-        let (request, expected) = (self.next_change, newest.version);
-        self.control(outside, ControlInput::Apply { request, expected, layout });
-        self.go_on_for(FIRST_MEETING);
-        self.come_to_rest();
-    }
+fn replace_node(simulation: &mut Simulation) {
+    let newest = simulation.world.nodes.newest_layout();
+    let Some(spare) = simulation.world.nodes.iter().position(|node| newest.node(node.id()).is_none()) else { return };
+    replace_disk(simulation, spare);
+    let world = &mut simulation.world;
+    let mut nodes = newest.nodes.clone();
+    let leaving = world.cx.random().below(nodes.len() as u64) as usize;
+    nodes[leaving] = world.nodes.full_layout().nodes[spare].clone();
+    let layout = newest.change(nodes, newest.replicas).expect("a replacement keeps the number of nodes");
+    world.propose_layout(spare, newest.version, layout);
+    wait_until_stable(simulation);
+}
 
-    fn seal_now(&mut self) {
-        let epoch = self.newest_layout().epoch + 1;
-        self.control(0, ControlInput::StartActorGc);
-        let end = self.now + PATIENCE;
-        while self.now < end && !self.clocks().all(|clock| clock.gc_watermark() == epoch) {
-            self.go_on_for(LOOK);
-        }
+fn collect_actors(simulation: &mut Simulation) {
+    let epoch = simulation.world.nodes.newest_layout().epoch + 1;
+    simulation.world.send_control(0, ControlInput::StartActorGc);
+    let end = simulation.now() + TIMEOUT;
+    while simulation.now() < end && clocks(&simulation.world.nodes).iter().any(|clock| clock.gc_watermark() != epoch) {
+        simulation.run_for(CHECK_INTERVAL);
     }
+}
 
-    fn clocks(&self) -> impl Iterator<Item = DotSet> {
-        let layout = self.newest_layout();
-        let partitions = (0..self.swarm.partitions).map(PartitionId);
-        let owners = partitions.flat_map(move |partition| {
-            layout.primaries(partition).iter().map(|node| (partition, *node)).collect::<Vec<_>>()
-        });
-        owners.filter_map(|(partition, owner)| {
-            let node = self.layout.nodes.iter().position(|node| node.id == owner)?;
-            Some(self.stations[node].running.as_ref()?.process.clock(partition))
-        })
-    }
+/// Returns the clock of every partition on each of its running primaries.
+fn clocks(nodes: &Nodes) -> Vec<DotSet> {
+    let layout = &nodes.newest_layout();
+    let of_partition = |partition| {
+        let primaries = nodes.iter().filter(move |node| layout.is_primary(partition, node.id()));
+        primaries.filter_map(move |node| Some(node.process()?.clock(partition)))
+    };
+    layout.partitioning.all().flat_map(of_partition).collect()
+}
 
-    fn largest_clock(&self) -> ClockSize {
-        let (secret, key) = (TokenSecret::new([1; 32]), Key::new("k").expect("a short key"));
-        let size = |clock: DotSet| ClockSize {
-            entries: clock.iter().count(),
-            token_bytes: Token { context: clock, live_hash: 0 }.sign(&secret, &key, &DotSet::EMPTY).len(),
-        };
-        self.clocks().map(size).max_by_key(|size| size.entries).unwrap_or_default()
-    }
+fn largest_clock(nodes: &Nodes) -> ClockSize {
+    let (secret, key) = (TokenSecret::new([1; 32]), Key::new("k").expect("the key is valid"));
+    let size = |clock: DotSet| ClockSize {
+        entries: clock.iter().count(),
+        token_bytes: Token { context: clock, live_hash: 0 }.sign(&secret, &key, &DotSet::EMPTY).len(),
+    };
+    clocks(nodes).into_iter().map(size).max_by_key(|size| size.entries).unwrap_or_default()
 }

@@ -1,6 +1,6 @@
 //! What a range of seeds should have seen: one that never stored a hint has tested no hints.
 
-use super::tally::Counters;
+use crate::engine::Counters;
 
 /// Names of counters, by the number of seeds in any range that sees them: twenty times as many, or nearly, as it takes on average. A range misses one
 /// by chance once in ten million.

@@ -1,7 +1,7 @@
 //! How a run ended, for people.
 
-use super::checkers::Violation;
-use super::tally::Counters;
+use crate::checkers::Violation;
+use crate::engine::Counters;
 use std::fmt;
 use std::time::Duration;
 
@@ -50,8 +50,8 @@ impl fmt::Display for Report {
         writeln!(f, "last events:")?;
         self.last_events.iter().try_for_each(|line| writeln!(f, "  {line}"))?;
         writeln!(f, "seed {seed}: BROKEN after {events} events, trace {trace_hash:016x}")?;
-        for Violation { property: promise, detail: what } in self.violations.iter().take(SHOWN_VIOLATIONS) {
-            writeln!(f, "  {promise}: {what}")?;
+        for violation in self.violations.iter().take(SHOWN_VIOLATIONS) {
+            writeln!(f, "  {violation}")?;
         }
         write!(f, "replay: cargo run --release -p chaos -- sim {} --loud", self.replay)
     }

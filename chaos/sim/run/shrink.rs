@@ -3,11 +3,12 @@
 //! Every part that is left out and every limit moves all that comes later, so a rare failure seldom survives it with the same
 //! dice. Each smaller run is therefore played with several.
 
-use super::reduction::{Part, Reduction};
 use super::report::Report;
-use super::run::{Build, run_reduced};
-use super::swarm::RunConfig;
-use super::trace::Verbosity;
+use super::simulation::run_reduced;
+use crate::checkers::Property;
+use crate::config::{Part, Reduction, RunConfig};
+use crate::engine::Verbosity;
+use crate::machine::Build;
 use dunlin_core::base::Random;
 
 /// The smallest run that was found.
@@ -54,7 +55,7 @@ struct Search<'a> {
     seed: u64,
     build: Build<'a>,
     tries: u64,
-    property: &'static str,
+    property: Property,
     best: Shrunk,
     on_progress: &'a mut dyn FnMut(&Shrunk),
 }

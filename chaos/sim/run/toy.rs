@@ -3,8 +3,8 @@
 //! Every key carries its whole context, every primary is told everything again and again: too dear to
 //! ship, too simple to be wrong. What the checkers say of it is known beforehand.
 
-use super::checkers::ReplicaState;
-use super::machine::{AppendResult, BootOptions, DiskFaults, Machine, Process};
+use crate::checkers::ReplicaState;
+use crate::machine::{AppendResult, BootOptions, DiskFaults, Machine, Process};
 use dunlin_core::base::{HybridTime, Key, NodeId, Now, Random, Time};
 use dunlin_core::causal::{Actor, Content, Dot, DotSet, Filled, Object, entry_hash};
 use dunlin_core::node::{Effect, Input, StoreResponse, View};
@@ -479,13 +479,9 @@ fn finish(origin: Origin, outcome: Outcome, effects: &mut Vec<Effect>) {
 
 #[cfg(test)]
 mod tests {
-    use super::super::reduction::{Part, Reduction};
-    use super::super::run::run_reduced;
-    use super::super::shrink::shrink;
-    use super::super::swarm::Fault;
-    use super::super::trace::Verbosity;
-    use super::super::{Report, checkers::Violation};
     use super::*;
+    use crate::checkers::{Property, Violation};
+    use crate::{Fault, Part, Reduction, Report, Verbosity, run_reduced, shrink};
 
     /// The toy keeps no hints, lists no keys, keeps one layout, and does not know when a disk is lost.
     fn toy_run(seed: u64, flaw: Flaw) -> Report {
@@ -517,19 +513,19 @@ mod tests {
     #[test]
     fn every_flaw_is_found_within_a_hundred_seeds() {
         let cases = [
-            (Flaw::RespondsEarly, "P1"),
-            (Flaw::TokenCoversAll, "P2"),
-            (Flaw::ReadsLocally, "P3"),
-            (Flaw::TimeoutAsNotWritten, "P11"),
-            (Flaw::NeverResponds, "answered in time"),
-            (Flaw::NeverPushes, "P4"),
-            (Flaw::ForgetsContexts, "P5"),
-            (Flaw::TearsValues, "P7"),
-            (Flaw::AppliesTwice, "R18"),
+            (Flaw::RespondsEarly, Property::Durability),
+            (Flaw::TokenCoversAll, Property::NoLostUpdates),
+            (Flaw::ReadsLocally, Property::ReadYourWrites),
+            (Flaw::TimeoutAsNotWritten, Property::AccurateErrors),
+            (Flaw::NeverResponds, Property::TimelyResponse),
+            (Flaw::NeverPushes, Property::Convergence),
+            (Flaw::ForgetsContexts, Property::NoResurrection),
+            (Flaw::TearsValues, Property::Integrity),
+            (Flaw::AppliesTwice, Property::ForwardOnce),
         ];
         for (flaw, promise) in cases {
             let broken: Vec<Violation> = (0..100).flat_map(|seed| toy_run(seed, flaw).violations).collect();
-            assert!(broken.iter().any(|broken| broken.property.starts_with(promise)), "{flaw:?}: {broken:?}");
+            assert!(broken.iter().any(|broken| broken.property == promise), "{flaw:?}: {broken:?}");
         }
     }
 

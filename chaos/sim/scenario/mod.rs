@@ -7,24 +7,24 @@
 //! Owns: the language, and how each sentence is carried out. Must not know: how the core keeps its promises. Invariant: what a story
 //! leaves open (identities, delays, pages, segments) is drawn from the seed, so one story is many runs.
 
-mod sentence;
-mod stage;
+mod runner;
+mod step;
 
-pub use sentence::example_steps;
+pub use step::example_steps;
 
-use super::report::Report;
-use super::trace::Verbosity;
-use sentence::Step;
+use crate::engine::Verbosity;
+use crate::run::Report;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::path::{Path, PathBuf};
+use step::Step;
 
 /// A story that can be played.
 #[derive(Debug, Clone)]
 pub struct Scenario {
     path: PathBuf,
     nodes: usize,
-    copies: usize,
+    replicas: usize,
     keys: Vec<String>,
     lines: Vec<Line>,
 }
@@ -34,7 +34,7 @@ pub struct Scenario {
 struct Line {
     number: usize,
     text: String,
-    sentence: Step,
+    step: Step,
 }
 
 /// Why a file is no story.
@@ -59,48 +59,48 @@ impl Scenario {
         let told = told.filter(|(_, text)| !text.is_empty() && !text.starts_with('#'));
         let mut lines = Vec::new();
         for (number, text) in told {
-            let sentence = Step::parse(text).map_err(|why| wrong(number, format!("{text:?}: {why}")))?;
-            lines.push(Line { number, text: text.into(), sentence });
+            let step = Step::parse(text).map_err(|why| wrong(number, format!("{text:?}: {why}")))?;
+            lines.push(Line { number, text: text.into(), step });
         }
-        let Some(&Line { sentence: Step::Cluster { nodes, copies }, number, .. }) = lines.first() else {
+        let Some(&Line { step: Step::Cluster { nodes, replicas }, number, .. }) = lines.first() else {
             let first = lines.first().map_or(1, |line| line.number);
             return Err(wrong(first, "a story begins with its cluster: \"4 nodes keep 3 copies.\"".into()));
         };
-        if copies > nodes {
-            return Err(wrong(number, format!("{nodes} nodes cannot keep {copies} copies")));
+        if replicas > nodes {
+            return Err(wrong(number, format!("{nodes} nodes cannot keep {replicas} copies")));
         }
         for (at, line) in lines.iter().enumerate().skip(1) {
-            check_order(&lines[..at], &line.sentence, nodes).map_err(|why| wrong(line.number, why))?;
+            check_order(&lines[..at], &line.step, nodes).map_err(|why| wrong(line.number, why))?;
         }
-        if !lines.iter().any(|line| matches!(line.sentence, Step::End { .. })) {
+        if !lines.iter().any(|line| matches!(line.step, Step::End { .. })) {
             let last = lines.last().map_or(1, |line| line.number);
             return Err(wrong(last, "a story says how it ends: \"At the end apple is red.\"".into()));
         }
-        let keys: BTreeSet<&str> = lines.iter().filter_map(|line| line.sentence.key()).collect();
+        let keys: BTreeSet<&str> = lines.iter().filter_map(|line| line.step.key()).collect();
         let keys = keys.into_iter().map(str::to_owned).collect();
-        Ok(Scenario { path: path.into(), nodes, copies, keys, lines })
+        Ok(Scenario { path: path.into(), nodes, replicas, keys, lines })
     }
 
     /// Plays it with the dice of a seed. What the story says is judged, and every promise besides.
     pub fn run(&self, seed: u64, voice: Verbosity) -> Report {
-        stage::play(self, seed, voice)
+        runner::run(self, seed, voice)
     }
 }
 
 /// May this sentence follow those?
-fn check_order(before: &[Line], sentence: &Step, nodes: usize) -> Result<(), String> {
-    let is_end = |sentence: &Step| matches!(sentence, Step::End { .. });
+fn check_order(before: &[Line], step: &Step, nodes: usize) -> Result<(), String> {
+    let is_end = |step: &Step| matches!(step, Step::End { .. });
     let is_setting = |s: &Step| matches!(s, Step::Cluster { .. } | Step::Spare(_) | Step::Placement { .. });
-    if let Some(stranger) = sentence.nodes().into_iter().find(|node| *node >= nodes) {
+    if let Some(stranger) = step.nodes().into_iter().find(|node| *node >= nodes) {
         return Err(format!("there is no node {}: there are {nodes} nodes", letter(stranger)));
     }
-    if matches!(sentence, Step::Cluster { .. }) {
+    if matches!(step, Step::Cluster { .. }) {
         return Err("the cluster has been described".into());
     }
-    if before.last().is_some_and(|last| is_end(&last.sentence)) && !is_end(sentence) {
+    if before.last().is_some_and(|last| is_end(&last.step)) && !is_end(step) {
         return Err("after the end nothing happens".into());
     }
-    if is_setting(sentence) && !before.iter().all(|line| is_setting(&line.sentence)) {
+    if is_setting(step) && !before.iter().all(|line| is_setting(&line.step)) {
         return Err("where keys are and who waits outside is said before anything happens".into());
     }
     Ok(())
@@ -123,6 +123,7 @@ impl fmt::Display for ScenarioError {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::checkers::Property;
 
     fn parse(text: &str) -> Result<Scenario, ScenarioError> {
         Scenario::parse(Path::new("story.txt"), text)
@@ -160,7 +161,7 @@ mod tests {
             let report = parse(&format!("3 nodes keep 3 copies.\n{text}")).expect(text).run(1, Verbosity::Quiet);
             let broken = report.violations.first().expect(text);
             assert!(
-                broken.property == "the story" && broken.detail.starts_with(&format!("line {line}: ")),
+                broken.property == Property::Scenario && broken.detail.starts_with(&format!("line {line}: ")),
                 "{broken:?}"
             );
         }

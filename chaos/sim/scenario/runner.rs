@@ -1,283 +1,238 @@
-//! A story carried out, sentence by sentence.
+//! Executes the steps of a scenario on a simulated cluster.
 
-use super::sentence::{Action, Step};
-use super::{Line, Scenario, letter};
-use crate::WriteId;
-use crate::deaths::Grave;
-use crate::dunlin::DunlinMachine;
-use crate::oracle::WriteKind;
-use crate::report::Report;
-use crate::run::{FIRST_MEETING, LOOK};
-use crate::swarm::{Detection, NetworkFaults, RunConfig, Survivors};
-use crate::trace::Verbosity;
-use crate::world::{ANSWER_MARGIN, Phase, World};
-use dunlin_core::base::{Key, NodeId, Random};
-use dunlin_core::node::{ControlInput, NodeConfig};
-use dunlin_core::replication::{Options, Outcome, Quorum};
+use super::step::{Action, Step};
+use super::{Scenario, letter};
+use crate::checkers::Property;
+use crate::config::RunConfig;
+use crate::engine::{Phase, Verbosity};
+use crate::machine::DunlinMachine;
+use crate::node::Death;
+use crate::oracle::{WriteId, WriteKind, write_of};
+use crate::run::{CHECK_INTERVAL, Report, STARTUP_TIME, Simulation};
+use crate::workload::{RESPONSE_MARGIN, Workload};
+use dunlin_core::base::{Key, NodeId, Random, Time};
+use dunlin_core::replication::{Command, Options, Outcome, Quorum};
 use dunlin_core::ring::{Layout, LayoutNode};
-use dunlin_core::store::Durability;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
-/// So many that any choice of owners has some.
+/// Enough partitions that every set of primaries owns at least one.
 const PARTITIONS: u32 = 64;
 
-/// Names that are tried until a key falls to the nodes that the story gives it.
-const MOST_NAMES: u32 = 10_000;
+/// The number of key names to try in order to find one with the requested placement.
+const MAX_KEY_NAMES: u32 = 10_000;
 
-/// An operator's change is agreed on within less, or not at all.
-const AGREED_WITHIN: Duration = Duration::from_secs(15);
+/// The nodes must agree on a layout change within this time.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// A world that a story happens to.
-struct Stage<'a> {
+struct Runner<'a> {
     scenario: &'a Scenario,
-    world: World,
-    /// Clients by their names.
+    simulation: Simulation,
+    /// The index of each named client.
     clients: BTreeMap<&'a str, usize>,
-    /// What the values are called.
+    /// The name of the value of each put.
     values: BTreeMap<WriteId, &'a str>,
 }
 
-/// Plays a story.
-pub(super) fn play(scenario: &Scenario, seed: u64, voice: Verbosity) -> Report {
+pub(super) fn run(scenario: &Scenario, seed: u64, verbosity: Verbosity) -> Report {
     let mut random = Random::from_seed(seed);
-    let swarm = swarm(scenario, &mut random);
-    let world = World::built(swarm, random, &DunlinMachine::build, voice);
-    let mut stage = Stage { scenario, world, clients: BTreeMap::new(), values: BTreeMap::new() };
-    stage.set();
-    for line in &scenario.lines {
-        if !stage.world.broken.is_empty() {
-            break;
-        }
-        if let Err(why) = stage.carry_out(&line.sentence) {
-            stage.fails(line, &why);
-        }
+    let config = config(scenario, &mut random);
+    let simulation = Simulation::new(config, random, &DunlinMachine::build, verbosity);
+    let mut runner = Runner { scenario, simulation, clients: BTreeMap::new(), values: BTreeMap::new() };
+    if let Err(detail) = runner.run() {
+        runner.simulation.world.cx.fail(Property::Scenario, detail);
     }
-    stage.world.report(seed, format!("--scenario {} --seed {seed}", scenario.path.display()))
+    runner.simulation.into_report(seed, format!("--scenario {} --seed {seed}", scenario.path.display()))
 }
 
-/// Load and faults are the story's; all else is drawn.
-fn swarm(scenario: &Scenario, random: &mut Random) -> RunConfig {
-    let drawn = RunConfig::draw(random);
-    let sentences = || scenario.lines.iter().map(|line| &line.sentence);
-    let outside: BTreeSet<usize> = sentences().filter_map(outside_of).flatten().copied().collect();
-    let changes = sentences().any(|sentence| matches!(sentence, Step::Change { .. }));
+/// The scenario determines the cluster size, the requests and the faults. The seed determines the rest.
+fn config(scenario: &Scenario, random: &mut Random) -> RunConfig {
+    let drawn = RunConfig::scripted(random, scenario.nodes, scenario.replicas);
+    let steps = || scenario.lines.iter().map(|line| &line.step);
+    let spares: BTreeSet<usize> = steps().filter(|step| matches!(step, Step::Spare(_))).flat_map(Step::nodes).collect();
     RunConfig {
-        nodes: scenario.nodes,
-        replicas: scenario.copies,
-        max_replicas: scenario.copies,
-        initial_nodes: scenario.nodes - outside.len(),
+        initial_nodes: scenario.nodes - spares.len(),
         partitions: PARTITIONS,
         keys: scenario.keys.len(),
         clients: 0,
         operations: 0,
         think_time: Duration::ZERO,
-        listings: 0.0,
         padding: drawn.padding.min(9_000),
-        // Not quite fair: requests may fail when the story breaks something.
-        network: NetworkFaults { delay: Duration::from_millis(1), ..NetworkFaults::NONE },
-        detection: Detection::Real,
-        scrub: None,
-        // None comes by itself; that there are some is for the judges.
-        layout_changes: changes.then_some(Duration::MAX),
-        actor_gc_requests: None,
-        deaths: false,
-        policy_changes: None,
-        faults: BTreeSet::new(),
-        hint_bytes: NodeConfig::default().hint_bytes,
-        durability: Durability::Fsync,
-        survivors: Survivors::All,
+        layout_changes: steps().any(|step| matches!(step, Step::Change { .. })).then_some(RunConfig::SCRIPTED),
         ..drawn
     }
 }
 
-fn outside_of(sentence: &Step) -> Option<&Vec<usize>> {
-    match sentence {
-        Step::Spare(nodes) => Some(nodes),
-        _ => None,
-    }
-}
-
-impl<'a> Stage<'a> {
-    /// Every node starts, and they find each other.
-    fn set(&mut self) {
-        let keys = self.scenario.keys.iter().map(|key| self.key_named(key)).collect();
-        match keys {
-            Ok(keys) => self.world.workload.set_keys(keys),
-            Err(why) => self.world.breaks("the story", why),
+impl<'a> Runner<'a> {
+    fn run(&mut self) -> Result<(), String> {
+        let keys = self.scenario.keys.iter().map(|name| self.find_key(name)).collect::<Result<_, _>>()?;
+        self.simulation.world.clients.workload_mut().set_keys(keys);
+        self.simulation.start_nodes();
+        self.simulation.run_for(STARTUP_TIME);
+        for line in &self.scenario.lines {
+            if self.simulation.has_failed() {
+                break;
+            }
+            self.execute(&line.step).map_err(|error| format!("line {}: {:?}: {error}", line.number, line.text))?;
         }
-        self.world.start();
-        self.world.go_on_for(FIRST_MEETING);
+        Ok(())
     }
 
-    fn fails(&mut self, line: &Line, why: &str) {
-        self.world.breaks("the story", format!("line {}: {:?}: {why}", line.number, line.text));
-    }
-
-    /// A key of this name, on the nodes that the story says.
-    fn key_named(&self, name: &str) -> Result<Key, String> {
-        let homes = self.scenario.lines.iter().find_map(|line| match &line.sentence {
+    /// Returns a key that starts with `name` and has the primaries that the scenario requests, if any.
+    fn find_key(&self, name: &str) -> Result<Key, String> {
+        let wanted = self.scenario.lines.iter().find_map(|line| match &line.step {
             Step::Placement { key, nodes } if key == name => Some(self.ids(nodes)),
             _ => None,
         });
-        let layout = &self.world.first;
+        let layout = self.simulation.world.nodes.first_layout();
         let fits = |key: &Key| {
-            let owners = layout.primaries(layout.partitioning.of(key)).iter().copied().collect::<BTreeSet<NodeId>>();
-            homes.as_ref().is_none_or(|homes| owners == *homes)
+            let primaries: BTreeSet<NodeId> = layout.primaries(layout.partitioning.of(key)).iter().copied().collect();
+            wanted.as_ref().is_none_or(|wanted| primaries == *wanted)
         };
-        let names = (0..MOST_NAMES).map(|number| Key::new(format!("{name}-{number}")).expect("a short key"));
-        names.into_iter().find(fits).ok_or_else(|| format!("{name} cannot be on those nodes and no others"))
+        let mut keys = (0..MAX_KEY_NAMES).filter_map(|number| Key::new(format!("{name}-{number}")).ok());
+        keys.find(fits).ok_or_else(|| format!("no partition has the primaries requested for {name}"))
     }
 
     fn ids(&self, nodes: &[usize]) -> BTreeSet<NodeId> {
-        nodes.iter().map(|node| self.world.layout.nodes[*node].id).collect()
+        nodes.iter().map(|node| self.simulation.world.nodes[*node].id()).collect()
     }
 
-    fn carry_out(&mut self, sentence: &'a Step) -> Result<(), String> {
-        let world = &mut self.world;
-        match sentence {
+    fn key_index(&self, name: &str) -> usize {
+        self.scenario.keys.iter().position(|key| key == name).unwrap_or_default()
+    }
+
+    fn execute(&mut self, step: &'a Step) -> Result<(), String> {
+        let world = &mut self.simulation.world;
+        match step {
             Step::Cluster { .. } | Step::Spare(_) | Step::Placement { .. } => {}
-            Step::Request { client, key, node, action: wish } => return self.ask(client, key, *node, wish),
+            Step::Request { client, key, node, action } => return self.request(client, key, *node, action),
             Step::Crash(nodes) => nodes.iter().for_each(|node| {
                 world.kill(*node);
                 world.cut_power(*node);
             }),
             Step::Restart(nodes) => {
                 nodes.iter().for_each(|node| world.restart(*node));
-                world.go_on_for(FIRST_MEETING);
+                self.simulation.run_for(STARTUP_TIME);
             }
             Step::DiskLost(node) => {
-                world.lose();
+                world.record_disk_loss();
                 world.kill(*node);
-                world.empty_disk(*node);
+                world.nodes.wipe(*node);
             }
-            Step::Pause(nodes, length) => nodes.iter().for_each(|node| world.pause(*node, *length)),
-            Step::Isolate(nodes) => world.network.isolate(nodes, world.swarm.nodes),
-            Step::Heal => world.network.heal_partitions(),
-            Step::ClockJumps(node, size_ms) => world.stations[*node].skew_ms += size_ms,
-            Step::Wait(length) => world.go_on_for(*length),
-            Step::Change { joins, leaves } => return self.change(*joins, *leaves),
-            Step::HintFor(node) => return self.hints(&[*node]),
+            Step::Pause(nodes, duration) => nodes.iter().for_each(|node| world.pause(*node, *duration)),
+            Step::Isolate(nodes) => world.transport.network().isolate(nodes, world.nodes.len()),
+            Step::Heal => world.transport.network().heal_partitions(),
+            Step::ClockJumps(node, by_ms) => world.nodes[*node].clock.jump(*by_ms),
+            Step::Wait(duration) => self.simulation.run_for(*duration),
+            Step::Change { joins, leaves } => return self.change_layout(*joins, *leaves),
+            Step::HintFor(node) => {
+                return if self.hints_for(&[*node]) > 0 { Ok(()) } else { Err("no such hint exists".into()) };
+            }
             Step::NoHint => {
-                let all: Vec<usize> = (0..self.scenario.nodes).collect();
-                return match self.hints(&all) {
-                    Ok(()) => Err("one does".into()),
-                    Err(_) => Ok(()),
-                };
+                let hints = self.hints_for(&Vec::from_iter(0..self.scenario.nodes));
+                return if hints == 0 { Ok(()) } else { Err(format!("{hints} hints are pending")) };
             }
-            Step::End { key, values } => return self.end(key, values),
+            Step::End { key, values } => return self.check_final_values(key, values),
         }
         Ok(())
     }
 
-    /// Does anybody hold a hint for one of these?
-    fn hints(&mut self, nodes: &[usize]) -> Result<(), String> {
+    fn hints_for(&mut self, nodes: &[usize]) -> usize {
         let targets = self.ids(nodes);
-        let running = self.world.stations.iter_mut().filter_map(|station| station.running.as_mut());
-        let held: usize = running.map(|running| running.process.hints(&targets)).sum();
-        if held > 0 { Ok(()) } else { Err("none does".into()) }
+        self.simulation.world.nodes.iter_mut().map(|node| node.hints(&targets)).sum()
     }
 
-    fn key(&self, name: &str) -> usize {
-        self.scenario.keys.iter().position(|key| key == name).unwrap_or_default()
-    }
-
-    /// A client asks a node, and waits for the answer.
-    fn ask(&mut self, client: &'a str, key: &str, node: usize, wish: &'a Action) -> Result<(), String> {
-        if self.world.stations[node].running.is_none() {
-            return Err(format!("{} is down", letter(node)));
+    fn request(&mut self, client: &'a str, key: &str, node: usize, action: &'a Action) -> Result<(), String> {
+        if !self.simulation.world.nodes[node].is_running() {
+            return Err(format!("node {} is down", letter(node)));
         }
-        let (key, next) = (self.key(key), self.clients.len());
+        let (key, next) = (self.key_index(key), self.clients.len());
         let client = *self.clients.entry(client).or_insert(next);
-        let kind = match wish {
+        let kind = match action {
             Action::Read(_) => None,
             Action::Delete => Some(WriteKind::Delete),
             Action::Write(_) | Action::RejectedWrite(_) => Some(WriteKind::Put),
         };
-        let (world, options) = (&mut self.world, Options::default());
-        let request = world.new_request();
-        let command = world.workload.scripted_request(client, key, kind, options, request, world.now);
-        if let (Action::Write(value) | Action::RejectedWrite(value), Some(write)) =
-            (wish, world.workload.write_of(request))
-        {
+        let mut write = None;
+        let response = self.call(node, |workload, request, now| {
+            let command = workload.scripted_request(client, key, kind, Options::default(), request, now);
+            write = workload.write_of(request);
+            command
+        });
+        if let (Action::Write(value) | Action::RejectedWrite(value), Some(write)) = (action, write) {
             self.values.insert(write, value);
         }
-        world.command(node, request, command);
-        let outcome = self.answer_to(request, options.timeout_ms);
-        match (wish, &outcome) {
-            (Action::Read(expected), Some(Outcome::Read(_))) => self.sees(expected, &outcome),
+        match (action, &response) {
+            (Action::Read(expected), _) => self.check_read(expected, response),
             (Action::Write(_) | Action::Delete, Some(Outcome::Written(_))) => Ok(()),
             (Action::RejectedWrite(_), Some(Outcome::Failed(failure))) if failure.nothing_written() => Ok(()),
-            _ => Err(format!("the answer is {outcome:?}")),
+            _ => Err(format!("the response is {response:?}")),
         }
     }
 
-    fn answer_to(&mut self, request: u64, timeout_ms: u64) -> Option<Outcome> {
-        let until = self.world.now + Duration::from_millis(timeout_ms) + ANSWER_MARGIN;
-        while !self.world.last_answers.contains_key(&request) && self.world.step(until) {}
-        self.world.last_answers.remove(&request)
+    /// Sends the command that `build` creates to `node`, and runs until the response arrives or is overdue.
+    fn call(&mut self, node: usize, build: impl FnOnce(&mut Workload, u64, Time) -> Command) -> Option<Outcome> {
+        let (mut until, world) = (self.simulation.now(), &mut self.simulation.world);
+        let request = world.clients.send_scripted(&mut world.cx, &world.nodes[node], |workload, request, now| {
+            let command = build(workload, request, now);
+            until = now + Duration::from_millis(command.options.timeout_ms) + RESPONSE_MARGIN;
+            command
+        });
+        while !self.simulation.world.clients.is_idle() && self.simulation.step(until) {}
+        self.simulation.world.clients.take_response(request)
     }
 
-    fn sees(&self, expected: &[String], outcome: &Option<Outcome>) -> Result<(), String> {
-        let Some(Outcome::Read(read)) = outcome else { return Err(format!("the answer is {outcome:?}")) };
-        let values = read.state.versions.iter().filter_map(|version| crate::write_of(&version.content.value));
-        let mut seen: Vec<&str> =
-            values.map(|write| self.values.get(&write).copied().unwrap_or("a stranger")).collect();
-        seen.sort_unstable();
-        if seen == expected { Ok(()) } else { Err(format!("seen is {seen:?}")) }
+    fn check_read(&self, expected: &[String], response: Option<Outcome>) -> Result<(), String> {
+        let Some(Outcome::Read(read)) = response else { return Err(format!("the response is {response:?}")) };
+        let writes = read.state.versions.iter().filter_map(|version| write_of(&version.content.value));
+        let mut values: Vec<&str> = writes.map(|write| self.values.get(&write).copied().unwrap_or("?")).collect();
+        values.sort_unstable();
+        if values == expected { Ok(()) } else { Err(format!("the read returned {values:?}")) }
     }
 
-    /// All that was broken is mended, every promise is judged, and then every node must show these values.
-    fn end(&mut self, key: &str, expected: &[String]) -> Result<(), String> {
-        if self.world.phase == Phase::Storm {
-            self.world.calm();
+    /// Runs the liveness phase with all its checks, then checks that every node returns the expected values.
+    fn check_final_values(&mut self, key: &str, expected: &[String]) -> Result<(), String> {
+        if self.simulation.world.cx.phase() == Phase::Safety {
+            self.simulation.run_liveness_phase();
         }
-        if !self.world.broken.is_empty() {
+        if self.simulation.has_failed() {
             return Ok(());
         }
-        let key = self.key(key);
-        for node in self.world.living() {
-            let world = &mut self.world;
-            let request = world.new_request();
-            let command = world.workload.final_read(key, Quorum::All, request, world.now);
-            let timeout_ms = command.options.timeout_ms;
-            world.command(node, request, command);
-            let outcome = self.answer_to(request, timeout_ms);
-            self.sees(expected, &outcome).map_err(|why| format!("at {}: {why}", letter(node)))?;
+        let key = self.key_index(key);
+        for node in self.simulation.world.nodes.living() {
+            let response =
+                self.call(node, |workload, request, now| workload.final_read(key, Quorum::All, request, now));
+            self.check_read(expected, response).map_err(|error| format!("at node {}: {error}", letter(node)))?;
         }
         Ok(())
     }
 
-    /// An operator changes the layout. Whoever is down when it is replaced is declared dead.
-    fn change(&mut self, joins: Option<usize>, leaves: Option<usize>) -> Result<(), String> {
-        let newest = self.world.newest_layout();
-        let all = Arc::clone(&self.world.layout);
-        let is =
-            |number: Option<usize>, node: &LayoutNode| number.is_some_and(|number| all.nodes[number].id == node.id);
-        let stay = newest.nodes.iter().filter(|node| !is(leaves, node)).cloned();
-        let nodes = stay.chain(joins.map(|node| all.nodes[node].clone())).collect();
+    /// Adds, removes or replaces a node. A node that is down when it is replaced is declared dead.
+    fn change_layout(&mut self, joins: Option<usize>, leaves: Option<usize>) -> Result<(), String> {
+        let world = &mut self.simulation.world;
+        let (newest, leaving) = (world.nodes.newest_layout(), leaves.map(|node| world.nodes[node].id()));
+        let mut nodes: Vec<LayoutNode> = newest.nodes.iter().filter(|node| Some(node.id) != leaving).cloned().collect();
+        nodes.extend(joins.map(|node| world.nodes.full_layout().nodes[node].clone()));
         let mut next = newest.change(nodes, newest.replicas).map_err(|error| error.to_string())?;
-        let dead = leaves.filter(|node| joins.is_some() && self.world.stations[*node].running.is_none());
-        if let Some(dead) = dead {
-            next = next.declaring_dead([all.nodes[dead].id]).map_err(|error| error.to_string())?;
-            self.world.lose();
-            self.world.stations[dead].grave = Some(Grave::Closed);
+        if let Some(dead) = leaves.filter(|node| joins.is_some() && !world.nodes[*node].is_running()) {
+            next = next.declaring_dead([world.nodes[dead].id()]).map_err(|error| error.to_string())?;
+            world.record_disk_loss();
+            world.nodes[dead].set_death(Some(Death::Final));
         }
-        self.apply(&newest, next)
+        self.apply_layout(newest.version, next)
     }
 
-    fn apply(&mut self, newest: &Layout, next: Layout) -> Result<(), String> {
-        let world = &mut self.world;
-        let running = |node: &usize| world.stations[*node].running.is_some();
-        let operator = world.living().into_iter().find(running).ok_or("everybody is down")?;
-        world.next_change += 1;
-        let (request, expected) = (world.next_change, newest.version);
-        world.control_later(operator, ControlInput::Apply { request, expected, layout: Arc::new(next) });
-        let until = world.now + AGREED_WITHIN;
-        while world.newest_layout().version == expected && world.now < until && world.broken.is_empty() {
-            world.go_on_for(LOOK);
+    fn apply_layout(&mut self, expected: u64, next: Layout) -> Result<(), String> {
+        let world = &mut self.simulation.world;
+        let running = world.nodes.living().into_iter().find(|node| world.nodes[*node].is_running());
+        world.propose_layout(running.ok_or("all nodes are down")?, expected, next);
+        let until = self.simulation.now() + CHANGE_TIMEOUT;
+        while self.simulation.world.nodes.newest_layout().version == expected {
+            if self.simulation.now() >= until || self.simulation.has_failed() {
+                return Err("the nodes did not agree on the new layout".into());
+            }
+            self.simulation.run_for(CHECK_INTERVAL);
         }
-        if world.newest_layout().version > expected { Ok(()) } else { Err("nobody agrees on it".into()) }
+        Ok(())
     }
 }

@@ -37,7 +37,7 @@ pub fn example_steps() -> impl Iterator<Item = &'static str> {
 /// What is said. Nodes are numbers here.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Step {
-    Cluster { nodes: usize, copies: usize },
+    Cluster { nodes: usize, replicas: usize },
     Spare(Vec<usize>),
     Placement { key: String, nodes: Vec<usize> },
     Request { client: String, key: String, node: usize, action: Action },
@@ -72,8 +72,8 @@ impl Step {
         let text = text.strip_suffix('.').ok_or("a sentence ends with a full stop")?;
         let words: Vec<&str> = text.split_whitespace().collect();
         Ok(match words.as_slice() {
-            [nodes, "nodes", "keep", copies, "copies" | "copy"] => {
-                Step::Cluster { nodes: count(nodes)?, copies: count(copies)? }
+            [nodes, "nodes", "keep", replicas, "copies" | "copy"] => {
+                Step::Cluster { nodes: count(nodes)?, replicas: count(replicas)? }
             }
             [nodes @ .., "wait" | "waits", "outside"] => Step::Spare(nodes_of(nodes)?),
             ["At", "the", "end", key, "is", values @ ..] => {

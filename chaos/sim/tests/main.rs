@@ -2,8 +2,8 @@
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test may fail by panicking")]
 
+mod actor_churn;
 mod crash;
 mod golden;
 mod scenarios;
 mod simulation;
-mod wear;

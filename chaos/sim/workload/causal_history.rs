@@ -3,8 +3,8 @@
 //! A write without token supersedes what its coordinator saw, which no client can know. Its answer's
 //! context says it. What a token said is kept for [`check_exact`](super::checkers::check_exact) alone.
 
-use super::WriteId;
-use super::checkers::{Lineage, Superseded, covers};
+use crate::checkers::{Lineage, Superseded, covers};
+use crate::oracle::WriteId;
 use dunlin_core::causal::{Dot, DotSet, Outline};
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};

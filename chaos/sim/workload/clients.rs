@@ -1,99 +1,197 @@
-//! Requests on their way: from a client to a node, and the answer back to whoever judges it.
+//! Sends client requests to nodes and passes the responses to the checkers.
 
-use super::checkers::{RequestStatus, check_durable};
+use super::copies::DurableCopies;
+use super::generator::{ClientRequest, HARNESS, Workload};
 use super::outcomes::outcome_name;
-use super::workload::{ClientRequest, HARNESS};
-use super::world::{ANSWER_MARGIN, Happening, Phase, World};
-use dunlin_core::base::Key;
+use crate::checkers::{InFlightRequests, RequestStatus, check_durable};
+use crate::engine::{Context, Event, Phase, ProcessEvent};
+use crate::node::{Nodes, SimNode};
+use crate::oracle::Oracle;
+use dunlin_core::base::{Key, Time};
+use dunlin_core::causal::DotSet;
 use dunlin_core::node::Input;
-use dunlin_core::replication::{Command, ListCommand, Outcome};
+use dunlin_core::replication::{Command, Outcome};
+use dunlin_core::ring::{PartitionId, Partitioning};
+use dunlin_core::store::Record;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-impl World {
-    /// A client's turn: it asks a running node for something.
-    pub(super) fn client(&mut self, client: usize) {
-        if self.workload.remaining == 0 || self.phase == Phase::Calm {
+/// A node must respond to a request at most this long after the request's timeout.
+pub(crate) const RESPONSE_MARGIN: Duration = Duration::from_secs(1);
+
+/// The longest timeout that a client uses.
+const MAX_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The time after which a client tries again if no node is running.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// The clients of a run and their requests in flight.
+pub(crate) struct Clients {
+    workload: Workload,
+    partitioning: Partitioning,
+    in_flight: InFlightRequests,
+    copies: DurableCopies,
+    /// Responses received after the random workload has ended, for the final checks and for scenarios.
+    responses: BTreeMap<u64, Outcome>,
+    last_request: u64,
+}
+
+impl Clients {
+    pub(crate) fn new(workload: Workload, partitioning: Partitioning) -> Self {
+        Self {
+            workload,
+            partitioning,
+            in_flight: InFlightRequests::default(),
+            copies: DurableCopies::default(),
+            responses: BTreeMap::new(),
+            last_request: 0,
+        }
+    }
+
+    pub(crate) fn workload(&self) -> &Workload {
+        &self.workload
+    }
+
+    pub(crate) fn workload_mut(&mut self) -> &mut Workload {
+        &mut self.workload
+    }
+
+    pub(crate) fn oracle(&self) -> &Oracle {
+        self.workload.oracle()
+    }
+
+    pub(crate) fn oracle_mut(&mut self) -> &mut Oracle {
+        self.workload.oracle_mut()
+    }
+
+    /// Returns whether no request is in flight.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.in_flight.is_empty()
+    }
+
+    /// Schedules the next request of `client` after a random think time.
+    pub(crate) fn schedule_next(cx: &mut Context, client: usize) {
+        let delay = cx.up_to(cx.config().think_time);
+        cx.after(delay, Event::Client { client });
+    }
+
+    /// Sends the next random request of `client` to a random running node.
+    pub(crate) fn send_next(&mut self, cx: &mut Context, nodes: &Nodes, client: usize) {
+        if self.has_ended(cx) {
             return;
         }
-        let up: Vec<usize> = (0..self.swarm.nodes).filter(|node| self.stations[*node].running.is_some()).collect();
-        match self.random.pick(&up).copied() {
-            Some(node) => {
-                let request = self.new_request();
-                match self.workload.next(client, request, self.now) {
-                    ClientRequest::Command(command) => self.command(node, request, command),
-                    ClientRequest::List(command) => self.list(node, request, command),
-                }
-            }
-            None => self.after(Duration::from_millis(100), Happening::Client { client }),
-        }
+        let running: Vec<&SimNode> = nodes.iter().filter(|node| node.is_running()).collect();
+        let Some(node) = cx.random().pick(&running) else { return cx.after(RETRY_DELAY, Event::Client { client }) };
+        let request = self.next_request();
+        let (timeout_ms, input) = match self.workload.next(client, request, cx.now()) {
+            ClientRequest::Command(command) => (command.options.timeout_ms, Input::Command { request, command }),
+            ClientRequest::List(command) => (command.options.timeout_ms, Input::List { request, command }),
+        };
+        self.send(cx, node, request, timeout_ms, input);
     }
 
-    pub(super) fn new_request(&mut self) -> u64 {
-        self.next_request += 1;
-        self.next_request
+    /// Sends the command that `build` creates from the workload, a new request id and the time. Returns the id.
+    pub(crate) fn send_scripted(
+        &mut self,
+        cx: &mut Context,
+        node: &SimNode,
+        build: impl FnOnce(&mut Workload, u64, Time) -> Command,
+    ) -> u64 {
+        let request = self.next_request();
+        let command = build(&mut self.workload, request, cx.now());
+        self.send(cx, node, request, command.options.timeout_ms, Input::Command { request, command });
+        request
     }
 
-    /// Sends a command to a running node.
-    pub(super) fn command(&mut self, node: usize, request: u64, command: Command) {
-        let timeout_ms = command.options.timeout_ms;
-        self.put(node, request, timeout_ms, Input::Command { request, command });
+    /// Removes and returns the response to a scripted request, if it has arrived.
+    pub(crate) fn take_response(&mut self, request: u64) -> Option<Outcome> {
+        self.responses.remove(&request)
     }
 
-    fn list(&mut self, node: usize, request: u64, command: ListCommand) {
-        let timeout_ms = command.options.timeout_ms;
-        self.put(node, request, timeout_ms, Input::List { request, command });
+    fn has_ended(&self, cx: &Context) -> bool {
+        self.workload.is_exhausted() || cx.phase() == Phase::Liveness
     }
 
-    fn put(&mut self, node: usize, request: u64, timeout_ms: u64, asked: Input) {
-        let patience = Duration::from_millis(timeout_ms) + ANSWER_MARGIN;
-        let arrival = self.now.max(self.stations[node].paused_until);
-        self.requests.sent(request, node, arrival + patience);
+    fn next_request(&mut self) -> u64 {
+        self.last_request += 1;
+        self.last_request
+    }
+
+    fn send(&mut self, cx: &mut Context, node: &SimNode, request: u64, timeout_ms: u64, input: Input) {
+        let deadline = cx.now().max(node.paused_until()) + Duration::from_millis(timeout_ms) + RESPONSE_MARGIN;
+        self.in_flight.sent(request, node.index(), deadline);
         let write = self.workload.write_of(request).map_or(u64::MAX, |write| u64::from(write.0));
-        self.note(node, "command", request, write);
-        self.schedule(arrival + patience, Happening::Overdue { request });
-        let boot = self.stations[node].boot;
-        self.after(Duration::ZERO, Happening::Ask { node, boot, asked: Box::new(asked) });
+        cx.record(node.index(), "request", request, write);
+        cx.schedule(deadline, Event::RequestDeadline { request });
+        node.after(cx, Duration::ZERO, ProcessEvent::Request(Box::new(input)));
     }
 
-    /// A node answers: every promise that can be judged by that is.
-    pub(super) fn answer(&mut self, node: usize, request: u64, outcome: Outcome) {
-        self.note(node, outcome_name(&outcome), request, 0);
-        self.tally.count(&format!("answer: {}", outcome_name(&outcome)));
-        if let Some(broken) = self.requests.responded(request, node) {
-            self.broken.push(broken);
-            return;
+    /// Checks a response from `node` and schedules the client's next request.
+    pub(crate) fn receive(&mut self, cx: &mut Context, nodes: &Nodes, node: usize, request: u64, outcome: Outcome) {
+        cx.record(node, outcome_name(&outcome), request, 0);
+        cx.count(&format!("response: {}", outcome_name(&outcome)));
+        if let Some(violation) = self.in_flight.responded(request, node) {
+            return cx.report([violation]);
         }
         if let (Outcome::Written(written), Some(key)) = (&outcome, self.workload.key_of(request)) {
-            let durable_on = self.copies.count(self.layout.partitioning.of(key), &written.live);
-            self.broken.extend(durable_on.and_then(|nodes| check_durable(written.acks, nodes)));
+            let durable_on = self.copies.count(self.partitioning.of(key), &written.live);
+            cx.report(durable_on.and_then(|nodes| check_durable(written.acks, nodes)));
         }
-        // Nobody but the harness itself asks any more.
-        if self.phase == Phase::Calm || self.workload.remaining == 0 {
-            self.last_answers.insert(request, outcome.clone());
+        if self.has_ended(cx) {
+            self.responses.insert(request, outcome.clone());
         }
         let on_disks = |key: &Key| {
-            let partition = self.layout.partitioning.of(key);
-            let states = self.stations.iter().map(|station| station.stored_states(partition, key));
+            let states = nodes.iter().map(|node| node.stored_states(self.partitioning.of(key), key));
             states.collect::<Option<Vec<_>>>().map(|states| states.concat())
         };
-        let (client, broken) = self.workload.check_response(request, outcome, self.now, &on_disks);
-        self.broken.extend(broken);
+        let (client, violations) = self.workload.check_response(request, outcome, cx.now(), &on_disks);
+        cx.report(violations);
         if let Some(client) = client.filter(|client| *client != HARNESS) {
-            self.go_on(client);
+            Self::schedule_next(cx, client);
         }
     }
 
-    /// A client thinks, then asks again.
-    pub(super) fn go_on(&mut self, client: usize) {
-        let delay = self.up_to(self.swarm.think_time);
-        self.after(delay, Happening::Client { client });
-    }
-
-    pub(super) fn overdue(&mut self, request: u64) {
-        match self.requests.status(request, self.now) {
+    /// Reports a violation if `request` is still in flight after its deadline.
+    pub(crate) fn check_deadline(&self, cx: &mut Context, request: u64) {
+        match self.in_flight.status(request, cx.now()) {
             RequestStatus::Finished => {}
-            RequestStatus::Extended(at) => self.schedule(at, Happening::Overdue { request }),
-            RequestStatus::Overdue(broken) => self.broken.push(broken),
+            RequestStatus::Extended(deadline) => cx.schedule(deadline, Event::RequestDeadline { request }),
+            RequestStatus::Overdue(violation) => cx.report([violation]),
         }
+    }
+
+    /// Extends the deadlines of the requests at a node that is paused until the given time.
+    pub(crate) fn node_paused(&mut self, node: usize, until: Time) {
+        self.in_flight.extend_deadlines(node, until, MAX_TIMEOUT + RESPONSE_MARGIN);
+    }
+
+    /// Abandons the requests at a node whose process has exited. Their clients continue with new requests.
+    pub(crate) fn node_stopped(&mut self, cx: &mut Context, node: usize) {
+        for request in self.in_flight.abandon_all(node) {
+            if let Some(client) = self.workload.abandoned(request, cx.now()) {
+                Self::schedule_next(cx, client);
+            }
+        }
+    }
+
+    /// Records that `record` has become durable on `node`.
+    pub(crate) fn record_durable(&mut self, node: usize, record: &Record) {
+        self.copies.durable(node, record);
+        self.workload.stored(node, record);
+    }
+
+    /// Records that recovery on `node` found `dots` in the log.
+    pub(crate) fn record_recovered(&mut self, node: usize, partition: PartitionId, dots: &DotSet) {
+        self.copies.recovered(node, partition, dots);
+        self.workload.recovered(node, dots, |key| self.partitioning.of(key) == partition);
+    }
+
+    /// Records that `node` has reset its clocks of `partitions` (clock-reset rule).
+    pub(crate) fn record_clock_reset(&mut self, node: usize, partitions: &[PartitionId]) {
+        partitions.iter().for_each(|partition| self.copies.reset(node, *partition));
+        self.workload.mark_orphans(|key, dot| {
+            let partition = self.partitioning.of(key);
+            partitions.contains(&partition) && self.copies.is_orphan(partition, dot)
+        });
     }
 }

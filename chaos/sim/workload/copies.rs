@@ -12,7 +12,7 @@ pub(super) struct DurableCopies {
     /// against the disks that may be lost.
     holders: BTreeMap<(PartitionId, Dot), BTreeSet<usize>>,
     /// Replicas whose clock is void (PROTOCOL R8) and that have joined no other's since, with the dots they have stored meanwhile.
-    void: BTreeMap<(PartitionId, usize), BTreeSet<Dot>>,
+    since_reset: BTreeMap<(PartitionId, usize), BTreeSet<Dot>>,
 }
 
 impl DurableCopies {
@@ -22,7 +22,7 @@ impl DurableCopies {
             Body::Object { object, dots, .. } => (dots, object.versions.as_slice()),
             Body::Hint(hint) => (&hint.dots, hint.state.versions.as_slice()),
             Body::Join { dots } => {
-                self.void.remove(&(record.partition, node));
+                self.since_reset.remove(&(record.partition, node));
                 (dots, &[][..])
             }
             _ => return,
@@ -40,14 +40,14 @@ impl DurableCopies {
     }
 
     /// A replica has lost its clock and keeps its versions.
-    pub(super) fn void(&mut self, node: usize, partition: PartitionId) {
-        self.void.insert((partition, node), BTreeSet::new());
+    pub(super) fn reset(&mut self, node: usize, partition: PartitionId) {
+        self.since_reset.insert((partition, node), BTreeSet::new());
     }
 
     /// Has every node that ever had the dot lost its clock since, and heard neither of the dot again nor of another's clock?
     pub(super) fn is_orphan(&self, partition: PartitionId, dot: Dot) -> bool {
         let has_forgotten =
-            |node: &usize| self.void.get(&(partition, *node)).is_some_and(|since| !since.contains(&dot));
+            |node: &usize| self.since_reset.get(&(partition, *node)).is_some_and(|since| !since.contains(&dot));
         self.holders.get(&(partition, dot)).is_some_and(|nodes| nodes.iter().all(has_forgotten))
     }
 
@@ -59,7 +59,7 @@ impl DurableCopies {
 
     fn hold(&mut self, node: usize, partition: PartitionId, dot: Dot) {
         self.holders.entry((partition, dot)).or_default().insert(node);
-        if let Some(since) = self.void.get_mut(&(partition, node)) {
+        if let Some(since) = self.since_reset.get_mut(&(partition, node)) {
             since.insert(dot);
         }
     }
@@ -92,17 +92,17 @@ mod tests {
         assert!(!copies.is_orphan(partition, dot), "nobody has had it");
         copies.recovered(0, partition, &dot.into());
         copies.recovered(1, partition, &dot.into());
-        copies.void(0, partition);
-        copies.void(1, PartitionId(1));
-        copies.void(2, partition);
+        copies.reset(0, partition);
+        copies.reset(1, PartitionId(1));
+        copies.reset(2, partition);
         assert!(!copies.is_orphan(partition, dot), "a sound replica has it");
-        copies.void(1, partition);
+        copies.reset(1, partition);
         copies.recovered(1, partition, &other.into());
         assert!(copies.is_orphan(partition, dot));
         copies.recovered(1, partition, &dot.into());
         assert!(!copies.is_orphan(partition, dot), "it was stored again");
         copies.durable(0, &Record { partition, body: Body::Join { dots: other.into() } });
-        copies.void(1, partition);
+        copies.reset(1, partition);
         assert!(!copies.is_orphan(partition, dot), "one has learned from the other in time");
     }
 }

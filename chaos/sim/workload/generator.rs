@@ -1,14 +1,13 @@
 //! Clients: what they ask, what they remember, what they check in every answer.
 
-use super::checkers::{
-    ObservedPage, ObservedRead, Superseded, Violation, check_accurate_errors, check_available, check_dots,
+use super::causal_history::{CausalHistory, Learned, Link, Replicated};
+use super::pages::{PageRequest, Pages};
+use crate::checkers::{
+    ObservedPage, ObservedRead, Property, Superseded, Violation, check_accurate_errors, check_available, check_dots,
     check_integrity, check_listing, check_quorum, check_resurrected, check_siblings, check_stale, covers,
 };
-use super::claims::{CausalHistory, Learned, Link, Replicated};
-use super::oracle::{Oracle, Seen, Write, WriteKind, WriteStatus};
-use super::pages::{PageRequest, Pages};
-use super::swarm::{Fault, RunConfig};
-use super::{WriteId, WriteSet, value_of};
+use crate::config::{Fault, RunConfig};
+use crate::oracle::{Oracle, Seen, Write, WriteId, WriteKind, WriteSet, WriteStatus, value_of, write_of};
 use dunlin_core::base::{Key, Random, Time};
 use dunlin_core::causal::{Dot, DotSet, Filled, Outline};
 use dunlin_core::replication::{
@@ -79,7 +78,7 @@ pub(super) enum ClientRequest {
 }
 
 /// All clients of a run, and their history.
-pub(super) struct Workload {
+pub(crate) struct Workload {
     random: Random,
     config: RunConfig,
     /// Copies of every key: N, or the nodes if there are fewer.
@@ -93,16 +92,16 @@ pub(super) struct Workload {
     causal: CausalHistory,
     pages: Pages,
     /// What clients were told.
-    pub oracle: Oracle,
+    oracle: Oracle,
     /// Requests that clients have yet to send.
-    pub remaining: usize,
+    remaining: usize,
     /// Acknowledged writes and successful reads.
-    pub succeeded: u64,
+    succeeded: u64,
 }
 
 impl Workload {
     /// Clients of this run.
-    pub(super) fn new(swarm: &RunConfig, replicas: usize, mut random: Random) -> Self {
+    pub(crate) fn new(swarm: &RunConfig, replicas: usize, mut random: Random) -> Self {
         let keys = (0..swarm.keys).map(|number| key_named(number, random.u64())).collect();
         let pages = Pages::new(random.clone().fork());
         Self {
@@ -120,6 +119,24 @@ impl Workload {
             remaining: swarm.operations,
             succeeded: 0,
         }
+    }
+
+    pub(super) fn oracle(&self) -> &Oracle {
+        &self.oracle
+    }
+
+    pub(super) fn oracle_mut(&mut self) -> &mut Oracle {
+        &mut self.oracle
+    }
+
+    /// Returns whether the clients have sent all requests of the run.
+    pub(crate) fn is_exhausted(&self) -> bool {
+        self.remaining == 0
+    }
+
+    /// Returns the number of successful requests.
+    pub(crate) fn succeeded(&self) -> u64 {
+        self.succeeded
     }
 
     /// What a client asks next. A write is in the history before it is sent.
@@ -140,7 +157,7 @@ impl Workload {
     }
 
     /// The write that an open request is for.
-    pub(super) fn write_of(&self, request: u64) -> Option<WriteId> {
+    pub(crate) fn write_of(&self, request: u64) -> Option<WriteId> {
         self.open.get(&request)?.write
     }
 
@@ -150,24 +167,24 @@ impl Workload {
     }
 
     /// A read of everything there is of a key, for the end of a run.
-    pub(super) fn final_read(&mut self, key: usize, r: Quorum, request: u64, now: Time) -> Command {
+    pub(crate) fn final_read(&mut self, key: usize, r: Quorum, request: u64, now: Time) -> Command {
         let options = Options { r, ..FINAL_OPTIONS };
         self.scripted_request(HARNESS, key, None, options, request, now)
     }
 
     /// A put over what the last reads showed, for the end of a run.
-    pub(super) fn final_write(&mut self, key: usize, request: u64, now: Time) -> Command {
+    pub(crate) fn final_write(&mut self, key: usize, request: u64, now: Time) -> Command {
         self.scripted_request(HARNESS, key, Some(WriteKind::Put), FINAL_OPTIONS, request, now)
     }
 
     /// Gives the keys these names.
-    pub(super) fn set_keys(&mut self, keys: Vec<Key>) {
+    pub(crate) fn set_keys(&mut self, keys: Vec<Key>) {
         self.keys = keys;
     }
 
     /// What the harness itself has a client ask: a read, or a write that takes what the client was last shown of the key for seen. A client
     /// that was shown nothing writes without token.
-    pub(super) fn scripted_request(
+    pub(crate) fn scripted_request(
         &mut self,
         client: usize,
         key: usize,
@@ -329,8 +346,10 @@ impl Workload {
         match outcome {
             Outcome::Read(result) => broken.extend(self.check_read(&asked, &result, now)),
             Outcome::Written(result) => broken.extend(self.check_write(&asked, result, now, on_disks)),
-            Outcome::Listed(_) | Outcome::Explained(..) => broken
-                .push(Violation { property: "P11 honest errors", detail: "a command is answered with a page".into() }),
+            Outcome::Listed(_) | Outcome::Explained(..) => broken.push(Violation {
+                property: Property::AccurateErrors,
+                detail: "a command is answered with a page".into(),
+            }),
             Outcome::PreconditionFailed { .. } => self.end(&asked, WriteStatus::NotWritten, now),
             Outcome::Failed(failure) if failure.nothing_written() => self.end(&asked, WriteStatus::NotWritten, now),
             Outcome::Failed(_) => self.end(&asked, WriteStatus::Indeterminate, now),
@@ -355,11 +374,11 @@ impl Workload {
     }
 
     /// The values a read shows, as writes.
-    pub(super) fn observed_values(&mut self, key: usize, result: &ReadResult) -> (WriteSet, Vec<Violation>) {
+    pub(crate) fn observed_values(&mut self, key: usize, result: &ReadResult) -> (WriteSet, Vec<Violation>) {
         let values = result.state.versions.iter().map(|version| version.content.value.as_ref());
         let (writes, mut broken) = check_integrity(&self.oracle, key, values);
         for version in &result.state.versions {
-            let Some(write) = super::write_of(&version.content.value) else { continue };
+            let Some(write) = write_of(&version.content.value) else { continue };
             if self.oracle.contains(write) {
                 broken.extend(self.learn(key, write, version.dot));
             }
@@ -369,9 +388,9 @@ impl Workload {
     }
 
     /// A node sends the state that these dots have made. Of a plain put that is never answered, that is the only account.
-    pub(super) fn replicated(&mut self, state: &Filled, dots: &DotSet) {
+    pub(crate) fn replicated(&mut self, state: &Filled, dots: &DotSet) {
         for version in state.versions.iter().filter(|version| covers(dots, version.dot)) {
-            let write = super::write_of(&version.content.value).filter(|write| self.oracle.contains(*write));
+            let write = write_of(&version.content.value).filter(|write| self.oracle.contains(*write));
             if let Some(write) = write.filter(|write| self.oracle.past(*write).is_none()) {
                 let sent = Replicated { live: state.live_dots(), context: state.context.clone() };
                 self.causal.replicated(self.oracle.write(write).key, write, version.dot, sent);
@@ -380,15 +399,15 @@ impl Workload {
     }
 
     /// A state of a key reaches a running node.
-    pub(super) fn delivered(&mut self, node: usize, key: &Key, state: &Filled) {
+    pub(crate) fn delivered(&mut self, node: usize, key: &Key, state: &Filled) {
         if let Some(key) = self.keys.iter().position(|known| known == key) {
             self.causal.delivered(node, key, &state.context);
         }
     }
 
     /// A replica's answer reaches a coordinator, which may repair itself from it.
-    pub(super) fn read_response_delivered(&mut self, node: usize, state: &Filled) {
-        let mut writes = state.versions.iter().filter_map(|version| super::write_of(&version.content.value));
+    pub(crate) fn read_response_delivered(&mut self, node: usize, state: &Filled) {
+        let mut writes = state.versions.iter().filter_map(|version| write_of(&version.content.value));
         if let Some(write) = writes.find(|write| self.oracle.contains(*write)) {
             self.causal.delivered(node, self.oracle.write(write).key, &state.context);
         }
@@ -415,7 +434,7 @@ impl Workload {
     }
 
     /// Judges in dots what is live at the end.
-    pub(super) fn check_dots(&self, key: usize, live: &WriteSet, context: &DotSet) -> Vec<Violation> {
+    pub(crate) fn check_dots(&self, key: usize, live: &WriteSet, context: &DotSet) -> Vec<Violation> {
         check_dots(&self.oracle, key, &self.causal.lineage(key), live, context)
     }
 
@@ -423,7 +442,7 @@ impl Workload {
         match self.causal.learn(key, write, dot) {
             Learned::AlreadyKnown => None,
             Learned::SecondDot => Some(Violation {
-                property: "R18 never sent twice",
+                property: Property::ForwardOnce,
                 detail: format!("{write:?} of key {key} was minted twice, the second time as {dot:?}"),
             }),
             Learned::ClaimedBy(plain) => {
@@ -475,7 +494,10 @@ impl Workload {
     ) -> Vec<Violation> {
         self.succeeded += 1;
         let Some(id) = asked.write else {
-            return vec![Violation { property: "P11 honest errors", detail: "a read is answered \"written\"".into() }];
+            return vec![Violation {
+                property: Property::AccurateErrors,
+                detail: "a read is answered \"written\"".into(),
+            }];
         };
         let plain = self.oracle.past(id).is_none();
         self.oracle.end(id, WriteStatus::Acknowledged, now);
@@ -508,7 +530,7 @@ impl Workload {
     }
 
     /// All tokens are void: they are sealed with another secret now.
-    pub(super) fn forget_tokens(&mut self) {
+    pub(crate) fn forget_tokens(&mut self) {
         self.tokens.clear();
         self.shared.clear();
     }

@@ -1,11 +1,8 @@
 //! Clients that list: which pages they ask for.
 
-use super::world::World;
 use bytes::Bytes;
 use dunlin_core::base::{Random, Time};
-use dunlin_core::node::Input;
 use dunlin_core::replication::{ListCommand, Options};
-use dunlin_core::ring::PartitionId;
 use dunlin_core::store::KeyQuery;
 use std::collections::BTreeMap;
 
@@ -44,19 +41,5 @@ impl Pages {
     /// Is the answer to a page? Then nobody waits for it any more.
     pub(super) fn complete(&mut self, request: u64) -> Option<PageRequest> {
         self.open.remove(&request)
-    }
-}
-
-impl World {
-    /// A node's store has listed its keys.
-    pub(super) fn listed(&mut self, node: usize, boot: u64, id: u64, query: &KeyQuery, partitions: &[PartitionId]) {
-        if !self.is_current(node, boot) {
-            return;
-        }
-        let running = self.stations[node].running.as_mut();
-        let page = running.and_then(|running| running.process.list(query, partitions));
-        self.tally.count(if page.is_some() { "keys listed" } else { "disk: listing failed" });
-        self.note(node, "keys", id, page.as_ref().map_or(u64::MAX, |page| page.keys.len() as u64));
-        self.feed(node, Input::Listed { id, page });
     }
 }

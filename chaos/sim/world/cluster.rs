@@ -1,553 +1,501 @@
-//! The world: one queue of events in virtual time, and the nodes they happen to.
+//! Starts and stops processes, and routes their inputs and effects.
 
-use super::checkers::{InFlightRequests, KnownLayouts, Violation};
-use super::cluster::first_layout;
-use super::copies::DurableCopies;
-pub(super) use super::happening::Happening;
-use super::machine::{BootOptions, DiskFaults, EmptyDisk, Machine};
-use super::network::{Network, kind_of};
-use super::parcel::{Packet, fingerprint};
-use super::station::{Answers, Flushing, Queued, Running, Station};
-use super::swarm::RunConfig;
-use super::tally::Counters;
-use super::trace::{NO_NODE, Trace, TraceEntry, Verbosity};
-use super::workload::Workload;
-use dunlin_core::base::{NodeId, Random, Time};
-use dunlin_core::node::{ActorGcMode, ControlInput, Effect, Input, LayoutState, StoreResponse};
-use dunlin_core::replication::{Message, Outcome, ReadReply};
+use super::control_monitor::{ControlMonitor, Removal, count_change, count_member_event};
+use super::network::Network;
+use super::transport::Transport;
+use crate::checkers::Property;
+use crate::config::{Detection, RunConfig, full_layout, view_of};
+use crate::engine::{Context, Event, Gossip, Job, Packet, Phase, ProcessEvent, StoreResponses, Verbosity};
+use crate::machine::{Arming, Build, JobStep, Process};
+use crate::node::{Death, FlushResult, Nodes};
+use crate::workload::{Clients, Workload};
+use dunlin_core::base::{NodeId, Random};
+use dunlin_core::causal::Actor;
+use dunlin_core::membership::DetectorInput;
+use dunlin_core::node::{
+    ControlEffect, ControlInput, DiskSpace, Effect, Input, LayoutEvent, LayoutState, PolicyInput, StoreResponse,
+};
+use dunlin_core::replication::{Message, ReadReply};
 use dunlin_core::ring::Layout;
-use dunlin_core::store::RecordLocation;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use dunlin_core::store::Durability;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A command must be answered so long after its time-out, at the latest.
-pub(super) const ANSWER_MARGIN: Duration = Duration::from_secs(1);
+/// Retry delay after recovery has failed.
+const BOOT_RETRY: Duration = Duration::from_millis(500);
 
-/// More events than this in one run mean that the nodes chase each other: no honest run comes near.
-const MAX_EVENTS: u64 = 5_000_000;
+/// Retry delay after an actor rotation has found the disk full.
+const ROTATION_RETRY: Duration = Duration::from_millis(200);
 
-/// Whether faults are still injected.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Phase {
-    /// Faults and load: safety is judged.
-    Storm,
-    /// No fault, no load: progress is demanded.
-    Calm,
-}
+/// Retry delay after a write of the layout state has found the disk full.
+const LAYOUT_RETRY: Duration = Duration::from_secs(1);
 
-/// Everything there is.
-pub(super) struct World {
-    pub(super) swarm: RunConfig,
-    /// All nodes there are, by number. In runs without changes also the layout in force.
-    pub(super) layout: Arc<Layout>,
-    /// The layout that the cluster begins with.
-    pub(super) first: Arc<Layout>,
-    pub(super) now: Time,
-    pub(super) phase: Phase,
-    pub(super) stations: Vec<Station>,
-    pub(super) network: Network,
-    pub(super) workload: Workload,
-    pub(super) random: Random,
-    /// Apart from the other, so that runs differ in nothing else.
-    pub(super) upkeep_random: Random,
-    pub(super) scrub_random: Random,
-    /// Draws for backups, beside the rest for the same reason.
-    pub(super) backup_random: Random,
-    /// Draws for changes of the layout, beside the rest for the same reason.
-    pub(super) layout_random: Random,
-    /// Draws for seals, beside the rest for the same reason.
-    pub(super) seal_random: Random,
-    /// Draws who comes back from the storm, beside the rest for the same reason.
-    pub(super) core_random: Random,
-    /// Whether nodes ask for seals by themselves.
-    pub(super) sealing: ActorGcMode,
-    pub(super) next_change: u64,
-    pub(super) known_layouts: KnownLayouts,
-    /// Nodes that a layout on some disk has declared dead since they died.
-    pub(super) declared_dead: BTreeSet<NodeId>,
-    pub(super) trace: Trace,
-    pub(super) tally: Counters,
-    pub(super) broken: Vec<Violation>,
-    pub(super) requests: InFlightRequests,
-    /// Answers to what the harness itself asks, once no client does: the last reads, and what a scenario tells.
-    pub(super) last_answers: BTreeMap<u64, Outcome>,
-    /// Nodes on whose disks anything may have rotted while they were stopped, what is not sealed too.
-    pub(super) rotten_tails: BTreeSet<usize>,
-    pub(super) losses: usize,
-    /// When the last message arrives that may bring a write which no running node has: a forwarded command, or what was sent by a
-    /// node left behind.
-    pub(super) last_straggler: Time,
-    pub(super) copies: DurableCopies,
-    numbers: BTreeMap<NodeId, usize>,
-    pub(super) queue: BTreeMap<(Time, u64), Happening>,
-    sequence: u64,
-    pub(super) next_request: u64,
+/// The pause between two runs of a background job, as a multiple of the pause between two steps.
+const JOB_PAUSE: u32 = 10;
+
+/// A simulated cluster with its clients. Fault injectors and operators act on it from outside.
+pub(crate) struct World {
+    pub(crate) cx: Context,
+    pub(crate) nodes: Nodes,
+    pub(crate) transport: Transport,
+    pub(crate) clients: Clients,
+    pub(crate) monitor: ControlMonitor,
+    last_admin_request: u64,
 }
 
 impl World {
-    /// A cluster at rest: nothing runs yet.
-    pub(super) fn new(
-        swarm: RunConfig,
-        layout: Arc<Layout>,
-        mut random: Random,
-        machines: Vec<Box<dyn Machine>>,
-        voice: Verbosity,
-    ) -> Self {
-        let copies = swarm.replicas.min(swarm.nodes);
-        let nodes = swarm.nodes;
-        let first = first_layout(&swarm, &layout);
-        Self {
-            network: Network::new(random.fork(), swarm.network),
-            workload: Workload::new(&swarm, copies, random.fork()),
-            numbers: layout.nodes.iter().enumerate().map(|(number, node)| (node.id, number)).collect(),
-            stations: machines
-                .into_iter()
-                .map(|machine| Station::new(machine, nodes, LayoutState::new(Arc::clone(&first))))
-                .collect(),
-            first,
-            swarm,
-            layout,
-            now: Time(1),
-            phase: Phase::Storm,
-            upkeep_random: random.clone().fork(),
-            scrub_random: random.clone().fork().fork(),
-            backup_random: random.clone().fork().fork().fork(),
-            layout_random: random.clone().fork().fork().fork().fork(),
-            seal_random: random.clone().fork().fork().fork().fork().fork(),
-            core_random: random.clone().fork().fork().fork().fork().fork().fork(),
-            sealing: ActorGcMode::OnRequest,
-            next_change: 0,
-            known_layouts: KnownLayouts::default(),
-            declared_dead: BTreeSet::new(),
-            random,
-            trace: Trace::new(voice),
-            tally: Counters::default(),
-            broken: Vec::new(),
-            requests: InFlightRequests::default(),
-            last_answers: BTreeMap::new(),
-            rotten_tails: BTreeSet::new(),
-            losses: 0,
-            last_straggler: Time(0),
-            copies: DurableCopies::default(),
-            queue: BTreeMap::new(),
-            sequence: 0,
-            next_request: 0,
-        }
+    /// Creates a cluster in which no node is running yet.
+    pub(crate) fn new(config: RunConfig, mut random: Random, build: Build<'_>, verbosity: Verbosity) -> Self {
+        let layout = full_layout(&config, &mut random);
+        let machines = layout.nodes.iter().map(|node| build(node.id, &mut random)).collect();
+        let transport = Transport::new(Network::new(random.fork(), config.network));
+        let workload = Workload::new(&config, config.replicas.min(config.nodes), random.fork());
+        let clients = Clients::new(workload, layout.partitioning);
+        let cx = Context::new(config, random, verbosity);
+        let nodes = Nodes::new(&cx, layout, machines);
+        Self { cx, nodes, transport, clients, monitor: ControlMonitor::default(), last_admin_request: 0 }
     }
 
-    pub(super) fn schedule(&mut self, at: Time, happening: Happening) {
-        self.sequence += 1;
-        self.queue.insert((at.max(self.now), self.sequence), happening);
-    }
-
-    pub(super) fn after(&mut self, delay: Duration, happening: Happening) {
-        self.schedule(self.now + delay, happening);
-    }
-
-    /// Uniform in zero to `longest`.
-    pub(super) fn up_to(&mut self, longest: Duration) -> Duration {
-        Duration::from_micros(self.random.below(longest.as_micros() as u64 + 1))
-    }
-
-    pub(super) fn note(&mut self, node: usize, kind: &'static str, subject: u64, content: u64) {
-        self.trace.record(TraceEntry { at: self.now, node, kind, subject, content });
-    }
-
-    pub(super) fn breaks(&mut self, promise: &'static str, what: String) {
-        self.broken.push(Violation { property: promise, detail: what });
-    }
-
-    /// Lets the next thing happen, if it happens by `until`.
-    pub(super) fn step(&mut self, until: Time) -> bool {
-        let due = self.queue.first_key_value().is_some_and(|((at, _), _)| *at <= until);
-        if !due || !self.broken.is_empty() {
-            self.now = self.now.max(until);
-            return false;
-        }
-        let Some(((at, _), happening)) = self.queue.pop_first() else { return false };
-        self.now = self.now.max(at);
-        if self.trace.events() > MAX_EVENTS {
-            self.breaks("bounded work", format!("more than {MAX_EVENTS} events"));
-            return false;
-        }
-        match happening.node() {
-            Some(node) if self.stations[node].paused_until > self.now => {
-                if matches!(happening, Happening::Deliver { kind: "forward", .. }) {
-                    self.last_straggler = self.last_straggler.max(self.stations[node].paused_until);
-                }
-                self.schedule(self.stations[node].paused_until, happening);
-            }
-            _ => self.happen(happening),
-        }
-        true
-    }
-
-    fn happen(&mut self, happening: Happening) {
-        match happening {
-            Happening::Deliver { to, from, kind, parcel } => self.deliver(to, from, kind, &parcel),
-            Happening::Tick { node, boot } => self.tick(node, boot),
-            Happening::Flush { node, boot } => self.flush(node, boot),
-            Happening::Flushed { node, boot, answers } => self.flushed(node, boot, answers),
-            Happening::Renewed { node, boot, before, actor } => self.renewed(node, boot, (before, actor)),
-            Happening::Maintain { node, boot } => self.maintain(node, boot),
-            Happening::Scrub { node, boot } => self.scrub(node, boot),
-            Happening::ReadDone { node, boot, shard, id, place } => {
-                if self.is_current(node, boot) {
-                    let answer = self.read(node, place);
-                    self.feed(node, Input::Store { shard, id, response: answer });
-                }
-            }
-            Happening::ListDone { node, boot, id, query, partitions } => {
-                self.listed(node, boot, id, &query, &partitions)
-            }
-            Happening::Ask { node, boot, asked } => {
-                if self.is_current(node, boot) {
-                    self.feed(node, *asked);
-                }
-            }
-            Happening::Overdue { request } => self.overdue(request),
-            Happening::Hear { to, from, gossip } => self.hear(to, from, gossip),
-            Happening::ControlTick { node, boot } => self.control_tick(node, boot),
-            Happening::Detect { node } => self.detect(node),
-            Happening::Watch { node } => {
-                self.detect(node);
-                self.measure(node);
-                self.resume_transfers(node);
-                self.look_after_the_dead(node);
-                self.watch(node);
-            }
-            Happening::Control { node, boot, input } => {
-                if self.is_current(node, boot) {
-                    self.control(node, *input);
-                }
-            }
-            Happening::LayoutsDurable { node, boot, state } => self.layouts_durable(node, boot, *state),
-            Happening::ChangeLayout => self.change_layout(),
-            Happening::Seal => self.ask_for_seal(),
-            Happening::ChangePolicy => self.change_policy(),
-            Happening::Client { client } => self.client(client),
-            Happening::Restart { node } => self.restart(node),
-            Happening::Disturb => self.disturb(),
-            Happening::Mend => {
-                self.note(NO_NODE, "mend", 0, 0);
-                self.network.heal_partitions();
-            }
-            Happening::RepairDisk { node } => self.stations[node].machine.set_faults(DiskFaults::default()),
-        }
-    }
-
-    pub(super) fn is_current(&self, node: usize, boot: u64) -> bool {
-        self.stations[node].boot == boot && self.stations[node].running.is_some()
-    }
-
-    // -- Processes
-
-    /// Opens the disk and starts a process, unless one runs.
-    pub(super) fn restart(&mut self, node: usize) {
-        if self.is_buried(node) || self.stations[node].running.is_some() {
+    /// Starts a process on `node`, unless one is running or the node must stay down.
+    pub(crate) fn restart(&mut self, node: usize) {
+        if self.nodes[node].stays_down() || self.nodes[node].is_running() {
             return;
         }
-        self.stations[node].boot += 1;
-        self.stations[node].told = self.everyone();
-        let boot = self.boot_of(node);
-        let station = &mut self.stations[node];
-        station.offset = boot.epoch % 1_000_000_000;
-        let before = station.machine.arming();
-        let (number, process) = (station.boot, station.machine.boot(&boot));
-        self.note_strike(node, before);
-        self.note(node, "boot", number, process.is_some().into());
+        let arming = self.nodes[node].arming();
+        let process = self.nodes.open(&mut self.cx, node);
+        self.check_sync_failure(node, arming);
+        self.cx.record(node, "boot", self.nodes[node].boot(), process.is_some().into());
         let Some(mut process) = process else {
-            self.tally.count("boot failed");
-            self.stations[node].machine.set_faults(DiskFaults::default());
+            self.cx.count("recovery: failed");
+            self.nodes[node].storage.clear_faults();
             self.cut_power(node);
-            self.after(Duration::from_millis(500), Happening::Restart { node });
-            return;
+            return self.cx.after(BOOT_RETRY, Event::Restart { node });
         };
         if let Some(reason) = process.rotation_reason() {
-            self.tally.count(&format!("opening: {reason:?}"));
+            self.cx.count(&format!("recovery: {reason:?}"));
         }
         if process.has_quarantined_segment() {
-            self.tally.count("opening: a segment set aside");
+            self.cx.count("recovery: segment quarantined");
         }
         for (partition, dots) in process.take_recovered() {
-            self.copies.recovered(node, partition, &dots);
-            self.workload.recovered(node, &dots, |key| self.layout.partitioning.of(key) == partition);
+            self.clients.record_recovered(node, partition, &dots);
         }
-        self.stations[node].running = Some(Running::new(process));
-        self.equip(node);
+        self.nodes.run(&mut self.cx, node, process);
         self.detect(node);
-        self.plan_tick(node);
-        self.rotten_at_boot(node);
-        self.plan_compaction(node);
-        self.plan_scrub(node, 1);
+        self.nodes[node].schedule_tick(&mut self.cx);
+        if self.nodes[node].storage.was_corrupted() && self.nodes[node].process().is_some_and(Process::was_reset) {
+            self.lose_clocks(node);
+        }
+        self.nodes[node].schedule_job(&mut self.cx, Job::Compaction, JOB_PAUSE);
+        self.nodes[node].schedule_job(&mut self.cx, Job::Scrub, 1);
     }
 
-    fn boot_of(&mut self, node: usize) -> BootOptions {
-        let is_born = self.first.node(self.layout.nodes[node].id).is_some() && !self.stations[node].disk_lost;
-        let newborn = if is_born { EmptyDisk::Complete } else { EmptyDisk::Bootstrapping };
-        BootOptions {
-            node: self.layout.nodes[node].id,
-            epoch: self.random.u64(),
-            actor: self.random.u64(),
-            shards: self.swarm.shards,
-            seed: self.random.u64(),
-            view: self.first_view(node),
-            empty_disk: newborn,
-            timings: self.swarm.node_config(),
-            segment_bytes: self.swarm.segment_bytes,
-            durability: self.swarm.durability,
+    /// Stops the process on `node` without touching the disk. Requests in flight get no response.
+    pub(crate) fn kill(&mut self, node: usize) {
+        if self.nodes[node].stop(&mut self.cx) {
+            self.clients.node_stopped(&mut self.cx, node);
         }
     }
 
-    /// The process ends: what it had not been told is lost, and its clients hear nothing.
-    pub(super) fn kill(&mut self, node: usize) {
-        let Some(running) = self.stations[node].running.take() else { return };
-        for step in [running.upkeep, running.scrubbing].into_iter().flatten() {
-            self.tally.count(&format!("{step}, then the process ends"));
-        }
-        self.note(node, "process ends", self.stations[node].boot, 0);
-        self.stations[node].paused_until = Time(0);
-        for request in self.requests.abandon_all(node) {
-            if let Some(client) = self.workload.abandoned(request, self.now) {
-                self.go_on(client);
-            }
-        }
-    }
-
-    fn tick(&mut self, node: usize, boot: u64) {
-        let now = self.now;
-        let due = self.is_current(node, boot) && self.stations[node].running.as_ref().is_some_and(|r| r.tick_at <= now);
-        if due {
-            if let Some(running) = &mut self.stations[node].running {
-                running.tick_at = Time::NEVER;
-            }
-            self.feed(node, Input::Tick);
-        }
-    }
-
-    /// Asks a process when it wants to be woken. Never at the very instant again: time must pass.
-    fn plan_tick(&mut self, node: usize) {
-        let (now, station) = (self.now, &mut self.stations[node]);
-        let Some(deadline) = station.running.as_ref().map(|running| running.process.deadline()) else { return };
-        let at = station.world_time(deadline);
-        let Some(running) = &mut station.running else { return };
-        if at == Time::NEVER || running.tick_at <= at {
+    /// Crashes the process on `node`, with a power loss in half of the cases, and schedules a restart.
+    pub(crate) fn crash(&mut self, node: usize) {
+        if !self.nodes[node].is_running() {
             return;
         }
-        let at = at.max(now + Duration::from_micros(10));
-        if at < running.tick_at {
-            running.tick_at = at;
-            let boot = station.boot;
-            self.schedule(at, Happening::Tick { node, boot });
+        self.kill(node);
+        self.nodes[node].storage.clear_faults();
+        if self.cx.random().chance(0.5) {
+            self.cut_power(node);
+        } else {
+            self.nodes[node].storage.machine_mut().end_process();
+        }
+        let delay = if self.cx.phase() == Phase::Liveness { Duration::ZERO } else { self.cx.long_tailed(10, 20_000) };
+        self.cx.after(delay, Event::Restart { node });
+    }
+
+    /// Cuts the power of a stopped node. With [`Durability::Os`], this can lose acknowledged writes.
+    pub(crate) fn cut_power(&mut self, node: usize) {
+        self.nodes[node].storage.machine_mut().crash(self.cx.random());
+        if self.cx.config().durability == Durability::Os {
+            self.clients.oracle_mut().forget_unsynced(self.cx.now());
         }
     }
 
-    /// Hands an input to a process and does what it asks for, until it asks for nothing at once.
-    pub(super) fn feed(&mut self, node: usize, input: Input) {
-        let mut inputs = VecDeque::from([input]);
-        let mut effects = Vec::new();
-        while let Some(input) = inputs.pop_front() {
-            let now = self.stations[node].now(self.now);
-            let Some(running) = &mut self.stations[node].running else { return };
-            if let Input::Corrupted(partitions) = &input {
-                running.damaged.extend(partitions);
-            }
-            running.process.handle(now, input, &mut effects);
-            for effect in effects.drain(..) {
-                self.perform(node, effect, &mut inputs);
-            }
-        }
-        self.plan_tick(node);
+    /// Pauses the process on `node`. Its events wait until the pause ends.
+    pub(crate) fn pause(&mut self, node: usize, duration: Duration) {
+        let until = self.cx.now() + duration;
+        self.nodes[node].set_paused_until(until);
+        self.clients.node_paused(node, until);
     }
 
-    fn perform(&mut self, node: usize, effect: Effect, inputs: &mut VecDeque<Input>) {
-        match effect {
-            Effect::Send { to, message } => {
-                if let Message::Replicate { request, state, dots, .. } = &message {
-                    self.workload.replicated(state, dots);
-                    if to.len() > 1 && *request == 0 {
-                        self.tally.count("read repair: several others");
-                    }
+    /// Records that the data of one disk is lost as of now.
+    pub(crate) fn record_disk_loss(&mut self) {
+        self.nodes.count_disk_losses(1);
+        self.clients.oracle_mut().lose_disk(self.cx.now());
+    }
+
+    /// Allocates the id of an operator's request.
+    pub(crate) fn next_admin_request(&mut self) -> u64 {
+        self.last_admin_request += 1;
+        self.last_admin_request
+    }
+
+    /// Proposes `layout` at `node` as the successor of version `expected`.
+    pub(crate) fn propose_layout(&mut self, node: usize, expected: u64, layout: Layout) {
+        let request = self.next_admin_request();
+        self.send_control(node, ControlInput::Apply { request, expected, layout: Arc::new(layout) });
+    }
+
+    /// Passes an input to the control plane of `node` in a separate event.
+    pub(crate) fn send_control(&mut self, node: usize, input: ControlInput) {
+        self.nodes[node].send_control(&mut self.cx, input);
+    }
+
+    /// Handles an event of the process with the given boot number, unless that process has exited.
+    pub(crate) fn handle(&mut self, node: usize, boot: u64, event: ProcessEvent) {
+        let (target, now) = (&mut self.nodes[node], self.cx.now());
+        let is_current = target.boot() == boot;
+        let Some(driver) = target.driver_mut().filter(|_| is_current) else { return };
+        match event {
+            ProcessEvent::Tick => {
+                if driver.tick().fire(now) {
+                    self.feed(node, Input::Tick);
                 }
-                self.send(node, &to, message)
             }
-            Effect::Append { shard, id, record } => {
-                let Some(running) = &mut self.stations[node].running else { return };
-                if running.voided.contains(&shard) {
-                    return running.refused.push((shard, id));
+            ProcessEvent::ControlTick => {
+                if driver.control_tick().fire(now) {
+                    self.control(node, ControlInput::Detector(DetectorInput::Tick));
                 }
-                running.queue.push_back(Queued::Append(shard, id, Box::new(record)));
-                self.note(node, "append", id, shard as u64);
-                self.plan_flush(node);
             }
-            Effect::Read { shard, id, place, .. } => self.begin_read(node, shard, id, place, inputs),
-            Effect::RotateActor { actor } => {
-                let Some(running) = &mut self.stations[node].running else { return };
-                running.queue.push_back(Queued::Renew(actor));
-                self.note(node, "renew", 0, 0);
-                self.plan_flush(node);
+            ProcessEvent::Read { shard, id, location } => {
+                let input = target.read(&mut self.cx, shard, id, location);
+                self.feed(node, input);
             }
-            Effect::List { id, query, partitions } => {
-                let (boot, delay) = (self.stations[node].boot, self.storage_delay(node));
-                self.after(delay, Happening::ListDone { node, boot, id, query, partitions });
+            ProcessEvent::List { id, query, partitions } => {
+                let input = target.list(&mut self.cx, id, &query, &partitions);
+                self.feed(node, input);
             }
-            Effect::Resume { shard } => {
-                if let Some(running) = &mut self.stations[node].running {
-                    running.voided.remove(&shard);
-                }
-                self.note(node, "resume", shard as u64, 0);
-            }
-            Effect::Respond { request, outcome } => self.answer(node, request, outcome.split_explanation().0),
-            Effect::Drained { shard, revision } => self.control_later(node, ControlInput::Drained { shard, revision }),
-            Effect::Bootstrapped { shard, revision, version } => {
-                self.control_later(node, ControlInput::Bootstrapped { shard, revision, version });
-            }
-            Effect::Closed { shard, version } => self.control_later(node, ControlInput::Closed { shard, version }),
-            Effect::ActorGcNeeded { .. } => self.control_later(node, ControlInput::ActorGcNeeded),
-            Effect::Event(notice) => self.tally.count(&format!("{notice:?}")),
+            ProcessEvent::Request(input) => self.feed(node, *input),
+            ProcessEvent::Flush => self.flush(node),
+            ProcessEvent::Flushed(responses) => self.flushed(node, responses),
+            ProcessEvent::ActorRotated { before, actor } => self.actor_rotated(node, before, actor),
+            ProcessEvent::Job(job) => self.run_job(node, job),
+            ProcessEvent::Control(input) => self.control(node, *input),
+            ProcessEvent::LayoutsDurable(state) => self.layouts_durable(node, state),
         }
     }
 
-    // -- Storage
-
-    pub(super) fn storage_delay(&mut self, node: usize) -> Duration {
-        let station = &self.stations[node];
-        let longest = if station.slow_until > self.now { station.slow_by } else { Duration::ZERO };
-        let extra = self.up_to(longest);
-        self.up_to(self.swarm.flush_delay) + extra
-    }
-
-    pub(super) fn plan_flush(&mut self, node: usize) {
-        let delay = self.storage_delay(node);
-        let station = &mut self.stations[node];
-        let Some(running) = &mut station.running else { return };
-        if !running.flushing && !running.queue.is_empty() {
-            running.flushing = true;
-            let boot = station.boot;
-            self.after(delay, Happening::Flush { node, boot });
-        }
-    }
-
-    fn flush(&mut self, node: usize, boot: u64) {
-        if !self.is_current(node, boot) {
+    /// Delivers a message to the core or the control plane of node `to`.
+    pub(crate) fn deliver(&mut self, to: usize, from: usize, kind: &'static str, packet: &Packet) {
+        if !self.nodes[to].is_running() {
             return;
         }
-        let before = self.stations[node].machine.arming();
-        let Some(running) = &mut self.stations[node].running else { return };
-        if matches!(running.queue.front(), Some(Queued::Renew(_))) {
-            return self.renew(node, before);
-        }
-        let flushing = running.flush(&mut self.random);
-        self.note_strike(node, before);
-        match flushing {
-            Flushing::Answered(answers, durable) => {
-                for record in &durable {
-                    self.copies.durable(node, record);
-                    self.workload.stored(node, record);
-                }
-                self.note(node, "flush", answers.len() as u64, 0);
-                if answers.iter().any(|(_, _, answer)| matches!(answer, StoreResponse::AppendFailed)) {
-                    self.tally.count("disk: append refused");
-                }
-                let delay = self.up_to(self.swarm.flush_delay / 4);
-                self.after(delay, Happening::Flushed { node, boot, answers });
-            }
-            Flushing::Poisoned => self.poisoned(node),
-        }
-    }
-
-    fn flushed(&mut self, node: usize, boot: u64, answers: Answers) {
-        for (shard, id, answer) in answers {
-            if !self.is_current(node, boot) {
-                return;
-            }
-            self.note(node, "stored", id, shard as u64);
-            self.feed(node, Input::Store { shard, id, response: answer });
-        }
-        self.refuse(node);
-        if let Some(running) = &mut self.stations[node].running {
-            running.flushing = false;
-        }
-        self.plan_flush(node);
-    }
-
-    /// Answers of a shard come in the order of its appends: those of a voided shard after the flush that voided it.
-    fn refuse(&mut self, node: usize) {
-        let refused = self.stations[node].running.as_mut().map(|running| std::mem::take(&mut running.refused));
-        for (shard, id) in refused.unwrap_or_default() {
-            self.feed(node, Input::Store { shard, id, response: StoreResponse::AppendFailed });
-        }
-    }
-
-    fn begin_read(&mut self, node: usize, shard: usize, id: u64, place: RecordLocation, inputs: &mut VecDeque<Input>) {
-        self.note(node, "read", id, u64::from(place.offset));
-        let slow = self.stations[node].slow_until > self.now;
-        if !slow && self.random.chance(0.7) {
-            let answer = self.read(node, place);
-            inputs.push_back(Input::Store { shard, id, response: answer });
-            return;
-        }
-        let (boot, delay) = (self.stations[node].boot, self.storage_delay(node));
-        self.after(delay, Happening::ReadDone { node, boot, shard, id, place });
-    }
-
-    fn read(&mut self, node: usize, place: RecordLocation) -> StoreResponse {
-        let running = self.stations[node].running.as_mut();
-        let record = running.and_then(|running| running.process.read(place));
-        if record.is_none() {
-            self.tally.count("disk: read failed");
-        }
-        record.map_or(StoreResponse::ReadFailed, |record| StoreResponse::Read(Arc::new(record)))
-    }
-
-    // -- Network
-
-    pub(super) fn send(&mut self, from: usize, to: &[NodeId], message: Message) {
-        let (kind, content) = (kind_of(&message), fingerprint(&message));
-        let parcel = match Packet::pack(message, self.swarm.encoding) {
-            Ok(parcel) => parcel,
-            Err(what) => return self.breaks("messages survive their encoding", what),
+        self.cx.record(to, kind, from as u64, u64::MAX);
+        let message = match packet.unpack() {
+            Ok(message) => message,
+            Err(detail) => return self.cx.fail(Property::WireEncoding, detail),
         };
-        for id in to {
-            let Some(&to) = self.numbers.get(id) else {
-                self.breaks("messages go to members", format!("node {from} sends a {kind} to {id}"));
-                continue;
-            };
-            self.note(from, kind, to as u64, content);
-            let (arrivals, mishap) = self.network.route(self.now, (from, to), kind);
-            if let Some(mishap) = mishap {
-                self.tally.count(&format!("message: {mishap:?}"));
-            }
-            if kind == "forward" {
-                self.last_straggler = arrivals.iter().copied().fold(self.last_straggler, Time::max);
-            }
-            for at in arrivals {
-                self.schedule(at, Happening::Deliver { to, from, kind, parcel: parcel.clone() });
-            }
-        }
-    }
-
-    fn deliver(&mut self, to: usize, from: usize, kind: &'static str, parcel: &Packet) {
-        if self.stations[to].running.is_none() {
-            return;
-        }
-        self.note(to, kind, from as u64, u64::MAX);
-        let message = parcel.unpack();
+        let workload = self.clients.workload_mut();
         match &message {
-            Ok(Message::Replicate { key, state, .. }) => self.workload.delivered(to, key, state),
-            Ok(Message::ReadResponse { reply: ReadReply::State(state), .. }) => {
-                self.workload.read_response_delivered(to, state)
-            }
-            Ok(Message::PullResponse { objects, .. }) => {
-                objects.iter().for_each(|o| self.workload.delivered(to, &o.key, &o.state))
+            Message::Replicate { key, state, .. } => workload.delivered(to, key, state),
+            Message::ReadResponse { reply: ReadReply::State(state), .. } => workload.read_response_delivered(to, state),
+            Message::PullResponse { objects, .. } => {
+                objects.iter().for_each(|object| workload.delivered(to, &object.key, &object.state));
             }
             _ => {}
         }
+        let from = self.nodes[from].id();
         match message {
-            Ok(message @ (Message::Layout(_) | Message::Policy(_))) => self.agree(to, from, message),
-            Ok(message) => self.feed(to, Input::Message { from: self.layout.nodes[from].id, message }),
-            Err(what) => self.breaks("messages survive their encoding", what),
+            Message::Layout(message) => self.control(to, ControlInput::Layout { from, message }),
+            Message::Policy(message) => {
+                self.control(to, ControlInput::Policies(PolicyInput::Message { from, message }))
+            }
+            message => self.feed(to, Input::Message { from, message }),
         }
     }
+
+    /// Delivers a message to the failure detector of node `to`.
+    pub(crate) fn deliver_gossip(&mut self, to: usize, from: usize, gossip: Gossip) {
+        let peer = &self.nodes.full_layout().nodes[from];
+        let (sender, from) = (peer.id, peer.membership_address.clone());
+        let input = match gossip {
+            Gossip::Datagram(bytes) => DetectorInput::Datagram { sender, from, bytes },
+            Gossip::FullSync(bytes) => DetectorInput::FullSync { sender, from, bytes },
+        };
+        self.control(to, ControlInput::Detector(input));
+    }
+
+    /// Notifies `node` of changes in its connections or, with a scripted failure detector, in its view.
+    pub(crate) fn detect(&mut self, node: usize) {
+        let (nodes, now) = (&self.nodes, self.cx.now());
+        if self.cx.config().detection == Detection::Real {
+            let peers =
+                (0..nodes.len()).filter(|peer| *peer != node && self.transport.is_connected(nodes, node, *peer));
+            let links: BTreeMap<NodeId, u64> = peers.map(|peer| (nodes[peer].id(), nodes[peer].boot())).collect();
+            if self.nodes[node].driver_mut().is_some_and(|driver| driver.update_links(&links)) {
+                self.control(node, ControlInput::Links(links));
+            }
+            return;
+        }
+        let is_up = |peer| {
+            let overridden = nodes[node].detector.overridden(peer, now);
+            peer == node || overridden.unwrap_or_else(|| self.transport.is_reachable(now, nodes, node, peer))
+        };
+        let peers: Vec<Option<u64>> = nodes.iter().map(|peer| is_up(peer.index()).then_some(peer.boot())).collect();
+        if nodes[node].is_running() && nodes[node].detector.peers() != peers {
+            self.cx.record(node, "view", bit_mask(peers.iter().map(Option::is_some)), 0);
+            let view = view_of(nodes.full_layout(), node, &peers);
+            self.nodes[node].detector.set_peers(peers);
+            self.feed(node, Input::View(view));
+        }
+    }
+
+    /// Notifies `node` if its free disk space has crossed the reserve.
+    pub(crate) fn check_space(&mut self, node: usize) {
+        if let Some(space) = self.nodes[node].driver_mut().and_then(|driver| driver.update_space()) {
+            self.cx.count(if space == DiskSpace::Available { "disk: above reserve" } else { "disk: below reserve" });
+            self.feed(node, Input::Space(space));
+        }
+    }
+
+    /// Passes an input to the core and executes its effects, including reads that complete immediately.
+    fn feed(&mut self, node: usize, input: Input) {
+        let mut inputs = VecDeque::from([input]);
+        let mut effects = Vec::new();
+        while let Some(input) = inputs.pop_front() {
+            let now = self.nodes[node].clock.read(self.cx.now());
+            let Some(driver) = self.nodes[node].driver_mut() else { return };
+            driver.handle(now, input, &mut effects);
+            for effect in effects.drain(..) {
+                self.execute(node, effect, &mut inputs);
+            }
+        }
+        self.nodes[node].schedule_tick(&mut self.cx);
+    }
+
+    fn execute(&mut self, node: usize, effect: Effect, inputs: &mut VecDeque<Input>) {
+        let (target, cx) = (&mut self.nodes[node], &mut self.cx);
+        match effect {
+            Effect::Send { to, message } => {
+                if let Message::Replicate { request, state, dots, .. } = &message {
+                    self.clients.workload_mut().replicated(state, dots);
+                    if to.len() > 1 && *request == 0 {
+                        cx.count("read repair: several replicas");
+                    }
+                }
+                self.transport.send(cx, &self.nodes, node, &to, message);
+            }
+            Effect::Append { shard, id, record } => target.append(cx, shard, id, record),
+            Effect::Read { shard, id, place, .. } => inputs.extend(target.begin_read(cx, shard, id, place)),
+            Effect::RotateActor { actor } => target.rotate_actor(cx, actor),
+            Effect::List { id, query, partitions } => target.after_io(cx, ProcessEvent::List { id, query, partitions }),
+            Effect::Resume { shard } => {
+                if let Some(driver) = target.driver_mut() {
+                    driver.log().resume(shard);
+                }
+                cx.record(node, "resume", shard as u64, 0);
+            }
+            Effect::Respond { request, outcome } => {
+                self.clients.receive(cx, &self.nodes, node, request, outcome.split_explanation().0);
+            }
+            Effect::Drained { shard, revision } => target.send_control(cx, ControlInput::Drained { shard, revision }),
+            Effect::Bootstrapped { shard, revision, version } => {
+                target.send_control(cx, ControlInput::Bootstrapped { shard, revision, version });
+            }
+            Effect::Closed { shard, version } => target.send_control(cx, ControlInput::Closed { shard, version }),
+            Effect::ActorGcNeeded { .. } => target.send_control(cx, ControlInput::ActorGcNeeded),
+            Effect::Event(event) => cx.count(&format!("{event:?}")),
+        }
+    }
+
+    fn flush(&mut self, node: usize) {
+        let arming = self.nodes[node].arming();
+        let Some(result) = self.nodes[node].driver_mut().map(|driver| driver.flush(self.cx.random())) else { return };
+        self.check_sync_failure(node, arming);
+        let completion = match result {
+            FlushResult::Batch { responses, durable } => {
+                durable.iter().for_each(|record| self.clients.record_durable(node, record));
+                self.cx.record(node, "flush", responses.len() as u64, 0);
+                if durable.is_empty() {
+                    self.cx.count("disk: append failed");
+                }
+                ProcessEvent::Flushed(responses)
+            }
+            FlushResult::Rotated { before, actor } => ProcessEvent::ActorRotated { before, actor },
+            FlushResult::RotationDeferred => {
+                return self.nodes[node].after(&mut self.cx, ROTATION_RETRY, ProcessEvent::Flush);
+            }
+            FlushResult::Poisoned => return self.log_poisoned(node),
+        };
+        let delay = self.cx.up_to(self.cx.config().flush_delay / 4);
+        self.nodes[node].after(&mut self.cx, delay, completion);
+    }
+
+    fn flushed(&mut self, node: usize, responses: StoreResponses) {
+        for (shard, id, response) in responses {
+            self.cx.record(node, "stored", id, shard as u64);
+            self.feed(node, Input::Store { shard, id, response });
+        }
+        let rejected = self.nodes[node].driver_mut().map(|driver| driver.log().take_rejected());
+        for (shard, id) in rejected.unwrap_or_default() {
+            self.feed(node, Input::Store { shard, id, response: StoreResponse::AppendFailed });
+        }
+        if let Some(driver) = self.nodes[node].driver_mut() {
+            driver.log().end_flush();
+        }
+        self.nodes[node].schedule_flush(&mut self.cx);
+    }
+
+    fn actor_rotated(&mut self, node: usize, before: Actor, actor: Actor) {
+        self.cx.record(node, "actor rotated", 0, 0);
+        // A rotation for a new GC epoch loses nothing. Any other rotation resets the clocks of corrupt partitions.
+        let resets_clocks = before.successor(actor.epoch()) != actor;
+        if resets_clocks {
+            self.clients.oracle_mut().lose_disk(self.cx.now());
+        }
+        if let Some(driver) = self.nodes[node].driver_mut() {
+            driver.log().end_rotation();
+        }
+        self.feed(node, Input::ActorRotated { actor });
+        if let Some(driver) = self.nodes[node].driver_mut().filter(|_| resets_clocks) {
+            self.clients.record_clock_reset(node, &driver.take_corrupt_partitions());
+        }
+        self.send_control(node, ControlInput::ActorRotated { actor });
+        self.nodes[node].schedule_flush(&mut self.cx);
+    }
+
+    fn run_job(&mut self, node: usize, job: Job) {
+        let arming = self.nodes[node].arming();
+        let step = self.nodes[node].run_job(&mut self.cx, job);
+        self.check_sync_failure(node, arming);
+        if let Some(label) = step.label() {
+            self.cx.count(label);
+            if !matches!((job, &step), (Job::Scrub, JobStep::Finished(_))) {
+                self.cx.record(node, label, 0, 0);
+            }
+        }
+        match step {
+            JobStep::Idle => {}
+            JobStep::Poisoned => self.log_poisoned(node),
+            JobStep::NeedsRestart(_) => self.crash(node),
+            JobStep::Finished(_) => self.nodes[node].schedule_job(&mut self.cx, job, JOB_PAUSE),
+            JobStep::Progress(_) => self.nodes[node].schedule_job(&mut self.cx, job, 1),
+            JobStep::Notify(_, input) => {
+                self.feed(node, *input);
+                self.nodes[node].schedule_job(&mut self.cx, job, 1);
+            }
+        }
+    }
+
+    /// Counts the disk as lost if an injected sync failure has occurred since the machine was in state `before`.
+    fn check_sync_failure(&mut self, node: usize, before: Arming) {
+        if self.nodes[node].storage.sync_failed_since(before) {
+            self.lose_clocks(node);
+        }
+    }
+
+    /// Counts a disk whose clocks are reset as lost, although its versions may survive (clock-reset rule).
+    fn lose_clocks(&mut self, node: usize) {
+        self.clients.oracle_mut().lose_disk(self.cx.now());
+        self.clients.record_clock_reset(node, &self.nodes.full_layout().partitioning.all().collect::<Vec<_>>());
+    }
+
+    fn log_poisoned(&mut self, node: usize) {
+        // Recovery also resets the clock entries of writes that were acknowledged after the job failed, so the disk
+        // loss takes effect now.
+        if let Some(failed_at) = self.nodes[node].driver().and_then(|driver| driver.job_failed_at()) {
+            self.clients.oracle_mut().postpone_loss(failed_at, self.cx.now());
+        }
+        self.cx.count("disk: log poisoned");
+        self.crash(node);
+    }
+
+    /// Passes an input to the control plane and executes its effects.
+    fn control(&mut self, node: usize, input: ControlInput) {
+        let target = &mut self.nodes[node];
+        if matches!(input, ControlInput::Policies(PolicyInput::Persisted)) {
+            target.metadata.sync_policies();
+        }
+        let now = target.clock.read(self.cx.now());
+        let Some(driver) = target.driver_mut() else { return };
+        for effect in driver.handle_control(now, input) {
+            self.execute_control(node, effect);
+        }
+        self.nodes[node].schedule_control_tick(&mut self.cx);
+    }
+
+    fn execute_control(&mut self, node: usize, effect: ControlEffect) {
+        let Self { cx, nodes, transport, .. } = self;
+        match effect {
+            ControlEffect::SendDatagram { to, bytes } => {
+                transport.gossip(cx, nodes, node, &to, &Gossip::Datagram(bytes))
+            }
+            ControlEffect::SendFullSync { to, bytes } => {
+                transport.gossip(cx, nodes, node, &to, &Gossip::FullSync(bytes))
+            }
+            ControlEffect::SendLayout { to, message } => transport.send(cx, nodes, node, &to, Message::Layout(message)),
+            ControlEffect::SendPolicy { to, message } => transport.send(cx, nodes, node, &to, Message::Policy(message)),
+            ControlEffect::View(view) => {
+                cx.record(node, "view", bit_mask(nodes.iter().map(|peer| view.is_up(peer.id()))), 0);
+                self.feed(node, Input::View(view));
+            }
+            ControlEffect::Members(events) => {
+                let now = cx.now();
+                let is_up = |id| nodes.index_of(id).is_some_and(|peer| transport.is_reachable(now, nodes, node, peer));
+                events.iter().for_each(|event| count_member_event(cx, node, event, is_up));
+            }
+            ControlEffect::Persist(state) => nodes[node].after_io(cx, ProcessEvent::LayoutsDurable(state)),
+            ControlEffect::Applied { request, result } => {
+                cx.record(node, "layout change response", request, u64::from(result.is_ok()));
+                if result.is_ok() && transport.network().is_partitioned() {
+                    cx.count("layout: change applied during a partition");
+                }
+                count_change(cx, node, &result);
+            }
+            ControlEffect::TransfersSet { .. } => cx.count("layout: transfer mode durable"),
+            ControlEffect::LayoutEvent(event) => self.layout_event(node, event),
+            ControlEffect::PersistPolicies(policies) => {
+                nodes[node].metadata.write_policies(policies);
+                let persisted = ControlInput::Policies(PolicyInput::Persisted);
+                nodes[node].after_io(cx, ProcessEvent::Control(Box::new(persisted)));
+            }
+            ControlEffect::PolicyWritten { request, result } => {
+                cx.record(node, "policy written", request, 0);
+                cx.count("policy: written");
+                match result {
+                    Ok(()) => nodes[node].metadata.acknowledge_policies(),
+                    Err(error) => cx.fail(Property::ValidEffects, format!("node {node} rejected a policy: {error}")),
+                }
+            }
+            ControlEffect::Policies(policies) => cx.record(node, "policies", policies.hash(), 0),
+            ControlEffect::PoliciesSynced => cx.count("policy: synchronized after start"),
+            ControlEffect::IdentityRejected(error) => {
+                cx.fail(Property::ValidEffects, format!("node {node} cannot gossip its identity: {error}"));
+            }
+        }
+    }
+
+    fn layouts_durable(&mut self, node: usize, state: Box<LayoutState>) {
+        if self.nodes[node].storage.machine().faults().full {
+            self.cx.count("layout: write deferred by a full disk");
+            return self.nodes[node].after(&mut self.cx, LAYOUT_RETRY, ProcessEvent::LayoutsDurable(state));
+        }
+        self.monitor.layouts_durable(&mut self.cx, node, &state);
+        self.nodes[node].metadata.set_layouts(*state);
+        self.control(node, ControlInput::Persisted);
+    }
+
+    fn layout_event(&mut self, node: usize, event: LayoutEvent) {
+        let Some(removal) = self.monitor.layout_event(&mut self.cx, &self.nodes[node], event) else { return };
+        if removal == Removal::DeclaredDead {
+            self.clients.oracle_mut().lose_disk(self.cx.now());
+        }
+        self.nodes[node].set_death(Some(Death::Final));
+        self.kill(node);
+    }
+}
+
+fn bit_mask(bits: impl Iterator<Item = bool>) -> u64 {
+    bits.fold(0, |mask, bit| mask << 1 | u64::from(bit))
 }

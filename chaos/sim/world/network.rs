@@ -1,6 +1,6 @@
 //! The network between nodes: messages are lost, late, doubled, replayed, cut off.
 
-use super::swarm::{MAX_DELAY, NetworkFaults};
+use crate::config::{MAX_DELAY, NetworkFaults};
 use dunlin_core::base::{Random, Time};
 use dunlin_core::replication::Message;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +19,7 @@ const EXTRA_SHARE: f64 = 0.2;
 const MIN_RING_NODES: usize = 4;
 
 /// Message-level network. Links are directed and keep no order.
-pub(super) struct Network {
+pub(crate) struct Network {
     random: Random,
     /// Draws what was added later, so that runs without it are what they were.
     extra_random: Random,
@@ -108,7 +108,7 @@ impl Network {
     }
 
     /// Cuts links in one of the usual shapes; returns the shape's name.
-    pub(super) fn partition(&mut self, nodes: usize) -> &'static str {
+    pub(crate) fn partition(&mut self, nodes: usize) -> &'static str {
         let shape = self.random.below(5);
         let mut order: Vec<usize> = (0..nodes).collect();
         self.random.shuffle(&mut order);
@@ -131,20 +131,20 @@ impl Network {
     }
 
     /// Cuts these nodes off from all others.
-    pub(super) fn isolate(&mut self, group: &[usize], nodes: usize) {
+    pub(crate) fn isolate(&mut self, group: &[usize], nodes: usize) {
         let everyone = (0..nodes).flat_map(|a| (0..nodes).map(move |b| (a, b)));
         self.cuts.extend(everyone.filter(|(a, b)| group.contains(a) != group.contains(b)));
     }
 
     /// Holds one random link back until some time from now.
-    pub(super) fn slow_down_link(&mut self, now: Time, nodes: usize) {
+    pub(crate) fn slow_down_link(&mut self, now: Time, nodes: usize) {
         let link = (self.random.below(nodes as u64) as usize, self.random.below(nodes as u64) as usize);
         let until = now + self.up_to(MAX_LINK_STALL);
         self.slow_links.insert(link, until);
     }
 
     /// Loses every message of one random kind until then.
-    pub(super) fn drop_one_kind(&mut self, until: Time) -> &'static str {
+    pub(crate) fn drop_one_kind(&mut self, until: Time) -> &'static str {
         let mut kind = KINDS[self.random.below(KINDS.len() as u64) as usize];
         if self.extra_random.chance(EXTRA_SHARE) {
             kind = EXTRA_KINDS[self.extra_random.below(EXTRA_KINDS.len() as u64) as usize];
@@ -154,12 +154,12 @@ impl Network {
     }
 
     /// Mends every link.
-    pub(super) fn heal_partitions(&mut self) {
+    pub(crate) fn heal_partitions(&mut self) {
         self.cuts.clear();
     }
 
     /// Ends every disturbance.
-    pub(super) fn heal(&mut self) {
+    pub(crate) fn heal(&mut self) {
         self.heal_partitions();
         self.slow_links.clear();
         self.dropped_kind = None;
@@ -183,38 +183,38 @@ fn repeatable(kind: &str) -> bool {
 /// Kinds of messages, for muting and traces.
 const KINDS: [&str; 13] = [
     "forward",
-    "forwarded",
+    "forward response",
     "read",
-    "read answer",
+    "read response",
     "replicate",
-    "replicated",
+    "replicate response",
     "clock query",
-    "clock answer",
+    "clock response",
     "pull",
-    "pulled",
-    "datagram",
-    "full sync",
+    "pull response",
+    "gossip datagram",
+    "gossip sync",
     "nothing",
 ];
 
 /// More of them, drawn beside the others.
-const EXTRA_KINDS: [&str; 4] = ["list", "listed", "layout", "policy"];
+const EXTRA_KINDS: [&str; 4] = ["list", "list response", "layout", "policy"];
 
 /// A message's kind, by name.
 pub(super) fn kind_of(message: &Message) -> &'static str {
     match message {
         Message::Forward { .. } => "forward",
-        Message::ForwardResponse { .. } => "forwarded",
+        Message::ForwardResponse { .. } => "forward response",
         Message::Read { .. } => "read",
-        Message::ReadResponse { .. } => "read answer",
+        Message::ReadResponse { .. } => "read response",
         Message::Replicate { .. } => "replicate",
-        Message::ReplicateResponse { .. } => "replicated",
+        Message::ReplicateResponse { .. } => "replicate response",
         Message::ClockDigest { .. } | Message::ClockQuery { .. } => "clock query",
-        Message::ClocksDiffer { .. } | Message::ClockResponse { .. } => "clock answer",
+        Message::ClocksDiffer { .. } | Message::ClockResponse { .. } => "clock response",
         Message::Pull { .. } => "pull",
-        Message::PullResponse { .. } => "pulled",
+        Message::PullResponse { .. } => "pull response",
         Message::List { .. } => "list",
-        Message::ListResponse { .. } => "listed",
+        Message::ListResponse { .. } => "list response",
         Message::Layout(_) => "layout",
         Message::Policy(_) => "policy",
     }

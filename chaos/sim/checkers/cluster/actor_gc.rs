@@ -1,10 +1,11 @@
 //! After a seal, clocks are as small as if nobody had ever died.
 
-use super::{ReplicaState, Violation};
+use super::ReplicaState;
+use crate::checkers::{Property, Violation};
 
 /// Judges a healed cluster in which the epochs before `epoch` were to be sealed: per partition the holdings of its primaries.
 pub fn check_actor_gc(partitions: &[Vec<ReplicaState>], epoch: u64, nodes: usize) -> Vec<Violation> {
-    let broken = |what: String| Violation::new("R10 dead actors are sealed", what);
+    let broken = |what: String| Violation::new(Property::ActorGc, what);
     if epoch == 0 {
         return vec![broken("no epoch was ever sealed".into())];
     }

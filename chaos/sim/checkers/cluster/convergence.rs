@@ -1,6 +1,6 @@
 //! P4: after faults end, replicas are equal and no hint remains.
 
-use super::Violation;
+use crate::checkers::{Property, Violation};
 
 /// What one replica says of one partition.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -66,7 +66,7 @@ fn difference(first: &ReplicaState, holding: &ReplicaState, leftovers: ResidualC
 }
 
 fn violation(what: String) -> Violation {
-    Violation::new("P4 converges", what)
+    Violation::new(Property::Convergence, what)
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! P9: two layouts are never both the one of a number, and every change of the layout comes to its end.
 
-use super::Violation;
+use crate::checkers::{Property, Violation};
 use dunlin_core::ring::PartitionId;
 use std::collections::BTreeMap;
 
@@ -58,7 +58,7 @@ pub fn check_changes_finished(newest: u64, members: &[Member]) -> Vec<Violation>
 }
 
 fn violation(node: usize, what: &str) -> Violation {
-    Violation::new("P9 safe membership", format!("node {node}: {what}"))
+    Violation::new(Property::SafeMembershipChanges, format!("node {node}: {what}"))
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! P4: after faults end, every node takes those for up that are, and no others.
 
-use super::Violation;
+use crate::checkers::{Property, Violation};
 use dunlin_core::base::NodeId;
 use dunlin_core::node::View;
 use std::collections::BTreeSet;
@@ -11,7 +11,7 @@ pub fn check_views<'a>(views: impl Iterator<Item = (usize, &'a View)>, missing: 
         |view: &View| view.layout().nodes.iter().all(|node| view.is_up(node.id) != missing.contains(&node.id));
     let wrong = views.filter(|(_, view)| !is_right(view));
     let broken = |(node, view): (usize, &View)| Violation {
-        property: "P4 converges",
+        property: Property::Convergence,
         detail: format!("node {node} is wrong about the others: {:?}", view.peers),
     };
     wrong.map(broken).collect()
@@ -20,8 +20,7 @@ pub fn check_views<'a>(views: impl Iterator<Item = (usize, &'a View)>, missing: 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::RunConfig;
-    use crate::cluster::{full_layout, view_of};
+    use crate::config::{RunConfig, full_layout, view_of};
     use dunlin_core::base::Random;
 
     #[test]

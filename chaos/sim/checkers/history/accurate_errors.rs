@@ -1,8 +1,7 @@
 //! P11: nothing answered as "not written" ever appears.
 
-use super::Violation;
-use crate::WriteSet;
-use crate::oracle::{Oracle, WriteStatus};
+use crate::checkers::{Property, Violation};
+use crate::oracle::{Oracle, WriteSet, WriteStatus};
 
 /// Judges whatever a key showed, to anyone, at any time.
 pub fn check_accurate_errors(oracle: &Oracle, key: usize, shown: &WriteSet) -> Vec<Violation> {
@@ -10,7 +9,10 @@ pub fn check_accurate_errors(oracle: &Oracle, key: usize, shown: &WriteSet) -> V
         .iter()
         .filter(|id| oracle.contains(*id) && oracle.write(*id).status == WriteStatus::NotWritten)
         .map(|id| {
-            Violation::new("P11 honest errors", format!("{id:?} of key {key} was answered \"not written\" and is live"))
+            Violation::new(
+                Property::AccurateErrors,
+                format!("{id:?} of key {key} was answered \"not written\" and is live"),
+            )
         })
         .collect()
 }

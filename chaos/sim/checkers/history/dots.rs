@@ -3,9 +3,8 @@
 //! The other judges know what clients saw of values, and let pass what none can know. This one goes by the dots and contexts of answers,
 //! which cover more than was shown. A run is sound only if both say so.
 
-use super::Violation;
-use crate::oracle::{Oracle, Seen, WriteStatus};
-use crate::{WriteId, WriteSet};
+use crate::checkers::{Property, Violation};
+use crate::oracle::{Oracle, Seen, WriteId, WriteSet, WriteStatus};
 use dunlin_core::causal::{Dot, DotSet};
 use std::collections::BTreeMap;
 
@@ -34,11 +33,11 @@ pub fn check_dots(oracle: &Oracle, key: usize, lineage: &Lineage, live: &WriteSe
         if live.contains(*id) {
             let by = superseding_write(oracle, lineage, live, (*id, *dot))?;
             let what = format!("{id:?} of key {key} is live as {dot:?}, which {by:?} has superseded");
-            return Some(Violation::new("P5 no resurrection", what));
+            return Some(Violation::new(Property::NoResurrection, what));
         }
         let lost = oracle.must_survive(*id) && !is_replaced(oracle, key, lineage, seen, (*id, *dot));
         let what = || format!("{id:?} of key {key} is gone, and nobody who was shown {dot:?} has replaced it");
-        lost.then(|| Violation::new("P2 no silent loss", what()))
+        lost.then(|| Violation::new(Property::NoLostUpdates, what()))
     });
     judged.collect()
 }

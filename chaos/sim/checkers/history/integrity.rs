@@ -1,8 +1,7 @@
 //! P7: a value that is shown is one that was written, whole, and to this key.
 
-use super::Violation;
-use crate::oracle::{Oracle, WriteKind};
-use crate::{WriteSet, write_of};
+use crate::checkers::{Property, Violation};
+use crate::oracle::{Oracle, WriteKind, WriteSet, write_of};
 
 /// Reads the values shown under a key: the writes they are, and what is wrong with the others.
 pub fn check_integrity<'a>(
@@ -28,7 +27,7 @@ pub fn check_integrity<'a>(
 }
 
 fn violation(what: String) -> Violation {
-    Violation::new("P7 no corrupt bytes", what)
+    Violation::new(Property::Integrity, what)
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
 //! P3 and P7 for listings: what is there is on the page, and nothing else is.
 
-use super::{ObservedRead, Violation, check_stale};
-use crate::WriteSet;
-use crate::oracle::{Oracle, WriteKind, WriteStatus};
+use super::{ObservedRead, check_stale};
+use crate::checkers::{Property, Violation};
+use crate::oracle::{Oracle, WriteId, WriteKind, WriteSet, WriteStatus};
 use dunlin_core::base::{Key, Time};
 use dunlin_core::store::{KeyPage, KeyQuery, PageEnd};
 
@@ -33,19 +33,19 @@ pub fn check_listing(oracle: &Oracle, keys: &[Key], listed: &ObservedPage<'_>) -
     };
     let wrong = page.keys.iter().any(|key| !asked_for(key) || !reached(key)) || !page.keys.is_sorted_by(|a, b| a < b);
     if wrong || page.keys.len() > query.limit {
-        broken.push(Violation::new("listings are in order", format!("{query:?} is answered {page:?}")));
+        broken.push(Violation::new(Property::ListingOrder, format!("{query:?} is answered {page:?}")));
     }
     if page.keys.iter().any(|key| !keys.contains(key)) {
-        broken.push(Violation::new("P7 no corrupt bytes", format!("a page names a key that nobody wrote: {page:?}")));
+        broken.push(Violation::new(Property::Integrity, format!("a page names a key that nobody wrote: {page:?}")));
     }
     for (number, key) in keys.iter().enumerate() {
         if page.keys.contains(key) {
-            let may_be = |id: &crate::WriteId| {
+            let may_be = |id: &WriteId| {
                 let write = oracle.write(*id);
                 write.kind == WriteKind::Put && write.status != WriteStatus::NotWritten && write.invoked <= ended
             };
             if !oracle.of_key(number).iter().any(may_be) {
-                broken.push(Violation::new("P7 no corrupt bytes", format!("key {number} is listed and was never put")));
+                broken.push(Violation::new(Property::Integrity, format!("key {number} is listed and was never put")));
             }
         } else if asked_for(key) && reached(key) {
             let shown = ObservedRead { key: number, writes: WriteSet::default(), reads, strict: true, begun, ended };

@@ -1,8 +1,7 @@
 //! P1, P2: an acknowledged value goes only because a client superseded it.
 
-use super::Violation;
-use crate::WriteSet;
-use crate::oracle::{Oracle, WriteKind};
+use crate::checkers::{Property, Violation};
+use crate::oracle::{Oracle, WriteKind, WriteSet};
 use dunlin_core::base::Time;
 
 /// At the end, when replicas agree: every acknowledged value of the key is live, or was superseded by a
@@ -14,7 +13,7 @@ pub fn check_lost(oracle: &Oracle, key: usize, live: &WriteSet) -> Vec<Violation
     values
         .filter(|id| !accounted.contains(*id))
         .map(|id| {
-            Violation::new("P2 no silent loss", format!("{id:?} of key {key} was acknowledged; live are {live:?}"))
+            Violation::new(Property::NoLostUpdates, format!("{id:?} of key {key} was acknowledged; live are {live:?}"))
         })
         .collect()
 }

@@ -1,6 +1,7 @@
 //! P3: a strict read begun after the acknowledgement of a strict write covers it, if R+W>N.
 
-use super::{ObservedRead, Violation};
+use super::ObservedRead;
+use crate::checkers::{Property, Violation};
 use crate::oracle::{Oracle, WriteKind};
 
 /// Judges one read when it is answered: every write it must cover is shown or superseded.
@@ -18,7 +19,7 @@ pub fn check_stale(oracle: &Oracle, shown: &ObservedRead) -> Vec<Violation> {
         .map(|id| {
             let what =
                 format!("{id:?} of key {} was acknowledged before the read; it showed {:?}", shown.key, shown.writes);
-            Violation::new("P3 read your writes", what)
+            Violation::new(Property::ReadYourWrites, what)
         })
         .collect()
 }

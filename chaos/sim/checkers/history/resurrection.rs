@@ -1,8 +1,8 @@
 //! P5: a deleted or overwritten value never returns.
 
-use super::{ObservedRead, Violation};
-use crate::WriteSet;
-use crate::oracle::Oracle;
+use super::ObservedRead;
+use crate::checkers::{Property, Violation};
+use crate::oracle::{Oracle, WriteSet};
 
 /// Judges one read: nothing shown was superseded by something else shown, nor, if the read is strict, by
 /// a write that it must cover. After the loss of a disk only the latter: see [`Oracle::lost_any`].
@@ -27,7 +27,10 @@ fn violations(live: &WriteSet, dead: &WriteSet, key: usize, place: &str) -> Vec<
     live.iter()
         .filter(|id| dead.contains(*id))
         .map(|id| {
-            Violation::new("P5 no resurrection", format!("{id:?} of key {key} is superseded; {place} shows {live:?}"))
+            Violation::new(
+                Property::NoResurrection,
+                format!("{id:?} of key {key} is superseded; {place} shows {live:?}"),
+            )
         })
         .collect()
 }

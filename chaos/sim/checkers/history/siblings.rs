@@ -1,8 +1,8 @@
 //! R13: plain writes one after the other do not conflict while the primaries can be reached.
 
-use super::{ObservedRead, Violation};
-use crate::WriteId;
-use crate::oracle::{Oracle, Seen, WriteStatus};
+use super::ObservedRead;
+use crate::checkers::{Property, Violation};
+use crate::oracle::{Oracle, Seen, WriteId, WriteStatus};
 
 /// Judges one read of a cluster without faults: of two values shown, neither is a plain write sent after
 /// the other was acknowledged.
@@ -14,7 +14,7 @@ pub fn check_siblings(oracle: &Oracle, shown: &ObservedRead) -> Vec<Violation> {
         .map(|(older, newer)| {
             let what =
                 format!("plain {newer:?} of key {} began after {older:?} was acknowledged; both live", shown.key);
-            Violation::new("R13 no false siblings", what)
+            Violation::new(Property::PlainWrite, what)
         })
         .collect()
 }

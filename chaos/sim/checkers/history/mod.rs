@@ -1,0 +1,76 @@
+//! Checks of the values that reads return against the history of writes in the [`Oracle`](crate::oracle::Oracle).
+
+mod accurate_errors;
+mod dots;
+mod integrity;
+mod listing;
+mod lost_updates;
+mod read_your_writes;
+mod resurrection;
+mod siblings;
+
+pub use accurate_errors::check_accurate_errors;
+pub use dots::{Lineage, Superseded, check_dots, covers};
+pub use integrity::check_integrity;
+pub use listing::{ObservedPage, check_listing};
+pub use lost_updates::check_lost;
+pub use read_your_writes::check_stale;
+pub use resurrection::{check_resurrected, check_resurrected_at_end};
+pub use siblings::check_siblings;
+
+use crate::oracle::WriteSet;
+use dunlin_core::base::Time;
+
+/// What a successful read showed.
+#[derive(Debug, Clone)]
+pub struct ObservedRead {
+    /// Number of the key.
+    pub key: usize,
+    /// The live values, by the writes that made them.
+    pub writes: WriteSet,
+    /// How many replicas it asked for.
+    pub reads: usize,
+    /// Only primaries count.
+    pub strict: bool,
+    /// When it was sent.
+    pub begun: Time,
+    /// When it was answered.
+    pub ended: Time,
+}
+
+#[cfg(test)]
+mod histories {
+    //! Small histories for negative controls.
+    use super::ObservedRead;
+    use crate::oracle::{Oracle, Seen, Write, WriteKind, WriteStatus};
+    use crate::oracle::{WriteId, WriteSet};
+    use dunlin_core::base::Time;
+
+    pub(super) fn set(ids: &[WriteId]) -> WriteSet {
+        ids.iter().copied().collect()
+    }
+
+    /// A strict quorum write of key 0 at N=3, sent at `at`, acknowledged one microsecond later.
+    pub(super) fn acknowledged(oracle: &mut Oracle, at: u64, kind: WriteKind, seen: Seen) -> WriteId {
+        let write = Write {
+            key: 0,
+            kind,
+            seen,
+            invoked: Time(at),
+            ended: Time::NEVER,
+            status: WriteStatus::Pending,
+            copies: 2,
+            reads: 2,
+            strict: true,
+            expires: None,
+        };
+        let id = oracle.begin(write);
+        oracle.end(id, WriteStatus::Acknowledged, Time(at + 1));
+        id
+    }
+
+    /// A strict quorum read of key 0 begun at `at`.
+    pub(super) fn read(at: u64, shown: &[WriteId]) -> ObservedRead {
+        ObservedRead { key: 0, writes: set(shown), reads: 2, strict: true, begun: Time(at), ended: Time(at + 1) }
+    }
+}

@@ -1,0 +1,11 @@
+//! The configuration of a run: the cluster, the workload and the faults that a seed selects.
+
+mod layout;
+mod reduction;
+mod run_config;
+
+pub use layout::identity_of;
+pub(crate) use layout::{first_layout, full_layout, view_of};
+pub use reduction::{Part, Reduction};
+pub(crate) use run_config::{Detection, Encoding, MAX_DELAY, NetworkFaults, Survivors};
+pub use run_config::{Fault, RunConfig};

@@ -1,0 +1,19 @@
+//! Fault injectors and simulated operators. They act on the cluster only through the `world` module.
+
+mod actor_gc;
+mod clock;
+mod corruption;
+mod deaths;
+mod disk;
+mod disk_loss;
+mod layouts;
+mod network;
+mod policies;
+mod process;
+mod scheduler;
+mod survivors;
+
+pub(crate) use actor_gc::ActorGcOperator;
+pub(crate) use layouts::LayoutOperator;
+pub(crate) use policies::PolicyOperator;
+pub(crate) use scheduler::FaultScheduler;

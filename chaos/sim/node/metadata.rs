@@ -1,0 +1,106 @@
+//! The state that a node persists outside its store: layouts, policies and the SWIM incarnation.
+
+use dunlin_core::base::WallTime;
+use dunlin_core::node::{DiskLoss, LayoutState};
+use dunlin_core::policy::{Policies, PolicyVersion};
+use dunlin_core::ring::Layout;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The policy names that operators write. There are few, so that concurrent changes conflict.
+pub(crate) const POLICY_NAMES: [&str; 6] = ["name/0", "name/1", "name/2", "name/3", "name/4", "name/5"];
+
+/// The durable metadata of a node, and its copy in the node's last backup.
+pub(crate) struct Metadata {
+    layouts: LayoutState,
+    /// Whether the layout state was ever replaced by an older one.
+    rolled_back: bool,
+    policies: Policies,
+    /// Policies that are being written. They are lost if the process exits first.
+    unsynced_policies: Option<Arc<Policies>>,
+    /// The durable version of each policy when the node last acknowledged a change.
+    acknowledged_policies: BTreeMap<String, PolicyVersion>,
+    incarnation: u64,
+    backup: Option<(LayoutState, Policies)>,
+}
+
+impl Metadata {
+    pub(super) fn new(first: &Arc<Layout>) -> Self {
+        Self {
+            layouts: LayoutState::new(Arc::clone(first)),
+            rolled_back: false,
+            policies: Policies::default(),
+            unsynced_policies: None,
+            acknowledged_policies: BTreeMap::new(),
+            incarnation: 0,
+            backup: None,
+        }
+    }
+
+    pub(crate) fn layouts(&self) -> &LayoutState {
+        &self.layouts
+    }
+
+    pub(crate) fn set_layouts(&mut self, layouts: LayoutState) {
+        self.layouts = layouts;
+    }
+
+    pub(crate) fn was_rolled_back(&self) -> bool {
+        self.rolled_back
+    }
+
+    /// Returns the policies that a new process finds on disk.
+    pub(super) fn recover_policies(&mut self) -> Policies {
+        self.unsynced_policies = None;
+        self.policies.clone()
+    }
+
+    pub(crate) fn write_policies(&mut self, policies: Arc<Policies>) {
+        self.unsynced_policies = Some(policies);
+    }
+
+    pub(crate) fn sync_policies(&mut self) {
+        if let Some(policies) = self.unsynced_policies.take() {
+            self.policies = Policies::clone(&policies);
+        }
+    }
+
+    /// Records that the node has acknowledged a policy change, and with it all durable policies.
+    pub(crate) fn acknowledge_policies(&mut self) {
+        let versions = POLICY_NAMES.iter().filter_map(|name| Some(((*name).to_owned(), self.policies.version(name)?)));
+        self.acknowledged_policies.extend(versions);
+    }
+
+    pub(crate) fn acknowledged_policies(&self) -> &BTreeMap<String, PolicyVersion> {
+        &self.acknowledged_policies
+    }
+
+    /// Allocates the SWIM incarnation of a new process.
+    pub(super) fn next_incarnation(&mut self, WallTime(wall): WallTime) -> u64 {
+        self.incarnation = wall.max(self.incarnation + 1);
+        self.incarnation
+    }
+
+    pub(super) fn back_up(&mut self) {
+        self.backup = Some((self.layouts.clone(), self.policies.clone()));
+    }
+
+    pub(super) fn restore(&mut self) {
+        if let Some((layouts, policies)) = self.backup.clone() {
+            self.replace(layouts.after_loss(DiskLoss::Restored), policies);
+        }
+    }
+
+    /// Resets to the state of a new disk, which has only the first layout from the node's configuration.
+    pub(super) fn wipe(&mut self, first: &Arc<Layout>) {
+        self.replace(LayoutState::new(Arc::clone(first)).after_loss(DiskLoss::Empty), Policies::default());
+    }
+
+    fn replace(&mut self, layouts: LayoutState, policies: Policies) {
+        (self.layouts, self.policies) = (layouts, policies);
+        self.rolled_back = true;
+        // An acknowledged policy that had not reached another node is lost with the disk.
+        self.acknowledged_policies.clear();
+        self.incarnation = 0;
+    }
+}

@@ -1,0 +1,114 @@
+//! The reads and writes with which the simulator checks a converged cluster.
+
+use super::simulation::{STARTUP_TIME, Simulation};
+use crate::checkers::{Property, check_accurate_errors, check_lost, check_resurrected_at_end};
+use crate::oracle::WriteSet;
+use crate::world::World;
+use dunlin_core::node::NodeEvent;
+use dunlin_core::replication::{Outcome, Quorum};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The time to wait for the final requests. It exceeds their timeout.
+const MAX_WAIT: Duration = Duration::from_secs(10);
+
+/// Reads every key at every living node, from all replicas or, if nodes stay down, from a majority.
+///
+/// Returns (key, node, response) for each read.
+pub(super) fn read_all_keys(simulation: &mut Simulation) -> Vec<(usize, usize, Option<Outcome>)> {
+    let world = &mut simulation.world;
+    (0..world.nodes.len()).for_each(|node| world.detect(node));
+    let r = if world.nodes.missing().is_empty() { Quorum::All } else { Quorum::Majority };
+    let mut reads = Vec::new();
+    for key in 0..world.cx.config().keys {
+        for node in world.nodes.living() {
+            let request = world.clients.send_scripted(&mut world.cx, &world.nodes[node], |workload, request, now| {
+                workload.final_read(key, r, request, now)
+            });
+            reads.push((key, node, request));
+        }
+    }
+    let until = simulation.now() + MAX_WAIT;
+    while simulation.step(until) && !simulation.world.clients.is_idle() {}
+    reads.into_iter().map(|(key, node, request)| (key, node, simulation.world.clients.take_response(request))).collect()
+}
+
+/// Checks that all nodes return the same values for each key, and that the history explains these values.
+pub(super) fn check_values(simulation: &mut Simulation) {
+    let reads = read_all_keys(simulation);
+    if simulation.has_failed() {
+        return;
+    }
+    let World { cx, clients, .. } = &mut simulation.world;
+    let mut first_reads = BTreeMap::new();
+    for (key, node, response) in reads {
+        let Some(Outcome::Read(result)) = response else {
+            cx.fail(
+                Property::Availability,
+                format!("the final read of key {key} at node {node} returned {response:?}"),
+            );
+            continue;
+        };
+        let (values, violations) = clients.workload_mut().observed_values(key, &result);
+        cx.report(violations);
+        // A value with a TTL can expire between two reads, even long after its deadline if a clock has jumped.
+        let values: WriteSet = values.iter().filter(|id| clients.oracle().write(*id).expires.is_none()).collect();
+        let (first, expected, _) = first_reads.entry(key).or_insert((node, values.clone(), result.state.context));
+        if *expected != values {
+            let detail = format!("key {key}: node {first} returned {expected:?}, but node {node} returned {values:?}");
+            cx.fail(Property::Convergence, detail);
+        }
+    }
+    check_alarms(&mut simulation.world);
+    let World { cx, clients, .. } = &mut simulation.world;
+    for (key, (_, live, _)) in &first_reads {
+        cx.report(check_accurate_errors(clients.oracle(), *key, live));
+        cx.report(check_lost(clients.oracle(), *key, live));
+        cx.report(check_resurrected_at_end(clients.oracle(), *key, live));
+    }
+    for (key, (_, live, context)) in &first_reads {
+        cx.report(clients.workload().check_dots(*key, live, context));
+    }
+}
+
+/// Fails the run if the core itself has reported an inconsistency.
+fn check_alarms(world: &mut World) {
+    let mut count = |event: NodeEvent| world.cx.counters().get(&format!("{event:?}"));
+    let (mismatches, stale_counters) = (count(NodeEvent::DataHashesDiffer), count(NodeEvent::CounterBehind));
+    if mismatches > 0 && world.nodes.disk_losses() == 0 {
+        let detail = format!("replicas had equal clocks but different data {mismatches} times, and no disk was lost");
+        world.cx.fail(Property::DataHash, detail);
+    }
+    if stale_counters > 0 {
+        let detail = format!("{stale_counters} writes failed because the coordinator's counter was behind its dots");
+        world.cx.fail(Property::UniqueDot, detail);
+    }
+}
+
+/// Checks that every living node accepts a write of every key.
+pub(super) fn check_writable(simulation: &mut Simulation) {
+    let living = simulation.world.nodes.living();
+    for key in 0..simulation.world.cx.config().keys {
+        for &node in &living {
+            let mut response = write(simulation, key, node);
+            // A process notices an earlier power loss only at its next append, and exits. Retry after its restart.
+            if response.is_none() && !simulation.world.nodes[node].is_running() {
+                simulation.run_for(STARTUP_TIME);
+                response = write(simulation, key, node);
+            }
+            if !matches!(response, Some(Outcome::Written(_))) {
+                let detail = format!("the final write of key {key} at node {node} returned {response:?}");
+                return simulation.world.cx.fail(Property::Availability, detail);
+            }
+        }
+    }
+}
+
+fn write(simulation: &mut Simulation, key: usize, node: usize) -> Option<Outcome> {
+    let World { cx, nodes, clients, .. } = &mut simulation.world;
+    let request =
+        clients.send_scripted(cx, &nodes[node], |workload, request, now| workload.final_write(key, request, now));
+    let until = simulation.now() + MAX_WAIT;
+    while !simulation.world.clients.is_idle() && simulation.step(until) {}
+    simulation.world.clients.take_response(request)
+}

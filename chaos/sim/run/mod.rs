@@ -1,0 +1,18 @@
+//! Complete runs: the main loop, the final checks, reports, and shrinking of failed runs.
+
+mod actor_churn;
+mod convergence;
+mod coverage;
+mod final_reads;
+mod report;
+mod shrink;
+mod simulation;
+#[cfg(test)]
+mod toy;
+
+pub use actor_churn::{ChurnReport, ClockSize, actor_churn};
+pub use coverage::missing_coverage;
+pub use report::Report;
+pub use shrink::{Shrunk, shrink};
+pub(crate) use simulation::{CHECK_INTERVAL, STARTUP_TIME, Simulation};
+pub use simulation::{run, run_reduced};

@@ -1,0 +1,11 @@
+//! Simulated clients: they generate requests, record the history, and check every response.
+
+mod causal_history;
+mod clients;
+mod copies;
+mod generator;
+mod outcomes;
+mod pages;
+
+pub(crate) use clients::{Clients, RESPONSE_MARGIN};
+pub(crate) use generator::Workload;

@@ -1,0 +1,8 @@
+//! The simulated cluster: connects the nodes, the network and the clients, and executes the effects of the core.
+
+mod cluster;
+mod control_monitor;
+mod network;
+mod transport;
+
+pub(crate) use cluster::World;
