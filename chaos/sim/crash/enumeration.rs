@@ -1,6 +1,7 @@
-//! Every crash state of random scripts: the power goes at every call, and un-synced changes meet every fate.
+//! Enumerates crash states: cuts the power at every disk call of a random script, and tries many outcomes for the
+//! unsynced changes.
 
-use super::history::{Ending, History};
+use super::history::{History, Interruption};
 use super::model::{Model, assert_same};
 use super::script::{self, Cut};
 use super::states::StateCounts;
@@ -13,40 +14,40 @@ use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-/// One prefix in so many is recovered with the power going at every call of the recovery, too: such a prefix has
-/// some hundred states.
+/// One crash point in this many also gets a second power cut at every call of its recovery, which yields hundreds of
+/// states.
 const CUT_RECOVERIES: u64 = 16;
 
-/// One state in so many is written to after its recovery, compacted, and crashed once more.
-const LASTING: u64 = 8;
+/// One state in this many is written to, compacted and crashed again after its recovery.
+const FURTHER_WRITES: u64 = 8;
 
-/// Random subsets of the un-synced changes tried for each prefix.
+/// Number of random subsets of the unsynced changes tried per crash point.
 const SUBSETS: u64 = 4;
 
-/// Ways to tear the last un-synced change, and all of them.
+/// Number of torn-write variants per crash point, both for the last unsynced change and for all of them.
 const TEARS: u64 = 4;
 
-/// A state that broke a promise.
+/// A crash state that violates a guarantee.
 #[derive(Debug, Clone)]
 pub struct CrashViolation {
-    /// The script.
+    /// The seed of the script.
     pub seed: u64,
-    /// Changing calls before the power went.
+    /// The number of mutating disk calls before the power cut.
     pub calls: u64,
-    /// In which step.
+    /// The step of the script that was interrupted.
     pub step: String,
-    /// What is wrong.
+    /// A description of the violation.
     pub what: String,
 }
 
-/// Judges crash states of the scripts from `seed` on until there were so many, or one broke a promise. States that
-/// a process cannot tell apart, with equal answers given before, count once.
+/// Checks crash states of the scripts from `seed` upward, until `states` have been checked or one violates a guarantee.
+/// States with identical files and identical acknowledgement counts are checked once.
 pub fn enumerate(seed: u64, states: u64) -> (StateCounts, Option<CrashViolation>) {
     let mut enumeration = Enumeration { states: StateCounts::default(), seen: BTreeSet::new() };
     for seed in seed.. {
         for calls in 0.. {
-            let judged = enumeration.prefix(seed, calls);
-            match judged {
+            let checked = enumeration.prefix(seed, calls);
+            match checked {
                 Ok(Progress::More) => {}
                 Ok(Progress::ScriptEnded) => break,
                 Err((step, what)) => return (enumeration.states, Some(CrashViolation { seed, calls, step, what })),
@@ -67,42 +68,43 @@ enum Progress {
 
 struct Enumeration {
     states: StateCounts,
-    /// Hashes of what was judged: the directory, and what must be in it.
+    /// Hashes of the states already checked, covering the disk contents and the expected records.
     seen: BTreeSet<u64>,
 }
 
 impl Enumeration {
-    /// All crashes after one prefix of a script's calls.
+    /// Checks all crash states for a power cut after `calls` disk calls.
     fn prefix(&mut self, seed: u64, calls: u64) -> Result<Progress, (String, String)> {
-        let played = caught(|| script::play(seed, calls)).map_err(|what| ("the script itself".to_owned(), what))?;
+        let played =
+            catch_panic(|| script::play(seed, calls)).map_err(|what| ("running the script".to_owned(), what))?;
         let Cut { disk, history, step, refused, .. } = played;
         let mut random = Random::from_seed(seed.rotate_left(32) ^ calls);
-        let place = (step, place_of(refused.as_ref()));
-        let broken = |what| (format!("{step}, {}", place.1), what);
+        let target = (step, target_of(refused.as_ref()));
+        let violation = |what| (format!("{step}, {}", target.1), what);
         for crash in crashes(&mut random, disk.unsynced()) {
             let crashed = crashed(&disk, &crash);
-            self.state(&crashed, &history, place, &mut random).map_err(broken)?;
+            self.state(&crashed, &history, target, &mut random).map_err(violation)?;
         }
         if random.below(CUT_RECOVERIES) == 0 {
             for fate in [CrashOutcome::Dropped, CrashOutcome::Kept, CrashOutcome::Torn(random.u64())] {
                 let fates = vec![fate; disk.unsynced()];
-                self.recoveries(&crashed(&disk, &fates), &history, &mut random).map_err(broken)?;
+                self.recoveries(&crashed(&disk, &fates), &history, &mut random).map_err(violation)?;
             }
         }
         Ok(if refused.is_some() { Progress::More } else { Progress::ScriptEnded })
     }
 
-    /// The power goes again, at every call of the recovery.
+    /// Cuts the power again at every disk call of the recovery.
     fn recoveries(&mut self, disk: &SimDisk, history: &History, random: &mut Random) -> Result<(), String> {
         let begun = begun(history);
         for inside in 0.. {
             let again = Arc::new(disk.snapshot());
             again.cut_power_after(inside);
-            let opened = caught(|| Ok(open(again.clone(), begun.options()).map(drop)))?;
-            let place = ("recovery from a crash", place_of(again.interrupted_call().as_ref()));
+            let opened = catch_panic(|| Ok(open(again.clone(), begun.options()).map(drop)))?;
+            let target = ("crash recovery", target_of(again.interrupted_call().as_ref()));
             for crash in crashes(random, again.unsynced()) {
-                self.state(&crashed(&again, &crash), &begun, place, random)
-                    .map_err(|what| format!("recovery cut at call {inside}: {what}"))?;
+                self.state(&crashed(&again, &crash), &begun, target, random)
+                    .map_err(|what| format!("recovery interrupted at call {inside}: {what}"))?;
             }
             match (opened, again.interrupted_call()) {
                 (Ok(()), _) => return Ok(()),
@@ -113,75 +115,78 @@ impl Enumeration {
         Ok(())
     }
 
-    /// One state: recovered twice and compared; now and then more is asked of it.
+    /// Checks one state by recovering it twice. Some states also get further writes and another crash.
     fn state(
         &mut self,
         disk: &SimDisk,
         history: &History,
-        place: (&'static str, &'static str),
+        target: (&'static str, &'static str),
         random: &mut Random,
     ) -> Result<(), String> {
-        let promised = (history.acknowledged as u64) << 32 | history.told.len() as u64;
-        let lasting = random.below(LASTING) == 0;
-        if !self.seen.insert(disk.digest().rotate_left(17) ^ promised) {
+        let expected = (history.acknowledged as u64) << 32 | history.submitted.len() as u64;
+        let write_further = random.below(FURTHER_WRITES) == 0;
+        if !self.seen.insert(disk.digest().rotate_left(17) ^ expected) {
             return Ok(());
         }
-        self.states.count(place.0, place.1);
+        self.states.count(target.0, target.1);
         let disk = Arc::new(disk.snapshot());
-        caught(|| judge(&disk, history))?;
-        if lasting { caught(|| go_on(&disk, history)) } else { Ok(()) }
+        catch_panic(|| check(&disk, history))?;
+        if write_further { catch_panic(|| check_further_writes(&disk, history)) } else { Ok(()) }
     }
 }
 
-/// Recovers a crashed directory twice.
-fn judge(disk: &Arc<SimDisk>, history: &History) -> Result<(), String> {
+/// Recovers a crashed directory, checks it against the history, and checks that a second recovery gives the same state.
+fn check(disk: &Arc<SimDisk>, history: &History) -> Result<(), String> {
     let mut history = begun(history);
-    let store = open(disk.clone(), history.options()).map_err(|error| format!("does not open: {error}"))?;
+    let store = open(disk.clone(), history.options()).map_err(|error| format!("recovery failed: {error}"))?;
     let model = Model::read(&store);
-    history.judge(&store, &model, Ending::Machine)?;
+    history.check(&store, &model, Interruption::Machine)?;
     disk.end_process();
-    history.openings += 1;
-    let again = open(disk.clone(), history.options()).map_err(|error| format!("does not open again: {error}"))?;
+    history.recoveries += 1;
+    let again = open(disk.clone(), history.options()).map_err(|error| format!("second recovery failed: {error}"))?;
     if again.recovered.outcome != OpenOutcome::SameActor {
-        return Err(format!("opened again, it is {:?}: {:?}", again.recovered.outcome, again.recovered.findings));
+        return Err(format!(
+            "second recovery did not keep the actor: {:?}: {:?}",
+            again.recovered.outcome, again.recovered.findings
+        ));
     }
-    assert_same(&store.recovered, &again.recovered, "opened again");
+    assert_same(&store.recovered, &again.recovered, "second recovery");
     disk.end_process();
     Ok(())
 }
 
-/// Writes to a recovered directory, compacts it, and crashes once more: all that was answered must be there.
-fn go_on(disk: &Arc<SimDisk>, history: &History) -> Result<(), String> {
+/// Writes to a recovered directory, compacts it and crashes again. All acknowledged writes must survive.
+fn check_further_writes(disk: &Arc<SimDisk>, history: &History) -> Result<(), String> {
     let mut history = begun(&begun(history));
-    let mut scene = StoreHarness::open(disk, history.options()).map_err(|error| error.to_string())?;
-    history.go_on(&scene.store, Model::read(&scene.store));
-    let failed = |error: &dyn std::fmt::Display| format!("going on: {error}");
-    let next = scene.tables.get(&dunlin_core::ring::PartitionId(0)).map_or(1, |table| table.allocated + 1);
+    let mut harness = StoreHarness::open(disk, history.options()).map_err(|error| error.to_string())?;
+    history.restart_from(&harness.store, Model::read(&harness.store));
+    let failed = |error: &dyn std::fmt::Display| format!("write after recovery failed: {error}");
+    let next = harness.tables.get(&dunlin_core::ring::PartitionId(0)).map_or(1, |table| table.allocated + 1);
     for n in 0..3 {
         let batch = [super::model::put_by(history.actor, 0, &format!("key-{n}"), next + n, 700)];
-        history.tell(0, &batch);
-        scene.append(&batch).map_err(|error| failed(&error))?;
+        history.submit(0, &batch);
+        harness.append(&batch).map_err(|error| failed(&error))?;
         history.acknowledge()?;
-        scene.step_jobs().map_err(|error| failed(&error))?;
+        harness.step_jobs().map_err(|error| failed(&error))?;
         for _ in 0..4 {
-            if scene.step_compaction().map_err(|error| failed(&error))? == CompactionStatus::Finished {
+            if harness.step_compaction().map_err(|error| failed(&error))? == CompactionStatus::Finished {
                 break;
             }
         }
     }
-    let lasts = history.durability == dunlin_core::store::Durability::Fsync;
-    disk.crash_with(|_| if lasts { CrashOutcome::Dropped } else { CrashOutcome::Kept });
+    let is_synced = history.durability == dunlin_core::store::Durability::Fsync;
+    disk.crash_with(|_| if is_synced { CrashOutcome::Dropped } else { CrashOutcome::Kept });
     history.boot += 1;
-    judge(disk, &history)
+    check(disk, &history)
 }
 
-/// The history once another opening has begun, after a restart of the machine.
+/// Returns the history after a reboot and the start of another recovery.
 fn begun(history: &History) -> History {
-    History { openings: history.openings + 1, boot: history.boot + 1, ..history.clone() }
+    History { recoveries: history.recoveries + 1, boot: history.boot + 1, ..history.clone() }
 }
 
-/// Nothing kept, everything kept, each change alone lost and alone kept, random subsets, and torn in several ways:
-/// what becomes of each un-synced change.
+/// Returns the combinations of outcomes to try for the unsynced changes: all dropped, all kept, each one alone dropped
+/// or kept, random subsets, and torn writes.
 fn crashes(random: &mut Random, unsynced: usize) -> Vec<Vec<CrashOutcome>> {
     let all = |fate: &mut dyn FnMut(usize) -> CrashOutcome| (0..unsynced).map(fate).collect::<Vec<_>>();
     let mut crashes = vec![all(&mut |_| CrashOutcome::Dropped), all(&mut |_| CrashOutcome::Kept)];
@@ -202,14 +207,14 @@ fn crashes(random: &mut Random, unsynced: usize) -> Vec<Vec<CrashOutcome>> {
 
 fn crashed(disk: &SimDisk, fates: &[CrashOutcome]) -> SimDisk {
     let crashed = disk.snapshot();
-    // What was to fail in this life fails no more.
+    // Injected faults do not outlive the crash.
     crashed.clear_pending_faults();
     crashed.crash_with(|at| fates.get(at).copied().unwrap_or(CrashOutcome::Kept));
     crashed
 }
 
-/// What the call was about in which the power went.
-fn place_of(refused: Option<&Operation>) -> &'static str {
+/// Returns the report column for the disk call that the power cut interrupted.
+fn target_of(refused: Option<&Operation>) -> &'static str {
     let Some(refused) = refused else { return "at the end" };
     let name = match refused {
         Operation::Create(name) | Operation::Allocate(name, _) | Operation::Sync(name) | Operation::Remove(name) => {
@@ -225,15 +230,15 @@ fn place_of(refused: Option<&Operation>) -> &'static str {
         (Some("keys"), _) => "data keys",
         (Some("checkpoint"), _) => "checkpoint",
         (Some("segment"), Operation::Rename(..) | Operation::Write(_, 0, _)) => "roll, output",
-        (Some("segment"), _) if name.ends_with(".new") => "segment made",
+        (Some("segment"), _) if name.ends_with(".new") => "new segment",
         (Some("segment"), _) => "tail",
         _ => "marker",
     }
 }
 
-/// A panic is a broken promise, too.
-pub(super) fn caught<T>(judge: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
-    catch_unwind(AssertUnwindSafe(judge)).unwrap_or_else(|panic| {
+/// Runs `check`, converting a panic into an error.
+pub(super) fn catch_panic<T>(check: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
+    catch_unwind(AssertUnwindSafe(check)).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
         let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
         Err(format!("panicked: {}", text.unwrap_or_default()))

@@ -1,4 +1,4 @@
-//! Every byte of every file of a small store flipped, one at a time: what is read then is right, or nothing.
+//! Flips bits in the files of a small store, one at a time, and checks that the store never returns wrong data.
 
 use super::{CorruptRange, EncryptionMode, Impact, ShutdownKind, WrittenStore};
 use dunlin_core::base::Random;
@@ -6,45 +6,51 @@ use dunlin_core::store::{OpenOutcome, RotationReason};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Which bits of which bytes.
+/// Selects the bits to flip.
 #[derive(Debug, Clone, Copy)]
 pub struct Coverage {
-    /// Every so many bytes, from a random one on; 1 for every byte.
+    /// The distance between flipped bytes, starting at a random offset. 1 selects every byte.
     pub every: usize,
-    /// In how many bytes, of those, all eight bits are flipped: one in so many; in the others a random one.
+    /// One selected byte in this many has each of its eight bits flipped. The others have one random bit flipped.
     pub all_bits_every: u64,
 }
 
-/// What the flips of one kind of file came to.
+/// The results for one kind of file.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct FileFlips {
-    /// Bytes flipped.
+    /// The number of bytes tested.
     pub bytes: u64,
-    /// Bits flipped.
+    /// The number of bits flipped.
     pub bits: u64,
-    /// Openings that noticed nothing that mattered.
+    /// Recoveries that kept the actor.
     pub kept: u64,
-    /// Openings that took the last batch for torn.
+    /// Recoveries that treated the last batch as a torn tail.
     pub torn: u64,
-    /// Openings that reset the clocks.
+    /// Recoveries that reset the clocks.
     pub reset: u64,
-    /// Keys whose own record was hit, or its segment's header, and that could not be read.
+    /// Keys that became unreadable because their record or its segment header was corrupted.
     pub gone: u64,
-    /// Such keys of which an older state was read, to be set right by the other replicas.
+    /// Keys that reverted to an older state for the same reason. Other replicas would repair them.
     pub older: u64,
 }
 
-/// What all flips came to, by kind of file.
+/// The results for all files.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Flips {
-    /// By the first part of the file's name.
+    /// Results by kind of file, which is the first word of the file name.
     pub files: BTreeMap<String, FileFlips>,
 }
 
-/// Flips bits of a store drawn from `seed`, one at a time; stops at the first that breaks a promise.
-pub fn flip(seed: u64, leaving: ShutdownKind, secrecy: EncryptionMode, coverage: Coverage) -> (Flips, Option<String>) {
+/// Builds a store from `seed` and flips its bits one at a time. Stops at the first violation and returns its
+/// description.
+pub fn flip(
+    seed: u64,
+    shutdown: ShutdownKind,
+    encryption: EncryptionMode,
+    coverage: Coverage,
+) -> (Flips, Option<String>) {
     let mut random = Random::from_seed(seed);
-    let written = WrittenStore::new(&mut random, leaving, secrecy);
+    let written = WrittenStore::new(&mut random, shutdown, encryption);
     let mut flips = Flips::default();
     let disk = written.disk();
     for name in disk.file_names() {
@@ -58,8 +64,8 @@ pub fn flip(seed: u64, leaving: ShutdownKind, secrecy: EncryptionMode, coverage:
             let all = random.below(coverage.all_bits_every) == 0;
             for bit in if all { 0..8 } else { one..one + 1 } {
                 file.bits += 1;
-                match judge(&written, &name, at, bit) {
-                    Ok(harm) => file.count(harm),
+                match check(&written, &name, at, bit) {
+                    Ok(impact) => file.count(impact),
                     Err(what) => {
                         return (flips, Some(format!("{name}, byte {at}, bit {bit} (seed {seed}): {what}")));
                     }
@@ -70,28 +76,28 @@ pub fn flip(seed: u64, leaving: ShutdownKind, secrecy: EncryptionMode, coverage:
     (flips, None)
 }
 
-fn judge(written: &WrittenStore, name: &str, at: usize, bit: u8) -> Result<Impact, String> {
+fn check(written: &WrittenStore, name: &str, at: usize, bit: u8) -> Result<Impact, String> {
     let disk = written.disk();
     if !disk.flip_bit(name, at, bit) {
-        return Err("there is no such byte".into());
+        return Err("the offset is past the end of the file".into());
     }
     written.check(disk, &[CorruptRange { file: name.to_owned(), bytes: at..at + 1 }])
 }
 
 impl FileFlips {
-    fn count(&mut self, harm: Impact) {
-        match harm.opening {
+    fn count(&mut self, impact: Impact) {
+        match impact.opening {
             OpenOutcome::New | OpenOutcome::SameActor => self.kept += 1,
             OpenOutcome::NewActor { reason: RotationReason::TornTail } => self.torn += 1,
             OpenOutcome::NewActor { .. } => self.reset += 1,
         }
-        self.gone += harm.gone;
-        self.older += harm.older;
+        self.gone += impact.gone;
+        self.older += impact.older;
     }
 }
 
 impl Flips {
-    /// Bits flipped in all.
+    /// Returns the total number of bits flipped.
     pub fn bits(&self) -> u64 {
         self.files.values().map(|file| file.bits).sum()
     }

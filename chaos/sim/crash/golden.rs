@@ -1,4 +1,4 @@
-//! Golden directories: what a version has once written, kept to show that every later one reads it.
+//! Golden data directories, which verify that later versions can read the files of earlier ones.
 
 use super::model::{self, Model};
 use super::{CompactionStatus, EncryptionMode, StoreHarness};
@@ -11,33 +11,33 @@ use std::fmt::Write;
 use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// What is beside the files of a golden directory: all that opening it must give.
+/// The file in a golden directory that describes its expected contents.
 pub const EXPECTED: &str = "expected.txt";
 
-/// A segment's header; its first frame follows.
+/// Size of the header that precedes a segment's first frame.
 const SEGMENT_HEADER_BYTES: usize = 64;
 
-/// Where a frame says its format.
+/// Offset of the format byte in a frame.
 const FRAME_FORMAT_AT: usize = 8;
 
-/// A directory of the present formats, encrypted, and what is in it: every kind of record, sealed segments, one that compaction
-/// has made, a checkpoint, a tail. Always the same for the same program.
+/// Deterministically builds an encrypted store in the current format, with sealed segments, a compaction output, a
+/// checkpoint and a tail. Returns its files and a description of their contents.
 pub fn make() -> (BTreeMap<String, Vec<u8>>, String) {
     let disk = Arc::new(SimDisk::new(1));
-    let mut scene = StoreHarness::open(&disk, EncryptionMode::Encrypted.options(model::ACTOR)).unwrap();
+    let mut harness = StoreHarness::open(&disk, EncryptionMode::Encrypted.options(model::ACTOR)).unwrap();
     for batch in model::workload() {
-        scene.append(&batch).unwrap();
-        scene.step_jobs().unwrap();
+        harness.append(&batch).unwrap();
+        harness.step_jobs().unwrap();
     }
     let dropped = model::put(3, "dropped", model::dot(model::ACTOR, 1), 300);
     for record in [dropped, model::plain(3, Body::Drop), model::put(3, "kept", model::dot(model::ACTOR, 2), 300)] {
-        scene.append(&[record]).unwrap();
+        harness.append(&[record]).unwrap();
     }
     for n in 0..20 {
         let dot = model::dot(model::ACTOR, 1000 + n);
-        scene.append(&[model::put(0, &format!("key-{}", n % 4), dot, 300)]).unwrap();
-        scene.step_jobs().unwrap();
-        while scene.retired == 0 && scene.step_compaction().unwrap() == CompactionStatus::Running {}
+        harness.append(&[model::put(0, &format!("key-{}", n % 4), dot, 300)]).unwrap();
+        harness.step_jobs().unwrap();
+        while harness.retired == 0 && harness.step_compaction().unwrap() == CompactionStatus::Running {}
     }
     disk.crash_with(|_| CrashOutcome::Dropped);
     let files: BTreeMap<_, _> =
@@ -46,19 +46,19 @@ pub fn make() -> (BTreeMap<String, Vec<u8>>, String) {
     (files, expected)
 }
 
-/// Opens files as if they had never moved, and says all that is in them.
+/// Opens `files` as if they were in their original directory, and returns a description of their contents.
 pub fn read(files: &BTreeMap<String, Vec<u8>>) -> Result<String, String> {
     let disk = SimDisk::new(1);
     for (name, bytes) in files {
         let file = disk.create(&FileName(name.clone())).map_err(|error| error.to_string())?;
         disk.write_at(&file, 0, bytes).map_err(|error| error.to_string())?;
     }
-    let secrecy = if files.contains_key("keys") { EncryptionMode::Encrypted } else { EncryptionMode::Plain };
-    let opened = dunlin_core::store::open(Arc::new(disk.copied(1)), secrecy.options(model::ACTOR + 1));
+    let encryption = if files.contains_key("keys") { EncryptionMode::Encrypted } else { EncryptionMode::Plain };
+    let opened = dunlin_core::store::open(Arc::new(disk.copied(1)), encryption.options(model::ACTOR + 1));
     Ok(describe(&opened.map_err(|error| error.to_string())?))
 }
 
-/// Format numbers by kind of file; frames are a kind, too.
+/// Returns the format versions in use for each kind of file, and for frames.
 pub fn formats(files: &BTreeMap<String, Vec<u8>>) -> BTreeSet<(String, u32)> {
     let mut formats = BTreeSet::new();
     for (name, bytes) in files {
@@ -73,15 +73,15 @@ pub fn formats(files: &BTreeMap<String, Vec<u8>>) -> BTreeSet<(String, u32)> {
     formats
 }
 
-/// Actor, opening, what was found, and every partition, key and hint, a line each.
+/// Describes the recovery outcome and every partition, key and hint, one per line.
 fn describe(opened: &Opened<SimDisk>) -> String {
     let (model, recovered) = (Model::read(opened), &opened.recovered);
     let found: Vec<_> = recovered.findings.iter().map(|finding| finding.kind).collect();
     let mut text = format!("actor {}, {:?}, found {found:?}\n", recovered.actor, recovered.outcome);
     for (id, partition) in &model.partitions {
         let clock: DotSet = partition.clock.iter().copied().collect();
-        let state = if partition.filling { "filling" } else { "complete" };
-        let _ = writeln!(text, "partition {}: {state}, minted {}, clock {}", id.0, partition.minted, dots(&clock));
+        let state = if partition.bootstrapping { "filling" } else { "complete" };
+        let _ = writeln!(text, "partition {}: {state}, minted {}, clock {}", id.0, partition.allocated, dots(&clock));
         for (key, object) in &partition.objects {
             let _ = writeln!(text, "  {key}: leftover {}", dots(&object.residual));
             for version in &object.versions {

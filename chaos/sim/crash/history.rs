@@ -1,4 +1,4 @@
-//! What a store was told and has answered, and what it may be after a crash.
+//! Tracks the records submitted to a store, and checks the recovered state against them.
 
 use super::model::Model;
 use crate::SimDisk;
@@ -7,200 +7,203 @@ use dunlin_core::causal::Actor;
 use dunlin_core::store::{Body, Durability, OpenOptions, OpenOutcome, Opened, Record, RotationReason};
 use std::collections::BTreeSet;
 
-/// One store's life so far, as its node would remember it.
+/// The history of one store, as its node would observe it.
 #[derive(Debug, Clone)]
 pub(super) struct History {
-    /// What the last opening that ended gave, and whose counters are in it.
+    /// The state returned by the last completed recovery.
     pub(super) base: Model,
-    /// The actor of that opening.
+    /// The actor after that recovery. The counters in `base` belong to it.
     pub(super) actor: u64,
-    /// Records since then, in order; the first `acknowledged` of them were answered for.
-    pub(super) told: Vec<Told>,
-    /// How many.
+    /// The records submitted since that recovery, in order.
+    pub(super) submitted: Vec<Submitted>,
+    /// The number of submitted records that were acknowledged.
     pub(super) acknowledged: usize,
-    /// When appends are answered.
     pub(super) durability: Durability,
-    /// Machine starts so far.
+    /// The number of machine boots so far.
     pub(super) boot: u64,
-    /// Which openings may, or must, find more wrong than a crash.
-    pub(super) doubt: Doubt,
-    /// Openings begun: each draws an actor of its own.
-    pub(super) openings: u64,
-    /// Master keys: the one in force, and the one before; none while the store is not encrypted.
+    /// Whether the next recovery may or must reset the clocks.
+    pub(super) reset_expectation: ResetExpectation,
+    /// The number of recoveries started. Each is offered a different actor.
+    pub(super) recoveries: u64,
+    /// The current master key and the previous one. Empty while the store is not encrypted.
     pub(super) masters: Vec<u8>,
-    /// Own dots that were answered for, ever: actor, partition, counter.
-    pub(super) minted: BTreeSet<(u64, u32, u64)>,
+    /// All acknowledged local dots, as actor, partition and counter.
+    pub(super) allocated: BTreeSet<(u64, u32, u64)>,
 }
 
-/// A record on its way into the log.
+/// A record submitted to the log.
 #[derive(Debug, Clone)]
-pub(super) struct Told {
-    /// Under which it is, or would be, if that is known.
+pub(super) struct Submitted {
+    /// The record's expected sequence number. Valid only after an acknowledgement in the same session.
     pub(super) sequence: u64,
-    /// What it says.
     pub(super) record: Record,
 }
 
-/// Whether clocks may be reset by the next opening.
+/// Whether the next recovery is allowed to reset the clocks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Doubt {
-    /// A mere crash: they may not.
+pub(super) enum ResetExpectation {
+    /// Only a crash happened, so the clocks must be kept.
     None,
-    /// A call was made to fail, and word of it may have been left.
+    /// A fault was injected, which may have left a poison marker.
     Possible,
-    /// Word has been left, or the directory is a copy: they must be, and the actor goes.
+    /// The log was poisoned or the directory was copied, so the clocks must be reset and the actor replaced.
     Certain,
 }
 
-/// What happened to the machine before an opening.
+/// How the previous session ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Ending {
-    /// It ran on: the page cache has everything.
+pub(super) enum Interruption {
+    /// Only the process ended, so the page cache is intact.
     Process,
-    /// The power was gone.
+    /// The machine lost power.
     Machine,
 }
 
-/// The actor of the first opening; each later one draws the next.
+/// The base for actor ids. Each recovery is offered the next one.
 const FIRST_ACTOR: u64 = 1000;
 
 impl History {
-    /// Nothing told yet.
+    /// Creates an empty history with random durability and encryption settings.
     pub(super) fn new(random: &mut Random) -> History {
         let durability = if random.chance(0.2) { Durability::Os } else { Durability::Fsync };
         History {
             base: Model::default(),
             actor: FIRST_ACTOR,
-            told: Vec::new(),
+            submitted: Vec::new(),
             acknowledged: 0,
             durability,
             boot: 1,
-            doubt: Doubt::None,
-            openings: 0,
+            reset_expectation: ResetExpectation::None,
+            recoveries: 0,
             masters: if random.chance(0.4) { vec![1] } else { Vec::new() },
-            minted: BTreeSet::new(),
+            allocated: BTreeSet::new(),
         }
     }
 
-    /// How the opening begun last, or now to be judged, is made.
+    /// Returns the options for the most recently started recovery.
     pub(super) fn options(&self) -> OpenOptions {
         let plain = super::model::options(self.fresh_actor());
         let options = OpenOptions { durability: self.durability, boot: self.boot, ..plain };
-        super::model::encrypted(options, &self.masters, 100 + self.openings as u8)
+        super::model::encrypted(options, &self.masters, 100 + self.recoveries as u8)
     }
 
-    /// The actor that it is offered.
+    /// Returns the actor offered to that recovery.
     fn fresh_actor(&self) -> u64 {
-        FIRST_ACTOR + self.openings
+        FIRST_ACTOR + self.recoveries
     }
 
-    /// From the next opening on there is another master key: a store that was not encrypted becomes so, another
-    /// one gets a new data key.
+    /// Switches to a new master key for later recoveries. This enables encryption or causes a data key rotation.
     pub(super) fn change_master(&mut self) {
         self.masters.insert(0, self.masters.first().map_or(1, |master| master + 1));
         self.masters.truncate(2);
     }
 
-    /// A batch is handed to the log.
-    pub(super) fn tell(&mut self, last: u64, batch: &[Record]) {
+    /// Records that `batch` was submitted after sequence number `last`.
+    pub(super) fn submit(&mut self, last: u64, batch: &[Record]) {
         let numbered = batch.iter().zip(last + 1..);
-        self.told.extend(numbered.map(|(record, sequence)| Told { sequence, record: record.clone() }));
+        self.submitted.extend(numbered.map(|(record, sequence)| Submitted { sequence, record: record.clone() }));
     }
 
-    /// It was answered for: all told until now must last, and no dot of it may be minted again.
+    /// Marks all submitted records as acknowledged. Fails if one of their dots was allocated before.
     pub(super) fn acknowledge(&mut self) -> Result<(), String> {
-        for told in self.told.get(self.acknowledged..).unwrap_or_default() {
-            let dots = match &told.record.body {
+        for submitted in self.submitted.get(self.acknowledged..).unwrap_or_default() {
+            let dots = match &submitted.record.body {
                 Body::Object { dots, allocated: Some(_), .. } | Body::Void { dots, .. } => dots,
                 Body::Hint(hint) => &hint.dots,
                 _ => continue,
             };
             for dot in dots.dots() {
-                if !self.minted.insert((dot.actor.0, told.record.partition.0, dot.counter)) {
-                    return Err(format!("{dot} was minted twice in {:?}", told.record.partition));
+                if !self.allocated.insert((dot.actor.0, submitted.record.partition.0, dot.counter)) {
+                    return Err(format!("{dot} was allocated twice in {:?}", submitted.record.partition));
                 }
             }
         }
-        self.acknowledged = self.told.len();
+        self.acknowledged = self.submitted.len();
         Ok(())
     }
 
-    /// Goes on from what an opening gave, once it was judged.
-    pub(super) fn go_on(&mut self, opened: &Opened<SimDisk>, model: Model) {
+    /// Restarts the history from a recovered state that has passed the check.
+    pub(super) fn restart_from(&mut self, opened: &Opened<SimDisk>, model: Model) {
         (self.base, self.actor) = (model, opened.recovered.actor.0);
-        self.told.clear();
-        (self.acknowledged, self.doubt) = (0, Doubt::None);
+        self.submitted.clear();
+        (self.acknowledged, self.reset_expectation) = (0, ResetExpectation::None);
     }
 
-    /// Is this what some allowed prefix of the history amounts to?
-    pub(super) fn judge(&self, opened: &Opened<SimDisk>, model: &Model, ending: Ending) -> Result<(), String> {
+    /// Checks that the recovered state equals an allowed prefix of the history.
+    pub(super) fn check(
+        &self,
+        opened: &Opened<SimDisk>,
+        model: &Model,
+        interruption: Interruption,
+    ) -> Result<(), String> {
         let recovered = &opened.recovered;
         let renewed = !matches!(recovered.outcome, OpenOutcome::New | OpenOutcome::SameActor);
         let fresh = Actor(self.fresh_actor());
         if renewed && recovered.actor != fresh && recovered.actor != fresh.provisional() {
-            return Err(format!("{:?} under the old actor", recovered.outcome));
+            return Err(format!("recovery reported {:?} but kept the old actor", recovered.outcome));
         }
         let reset = matches!(recovered.outcome, OpenOutcome::NewActor { reason } if reason.resets_clocks());
-        if reset && self.doubt == Doubt::None {
-            return Err(format!("a mere crash was taken for {:?}: {:?}", recovered.outcome, recovered.findings));
+        if reset && self.reset_expectation == ResetExpectation::None {
+            return Err(format!("a plain crash was reported as {:?}: {:?}", recovered.outcome, recovered.findings));
         }
         let restarted = recovered.outcome == OpenOutcome::NewActor { reason: RotationReason::MachineRestart };
-        if restarted && (self.durability == Durability::Fsync || ending == Ending::Process) {
-            return Err("nothing was at stake, and the actor was given up".into());
+        if restarted && (self.durability == Durability::Fsync || interruption == Interruption::Process) {
+            return Err("the actor was replaced although no write could have been lost".into());
         }
-        let plain = self.doubt != Doubt::Certain && !reset;
-        let spared = self.doubt == Doubt::None;
-        if self.some_prefix(recovered.actor.0, ending, |expected| {
+        let plain = self.reset_expectation != ResetExpectation::Certain && !reset;
+        let spared = self.reset_expectation == ResetExpectation::None;
+        if self.some_prefix(recovered.actor.0, interruption, |expected| {
             (plain && expected == model) || (!spared && is_reset_of(model, expected) && recovered.actor.0 != self.actor)
         }) {
             return Ok(());
         }
-        let (lowest, highest) = (self.lowest(ending), self.told.len());
+        let (lowest, highest) = (self.lowest(interruption), self.submitted.len());
         Err(format!(
-            "opened as {:?}, it is no prefix of {lowest}..={highest}: {model:#?}\nbut should be one up to {:#?}\n{:?}",
+            "state recovered as {:?} matches no prefix of {lowest}..={highest} records: {model:#?}\nfull \
+             history: {:#?}\n{:?}",
             recovered.outcome,
             self.expected(highest, recovered.actor.0),
             recovered.findings
         ))
     }
 
-    /// How many of the records told must be there.
-    fn lowest(&self, ending: Ending) -> usize {
-        let unsynced = ending == Ending::Machine || self.doubt != Doubt::None;
+    /// Returns the number of submitted records that must survive.
+    fn lowest(&self, interruption: Interruption) -> usize {
+        let unsynced = interruption == Interruption::Machine || self.reset_expectation != ResetExpectation::None;
         if self.durability == Durability::Os && unsynced { 0 } else { self.acknowledged }
     }
 
-    fn some_prefix(&self, actor: u64, ending: Ending, fits: impl Fn(&Model) -> bool) -> bool {
-        let lowest = self.lowest(ending);
+    fn some_prefix(&self, actor: u64, interruption: Interruption, fits: impl Fn(&Model) -> bool) -> bool {
+        let lowest = self.lowest(interruption);
         let mut expected = self.expected(lowest, actor);
         fits(&expected)
-            || self.told.iter().skip(lowest).any(|told| {
-                self.play(&mut expected, told, actor);
+            || self.submitted.iter().skip(lowest).any(|submitted| {
+                self.play(&mut expected, submitted, actor);
                 fits(&expected)
             })
     }
 
-    /// The base and so many records, with the counters of this actor only (PROTOCOL R9).
+    /// Returns the base state plus the first `records` records. Counters of other actors are zero (unique-dot rule).
     fn expected(&self, records: usize, actor: u64) -> Model {
         let mut expected = self.base.clone();
         if actor != self.actor {
-            expected.partitions.values_mut().for_each(|partition| partition.minted = 0);
+            expected.partitions.values_mut().for_each(|partition| partition.allocated = 0);
         }
-        self.told.iter().take(records).for_each(|told| self.play(&mut expected, told, actor));
+        self.submitted.iter().take(records).for_each(|submitted| self.play(&mut expected, submitted, actor));
         expected
     }
 
-    fn play(&self, expected: &mut Model, told: &Told, actor: u64) {
-        expected.play(told.sequence, &told.record);
+    fn play(&self, expected: &mut Model, submitted: &Submitted, actor: u64) {
+        expected.play(submitted.sequence, &submitted.record);
         if actor != self.actor {
-            let partition = expected.partitions.get_mut(&told.record.partition);
-            partition.into_iter().for_each(|partition| partition.minted = 0);
+            let partition = expected.partitions.get_mut(&submitted.record.partition);
+            partition.into_iter().for_each(|partition| partition.allocated = 0);
         }
     }
 }
 
-/// Does a model claim exactly the live versions of another? What keys without one had seen may be back: the
-/// clock does not cover it any more.
+/// Returns whether `model` equals `expected` after a clock reset. Ignores tombstones, whose residual contexts may
+/// reappear when the clock shrinks.
 fn is_reset_of(model: &Model, expected: &Model) -> bool {
     let mut model = model.clone();
     model

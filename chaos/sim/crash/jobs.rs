@@ -1,27 +1,27 @@
-//! Who does a log's jobs, and how far apart.
+//! Runs a log's background jobs on different schedules.
 
 use crate::SimDisk;
 use dunlin_core::store::{AppendError, Job, Log};
 
-/// How a test does them.
+/// The schedule on which a test runs background jobs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum JobSchedule {
-    /// All of them behind each batch.
+    /// Runs all jobs after each batch.
     Immediate,
-    /// One step behind each batch: other batches lie between a job's being handed out, done and taken over.
+    /// Advances by one stage after each batch, so that appends interleave with starting, running and finishing a job.
     StepByStep,
-    /// None: the log does them when it must.
+    /// Runs no jobs. The log runs them itself when its backlog grows too long.
     Never,
 }
 
 impl JobSchedule {
-    /// All of them.
+    /// All schedules.
     pub const ALL: [JobSchedule; 3] = [JobSchedule::Immediate, JobSchedule::StepByStep, JobSchedule::Never];
 }
 
-/// A job under way.
+/// Runs background jobs according to a [`JobSchedule`].
 pub struct JobRunner {
-    pace: JobSchedule,
+    schedule: JobSchedule,
     job: Option<(Job<SimDisk>, Stage)>,
 }
 
@@ -32,14 +32,14 @@ enum Stage {
 }
 
 impl JobRunner {
-    /// Nothing is under way.
-    pub fn new(pace: JobSchedule) -> JobRunner {
-        JobRunner { pace, job: None }
+    /// Creates an idle runner.
+    pub fn new(schedule: JobSchedule) -> JobRunner {
+        JobRunner { schedule, job: None }
     }
 
-    /// What there is to do behind a batch.
+    /// Does the work that is due after a batch.
     pub fn step(&mut self, log: &mut Log<SimDisk>) -> Result<(), AppendError> {
-        match self.pace {
+        match self.schedule {
             JobSchedule::Immediate => log.run_jobs(),
             JobSchedule::StepByStep => self.one_step(log),
             JobSchedule::Never => Ok(()),
@@ -58,7 +58,7 @@ impl JobRunner {
         Ok(())
     }
 
-    /// Before the log is closed the job under way has to come back.
+    /// Finishes the job in flight. Call this before closing the log.
     pub fn end(&mut self, log: &mut Log<SimDisk>) -> Result<(), AppendError> {
         while self.job.is_some() {
             self.one_step(log)?;

@@ -1,14 +1,14 @@
-//! One store under crashes and rot: the power goes at every call of its disk, every byte is flipped, and what
-//! recovery makes of it is judged.
+//! Crash and corruption testing of a single store.
+//!
+//! [`enumerate`] cuts the power at every disk call of random scripts. [`flip`] corrupts the files one bit at a time.
+//! Both recover the store through its public API and compare the result with a simple [`model`]. The same seed always
+//! gives the same states.
 //!
 //! ```text
-//!  script --> Scene (store, tables, compaction) --> SimDisk --cut at call n--> fates --> recovery --> History judges
+//!  script --> StoreHarness --> SimDisk --power cut at call n--> crash states --> recovery --> History::check
 //! ```
-//!
-//! Owns: random scripts, the plain map they must amount to, the enumeration of crash states and of flipped bits. Must not know: how the
-//! store does what it does. Invariant: the same seed gives the same states.
 
-#![allow(clippy::unwrap_used, reason = "a store that makes the harness panic is caught, and reported as broken")]
+#![allow(clippy::unwrap_used, reason = "panics in the harness are caught and reported as violations")]
 
 mod enumeration;
 mod flips;

@@ -1,4 +1,4 @@
-//! A store with what a node knows of it, and a compaction that goes on piece by piece.
+//! A test harness that plays the node's role for one store.
 
 use super::{JobRunner, JobSchedule};
 use crate::SimDisk;
@@ -12,41 +12,41 @@ use dunlin_core::store::{
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Bytes copied by one step.
+/// The budget of one compaction step.
 const BUDGET_BYTES: usize = 1500;
 
-/// A store with what a node knows of it: where the current records are.
+/// An open store, the tables that a node would keep for it, and an incremental compaction.
 pub struct StoreHarness {
-    /// The store.
+    /// The open store.
     pub store: Opened<SimDisk>,
-    /// Its partitions as of the last append.
+    /// The partition tables as of the last append.
     pub tables: BTreeMap<PartitionId, PartitionTable>,
     slots: BTreeMap<(PartitionId, Key), PreviousEntry>,
-    /// The compaction under way.
+    /// The state of the current compaction.
     pub stage: Stage,
-    /// Who does the log's jobs.
+    /// Runs the log's background jobs.
     pub jobs: JobRunner,
     seed: u64,
-    /// Segments with less than this are worth compacting.
+    /// The live share below which segments are compacted.
     pub lowest_live_share: f64,
-    /// Compactions finished.
+    /// The number of completed compactions.
     pub retired: usize,
 }
 
-/// How far the compaction under way is.
+/// The stage of the harness's compaction.
 pub enum Stage {
-    /// None is.
+    /// No compaction is running.
     Idle,
-    /// It copies.
+    /// The compaction is estimating or copying.
     Stepping(Compaction<SimDisk>),
-    /// The manifest lists its output beside its inputs.
+    /// The manifest lists both the output and the inputs.
     Installed(Compaction<SimDisk>),
-    /// The tables know what has moved.
+    /// The tables point to the output.
     Relocated(Compaction<SimDisk>),
 }
 
 impl Stage {
-    /// What the next piece of it does.
+    /// Returns the name of the next step, for reports.
     pub fn next(&self) -> &'static str {
         match self {
             Stage::Idle => "compaction: begin",
@@ -58,62 +58,62 @@ impl Stage {
 }
 
 impl StoreHarness {
-    /// Opens the store and takes up its tables.
+    /// Opens the store and copies its recovered tables.
     pub fn open(disk: &Arc<SimDisk>, options: OpenOptions) -> Result<StoreHarness, OpenError> {
         let store = open(disk.clone(), options)?;
         let tables = store.recovered.tables.clone();
         let mut slots = BTreeMap::new();
         for (id, table) in &tables {
-            for (_, place) in table.index.from(0) {
-                let Ok(Record { body: Body::Object { key, object, .. }, .. }) = store.reader.read(place) else {
+            for (_, location) in table.index.from(0) {
+                let Ok(Record { body: Body::Object { key, object, .. }, .. }) = store.reader.read(location) else {
                     continue;
                 };
                 let entry_hash = dunlin_core::causal::entry_hash(&key, &object.versions);
-                slots.insert((*id, key), PreviousEntry { location: Some(place), entry_hash });
+                slots.insert((*id, key), PreviousEntry { location: Some(location), entry_hash });
             }
         }
         let (stage, jobs) = (Stage::Idle, JobRunner::new(JobSchedule::Immediate));
         Ok(StoreHarness { store, tables, slots, stage, jobs, seed: 0, lowest_live_share: 0.9, retired: 0 })
     }
 
-    /// What there is to do for the log behind a batch.
+    /// Runs the background work that is due after a batch.
     pub fn step_jobs(&mut self) -> Result<(), AppendError> {
         self.jobs.step(&mut self.store.log)
     }
 
-    /// Ends cleanly.
+    /// Closes the log cleanly.
     pub fn close(mut self) -> Result<(), DiskError> {
-        // A log whose job has failed is poisoned, and says so when it is closed.
+        // A failed job poisons the log, so `close` reports the error.
         let _ = self.jobs.end(&mut self.store.log);
         self.store.log.close()
     }
 
-    /// Appends a batch and publishes it; where its records are.
+    /// Appends a batch and applies it to the tables. Returns the locations and sequence numbers of the records.
     pub fn append(&mut self, batch: &[Record]) -> Result<Vec<(RecordLocation, Sequence)>, AppendError> {
-        let places = self.store.log.append(batch)?;
-        for (record, (place, _)) in batch.iter().zip(places.iter().copied()) {
+        let locations = self.store.log.append(batch)?;
+        for (record, (location, _)) in batch.iter().zip(locations.iter().copied()) {
             let table = self.tables.entry(record.partition).or_default();
             match &record.body {
                 Body::Object { key, .. } => {
                     let slot = self.slots.entry((record.partition, key.clone())).or_default();
-                    *slot = table.apply(record, place, slot);
+                    *slot = table.apply(record, location, slot);
                 }
-                _ => drop(table.apply(record, place, &PreviousEntry::default())),
+                _ => drop(table.apply(record, location, &PreviousEntry::default())),
             }
             if record.body == Body::Drop {
                 self.slots.retain(|(partition, _), _| *partition != record.partition);
             }
         }
-        Ok(places)
+        Ok(locations)
     }
 
-    /// Does the key's slot hold anything?
-    pub fn is_held(&self, partition: u32, key: &str) -> bool {
+    /// Returns whether the key has an index entry.
+    pub fn is_indexed(&self, partition: u32, key: &str) -> bool {
         let Ok(key) = Key::new(key) else { return false };
         self.slots.get(&(PartitionId(partition), key)).is_some_and(|slot| slot.location.is_some())
     }
 
-    /// One piece of a compaction; none is under way once this says so.
+    /// Advances the compaction by one step, starting a new one if none is running.
     pub fn step_compaction(&mut self) -> Result<CompactionStatus, CompactionError> {
         let poisoned = |error| match error {
             AppendError::Full => CompactionError::Full,
@@ -125,18 +125,20 @@ impl StoreHarness {
                 let options = CompactionOptions { seed: self.seed, lowest_live_share: self.lowest_live_share };
                 Stage::Stepping(self.store.log.begin_compaction(options))
             }
-            Stage::Stepping(mut compaction) => match compaction.step(BUDGET_BYTES, &mut |asked| self.answer(asked)) {
-                Ok(Progress::More) => Stage::Stepping(compaction),
-                Ok(Progress::Nothing) => return Ok(CompactionStatus::Finished),
-                Ok(Progress::Copied) => {
-                    self.store.log.install(&compaction).map_err(poisoned)?;
-                    Stage::Installed(compaction)
+            Stage::Stepping(mut compaction) => {
+                match compaction.step(BUDGET_BYTES, &mut |records| self.are_current(records)) {
+                    Ok(Progress::More) => Stage::Stepping(compaction),
+                    Ok(Progress::Nothing) => return Ok(CompactionStatus::Finished),
+                    Ok(Progress::Copied) => {
+                        self.store.log.install(&compaction).map_err(poisoned)?;
+                        Stage::Installed(compaction)
+                    }
+                    Err(error) => {
+                        self.store.log.abandon(compaction, error.clone()).map_err(poisoned)?;
+                        return Err(error);
+                    }
                 }
-                Err(error) => {
-                    self.store.log.abandon(compaction, error.clone()).map_err(poisoned)?;
-                    return Err(error);
-                }
-            },
+            }
             Stage::Installed(mut compaction) => {
                 while let Some(moved) = compaction.relocations()? {
                     moved.iter().for_each(|moved| self.relocate(moved));
@@ -152,7 +154,7 @@ impl StoreHarness {
         Ok(CompactionStatus::Running)
     }
 
-    /// Compacts until nothing is worth it.
+    /// Compacts until no segment qualifies.
     pub fn compact(&mut self) -> Result<(), CompactionError> {
         loop {
             let retired = self.retired;
@@ -163,12 +165,12 @@ impl StoreHarness {
         }
     }
 
-    fn answer(&self, asked: &[RecordRef]) -> Vec<bool> {
-        let is_current = |question: &RecordRef| {
-            let RecordOwner::Key(key) = &question.owner else { panic!("only keys have slots") };
-            self.tables.get(&question.partition).is_some_and(|table| table.index.holds(key.hash64(), question.location))
+    fn are_current(&self, records: &[RecordRef]) -> Vec<bool> {
+        let is_current = |record: &RecordRef| {
+            let RecordOwner::Key(key) = &record.owner else { panic!("compaction checks only keys against the index") };
+            self.tables.get(&record.partition).is_some_and(|table| table.index.holds(key.hash64(), record.location))
         };
-        asked.iter().map(is_current).collect()
+        records.iter().map(is_current).collect()
     }
 
     fn relocate(&mut self, moved: &Relocation) {
@@ -177,17 +179,19 @@ impl StoreHarness {
         };
         table.relocate(key, moved.from, moved.to);
         let slot = self.slots.get_mut(&(moved.partition, key.clone()));
-        if let Some(slot) = slot.filter(|slot| slot.location.is_some_and(|place| place.is_same_record(&moved.from))) {
+        if let Some(slot) =
+            slot.filter(|slot| slot.location.is_some_and(|location| location.is_same_record(&moved.from)))
+        {
             slot.location = Some(moved.to);
         }
     }
 }
 
-/// Whether a compaction is under way.
+/// Whether a compaction is still running after a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CompactionStatus {
-    /// There is more to do.
+    /// More steps are needed.
     Running,
-    /// It is done, or nothing was worth it.
+    /// The compaction completed or found nothing to do.
     Finished,
 }

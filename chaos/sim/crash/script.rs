@@ -1,6 +1,6 @@
-//! A random life of one store: batches of every kind, compaction between them, ends of every kind.
+//! Random scripts for one store: appends, compaction steps, injected faults, shutdowns and restarts.
 
-use super::history::{Doubt, Ending, History};
+use super::history::{History, Interruption, ResetExpectation};
 use super::model::{self, Model};
 use super::{CompactionStatus, JobRunner, JobSchedule, StoreHarness};
 use crate::SimDisk;
@@ -12,87 +12,87 @@ use dunlin_core::store::{AppendError, Body, CompactionError, Durability, OpenOpt
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Lives of one script; each ends in another way, and the next opening recovers.
-const LIVES: u64 = 4;
+/// Number of sessions per script. A session lasts from one recovery to the next shutdown or crash.
+const SESSIONS: u64 = 4;
 
-/// Most steps of one life.
+/// Maximum number of steps per session.
 const STEPS: u64 = 30;
 
-/// Partitions written to: few, so that keys are overwritten.
+/// Number of partitions. Kept small so that keys are overwritten.
 const PARTITIONS: u64 = 3;
 
-/// Keys of each.
+/// Number of keys per partition.
 const KEYS: u64 = 6;
 
-/// Other nodes, whose dots arrive.
+/// Number of remote actors.
 const PEERS: u64 = 3;
 
-/// Where in a script the power went.
+/// The state of a script at the power cut.
 pub(super) struct Cut {
-    /// The disk as the crash finds it.
+    /// The disk at the moment of the cut, with its unsynced changes.
     pub(super) disk: SimDisk,
-    /// What it must still hold.
+    /// The history that the recovered state must match.
     pub(super) history: History,
-    /// In which step.
+    /// The interrupted step.
     pub(super) step: &'static str,
-    /// In which call; none if the script came to its end first.
+    /// The interrupted disk call, or `None` if the script finished first.
     pub(super) refused: Option<Operation>,
 }
 
-/// What ends a script early.
+/// The reason a script stopped early.
 enum Stop {
-    /// The power is gone.
+    /// The power was cut.
     Power,
-    /// A promise is broken.
-    Broken(String),
+    /// A guarantee was violated.
+    Violation(String),
 }
 
-/// Plays the script of `seed` until the power goes in the call after `calls` changing ones.
+/// Runs the script for `seed`, cutting the power after `calls` mutating disk calls.
 pub(super) fn play(seed: u64, calls: u64) -> Result<Cut, String> {
     let mut random = Random::from_seed(seed);
     let history = History::new(&mut random);
     let disk = Arc::new(SimDisk::new(1));
-    let (step, ending) = ("opening: first", Ending::Process);
-    let mut player = Player { disk, history, random, left: calls, step, ending, last: None };
-    match player.play() {
-        Err(Stop::Broken(what)) => Err(what),
+    let (step, interruption) = ("open: first", Interruption::Process);
+    let mut runner = ScriptRunner { disk, history, random, left: calls, step, interruption, last: None };
+    match runner.play() {
+        Err(Stop::Violation(what)) => Err(what),
         Ok(()) | Err(Stop::Power) => Ok(Cut {
-            disk: player.disk.snapshot(),
-            refused: player.disk.interrupted_call(),
-            step: player.step,
-            history: player.history,
+            disk: runner.disk.snapshot(),
+            refused: runner.disk.interrupted_call(),
+            step: runner.step,
+            history: runner.history,
         }),
     }
 }
 
-struct Player {
+struct ScriptRunner {
     disk: Arc<SimDisk>,
     history: History,
     random: Random,
-    /// Changing calls left at the beginning of this life.
+    /// The mutating calls left before the power cut, as of the start of this session.
     left: u64,
     step: &'static str,
-    /// What has happened since the last opening that ended.
-    ending: Ending,
-    /// The last sequence of the log, once something was answered.
+    /// The worst interruption since the last completed recovery.
+    interruption: Interruption,
+    /// The last acknowledged sequence number in this session.
     last: Option<u64>,
 }
 
-impl Player {
+impl ScriptRunner {
     fn play(&mut self) -> Result<(), Stop> {
-        for life in 0..LIVES {
-            let scene = self.open()?;
-            self.live(scene)?;
-            if life + 1 < LIVES {
-                self.settle();
+        for session in 0..SESSIONS {
+            let harness = self.open()?;
+            self.run_session(harness)?;
+            if session + 1 < SESSIONS {
+                self.end_session();
             }
         }
         Ok(())
     }
 
-    /// Opens, now and then after openings that are cut short themselves.
+    /// Opens the store, sometimes after one or more interrupted recoveries.
     fn open(&mut self) -> Result<StoreHarness, Stop> {
-        while self.history.openings > 0 && self.random.chance(0.25) {
+        while self.history.recoveries > 0 && self.random.chance(0.25) {
             let calls = self.random.below(24);
             if calls >= self.left {
                 break;
@@ -101,97 +101,99 @@ impl Player {
             let options = self.options();
             let opened = StoreHarness::open(&self.disk, options);
             self.left -= calls - self.disk.calls_until_power_loss().unwrap_or(0);
-            if let Ok(scene) = opened {
+            if let Ok(harness) = opened {
                 self.disk.cut_power_after(self.left);
-                return self.opened(scene);
+                return self.opened(harness);
             }
             self.crash();
         }
         self.disk.cut_power_after(self.left);
         let options = self.options();
         match StoreHarness::open(&self.disk, options) {
-            Ok(scene) => self.opened(scene),
+            Ok(harness) => self.opened(harness),
             Err(error) => Err(self.stopped(&error)),
         }
     }
 
-    fn opened(&mut self, scene: StoreHarness) -> Result<StoreHarness, Stop> {
-        let model = Model::read(&scene.store);
-        self.history.judge(&scene.store, &model, self.ending).map_err(Stop::Broken)?;
-        self.history.go_on(&scene.store, model);
-        (self.last, self.ending) = (None, Ending::Process);
-        Ok(scene)
+    fn opened(&mut self, harness: StoreHarness) -> Result<StoreHarness, Stop> {
+        let model = Model::read(&harness.store);
+        self.history.check(&harness.store, &model, self.interruption).map_err(Stop::Violation)?;
+        self.history.restart_from(&harness.store, model);
+        (self.last, self.interruption) = (None, Interruption::Process);
+        Ok(harness)
     }
 
-    /// How to open now. Every attempt draws an actor of its own.
+    /// Returns the options for the next recovery, with a new actor.
     fn options(&mut self) -> OpenOptions {
-        self.history.openings += 1;
+        self.history.recoveries += 1;
         self.history.options()
     }
 
-    /// Steps until the life ends, and its end.
-    fn live(&mut self, mut scene: StoreHarness) -> Result<(), Stop> {
-        let mut counters = self.counters(&scene);
-        scene.jobs = JobRunner::new(*self.random.pick(&JobSchedule::ALL).unwrap());
+    /// Runs one session of random steps, which may end with a clean shutdown.
+    fn run_session(&mut self, mut harness: StoreHarness) -> Result<(), Stop> {
+        let mut counters = self.counters(&harness);
+        harness.jobs = JobRunner::new(*self.random.pick(&JobSchedule::ALL).unwrap());
         for _ in 0..self.random.between(STEPS / 3, STEPS) {
             if self.random.chance(0.4) {
-                self.step = scene.stage.next();
-                match scene.step_compaction() {
+                self.step = harness.stage.next();
+                match harness.step_compaction() {
                     Ok(CompactionStatus::Running | CompactionStatus::Finished) => {}
                     Err(CompactionError::Failed(error)) => return self.failed(&error),
                     Err(error) => return Err(self.stopped(&error)),
                 }
                 continue;
             }
-            if self.history.doubt == Doubt::None && self.random.chance(0.02) {
-                self.arm();
+            if self.history.reset_expectation == ResetExpectation::None && self.random.chance(0.02) {
+                self.inject_fault();
             }
-            let batch = self.draw(&scene, &mut counters);
-            self.history.tell(self.last.unwrap_or(0), &batch);
-            match scene.append(&batch) {
-                Ok(places) => {
-                    self.last = places.last().map(|(_, sequence)| sequence.0);
-                    self.history.acknowledge().map_err(Stop::Broken)?;
+            let batch = self.random_batch(&harness, &mut counters);
+            self.history.submit(self.last.unwrap_or(0), &batch);
+            match harness.append(&batch) {
+                Ok(locations) => {
+                    self.last = locations.last().map(|(_, sequence)| sequence.0);
+                    self.history.acknowledge().map_err(Stop::Violation)?;
                 }
                 Err(AppendError::Poisoned(error)) => return self.failed(&error),
-                Err(AppendError::Full) => return Err(Stop::Broken("no space was ever short".into())),
+                Err(AppendError::Full) => {
+                    return Err(Stop::Violation("append reported a full disk, but space is unlimited".into()));
+                }
             }
             self.step = "job";
-            if let Err(AppendError::Poisoned(error)) = scene.step_jobs() {
+            if let Err(AppendError::Poisoned(error)) = harness.step_jobs() {
                 return self.failed(&error);
             }
         }
         if self.random.chance(0.3) {
             self.step = "close";
-            if scene.close().is_err() && self.disk.interrupted_call().is_some() {
+            if harness.close().is_err() && self.disk.interrupted_call().is_some() {
                 return Err(Stop::Power);
             }
         }
         Ok(())
     }
 
-    /// A call failed: for want of power, or because it was made to.
+    /// Handles a failed call, which must be due to the power cut or an injected fault.
     fn failed(&mut self, error: &dyn std::fmt::Display) -> Result<(), Stop> {
         if self.disk.interrupted_call().is_some() {
             return Err(Stop::Power);
         }
-        if self.history.doubt == Doubt::None {
-            return Err(Stop::Broken(format!("{} failed by itself: {error}", self.step)));
+        if self.history.reset_expectation == ResetExpectation::None {
+            return Err(Stop::Violation(format!("{} failed without an injected fault: {error}", self.step)));
         }
-        self.history.doubt = Doubt::Certain;
+        self.history.reset_expectation = ResetExpectation::Certain;
         Ok(())
     }
 
     fn stopped(&self, error: &dyn std::fmt::Display) -> Stop {
         match self.disk.interrupted_call() {
             Some(_) => Stop::Power,
-            None => Stop::Broken(format!("{}: {error}", self.step)),
+            None => Stop::Violation(format!("{}: {error}", self.step)),
         }
     }
 
-    /// Makes a sync, a write or a change of a name fail in the near future.
-    fn arm(&mut self) {
-        self.history.doubt = Doubt::Possible;
+    /// Makes one of the next few syncs, writes or directory operations fail.
+    fn inject_fault(&mut self) {
+        self.history.reset_expectation = ResetExpectation::Possible;
         let nth = self.random.below(6);
         match self.random.below(3) {
             0 => self.disk.fail_sync(nth),
@@ -200,31 +202,31 @@ impl Player {
         }
     }
 
-    /// The end of a life, and in which step the next opening is.
-    fn settle(&mut self) {
+    /// Ends a session with a random kind of interruption and names the next step.
+    fn end_session(&mut self) {
         self.left = self.disk.calls_until_power_loss().unwrap_or(self.left);
         self.disk.clear_pending_faults();
         if self.random.chance(0.3) {
             self.history.change_master();
         }
-        let renews = self.history.durability == Durability::Os;
-        match (self.random.below(10), self.history.doubt) {
-            (0, Doubt::None) => {
-                self.disk = Arc::new(self.disk.copied(2 + self.history.openings));
-                self.history.doubt = Doubt::Certain;
-                self.step = "opening: reset of a copy";
+        let unsynced = self.history.durability == Durability::Os;
+        match (self.random.below(10), self.history.reset_expectation) {
+            (0, ResetExpectation::None) => {
+                self.disk = Arc::new(self.disk.copied(2 + self.history.recoveries));
+                self.history.reset_expectation = ResetExpectation::Certain;
+                self.step = "open: copied directory";
             }
-            (_, Doubt::Certain) => {
+            (_, ResetExpectation::Certain) => {
                 self.disk.end_process();
-                self.step = "opening: reset after a failed call";
+                self.step = "open: after an I/O error";
             }
             (1..5, _) => {
                 self.disk.end_process();
-                self.step = "opening: after a kill or close";
+                self.step = "open: after a kill or close";
             }
             _ => {
                 self.crash();
-                self.step = if renews { "opening: new actor, unsynced" } else { "opening: after a crash" };
+                self.step = if unsynced { "open: crash without fsync" } else { "open: after a crash" };
             }
         }
     }
@@ -232,45 +234,45 @@ impl Player {
     fn crash(&mut self) {
         self.disk.crash(&mut self.random);
         self.history.boot += 1;
-        self.ending = Ending::Machine;
+        self.interruption = Interruption::Machine;
     }
 
-    fn counters(&self, scene: &StoreHarness) -> BTreeMap<u32, u64> {
-        let minted = |id| scene.tables.get(&PartitionId(id)).map_or(0, |table| table.allocated);
-        (0..PARTITIONS as u32).map(|id| (id, minted(id))).collect()
+    fn counters(&self, harness: &StoreHarness) -> BTreeMap<u32, u64> {
+        let with_counter = |id| harness.tables.get(&PartitionId(id)).map_or(0, |table| table.allocated);
+        (0..PARTITIONS as u32).map(|id| (id, with_counter(id))).collect()
     }
 
-    fn draw(&mut self, scene: &StoreHarness, counters: &mut BTreeMap<u32, u64>) -> Vec<Record> {
+    fn random_batch(&mut self, harness: &StoreHarness, counters: &mut BTreeMap<u32, u64>) -> Vec<Record> {
         if self.random.chance(0.15) {
             self.step = "batch";
-            return (0..self.random.between(2, 5)).map(|_| self.record(scene, counters).1).collect();
+            return (0..self.random.between(2, 5)).map(|_| self.record(harness, counters).1).collect();
         }
-        let (step, record) = self.record(scene, counters);
+        let (step, record) = self.record(harness, counters);
         self.step = step;
         vec![record]
     }
 
-    /// One record of any kind, and what it is called.
-    fn record(&mut self, scene: &StoreHarness, counters: &mut BTreeMap<u32, u64>) -> (&'static str, Record) {
+    /// Generates a random record and the name of its step.
+    fn record(&mut self, harness: &StoreHarness, counters: &mut BTreeMap<u32, u64>) -> (&'static str, Record) {
         let partition = self.random.below(PARTITIONS) as u32;
         let key = format!("key-{}", self.random.below(KEYS));
-        // A long one now and then gets a segment of its own.
+        // Occasionally write a value large enough to need its own segment.
         let long = self.random.chance(0.03);
         let bytes = if long { 5000 } else { self.random.below(1200) as usize };
         let actor = self.history.actor;
-        let mut mint = || {
+        let mut allocate = || {
             let counter = counters.entry(partition).or_default();
             *counter += 1;
             model::dot(actor, *counter)
         };
         match self.random.below(20) {
-            0..3 => ("delete", model::delete(partition, &key, mint())),
-            3 => ("replicated put", model::put(partition, &key, self.foreign(), bytes)),
-            4 => ("void", void(partition, mint())),
-            5 => ("join", model::plain(partition, Body::Join { dots: (0..3).map(|_| self.foreign()).collect() })),
+            0..3 => ("delete", model::delete(partition, &key, allocate())),
+            3 => ("replicated put", model::put(partition, &key, self.remote_dot(), bytes)),
+            4 => ("void", abort(partition, allocate())),
+            5 => ("join", model::plain(partition, Body::Join { dots: (0..3).map(|_| self.remote_dot()).collect() })),
             6 if self.last.is_some() => {
                 let targets: Vec<u64> = (1..=self.random.between(1, 3)).collect();
-                ("hint", model::hint(partition, &key, mint(), &targets))
+                ("hint", model::hint(partition, &key, allocate(), &targets))
             }
             7 | 8 => match self.open_hint() {
                 Some((hint, target)) => {
@@ -279,44 +281,47 @@ impl Player {
                 None => ("complete", model::plain(partition, Body::Complete)),
             },
             9 => {
-                let leftover = [self.foreign(), self.foreign()];
-                ("put with a leftover", minted(model::ahead(partition, &key, mint(), leftover)))
+                let residual = [self.remote_dot(), self.remote_dot()];
+                (
+                    "put with residual context",
+                    with_counter(model::put_with_residual(partition, &key, allocate(), residual)),
+                )
             }
             10 => {
-                let leftover = self.foreign();
-                ("delete with a leftover", model::gone_ahead(partition, &key, mint(), leftover))
+                let residual = self.remote_dot();
+                ("delete with residual context", model::delete_with_residual(partition, &key, allocate(), residual))
             }
             11 if self.random.chance(0.4) => ("drop", model::plain(partition, Body::Drop)),
             _ => {
-                let held = scene.is_held(partition, &key);
-                (if held { "overwrite" } else { "put" }, minted(model::put(partition, &key, mint(), bytes)))
+                let held = harness.is_indexed(partition, &key);
+                (if held { "overwrite" } else { "put" }, with_counter(model::put(partition, &key, allocate(), bytes)))
             }
         }
     }
 
-    /// A dot of another node.
-    fn foreign(&mut self) -> Dot {
+    /// Returns a random dot of a remote actor.
+    fn remote_dot(&mut self) -> Dot {
         model::dot(1 + self.random.below(PEERS), 1 + self.random.below(40))
     }
 
-    /// A hint that is open at the last answer, and one of its targets.
+    /// Returns a random pending hint with one of its targets.
     fn open_hint(&mut self) -> Option<(u64, NodeId)> {
         let mut model = Model { hints: self.history.base.hints.clone(), ..Model::default() };
-        self.history.told.iter().for_each(|told| model.play(told.sequence, &told.record));
+        self.history.submitted.iter().for_each(|submitted| model.play(submitted.sequence, &submitted.record));
         let open: Vec<(u64, NodeId)> =
             model.hints.iter().flat_map(|(hint, targets)| targets.iter().map(|target| (*hint, *target))).collect();
         self.random.pick(&open).copied()
     }
 }
 
-/// With the counter of its dot, whoever the actor.
-fn minted(mut record: Record) -> Record {
-    if let Body::Object { dots, allocated: minted, .. } = &mut record.body {
-        *minted = dots.dots().next().map(|dot| dot.counter);
+/// Marks the record's dot as locally allocated, whichever actor it belongs to.
+fn with_counter(mut record: Record) -> Record {
+    if let Body::Object { dots, allocated: with_counter, .. } = &mut record.body {
+        *with_counter = dots.dots().next().map(|dot| dot.counter);
     }
     record
 }
 
-fn void(partition: u32, burnt: Dot) -> Record {
-    model::plain(partition, Body::Void { dots: burnt.into(), allocated: burnt.counter })
+fn abort(partition: u32, aborted: Dot) -> Record {
+    model::plain(partition, Body::Void { dots: aborted.into(), allocated: aborted.counter })
 }

@@ -1,7 +1,8 @@
-//! A store that was written and then damaged behind its back: what it gives out must still be right, or nothing.
+//! A prebuilt store for corruption tests. After corruption, it may lose affected records but must never return wrong
+//! data.
 
 use super::StoreHarness;
-use super::enumeration::caught;
+use super::enumeration::catch_panic;
 use super::model::{self, Model};
 use crate::SimDisk;
 use crate::disk::CrashOutcome;
@@ -13,44 +14,44 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Sealed segments of the store.
+/// Number of sealed segments.
 const SEALED: usize = 3;
 
-/// Records behind them, in the tail.
+/// Number of records in the tail.
 const TAIL: usize = 5;
 
-/// Keys of each of the two partitions.
+/// Number of keys in each of the two partitions.
 const KEYS: u64 = 12;
 
-/// A segment's header: without it the whole segment is given up.
+/// Size of a segment header. A corrupt header may lose the whole segment.
 const HEADER_BYTES: usize = 64;
 
-/// Who opens the store after the damage; and who after that.
+/// The actors offered to the first and second recovery.
 const ACTORS: [u64; 2] = [70, 71];
 
-/// How the store was left.
+/// How the store was shut down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ShutdownKind {
-    /// The power went: there is a tail to be scanned.
+    /// The power was cut, so recovery must scan a tail.
     Crash,
-    /// It was closed, and everything sealed.
+    /// The log was closed cleanly and all segments are sealed.
     Close,
 }
 
 /// Whether the store is encrypted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EncryptionMode {
-    /// It is not.
+    /// Not encrypted.
     Plain,
-    /// It is.
+    /// Encrypted.
     Encrypted,
 }
 
 impl EncryptionMode {
-    /// Both.
+    /// Both modes.
     pub const ALL: [EncryptionMode; 2] = [EncryptionMode::Plain, EncryptionMode::Encrypted];
 
-    /// How such a store is opened, always under the same keys.
+    /// Returns the options for this mode, with fixed keys.
     pub(super) fn options(self, actor: u64) -> OpenOptions {
         match self {
             EncryptionMode::Plain => model::options(actor),
@@ -59,44 +60,45 @@ impl EncryptionMode {
     }
 }
 
-/// Bytes of a file that are not as they were, or cannot be read.
+/// A corrupted or unreadable byte range.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CorruptRange {
-    /// The file.
+    /// The file name.
     pub file: String,
-    /// Which bytes.
+    /// The byte offsets.
     pub bytes: Range<usize>,
 }
 
-/// What some damage came to.
+/// The effect of corruption on a store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Impact {
-    /// How the first opening took it.
+    /// The outcome of the first recovery.
     pub opening: OpenOutcome,
-    /// Keys whose own record was hit, or its segment's header, and that could not be read, in both openings.
+    /// Keys that became unreadable because their record or its segment header was corrupted, summed over both
+    /// recoveries.
     pub gone: u64,
-    /// Such keys of which an older state was read, to be set right by the other replicas.
+    /// Keys that reverted to an older state for the same reason. Other replicas would repair them.
     pub older: u64,
 }
 
-/// A store, and what is in it.
+/// A store's files and the records written to them.
 pub struct WrittenStore {
     disk: SimDisk,
-    secrecy: EncryptionMode,
-    /// Every record, and where it is.
+    encryption: EncryptionMode,
+    /// All records with their locations.
     records: Vec<(Record, RecordLocation)>,
-    /// What they amount to.
+    /// The expected state without corruption.
     full: Model,
 }
 
 impl WrittenStore {
-    /// Writes one, drawn at random.
-    pub fn new(random: &mut Random, leaving: ShutdownKind, secrecy: EncryptionMode) -> WrittenStore {
+    /// Builds a store from random records.
+    pub fn new(random: &mut Random, shutdown: ShutdownKind, encryption: EncryptionMode) -> WrittenStore {
         let disk = Arc::new(SimDisk::new(1));
-        let mut scene = StoreHarness::open(&disk, secrecy.options(model::ACTOR)).unwrap();
+        let mut harness = StoreHarness::open(&disk, encryption.options(model::ACTOR)).unwrap();
         let (mut records, mut counters) = (Vec::new(), [0u64; 2]);
-        // A close seals the tail, too.
-        let sealed = if leaving == ShutdownKind::Close { SEALED - 1 } else { SEALED };
+        // Closing the log seals one more segment.
+        let sealed = if shutdown == ShutdownKind::Close { SEALED - 1 } else { SEALED };
         let mut behind = 0;
         while behind < TAIL {
             let partition = random.below(2) as u32;
@@ -108,49 +110,53 @@ impl WrittenStore {
                 0 => model::delete(partition, &key, dot),
                 _ => model::put(partition, &key, dot, random.below(700) as usize),
             };
-            let places = scene.append(std::slice::from_ref(&record)).unwrap();
-            records.extend(places.into_iter().map(|(place, _)| (record.clone(), place)));
-            scene.step_jobs().unwrap();
+            let locations = harness.append(std::slice::from_ref(&record)).unwrap();
+            records.extend(locations.into_iter().map(|(location, _)| (record.clone(), location)));
+            harness.step_jobs().unwrap();
             let key_files = disk.file_names().iter().filter(|name| name.starts_with("keys-")).count();
             behind += usize::from(key_files >= sealed);
         }
-        if leaving == ShutdownKind::Close {
-            scene.close().unwrap();
+        if shutdown == ShutdownKind::Close {
+            harness.close().unwrap();
         }
         disk.crash_with(|_| CrashOutcome::Dropped);
         let full = Model::of(records.iter().map(|(record, _)| record));
-        WrittenStore { disk: disk.snapshot(), secrecy, records, full }
+        WrittenStore { disk: disk.snapshot(), encryption, records, full }
     }
 
-    /// The directory as it was left: a copy, to be damaged.
+    /// Returns a copy of the files for the caller to corrupt.
     pub fn disk(&self) -> SimDisk {
         self.disk.snapshot()
     }
 
-    /// Opens a damaged copy twice, and reads everything each time.
-    pub fn check(&self, damaged: SimDisk, hits: &[CorruptRange]) -> Result<Impact, String> {
-        let disk = Arc::new(damaged);
-        let mut harm: Option<Impact> = None;
+    /// Recovers a corrupted copy twice and checks every key each time. Only keys whose newest record overlaps `hits`
+    /// may be missing or stale.
+    pub fn check(&self, corrupt: SimDisk, hits: &[CorruptRange]) -> Result<Impact, String> {
+        let disk = Arc::new(corrupt);
+        let mut impact: Option<Impact> = None;
         for actor in ACTORS {
-            let opened = caught(|| open(disk.clone(), self.secrecy.options(actor)).map_err(|error| error.to_string()))?;
-            let harm = harm.get_or_insert(Impact { opening: opened.recovered.outcome, gone: 0, older: 0 });
-            caught(|| self.read_everything(&opened, hits, harm))?;
+            let opened =
+                catch_panic(|| open(disk.clone(), self.encryption.options(actor)).map_err(|error| error.to_string()))?;
+            let impact = impact.get_or_insert(Impact { opening: opened.recovered.outcome, gone: 0, older: 0 });
+            catch_panic(|| self.read_everything(&opened, hits, impact))?;
             disk.end_process();
         }
-        harm.filter(|harm| harm.opening != OpenOutcome::New).ok_or_else(|| "taken for a new directory".into())
+        impact
+            .filter(|impact| impact.opening != OpenOutcome::New)
+            .ok_or_else(|| "recovery mistook the store for a new directory".into())
     }
 
     fn read_everything(
         &self,
         opened: &Opened<SimDisk>,
         hits: &[CorruptRange],
-        harm: &mut Impact,
+        impact: &mut Impact,
     ) -> Result<(), String> {
         let found = read(opened)?;
         let mut states: BTreeMap<(PartitionId, &Key), Vec<(&Object, RecordLocation)>> = BTreeMap::new();
-        for (record, place) in &self.records {
+        for (record, location) in &self.records {
             let Body::Object { key, object, .. } = &record.body else { continue };
-            states.entry((record.partition, key)).or_default().push((object, *place));
+            states.entry((record.partition, key)).or_default().push((object, *location));
         }
         for ((partition, key), states) in states {
             let right = self.full.partitions[&partition].objects.get(key);
@@ -158,12 +164,12 @@ impl WrittenStore {
             if read == right {
                 continue;
             }
-            let own = states.last().is_some_and(|(_, place)| hits.iter().any(|hit| hit.concerns(*place)));
+            let own = states.last().is_some_and(|(_, location)| hits.iter().any(|hit| hit.concerns(*location)));
             match read {
-                _ if !own => return Err(format!("{key} of {partition:?} was not hit, and is {read:?}")),
-                None => harm.gone += 1,
-                Some(read) if states.iter().any(|(state, _)| *state == read) => harm.older += 1,
-                Some(read) => return Err(format!("{key} was never {read:?}")),
+                _ if !own => return Err(format!("{key} in {partition:?} was not corrupted but reads as {read:?}")),
+                None => impact.gone += 1,
+                Some(read) if states.iter().any(|(state, _)| *state == read) => impact.older += 1,
+                Some(read) => return Err(format!("{key} reads as {read:?}, which was never written")),
             }
         }
         Ok(())
@@ -171,23 +177,25 @@ impl WrittenStore {
 }
 
 impl CorruptRange {
-    /// Is a byte of this record among them, or of the header of its segment?
-    fn concerns(&self, place: RecordLocation) -> bool {
-        let frame = place.offset as usize..(place.offset + place.length) as usize;
+    /// Returns whether this range overlaps the record or its segment's header.
+    fn concerns(&self, location: RecordLocation) -> bool {
+        let frame = location.offset as usize..(location.offset + location.length) as usize;
         let overlaps = |other: Range<usize>| self.bytes.start < other.end && other.start < self.bytes.end;
-        self.file == format!("segment-{:08x}.log", place.segment) && (overlaps(0..HEADER_BYTES) || overlaps(frame))
+        self.file == format!("segment-{:08x}.log", location.segment) && (overlaps(0..HEADER_BYTES) || overlaps(frame))
     }
 }
 
-/// Everything that a store gives out.
+/// Reads all readable objects of a store.
 fn read(opened: &Opened<SimDisk>) -> Result<BTreeMap<(PartitionId, Key), Object>, String> {
     let mut found = BTreeMap::new();
     for (partition, table) in &opened.recovered.tables {
-        for (_, place) in table.index.from(0) {
-            let Ok(record) = opened.reader.read(place) else { continue };
-            let Body::Object { key, object, .. } = record.body else { return Err("a slot holds no object".into()) };
+        for (_, location) in table.index.from(0) {
+            let Ok(record) = opened.reader.read(location) else { continue };
+            let Body::Object { key, object, .. } = record.body else {
+                return Err("the index points to a record that is not an object".into());
+            };
             if record.partition != *partition {
-                return Err(format!("{key} lies in another partition"));
+                return Err(format!("{key} is indexed in the wrong partition"));
             }
             found.insert((*partition, key), object);
         }

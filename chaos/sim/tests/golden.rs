@@ -1,18 +1,18 @@
-//! Directories written by this and by earlier versions open, and give what they gave.
+//! Format compatibility: every checked-in golden data directory must open with its expected contents.
 
 use dunlin_sim::crash::golden::{EXPECTED, formats, make, read};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::PathBuf;
 
-/// All golden directories together, as the repository has them.
+/// Size limit for all golden directories together.
 const MAX_BYTES: usize = 256 << 10;
 
-/// How the next one is made; those that are there are never written again.
+/// Instructions for a format change. Existing golden directories must never be rewritten.
 const NEXT: &str =
-    "the store's formats have changed: chaos golden --dir tests/golden/store-vN makes the next directory";
+    "the store format has changed; add a golden directory with `chaos golden --dir tests/golden/store-vN`";
 
-/// Golden directories by name: their files, and what they must give.
+/// Returns the files and expected contents of each golden directory, by name.
 fn golden() -> BTreeMap<String, (BTreeMap<String, Vec<u8>>, String)> {
     let root = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden");
     let directories = fs::read_dir(root).unwrap().map(|entry| entry.unwrap()).filter(|entry| {
@@ -29,7 +29,7 @@ fn golden() -> BTreeMap<String, (BTreeMap<String, Vec<u8>>, String)> {
 }
 
 #[test]
-fn every_golden_directory_gives_what_it_gave() {
+fn golden_directories_have_their_expected_contents() {
     let golden = golden();
     assert!(golden.len() >= 2, "only {:?}", golden.keys());
     for (name, (files, expected)) in &golden {
@@ -42,7 +42,7 @@ fn every_golden_directory_gives_what_it_gave() {
 }
 
 #[test]
-fn the_present_formats_have_a_golden_directory() {
+fn current_format_has_a_golden_directory() {
     let (files, _) = make();
     let kinds: BTreeSet<String> = formats(&files).into_iter().map(|(kind, _)| kind).collect();
     assert_eq!(kinds, ["checkpoint", "frame", "identity", "keys", "segment"].map(str::to_owned).into());
@@ -51,13 +51,13 @@ fn the_present_formats_have_a_golden_directory() {
 }
 
 #[test]
-fn the_oldest_format_that_is_understood_has_one() {
+fn oldest_supported_format_has_a_golden_directory() {
     let oldest = golden().values().any(|(files, _)| formats(files).contains(&("identity".to_owned(), 1)));
-    assert!(oldest, "no directory whose identity has format 1");
+    assert!(oldest, "no golden directory has manifest format 1");
 }
 
 #[test]
-fn a_golden_directory_that_gives_something_else_is_noticed() {
+fn changed_golden_directory_is_detected() {
     let (mut files, expected) = make();
     assert_eq!(read(&files).unwrap(), expected);
     files.retain(|name, _| !name.starts_with("checkpoint-"));

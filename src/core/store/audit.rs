@@ -1,13 +1,13 @@
-//! Holding what a directory says in one place against what it says in another. Nothing is written.
+//! Read-only consistency check of the manifest, key files, checkpoint and records against each other.
 
 use super::cipher::SegmentKey;
 use super::codec::Codec;
-use super::compaction::may_fill_a_slot;
+use super::compaction::may_be_indexed;
 use super::inspect::RecordCounts;
 use super::key_file::{EntryKind, KeyCursor, KeyEntry, KeyFile, KeyRun, Merge};
-use super::mend::{ReadBack, SealedFrames, key_file_is_sound};
+use super::mend::{DecodedSegment, SealedFrames, key_file_is_intact};
 use super::reader::OpenSegment;
-use super::scan::{Framed, Window};
+use super::scan::{FrameRef, Window};
 use super::sealed::SealedSegment;
 use super::segment::{Origin, SEGMENT_HEADER_BYTES, SegmentHeader, segment_name};
 use super::setback::RecoveryError;
@@ -22,383 +22,388 @@ use crate::ring::PartitionId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Most contradictions told: beyond, one more says nothing new.
+/// Maximum number of inconsistencies reported.
 pub(super) const MAX_INCONSISTENCIES: usize = 100;
 
-/// Two places in a directory that do not agree.
+/// A disagreement between two parts of a data directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Inconsistency {
-    /// The manifest counts other records, bytes or sequences in a sealed segment than there are.
+    /// The record count, byte count or sequence range of a sealed segment differs from its manifest entry.
     Manifest {
-        /// Which.
+        /// The segment number.
         segment: u32,
     },
-    /// A line of a key file leads to no record, or to another one than it says.
+    /// A key file entry points to no record, or to a record that does not match the entry.
     KeyFileEntry {
-        /// Whose key file.
+        /// The segment that the key file belongs to.
         segment: u32,
-        /// Where it leads.
+        /// The record offset stored in the entry.
         offset: u32,
-        /// What it says is there.
+        /// The key stored in the entry.
         key: Key,
     },
-    /// A record that its segment's key file does not lead to.
+    /// A record has no entry in its segment's key file.
     MissingKeyFileEntry {
-        /// Which segment.
+        /// The segment number.
         segment: u32,
-        /// Where it is.
+        /// The record's offset in the segment.
         offset: u32,
-        /// Its key.
+        /// The record's key.
         key: Key,
     },
-    /// The checkpoint says of a partition something else than the records before it.
+    /// A partition's state in the checkpoint differs from the result of replaying the sealed records.
     Checkpoint {
-        /// Which.
+        /// The affected partition.
         partition: PartitionId,
     },
-    /// A live version of a complete partition that the partition's clock does not know.
+    /// A complete partition holds a live version whose dot is missing from the partition's clock.
     Clock {
-        /// Which.
+        /// The affected partition.
         partition: PartitionId,
-        /// The version's dot.
+        /// The dot of the live version.
         dot: Dot,
     },
-    /// The clock has a dot of the own actor that its counter has not reached: it would be minted again.
+    /// The clock holds a local dot above the partition's counter, so that dot would be allocated twice.
     Counter {
-        /// Which partition's.
+        /// The affected partition.
         partition: PartitionId,
     },
-    /// An open hint without a record.
+    /// A pending hint has no record, or a hint record is missing from the checkpoint.
     Hint {
-        /// Which.
+        /// The sequence number of the hint.
         sequence: Sequence,
     },
 }
 
-/// What an audit has found.
+/// The state and results of a consistency check.
 pub(super) struct Audit<'a, D: Disk> {
     disk: &'a Arc<D>,
     reader: Reader<D>,
-    verdict: &'a RecoveryPlan,
+    plan: &'a RecoveryPlan,
     pub(super) contents: RecordCounts,
     pub(super) findings: Vec<Finding>,
     pub(super) inconsistencies: Vec<Inconsistency>,
-    /// Bytes of current records, by segment; none unless every key can be found.
+    /// Bytes of current records per segment. `None` unless all keys could be read.
     pub(super) current_bytes: Option<BTreeMap<u32, u64>>,
     tails: Vec<TailSegment>,
-    /// The records' word for what the checkpoint says; none where compaction has dropped some.
+    /// The state obtained by replaying the sealed records, for comparison with the checkpoint. `None` if some records
+    /// are unavailable, for example after compaction.
     replayed: Option<MetaState>,
 }
 
-/// Who writes, and what partitions without a record are.
+/// The store's actor and the initial state of its partitions.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Owner {
     pub(super) actor: Actor,
-    pub(super) birth: InitialState,
+    pub(super) initial_state: InitialState,
 }
 
 impl Owner {
-    /// Without a readable identity: no counter counts.
-    pub(super) const NOBODY: Owner = Owner { actor: Actor(0), birth: InitialState::Filling };
+    /// Used when the manifest is unreadable. No stored counter belongs to this actor.
+    pub(super) const UNKNOWN: Owner = Owner { actor: Actor(0), initial_state: InitialState::Filling };
 }
 
 impl<'a, D: Disk> Audit<'a, D> {
-    /// Reads everything that counts. Of segments under a data key that `codec` does not know only what is not encrypted.
+    /// Reads and checks every valid record. For segments whose data key `codec` lacks, checks only the unencrypted
+    /// parts.
     pub(super) fn of(
         disk: &'a Arc<D>,
         codec: Arc<Codec>,
-        survey: &DirectoryScan,
-        verdict: &'a RecoveryPlan,
+        dir_scan: &DirectoryScan,
+        plan: &'a RecoveryPlan,
         owner: Owner,
     ) -> Result<Self, OpenError> {
         let reader = Reader::new(disk.clone(), codec);
-        for sealed in &verdict.sealed.segments {
-            reader.admit(sealed.segment, sealed.generation, None);
+        for sealed in &plan.sealed.segments {
+            reader.register(sealed.segment, sealed.generation, None);
         }
-        survey.segments.iter().for_each(|(segment, found)| reader.admit(*segment, found.header.generation, None));
+        dir_scan.segments.iter().for_each(|(segment, found)| reader.register(*segment, found.header.generation, None));
         let mut audit = Audit {
             disk,
             reader,
-            verdict,
+            plan,
             contents: RecordCounts::default(),
             findings: Vec::new(),
             inconsistencies: Vec::new(),
             current_bytes: None,
             tails: Vec::new(),
-            replayed: verdict.lost.is_empty().then(|| MetaState::new(owner.actor, owner.birth)),
+            replayed: plan.lost.is_empty().then(|| MetaState::new(owner.actor, owner.initial_state)),
         };
-        let mut listed = Listed::Whole;
-        for sealed in &verdict.sealed.segments {
-            listed = listed.and(audit.look_at_sealed(sealed)?);
+        let mut coverage = KeyCoverage::Full;
+        for sealed in &plan.sealed.segments {
+            coverage = coverage.and(audit.check_sealed(sealed)?);
         }
-        listed = listed.and(audit.read_tail(survey, owner.actor)?);
-        let checkpoint = survey.sealed.as_ref().and_then(|(_, checkpoint)| checkpoint.as_ref());
-        let mut tracker = match checkpoint {
-            Some(checkpoint) => checkpoint.tracker(owner.actor, owner.birth),
-            None => MetaState::new(owner.actor, owner.birth),
+        coverage = coverage.and(audit.read_tail(dir_scan, owner.actor)?);
+        let checkpoint = dir_scan.sealed.as_ref().and_then(|(_, checkpoint)| checkpoint.as_ref());
+        let mut meta_state = match checkpoint {
+            Some(checkpoint) => checkpoint.meta_state(owner.actor, owner.initial_state),
+            None => MetaState::new(owner.actor, owner.initial_state),
         };
-        audit.compare_checkpoint(&tracker);
-        audit.tails.iter().for_each(|tail| tracker.apply(&tail.steps));
-        audit.check_counters(&tracker);
-        if listed == Listed::Whole {
-            audit.look_at_keys(&tracker)?;
+        audit.compare_checkpoint(&meta_state);
+        audit.tails.iter().for_each(|tail| meta_state.apply(&tail.delta));
+        audit.check_counters(&meta_state);
+        if coverage == KeyCoverage::Full {
+            audit.check_current_records(&meta_state)?;
         }
         Ok(audit)
     }
 
-    fn note(&mut self, contradiction: Inconsistency) {
+    fn report(&mut self, inconsistency: Inconsistency) {
         if self.inconsistencies.len() < MAX_INCONSISTENCIES {
-            self.inconsistencies.push(contradiction);
+            self.inconsistencies.push(inconsistency);
         }
     }
 
-    /// Its records against the manifest and the key file. Does the key file lead to every record?
-    fn look_at_sealed(&mut self, sealed: &SealedSegment) -> Result<Listed, OpenError> {
-        if self.seal(sealed.data_key).is_locked() {
-            return self.look_at_locked(sealed);
+    /// Checks a sealed segment against the manifest and its key file. Returns whether the key file is usable.
+    fn check_sealed(&mut self, sealed: &SealedSegment) -> Result<KeyCoverage, OpenError> {
+        if self.segment_key(sealed.data_key).is_locked() {
+            return self.check_locked(sealed);
         }
         let contents = &mut self.contents;
-        let see = |record: &_| contents.count(record);
-        let back = ReadBack::read(&**self.disk, &self.reader, sealed, &self.verdict.lost, see)?;
-        self.findings.extend(back.findings.iter().cloned());
-        self.replay(sealed, &back.found)?;
-        let missing = back.missing(sealed);
-        let found = back.found.sealed(sealed.key_file);
+        let visit = |record: &_| contents.count(record);
+        let decoded = DecodedSegment::read(&**self.disk, &self.reader, sealed, &self.plan.lost, visit)?;
+        self.findings.extend(decoded.findings.iter().cloned());
+        self.replay(sealed, &decoded.found)?;
+        let missing = decoded.missing(sealed);
+        let found = decoded.found.sealed(sealed.key_file);
         if missing.is_none() && found != *sealed {
-            self.note(Inconsistency::Manifest { segment: sealed.segment });
+            self.report(Inconsistency::Manifest { segment: sealed.segment });
         }
-        let is_whole = missing.is_none();
+        let is_complete = missing.is_none();
         self.findings.extend(missing);
-        if !key_file_is_sound(self.disk, self.reader.codec().keys(), sealed)? {
+        if !key_file_is_intact(self.disk, self.reader.codec().keys(), sealed)? {
             self.findings.push(Finding::of_segment(FindingKind::DamagedKeyFile, sealed.segment));
-            return Ok(Listed::InPart);
+            return Ok(KeyCoverage::Partial);
         }
-        if is_whole {
-            self.compare_keys(sealed, &back.found.run)?;
+        if is_complete {
+            self.compare_keys(sealed, &decoded.found.run)?;
         }
-        Ok(Listed::Whole)
+        Ok(KeyCoverage::Full)
     }
 
-    /// The same without its data key: checksums are over what is encrypted.
-    fn look_at_locked(&mut self, sealed: &SealedSegment) -> Result<Listed, OpenError> {
+    /// Checks a sealed segment without its data key. This works because checksums cover the ciphertext.
+    fn check_locked(&mut self, sealed: &SealedSegment) -> Result<KeyCoverage, OpenError> {
         self.replayed = None;
-        let found = SealedFrames::read(&**self.disk, &self.reader, sealed, &self.verdict.lost)?;
+        let found = SealedFrames::read(&**self.disk, &self.reader, sealed, &self.plan.lost)?;
         let missing = found.missing(sealed);
-        if missing.is_none() && !found.are_counted(sealed) {
-            self.note(Inconsistency::Manifest { segment: sealed.segment });
+        if missing.is_none() && !found.match_manifest(sealed) {
+            self.report(Inconsistency::Manifest { segment: sealed.segment });
         }
         self.findings.extend(found.findings.into_iter().chain(missing));
-        if !key_file_is_sound(self.disk, self.reader.codec().keys(), sealed)? {
+        if !key_file_is_intact(self.disk, self.reader.codec().keys(), sealed)? {
             self.findings.push(Finding::of_segment(FindingKind::DamagedKeyFile, sealed.segment));
         }
-        Ok(Listed::InPart)
+        Ok(KeyCoverage::Partial)
     }
 
-    /// Walks through key file and records side by side: both are in the order of keys.
+    /// Compares the key file with the segment's records in one pass. Both are sorted by key.
     fn compare_keys(&mut self, sealed: &SealedSegment, run: &KeyRun) -> Result<(), OpenError> {
         let segment = sealed.segment;
-        let mut lines = self.key_file(sealed)?.iter_from(&[]);
+        let mut entries = self.key_file(sealed)?.iter_from(&[]);
         let mut records = run.entries::<D>();
-        let mut next = (lines.next().map_err(unreadable)?, records.next());
+        let mut next = (entries.next().map_err(unreadable)?, records.next());
         loop {
-            let behind = match &next {
+            let unmatched = match &next {
                 (None, None) => return Ok(()),
-                (Some(_), None) => Behind::Line,
-                (None, Some(_)) => Behind::Record,
-                (Some(line), Some(record)) if line == record => Behind::Neither,
-                (Some(line), Some(record)) if rank(line) <= rank(record) => Behind::Line,
-                _ => Behind::Record,
+                (Some(_), None) => Unmatched::Entry,
+                (None, Some(_)) => Unmatched::Record,
+                (Some(entry), Some(record)) if entry == record => Unmatched::Neither,
+                (Some(entry), Some(record)) if rank(entry) <= rank(record) => Unmatched::Entry,
+                _ => Unmatched::Record,
             };
-            if behind == Behind::Line
+            if unmatched == Unmatched::Entry
                 && let Some(KeyEntry { offset, key, .. }) = next.0.take()
             {
-                self.note(Inconsistency::KeyFileEntry { segment, offset, key });
+                self.report(Inconsistency::KeyFileEntry { segment, offset, key });
             }
-            if behind == Behind::Record
+            if unmatched == Unmatched::Record
                 && let Some(KeyEntry { offset, key, .. }) = next.1.take()
             {
-                self.note(Inconsistency::MissingKeyFileEntry { segment, offset, key });
+                self.report(Inconsistency::MissingKeyFileEntry { segment, offset, key });
             }
-            if behind != Behind::Record {
-                next.0 = lines.next().map_err(unreadable)?;
+            if unmatched != Unmatched::Record {
+                next.0 = entries.next().map_err(unreadable)?;
             }
-            if behind != Behind::Line {
+            if unmatched != Unmatched::Entry {
                 next.1 = records.next();
             }
         }
     }
 
     fn key_file(&self, sealed: &SealedSegment) -> Result<KeyFile<D>, OpenError> {
-        let seal = self.seal(sealed.data_key);
-        KeyFile::open(self.disk.clone(), sealed.segment, sealed.generation, seal).map_err(unreadable)
+        let segment_key = self.segment_key(sealed.data_key);
+        KeyFile::open(self.disk.clone(), sealed.segment, sealed.generation, segment_key).map_err(unreadable)
     }
 
-    fn seal(&self, data_key: u8) -> SegmentKey {
+    fn segment_key(&self, data_key: u8) -> SegmentKey {
         self.reader.codec().keys().segment_key(data_key)
     }
 
-    /// Plays a segment's records, unless compaction has made it: then others are gone.
+    /// Replays a segment's records. Gives up on the replay if the segment is a compaction output or has lost records.
     fn replay(&mut self, sealed: &SealedSegment, found: &TailSegment) -> Result<(), OpenError> {
         let file = self.disk.open(&segment_name(sealed.segment))?;
         let header = SegmentHeader::decode(&self.disk.read_at(&file, 0, SEGMENT_HEADER_BYTES)?, sealed.segment);
         if header.is_ok_and(|header| header.origin == Origin::Appended) && found.records == sealed.records {
-            self.replayed.iter_mut().for_each(|tracker| tracker.apply(&found.steps));
+            self.replayed.iter_mut().for_each(|meta_state| meta_state.apply(&found.delta));
         } else {
             self.replayed = None;
         }
         Ok(())
     }
 
-    /// A log of which nothing was dropped says what its checkpoint does. Counters are compared with clocks.
+    /// Compares the checkpoint with the replayed state, if every sealed record is still present. Counters are checked
+    /// separately, against the clocks.
     fn compare_checkpoint(&mut self, checkpoint: &MetaState) {
-        let records: u64 = self.verdict.sealed.segments.iter().map(|sealed| sealed.records).sum();
-        let Some(replayed) = self.replayed.take().filter(|_| records == self.verdict.sealed.through.0) else { return };
+        let records: u64 = self.plan.sealed.segments.iter().map(|sealed| sealed.records).sum();
+        let Some(replayed) = self.replayed.take().filter(|_| records == self.plan.sealed.through.0) else { return };
         let partitions: BTreeSet<PartitionId> =
             replayed.partitions.keys().chain(checkpoint.partitions.keys()).copied().collect();
         for partition in partitions {
-            // Born complete, and filling since a reset or a restore: what it was before that, nothing says.
-            let counts = |complete| complete && replayed.birth == InitialState::Complete;
-            let said = |tracker: &MetaState| {
-                let claims = tracker.partitions.get(&partition);
-                claims.map(|claims| (claims.clock.clone(), counts(claims.complete), claims.dropped))
+            // A clock reset or restore overwrites the manifest's initial state, so completeness can be compared only
+            // while that state is still `Complete`.
+            let counts = |complete| complete && replayed.initial_state == InitialState::Complete;
+            let state_of = |meta_state: &MetaState| {
+                let meta = meta_state.partitions.get(&partition);
+                meta.map(|meta| (meta.clock.clone(), counts(meta.complete), meta.dropped))
             };
-            if said(&replayed) != said(checkpoint) {
-                self.note(Inconsistency::Checkpoint { partition });
+            if state_of(&replayed) != state_of(checkpoint) {
+                self.report(Inconsistency::Checkpoint { partition });
             }
         }
         let hints: Vec<Sequence> =
             replayed.hints.keys().filter(|hint| !checkpoint.hints.contains_key(hint)).copied().collect();
-        hints.into_iter().for_each(|sequence| self.note(Inconsistency::Hint { sequence }));
+        hints.into_iter().for_each(|sequence| self.report(Inconsistency::Hint { sequence }));
     }
 
-    fn check_counters(&mut self, tracker: &MetaState) {
-        for (partition, claims) in &tracker.partitions {
-            let highest = claims.clock.of(tracker.actor).map_or(0, |own| own.highest());
-            if highest > claims.allocated {
-                self.note(Inconsistency::Counter { partition: *partition });
+    fn check_counters(&mut self, meta_state: &MetaState) {
+        for (partition, meta) in &meta_state.partitions {
+            let highest = meta.clock.of(meta_state.actor).map_or(0, |own| own.highest());
+            if highest > meta.allocated {
+                self.report(Inconsistency::Counter { partition: *partition });
             }
         }
     }
 
-    /// Does what was read lead to every record?
-    fn read_tail(&mut self, survey: &DirectoryScan, actor: Actor) -> Result<Listed, OpenError> {
-        let mut listed = Listed::Whole;
-        let mut accepted = self.verdict.accepted.clone();
-        // A compacted segment is in no order of sequences. Others are played in theirs, though originals stand in for copies.
-        if survey.sparse_through() > Sequence(0) {
-            accepted.sort_by_key(|framed| framed.place);
+    /// Reads the unsealed segments. Returns whether all of them could be decrypted.
+    fn read_tail(&mut self, dir_scan: &DirectoryScan, actor: Actor) -> Result<KeyCoverage, OpenError> {
+        let mut coverage = KeyCoverage::Full;
+        let mut accepted = self.plan.accepted.clone();
+        // Records in a compacted segment are not in sequence order, so read by location. Otherwise keep sequence order,
+        // even where an original replaces its corrupt copy.
+        if dir_scan.sparse_through() > Sequence(0) {
+            accepted.sort_by_key(|frame_ref| frame_ref.location);
         }
-        for run in accepted.chunk_by(|a, b| a.place.segment == b.place.segment) {
-            let Some(Framed { place, .. }) = run.first() else { continue };
-            let seal = self.seal(survey.segments.get(&place.segment).map_or(0, |found| found.header.data_key));
-            if seal.is_locked() {
-                listed = Listed::InPart;
+        for run in accepted.chunk_by(|a, b| a.location.segment == b.location.segment) {
+            let Some(FrameRef { location, .. }) = run.first() else { continue };
+            let segment_key =
+                self.segment_key(dir_scan.segments.get(&location.segment).map_or(0, |found| found.header.data_key));
+            if segment_key.is_locked() {
+                coverage = KeyCoverage::Partial;
                 continue;
             }
-            let Some(OpenSegment { file, generation }) = self.reader.file(place.segment)? else { continue };
-            let mut window = Window::new(&**self.disk, &file, Framed::end(run));
-            let mut tail = TailSegment::new(place.segment, generation, seal);
-            for framed in run {
-                match window.record(self.reader.codec(), framed, generation)? {
+            let Some(OpenSegment { file, generation }) = self.reader.file(location.segment)? else { continue };
+            let mut window = Window::new(&**self.disk, &file, FrameRef::end(run));
+            let mut tail = TailSegment::new(location.segment, generation, segment_key);
+            for frame_ref in run {
+                match window.record(self.reader.codec(), frame_ref, generation)? {
                     Some(record) => {
                         self.contents.count(&record);
-                        tail.note(actor, framed.sequence, &record, framed.place);
+                        tail.add_record(actor, frame_ref.sequence, &record, frame_ref.location);
                     }
                     None => self.contents.undecodable += 1,
                 }
             }
             self.tails.push(tail);
         }
-        Ok(listed)
+        Ok(coverage)
     }
 
-    /// Which records are current: they are what is not garbage, and their versions are in the clock.
-    fn look_at_keys(&mut self, tracker: &MetaState) -> Result<(), OpenError> {
-        let (mut bytes, mut live) = (BTreeMap::new(), BTreeMap::<u32, Vec<Framed>>::new());
-        let mut hints: BTreeSet<Sequence> = tracker.hints.keys().copied().collect();
+    /// Finds the current records, totals their sizes and checks their versions against the clocks.
+    fn check_current_records(&mut self, meta_state: &MetaState) -> Result<(), OpenError> {
+        let (mut bytes, mut live) = (BTreeMap::new(), BTreeMap::<u32, Vec<FrameRef>>::new());
+        let mut hints: BTreeSet<Sequence> = meta_state.hints.keys().copied().collect();
         let mut merge = Merge::new(self.sources()?).map_err(unreadable)?;
         let mut newest: Option<(Key, BTreeSet<PartitionId>)> = None;
         while let Some((segment, entry)) = merge.next().map_err(unreadable)? {
             let current = match entry.kind {
                 EntryKind::Hint => hints.remove(&entry.sequence),
                 kind => {
-                    let kept = tracker.keeps(entry.partition, entry.sequence);
-                    is_first(&mut newest, &entry) && kept && may_fill_a_slot(kind)
+                    let kept = meta_state.keeps(entry.partition, entry.sequence);
+                    is_first(&mut newest, &entry) && kept && may_be_indexed(kind)
                 }
             };
             if !current {
                 continue;
             }
             *bytes.entry(segment).or_default() += u64::from(entry.length);
-            if matches!(entry.kind, EntryKind::Live | EntryKind::LiveWithLeftover) {
-                let place = super::RecordLocation { segment, offset: entry.offset, length: entry.length };
-                live.entry(segment).or_default().push(Framed { sequence: entry.sequence, place });
+            if matches!(entry.kind, EntryKind::Live | EntryKind::LiveWithResidual) {
+                let location = super::RecordLocation { segment, offset: entry.offset, length: entry.length };
+                live.entry(segment).or_default().push(FrameRef { sequence: entry.sequence, location });
             }
         }
         drop(merge);
-        hints.into_iter().for_each(|sequence| self.note(Inconsistency::Hint { sequence }));
+        hints.into_iter().for_each(|sequence| self.report(Inconsistency::Hint { sequence }));
         self.current_bytes = Some(bytes);
-        live.into_values().try_for_each(|live| self.check_versions(live, tracker))
+        live.into_values().try_for_each(|live| self.check_versions(live, meta_state))
     }
 
     fn sources(&self) -> Result<Vec<KeyCursor<D>>, OpenError> {
         let mut sources = Vec::new();
-        for sealed in &self.verdict.sealed.segments {
+        for sealed in &self.plan.sealed.segments {
             sources.push(self.key_file(sealed)?.iter_from(&[]));
         }
         sources.extend(self.tails.iter().flat_map(|tail| tail.run.cursors_from(&[])));
         Ok(sources)
     }
 
-    /// Live records of one segment against the clock. In a partition that is filling the clock may still be behind
-    /// (PROTOCOL R8).
-    fn check_versions(&mut self, mut live: Vec<Framed>, tracker: &MetaState) -> Result<(), OpenError> {
-        live.sort_by_key(|framed| framed.place);
-        let Some(Framed { place, .. }) = live.first() else { return Ok(()) };
-        let Some(OpenSegment { file, generation }) = self.reader.file(place.segment)? else { return Ok(()) };
-        let mut window = Window::new(&**self.disk, &file, Framed::end(&live));
-        for framed in &live {
-            // Those that cannot be read are told of already.
-            let Some(record) = window.record(self.reader.codec(), framed, generation)? else { continue };
-            let claims = tracker.partitions.get(&record.partition).filter(|claims| claims.complete);
-            if let (Some(claims), Body::Object { object, .. }) = (claims, &record.body) {
-                let unknown =
-                    object.versions.iter().map(|version| version.dot).find(|dot| !claims.clock.contains(*dot));
+    /// Checks the live records of one segment against the clocks. Skips bootstrapping partitions, whose clocks may lag
+    /// behind their data (clock-reset rule).
+    fn check_versions(&mut self, mut live: Vec<FrameRef>, meta_state: &MetaState) -> Result<(), OpenError> {
+        live.sort_by_key(|frame_ref| frame_ref.location);
+        let Some(FrameRef { location, .. }) = live.first() else { return Ok(()) };
+        let Some(OpenSegment { file, generation }) = self.reader.file(location.segment)? else { return Ok(()) };
+        let mut window = Window::new(&**self.disk, &file, FrameRef::end(&live));
+        for frame_ref in &live {
+            // Unreadable records have already been reported.
+            let Some(record) = window.record(self.reader.codec(), frame_ref, generation)? else { continue };
+            let meta = meta_state.partitions.get(&record.partition).filter(|meta| meta.complete);
+            if let (Some(meta), Body::Object { object, .. }) = (meta, &record.body) {
+                let unknown = object.versions.iter().map(|version| version.dot).find(|dot| !meta.clock.contains(*dot));
                 let partition = record.partition;
-                unknown.into_iter().for_each(|dot| self.note(Inconsistency::Clock { partition, dot }));
+                unknown.into_iter().for_each(|dot| self.report(Inconsistency::Clock { partition, dot }));
             }
         }
         Ok(())
     }
 }
 
-/// Does a key file lead to every record of its segment?
+/// Whether the keys of all records are available.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Listed {
-    Whole,
-    InPart,
+enum KeyCoverage {
+    Full,
+    Partial,
 }
 
-impl Listed {
-    fn and(self, other: Listed) -> Listed {
-        if self == Listed::Whole { other } else { self }
+impl KeyCoverage {
+    fn and(self, other: KeyCoverage) -> KeyCoverage {
+        if self == KeyCoverage::Full { other } else { self }
     }
 }
 
-/// Which of two things in order has one that the other has not.
+/// The side of a sorted comparison that has an entry the other side lacks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Behind {
+enum Unmatched {
     Neither,
-    Line,
+    Entry,
     Record,
 }
 
-/// The order of a key file.
+/// Returns the sort key of a key file entry.
 fn rank(entry: &KeyEntry) -> (&Key, std::cmp::Reverse<(Sequence, u32)>) {
     (&entry.key, std::cmp::Reverse((entry.sequence, entry.offset)))
 }
 
-/// Entries come with the highest sequence first: is this the first of its key and partition?
+/// Returns whether `entry` is the newest for its key and partition. Entries must arrive in key file order.
 fn is_first(newest: &mut Option<(Key, BTreeSet<PartitionId>)>, entry: &KeyEntry) -> bool {
     match newest {
         Some((key, partitions)) if *key == entry.key => partitions.insert(entry.partition),
@@ -436,7 +441,7 @@ mod tests {
         Dot { actor: Actor(7), counter }
     }
 
-    /// The `counter`th record: one in seven is a delete, one in eleven a hint.
+    /// Builds record number `counter`. Every seventh is a tombstone and every eleventh a hint.
     fn record(counter: u64) -> Record {
         let content = Content {
             value: vec![counter as u8; 40].into(),
@@ -451,18 +456,18 @@ mod tests {
             [Version { dot: dot(counter), content: content.into() }].into()
         };
         let key = Key::new(format!("key {}", counter % 90)).unwrap();
-        let minted = Some(counter);
+        let allocated = Some(counter);
         let body = if counter.is_multiple_of(11) {
             let state = Filled { versions, context: DotSet::from(dot(counter)) };
-            Body::Hint(HintBody { targets: vec![NodeId(1)], key, state, dots: dot(counter).into(), allocated: minted })
+            Body::Hint(HintBody { targets: vec![NodeId(1)], key, state, dots: dot(counter).into(), allocated })
         } else {
             let object = Object { versions, residual: DotSet::EMPTY };
-            Body::Object { key, object, dots: dot(counter).into(), allocated: minted }
+            Body::Object { key, object, dots: dot(counter).into(), allocated }
         };
         Record { partition: PARTITION, body }
     }
 
-    /// A closed store of several sealed segments.
+    /// Builds a cleanly closed store with several sealed segments.
     fn store() -> Arc<MemoryDisk> {
         let disk = Arc::new(MemoryDisk::default());
         let options = OpenOptions {
@@ -483,23 +488,25 @@ mod tests {
         inspect(disk, InspectDepth::Records).unwrap()
     }
 
-    fn contradictions(disk: &Arc<MemoryDisk>) -> Vec<Inconsistency> {
+    fn inconsistencies(disk: &Arc<MemoryDisk>) -> Vec<Inconsistency> {
         let inspection = inspected(disk);
         assert_eq!(inspection.is_corrupt(), !inspection.inconsistencies.is_empty());
         assert_eq!(inspection.findings, []);
         inspection.inconsistencies
     }
 
-    fn change_identity(disk: &MemoryDisk, change: impl FnOnce(&mut Manifest)) {
-        let ManifestState::Known(mut identity) = Manifest::read(disk).unwrap() else { panic!("no identity") };
-        change(&mut identity);
-        identity.replace(disk).unwrap();
+    fn change_manifest(disk: &MemoryDisk, change: impl FnOnce(&mut Manifest)) {
+        let ManifestState::Known(mut manifest) = Manifest::read(disk).unwrap() else {
+            panic!("manifest is unreadable")
+        };
+        change(&mut manifest);
+        manifest.replace(disk).unwrap();
     }
 
-    /// Writes a key file with other entries, sound and as the manifest says.
+    /// Rewrites a key file with modified entries, keeping its checksums and manifest entry valid.
     fn change_entries(disk: &Arc<MemoryDisk>, change: impl FnOnce(&mut Vec<KeyEntry>)) {
-        change_identity(disk, |identity| {
-            let mut sealed = identity.sealed.get(2).unwrap().clone();
+        change_manifest(disk, |manifest| {
+            let mut sealed = manifest.sealed.get(2).unwrap().clone();
             let mut entries = Vec::new();
             let mut cursor =
                 KeyFile::open(disk.clone(), 2, sealed.generation, SegmentKey::default()).unwrap().iter_from(&[]);
@@ -510,28 +517,28 @@ mod tests {
             let mut run = KeyRun::new(2, sealed.generation, SegmentKey::default());
             entries.into_iter().for_each(|entry| run.push(entry));
             sealed.key_file = write_key_file(&**disk, &run).unwrap().into();
-            identity.sealed.put(sealed);
+            manifest.sealed.put(sealed);
         });
     }
 
-    /// Writes another checkpoint, sound and as the manifest says.
+    /// Rewrites the checkpoint with modified state, keeping its checksum and manifest entry valid.
     fn change_checkpoint(disk: &Arc<MemoryDisk>, change: impl FnOnce(&mut MetaState)) {
-        change_identity(disk, |identity| {
-            let stamp = identity.sealed.checkpoint.unwrap();
+        change_manifest(disk, |manifest| {
+            let stamp = manifest.sealed.checkpoint.unwrap();
             let found = Checkpoint::read(&**disk, stamp).unwrap().unwrap();
-            let mut tracker = found.tracker(identity.actor, identity.initial_state);
-            change(&mut tracker);
-            identity.sealed.checkpoint = Some(Checkpoint::of(&tracker, stamp.sequence).write(&**disk).unwrap());
+            let mut meta_state = found.meta_state(manifest.actor, manifest.initial_state);
+            change(&mut meta_state);
+            manifest.sealed.checkpoint = Some(Checkpoint::of(&meta_state, stamp.sequence).write(&**disk).unwrap());
         });
     }
 
     #[test]
-    fn a_sound_store_agrees_with_itself_and_its_garbage_is_what_was_superseded() {
+    fn intact_store_is_consistent_and_reports_current_bytes() {
         let disk = store();
-        assert_eq!(contradictions(&disk), []);
+        assert_eq!(inconsistencies(&disk), []);
         let sealed = inspected(&disk).sealed;
         let current: Vec<u64> = sealed.iter().map(|sealed| sealed.current_bytes.unwrap()).collect();
-        // The last 90 records, which fill two segments or so, have superseded the others but for hints.
+        // The last 90 records fill about two segments and supersede all earlier ones except hints.
         assert!(sealed.len() > 4 && current[0] < sealed[0].bytes / 3, "{current:?}");
         assert!(current[sealed.len() - 1] > sealed[sealed.len() - 1].bytes / 2, "{current:?}");
         assert!(
@@ -540,17 +547,17 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_leads_to_another_record_or_to_none_is_found() {
+    fn detects_key_file_entry_with_wrong_key() {
         let disk = store();
-        let mut said = None;
+        let mut state_of = None;
         change_entries(&disk, |entries| {
-            said = Some((entries[5].offset, entries[5].key.clone()));
+            state_of = Some((entries[5].offset, entries[5].key.clone()));
             entries[5].key = Key::new("another").unwrap();
         });
-        let (offset, key) = said.unwrap();
+        let (offset, key) = state_of.unwrap();
         let another = Key::new("another").unwrap();
         assert_eq!(
-            contradictions(&disk),
+            inconsistencies(&disk),
             [
                 Inconsistency::KeyFileEntry { segment: 2, offset, key: another },
                 Inconsistency::MissingKeyFileEntry { segment: 2, offset, key }
@@ -559,60 +566,60 @@ mod tests {
     }
 
     #[test]
-    fn a_record_that_no_line_leads_to_is_found() {
+    fn detects_record_without_key_file_entry() {
         let disk = store();
-        let mut gone = None;
-        change_entries(&disk, |entries| gone = Some(entries.pop().unwrap()));
-        let KeyEntry { offset, key, .. } = gone.unwrap();
-        assert!(contradictions(&disk).contains(&Inconsistency::MissingKeyFileEntry { segment: 2, offset, key }));
+        let mut removed = None;
+        change_entries(&disk, |entries| removed = Some(entries.pop().unwrap()));
+        let KeyEntry { offset, key, .. } = removed.unwrap();
+        assert!(inconsistencies(&disk).contains(&Inconsistency::MissingKeyFileEntry { segment: 2, offset, key }));
     }
 
     #[test]
-    fn a_manifest_that_counts_other_records_is_found() {
+    fn detects_wrong_counts_in_manifest() {
         let changes: [fn(&mut SealedSegment); 2] = [|sealed| sealed.records -= 1, |sealed| sealed.bytes += 8];
         for change in changes {
             let disk = store();
-            change_identity(&disk, |identity| {
-                let mut sealed = identity.sealed.get(2).unwrap().clone();
+            change_manifest(&disk, |manifest| {
+                let mut sealed = manifest.sealed.get(2).unwrap().clone();
                 change(&mut sealed);
-                identity.sealed.put(sealed);
+                manifest.sealed.put(sealed);
             });
-            assert_eq!(contradictions(&disk), [Inconsistency::Manifest { segment: 2 }]);
+            assert_eq!(inconsistencies(&disk), [Inconsistency::Manifest { segment: 2 }]);
         }
     }
 
     #[test]
-    fn a_checkpoint_that_claims_more_or_less_than_the_records_is_found() {
+    fn detects_checkpoint_clock_that_differs_from_records() {
         let disk = store();
         let more = Dot { actor: Actor(8), counter: 1 };
-        change_checkpoint(&disk, |tracker| tracker.partitions.get_mut(&PARTITION).unwrap().clock.insert(more));
-        assert_eq!(contradictions(&disk), [Inconsistency::Checkpoint { partition: PARTITION }]);
+        change_checkpoint(&disk, |meta_state| meta_state.partitions.get_mut(&PARTITION).unwrap().clock.insert(more));
+        assert_eq!(inconsistencies(&disk), [Inconsistency::Checkpoint { partition: PARTITION }]);
         let disk = store();
         let less = (1..200).map(dot).collect::<DotSet>();
-        change_checkpoint(&disk, |tracker| tracker.partitions.get_mut(&PARTITION).unwrap().clock = less);
+        change_checkpoint(&disk, |meta_state| meta_state.partitions.get_mut(&PARTITION).unwrap().clock = less);
         let unknown = Inconsistency::Clock { partition: PARTITION, dot: dot(200) };
-        assert_eq!(contradictions(&disk), [Inconsistency::Checkpoint { partition: PARTITION }, unknown]);
+        assert_eq!(inconsistencies(&disk), [Inconsistency::Checkpoint { partition: PARTITION }, unknown]);
     }
 
     #[test]
-    fn a_counter_behind_its_own_dots_is_found() {
+    fn detects_counter_below_local_dots() {
         let disk = store();
-        change_checkpoint(&disk, |tracker| tracker.partitions.get_mut(&PARTITION).unwrap().allocated = 100);
-        assert_eq!(contradictions(&disk), [Inconsistency::Counter { partition: PARTITION }]);
+        change_checkpoint(&disk, |meta_state| meta_state.partitions.get_mut(&PARTITION).unwrap().allocated = 100);
+        assert_eq!(inconsistencies(&disk), [Inconsistency::Counter { partition: PARTITION }]);
     }
 
     #[test]
-    fn hints_that_the_checkpoint_has_too_many_or_too_few_of_are_found() {
+    fn detects_extra_and_missing_hints_in_checkpoint() {
         let disk = store();
-        change_checkpoint(&disk, |tracker| drop(tracker.hints.insert(Sequence(5), vec![NodeId(1)])));
-        assert_eq!(contradictions(&disk), [Inconsistency::Hint { sequence: Sequence(5) }]);
+        change_checkpoint(&disk, |meta_state| drop(meta_state.hints.insert(Sequence(5), vec![NodeId(1)])));
+        assert_eq!(inconsistencies(&disk), [Inconsistency::Hint { sequence: Sequence(5) }]);
         let disk = store();
-        change_checkpoint(&disk, |tracker| drop(tracker.hints.remove(&Sequence(11))));
-        assert_eq!(contradictions(&disk), [Inconsistency::Hint { sequence: Sequence(11) }]);
+        change_checkpoint(&disk, |meta_state| drop(meta_state.hints.remove(&Sequence(11))));
+        assert_eq!(inconsistencies(&disk), [Inconsistency::Hint { sequence: Sequence(11) }]);
     }
 
     #[test]
-    fn segments_that_were_set_aside_are_named() {
+    fn lists_quarantined_segments() {
         let disk = store();
         disk.create(&quarantine_name(9)).unwrap();
         assert_eq!(inspected(&disk).quarantined, [quarantine_name(9)]);

@@ -1,15 +1,13 @@
-//! A copy of a store that another process may be writing to.
+//! Online backup of a data directory that another process may be writing to.
 //!
-//! ```text
-//!  manifest --> sealed segments, key files, checkpoint, finished tail   linked, or copied; never changed (1)
-//!               the newest segment, up to its last whole record         only appended to: copied
-//!               the manifest, as that of no directory                   written last, then the marker goes
-//! ```
+//! 1. Read the manifest.
+//! 2. Hard-link or copy the immutable files: sealed segments, key files, the checkpoint and finished segments.
+//! 3. Copy the active segment up to its last complete record.
+//! 4. Write a manifest marked as a backup, then remove the `backup-unfinished` marker.
 //!
-//! (1) But for a key file that is found damaged, which is written anew: the opening of a backup verifies them all.
-//!
-//! The process that writes is not asked, and need not run: the manifest is replaced as a whole, and what it speaks of
-//! stays until compaction does away with it. If that happens before all of it is taken hold of, it begins again.
+//! The backup needs no cooperation from the node, which need not be running. The manifest is replaced atomically, and
+//! the files it lists stay until compaction deletes them. If a file disappears before it is linked or opened, the
+//! backup starts over. The node may also rebuild a corrupt key file, so a restore verifies all key files.
 
 use super::checkpoint::checkpoint_name;
 use super::cipher::{intact_keys, keys_name};
@@ -17,104 +15,107 @@ use super::identity::{
     BACKUP, Manifest, ManifestState, poison_marker_name, put_marker, sync_directory, unfinished_backup_name,
 };
 use super::key_file::key_file_name;
-use super::scan::{Framed, Scan};
+use super::scan::{FrameRef, Scan};
 use super::segment::{Origin, SEGMENT_HEADER_BYTES, SegmentHeader, quarantine_name, segment_name, segment_of};
 use super::{Disk, DiskError, DiskErrorKind, FileName, OpenError, Sequence};
 use crate::base::Mutation;
 use crate::base::mutation::broken;
 
-/// How often it begins again because a file went away. Taking hold is a system call for each file, a compaction copies
-/// whole segments: one such time is rare, and so many mean that a file is missing for good.
+/// Maximum number of attempts. Linking is much faster than compaction, so repeated failures mean that a file is
+/// permanently missing.
 const MAX_ATTEMPTS: usize = 16;
 
-/// Copied at once.
+/// Size of the copy buffer.
 const COPY_BYTES: usize = 1 << 20;
 
-/// Longest of the small files that are copied as a whole. Anything longer is not ours.
+/// Size limit for files that are read in one piece.
 const MAX_SMALL_BYTES: usize = 16 << 20;
 
-/// How the target gets a file.
+/// Whether a file could be hard-linked into the backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Linked {
-    /// It has another name of the very file.
+    /// The target directory now has a hard link to the file.
     Yes,
-    /// That cannot be, between these directories: its bytes are copied.
+    /// Hard links are not possible between these directories, so the file must be copied.
     No,
 }
 
-/// What was done.
+/// Statistics of a completed backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct BackupSummary {
-    /// Files linked.
+    /// Number of files hard-linked.
     pub linked: u64,
-    /// Files copied.
+    /// Number of files copied.
     pub copied: u64,
-    /// Bytes of those.
+    /// Total size of the copied files.
     pub copied_bytes: u64,
-    /// The last record.
+    /// Sequence number of the last record in the backup.
     pub through: Sequence,
 }
 
-/// Why there is no backup.
+/// An error from [`back_up`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BackupError {
-    /// Somebody's files would be among it.
-    #[error("the target is not empty")]
+    /// The target directory already contains files.
+    #[error("the target directory is not empty")]
     NotEmpty,
-    /// The source has no manifest, or a damaged one.
-    #[error("there is no store with an intact manifest; a node that is started there deals with it")]
+    /// The source's manifest is missing or corrupt.
+    #[error("the source has no valid manifest; start a node on it to run recovery, then retry")]
     NoStore,
-    /// The source's last process could not vouch for the disk.
-    #[error("the store is poisoned; a node that is started there deals with it")]
+    /// The source has a poison marker, left by a failed write or an interrupted repair.
+    #[error("the source is poisoned by an earlier disk failure; start a node on it to run recovery, then retry")]
     Poisoned,
-    /// Again and again a file was not there.
-    #[error("{0} is missing, or files went away faster than they could be taken hold of")]
+    /// A required file was missing in every attempt.
+    #[error("{0} is missing, or files were deleted faster than the backup could link them")]
     Missing(FileName),
-    /// Of a later version.
+    /// The source cannot be read, for example because its format is unsupported.
     #[error(transparent)]
     Source(#[from] OpenError),
-    /// The disk failed or is full.
+    /// A disk operation failed.
     #[error(transparent)]
     Disk(#[from] DiskError),
 }
 
-/// A store as it was when its manifest was read.
+/// The files that make up the source at the time its manifest was read.
 struct SourceState {
-    identity: Manifest,
-    /// Files that are not written to any more.
-    settled: Vec<FileName>,
-    /// The segment that may be appended to; none if it is sealed.
+    manifest: Manifest,
+    /// Files that will not be written again.
+    immutable: Vec<FileName>,
+    /// The segment that may still receive appends. `None` if it is sealed.
     newest: Option<u32>,
-    /// None for one that was not there.
+    /// Contents of the data key file and the caller's extra files. `None` for a file that does not exist.
     small: Vec<(FileName, Option<Vec<u8>>)>,
 }
 
-/// A file that cannot be linked: open, so that it stays whatever becomes of its name.
+/// A file to copy. The open handle keeps it readable even if compaction deletes it.
 struct OpenFile<F> {
     name: FileName,
     file: F,
     bytes: u64,
 }
 
-/// Makes in `target`, which must be empty, a store of everything that `source` had answered when this began. `link`
-/// gives the target a file of the source's under its name, `NotFound` if the source has it no more. `beside` are small
-/// files of the driver's that are copied, too, where they are there. All of it is durable when this returns; cut
-/// short, the target is refused by every opening.
+/// Backs up `source` into the empty directory `target`.
+///
+/// The backup holds every write acknowledged before this call and is durable on return. [`open`](super::open) refuses
+/// an interrupted backup.
+///
+/// `link` hard-links the named file into the target and must return `NotFound` if the source no longer has it.
+/// `extra_files` names small files of the caller that are also copied if they exist.
 pub fn back_up<S: Disk, T: Disk>(
     source: &S,
     target: &T,
-    beside: &[FileName],
+    extra_files: &[FileName],
     link: &mut dyn FnMut(&FileName) -> Result<Linked, DiskError>,
 ) -> Result<BackupSummary, BackupError> {
     if !target.list()?.is_empty() {
         return Err(BackupError::NotEmpty);
     }
     put_marker(target, &unfinished_backup_name())?;
-    let small = [&[keys_name()], beside].concat();
-    let mut gone = FileName(String::new());
+    let small = [&[keys_name()], extra_files].concat();
+    let mut vanished = FileName(String::new());
     for _ in 0..MAX_ATTEMPTS {
         match attempt(source, target, &small, link) {
-            Err(Interrupted::Gone(name)) => gone = name,
+            Err(Interrupted::Vanished(name)) => vanished = name,
             Err(Interrupted::Failed(error)) => return Err(error),
             Ok(done) => {
                 target.remove(&unfinished_backup_name())?;
@@ -126,13 +127,13 @@ pub fn back_up<S: Disk, T: Disk>(
             target.remove(name)?;
         }
     }
-    Err(BackupError::Missing(gone))
+    Err(BackupError::Missing(vanished))
 }
 
-/// Why an attempt ends early.
+/// The reason a backup attempt stopped.
 enum Interrupted {
-    /// This file went away: begin again.
-    Gone(FileName),
+    /// This file was deleted or replaced, so the backup must start over.
+    Vanished(FileName),
     Failed(BackupError),
 }
 
@@ -148,43 +149,45 @@ fn attempt<S: Disk, T: Disk>(
     small: &[FileName],
     link: &mut dyn FnMut(&FileName) -> Result<Linked, DiskError>,
 ) -> Result<BackupSummary, Interrupted> {
-    let SourceState { identity, settled, newest, small } = SourceState::take(source, small)?;
-    let mut done = BackupSummary { through: identity.durable.max(identity.sealed.through), ..BackupSummary::default() };
-    let mut held = Vec::new();
-    for name in settled {
-        match link(&name).map_err(|error| or_gone(error, &name))? {
+    let SourceState { manifest, immutable, newest, small } = SourceState::take(source, small)?;
+    let mut done = BackupSummary { through: manifest.durable.max(manifest.sealed.through), ..BackupSummary::default() };
+    let mut to_copy = Vec::new();
+    for name in immutable {
+        match link(&name).map_err(|error| or_vanished(error, &name))? {
             Linked::Yes => done.linked += 1,
-            Linked::No => held.push(hold(source, name)?),
+            Linked::No => to_copy.push(open_source(source, name)?),
         }
     }
     if let Some(segment) = newest {
         let newest;
-        (newest, done.through) = hold_newest(source, segment, done.through)?;
-        held.push(newest);
+        (newest, done.through) = open_active(source, segment, done.through)?;
+        to_copy.push(newest);
     }
     for (name, bytes) in &small {
-        // What it speaks of may be gone before the files were taken hold of, or was not there yet when it was read.
-        if read_beside(source, name)? != *bytes {
-            return Err(Interrupted::Gone(name.clone()));
+        // If the file changed during this attempt, it may not match the segments that were linked.
+        if read_extra_file(source, name)? != *bytes {
+            return Err(Interrupted::Vanished(name.clone()));
         }
         bytes.iter().try_for_each(|bytes| write_small(target, name, bytes))?;
     }
-    for OpenFile { name, file, bytes } in held {
+    for OpenFile { name, file, bytes } in to_copy {
         copy(source, target, &name, &file, bytes)?;
         done.copied += 1;
         done.copied_bytes += bytes;
     }
-    // All of it is durable here: less than that, once it was copied elsewhere, is damage and no torn tail.
-    Manifest { directory: BACKUP, durable: done.through, ..identity }.replace(target)?;
+    // Record everything as durable, so that a truncated copy of the backup is detected as corruption instead of being
+    // accepted as a torn tail.
+    Manifest { directory: BACKUP, durable: done.through, ..manifest }.replace(target)?;
     Ok(done)
 }
 
 impl SourceState {
     fn take<S: Disk>(source: &S, small: &[FileName]) -> Result<SourceState, Interrupted> {
-        // Before the manifest, and the same once all is held: no data key that it needs was drawn or dropped meanwhile.
+        // These files are read before the manifest and again after linking. If they are unchanged, no data key that the
+        // backup needs was added or removed in between.
         let mut found = Vec::new();
         for name in small {
-            found.push((name.clone(), read_beside(source, name)?));
+            found.push((name.clone(), read_extra_file(source, name)?));
         }
         let names = source.list()?;
         if names.contains(&unfinished_backup_name()) {
@@ -193,45 +196,45 @@ impl SourceState {
         if names.contains(&poison_marker_name()) {
             return Err(BackupError::Poisoned.into());
         }
-        let identity = match Manifest::read(source)? {
-            ManifestState::Known(identity) => *identity,
+        let manifest = match Manifest::read(source)? {
+            ManifestState::Known(manifest) => *manifest,
             ManifestState::UnknownFormat(format) => {
                 return Err(OpenError::UnknownFormat { file: "identity".into(), format }.into());
             }
-            ManifestState::Absent | ManifestState::Damaged => return Err(BackupError::NoStore.into()),
+            ManifestState::Absent | ManifestState::Corrupt => return Err(BackupError::NoStore.into()),
         };
-        let sealed = &identity.sealed;
-        let mut settled: Vec<FileName> =
+        let sealed = &manifest.sealed;
+        let mut immutable: Vec<FileName> =
             sealed.checkpoint.iter().map(|stamp| checkpoint_name(stamp.sequence)).collect();
         for sealed in &sealed.segments {
-            settled.extend([segment_name(sealed.segment), key_file_name(sealed.segment)]);
+            immutable.extend([segment_name(sealed.segment), key_file_name(sealed.segment)]);
         }
-        settled.extend(finished_tail(source, &identity)?.into_iter().map(segment_name));
-        let newest = Some(identity.newest).filter(|newest| *newest > 0 && sealed.get(*newest).is_none());
-        Ok(SourceState { identity, settled, newest, small: found })
+        immutable.extend(finished_tail(source, &manifest)?.into_iter().map(segment_name));
+        let newest = Some(manifest.newest).filter(|newest| *newest > 0 && sealed.get(*newest).is_none());
+        Ok(SourceState { manifest, immutable, newest, small: found })
     }
 }
 
-/// Segments that are neither sealed nor written to any more. One whose header is unreadable is among them: an opening
-/// has to see it.
-fn finished_tail<S: Disk>(source: &S, identity: &Manifest) -> Result<Vec<u32>, Interrupted> {
-    let sealed = &identity.sealed;
+/// Returns the segments that are finished but not yet sealed. Includes those with unreadable headers, so that a restore
+/// detects the corruption.
+fn finished_tail<S: Disk>(source: &S, manifest: &Manifest) -> Result<Vec<u32>, Interrupted> {
+    let sealed = &manifest.sealed;
     let is_tail =
-        |segment: u32| (sealed.first_tail.max(1)..=identity.newest).contains(&segment) && sealed.get(segment).is_none();
+        |segment: u32| (sealed.first_tail.max(1)..=manifest.newest).contains(&segment) && sealed.get(segment).is_none();
     let names = source.list()?;
     let mut finished = Vec::new();
     for segment in names.iter().filter_map(segment_of).filter(|segment| is_tail(*segment)) {
         let header = read_header(source, segment)?;
         if header.is_some_and(|header| header.origin == Origin::Compacted) {
-            // The manifest does not speak of it.
+            // A compaction output that the manifest does not list yet.
             continue;
         }
-        // Sealed, compacted and taken away since the manifest was read?
+        // The predecessor may have been sealed, compacted and deleted since the manifest was read.
         let before = header.map_or(0, |header| header.predecessor);
         if is_tail(before) && ![segment_name(before), quarantine_name(before)].iter().any(|name| names.contains(name)) {
-            return Err(Interrupted::Gone(segment_name(before)));
+            return Err(Interrupted::Vanished(segment_name(before)));
         }
-        if segment != identity.newest {
+        if segment != manifest.newest {
             finished.push(segment);
         }
     }
@@ -240,46 +243,47 @@ fn finished_tail<S: Disk>(source: &S, identity: &Manifest) -> Result<Vec<u32>, I
 
 fn read_header<S: Disk>(source: &S, segment: u32) -> Result<Option<SegmentHeader>, Interrupted> {
     let name = segment_name(segment);
-    let file = source.open(&name).map_err(|error| or_gone(error, &name))?;
+    let file = source.open(&name).map_err(|error| or_vanished(error, &name))?;
     Ok(SegmentHeader::decode(&source.read_at(&file, 0, SEGMENT_HEADER_BYTES)?, segment).ok())
 }
 
-fn hold<S: Disk>(source: &S, name: FileName) -> Result<OpenFile<S::File>, Interrupted> {
-    let file = source.open(&name).map_err(|error| or_gone(error, &name))?;
+fn open_source<S: Disk>(source: &S, name: FileName) -> Result<OpenFile<S::File>, Interrupted> {
+    let file = source.open(&name).map_err(|error| or_vanished(error, &name))?;
     let bytes = source.len(&file)?;
     Ok(OpenFile { name, file, bytes })
 }
 
-/// The newest segment up to the end of its last record, and the last sequence without a gap behind `before`. A batch that
-/// is being written is cut off, or is a torn tail to whoever opens the copy.
-fn hold_newest<S: Disk>(
+/// Opens the active segment, limited to the end of its last valid record. Also returns the last sequence number that
+/// follows `before` without a gap. A batch still being written is either left out or becomes a torn tail in the backup.
+fn open_active<S: Disk>(
     source: &S,
     segment: u32,
     before: Sequence,
 ) -> Result<(OpenFile<S::File>, Sequence), Interrupted> {
-    let held = hold(source, segment_name(segment))?;
-    let header = SegmentHeader::decode(&source.read_at(&held.file, 0, SEGMENT_HEADER_BYTES)?, segment);
-    let Ok(header) = header else { return Ok((held, before)) };
-    let scan = Scan::run(source, &held.file, &header, held.bytes.min(u64::from(u32::MAX)))?;
-    // What was written and never synced must not leave the node (PROTOCOL R1): lost there, its dots are minted again.
+    let to_copy = open_source(source, segment_name(segment))?;
+    let header = SegmentHeader::decode(&source.read_at(&to_copy.file, 0, SEGMENT_HEADER_BYTES)?, segment);
+    let Ok(header) = header else { return Ok((to_copy, before)) };
+    let scan = Scan::run(source, &to_copy.file, &header, to_copy.bytes.min(u64::from(u32::MAX)))?;
+    // Unsynced records must not leave the node (durable-state rule): if the node lost them in a crash, it would
+    // allocate their dots again.
     if !broken(Mutation::BackupUnsynced) {
-        source.sync(&held.file)?;
+        source.sync(&to_copy.file)?;
     }
-    let follows = |through: Sequence, framed: &Framed| {
-        if framed.sequence.0 == through.0 + 1 { framed.sequence } else { through }
+    let follows = |through: Sequence, frame_ref: &FrameRef| {
+        if frame_ref.sequence.0 == through.0 + 1 { frame_ref.sequence } else { through }
     };
     let through = scan.frames.iter().fold(before, follows);
-    let bytes = Framed::end(&scan.frames).max(SEGMENT_HEADER_BYTES as u64);
-    Ok((OpenFile { bytes, ..held }, through))
+    let bytes = FrameRef::end(&scan.frames).max(SEGMENT_HEADER_BYTES as u64);
+    Ok((OpenFile { bytes, ..to_copy }, through))
 }
 
-/// What the backup has under this name; none if it is not there. The data keys are put right if one copy of them is
-/// damaged: the node that has the directory open cannot tell, and without them the rest of the backup is nothing.
-fn read_beside<S: Disk>(source: &S, name: &FileName) -> Result<Option<Vec<u8>>, BackupError> {
+/// Returns the contents to back up for `name`, or `None` if the file does not exist. A corrupt copy inside the data key
+/// file is repaired, because a running node does not notice it and the backup is useless without the keys.
+fn read_extra_file<S: Disk>(source: &S, name: &FileName) -> Result<Option<Vec<u8>>, BackupError> {
     if *name == keys_name() { Ok(intact_keys(source)?) } else { Ok(read_small(source, name)?) }
 }
 
-/// A small file; none if it is not there.
+/// Reads a whole file, or returns `None` if it does not exist.
 fn read_small<S: Disk>(source: &S, name: &FileName) -> Result<Option<Vec<u8>>, DiskError> {
     match source.open(name) {
         Ok(file) => source.read_at(&file, 0, MAX_SMALL_BYTES).map(Some),
@@ -304,8 +308,8 @@ fn copy<S: Disk, T: Disk>(
     let written = target.create(name)?;
     let mut at = 0;
     while at < bytes {
-        let piece = usize::try_from(bytes - at).unwrap_or(COPY_BYTES).min(COPY_BYTES);
-        let read = source.read_at(file, at, piece)?;
+        let chunk = usize::try_from(bytes - at).unwrap_or(COPY_BYTES).min(COPY_BYTES);
+        let read = source.read_at(file, at, chunk)?;
         if read.is_empty() {
             break;
         }
@@ -315,9 +319,9 @@ fn copy<S: Disk, T: Disk>(
     target.sync(&written)
 }
 
-fn or_gone(error: DiskError, name: &FileName) -> Interrupted {
+fn or_vanished(error: DiskError, name: &FileName) -> Interrupted {
     match error.kind {
-        DiskErrorKind::NotFound => Interrupted::Gone(name.clone()),
+        DiskErrorKind::NotFound => Interrupted::Vanished(name.clone()),
         _ => Interrupted::Failed(error.into()),
     }
 }
@@ -352,7 +356,7 @@ mod tests {
         open(disk.clone(), options(actor)).unwrap()
     }
 
-    /// The `counter`th write: one key in seven is deleted.
+    /// Builds write number `counter`. Every seventh is a tombstone.
     fn write(counter: u64) -> Record {
         let dot = Dot { actor: Actor(7), counter };
         let content = Content {
@@ -375,7 +379,7 @@ mod tests {
         counters.for_each(|counter| drop(log.append(&[write(counter)]).unwrap()));
     }
 
-    /// A store in the midst of its work: sealed segments, a finished one, one that is written to.
+    /// Builds an open store with sealed segments, a finished segment and an active one.
     fn source() -> (Arc<MemoryDisk>, Opened<MemoryDisk>) {
         let disk = Arc::new(MemoryDisk::default());
         let mut store = opened(&disk, 7);
@@ -396,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_opens_with_everything_under_a_new_actor_and_fills() {
+    fn restored_backup_has_all_data_and_bootstraps_under_new_actor() {
         let (disk, store) = source();
         let before = disk.contents();
         for linking in [Linked::Yes, Linked::No] {
@@ -409,7 +413,7 @@ mod tests {
             };
             let done = back_up(&*disk, &*target, &[], &mut link).unwrap();
             assert_eq!((done.through, done.copied == 1), (store.log.last, linking == Linked::Yes));
-            assert_eq!(disk.contents(), before, "the source is only read");
+            assert_eq!(disk.contents(), before, "the backup modified its source");
             let crashed = opened(&Arc::new(disk.copied()), 8);
             let restored = opened(&target, 9);
             assert_eq!(restored.recovered.outcome, OpenOutcome::NewActor { reason: RotationReason::Restored });
@@ -418,7 +422,7 @@ mod tests {
             assert_eq!((&now.clock, now.hash, now.index.len()), (&then.clock, then.hash, then.index.len()));
             assert_eq!((now.allocated, now.complete, then.complete), (0, false, true));
             assert!(!restored.recovered.complete_by_default);
-            // The first opening has made it an ordinary directory, whatever becomes of its process.
+            // The first open turns the backup into a normal data directory, even without a clean shutdown.
             let again = opened(&Arc::new(target.copied()), 10);
             assert_eq!(
                 (again.recovered.outcome, again.recovered.actor),
@@ -426,11 +430,11 @@ mod tests {
             );
             assert_eq!((&table(&again).clock, table(&again).complete), (&then.clock, false));
         }
-        assert_eq!(disk.contents(), before, "nor do openings of a backup with the same files touch it");
+        assert_eq!(disk.contents(), before, "opening a hard-linked backup modified the source");
     }
 
     #[test]
-    fn a_copy_of_a_backup_that_lost_its_end_is_damaged() {
+    fn truncated_backup_is_detected_as_corrupt() {
         let (disk, store) = source();
         let target = Arc::new(MemoryDisk::default());
         back_up(&*disk, &*target, &[], &mut no_links).unwrap();
@@ -442,21 +446,21 @@ mod tests {
         assert_eq!(restored.recovered.outcome, OpenOutcome::NewActor { reason: RotationReason::Damage });
     }
 
-    fn beside() -> FileName {
+    fn extra_file() -> FileName {
         FileName("node".into())
     }
 
     #[test]
-    fn small_files_are_in_it() {
+    fn extra_files_are_included() {
         let (disk, _) = source();
-        write_small(&*disk, &beside(), b"one").unwrap();
+        write_small(&*disk, &extra_file(), b"one").unwrap();
         let target = MemoryDisk::default();
-        back_up(&*disk, &target, &[beside(), FileName("absent".into())], &mut no_links).unwrap();
-        assert_eq!(read_small(&target, &beside()).unwrap().unwrap(), b"one");
+        back_up(&*disk, &target, &[extra_file(), FileName("absent".into())], &mut no_links).unwrap();
+        assert_eq!(read_small(&target, &extra_file()).unwrap().unwrap(), b"one");
         assert!(!target.list().unwrap().contains(&unfinished_backup_name()));
     }
 
-    /// Runs a compaction to its end, and begins another, which takes the files of the first away.
+    /// Runs two compactions. Starting the second deletes the input files of the first.
     fn compact(store: &mut Opened<MemoryDisk>) {
         for seed in [1, 2] {
             let mut compaction = store.log.begin_compaction(CompactionOptions { seed, lowest_live_share: 0.99 });
@@ -473,7 +477,7 @@ mod tests {
     }
 
     #[test]
-    fn files_that_compaction_takes_away_meanwhile_begin_it_again() {
+    fn backup_restarts_when_compaction_deletes_files() {
         let (disk, mut store) = source();
         let (target, mut calls) = (Arc::new(MemoryDisk::default()), 0);
         let mut link = |name: &FileName| {
@@ -494,7 +498,7 @@ mod tests {
     }
 
     #[test]
-    fn a_finished_segment_that_is_gone_before_it_was_seen_is_missed() {
+    fn missing_finished_segment_fails_the_backup() {
         let (disk, store) = source();
         let finished = store.log.tails().next().unwrap().segment;
         disk.remove(&segment_name(finished)).unwrap();
@@ -503,9 +507,9 @@ mod tests {
     }
 
     #[test]
-    fn small_files_that_are_replaced_meanwhile_begin_it_again() {
+    fn backup_restarts_when_extra_file_is_replaced() {
         let (disk, _) = source();
-        let name = beside();
+        let name = extra_file();
         write_small(&*disk, &name, b"one").unwrap();
         let (target, mut calls) = (MemoryDisk::default(), 0);
         let mut link = |_: &FileName| {
@@ -516,14 +520,14 @@ mod tests {
             }
             Ok(Linked::No)
         };
-        back_up(&*disk, &target, &[beside()], &mut link).unwrap();
+        back_up(&*disk, &target, &[extra_file()], &mut link).unwrap();
         assert_eq!(read_small(&target, &name).unwrap().unwrap(), b"another");
     }
 
     #[test]
-    fn a_small_file_that_comes_meanwhile_is_in_it() {
+    fn extra_file_created_during_backup_is_included() {
         let (disk, _) = source();
-        let name = beside();
+        let name = extra_file();
         let (target, mut calls) = (MemoryDisk::default(), 0);
         let mut link = |_: &FileName| {
             calls += 1;
@@ -532,12 +536,12 @@ mod tests {
             }
             Ok(Linked::No)
         };
-        back_up(&*disk, &target, &[beside()], &mut link).unwrap();
+        back_up(&*disk, &target, &[extra_file()], &mut link).unwrap();
         assert_eq!(read_small(&target, &name).unwrap().unwrap(), b"the first");
     }
 
     #[test]
-    fn a_backup_with_a_lost_record_claims_only_what_is_there() {
+    fn restore_resets_clocks_when_a_record_is_corrupt() {
         let (disk, _) = source();
         let target = Arc::new(MemoryDisk::default());
         back_up(&*disk, &*target, &[], &mut no_links).unwrap();
@@ -550,7 +554,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_store_or_not_whole_is_refused_and_so_is_a_target_in_use() {
+    fn invalid_source_or_non_empty_target_is_refused() {
         let refused =
             |source: &MemoryDisk, target: &MemoryDisk| back_up(source, target, &[], &mut no_links).unwrap_err();
         let (disk, _) = source();

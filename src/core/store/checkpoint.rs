@@ -1,4 +1,4 @@
-//! The file `checkpoint-<sequence>`: all that is not per key, as of the end of the sealed log.
+//! The `checkpoint-<sequence>` file: partition metadata and pending hints as of the last sealed record.
 
 use super::claims::PartitionMeta;
 use super::sealed::CheckpointStamp;
@@ -14,19 +14,19 @@ const FORMAT: u32 = 2;
 /// Claims end before what was dropped: nothing was.
 const FORMAT_WITHOUT_DROPPED: u32 = 1;
 
-/// Longest checkpoint: sixteen million open hints. Anything longer is not ours.
+/// Size limit for a checkpoint. Enough for about 16 million pending hints.
 const MAX_CHECKPOINT_BYTES: usize = 1 << 30;
 
-/// The contents of the file.
+/// The contents of a checkpoint file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Checkpoint {
-    /// The state after this record.
+    /// The last record that the checkpoint covers.
     sequence: Sequence,
-    /// Whose counters the counters are.
+    /// The actor that the counters belong to.
     actor: Actor,
-    /// Partitions with a record, ascending.
+    /// Partitions that have at least one record, in ascending order.
     partitions: Vec<(PartitionId, PartitionMeta)>,
-    /// Open hints, ascending, with the targets that have not got them yet.
+    /// Pending hints in ascending order, each with the targets that have not acknowledged it.
     hints: Vec<(Sequence, Vec<NodeId>)>,
 }
 
@@ -42,33 +42,33 @@ pub(super) fn is_checkpoint(name: &FileName) -> bool {
 }
 
 impl Checkpoint {
-    /// The tracker's state, which must be that after `sequence`.
-    pub(super) fn of(tracker: &MetaState, sequence: Sequence) -> Checkpoint {
+    /// Captures `meta_state`, which must be the state just after record `sequence`.
+    pub(super) fn of(meta_state: &MetaState, sequence: Sequence) -> Checkpoint {
         Checkpoint {
             sequence,
-            actor: tracker.actor,
-            partitions: tracker.partitions.iter().map(|(partition, claims)| (*partition, claims.clone())).collect(),
-            hints: tracker.hints.iter().map(|(hint, targets)| (*hint, targets.clone())).collect(),
+            actor: meta_state.actor,
+            partitions: meta_state.partitions.iter().map(|(partition, meta)| (*partition, meta.clone())).collect(),
+            hints: meta_state.hints.iter().map(|(hint, targets)| (*hint, targets.clone())).collect(),
         }
     }
 
-    /// The state to go on from. Counters count for the actor that minted them (PROTOCOL R9).
-    pub(super) fn tracker(&self, actor: Actor, birth: InitialState) -> MetaState {
-        let mut tracker = MetaState::new(actor, birth);
-        tracker.partitions.extend(self.partitions.iter().cloned());
+    /// Returns the stored state. Counters restart at zero if `actor` has changed (unique-dot rule).
+    pub(super) fn meta_state(&self, actor: Actor, initial_state: InitialState) -> MetaState {
+        let mut meta_state = MetaState::new(actor, initial_state);
+        meta_state.partitions.extend(self.partitions.iter().cloned());
         if actor != self.actor || broken(Mutation::CounterReuse) {
-            tracker.partitions.values_mut().for_each(|claims| claims.allocated = 0);
+            meta_state.partitions.values_mut().for_each(|meta| meta.allocated = 0);
         }
-        tracker.hints.extend(self.hints.iter().cloned());
-        tracker
+        meta_state.hints.extend(self.hints.iter().cloned());
+        meta_state
     }
 
-    /// Writes and syncs the file; its name is not durable yet.
+    /// Writes and syncs the file. The caller must sync the directory.
     pub(super) fn write<D: Disk>(&self, disk: &D) -> Result<CheckpointStamp, DiskError> {
-        let payload = rmp_serde::to_vec(self).expect("a checkpoint holds nothing MessagePack cannot say");
+        let payload = rmp_serde::to_vec(self).expect("a checkpoint is always serializable");
         let bytes = envelope::encode(MAGIC, FORMAT, &payload);
         let name = checkpoint_name(self.sequence);
-        remove_if_there(disk, &name)?;
+        remove_if_exists(disk, &name)?;
         let file = disk.create(&name)?;
         disk.write_at(&file, 0, &bytes)?;
         disk.sync(&file)?;
@@ -76,7 +76,7 @@ impl Checkpoint {
         Ok(CheckpointStamp { sequence: self.sequence, checksum })
     }
 
-    /// Reads the file that the manifest speaks of; none if it is gone, damaged or another one.
+    /// Reads the checkpoint identified by `stamp`. Returns `None` if the file is missing, corrupt or does not match.
     pub(super) fn read<D: Disk>(disk: &D, stamp: CheckpointStamp) -> Result<Option<Checkpoint>, OpenError> {
         let name = checkpoint_name(stamp.sequence);
         let bytes = match disk.open(&name).and_then(|file| disk.read_at(&file, 0, MAX_CHECKPOINT_BYTES)) {
@@ -94,7 +94,7 @@ impl Checkpoint {
 }
 
 /// Removes a file that need not be there.
-pub(super) fn remove_if_there<D: Disk>(disk: &D, name: &FileName) -> Result<(), DiskError> {
+pub(super) fn remove_if_exists<D: Disk>(disk: &D, name: &FileName) -> Result<(), DiskError> {
     match disk.remove(name) {
         Err(error) if error.kind != DiskErrorKind::NotFound => Err(error),
         _ => Ok(()),
@@ -108,17 +108,17 @@ mod tests {
     use crate::store::memory::MemoryDisk;
 
     fn checkpoint() -> Checkpoint {
-        let mut tracker = MetaState::new(Actor(7), InitialState::Complete);
+        let mut meta_state = MetaState::new(Actor(7), InitialState::Complete);
         let clock = DotSet::from(Dot { actor: Actor(7), counter: 3 });
-        tracker
+        meta_state
             .partitions
             .insert(PartitionId(5), PartitionMeta { clock, allocated: 3, complete: true, dropped: Sequence(2) });
-        tracker.hints.insert(Sequence(9), vec![NodeId(1), NodeId(2)]);
-        Checkpoint::of(&tracker, Sequence(12))
+        meta_state.hints.insert(Sequence(9), vec![NodeId(1), NodeId(2)]);
+        Checkpoint::of(&meta_state, Sequence(12))
     }
 
     #[test]
-    fn a_checkpoint_comes_back_and_every_flipped_bit_is_noticed() {
+    fn checkpoint_round_trips_and_detects_every_bit_flip() {
         let disk = MemoryDisk::default();
         let stamp = checkpoint().write(&disk).unwrap();
         assert_eq!(Checkpoint::read(&disk, stamp), Ok(Some(checkpoint())));
@@ -134,10 +134,10 @@ mod tests {
     }
 
     #[test]
-    fn counters_count_for_the_actor_that_minted_them() {
-        let minted =
-            |actor| checkpoint().tracker(Actor(actor), InitialState::Complete).partitions[&PartitionId(5)].allocated;
-        assert_eq!((minted(7), minted(8)), (3, 0));
+    fn counters_restart_for_a_different_actor() {
+        let allocated =
+            |actor| checkpoint().meta_state(Actor(actor), InitialState::Complete).partitions[&PartitionId(5)].allocated;
+        assert_eq!((allocated(7), allocated(8)), (3, 0));
     }
 
     #[test]

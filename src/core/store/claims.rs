@@ -1,35 +1,36 @@
-//! What a partition's state holds besides its keys: clock, counter, completeness.
+//! Per-partition metadata, and how each record changes it.
 
 use super::{Body, HintBody, Sequence};
 use crate::base::{Mutation, broken};
 use crate::causal::{Actor, DotSet};
 use serde::{Deserialize, Serialize};
 
-/// One partition's claims: what it says of itself without looking at a key.
+/// The state of a partition apart from its keys.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(super) struct PartitionMeta {
-    /// Every dot whose effect is in the log.
+    /// The dots of all writes that the log reflects.
     pub(super) clock: DotSet,
-    /// The highest counter that the store's own actor has minted here.
+    /// The highest counter that the store's actor has allocated in this partition.
     pub(super) allocated: u64,
-    /// May count towards R and coordinate.
+    /// Whether this replica may count toward read quorums and coordinate requests.
     pub(super) complete: bool,
-    /// Records of keys up to this one were dropped with the partition; 0 for none.
+    /// Sequence number of the partition's last `Drop` record, or 0. Earlier object records are obsolete.
     #[serde(default)]
     pub(super) dropped: Sequence,
 }
 
 impl PartitionMeta {
-    /// Plays one record of a log whose owner is `actor`.
+    /// Applies one record. Its counter is ignored unless it belongs to `actor`.
     pub(super) fn apply(&mut self, actor: Actor, body: &Body) {
         let counter = if is_own(actor, body) { counter(body) } else { 0 };
-        play(&mut self.clock, &mut self.allocated, &mut self.complete, body, counter);
+        apply_record(&mut self.clock, &mut self.allocated, &mut self.complete, body, counter);
     }
 }
 
-/// What a record does to a partition's claims: the one rule for tables, for the log and for recovery.
-pub(super) fn play(clock: &mut DotSet, minted: &mut u64, complete: &mut bool, body: &Body, counter: u64) {
-    *minted = counter.max(*minted);
+/// Applies a record to a partition's clock, counter and completeness. Shared by the in-memory tables, the checkpoint
+/// and recovery, so that they cannot diverge.
+pub(super) fn apply_record(clock: &mut DotSet, allocated: &mut u64, complete: &mut bool, body: &Body, counter: u64) {
+    *allocated = counter.max(*allocated);
     match body {
         Body::Object { dots, .. } | Body::Join { dots } | Body::Void { dots, .. } => clock.union(dots),
         Body::Hint(_) | Body::HintDone { .. } => {}
@@ -42,16 +43,17 @@ pub(super) fn play(clock: &mut DotSet, minted: &mut u64, complete: &mut bool, bo
     }
 }
 
-/// The own counter that a record carries; 0 for none.
+/// Returns the local counter stored in a record, or 0 if it has none.
 pub(super) fn counter(body: &Body) -> u64 {
     match body {
-        Body::Object { allocated: minted, .. } | Body::Hint(HintBody { allocated: minted, .. }) => minted.unwrap_or(0),
-        Body::Void { allocated: minted, .. } => *minted,
+        Body::Object { allocated, .. } | Body::Hint(HintBody { allocated, .. }) => allocated.unwrap_or(0),
+        Body::Void { allocated, .. } => *allocated,
         Body::Join { .. } | Body::HintDone { .. } | Body::Complete | Body::Reset { .. } | Body::Drop => 0,
     }
 }
 
-/// A counter belongs to the actor that minted it (PROTOCOL R9).
+/// Returns whether the record holds a dot of `actor`. A counter is valid only for the actor that allocated it
+/// (unique-dot rule).
 fn is_own(actor: Actor, body: &Body) -> bool {
     let dots = match body {
         Body::Object { dots, .. } | Body::Hint(HintBody { dots, .. }) | Body::Void { dots, .. } => dots,

@@ -1,85 +1,88 @@
-//! The operating system in a dozen calls: what a store needs of a directory.
+//! The file system interface of the store.
 
 use std::fmt;
 
-/// The name of a file in the data directory: letters, digits, `-` and `.` only; never built from a key.
+/// The name of a file in the data directory. Contains only letters, digits, `-` and `.`, and is never derived from a
+/// user's key.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FileName(pub String);
 
-/// What went wrong, as far as the store decides by it.
+/// The categories of I/O error that the store handles differently.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DiskErrorKind {
-    /// No such file.
+    /// The file does not exist.
     NotFound,
-    /// No space left: nothing of the call is on disk.
+    /// The file system is out of space. The call had no effect.
     Full,
-    /// No file can be opened: the process or the machine has too many open. Nothing of the call is on disk.
+    /// The process or the system is out of file descriptors. The call had no effect.
     TooManyOpenFiles,
-    /// Another process holds the directory.
+    /// Another process has locked the directory.
     Locked,
-    /// Permissions or a read-only file system.
+    /// Permission was denied, or the file system is read-only.
     Refused,
-    /// Anything else: the state of the written range is unknown.
+    /// Any other error. After a failed write, the contents of the written range are unknown.
     Failed,
 }
 
-/// A failed call, with the operating system's own words.
+/// A failed file system call.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{operation} {file}: {detail}")]
 pub struct DiskError {
-    /// What the store can decide by.
+    /// The error category.
     pub kind: DiskErrorKind,
-    /// The call.
+    /// The name of the failed operation.
     pub operation: &'static str,
-    /// The file, or the directory itself.
+    /// The file or directory that the operation was applied to.
     pub file: String,
-    /// The operating system's message.
+    /// The error message from the operating system.
     pub detail: String,
 }
 
-/// One directory. Two implementations: the real file system (`runtime::storage::disk`) and the simulated one of
-/// the chaos crate. Calls are synchronous: recovery and compaction are sequences.
+/// Blocking access to the files of one directory. Implemented by the runtime and by the simulator.
 ///
-/// Contract: after `sync` returns, all earlier writes to that file survive a crash, provided the file's
-/// name does: a new, renamed or removed name survives only after `sync_dir`. Until then a crash may
-/// keep, drop or tear any of it. After a failed `sync` nothing is known about un-synced writes.
+/// # Durability
+///
+/// When `sync` returns, all earlier writes to that file survive a crash. Creating, renaming or removing a file is
+/// durable only after `sync_dir`. A crash may keep, drop or tear any unsynced change. After a failed `sync`, the state
+/// of all unsynced writes is unknown.
 pub trait Disk {
-    /// An open file.
+    /// An open file handle.
     type File;
 
-    /// Creates a file that must not exist yet.
+    /// Creates a file. Fails if it already exists.
     fn create(&self, name: &FileName) -> Result<Self::File, DiskError>;
     /// Opens an existing file for reading and writing.
     fn open(&self, name: &FileName) -> Result<Self::File, DiskError>;
-    /// Makes the file `length` bytes long, zero-filled and backed by space; `Full` if there is none.
+    /// Extends the file to `length` bytes of zeros and reserves disk space for them. Fails with `Full` if there is not
+    /// enough.
     fn allocate(&self, file: &Self::File, length: u64) -> Result<(), DiskError>;
     /// Writes all of `bytes` at `offset`.
     fn write_at(&self, file: &Self::File, offset: u64, bytes: &[u8]) -> Result<(), DiskError>;
-    /// Reads up to `length` bytes at `offset`; fewer only at the file's end.
+    /// Reads `length` bytes at `offset`. Returns fewer only at the end of the file.
     fn read_at(&self, file: &Self::File, offset: u64, length: usize) -> Result<Vec<u8>, DiskError>;
-    /// The same, but only if it can be had without waiting for the device; else none.
+    /// Like [`Disk::read_at`], but returns `None` instead of waiting for the device.
     fn read_cached(&self, file: &Self::File, offset: u64, length: usize) -> Result<Option<Vec<u8>>, DiskError> {
         self.read_at(file, offset, length).map(Some)
     }
-    /// Called between two pieces of what nobody waits for: the device is left for a moment to those that do.
+    /// Pauses briefly between chunks of background I/O, so that foreground I/O can use the device.
     fn yield_io(&self) {}
-    /// fdatasync.
+    /// Flushes the file's data to the device (`fdatasync`).
     fn sync(&self, file: &Self::File) -> Result<(), DiskError>;
-    /// The file's length in bytes.
+    /// Returns the file's length in bytes.
     fn len(&self, file: &Self::File) -> Result<u64, DiskError>;
-    /// All file names of the directory, ascending.
+    /// Returns the names of all files in the directory, sorted.
     fn list(&self) -> Result<Vec<FileName>, DiskError>;
-    /// Removes a name.
+    /// Deletes a file.
     fn remove(&self, name: &FileName) -> Result<(), DiskError>;
-    /// Renames, replacing an existing `to`.
+    /// Renames a file, replacing `to` if it exists.
     fn rename(&self, from: &FileName, to: &FileName) -> Result<(), DiskError>;
-    /// Makes created, renamed and removed names durable.
+    /// Makes earlier file creations, renames and deletions durable.
     fn sync_dir(&self) -> Result<(), DiskError>;
-    /// Free bytes of the file system, and its size.
+    /// Returns the free and the total bytes of the file system.
     fn free_space(&self) -> Result<(u64, u64), DiskError>;
-    /// Takes the directory's lock for the life of this value; `Locked` if another process has it.
+    /// Locks the directory until this value is dropped. Fails with `Locked` if another process holds the lock.
     fn lock(&self) -> Result<(), DiskError>;
-    /// What tells this directory from a copy of it (inode, birth time); equal as long as it is the same one.
+    /// Returns a stable id that distinguishes this directory from its copies, derived from its inode and creation time.
     fn directory_id(&self) -> Result<u64, DiskError>;
 }
 

@@ -1,23 +1,24 @@
-//! A small file that is read and replaced whole: magic, format, length, checksum, payload.
+//! The container format of small files that are read and replaced whole: magic, format version, length, checksum,
+//! payload.
 
 use super::frame::u32_at;
 
-/// Bytes before the payload.
+/// Size of the header that precedes the payload.
 pub(super) const ENVELOPE_BYTES: usize = 20;
 
-/// The checksum covers what lies before it, and the payload.
+/// Offset of the checksum, which covers the preceding header bytes and the payload.
 const CHECKSUM_AT: usize = 16;
 
-/// An intact file's contents.
+/// The contents of a file with a valid checksum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Envelope<'a> {
     pub(super) format: u32,
-    /// Of the whole file; tells this file from another intact one of its name.
+    /// The file's checksum. Distinguishes it from other valid files of the same name.
     pub(super) checksum: u32,
     pub(super) payload: &'a [u8],
 }
 
-/// The file's bytes. Longest payload: 4 GiB, far above what any caller lets through.
+/// Wraps `payload`, which must be shorter than 4 GiB, in an envelope.
 pub(super) fn encode(magic: &[u8; 8], format: u32, payload: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(ENVELOPE_BYTES + payload.len());
     bytes.extend(magic);
@@ -29,7 +30,7 @@ pub(super) fn encode(magic: &[u8; 8], format: u32, payload: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Checks a file's bytes; none if they are damaged or another kind of file's.
+/// Verifies and parses an envelope. Returns `None` if it is corrupt or has a different magic number.
 pub(super) fn decode<'a>(magic: &[u8; 8], bytes: &'a [u8]) -> Option<Envelope<'a>> {
     let (header, payload) = bytes.split_at_checked(ENVELOPE_BYTES)?;
     let checksum = crc32c::crc32c_append(crc32c::crc32c(header.get(..CHECKSUM_AT)?), payload);

@@ -1,13 +1,13 @@
-//! Looking closely at one sealed segment while the log is open.
+//! Incremental verification of one sealed segment while the log is open.
 //!
-//! Every byte up to the segment's end is a frame, so one pass from front to back is enough where nothing is wrong.
-//! Behind the first frame that is not as it was written, the key file says where the others lie.
+//! A sealed segment consists of consecutive frames, so one sequential pass verifies an intact segment. After the first
+//! corrupt frame, the key file supplies the locations of the remaining records.
 
-use super::compaction::may_fill_a_slot;
+use super::compaction::may_be_indexed;
 use super::frame::FramePosition;
 use super::identity::sync_directory;
 use super::key_file::{EntryKind, KeyCursor, KeyEntry, KeyFile, KeyFileError, write_key_file};
-use super::mend::ReadBack;
+use super::mend::DecodedSegment;
 use super::scan::Window;
 use super::sealed::SealedSegment;
 use super::segment::{SEGMENT_HEADER_BYTES, SegmentHeader, segment_name};
@@ -20,66 +20,71 @@ use crate::causal::Intervals;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// What an entry of a key file costs besides its record: its bytes in the file, about.
+/// Approximate size of a key file entry, charged against the step budget.
 const ENTRY_BYTES: usize = 40;
 
-/// An examination under way. Nothing but a damaged key file is changed by it; it may run on any thread.
+/// A scrub of one segment in progress. It may run on any thread and modifies no data except to rebuild a corrupt key
+/// file.
 pub struct SegmentScrub<D: Disk> {
     disk: Arc<D>,
     reader: Reader<D>,
     sealed: SealedSegment,
-    /// Sequences lost by damage that was dealt with at an opening.
+    /// Sequence numbers that an earlier recovery recorded as lost.
     lost: Intervals,
-    /// Offsets of records that a reader could not read.
+    /// Offsets at which reads have failed.
     suspects: BTreeSet<u32>,
     stage: Stage<D>,
-    /// Every frame that ends here or before is as it was written.
+    /// All frames that end at or before this offset are intact.
     intact_until: u64,
     verified_bytes: u64,
-    damage: CorruptRecords,
+    corrupt: CorruptRecords,
 }
 
 enum Stage<D: Disk> {
     Frames { offset: u64 },
     Keys(KeyCursor<D>),
-    Over,
+    Finished,
 }
 
-/// What is wrong with a segment.
+/// The unreadable records that a scrub found in a segment.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct CorruptRecords {
-    /// Records that cannot be read back, and that may still count: ask `Node::is_current`.
+    /// Objects and hints that may still be current. The node decides which of them need repair.
     pub records: Vec<LostRecord>,
-    /// Others that cannot be read back: deletes, which say nothing that the key file and the clock do not.
+    /// Tombstones. They need no repair, because the key file and the clock hold the same information.
     pub tombstones: Vec<RecordLocation>,
 }
 
 impl CorruptRecords {
-    /// How many records.
+    /// Returns the number of corrupt records.
     pub fn count(&self) -> usize {
         self.records.len() + self.tombstones.len()
     }
 }
 
-/// How far an examination has come.
+/// The result of one scrub step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ScrubProgress {
-    /// There is more to do: another step.
+    /// The scrub is not finished. Call [`SegmentScrub::step`] again.
     More,
-    /// Everything that can be asked for is as it was written.
+    /// The segment and its key file are intact.
     Intact,
-    /// The key file was not, and has been written anew from the records.
+    /// The key file was corrupt and has been rebuilt from the records.
     KeyFileRebuilt,
-    /// This is lost, perhaps nothing that has a key. The marker that tells the next opening to verify is there. When
-    /// nothing of it counts any more: [`Log::settle`], [`Log::condemn`].
+    /// The segment has corrupt bytes. The list is empty if no keyed record is affected.
+    ///
+    /// If it is not empty, a marker file now makes the next recovery verify all records. Once the listed records are
+    /// superseded, call `Log::resolve_corruption` and `Log::prioritize_compaction`.
     Corrupt(CorruptRecords),
-    /// Records are lost, and the key file that would say which: the next opening has to deal with it.
+    /// Both records and the key file are corrupt, so the affected keys are unknown. Only a restart can repair this.
     NeedsRecovery,
 }
 
 impl<D: Disk> SegmentScrub<D> {
-    /// Does a bounded piece of the work: verifies about `budget_bytes`, one record at least; a key file is written
-    /// anew in one piece. An error says nothing about the segment: try again later.
+    /// Verifies about `budget_bytes`, and at least one record. Rebuilding a key file takes a single step regardless of
+    /// the budget.
+    ///
+    /// An error does not indicate corruption, and the scrub can be retried later.
     pub fn step(&mut self, budget_bytes: usize) -> Result<ScrubProgress, DiskError> {
         match &mut self.stage {
             Stage::Frames { offset } => {
@@ -87,16 +92,16 @@ impl<D: Disk> SegmentScrub<D> {
                 self.verify_frames(offset, budget_bytes)
             }
             Stage::Keys(_) => self.verify_entries(budget_bytes),
-            Stage::Over => Ok(ScrubProgress::Intact),
+            Stage::Finished => Ok(ScrubProgress::Intact),
         }
     }
 
-    /// The segment that is examined.
+    /// Returns the number of the segment being scrubbed.
     pub fn segment(&self) -> u32 {
         self.sealed.segment
     }
 
-    /// How much it has verified so far, about.
+    /// Returns the approximate number of bytes verified so far.
     pub fn verified_bytes(&self) -> u64 {
         self.verified_bytes
     }
@@ -117,8 +122,8 @@ impl<D: Disk> SegmentScrub<D> {
         let pause = offset + budget_bytes.max(1) as u64;
         let mut window = Window::new(&*self.disk, &file, limit);
         while offset < limit {
-            let seat = FramePosition { segment, generation, offset: offset as u32 };
-            let Ok(header) = window.frame(seat)?.map(|frame| frame.header) else { break };
+            let position = FramePosition { segment, generation, offset: offset as u32 };
+            let Ok(header) = window.frame(position)?.map(|frame| frame.header) else { break };
             offset += header.frame_bytes() as u64;
             self.verified_bytes += header.frame_bytes() as u64;
             if offset >= pause && offset < limit {
@@ -129,17 +134,17 @@ impl<D: Disk> SegmentScrub<D> {
         self.frames_verified(offset)
     }
 
-    /// Goes on with the key file. `intact_until` is 0 if not even the header is intact.
+    /// Moves on to the key file. `intact_until` is 0 if the segment header is corrupt.
     fn frames_verified(&mut self, intact_until: u64) -> Result<ScrubProgress, DiskError> {
         self.intact_until = intact_until;
         let SealedSegment { segment, generation, key_file, data_key, .. } = self.sealed;
-        let seal = self.reader.codec().keys().segment_key(data_key);
-        match KeyFile::open(self.disk.clone(), segment, generation, seal) {
+        let segment_key = self.reader.codec().keys().segment_key(data_key);
+        match KeyFile::open(self.disk.clone(), segment, generation, segment_key) {
             Ok(file) if key_file == file.summary().into() => {
                 self.stage = Stage::Keys(file.iter_from(&[]));
                 Ok(ScrubProgress::More)
             }
-            Ok(_) => self.key_file_damaged(),
+            Ok(_) => self.rebuild_key_file(),
             Err(error) => self.key_file_failed(error),
         }
     }
@@ -176,62 +181,62 @@ impl<D: Disk> SegmentScrub<D> {
     }
 
     fn verify_record(&mut self, entry: KeyEntry) -> Result<(), DiskError> {
-        let place = RecordLocation { segment: self.sealed.segment, offset: entry.offset, length: entry.length };
-        match self.reader.read_again(place) {
+        let location = RecordLocation { segment: self.sealed.segment, offset: entry.offset, length: entry.length };
+        match self.reader.read_untracked(location) {
             Ok(_) => return Ok(()),
             Err(ReadError::Disk(error)) if !is_corruption(&error) => return Err(error),
-            // Known, and waiting to be compacted away.
-            Err(_) if self.reader.is_settled(place) => return Ok(()),
+            // Already resolved. The record stays until compaction removes it.
+            Err(_) if self.reader.is_resolved(location) => return Ok(()),
             Err(_) => {}
         }
         let KeyEntry { partition, key, entry_hash, sequence, kind, .. } = entry;
-        let holder = match kind {
+        let owner = match kind {
             EntryKind::Hint => RecordOwner::Hint(sequence),
-            kind if may_fill_a_slot(kind) => RecordOwner::Key(key),
+            kind if may_be_indexed(kind) => RecordOwner::Key(key),
             _ => {
-                self.damage.tombstones.push(place);
+                self.corrupt.tombstones.push(location);
                 return Ok(());
             }
         };
-        self.damage.records.push(LostRecord { partition, owner: holder, location: place, entry_hash });
+        self.corrupt.records.push(LostRecord { partition, owner, location, entry_hash });
         Ok(())
     }
 
     fn entries_verified(&mut self) -> Result<ScrubProgress, DiskError> {
-        self.stage = Stage::Over;
-        let whole = self.intact_until >= u64::from(self.sealed.end);
-        if whole && self.damage.count() == 0 {
+        self.stage = Stage::Finished;
+        let all_intact = self.intact_until >= u64::from(self.sealed.end);
+        if all_intact && self.corrupt.count() == 0 {
             return Ok(ScrubProgress::Intact);
         }
-        if self.damage.count() > 0 {
-            self.reader.doubt(self.sealed.segment)?;
+        if self.corrupt.count() > 0 {
+            self.reader.mark_suspect(self.sealed.segment)?;
         }
-        Ok(ScrubProgress::Corrupt(std::mem::take(&mut self.damage)))
+        Ok(ScrubProgress::Corrupt(std::mem::take(&mut self.corrupt)))
     }
 
     fn key_file_failed(&mut self, error: KeyFileError) -> Result<ScrubProgress, DiskError> {
         match error {
             KeyFileError::Disk(error) if !is_corruption(&error) => Err(error),
-            _ => self.key_file_damaged(),
+            _ => self.rebuild_key_file(),
         }
     }
 
-    /// Writes it anew, if that gives the very file that the manifest speaks of: then no record is lost.
-    fn key_file_damaged(&mut self) -> Result<ScrubProgress, DiskError> {
-        self.stage = Stage::Over;
-        let back = match ReadBack::read(&*self.disk, &self.reader, &self.sealed, &self.lost, |_| {}) {
-            Ok(back) => Some(back),
+    /// Rebuilds the key file. If the result matches the manifest, no record was lost.
+    fn rebuild_key_file(&mut self) -> Result<ScrubProgress, DiskError> {
+        self.stage = Stage::Finished;
+        let decoded = match DecodedSegment::read(&*self.disk, &self.reader, &self.sealed, &self.lost, |_| {}) {
+            Ok(decoded) => Some(decoded),
             Err(OpenError::Disk(error)) if !is_corruption(&error) => return Err(error),
             Err(_) => None,
         };
-        if let Some(back) = back.filter(|back| back.found.records == self.sealed.records) {
-            let summary = write_key_file(&*self.disk, &back.found.run)?;
+        if let Some(decoded) = decoded.filter(|decoded| decoded.found.records == self.sealed.records) {
+            let summary = write_key_file(&*self.disk, &decoded.found.run)?;
             sync_directory(&*self.disk)?;
             if self.sealed.key_file == summary.into() {
                 return Ok(ScrubProgress::KeyFileRebuilt);
             }
         }
-        self.reader.doubt(self.sealed.segment)?;
+        self.reader.mark_suspect(self.sealed.segment)?;
         Ok(ScrubProgress::NeedsRecovery)
     }
 }
@@ -252,7 +257,7 @@ impl<D: Disk> Log<D> {
             stage: Stage::Frames { offset: 0 },
             intact_until: 0,
             verified_bytes: 0,
-            damage: CorruptRecords::default(),
+            corrupt: CorruptRecords::default(),
         })
     }
 
@@ -284,15 +289,15 @@ impl<D: Disk> Log<D> {
     /// synced first; then the next opening need not verify, unless there are other suspects.
     pub fn resolve_corruption(
         &mut self,
-        examination: &SegmentScrub<D>,
-        damage: &CorruptRecords,
+        scrub: &SegmentScrub<D>,
+        corrupt: &CorruptRecords,
     ) -> Result<(), super::AppendError> {
         if self.durable < self.last {
             self.sync()?;
         }
-        let places = damage.records.iter().map(|lost| &lost.location).chain(&damage.tombstones);
-        let offsets = places.map(|place| place.offset);
-        let settled = self.reader.resolve_suspects(examination.segment(), &examination.suspects, offsets);
+        let locations = corrupt.records.iter().map(|lost| &lost.location).chain(&corrupt.tombstones);
+        let offsets = locations.map(|location| location.offset);
+        let settled = self.reader.resolve_suspects(scrub.segment(), &scrub.suspects, offsets);
         settled.map_err(|error| self.poison(error))
     }
 
@@ -318,7 +323,7 @@ mod tests {
 
     const PARTITION: PartitionId = PartitionId(0);
 
-    struct Scene {
+    struct Fixture {
         disk: Arc<MemoryDisk>,
         store: Opened<MemoryDisk>,
     }
@@ -335,7 +340,7 @@ mod tests {
         open(disk.clone(), options).unwrap()
     }
 
-    /// A key's new state: a value, or none.
+    /// Builds a put, or a tombstone if `value` is `None`.
     fn record(key: &str, counter: u64, value: Option<Vec<u8>>) -> Record {
         let dot = Dot { actor: Actor(7), counter };
         let content = |value: Vec<u8>| Content {
@@ -351,8 +356,8 @@ mod tests {
         Record { partition: PARTITION, body: Body::Object { key, object, dots: dot.into(), allocated: Some(counter) } }
     }
 
-    /// A log whose first segment, of a dozen records, is sealed and sound.
-    fn scene() -> Scene {
+    /// Builds a log whose first segment is sealed and holds twelve records.
+    fn fixture() -> Fixture {
         let disk = Arc::new(MemoryDisk::default());
         let mut store = opened(&disk, 7);
         for counter in 1..=12 {
@@ -361,27 +366,27 @@ mod tests {
         }
         store.log.force_seal(1).unwrap();
         assert_eq!(store.log.next_sealed_after(0), Some(1));
-        Scene { disk, store }
+        Fixture { disk, store }
     }
 
-    impl Scene {
+    impl Fixture {
         fn flip(&self, name: &crate::store::FileName, at: usize) {
             let file = self.disk.open(name).unwrap();
             let byte = self.disk.read_at(&file, at as u64, 1).unwrap()[0];
             self.disk.write_at(&file, at as u64, &[byte ^ 0x10]).unwrap();
         }
 
-        fn examine(&self, budget_bytes: usize) -> (SegmentScrub<MemoryDisk>, ScrubProgress) {
-            let mut examination = self.store.log.begin_scrub(1).unwrap();
+        fn scrub(&self, budget_bytes: usize) -> (SegmentScrub<MemoryDisk>, ScrubProgress) {
+            let mut scrub = self.store.log.begin_scrub(1).unwrap();
             loop {
-                match examination.step(budget_bytes).unwrap() {
+                match scrub.step(budget_bytes).unwrap() {
                     ScrubProgress::More => {}
-                    examined => return (examination, examined),
+                    progress => return (scrub, progress),
                 }
             }
         }
 
-        fn is_doubted(&self) -> bool {
+        fn has_verify_marker(&self) -> bool {
             self.disk.open(&verify_marker_name()).is_ok()
         }
 
@@ -389,113 +394,117 @@ mod tests {
             self.store.log.begin_scrub(1).unwrap().sealed.end as usize
         }
 
-        /// Compacts as if these records alone did not count.
+        /// Compacts the log, treating all records except `lost` as current.
         fn compact(&mut self, lost: &[LostRecord]) {
             let options = CompactionOptions { seed: 1, lowest_live_share: 0.0 };
             let mut compaction: Compaction<MemoryDisk> = self.store.log.begin_compaction(options);
-            let mut ask = |asked: &[crate::store::RecordRef]| {
-                asked.iter().map(|question| lost.iter().all(|lost| lost.location != question.location)).collect()
+            let mut is_current = |records: &[crate::store::RecordRef]| {
+                records.iter().map(|record| lost.iter().all(|lost| lost.location != record.location)).collect()
             };
-            while compaction.step(1 << 20, &mut ask).unwrap() == Progress::More {}
+            while compaction.step(1 << 20, &mut is_current).unwrap() == Progress::More {}
             self.store.log.install(&compaction).unwrap();
             let output = self.store.log.next_sealed_after(1).unwrap();
-            assert!(self.store.log.begin_scrub(output).is_none(), "the node knows nothing of it");
+            assert!(self.store.log.begin_scrub(output).is_none(), "the output must not be scrubbed during relocation");
             self.store.log.retire(&compaction).unwrap();
             assert!(self.store.log.begin_scrub(output).is_some());
         }
     }
 
     #[test]
-    fn a_sound_segment_is_sound_in_steps_of_any_size() {
-        let scene = scene();
+    fn intact_segment_passes_with_any_step_size() {
+        let fixture = fixture();
         for budget in [0, 1, 100, 4096, 1 << 20] {
-            assert_eq!(scene.examine(budget).1, ScrubProgress::Intact, "steps of {budget}");
+            assert_eq!(fixture.scrub(budget).1, ScrubProgress::Intact, "steps of {budget}");
         }
-        assert!(!scene.is_doubted());
+        assert!(!fixture.has_verify_marker());
     }
 
     #[test]
-    fn every_flipped_byte_of_a_segment_is_found_and_costs_one_record() {
-        let scene = scene();
-        for at in 0..scene.end_of_segment() {
-            scene.flip(&segment_name(1), at);
-            let (examination, examined) = scene.examine(1 << 20);
-            let ScrubProgress::Corrupt(damage) = examined else { panic!("byte {at}: {examined:?}") };
-            assert_eq!(damage.count(), usize::from(at >= SEGMENT_HEADER_BYTES), "byte {at}");
-            assert_eq!(scene.is_doubted(), damage.count() > 0, "byte {at}");
-            scene.flip(&segment_name(1), at);
-            scene.store.reader.resolve_suspects(1, &examination.suspects, std::iter::empty()).unwrap();
+    fn every_flipped_segment_byte_is_detected_and_affects_at_most_one_record() {
+        let fixture = fixture();
+        for at in 0..fixture.end_of_segment() {
+            fixture.flip(&segment_name(1), at);
+            let (scrub, progress) = fixture.scrub(1 << 20);
+            let ScrubProgress::Corrupt(corrupt) = progress else { panic!("byte {at}: {progress:?}") };
+            assert_eq!(corrupt.count(), usize::from(at >= SEGMENT_HEADER_BYTES), "byte {at}");
+            assert_eq!(fixture.has_verify_marker(), corrupt.count() > 0, "byte {at}");
+            fixture.flip(&segment_name(1), at);
+            fixture.store.reader.resolve_suspects(1, &scrub.suspects, std::iter::empty()).unwrap();
         }
-        assert!(!scene.is_doubted());
+        assert!(!fixture.has_verify_marker());
     }
 
     #[test]
-    fn every_flipped_byte_of_a_key_file_is_mended() {
-        let scene = scene();
+    fn every_flipped_key_file_byte_is_repaired() {
+        let fixture = fixture();
         let name = key_file_name(1);
         let contents = || {
-            let file = scene.disk.open(&name).unwrap();
-            scene.disk.read_at(&file, 0, 1 << 20).unwrap()
+            let file = fixture.disk.open(&name).unwrap();
+            fixture.disk.read_at(&file, 0, 1 << 20).unwrap()
         };
         let before = contents();
-        // The filter is verified as a whole with the footer; all of the file counts.
+        // The footer checksum covers the filter too, so every byte of the file is protected.
         for at in 0..before.len() {
-            scene.flip(&name, at);
-            assert_eq!(scene.examine(1 << 20).1, ScrubProgress::KeyFileRebuilt, "byte {at}");
+            fixture.flip(&name, at);
+            assert_eq!(fixture.scrub(1 << 20).1, ScrubProgress::KeyFileRebuilt, "byte {at}");
             assert_eq!(contents(), before, "byte {at}");
         }
     }
 
     #[test]
-    fn a_lost_record_in_a_segment_without_a_key_file_is_left_to_the_next_opening() {
-        let scene = scene();
-        scene.flip(&segment_name(1), 500);
-        scene.flip(&key_file_name(1), 50);
-        assert_eq!(scene.examine(1 << 20).1, ScrubProgress::NeedsRecovery);
-        assert!(scene.is_doubted());
-        let OpenOutcome::NewActor { reason } = opened(&scene.disk, 9).recovered.outcome else { panic!("kept") };
+    fn corrupt_record_and_key_file_require_recovery() {
+        let fixture = fixture();
+        fixture.flip(&segment_name(1), 500);
+        fixture.flip(&key_file_name(1), 50);
+        assert_eq!(fixture.scrub(1 << 20).1, ScrubProgress::NeedsRecovery);
+        assert!(fixture.has_verify_marker());
+        let OpenOutcome::NewActor { reason } = opened(&fixture.disk, 9).recovered.outcome else { panic!("kept") };
         assert!(reason.resets_clocks());
     }
 
     #[test]
-    fn what_a_reader_met_is_a_suspect_until_it_is_settled() {
-        let mut scene = scene();
+    fn failed_read_marks_segment_suspect_until_resolved() {
+        let mut fixture = fixture();
         let key = Key::new("key 3").unwrap();
-        let tables = opened(&Arc::new(scene.disk.copied()), 8).recovered.tables;
-        let place = tables[&PARTITION].index.candidates(key.hash64()).next().unwrap();
-        scene.flip(&segment_name(1), place.offset as usize + 40);
-        assert!(scene.store.reader.read(place).is_err());
-        assert_eq!((scene.store.reader.suspect_segments(), scene.is_doubted()), (vec![1], true));
-        let (examination, examined) = scene.examine(1 << 20);
-        let ScrubProgress::Corrupt(damage) = examined else { panic!("{examined:?}") };
-        assert_eq!(damage.records.iter().map(|lost| &lost.owner).collect::<Vec<_>>(), [&RecordOwner::Key(key)]);
-        scene.store.log.append(&[record("key 3", 13, None)]).unwrap();
-        scene.store.log.resolve_corruption(&examination, &damage).unwrap();
-        assert_eq!((scene.store.reader.suspect_segments(), scene.is_doubted()), (vec![], false));
-        assert!(scene.store.reader.read(place).is_err());
-        assert_eq!((scene.store.reader.suspect_segments(), scene.is_doubted()), (vec![], false), "known");
-        assert_eq!(scene.examine(1 << 20).1, ScrubProgress::Corrupt(CorruptRecords::default()), "known");
-        assert_eq!(opened(&scene.disk, 9).recovered.outcome, OpenOutcome::SameActor);
+        let tables = opened(&Arc::new(fixture.disk.copied()), 8).recovered.tables;
+        let location = tables[&PARTITION].index.candidates(key.hash64()).next().unwrap();
+        fixture.flip(&segment_name(1), location.offset as usize + 40);
+        assert!(fixture.store.reader.read(location).is_err());
+        assert_eq!((fixture.store.reader.suspect_segments(), fixture.has_verify_marker()), (vec![1], true));
+        let (scrub, progress) = fixture.scrub(1 << 20);
+        let ScrubProgress::Corrupt(corrupt) = progress else { panic!("{progress:?}") };
+        assert_eq!(corrupt.records.iter().map(|lost| &lost.owner).collect::<Vec<_>>(), [&RecordOwner::Key(key)]);
+        fixture.store.log.append(&[record("key 3", 13, None)]).unwrap();
+        fixture.store.log.resolve_corruption(&scrub, &corrupt).unwrap();
+        assert_eq!((fixture.store.reader.suspect_segments(), fixture.has_verify_marker()), (vec![], false));
+        assert!(fixture.store.reader.read(location).is_err());
+        assert_eq!((fixture.store.reader.suspect_segments(), fixture.has_verify_marker()), (vec![], false), "known");
+        assert_eq!(fixture.scrub(1 << 20).1, ScrubProgress::Corrupt(CorruptRecords::default()), "known");
+        assert_eq!(opened(&fixture.disk, 9).recovered.outcome, OpenOutcome::SameActor);
     }
 
     #[test]
-    fn a_condemned_segment_is_compacted_without_its_lost_records_and_with_its_lost_deletes() {
-        let mut scene = scene();
-        let end = scene.end_of_segment();
-        // Records are of a kind by their length: the fourth, the eighth and the last are deletes.
+    fn compaction_drops_corrupt_objects_and_rewrites_corrupt_tombstones() {
+        let mut fixture = fixture();
+        let end = fixture.end_of_segment();
+        // Offset 500 is in the second record, a put. The last record is a tombstone.
         for at in [500, end - 20] {
-            scene.flip(&segment_name(1), at);
+            fixture.flip(&segment_name(1), at);
         }
-        let (examination, examined) = scene.examine(1 << 20);
-        let ScrubProgress::Corrupt(damage) = examined else { panic!("{examined:?}") };
-        assert_eq!((damage.records.len(), damage.tombstones.len()), (1, 1));
-        scene.store.log.append(&[record("key 2", 13, None)]).unwrap();
-        scene.store.log.resolve_corruption(&examination, &damage).unwrap();
-        scene.store.log.prioritize_compaction(1);
-        scene.compact(&damage.records);
-        assert_eq!(scene.store.log.next_sealed_after(1), Some(3), "the tail is 2, the output 3");
-        assert!(scene.store.log.begin_scrub(1).is_none());
-        let inspected = opened(&scene.disk, 9).recovered;
+        let (scrub, progress) = fixture.scrub(1 << 20);
+        let ScrubProgress::Corrupt(corrupt) = progress else { panic!("{progress:?}") };
+        assert_eq!((corrupt.records.len(), corrupt.tombstones.len()), (1, 1));
+        fixture.store.log.append(&[record("key 2", 13, None)]).unwrap();
+        fixture.store.log.resolve_corruption(&scrub, &corrupt).unwrap();
+        fixture.store.log.prioritize_compaction(1);
+        fixture.compact(&corrupt.records);
+        assert_eq!(
+            fixture.store.log.next_sealed_after(1),
+            Some(3),
+            "segment 2 is the tail and segment 3 the compaction output"
+        );
+        assert!(fixture.store.log.begin_scrub(1).is_none());
+        let inspected = opened(&fixture.disk, 9).recovered;
         assert_eq!(inspected.outcome, OpenOutcome::SameActor);
         assert_eq!(inspected.tables[&PARTITION].index.len(), 8);
     }

@@ -1,9 +1,9 @@
-//! Key files and the tail's entries as tables: which record of each key counts.
+//! Rebuilds the partition indexes by merging the key entries of all segments.
 
 use super::key_file::{EntryKind, KeyCursor, KeyEntry, KeyFile, KeyFileError, Merge};
-use super::latest::Latest;
+use super::latest::RecentRecords;
 use super::reader::OpenSegment;
-use super::scan::{Framed, Window};
+use super::scan::{FrameRef, Window};
 use super::setback::RecoveryError;
 use super::tracker::MetaState;
 use super::{Body, Disk, Log, OpenError, PartitionTable, PreviousEntry, RecordLocation, Sequence};
@@ -12,110 +12,110 @@ use crate::causal::DotSet;
 use crate::ring::PartitionId;
 use std::collections::BTreeMap;
 
-/// What the entries of a log amount to.
-pub(super) struct Gathered {
-    /// Keys and hashes. Clocks and leftovers are still to come.
+/// The result of merging the key entries of all segments.
+pub(super) struct IndexBuilder {
+    /// Tables with their indexes and data hashes filled in. Clocks and residual contexts are added later.
     pub(super) tables: BTreeMap<PartitionId, PartitionTable>,
-    /// Keys whose record holds a leftover, and what their slot holds so far.
-    pub(super) leftovers: Vec<(RecordLocation, PreviousEntry)>,
-    /// Where the hints asked for are.
+    /// Records that hold a residual context, each with the index entry already made for its key.
+    pub(super) residuals: Vec<(RecordLocation, PreviousEntry)>,
+    /// Locations of the pending hints.
     pub(super) hints: BTreeMap<Sequence, RecordLocation>,
-    /// The latest records of the sealed log.
-    pub(super) latest: Latest,
-    /// Slots not filled yet.
+    /// The most recent sealed records.
+    pub(super) recent: RecentRecords,
+    /// Index entries waiting to be inserted.
     slots: Vec<Slot>,
 }
 
-/// Most slots that are collected before they are filled, 4 MiB of them. Key files come in the order of keys, which is
-/// none for the index: filled in the order of partitions and hashes, a slot is near the one before it.
-const SLOTS_AT_ONCE: usize = 1 << 17;
+/// Number of index entries buffered before insertion (4 MiB). Key files are sorted by key, so re-sorting each batch by
+/// partition and hash improves cache locality.
+const INSERT_BATCH: usize = 1 << 17;
 
-/// A slot to be filled.
+/// An index entry waiting to be inserted.
 struct Slot {
     partition: PartitionId,
     key_hash: u64,
-    place: RecordLocation,
+    location: RecordLocation,
     entry_hash: u64,
 }
 
-/// The records that count of one key: the same key may be in several partitions only in tests.
+/// The newest entry of one key in each partition. Only tests store a key in several partitions.
 #[derive(Default)]
 struct Newest {
     entries: Vec<(u32, KeyEntry)>,
 }
 
-impl Gathered {
-    /// Merges the key files of the sealed log and the runs of the tail. `tracker` says which hints to look for, and what
-    /// was dropped. Memory: the tables, one block of each key file, and the slots that are collected.
+impl IndexBuilder {
+    /// Merges the key files of the sealed segments with the in-memory entries of the unsealed ones. `meta_state`
+    /// supplies the pending hints and dropped partitions. Holds one block per key file in memory.
     pub(super) fn from_log<D: Disk>(
         log: &Log<D>,
         tables: BTreeMap<PartitionId, PartitionTable>,
-        tracker: &MetaState,
-    ) -> Result<Gathered, KeyFileError> {
+        meta_state: &MetaState,
+    ) -> Result<IndexBuilder, KeyFileError> {
         let mut merge = Merge::new(sources(log)?)?;
-        let (leftovers, slots, hints, latest) = (Vec::new(), Vec::new(), BTreeMap::new(), Latest::default());
-        let mut gathered = Gathered { tables, leftovers, hints, latest, slots };
+        let (residuals, slots, hints, recent) = (Vec::new(), Vec::new(), BTreeMap::new(), RecentRecords::default());
+        let mut indexes = IndexBuilder { tables, residuals, hints, recent, slots };
         let mut newest = Newest::default();
         while let Some((segment, entry)) = merge.next()? {
-            if entry.kind != EntryKind::Hint && !tracker.keeps(entry.partition, entry.sequence) {
+            if entry.kind != EntryKind::Hint && !meta_state.keeps(entry.partition, entry.sequence) {
                 continue;
             }
             if entry.sequence <= log.manifest.sealed.through {
-                gathered.latest.offer(&entry, place_of(segment, &entry));
+                indexes.recent.offer(&entry, location_of(segment, &entry));
             }
             if entry.kind != EntryKind::Hint {
-                if newest.are_not_of(&entry.key) {
-                    newest.entries.drain(..).for_each(|(segment, entry)| gathered.take(segment, &entry));
+                if newest.is_other_key(&entry.key) {
+                    newest.entries.drain(..).for_each(|(segment, entry)| indexes.add_newest(segment, &entry));
                 }
                 newest.offer(segment, entry);
-            } else if tracker.hints.contains_key(&entry.sequence) {
-                gathered.hints.entry(entry.sequence).or_insert(place_of(segment, &entry));
+            } else if meta_state.hints.contains_key(&entry.sequence) {
+                indexes.hints.entry(entry.sequence).or_insert(location_of(segment, &entry));
             }
         }
-        newest.entries.drain(..).for_each(|(segment, entry)| gathered.take(segment, &entry));
-        gathered.fill();
-        gathered.slots = Vec::new();
-        Ok(gathered)
+        newest.entries.drain(..).for_each(|(segment, entry)| indexes.add_newest(segment, &entry));
+        indexes.flush();
+        indexes.slots = Vec::new();
+        Ok(indexes)
     }
 
-    fn take(&mut self, segment: u32, entry: &KeyEntry) {
-        let (place, &KeyEntry { partition, entry_hash, .. }) = (place_of(segment, entry), entry);
+    fn add_newest(&mut self, segment: u32, entry: &KeyEntry) {
+        let (location, &KeyEntry { partition, entry_hash, .. }) = (location_of(segment, entry), entry);
         let before = match entry.kind {
-            EntryKind::Live | EntryKind::LiveWithLeftover => {
-                self.slots.push(Slot { partition, key_hash: entry.key.hash64(), place, entry_hash });
-                PreviousEntry { location: Some(place), entry_hash }
+            EntryKind::Live | EntryKind::LiveWithResidual => {
+                self.slots.push(Slot { partition, key_hash: entry.key.hash64(), location, entry_hash });
+                PreviousEntry { location: Some(location), entry_hash }
             }
-            EntryKind::Gone | EntryKind::GoneWithLeftover | EntryKind::Hint => PreviousEntry::default(),
+            EntryKind::Tombstone | EntryKind::TombstoneWithResidual | EntryKind::Hint => PreviousEntry::default(),
         };
-        if matches!(entry.kind, EntryKind::LiveWithLeftover | EntryKind::GoneWithLeftover) {
-            self.leftovers.push((place, before));
+        if matches!(entry.kind, EntryKind::LiveWithResidual | EntryKind::TombstoneWithResidual) {
+            self.residuals.push((location, before));
         }
-        if self.slots.len() >= SLOTS_AT_ONCE {
-            self.fill();
+        if self.slots.len() >= INSERT_BATCH {
+            self.flush();
         }
     }
 
-    /// Fills the slots collected.
-    fn fill(&mut self) {
+    /// Inserts the buffered entries into the indexes.
+    fn flush(&mut self) {
         self.slots.sort_unstable_by_key(|slot| (slot.partition, slot.key_hash));
-        for Slot { partition, key_hash, place, entry_hash } in self.slots.drain(..) {
-            self.tables.entry(partition).or_default().restore(key_hash, place, entry_hash);
+        for Slot { partition, key_hash, location, entry_hash } in self.slots.drain(..) {
+            self.tables.entry(partition).or_default().restore(key_hash, location, entry_hash);
         }
     }
 
-    /// The dots of live versions (PROTOCOL R8): every live record is read, segment by segment.
+    /// Returns the dots of all live versions per partition (clock-reset rule). Reads every live record.
     pub(super) fn live_dots<D: Disk>(&self, log: &Log<D>) -> Result<BTreeMap<PartitionId, DotSet>, RecoveryError> {
         let mut clocks: BTreeMap<PartitionId, DotSet> = BTreeMap::new();
         for source in sources(log).map_err(RecoveryError::key_file)? {
-            let mut live = self.live_places(source).map_err(RecoveryError::key_file)?;
-            live.sort_by_key(|framed| framed.place);
-            let Some(Framed { place, .. }) = live.first() else { continue };
-            let Some(OpenSegment { file, generation }) = log.reader.file(place.segment)? else { continue };
-            let mut window = Window::new(&*log.disk, &file, Framed::end(&live));
-            for framed in &live {
-                let record = window.record(log.reader.codec(), framed, generation)?;
-                let Framed { sequence, place } = *framed;
-                let record = record.ok_or(OpenError::UndecodableRecord { sequence, location: place })?;
+            let mut live = self.live_frames(source).map_err(RecoveryError::key_file)?;
+            live.sort_by_key(|frame_ref| frame_ref.location);
+            let Some(FrameRef { location, .. }) = live.first() else { continue };
+            let Some(OpenSegment { file, generation }) = log.reader.file(location.segment)? else { continue };
+            let mut window = Window::new(&*log.disk, &file, FrameRef::end(&live));
+            for frame_ref in &live {
+                let record = window.record(log.reader.codec(), frame_ref, generation)?;
+                let FrameRef { sequence, location } = *frame_ref;
+                let record = record.ok_or(OpenError::UndecodableRecord { sequence, location })?;
                 if let Body::Object { object, .. } = &record.body {
                     let clock = clocks.entry(record.partition).or_default();
                     object.versions.iter().for_each(|version| clock.insert(version.dot));
@@ -125,15 +125,15 @@ impl Gathered {
         Ok(clocks)
     }
 
-    /// The records of one source that fill a slot with live versions.
-    fn live_places<D: Disk>(&self, source: KeyCursor<D>) -> Result<Vec<Framed>, KeyFileError> {
+    /// Returns the records in `source` that the index points to.
+    fn live_frames<D: Disk>(&self, source: KeyCursor<D>) -> Result<Vec<FrameRef>, KeyFileError> {
         let mut merge = Merge::new(vec![source])?;
         let mut live = Vec::new();
         while let Some((segment, entry)) = merge.next()? {
-            let place = place_of(segment, &entry);
-            let counts = |table: &PartitionTable| table.index.holds(entry.key.hash64(), place);
-            if self.tables.get(&entry.partition).is_some_and(counts) {
-                live.push(Framed { sequence: entry.sequence, place });
+            let location = location_of(segment, &entry);
+            let is_indexed = |table: &PartitionTable| table.index.holds(entry.key.hash64(), location);
+            if self.tables.get(&entry.partition).is_some_and(is_indexed) {
+                live.push(FrameRef { sequence: entry.sequence, location });
             }
         }
         Ok(live)
@@ -141,16 +141,17 @@ impl Gathered {
 }
 
 impl Newest {
-    fn are_not_of(&self, key: &Key) -> bool {
+    fn is_other_key(&self, key: &Key) -> bool {
         self.entries.first().is_some_and(|(_, entry)| entry.key != *key)
     }
 
-    /// Entries come with the highest sequence first: it wins, wherever it lies (PROTOCOL R12a).
+    /// Keeps the first entry per partition. Entries arrive newest first, and the highest sequence number wins
+    /// regardless of disk position (log-ordering rule).
     fn offer(&mut self, segment: u32, entry: KeyEntry) {
         match self.entries.iter_mut().find(|(_, other)| other.partition == entry.partition) {
             None => self.entries.push((segment, entry)),
             Some(other) if broken(Mutation::DiskPositionOrder) => {
-                if place_of(segment, &entry) > place_of(other.0, &other.1) {
+                if location_of(segment, &entry) > location_of(other.0, &other.1) {
                     *other = (segment, entry);
                 }
             }
@@ -159,18 +160,18 @@ impl Newest {
     }
 }
 
-fn place_of(segment: u32, entry: &KeyEntry) -> RecordLocation {
+fn location_of(segment: u32, entry: &KeyEntry) -> RecordLocation {
     RecordLocation { segment, offset: entry.offset, length: entry.length }
 }
 
-/// All that says where keys are: the key file of each sealed segment, the run of each other.
+/// Returns cursors over the key entries of all segments, sealed or not.
 fn sources<D: Disk>(log: &Log<D>) -> Result<Vec<KeyCursor<D>>, KeyFileError> {
     let mut sources = Vec::new();
     for sealed in &log.manifest.sealed.segments {
-        let seal = log.reader.codec().keys().segment_key(sealed.data_key);
-        let file = KeyFile::open(log.disk.clone(), sealed.segment, sealed.generation, seal)?;
+        let segment_key = log.reader.codec().keys().segment_key(sealed.data_key);
+        let file = KeyFile::open(log.disk.clone(), sealed.segment, sealed.generation, segment_key)?;
         if sealed.key_file != file.summary().into() {
-            return Err(KeyFileError::Damaged { segment: sealed.segment, what: "not the one the manifest speaks of" });
+            return Err(KeyFileError::Corrupt { segment: sealed.segment, reason: "does not match the manifest" });
         }
         sources.push(file.iter_from(&[]));
     }

@@ -1,5 +1,4 @@
-//! The file `identity`, the store's manifest: under which actor it writes, which files count, and what
-//! it can prove about its log.
+//! The manifest: the store's actor, its live files, and how much of the log is known to be durable.
 
 use super::sealed::SealedLog;
 use super::{Disk, DiskError, DiskErrorKind, FileName, Sequence, envelope};
@@ -8,7 +7,7 @@ use crate::causal::Actor;
 use serde::{Deserialize, Serialize};
 
 const MAGIC: &[u8; 8] = b"DUNLINID";
-/// What lies beside it may have packed records, which earlier programs would take for damage.
+/// The current format version.
 const FORMAT: u32 = 6;
 /// It may have dropped partitions: earlier programs would take their keys for current.
 const FORMAT_DROPPING: u32 = 5;
@@ -22,68 +21,67 @@ const FORMAT_PLAIN: u32 = 2;
 /// Without sealed segments: what was written before there were any.
 const FORMAT_WITHOUT_SEALED: u32 = 1;
 
-/// Longest identity file: a quarter million sealed segments, or a million ranges of lost records.
-/// Anything longer is not ours.
+/// Size limit for a manifest. Enough for 250,000 sealed segments or a million ranges of lost records.
 const MAX_MANIFEST_BYTES: usize = 16 << 20;
 
-/// What a backup says of its directory: it is that of none.
+/// The directory id stored in the manifest of a backup.
 pub(super) const BACKUP: u64 = 0;
 
-/// When a write counts as durable.
+/// The point at which an append is acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Durability {
-    /// After fdatasync.
+    /// After `fdatasync`.
     Fsync,
-    /// Once the operating system has it: lost with the machine, not with the process.
+    /// After the write reaches the page cache. It survives a process crash but not a machine crash.
     Os,
 }
 
-/// What a new directory's partitions are.
+/// The state of a partition before its first record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum InitialState {
-    /// Complete: the directory of a new cluster, where there is nothing to copy.
+    /// Complete. Used for the nodes of a new cluster, which have no data to copy.
     Complete,
-    /// Filling: everything has to be copied from others first (PROTOCOL R6).
+    /// The replica must copy its data from other replicas first (complete-replica rule).
     Filling,
 }
 
-/// How the last process left the log.
+/// Whether the last process closed the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Shutdown {
-    /// A process has it open, or died with it.
+    /// The log is still open, or the process crashed.
     Open,
-    /// Closed, everything synced.
+    /// The log was synced and closed.
     Clean,
 }
 
-/// The contents of the file.
+/// The contents of the manifest file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Manifest {
     pub(super) actor: Actor,
-    /// [`Disk::identity`] of the directory it belongs to, or [`BACKUP`].
+    /// The [`Disk::directory_id`] of the data directory, or [`BACKUP`].
     pub(super) directory: u64,
-    /// Hash of the kernel's boot id of the last opening.
+    /// Hash of the kernel boot id when the store was last opened.
     pub(super) boot: u64,
     pub(super) shutdown: Shutdown,
-    /// Of partitions that no record has ever reset.
+    /// The state of partitions that have no record yet.
     pub(super) initial_state: InitialState,
     pub(super) durability: Durability,
-    /// Everything up to here was durable when this was written.
+    /// All records up to this one were durable when the manifest was written.
     pub(super) durable: Sequence,
-    /// The newest segment that may hold answered records; 0 for none.
+    /// The newest segment that may hold acknowledged records, or 0.
     pub(super) newest: u32,
-    /// Sequences lost by damage that has been dealt with, as inclusive ranges.
+    /// Inclusive ranges of sequence numbers that an earlier recovery recorded as lost.
     pub(super) lost: Vec<(u64, u64)>,
-    /// What need not be scanned.
+    /// The sealed segments, which recovery does not scan.
     #[serde(default)]
     pub(super) sealed: SealedLog,
 }
 
-/// What the directory says about its identity.
+/// The result of reading the manifest.
 #[derive(Debug)]
 pub(super) enum ManifestState {
     Absent,
-    Damaged,
+    Corrupt,
     UnknownFormat(u32),
     Known(Box<Manifest>),
 }
@@ -119,7 +117,7 @@ pub(super) fn genesis_name() -> FileName {
 }
 
 impl Manifest {
-    /// Reads the file; an error only when the disk fails.
+    /// Reads the manifest. Only I/O failures are returned as errors.
     pub(super) fn read<D: Disk>(disk: &D) -> Result<ManifestState, DiskError> {
         let file = match disk.open(&manifest_name()) {
             Ok(file) => file,
@@ -129,7 +127,7 @@ impl Manifest {
         Ok(Self::decode(&disk.read_at(&file, 0, MAX_MANIFEST_BYTES)?))
     }
 
-    /// Replaces the file durably: the old or the new one is there at any instant. After `Full` it is the old one.
+    /// Atomically and durably replaces the manifest. After a `Full` error the old manifest is still in place.
     pub(super) fn replace<D: Disk>(&self, disk: &D) -> Result<(), DiskError> {
         match disk.remove(&new_manifest_name()) {
             Err(error) if error.kind != DiskErrorKind::NotFound => return Err(error),
@@ -139,21 +137,22 @@ impl Manifest {
         disk.write_at(&file, 0, &self.encode())?;
         disk.sync(&file)?;
         disk.rename(&new_manifest_name(), &manifest_name())?;
-        // Some file systems lack space only now. Either file may be found at the next opening.
+        // Some file systems report a full disk only here. Either manifest may survive a crash now, so this must not be
+        // reported as `Full`.
         sync_directory(disk).map_err(|error| DiskError { kind: DiskErrorKind::Failed, ..error })
     }
 
     fn encode(&self) -> Vec<u8> {
-        let payload = rmp_serde::to_vec(self).expect("an identity holds nothing MessagePack cannot say");
+        let payload = rmp_serde::to_vec(self).expect("a manifest is always serializable");
         envelope::encode(MAGIC, FORMAT, &payload)
     }
 
     fn decode(bytes: &[u8]) -> ManifestState {
-        let Some(envelope) = envelope::decode(MAGIC, bytes) else { return ManifestState::Damaged };
+        let Some(envelope) = envelope::decode(MAGIC, bytes) else { return ManifestState::Corrupt };
         match envelope.format {
             FORMAT | FORMAT_DROPPING | FORMAT_ENCRYPTED | FORMAT_COMPRESSED | FORMAT_PLAIN | FORMAT_WITHOUT_SEALED => {
                 rmp_serde::from_slice(envelope.payload)
-                    .map_or(ManifestState::Damaged, |identity| ManifestState::Known(Box::new(identity)))
+                    .map_or(ManifestState::Corrupt, |manifest| ManifestState::Known(Box::new(manifest)))
             }
             format => ManifestState::UnknownFormat(format),
         }
@@ -182,7 +181,7 @@ mod tests {
     use crate::store::memory::MemoryDisk;
     use crate::store::sealed::{CheckpointStamp, KeyFileStamp, SealedSegment};
 
-    fn identity() -> Manifest {
+    fn manifest() -> Manifest {
         Manifest {
             actor: Actor(1 << 63),
             directory: 5,
@@ -212,50 +211,40 @@ mod tests {
     }
 
     #[test]
-    fn no_space_behind_the_renaming_is_not_told_as_if_nothing_had_changed() {
+    fn full_disk_after_rename_is_reported_as_failure() {
         let disk = MemoryDisk::default();
-        disk.lack_space_for_names();
-        assert_eq!(identity().replace(&disk).map_err(|error| error.kind), Err(DiskErrorKind::Failed));
+        disk.fail_directory_syncs();
+        assert_eq!(manifest().replace(&disk).map_err(|error| error.kind), Err(DiskErrorKind::Failed));
         assert!(disk.contents().contains_key(&manifest_name()));
     }
 
     #[test]
-    fn an_identity_comes_back_and_every_flipped_bit_is_noticed() {
-        let identity = identity();
-        let bytes = identity.encode();
-        assert!(matches!(Manifest::decode(&bytes), ManifestState::Known(known) if *known == identity));
+    fn manifest_round_trips_and_detects_every_bit_flip() {
+        let manifest = manifest();
+        let bytes = manifest.encode();
+        assert!(matches!(Manifest::decode(&bytes), ManifestState::Known(known) if *known == manifest));
         for bit in 0..bytes.len() * 8 {
             let mut flipped = bytes.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
-            assert!(matches!(Manifest::decode(&flipped), ManifestState::Damaged), "bit {bit}");
+            assert!(matches!(Manifest::decode(&flipped), ManifestState::Corrupt), "bit {bit}");
         }
     }
 
     #[test]
-    fn an_identity_of_the_format_without_sealed_segments_is_understood() {
-        let Manifest {
-            actor,
-            directory,
-            boot,
-            shutdown: ending,
-            initial_state: birth,
-            durability,
-            durable,
-            newest,
-            lost,
-            ..
-        } = identity();
+    fn manifest_without_sealed_segments_is_readable() {
+        let Manifest { actor, directory, boot, shutdown, initial_state, durability, durable, newest, lost, .. } =
+            manifest();
         let mut payload = Vec::new();
-        (actor, directory, boot, ending, birth, durability, durable, newest, lost)
+        (actor, directory, boot, shutdown, initial_state, durability, durable, newest, lost)
             .serialize(&mut rmp_serde::Serializer::new(&mut payload))
             .unwrap();
         let bytes = envelope::encode(MAGIC, FORMAT_WITHOUT_SEALED, &payload);
-        let expected = Manifest { sealed: SealedLog::default(), ..identity() };
+        let expected = Manifest { sealed: SealedLog::default(), ..manifest() };
         assert!(matches!(Manifest::decode(&bytes), ManifestState::Known(known) if *known == expected));
     }
 
     #[test]
-    fn a_later_format_is_told_from_damage() {
+    fn unknown_format_is_not_reported_as_corruption() {
         let bytes = envelope::encode(MAGIC, FORMAT + 1, &[]);
         assert!(matches!(Manifest::decode(&bytes), ManifestState::UnknownFormat(7)));
     }

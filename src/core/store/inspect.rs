@@ -1,10 +1,10 @@
-//! Looking at a data directory without opening it: nothing is locked, written or repaired.
+//! Offline inspection of a data directory. Takes no lock and writes nothing.
 
 use super::audit::{Audit, Inconsistency, Owner};
 use super::cipher::{DataKeys, Encryption};
 use super::codec::{Codec, Compression};
 use super::identity::{ManifestState, Shutdown};
-use super::mend::key_file_is_sound;
+use super::mend::key_file_is_intact;
 use super::sealed::SealedSegment;
 use super::segment::is_quarantine;
 use super::survey::{DirectoryScan, FoundSegment};
@@ -15,212 +15,218 @@ use crate::ring::PartitionId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// How closely to look.
+/// How much of the directory [`inspect`] reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum InspectDepth {
-    /// What recovery reads: the manifest, key files, and the checksums of the tail.
+    /// Reads what recovery reads: the manifest, the key files and the frames of the unsealed segments.
     Frames,
-    /// Every record's checksum and contents besides, and whether all that speaks of the same thing says the same.
+    /// Also verifies and decodes every record, and checks the files against each other.
     Records,
 }
 
-/// What a directory holds, and what opening it would do.
+/// The contents of a data directory, and the outcome that opening it would have.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Inspection {
-    /// What the identity says; none if it is missing or damaged.
+    /// The manifest, or `None` if it is missing or corrupt.
     pub manifest: Option<InspectedManifest>,
-    /// What the next opening of the directory, on a machine that has not restarted, would do.
+    /// The outcome of opening the directory, assuming that the machine has not rebooted.
     pub outcome: OpenOutcome,
-    /// Everything up to here is known to be durable.
+    /// All records up to this one are known to be durable.
     pub durable: Sequence,
-    /// The last sequence that counts.
+    /// The last valid sequence number.
     pub last: Sequence,
-    /// How many records were lost to damage, ever.
+    /// The number of records lost to corruption over the life of the store.
     pub lost: u64,
-    /// Everything up to here is in a sealed segment.
+    /// All records up to this one are in sealed segments.
     pub sealed_through: Sequence,
-    /// Sealed segments, ascending.
+    /// The sealed segments, in ascending order.
     pub sealed: Vec<InspectedSealed>,
-    /// The other segments, ascending.
+    /// The unsealed segments, in ascending order.
     pub segments: Vec<InspectedSegment>,
-    /// Segments that were set aside, for their headers were unreadable. Nothing reads them.
+    /// Segments that were renamed because their headers were unreadable. The store no longer reads them.
     pub quarantined: Vec<FileName>,
-    /// What was not decrypted, for want of the key.
+    /// The files that could not be decrypted because no key was given.
     pub locked: LockedFiles,
-    /// What recovery would report.
+    /// The problems that recovery would report.
     pub findings: Vec<Finding>,
-    /// What the records say; none unless they were looked at.
+    /// Record statistics. `None` unless the depth is [`InspectDepth::Records`].
     pub contents: Option<RecordCounts>,
-    /// What does not agree, the first hundred; none unless records were looked at.
+    /// The first 100 inconsistencies. Empty unless the depth is [`InspectDepth::Records`].
     pub inconsistencies: Vec<Inconsistency>,
 }
 
-/// Encrypted files whose data key is not known. What lies outside the ciphertext is looked at, checksums among it: at
-/// those of all records, and of key files but for their blocks, if records are to be looked at.
+/// Counts of encrypted files whose data key is unavailable. [`InspectDepth::Records`] still verifies the checksums of
+/// their records and of all key file parts except the blocks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct LockedFiles {
-    /// Segments.
+    /// The number of segments.
     pub segments: u64,
-    /// Their key files.
+    /// The number of key files.
     pub key_files: u64,
 }
 
-/// The identity file.
+/// A summary of the manifest.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InspectedManifest {
-    /// Mints the dots.
+    /// The actor under which the store allocates dots.
     pub actor: Actor,
-    /// When appends were answered.
+    /// The durability mode that the store was last opened with.
     pub durability: Durability,
     /// Whether the last process closed the log.
     pub closed: Closed,
 }
 
-/// How the last process left.
+/// Whether the last process closed the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Closed {
-    /// Everything synced.
+    /// The log was synced and closed.
     Cleanly,
-    /// It still runs, or it died.
+    /// The process is still running or has crashed.
     NotYet,
 }
 
-/// One segment with a key file, as the manifest has it.
+/// A sealed segment, as described by the manifest.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InspectedSealed {
-    /// Its number.
+    /// The segment number.
     pub segment: u32,
-    /// Records in it that count.
+    /// The number of valid records.
     pub records: u64,
-    /// Bytes of their frames.
+    /// The total size of the valid records' frames.
     pub bytes: u64,
-    /// The lowest and the highest sequence; none without a record.
+    /// The lowest and highest sequence number, or `None` if there are no records.
     pub sequences: Option<(Sequence, Sequence)>,
-    /// Entries of its key file.
+    /// The number of entries in the key file.
     pub entries: u64,
-    /// Bytes of its key file.
+    /// The size of the key file in bytes.
     pub key_file_bytes: u64,
-    /// Bytes of the records in it that are current, the rest being garbage; none unless records were looked at, and
-    /// every key file leads to them.
+    /// The total size of the current records. The rest of the segment is garbage. `None` unless records were inspected
+    /// and all key files were readable.
     pub current_bytes: Option<u64>,
-    /// Under which data key it and its key file are encrypted; 0 for none.
+    /// The data key of the segment and its key file, or 0 if they are not encrypted.
     pub data_key: u8,
 }
 
-/// One segment that recovery scans.
+/// An unsealed segment, which recovery must scan.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InspectedSegment {
-    /// Its number.
+    /// The segment number.
     pub segment: u32,
-    /// Valid frames in it.
+    /// The number of valid frames.
     pub frames: u64,
-    /// Bytes of them.
+    /// The total size of the valid frames.
     pub bytes: u64,
-    /// The lowest and the highest sequence in it.
+    /// The lowest and highest sequence number, or `None` if there are no frames.
     pub sequences: Option<(Sequence, Sequence)>,
-    /// Under which data key it is encrypted; 0 for none.
+    /// The segment's data key, or 0 if it is not encrypted.
     pub data_key: u8,
 }
 
-/// What the records that count say.
+/// Statistics of the valid records.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct RecordCounts {
-    /// Records by kind.
+    /// The number of records of each kind.
     pub kinds: BTreeMap<&'static str, u64>,
-    /// Partitions with a record.
+    /// The partitions that have at least one record.
     pub partitions: BTreeSet<PartitionId>,
-    /// Intact records whose contents mean nothing to this version.
+    /// The number of records that have a valid checksum but cannot be decoded.
     pub undecodable: u64,
 }
 
-/// Looks at a directory. While a process writes to it, the newest batches may show as a torn tail. Of an encrypted
-/// one the structure is seen; what [`inspect_encrypted`] sees besides is left out.
+/// Inspects a data directory. If a node is writing to it, the newest batches may appear as a torn tail. For an
+/// encrypted directory only the structure is checked; see [`inspect_encrypted`].
 pub fn inspect<D: Disk>(disk: &Arc<D>, depth: InspectDepth) -> Result<Inspection, OpenError> {
-    look_twice(disk, None, depth)
+    inspect_with_retry(disk, None, depth)
 }
 
-/// The same with the directory's key: key files and records are decrypted, and so authenticated.
+/// Like [`inspect`], but also decrypts and authenticates key files and records.
 pub fn inspect_encrypted<D: Disk>(
     disk: &Arc<D>,
     encryption: &Encryption,
     depth: InspectDepth,
 ) -> Result<Inspection, OpenError> {
-    look_twice(disk, Some(encryption), depth)
+    inspect_with_retry(disk, Some(encryption), depth)
 }
 
-/// A running node may have dropped a data key, and before that the last segment under it, since the segments were
-/// listed: a data key is missing only if it is the second time, too.
-fn look_twice<D: Disk>(
+/// Retries once if a data key is missing. A running node may have deleted the key, and the last segment that used it,
+/// after the segments were listed.
+fn inspect_with_retry<D: Disk>(
     disk: &Arc<D>,
     encryption: Option<&Encryption>,
     depth: InspectDepth,
 ) -> Result<Inspection, OpenError> {
-    match look(disk, encryption, depth) {
-        Err(OpenError::MissingKey { .. }) => look(disk, encryption, depth),
+    match inspect_once(disk, encryption, depth) {
+        Err(OpenError::MissingKey { .. }) => inspect_once(disk, encryption, depth),
         looked => looked,
     }
 }
 
-fn look<D: Disk>(disk: &Arc<D>, encryption: Option<&Encryption>, depth: InspectDepth) -> Result<Inspection, OpenError> {
-    let survey = DirectoryScan::take(&**disk)?;
+fn inspect_once<D: Disk>(
+    disk: &Arc<D>,
+    encryption: Option<&Encryption>,
+    depth: InspectDepth,
+) -> Result<Inspection, OpenError> {
+    let dir_scan = DirectoryScan::take(&**disk)?;
     let keys = match (encryption, depth) {
-        (Some(_), _) => DataKeys::read(&**disk, encryption, &survey.data_keys())?,
+        (Some(_), _) => DataKeys::read(&**disk, encryption, &dir_scan.data_keys())?,
         (None, InspectDepth::Frames) => DataKeys::default(),
-        (None, InspectDepth::Records) => DataKeys::locked(&**disk, &survey.data_keys())?,
+        (None, InspectDepth::Records) => DataKeys::locked(&**disk, &dir_scan.data_keys())?,
     };
     let codec = Arc::new(Codec::new(Compression::None.into(), keys));
-    let (known, boot) = match &survey.manifest {
-        ManifestState::Known(identity) => (Some(identity), identity.boot),
+    let (known, boot) = match &dir_scan.manifest {
+        ManifestState::Known(manifest) => (Some(manifest), manifest.boot),
         _ => (None, 0),
     };
-    let verdict = RecoveryPlan::reach(&survey, (disk.directory_id()?, boot), VerifyLevel::Trusting);
-    let identity = known.map(|identity| InspectedManifest {
-        actor: identity.actor,
-        durability: identity.durability,
-        closed: if identity.shutdown == Shutdown::Clean { Closed::Cleanly } else { Closed::NotYet },
+    let plan = RecoveryPlan::new(&dir_scan, (disk.directory_id()?, boot), VerifyLevel::Minimal);
+    let manifest = known.map(|manifest| InspectedManifest {
+        actor: manifest.actor,
+        durability: manifest.durability,
+        closed: if manifest.shutdown == Shutdown::Clean { Closed::Cleanly } else { Closed::NotYet },
     });
     let mut inspection = Inspection {
-        manifest: identity,
-        outcome: verdict.opening,
-        durable: verdict.durable,
-        last: verdict.last,
-        lost: verdict.lost.len(),
-        sealed_through: verdict.sealed.through,
-        sealed: verdict.sealed.segments.iter().map(InspectedSealed::of).collect(),
-        segments: survey.segments.values().map(summary).collect(),
+        manifest,
+        outcome: plan.outcome,
+        durable: plan.durable,
+        last: plan.last,
+        lost: plan.lost.len(),
+        sealed_through: plan.sealed.through,
+        sealed: plan.sealed.segments.iter().map(InspectedSealed::of).collect(),
+        segments: dir_scan.segments.values().map(summary).collect(),
         quarantined: disk.list()?.into_iter().filter(is_quarantine).collect(),
-        locked: LockedFiles::of(codec.keys(), &survey, &verdict),
-        findings: verdict.findings.clone(),
+        locked: LockedFiles::of(codec.keys(), &dir_scan, &plan),
+        findings: plan.findings.clone(),
         contents: None,
         inconsistencies: Vec::new(),
     };
     match depth {
-        InspectDepth::Frames => inspection.look_at_key_files(disk, codec.keys(), &verdict)?,
+        InspectDepth::Frames => inspection.check_key_files(disk, codec.keys(), &plan)?,
         InspectDepth::Records => {
-            let owner =
-                known.map_or(Owner::NOBODY, |identity| Owner { actor: identity.actor, birth: identity.initial_state });
-            inspection.take_over(Audit::of(disk, codec, &survey, &verdict, owner)?);
+            let owner = known.map_or(Owner::NOBODY, |manifest| Owner {
+                actor: manifest.actor,
+                initial_state: manifest.initial_state,
+            });
+            inspection.add_audit(Audit::of(disk, codec, &dir_scan, &plan, owner)?);
         }
     }
     Ok(inspection)
 }
 
 impl Inspection {
-    fn look_at_key_files<D: Disk>(
+    fn check_key_files<D: Disk>(
         &mut self,
         disk: &Arc<D>,
         keys: &DataKeys,
-        verdict: &RecoveryPlan,
+        plan: &RecoveryPlan,
     ) -> Result<(), OpenError> {
-        for sealed in &verdict.sealed.segments {
-            if !key_file_is_sound(disk, keys, sealed)? {
+        for sealed in &plan.sealed.segments {
+            if !key_file_is_intact(disk, keys, sealed)? {
                 self.findings.push(Finding::of_segment(FindingKind::DamagedKeyFile, sealed.segment));
             }
         }
         Ok(())
     }
 
-    fn take_over<D: Disk>(&mut self, audit: Audit<'_, D>) {
+    fn add_audit<D: Disk>(&mut self, audit: Audit<'_, D>) {
         self.findings.extend(audit.findings);
         self.inconsistencies = audit.inconsistencies;
         self.contents = Some(audit.contents);
@@ -230,24 +236,24 @@ impl Inspection {
         }
     }
 
-    /// Is something lost or at odds with itself, or would an opening have to write something anew?
+    /// Returns whether data is lost or inconsistent, or recovery would have to rebuild a file.
     pub fn is_corrupt(&self) -> bool {
-        let damage = |finding: &Finding| {
+        let is_corruption = |finding: &Finding| {
             use FindingKind::{DamagedCheckpoint, DamagedKeyFile, LostRecords, LostSegment};
             matches!(finding.kind, LostRecords | LostSegment | DamagedKeyFile | DamagedCheckpoint)
         };
         let resets = matches!(self.outcome, OpenOutcome::NewActor { reason } if reason.resets_clocks());
-        resets || !self.inconsistencies.is_empty() || self.findings.iter().any(damage)
+        resets || !self.inconsistencies.is_empty() || self.findings.iter().any(is_corruption)
     }
 }
 
 impl LockedFiles {
-    fn of(keys: &DataKeys, survey: &DirectoryScan, verdict: &RecoveryPlan) -> LockedFiles {
+    fn of(keys: &DataKeys, dir_scan: &DirectoryScan, plan: &RecoveryPlan) -> LockedFiles {
         let count = |data_keys: &mut dyn Iterator<Item = u8>| {
             data_keys.filter(|data_key| keys.segment_key(*data_key).is_locked()).count() as u64
         };
-        let key_files = count(&mut verdict.sealed.segments.iter().map(|sealed| sealed.data_key));
-        let tail = count(&mut survey.segments.values().map(|found| found.header.data_key));
+        let key_files = count(&mut plan.sealed.segments.iter().map(|sealed| sealed.data_key));
+        let tail = count(&mut dir_scan.segments.values().map(|found| found.header.data_key));
         LockedFiles { segments: key_files + tail, key_files }
     }
 }
@@ -276,12 +282,12 @@ impl RecordCounts {
 
 fn summary(found: &FoundSegment) -> InspectedSegment {
     let frames = &found.scan.frames;
-    let sequences = frames.iter().map(|framed| framed.sequence);
+    let sequences = frames.iter().map(|frame_ref| frame_ref.sequence);
     InspectedSegment {
         segment: found.header.segment,
         data_key: found.header.data_key,
         frames: frames.len() as u64,
-        bytes: frames.iter().map(|framed| u64::from(framed.place.length)).sum(),
+        bytes: frames.iter().map(|frame_ref| u64::from(frame_ref.location.length)).sum(),
         sequences: sequences.clone().min().zip(sequences.max()),
     }
 }

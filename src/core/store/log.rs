@@ -28,7 +28,7 @@ pub struct Log<D: Disk> {
     /// them away; more than a few are there only while the disk is full.
     pub(super) finished: VecDeque<Arc<TailSegment>>,
     /// All that is not per key, as of the end of the sealed log.
-    pub(super) tracker: Arc<MetaState>,
+    pub(super) meta_state: Arc<MetaState>,
     /// The next segment, made ahead or by a batch that then found no space.
     pub(super) ahead: Option<NextSegment<D::File>>,
     pub(super) jobs: Jobs,
@@ -94,14 +94,14 @@ impl<D: Disk> Log<D> {
     pub fn append(&mut self, records: &[Record]) -> Result<Vec<(RecordLocation, Sequence)>, AppendError> {
         let entries = EncodedRecord::all_after(self.reader.codec(), self.last, records);
         let before = self.newest();
-        let places = self.write(&entries)?;
+        let locations = self.write(&entries)?;
         if self.settings.durability == Durability::Fsync && !broken(Mutation::AnswerBeforeSync) {
             self.sync()?;
         }
         if self.newest() != before {
             self.catch_up()?;
         }
-        Ok(places.into_iter().zip(entries.iter().map(|entry| entry.sequence)).collect())
+        Ok(locations.into_iter().zip(entries.iter().map(|entry| entry.sequence)).collect())
     }
 
     /// Why the log is poisoned, if it is: the process must end.
@@ -150,21 +150,22 @@ impl<D: Disk> Log<D> {
         let (durable, actor) = (self.durable, self.manifest.actor);
         let active = self.active.as_mut().expect("a roll leaves an active segment");
         let TailSegment { segment, generation, end, .. } = active.tail;
-        let (mut bytes, mut places) = (Vec::with_capacity(total + SEGMENT_ROUNDING), Vec::with_capacity(entries.len()));
+        let (mut bytes, mut locations) =
+            (Vec::with_capacity(total + SEGMENT_ROUNDING), Vec::with_capacity(entries.len()));
         for entry in entries {
-            let seat = FramePosition { segment, generation, offset: end + bytes.len() as u32 };
-            places.push(entry.put(self.reader.codec(), &mut bytes, seat, durable));
+            let position = FramePosition { segment, generation, offset: end + bytes.len() as u32 };
+            locations.push(entry.put(self.reader.codec(), &mut bytes, position, durable));
         }
         bytes.resize(whole_pages(end, bytes.len(), active.bytes), 0);
         if let Err(error) = self.disk.write_at(&active.file, u64::from(end), &bytes) {
             return Err(self.poison(error));
         }
-        for (entry, place) in entries.iter().zip(&places) {
-            active.tail.note(actor, entry.sequence, entry.record, *place);
+        for (entry, location) in entries.iter().zip(&locations) {
+            active.tail.add_record(actor, entry.sequence, entry.record, *location);
         }
         self.last = self.last.max(last.sequence);
         self.written_bytes += total as u64;
-        Ok(places)
+        Ok(locations)
     }
 
     /// Makes everything written durable.
@@ -201,7 +202,7 @@ impl<D: Disk> Log<D> {
         }
         let NextSegment { segment, ref file, bytes } = next;
         let generation = generation(self.settings.nonce, segment);
-        let seal = self.reader.codec().current_key();
+        let segment_key = self.reader.codec().current_key();
         let (predecessor, predecessor_end) =
             self.active.as_ref().map_or(self.predecessor, |active| (active.tail.segment, active.tail.end));
         let header = SegmentHeader {
@@ -213,7 +214,7 @@ impl<D: Disk> Log<D> {
             predecessor_end,
             cut_after: self.last,
             origin: Origin::Appended,
-            data_key: seal.number,
+            data_key: segment_key.number,
         };
         let written = self.disk.write_at(file, 0, &header.encode()).and_then(|()| self.disk.sync(file));
         let named = written.and_then(|()| next.name(&*self.disk)).and_then(|()| sync_directory(&*self.disk));
@@ -228,8 +229,8 @@ impl<D: Disk> Log<D> {
             }
             return Err(refused);
         }
-        self.reader.admit(segment, generation, Some(file.clone()));
-        let next = Active { tail: TailSegment::new(segment, generation, seal), file: next.file, bytes };
+        self.reader.register(segment, generation, Some(file.clone()));
+        let next = Active { tail: TailSegment::new(segment, generation, segment_key), file: next.file, bytes };
         self.finished.extend(self.active.replace(next).map(|active| Arc::new(active.tail)));
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! A disk that fails for want of space alone, for tests of this floor alone. The chaos crate has the one that fails in all.
+//! An in-memory disk for unit tests. It can only simulate a full disk; the simulator's disk injects other faults.
 
 use super::{Disk, DiskError, DiskErrorKind, FileName};
 use std::collections::BTreeMap;
@@ -7,53 +7,53 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 type Bytes = Arc<Mutex<Vec<u8>>>;
 
-/// Files in memory.
+/// A directory held in memory.
 #[derive(Default)]
 pub(crate) struct MemoryDisk {
     interruption: Mutex<Option<Interruption>>,
     files: Mutex<BTreeMap<FileName, Bytes>>,
     bytes_read: AtomicU64,
-    lacks_space_for_names: AtomicBool,
-    lacks_space_for_a_sync: AtomicBool,
+    directory_syncs_fail: AtomicBool,
+    next_sync_fails: AtomicBool,
 }
 
-/// What another process does the moment a file of this name is opened.
+/// A callback that simulates another process acting just before the named file is opened.
 type Interruption = (FileName, Box<dyn FnOnce() + Send>);
 
 impl MemoryDisk {
-    /// From now on a sync of the directory finds no space.
-    pub(super) fn lack_space_for_names(&self) {
-        self.lacks_space_for_names.store(true, Ordering::Relaxed);
+    /// Makes every later `sync_dir` fail with `Full`.
+    pub(super) fn fail_directory_syncs(&self) {
+        self.directory_syncs_fail.store(true, Ordering::Relaxed);
     }
 
-    /// The next sync of a file finds no space; those after it do.
-    pub(super) fn lack_space_for_a_sync(&self) {
-        self.lacks_space_for_a_sync.store(true, Ordering::Relaxed);
+    /// Makes the next `sync` fail with `Full`.
+    pub(super) fn fail_next_sync(&self) {
+        self.next_sync_fails.store(true, Ordering::Relaxed);
     }
 
-    /// Once, before the next opening of this file, `happens`.
-    pub(super) fn interrupt(&self, name: FileName, happens: impl FnOnce() + Send + 'static) {
-        *self.interruption.lock().unwrap_or_else(PoisonError::into_inner) = Some((name, Box::new(happens)));
+    /// Runs `action` once, just before `name` is next opened.
+    pub(super) fn interrupt(&self, name: FileName, action: impl FnOnce() + Send + 'static) {
+        *self.interruption.lock().unwrap_or_else(PoisonError::into_inner) = Some((name, Box::new(action)));
     }
 
-    /// The same files once more.
+    /// Returns an independent copy of all files.
     pub(super) fn copied(&self) -> MemoryDisk {
         let copy = |(name, file): (&FileName, &Bytes)| (name.clone(), Arc::new(Mutex::new(locked(file).clone())));
         MemoryDisk { files: Mutex::new(self.files().iter().map(copy).collect()), ..MemoryDisk::default() }
     }
 
-    /// Gives `other` a file of this disk under its name.
+    /// Hard-links a file into `other`.
     pub(super) fn link_to(&self, other: &MemoryDisk, name: &FileName) {
         let file = self.files().get(name).cloned();
         file.into_iter().for_each(|file| drop(other.files().insert(name.clone(), file)));
     }
 
-    /// All files with their contents.
+    /// Returns the contents of all files.
     pub(super) fn contents(&self) -> BTreeMap<FileName, Vec<u8>> {
         self.files().iter().map(|(name, file)| (name.clone(), locked(file).clone())).collect()
     }
 
-    /// Bytes that all reads have returned.
+    /// Returns the total number of bytes read.
     pub(super) fn bytes_read(&self) -> u64 {
         self.bytes_read.load(Ordering::Relaxed)
     }
@@ -85,8 +85,8 @@ impl Disk for MemoryDisk {
     fn open(&self, name: &FileName) -> Result<Bytes, DiskError> {
         let interruption =
             self.interruption.lock().unwrap_or_else(PoisonError::into_inner).take_if(|(at, _)| at == name);
-        if let Some((_, happens)) = interruption {
-            happens();
+        if let Some((_, action)) = interruption {
+            action();
         }
         self.files().get(name).cloned().ok_or_else(|| missing(name))
     }
@@ -113,7 +113,7 @@ impl Disk for MemoryDisk {
     }
 
     fn sync(&self, _: &Bytes) -> Result<(), DiskError> {
-        if self.lacks_space_for_a_sync.swap(false, Ordering::Relaxed) { Err(full()) } else { Ok(()) }
+        if self.next_sync_fails.swap(false, Ordering::Relaxed) { Err(full()) } else { Ok(()) }
     }
 
     fn len(&self, file: &Bytes) -> Result<u64, DiskError> {
@@ -135,7 +135,7 @@ impl Disk for MemoryDisk {
     }
 
     fn sync_dir(&self) -> Result<(), DiskError> {
-        if self.lacks_space_for_names.load(Ordering::Relaxed) { Err(full()) } else { Ok(()) }
+        if self.directory_syncs_fail.load(Ordering::Relaxed) { Err(full()) } else { Ok(()) }
     }
 
     fn free_space(&self) -> Result<(u64, u64), DiskError> {

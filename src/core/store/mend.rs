@@ -1,10 +1,10 @@
-//! Looking closely at the sealed log, and writing anew what can be.
+//! Full verification of a sealed segment and its key file. Used by scrubbing, recovery and inspection.
 
 use super::cipher::DataKeys;
 use super::identity::sync_directory;
 use super::key_file::{KeyFile, write_key_file};
 use super::reader::OpenSegment;
-use super::scan::{Framed, Scan, Span, Window};
+use super::scan::{FrameRef, Scan, Span, Window};
 use super::sealed::SealedSegment;
 use super::segment::{Origin, SegmentHeader};
 use super::setback::RecoveryError;
@@ -14,15 +14,15 @@ use super::{Disk, DiskError, DiskErrorKind, Finding, FindingKind, Log, OpenError
 use crate::causal::{Actor, Intervals};
 use std::sync::Arc;
 
-/// The frames of a sealed segment that count, each as it was written; nothing is decoded.
+/// The valid frames of a sealed segment, checksummed but not decoded.
 pub(super) struct SealedFrames {
-    pub(super) frames: Vec<Framed>,
-    /// Bytes that are no record, or that the disk would not give back.
+    pub(super) frames: Vec<FrameRef>,
+    /// Corrupt or unreadable byte ranges.
     pub(super) findings: Vec<Finding>,
 }
 
 impl SealedFrames {
-    /// Reads all of a segment. Those that `lost` says are lost stay so.
+    /// Scans a whole segment, skipping the sequence numbers in `lost`.
     pub(super) fn read<D: Disk>(
         disk: &D,
         reader: &Reader<D>,
@@ -33,84 +33,83 @@ impl SealedFrames {
         let Some(OpenSegment { file, .. }) = reader.file(sealed.segment)? else { return Ok(none) };
         let limit = disk.len(&file)?.min(u64::from(sealed.end));
         let mut scan = Scan::run(disk, &file, &header_of(sealed), limit)?;
-        scan.frames.retain(|framed| {
-            let counts = sealed.sequences.is_some_and(|(from, to)| (from..=to).contains(&framed.sequence));
-            counts && !lost.contains(framed.sequence.0)
+        scan.frames.retain(|frame_ref| {
+            let in_range = sealed.sequences.is_some_and(|(from, to)| (from..=to).contains(&frame_ref.sequence));
+            in_range && !lost.contains(frame_ref.sequence.0)
         });
         let segment = sealed.segment;
-        let note = |kind, span: &Span| Finding { kind, segment, offset: span.offset, bytes: span.bytes };
-        let unreadable = scan.unreadable.iter().map(|span| note(FindingKind::UnreadableBytes, span));
-        let bad = scan.bad.iter().map(|span| note(FindingKind::DamagedBytes, span));
+        let finding = |kind, span: &Span| Finding { kind, segment, offset: span.offset, bytes: span.bytes };
+        let unreadable = scan.unreadable.iter().map(|span| finding(FindingKind::UnreadableBytes, span));
+        let bad = scan.bad.iter().map(|span| finding(FindingKind::DamagedBytes, span));
         Ok(SealedFrames { findings: unreadable.chain(bad).collect(), frames: scan.frames })
     }
 
-    /// Is every record there that was sealed? If not, how many are gone.
+    /// Returns a `LostRecords` finding if there are fewer records than the manifest lists.
     pub(super) fn missing(&self, sealed: &SealedSegment) -> Option<Finding> {
         missing(sealed, self.frames.len() as u64)
     }
 
-    /// Are they what the manifest counts?
-    pub(super) fn are_counted(&self, sealed: &SealedSegment) -> bool {
-        let bytes: u64 = self.frames.iter().map(|framed| u64::from(framed.place.length)).sum();
-        let sequences = self.frames.iter().map(|framed| framed.sequence);
+    /// Returns whether the frames match the counts in the manifest.
+    pub(super) fn match_manifest(&self, sealed: &SealedSegment) -> bool {
+        let bytes: u64 = self.frames.iter().map(|frame_ref| u64::from(frame_ref.location.length)).sum();
+        let sequences = self.frames.iter().map(|frame_ref| frame_ref.sequence);
         let sequences = sequences.clone().min().zip(sequences.max());
         (self.frames.len() as u64, bytes, sequences) == (sealed.records, sealed.bytes, sealed.sequences)
     }
 }
 
-/// A sealed segment as its records give it back.
-pub(super) struct ReadBack {
+/// A sealed segment's state, rebuilt by decoding its records.
+pub(super) struct DecodedSegment {
     pub(super) found: TailSegment,
-    /// The sequences of its records.
+    /// The sequence numbers of the decoded records.
     pub(super) sequences: Intervals,
-    /// Bytes that are no record, or that the disk would not give back.
+    /// Corrupt or unreadable byte ranges.
     pub(super) findings: Vec<Finding>,
 }
 
-impl ReadBack {
-    /// Reads every record of a segment that counts, and shows it to `see`. Those that `lost` says are lost
-    /// stay so.
+impl DecodedSegment {
+    /// Decodes every valid record of a segment and passes it to `visit`, skipping the sequence numbers in `lost`.
     pub(super) fn read<D: Disk>(
         disk: &D,
         reader: &Reader<D>,
         sealed: &SealedSegment,
         lost: &Intervals,
-        mut see: impl FnMut(&Record),
-    ) -> Result<ReadBack, OpenError> {
+        mut visit: impl FnMut(&Record),
+    ) -> Result<DecodedSegment, OpenError> {
         let SealedSegment { segment, generation, end, data_key, .. } = *sealed;
         let SealedFrames { frames, findings } = SealedFrames::read(disk, reader, sealed, lost)?;
-        let mut back = ReadBack {
+        let mut decoded = DecodedSegment {
             found: TailSegment::new(segment, generation, reader.codec().keys().segment_key(data_key)),
             sequences: Intervals::default(),
             findings,
         };
-        let Some(OpenSegment { file, .. }) = reader.file(segment)? else { return Ok(back) };
+        let Some(OpenSegment { file, .. }) = reader.file(segment)? else { return Ok(decoded) };
         let mut window = Window::new(disk, &file, disk.len(&file)?.min(u64::from(end)));
-        for framed in &frames {
-            let record = window.record(reader.codec(), framed, generation)?;
-            let record =
-                record.ok_or(OpenError::UndecodableRecord { sequence: framed.sequence, location: framed.place })?;
-            see(&record);
-            // Whose counters count does not matter: only the key file comes of this.
-            back.found.note(Actor(0), framed.sequence, &record, framed.place);
-            back.sequences.insert(framed.sequence.0);
+        for frame_ref in &frames {
+            let record = window.record(reader.codec(), frame_ref, generation)?;
+            let record = record
+                .ok_or(OpenError::UndecodableRecord { sequence: frame_ref.sequence, location: frame_ref.location })?;
+            visit(&record);
+            // The actor only affects counters, which are irrelevant to the key file.
+            decoded.found.finding(Actor(0), frame_ref.sequence, &record, frame_ref.location);
+            decoded.sequences.insert(frame_ref.sequence.0);
         }
-        Ok(back)
+        Ok(decoded)
     }
 
-    /// Is every record there that was sealed? If not, how many are gone.
+    /// Returns a `LostRecords` finding if there are fewer records than the manifest lists.
     pub(super) fn missing(&self, sealed: &SealedSegment) -> Option<Finding> {
         missing(sealed, self.found.records)
     }
 }
 
 fn missing(sealed: &SealedSegment, found: u64) -> Option<Finding> {
-    let gone = sealed.records.checked_sub(found).filter(|gone| *gone > 0)?;
+    let count = sealed.records.checked_sub(found).filter(|count| *count > 0)?;
     let from = sealed.sequences.map_or(0, |(lowest, _)| lowest.0);
-    Some(Finding { segment: sealed.segment, ..lost_records(from, from + gone - 1) })
+    Some(Finding { segment: sealed.segment, ..lost_records(from, from + count - 1) })
 }
 
-/// Enough of the header to verify the frames; the rest says nothing about a sealed segment.
+/// Builds a header with only the fields needed to verify frames.
 fn header_of(sealed: &SealedSegment) -> SegmentHeader {
     SegmentHeader {
         segment: sealed.segment,
@@ -125,77 +124,77 @@ fn header_of(sealed: &SealedSegment) -> SegmentHeader {
     }
 }
 
-/// Reads a key file from end to end: is it the one the manifest speaks of, and intact? Of one whose data key is not known
-/// blocks are not verified.
-pub(super) fn key_file_is_sound<D: Disk>(
+/// Reads a whole key file and returns whether it is intact and matches the manifest. Without the data key, its blocks
+/// are not verified.
+pub(super) fn key_file_is_intact<D: Disk>(
     disk: &Arc<D>,
     keys: &DataKeys,
     sealed: &SealedSegment,
 ) -> Result<bool, OpenError> {
     let read = || {
-        let (disk, seal) = (disk.clone(), keys.segment_key(sealed.data_key));
-        if seal.is_locked() {
-            let summary = KeyFile::summary_of_locked(disk, sealed.segment, sealed.generation, seal)?;
+        let (disk, segment_key) = (disk.clone(), keys.segment_key(sealed.data_key));
+        if segment_key.is_locked() {
+            let summary = KeyFile::summary_of_locked(disk, sealed.segment, sealed.generation, segment_key)?;
             return Ok(sealed.key_file == summary.into());
         }
-        let file = KeyFile::open(disk, sealed.segment, sealed.generation, seal)?;
+        let file = KeyFile::open(disk, sealed.segment, sealed.generation, segment_key)?;
         let mut cursor = file.iter_from(&[]);
         while cursor.next()?.is_some() {}
         Ok(sealed.key_file == file.summary().into())
     };
     match read().map_err(RecoveryError::key_file) {
-        Ok(sound) => Ok(sound),
+        Ok(intact) => Ok(intact),
         Err(RecoveryError::Retry(..)) => Ok(false),
         Err(RecoveryError::Failed(error)) => Err(error),
     }
 }
 
 impl<D: Disk> Log<D> {
-    /// Looks at the sealed log as closely as `care` demands; what is amiss is put right or, once clocks are
-    /// to be reset, taken off the list.
-    pub(super) fn mend(&mut self, care: VerifyLevel) -> Result<Vec<Finding>, RecoveryError> {
+    /// Verifies the sealed segments as thoroughly as the level requires. Rebuilds corrupt key files. Missing records
+    /// are accepted only at `ResetClocks`; at lower levels recovery restarts.
+    pub(super) fn verify_sealed(&mut self, level: VerifyLevel) -> Result<Vec<Finding>, RecoveryError> {
         let mut findings = Vec::new();
-        if care == VerifyLevel::Trusting {
+        if level == VerifyLevel::Minimal {
             return Ok(findings);
         }
         for sealed in self.manifest.sealed.segments.clone() {
-            let sound = key_file_is_sound(&self.disk, self.reader.codec().keys(), &sealed)?;
-            if sound && care < VerifyLevel::Verifying {
+            let intact = key_file_is_intact(&self.disk, self.reader.codec().keys(), &sealed)?;
+            if intact && level < VerifyLevel::AllRecords {
                 continue;
             }
-            let back = ReadBack::read(&*self.disk, &self.reader, &sealed, &lost_of(&self.manifest), |_| {})?;
-            let missing = back.missing(&sealed);
-            if missing.is_some() && care < VerifyLevel::Resetting {
-                return Err(RecoveryError::Retry(VerifyLevel::Resetting, OpenError::Disk(incomplete(&sealed))));
+            let decoded = DecodedSegment::read(&*self.disk, &self.reader, &sealed, &lost_of(&self.manifest), |_| {})?;
+            let missing = decoded.missing(&sealed);
+            if missing.is_some() && level < VerifyLevel::ResetClocks {
+                return Err(RecoveryError::Retry(VerifyLevel::ResetClocks, OpenError::Disk(incomplete(&sealed))));
             }
-            if !sound {
+            if !intact {
                 findings.push(Finding::of_segment(FindingKind::DamagedKeyFile, sealed.segment));
             }
-            findings.extend(back.findings.iter().cloned());
+            findings.extend(decoded.findings.iter().cloned());
             if missing.is_some() {
-                self.give_up(&sealed, &back);
+                self.mark_lost(&sealed, &decoded);
             }
-            if !sound || missing.is_some() {
-                self.replace_key_file(&back.found)?;
+            if !intact || missing.is_some() {
+                self.replace_key_file(&decoded.found)?;
             }
             findings.extend(missing);
         }
         Ok(findings)
     }
 
-    /// Notes as lost what a segment had and has no more. Not of a compacted one: between its records are the
-    /// gaps of those that were dropped, and a list of all would not end.
-    fn give_up(&mut self, sealed: &SealedSegment, back: &ReadBack) {
+    /// Records a segment's missing sequence numbers as lost. Skips compacted segments, whose many gaps would bloat the
+    /// manifest.
+    fn mark_lost(&mut self, sealed: &SealedSegment, decoded: &DecodedSegment) {
         if sealed.sequences.is_some_and(|(lowest, highest)| highest.0 - lowest.0 >= sealed.records) {
             return;
         }
         let mut lost = lost_of(&self.manifest);
-        lost.union(&self.manifest.sealed.only_in(sealed).difference(&back.sequences));
+        lost.union(&self.manifest.sealed.only_in(sealed).difference(&decoded.sequences));
         self.manifest.lost = lost.ranges().collect();
     }
 
-    /// Writes a key file of what was read back. The manifest that speaks of it follows; until then the old
-    /// one speaks of another file, or of the same bytes.
+    /// Rebuilds a key file from decoded records. The manifest is written later; until then, the old one matches the new
+    /// file only if the contents are identical.
     fn replace_key_file(&mut self, found: &TailSegment) -> Result<(), DiskError> {
         let summary = write_key_file(&*self.disk, &found.run)?;
         sync_directory(&*self.disk)?;
@@ -209,6 +208,6 @@ fn incomplete(sealed: &SealedSegment) -> DiskError {
         kind: DiskErrorKind::Failed,
         operation: "read",
         file: super::segment::segment_name(sealed.segment).0,
-        detail: "records that were sealed are gone".into(),
+        detail: "records of a sealed segment are missing".into(),
     }
 }

@@ -13,11 +13,11 @@ use super::segment::{is_quarantine, is_unfinished, segment_of};
 pub fn is_store_file(name: &FileName) -> bool {
     let markers = [genesis_name(), unfinished_backup_name()];
     let own = [manifest_name(), new_manifest_name(), keys_name(), new_keys_name()];
-    own.contains(name) || markers.contains(name) || is_unfinished(name) || tells_of_a_log(name)
+    own.contains(name) || markers.contains(name) || is_unfinished(name) || is_evidence_of_log(name)
 }
 
 /// Is this a file that exists only once a log was begun? A directory with one is not new, whatever else it has lost.
-pub(super) fn tells_of_a_log(name: &FileName) -> bool {
+pub(super) fn is_evidence_of_log(name: &FileName) -> bool {
     [poison_marker_name(), verify_marker_name()].contains(name)
         || segment_of(name).is_some()
         || segment_of_key_file(name).is_some()

@@ -1,6 +1,6 @@
 //! The file of a segment before the log writes to it: made under another name, ahead of need if there is time.
 
-use super::checkpoint::remove_if_there;
+use super::checkpoint::remove_if_exists;
 use super::identity::Durability;
 use super::segment::{SEGMENT_HEADER_BYTES, segment_name, unfinished_name};
 use super::{Disk, DiskError};
@@ -74,7 +74,7 @@ impl<F> NextSegment<F> {
         haste: Option<&Haste>,
     ) -> Result<Self, DiskError> {
         let name = unfinished_name(segment);
-        remove_if_there(disk, &name)?;
+        remove_if_exists(disk, &name)?;
         let file = disk.create(&name)?;
         let reserved = disk.allocate(&file, u64::from(bytes));
         let made = match space {

@@ -1,4 +1,4 @@
-//! Opening a data directory: survey, verdict, recovery, and what has to be written before anything is served.
+//! The entry point for opening a data directory.
 
 use super::cipher::DataKeys;
 use super::codec::{Codec, CodecOptions};
@@ -11,95 +11,96 @@ use super::{Disk, DiskErrorKind, Log, OpenError, OpenOutcome, Reader, Recovered}
 use crate::causal::Actor;
 use std::sync::Arc;
 
-/// Default size of a segment: 256 of them hold 16 GiB, and losing one to damage costs little.
+/// Default segment size. 256 segments hold 16 GiB, and losing one to corruption affects little data.
 pub const DEFAULT_SEGMENT_BYTES: u32 = 64 << 20;
 
-/// How to open a store.
+/// Options for [`open`].
 #[derive(Debug, Clone)]
 pub struct OpenOptions {
-    /// Drawn by the driver for this opening; used if a new actor is needed. Its random bits alone where the directory may be
-    /// of another time than the driver thinks.
+    /// A randomly generated actor, used if the store needs a new one. It is made provisional if the directory may be
+    /// out of date with the actor GC epoch.
     pub fresh_actor: Actor,
-    /// Bytes of a new segment; a longer batch gets a segment of its own size.
+    /// The size of a new segment in bytes. A larger batch gets a segment of its own.
     pub segment_bytes: u32,
-    /// When an append is answered.
+    /// The point at which appends are acknowledged.
     pub durability: Durability,
-    /// Hash of the kernel's boot id: tells a restarted process from a restarted machine.
+    /// Hash of the kernel boot id. Distinguishes a process restart from a reboot.
     pub boot: u64,
-    /// What a new directory is born as; with a file `genesis` in it, always complete.
+    /// The initial state of the partitions of a new store. A `genesis` file in the directory overrides it with
+    /// `Complete`.
     pub initial_state: InitialState,
-    /// How payloads are encoded.
+    /// Compression and encryption settings.
     pub codec: CodecOptions,
 }
 
 /// An open store.
 pub struct Opened<D: Disk> {
-    /// The writing end; one owner.
+    /// The single writer.
     pub log: Log<D>,
-    /// The reading end; clone it freely.
+    /// A reader that can be cloned and shared between threads.
     pub reader: Reader<D>,
-    /// The state to go on from.
+    /// The recovered in-memory state.
     pub recovered: Recovered,
 }
 
-/// Opens the directory, recovers its state, and makes durable all that it hands out.
+/// Locks the directory and recovers its state. Everything returned is durable.
 pub fn open<D: Disk>(disk: Arc<D>, options: OpenOptions) -> Result<Opened<D>, OpenError> {
     disk.lock().map_err(|error| match error.kind {
         DiskErrorKind::Locked => OpenError::Locked,
         _ => error.into(),
     })?;
-    let opening = Attempts { directory: disk.directory_id()?, disk, options };
-    let mut care = VerifyLevel::Trusting;
+    let attempts = Attempts { directory: disk.directory_id()?, disk, options };
+    let mut level = VerifyLevel::Minimal;
     loop {
-        match opening.attempt(care) {
+        match attempts.attempt(level) {
             Ok(opened) => return Ok(opened),
-            Err(RecoveryError::Retry(more, _)) if more > care => care = more,
+            Err(RecoveryError::Retry(higher, _)) if higher > level => level = higher,
             Err(RecoveryError::Retry(_, error) | RecoveryError::Failed(error)) => return Err(error),
         }
     }
 }
 
-/// An opening, begun again with more care whenever it meets damage.
+/// The inputs shared by all recovery attempts. An attempt that finds corruption is repeated at a higher level.
 struct Attempts<D: Disk> {
     disk: Arc<D>,
     options: OpenOptions,
-    /// [`Disk::identity`] of now.
+    /// The current [`Disk::directory_id`].
     directory: u64,
 }
 
 impl<D: Disk> Attempts<D> {
-    /// What an attempt has written when it meets damage is what one cut short by a crash would have left.
-    fn attempt(&self, care: VerifyLevel) -> Result<Opened<D>, RecoveryError> {
-        let survey = DirectoryScan::take(&*self.disk)?;
+    /// Runs one attempt. An abandoned attempt leaves the directory in a state that a crash could also have left.
+    fn attempt(&self, level: VerifyLevel) -> Result<Opened<D>, RecoveryError> {
+        let dir_scan = DirectoryScan::take(&*self.disk)?;
         let CodecOptions { compression, encryption } = &self.options.codec;
-        let keys = DataKeys::open(&*self.disk, encryption.as_ref(), &survey.data_keys())?;
+        let keys = DataKeys::open(&*self.disk, encryption.as_ref(), &dir_scan.data_keys())?;
         let codec = Arc::new(Codec::new(compression.clone(), keys));
-        let verdict = RecoveryPlan::reach(&survey, (self.directory, self.options.boot), care);
-        let identity = next_identity(&self.options, self.directory, &survey, &verdict);
-        Recovery::begin(self.disk.clone(), &self.options, identity, survey, verdict, care, &codec)?.run()
+        let plan = RecoveryPlan::new(&dir_scan, (self.directory, self.options.boot), level);
+        let manifest = next_manifest(&self.options, self.directory, &dir_scan, &plan);
+        Recovery::begin(self.disk.clone(), &self.options, manifest, dir_scan, plan, level, &codec)?.run()
     }
 }
 
-/// The identity to go on under.
-fn next_identity(options: &OpenOptions, directory: u64, survey: &DirectoryScan, verdict: &RecoveryPlan) -> Manifest {
-    let known = match &survey.manifest {
-        ManifestState::Known(identity) => Some(&**identity),
+/// Builds the manifest that the opened store will use.
+fn next_manifest(options: &OpenOptions, directory: u64, dir_scan: &DirectoryScan, plan: &RecoveryPlan) -> Manifest {
+    let known = match &dir_scan.manifest {
+        ManifestState::Known(manifest) => Some(&**manifest),
         _ => None,
     };
-    let found = survey.segments.keys().chain(&survey.headless).max().copied().unwrap_or(0);
-    let newest = match verdict.trust {
-        Trust::Trusted => known.map_or(0, |identity| identity.newest),
+    let found = dir_scan.segments.keys().chain(&dir_scan.bad_headers).max().copied().unwrap_or(0);
+    let newest = match plan.trust {
+        Trust::Trusted => known.map_or(0, |manifest| manifest.newest),
         Trust::Absent => found,
     };
-    let birth = match verdict.opening {
-        OpenOutcome::New if survey.genesis => InitialState::Complete,
+    let initial_state = match plan.outcome {
+        OpenOutcome::New if dir_scan.genesis => InitialState::Complete,
         OpenOutcome::New => options.initial_state,
         OpenOutcome::NewActor { reason } if reason.requires_bootstrap() => InitialState::Filling,
-        _ => known.map_or(InitialState::Filling, |identity| identity.initial_state),
+        _ => known.map_or(InitialState::Filling, |manifest| manifest.initial_state),
     };
-    let actor = match (verdict.opening, known) {
-        (OpenOutcome::SameActor, Some(identity)) => identity.actor,
-        (opening, known) if knows_its_time(opening, birth, known, directory) => options.fresh_actor,
+    let actor = match (plan.outcome, known) {
+        (OpenOutcome::SameActor, Some(manifest)) => manifest.actor,
+        (outcome, known) if is_gc_epoch_current(outcome, initial_state, known, directory) => options.fresh_actor,
         _ => options.fresh_actor.provisional(),
     };
     Manifest {
@@ -107,23 +108,28 @@ fn next_identity(options: &OpenOptions, directory: u64, survey: &DirectoryScan, 
         directory,
         boot: options.boot,
         shutdown: Shutdown::Open,
-        initial_state: birth,
+        initial_state,
         durability: options.durability,
-        durable: verdict.durable,
+        durable: plan.durable,
         newest,
-        lost: verdict.lost.ranges().collect(),
-        sealed: verdict.sealed.clone(),
+        lost: plan.lost.ranges().collect(),
+        sealed: plan.sealed.clone(),
     }
 }
 
-/// Is the epoch that the driver has found beside the store that of now? Not in a directory that comes into a cluster which is not
-/// new, nor in a backup or another copy, damaged or not, nor in one that did not know before.
-fn knows_its_time(opening: OpenOutcome, birth: InitialState, known: Option<&Manifest>, directory: u64) -> bool {
-    match opening {
-        OpenOutcome::New => birth == InitialState::Complete,
+/// Returns whether the actor GC epoch that the caller found on disk is current. It may be stale for a node that joins
+/// an existing cluster, for a backup or other copy, and for a store whose actor is still provisional.
+fn is_gc_epoch_current(
+    outcome: OpenOutcome,
+    initial_state: InitialState,
+    known: Option<&Manifest>,
+    directory: u64,
+) -> bool {
+    match outcome {
+        OpenOutcome::New => initial_state == InitialState::Complete,
         OpenOutcome::SameActor => true,
         OpenOutcome::NewActor { .. } => {
-            known.is_some_and(|identity| identity.directory == directory && !identity.actor.is_provisional())
+            known.is_some_and(|manifest| manifest.directory == directory && !manifest.actor.is_provisional())
         }
     }
 }
@@ -170,7 +176,7 @@ mod tests {
         Record { partition: PartitionId(0), body: Body::Object { key, object, dots, allocated: Some(counter) } }
     }
 
-    /// A log as compaction leaves it: an older record of a key behind a newer one.
+    /// Writes an older record of a key after a newer one, as compaction can, and checks that the newer one wins.
     fn older_record_found_last() {
         let disk = Arc::new(MemoryDisk::default());
         let mut log = open(disk.clone(), options(7)).unwrap().log;
@@ -184,14 +190,14 @@ mod tests {
         assert_eq!(store.recovered.outcome, OpenOutcome::SameActor);
         let table = &store.recovered.tables[&PartitionId(0)];
         let key = Key::new("a").unwrap();
-        let places: Vec<_> = table.index.candidates(key.hash64()).collect();
-        assert_eq!(places.len(), 1);
-        assert_eq!(store.reader.read(places[0]).unwrap(), put("a", 2, 1));
+        let locations: Vec<_> = table.index.candidates(key.hash64()).collect();
+        assert_eq!(locations.len(), 1);
+        assert_eq!(store.reader.read(locations[0]).unwrap(), put("a", 2, 1));
     }
 
-    /// Taken for new it would be complete, and its "not found" would count towards quorums.
+    /// A store mistaken for new would be complete, and its "not found" responses would count toward read quorums.
     #[test]
-    fn a_directory_of_which_only_key_files_or_a_checkpoint_are_left_is_not_new() {
+    fn directory_with_only_key_files_or_a_checkpoint_is_not_new() {
         for left in [".idx", "checkpoint-"] {
             let disk = Arc::new(MemoryDisk::default());
             let mut log = open(disk.clone(), OpenOptions { segment_bytes: 4096, ..options(7) }).unwrap().log;
@@ -207,12 +213,12 @@ mod tests {
     }
 
     #[test]
-    fn the_highest_sequence_of_a_key_wins_wherever_it_lies() {
+    fn highest_sequence_wins_regardless_of_disk_position() {
         older_record_found_last();
     }
 
     #[test]
-    fn recovery_by_position_is_noticed() {
+    fn detects_recovery_by_disk_position() {
         crate::base::mutation::activate(Some(crate::base::Mutation::DiskPositionOrder));
         let outcome = std::panic::catch_unwind(older_record_found_last);
         crate::base::mutation::activate(None);
@@ -220,17 +226,17 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_that_has_everything_to_copy_begins_in_the_last_epoch() {
-        let actor = |birth| {
-            let options = OpenOptions { initial_state: birth, ..options(7) };
+    fn bootstrapping_store_starts_with_a_provisional_actor() {
+        let actor = |initial_state| {
+            let options = OpenOptions { initial_state, ..options(7) };
             open(Arc::new(MemoryDisk::default()), options).unwrap().recovered.actor
         };
         assert_eq!((actor(InitialState::Complete), actor(InitialState::Filling)), (Actor(7), Actor(7).provisional()));
     }
 
-    /// It may be a backup's, and its clocks with it, until it has filled and the node has renewed its actor.
+    /// The clocks may come from a backup until the node has bootstrapped and rotated its actor.
     #[test]
-    fn a_directory_that_does_not_know_its_epoch_forgets_it_by_no_opening() {
+    fn actor_stays_provisional_across_restarts_until_rotated() {
         let disk = Arc::new(MemoryDisk::default());
         let unsynced = |actor, boot| OpenOptions {
             initial_state: InitialState::Filling,
@@ -250,12 +256,12 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_longer_than_a_segment_gets_its_own() {
+    fn oversized_batch_gets_its_own_segment() {
         let disk = Arc::new(MemoryDisk::default());
         let mut store = open(disk.clone(), options(7)).unwrap();
         let batch: Vec<Record> = (1..2000).map(|counter| put(&format!("key {counter}"), counter, counter)).collect();
-        let places = store.log.append(&batch).unwrap();
-        assert!(places.iter().all(|(place, _)| place.segment == 1));
+        let locations = store.log.append(&batch).unwrap();
+        assert!(locations.iter().all(|(location, _)| location.segment == 1));
         store.log.append(&batch[..100]).unwrap();
         assert_eq!(store.log.newest(), 2);
         store.log.close().unwrap();
@@ -263,7 +269,7 @@ mod tests {
         assert_eq!(store.recovered.tables[&PartitionId(0)].index.len(), 1999);
     }
 
-    /// A closed store of several sealed segments, and what it opens as.
+    /// Builds a cleanly closed store with several sealed segments and returns its recovered state.
     fn sealed_store() -> (Arc<MemoryDisk>, Recovered) {
         let disk = Arc::new(MemoryDisk::default());
         let small = OpenOptions { segment_bytes: 4096, ..options(7) };
@@ -278,110 +284,68 @@ mod tests {
         (disk, recovered)
     }
 
-    fn identity_of(disk: &MemoryDisk) -> Manifest {
-        let ManifestState::Known(identity) = Manifest::read(disk).unwrap() else { panic!("no identity") };
-        *identity
+    fn manifest_of(disk: &MemoryDisk) -> Manifest {
+        let ManifestState::Known(manifest) = Manifest::read(disk).unwrap() else { panic!("manifest is unreadable") };
+        *manifest
     }
 
     #[test]
-    fn a_directory_without_sealed_segments_is_scanned_and_sealed() {
+    fn unsealed_segments_are_scanned_and_sealed() {
         let (disk, before) = sealed_store();
-        let sealed = identity_of(&disk).sealed.segments.len();
+        let sealed = manifest_of(&disk).sealed.segments.len();
         assert!(sealed > 4, "{sealed}");
-        // As format 1 leaves it: the segments alone.
-        Manifest { sealed: SealedLog::default(), ..identity_of(&disk) }.replace(&*disk).unwrap();
+        // Pretend that no segment was ever sealed.
+        Manifest { sealed: SealedLog::default(), ..manifest_of(&disk) }.replace(&*disk).unwrap();
         let scanned = open(disk.clone(), options(9)).unwrap().recovered;
         assert_eq!((scanned.outcome, scanned.findings), (OpenOutcome::SameActor, vec![]));
         let (scanned, before) = (&scanned.tables[&PartitionId(0)], &before.tables[&PartitionId(0)]);
         assert_eq!((&scanned.index, &scanned.clock, scanned.hash), (&before.index, &before.clock, before.hash));
-        assert_eq!(identity_of(&disk).sealed.segments.len(), sealed - MAX_UNSEALED);
+        assert_eq!(manifest_of(&disk).sealed.segments.len(), sealed - MAX_UNSEALED);
     }
 
     #[test]
-    fn what_the_manifest_has_done_with_is_removed() {
+    fn segments_not_in_the_manifest_are_deleted() {
         let (disk, _) = sealed_store();
-        let mut identity = identity_of(&disk);
-        let number = identity.sealed.first_tail + 7;
-        // A segment below the tail that is not listed, and a compaction's output that is not yet.
+        let mut manifest = manifest_of(&disk);
+        let number = manifest.sealed.first_tail + 7;
+        // Create an unlisted segment below the tail and a compaction output that was never installed.
         let listed = disk.open(&segment_name(2)).unwrap();
         let header = disk.read_at(&listed, 0, 64).unwrap();
         let header = SegmentHeader::decode(&header, 2).unwrap();
         let output = SegmentHeader { segment: number, origin: Origin::Compacted, ..header };
         disk.write_at(&disk.create(&segment_name(number)).unwrap(), 0, &output.encode()).unwrap();
-        identity.sealed.segments.retain(|sealed| sealed.segment != 2);
-        identity.replace(&*disk).unwrap();
+        manifest.sealed.segments.retain(|sealed| sealed.segment != 2);
+        manifest.replace(&*disk).unwrap();
         let recovered = open(disk.clone(), options(9)).unwrap().recovered;
         assert_eq!(recovered.outcome, OpenOutcome::SameActor);
-        let spent: Vec<u32> = recovered.findings.iter().map(|finding| finding.segment).collect();
-        assert_eq!(spent, [2, number]);
+        let obsolete: Vec<u32> = recovered.findings.iter().map(|finding| finding.segment).collect();
+        assert_eq!(obsolete, [2, number]);
         assert!(recovered.findings.iter().all(|finding| finding.kind == FindingKind::SpentSegment));
-        for segment in spent {
+        for segment in obsolete {
             assert!(disk.open(&segment_name(segment)).is_err());
         }
         assert!(disk.open(&key_file_name(2)).is_err());
     }
 
     #[test]
-    fn a_damaged_record_is_dealt_with_at_the_opening_after_it_was_read() {
+    fn corrupt_record_is_handled_by_the_recovery_after_a_failed_read() {
         let (disk, _) = sealed_store();
         let store = open(disk.clone(), options(9)).unwrap();
         let key = Key::new("key 3").unwrap();
-        let place = store.recovered.tables[&PartitionId(0)].index.candidates(key.hash64()).next().unwrap();
-        let file = disk.open(&segment_name(place.segment)).unwrap();
-        disk.write_at(&file, u64::from(place.offset) + 40, &[0xff; 3]).unwrap();
+        let location = store.recovered.tables[&PartitionId(0)].index.candidates(key.hash64()).next().unwrap();
+        let file = disk.open(&segment_name(location.segment)).unwrap();
+        disk.write_at(&file, u64::from(location.offset) + 40, &[0xff; 3]).unwrap();
         assert_eq!(open(disk.clone(), options(10)).unwrap().recovered.outcome, OpenOutcome::SameActor);
-        assert!(store.reader.read(place).is_err());
+        assert!(store.reader.read(location).is_err());
         let recovered = open(disk.clone(), options(11)).unwrap().recovered;
         assert_eq!(recovered.outcome, OpenOutcome::NewActor { reason: RotationReason::Damage });
         let older = recovered.tables[&PartitionId(0)].index.candidates(key.hash64()).next().unwrap();
-        assert_ne!(older, place);
+        assert_ne!(older, location);
         assert_eq!(open(disk, options(12)).unwrap().recovered.outcome, OpenOutcome::SameActor);
     }
 
-    /// The time to open a copy of the directory, three times; the best counts.
-    fn seconds_to_open(disk: &MemoryDisk, keys: usize) -> f64 {
-        let once = || {
-            let disk = Arc::new(disk.copied());
-            let begin = std::time::Instant::now();
-            let store = open(disk, OpenOptions { segment_bytes: DEFAULT_SEGMENT_BYTES, ..options(8) }).unwrap();
-            let seconds = begin.elapsed().as_secs_f64();
-            let found: usize = store.recovered.tables.values().map(|table| table.index.len()).sum();
-            assert_eq!((store.recovered.outcome, found), (OpenOutcome::SameActor, keys));
-            seconds
-        };
-        (0..3).map(|_| once()).fold(f64::MAX, f64::min)
-    }
-
     #[test]
-    #[ignore = "measures; run in release"]
-    fn seconds_to_restart_with_a_million_keys() {
-        const KEYS: u64 = 1_000_000;
-        let disk = Arc::new(MemoryDisk::default());
-        let options = OpenOptions { segment_bytes: DEFAULT_SEGMENT_BYTES, ..options(7) };
-        let mut log = open(disk.clone(), options).unwrap().log;
-        let record = |counter: u64| {
-            let mut record = put(&format!("{:016x}", counter.wrapping_mul(0x9e37_79b9_7f4a_7c15)), counter, counter);
-            record.partition = PartitionId((counter % 64) as u32);
-            if let Body::Object { object, .. } = &mut record.body {
-                Arc::make_mut(&mut object.versions[0].content).value = vec![7; 100].into();
-            }
-            record
-        };
-        for first in (1..=KEYS).step_by(1000) {
-            log.append(&(first..first + 1000).map(record).collect::<Vec<_>>()).unwrap();
-            log.run_jobs().unwrap();
-        }
-        let crashed = disk.copied();
-        log.close().unwrap();
-        let scanned = disk.copied();
-        Manifest { sealed: SealedLog::default(), ..identity_of(&scanned) }.replace(&scanned).unwrap();
-        println!("scanned, sealed again: {:.2} s", seconds_to_open(&scanned, KEYS as usize));
-        println!("after a crash: {:.2} s", seconds_to_open(&crashed, KEYS as usize));
-        println!("after a clean end: {:.2} s", seconds_to_open(&disk, KEYS as usize));
-    }
-
-    #[test]
-    fn a_segment_of_a_later_format_is_refused_and_left_alone() {
+    fn segment_with_unknown_format_is_refused_without_poisoning() {
         let disk = Arc::new(MemoryDisk::default());
         let mut store = open(disk.clone(), options(7)).unwrap();
         store.log.append(&[put("a", 1, 1)]).unwrap();

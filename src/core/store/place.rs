@@ -1,70 +1,71 @@
-//! Where a record lies, its rank among all records of the store, and that it has moved.
+//! Types that identify and locate records.
 
 use crate::base::Key;
 use crate::ring::PartitionId;
 use serde::{Deserialize, Serialize};
 
-/// A record's place in the log. Changes when compaction moves the record; the sequence does not.
+/// The location of a record on disk. It changes when compaction moves the record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RecordLocation {
-    /// Number of the segment file.
+    /// The segment number.
     pub segment: u32,
-    /// First byte of the record's frame in the segment: a multiple of 8.
+    /// The offset of the record's frame in the segment, a multiple of 8.
     pub offset: u32,
-    /// Bytes of the whole frame. A place from the index is rounded up: at most a quarter more.
+    /// The size of the frame in bytes. Locations from the index round it up by at most a quarter.
     pub length: u32,
 }
 
 impl RecordLocation {
-    /// Is it the same record's? Lengths may differ: the index rounds them up.
+    /// Returns whether both locations refer to the same record. Ignores the length, which the index rounds up.
     pub fn is_same_record(&self, other: &RecordLocation) -> bool {
         (self.segment, self.offset) == (other.segment, other.offset)
     }
 }
 
-/// Store-wide number of a record, given when it is first appended, contiguous from 1 per store and kept
-/// for ever; at recovery the highest per key wins (PROTOCOL R12). Also names a hint.
+/// A record's sequence number. Numbers are contiguous from 1, assigned on append and kept through compaction. Recovery
+/// takes the highest one per key (log-ordering rule). A hint is identified by the sequence number of its record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct Sequence(pub u64);
 
-/// Whose record one is: what the memory keeps its place under.
+/// The in-memory entry that points to a record.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RecordOwner {
-    /// A key's slot.
+    /// The index entry of a key.
     Key(Key),
-    /// An open hint, by the sequence of its record.
+    /// A pending hint, identified by the sequence number of its record.
     Hint(Sequence),
 }
 
-/// A record that counts and that the disk does not give back as it was written.
+/// A record that is corrupt or unreadable.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LostRecord {
-    /// The partition.
+    /// The record's partition.
     pub partition: PartitionId,
-    /// Whose record it was.
+    /// The key or hint that the record belongs to.
     pub owner: RecordOwner,
-    /// Where it lay.
+    /// The record's location.
     pub location: RecordLocation,
-    /// What it added to its partition's hash (PROTOCOL R20).
+    /// The record's contribution to its partition's hash (data-hash rule).
     pub entry_hash: u64,
 }
 
 impl LostRecord {
-    /// The partition whose clock claims it. A hint is in no clock.
+    /// Returns the partition whose clock covers the lost record. Returns `None` for a hint, because clocks do not cover
+    /// hints.
     pub fn corrupt_partition(&self) -> Option<PartitionId> {
         matches!(self.owner, RecordOwner::Key(_)).then_some(self.partition)
     }
 }
 
-/// Compaction has copied a record: whoever still has the old place takes the new one.
+/// A record that compaction has copied. References to the old location must be updated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Relocation {
-    /// The partition.
+    /// The record's partition.
     pub partition: PartitionId,
-    /// Whose record it is.
+    /// The key or hint that the record belongs to.
     pub owner: RecordOwner,
-    /// Where it was.
+    /// The old location.
     pub from: RecordLocation,
-    /// Where it is, with the same contents and sequence.
+    /// The new location. The contents and sequence number are unchanged.
     pub to: RecordLocation,
 }

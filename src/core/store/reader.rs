@@ -1,6 +1,6 @@
-//! Reading one record by its place, from any thread.
+//! Thread-safe random access to records, with a cache of open segment files.
 
-use super::checkpoint::remove_if_there;
+use super::checkpoint::remove_if_exists;
 use super::codec::{Codec, Undecodable};
 use super::frame::{self, FRAME_HEADER_BYTES, Frame, FrameError, FrameHeader, FramePosition, MAX_FRAME_BYTES};
 use super::identity::{put_marker, verify_marker_name};
@@ -10,38 +10,39 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-/// Most segment files kept open, unless the driver allows more: at 64 MiB each they cover 16 GiB, with a quarter of the
-/// customary 1,024 descriptors of a process. A read from another one opens it first (about 1 us).
+/// Default limit on open segment files. At 64 MiB each they cover 16 GiB and use a quarter of the usual 1,024 file
+/// descriptors. Reading from any other segment costs an extra `open` call (about 1 µs).
 pub const DEFAULT_OPEN_SEGMENTS: usize = 256;
 
-/// Most places remembered of one segment where a record could not be read. That there is one is enough to have
-/// all of it verified; which ones matters only where a checksum fits and the contents do not.
+/// Maximum number of failed offsets tracked per segment. One is enough to trigger a scrub of the whole segment. The
+/// offsets matter only for records that pass the checksum but cannot be decoded.
 const MAX_SUSPECTS: usize = 256;
 
-/// Reads records. Clones share one set of open files.
+/// Reads records by location. Clones share the open files.
 pub struct Reader<D: Disk> {
     disk: Arc<D>,
     codec: Arc<Codec>,
     segments: Arc<RwLock<Segments<D::File>>>,
 }
 
-/// Why a record could not be read. Never "not found": the place is known, so the record was there.
+/// An error from reading a record. It never means that the key is absent, because the record is known to have been
+/// written.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// The disk failed.
+    /// The read failed with an I/O error.
     #[error(transparent)]
     Disk(DiskError),
-    /// The bytes are not the record that was written.
-    #[error("segment {:08x}, offset {}, {} bytes: {reason}", location.segment, location.offset, location.length)]
+    /// The bytes on disk differ from the record that was written.
+    #[error("corrupt record in segment {:08x} at offset {} ({} bytes): {reason}", location.segment, location.offset, location.length)]
     Corrupt {
-        /// Where.
+        /// The record's location.
         location: RecordLocation,
-        /// What is wrong with them.
+        /// The check that failed.
         reason: &'static str,
     },
 }
 
-/// A segment that can be read.
+/// An open segment file and its generation.
 pub(super) struct OpenSegment<F> {
     pub(super) file: Arc<F>,
     pub(super) generation: u64,
@@ -49,35 +50,34 @@ pub(super) struct OpenSegment<F> {
 
 struct Segments<F> {
     marker: Marker,
-    /// Where a record could not be read back, by segment and offset, and nobody has looked closely yet.
+    /// Offsets of failed reads that no scrub has checked yet, by segment.
     suspects: BTreeMap<u32, BTreeSet<u32>>,
-    /// Where one cannot be, and does not count any more.
-    settled: BTreeMap<u32, BTreeSet<u32>>,
-    admitted: BTreeMap<u32, Admitted<F>>,
-    /// Files that were opened so far: the time by which use is told. It stands still while none is, so that
-    /// reading writes to no memory that other threads read.
-    openings: u64,
-    /// Files that are open now.
+    /// Offsets of corrupt records that are no longer needed, by segment.
+    resolved: BTreeMap<u32, BTreeSet<u32>>,
+    registered: BTreeMap<u32, Registered<F>>,
+    /// The number of files opened so far, used as the LRU clock. It advances only when a file is opened, so most reads
+    /// do not write to shared memory.
+    open_count: u64,
+    /// The number of files currently open.
     open_files: usize,
-    /// Most of them.
     max_open_files: usize,
 }
 
-struct Admitted<F> {
+struct Registered<F> {
     generation: u64,
     file: Option<Arc<F>>,
-    /// [`Segments::openings`] when it was last used.
+    /// The value of [`Segments::open_count`] at the last use.
     used: AtomicU64,
 }
 
-/// Whether the next opening is told to verify every record.
+/// The state of the marker file that makes the next recovery verify every record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Marker {
     Absent,
-    /// Until every suspect is settled.
-    Put,
-    /// Whatever is settled: some damage only an opening can deal with.
-    Kept,
+    /// The marker exists until all suspects are resolved.
+    Present,
+    /// The marker stays, because some corruption can only be repaired by recovery.
+    Permanent,
 }
 
 impl<D: Disk> Clone for Reader<D> {
@@ -91,88 +91,92 @@ impl<D: Disk> Reader<D> {
         let segments = Segments {
             marker: Marker::Absent,
             suspects: BTreeMap::new(),
-            settled: BTreeMap::new(),
-            admitted: BTreeMap::new(),
-            openings: 0,
+            resolved: BTreeMap::new(),
+            registered: BTreeMap::new(),
+            open_count: 0,
             open_files: 0,
             max_open_files: DEFAULT_OPEN_SEGMENTS,
         };
         Reader { disk, codec, segments: Arc::new(RwLock::new(segments)) }
     }
 
-    /// From now on at most so many segment files are kept open, by all clones together, instead of
-    /// [`DEFAULT_OPEN_SEGMENTS`]. One at least: the file that is read from.
+    /// Sets the limit on open segment files for all clones. The minimum is 1, and the default is
+    /// [`DEFAULT_OPEN_SEGMENTS`].
     pub fn set_max_open_segments(&self, max_segments: usize) {
-        self.change().max_open_files = max_segments.max(1);
+        self.write_lock().max_open_files = max_segments.max(1);
     }
 
-    /// How payloads are decoded, and encoded.
     pub(super) fn codec(&self) -> &Arc<Codec> {
         &self.codec
     }
 
-    /// Reads and verifies the record at `place`. After a damaged one the next opening verifies all, and
-    /// deals with what is lost (PROTOCOL R8).
-    pub fn read(&self, place: RecordLocation) -> Result<Record, ReadError> {
-        self.heed(place, self.read_again(place))
+    /// Reads and verifies the record at `location`. If it is corrupt, the segment becomes suspect and the next recovery
+    /// verifies all records (clock-reset rule).
+    pub fn read(&self, location: RecordLocation) -> Result<Record, ReadError> {
+        self.track_failure(location, self.read_untracked(location))
     }
 
-    /// The same, for whoever looks closely: nothing comes of an error.
-    pub(super) fn read_again(&self, place: RecordLocation) -> Result<Record, ReadError> {
-        let record = self.frame_at(place, |frame, codec| frame.record(codec))?;
-        record.map_err(|error| undecodable(place, error))
+    /// Like [`Reader::read`], but a failure does not mark the segment as suspect.
+    pub(super) fn read_untracked(&self, location: RecordLocation) -> Result<Record, ReadError> {
+        let record = self.frame_at(location, |frame, codec| frame.record(codec))?;
+        record.map_err(|error| undecodable(location, error))
     }
 
-    /// Reads and verifies the record at `place` if that takes no waiting for the device: none if its segment
-    /// would have to be opened, or if the disk says that its bytes are not at hand.
-    pub fn read_cached(&self, place: RecordLocation) -> Result<Option<Record>, ReadError> {
-        let Some(OpenSegment { file, generation }) = self.opened(place.segment) else { return Ok(None) };
-        let length = (place.length as usize).min(MAX_FRAME_BYTES);
-        let bytes = match self.disk.read_cached(&file, u64::from(place.offset), length) {
-            // Perhaps only what lies behind the frame is unreadable: whoever may wait reads exactly the frame.
+    /// Like [`Reader::read`], but returns `None` if the segment is not open or the read would have to wait for the
+    /// device.
+    pub fn read_cached(&self, location: RecordLocation) -> Result<Option<Record>, ReadError> {
+        let Some(OpenSegment { file, generation }) = self.opened(location.segment) else { return Ok(None) };
+        let length = (location.length as usize).min(MAX_FRAME_BYTES);
+        let bytes = match self.disk.read_cached(&file, u64::from(location.offset), length) {
+            // The error may concern only bytes after the frame. Leave it to a blocking read, which retries with the
+            // exact length.
             Err(error) if error.kind == DiskErrorKind::Failed => None,
             read => read.map_err(ReadError::Disk)?,
         };
         let Some(bytes) = bytes else { return Ok(None) };
-        let frame = frame_in(place, generation, bytes.get(..frame_length(&bytes, place)).unwrap_or(&bytes));
-        let record = frame.and_then(|frame| frame.record(&self.codec).map_err(|error| undecodable(place, error)));
-        self.heed(place, record.map(Some))
+        let frame = frame_in(location, generation, bytes.get(..frame_length(&bytes, location)).unwrap_or(&bytes));
+        let record = frame.and_then(|frame| frame.record(&self.codec).map_err(|error| undecodable(location, error)));
+        self.track_failure(location, record.map(Some))
     }
 
-    /// Shows the frame at `place`, verified, to `see`.
+    /// Verifies the frame at `location` and passes it to `visit`.
     pub(super) fn read_frame<T>(
         &self,
-        place: RecordLocation,
-        see: impl FnOnce(&Frame<'_>, &Codec) -> T,
+        location: RecordLocation,
+        visit: impl FnOnce(&Frame<'_>, &Codec) -> T,
     ) -> Result<T, ReadError> {
-        self.heed(place, self.frame_at(place, see))
+        self.track_failure(location, self.frame_at(location, visit))
     }
 
-    fn frame_at<T>(&self, place: RecordLocation, see: impl FnOnce(&Frame<'_>, &Codec) -> T) -> Result<T, ReadError> {
-        let (generation, bytes) = self.read_bytes(place)?;
-        frame_in(place, generation, &bytes).map(|frame| see(&frame, &self.codec))
+    fn frame_at<T>(
+        &self,
+        location: RecordLocation,
+        visit: impl FnOnce(&Frame<'_>, &Codec) -> T,
+    ) -> Result<T, ReadError> {
+        let (generation, bytes) = self.read_bytes(location)?;
+        frame_in(location, generation, &bytes).map(|frame| visit(&frame, &self.codec))
     }
 
-    /// The bytes at `place`, and the generation of their segment.
-    fn read_bytes(&self, place: RecordLocation) -> Result<(u64, Vec<u8>), ReadError> {
-        let damaged = |what| ReadError::Corrupt { location: place, reason: what };
-        if place.length as usize > MAX_FRAME_BYTES {
-            return Err(damaged("longer than any record"));
+    /// Returns the segment's generation and the bytes at `location`.
+    fn read_bytes(&self, location: RecordLocation) -> Result<(u64, Vec<u8>), ReadError> {
+        let corrupt = |reason| ReadError::Corrupt { location, reason };
+        if location.length as usize > MAX_FRAME_BYTES {
+            return Err(corrupt("length exceeds the maximum frame size"));
         }
-        let OpenSegment { file, generation } = self.file(place.segment)?.ok_or(damaged("no such segment"))?;
-        let bytes = self.frame_bytes(&file, place).map_err(ReadError::Disk)?;
+        let OpenSegment { file, generation } = self.file(location.segment)?.ok_or(corrupt("segment does not exist"))?;
+        let bytes = self.frame_bytes(&file, location).map_err(ReadError::Disk)?;
         Ok((generation, bytes))
     }
 
-    /// The bytes of the frame at `place`, unverified. Its length may be rounded up, and what lies behind
-    /// the frame may be unreadable: then exactly the frame is read.
-    fn frame_bytes(&self, file: &D::File, place: RecordLocation) -> Result<Vec<u8>, DiskError> {
-        let read = |length: usize| self.disk.read_at(file, u64::from(place.offset), length);
-        let mut bytes = match read(place.length as usize) {
+    /// Reads the frame at `location` without verifying it. A rounded-up length may reach into unreadable bytes after
+    /// the frame, so a failed read is retried with the exact length.
+    fn frame_bytes(&self, file: &D::File, location: RecordLocation) -> Result<Vec<u8>, DiskError> {
+        let read = |length: usize| self.disk.read_at(file, u64::from(location.offset), length);
+        let mut bytes = match read(location.length as usize) {
             Err(error) if error.kind == DiskErrorKind::Failed => read(FRAME_HEADER_BYTES)?,
             other => other?,
         };
-        let length = frame_length(&bytes, place);
+        let length = frame_length(&bytes, location);
         if bytes.len() < length && bytes.len() == FRAME_HEADER_BYTES {
             return read(length);
         }
@@ -180,158 +184,160 @@ impl<D: Disk> Reader<D> {
         Ok(bytes)
     }
 
-    /// Remembers where the disk has not given back what was written, and leaves word for the next opening.
-    fn heed<T>(&self, place: RecordLocation, read: Result<T, ReadError>) -> Result<T, ReadError> {
+    /// Marks `location` as suspect if `read` indicates corruption.
+    fn track_failure<T>(&self, location: RecordLocation, read: Result<T, ReadError>) -> Result<T, ReadError> {
         let lost = match &read {
             Ok(_) => false,
             Err(ReadError::Corrupt { .. }) => true,
             Err(ReadError::Disk(error)) => error.kind == DiskErrorKind::Failed,
         };
         if lost {
-            let mut segments = self.change();
-            // Not admitted, it was compacted away: whoever asks has the place of before.
-            if segments.admitted.contains_key(&place.segment) && segments.suspect(place) {
-                // Best effort: the read has failed in any case, and the next one of this record will, too.
+            let mut segments = self.write_lock();
+            // An unregistered segment was compacted away, so the caller's location is merely stale.
+            if segments.registered.contains_key(&location.segment) && segments.suspect(location) {
+                // Best effort: the next read of this record will fail too and try again.
                 let _ = self.mark(&mut segments);
             }
         }
         read
     }
 
-    /// Segments with records that could not be read, and that nobody has looked at closely yet.
+    /// Returns the segments with failed reads that still need a scrub.
     pub fn suspect_segments(&self) -> Vec<u32> {
-        self.look().suspects.keys().copied().collect()
+        self.read_lock().suspects.keys().copied().collect()
     }
 
-    /// Cannot be read, and does not count any more.
-    pub(super) fn is_settled(&self, place: RecordLocation) -> bool {
-        self.look().settled.get(&place.segment).is_some_and(|settled| settled.contains(&place.offset))
+    /// Returns whether the record is known to be corrupt and no longer needed.
+    pub(super) fn is_resolved(&self, location: RecordLocation) -> bool {
+        self.read_lock().resolved.get(&location.segment).is_some_and(|resolved| resolved.contains(&location.offset))
     }
 
-    /// Where in a segment.
+    /// Returns the offsets of failed reads in `segment`.
     pub(super) fn suspects_in(&self, segment: u32) -> BTreeSet<u32> {
-        self.look().suspects.get(&segment).cloned().unwrap_or_default()
+        self.read_lock().suspects.get(&segment).cloned().unwrap_or_default()
     }
 
-    /// Whoever looked closely has found damage: the next opening has to verify until it is settled.
-    pub(super) fn doubt(&self, segment: u32) -> Result<(), DiskError> {
-        let mut segments = self.change();
+    /// Marks `segment` as suspect, so that recovery verifies all records unless the corruption is resolved first.
+    pub(super) fn mark_suspect(&self, segment: u32) -> Result<(), DiskError> {
+        let mut segments = self.write_lock();
         segments.suspects.entry(segment).or_default();
         self.mark(&mut segments)
     }
 
-    /// The next opening has to deal with this segment, and nobody else can.
+    /// Gives up on repairing `segment` online. The verification marker stays until the next recovery.
     pub fn defer_to_recovery(&self, segment: u32) {
-        let mut segments = self.change();
+        let mut segments = self.write_lock();
         segments.suspects.remove(&segment);
-        segments.marker = Marker::Kept;
+        segments.marker = Marker::Permanent;
     }
 
-    /// These suspects of a segment were looked at, and what is lost at these offsets does not count any more.
+    /// Clears the `checked` suspects of a segment and notes that the records at the `lost` offsets are no longer
+    /// needed. Removes the marker file when no suspects remain.
     pub(super) fn resolve_suspects(
         &self,
         segment: u32,
-        looked_at: &BTreeSet<u32>,
+        checked: &BTreeSet<u32>,
         lost: impl Iterator<Item = u32>,
     ) -> Result<(), DiskError> {
-        let mut segments = self.change();
-        let settled = segments.settled.entry(segment).or_default();
-        settled.extend(lost);
-        let settled = settled.clone();
+        let mut segments = self.write_lock();
+        let resolved = segments.resolved.entry(segment).or_default();
+        resolved.extend(lost);
+        let resolved = resolved.clone();
         let rest = segments.suspects.entry(segment).or_default();
-        rest.retain(|offset| !looked_at.contains(offset) && !settled.contains(offset));
+        rest.retain(|offset| !checked.contains(offset) && !resolved.contains(offset));
         if rest.is_empty() {
             segments.suspects.remove(&segment);
         }
-        if segments.suspects.is_empty() && segments.marker == Marker::Put {
+        if segments.suspects.is_empty() && segments.marker == Marker::Present {
             segments.marker = Marker::Absent;
-            return remove_if_there(&*self.disk, &verify_marker_name());
+            return remove_if_exists(&*self.disk, &verify_marker_name());
         }
         Ok(())
     }
 
-    /// Held by the lock, so that a marker is never taken away that another reader has just put.
+    /// Creates the marker file. Runs under the lock so that it cannot race with the marker's removal.
     fn mark(&self, segments: &mut Segments<D::File>) -> Result<(), DiskError> {
         if segments.marker == Marker::Absent {
             put_marker(&*self.disk, &verify_marker_name())?;
-            segments.marker = Marker::Put;
+            segments.marker = Marker::Present;
         }
         Ok(())
     }
 
-    /// Makes a segment readable.
-    pub(super) fn admit(&self, segment: u32, generation: u64, file: Option<Arc<D::File>>) {
-        let mut segments = self.change();
+    /// Registers a segment for reading.
+    pub(super) fn register(&self, segment: u32, generation: u64, file: Option<Arc<D::File>>) {
+        let mut segments = self.write_lock();
         segments.forget(segment);
-        segments.admitted.insert(segment, Admitted { generation, file: None, used: AtomicU64::new(0) });
+        segments.registered.insert(segment, Registered { generation, file: None, used: AtomicU64::new(0) });
         if let Some(file) = file {
-            segments.keep(segment, file);
+            segments.cache_file(segment, file);
         }
     }
 
-    /// Makes a segment unreadable: its file goes. Reads that have begun end as they would have.
-    pub(super) fn forget(&self, segment: u32) {
-        let mut segments = self.change();
+    /// Unregisters a segment and closes its file. Reads in flight are unaffected.
+    pub(super) fn unregister(&self, segment: u32) {
+        let mut segments = self.write_lock();
         segments.forget(segment);
-        segments.settled.remove(&segment);
+        segments.resolved.remove(&segment);
     }
 
-    /// The file of a segment and the generation its checksums are bound to; none if it is not admitted.
+    /// Returns a segment's file, opening it if necessary. Returns `None` if the segment is not registered.
     pub(super) fn file(&self, segment: u32) -> Result<Option<OpenSegment<D::File>>, ReadError> {
         if let Some(open) = self.opened(segment) {
             return Ok(Some(open));
         }
-        let Some(generation) = self.look().admitted.get(&segment).map(|admitted| admitted.generation) else {
+        let Some(generation) = self.read_lock().registered.get(&segment).map(|registered| registered.generation) else {
             return Ok(None);
         };
-        // Without the lock: others read from segments that are open.
+        // Open without holding the lock, so that reads from other segments continue.
         let file = Arc::new(self.disk.open(&segment_name(segment)).map_err(ReadError::Disk)?);
-        self.change().keep(segment, file.clone());
+        self.write_lock().cache_file(segment, file.clone());
         Ok(Some(OpenSegment { file, generation }))
     }
 
     fn opened(&self, segment: u32) -> Option<OpenSegment<D::File>> {
-        let segments = self.look();
-        let admitted = segments.admitted.get(&segment)?;
-        let file = admitted.file.clone()?;
-        if admitted.used.load(Ordering::Relaxed) != segments.openings {
-            admitted.used.store(segments.openings, Ordering::Relaxed);
+        let segments = self.read_lock();
+        let registered = segments.registered.get(&segment)?;
+        let file = registered.file.clone()?;
+        if registered.used.load(Ordering::Relaxed) != segments.open_count {
+            registered.used.store(segments.open_count, Ordering::Relaxed);
         }
-        Some(OpenSegment { file, generation: admitted.generation })
+        Some(OpenSegment { file, generation: registered.generation })
     }
 
-    fn look(&self) -> RwLockReadGuard<'_, Segments<D::File>> {
+    fn read_lock(&self) -> RwLockReadGuard<'_, Segments<D::File>> {
         self.segments.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn change(&self) -> RwLockWriteGuard<'_, Segments<D::File>> {
+    fn write_lock(&self) -> RwLockWriteGuard<'_, Segments<D::File>> {
         self.segments.write().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// How long the frame that begins with these bytes is, by its own header; never longer than its place.
-fn frame_length(bytes: &[u8], place: RecordLocation) -> usize {
-    FrameHeader::parse(bytes).map_or(place.length as usize, |header| header.frame_bytes().min(place.length as usize))
+/// Returns the frame length from the header in `bytes`, capped at the length of `location`.
+fn frame_length(bytes: &[u8], location: RecordLocation) -> usize {
+    FrameHeader::parse(bytes)
+        .map_or(location.length as usize, |header| header.frame_bytes().min(location.length as usize))
 }
 
-/// The frame that fills the bytes at `place`, verified.
-fn frame_in(place: RecordLocation, generation: u64, bytes: &[u8]) -> Result<Frame<'_>, ReadError> {
-    let damaged = |what| ReadError::Corrupt { location: place, reason: what };
-    let seat = FramePosition { segment: place.segment, generation, offset: place.offset };
-    frame::verify(seat, bytes).map_err(|error| match error {
-        FrameError::Damaged => damaged("the checksum does not fit"),
-        FrameError::UnknownFormat(_) => damaged("unknown record format"),
+/// Verifies the frame read from `location`.
+fn frame_in(location: RecordLocation, generation: u64, bytes: &[u8]) -> Result<Frame<'_>, ReadError> {
+    let corrupt = |reason| ReadError::Corrupt { location, reason };
+    let position = FramePosition { segment: location.segment, generation, offset: location.offset };
+    frame::verify(position, bytes).map_err(|error| match error {
+        FrameError::Corrupt => corrupt("checksum mismatch"),
+        FrameError::UnknownFormat(_) => corrupt("unsupported record format"),
     })
 }
 
-fn undecodable(place: RecordLocation, why: Undecodable) -> ReadError {
-    ReadError::Corrupt { location: place, reason: why.what() }
+fn undecodable(location: RecordLocation, error: Undecodable) -> ReadError {
+    ReadError::Corrupt { location, reason: error.reason() }
 }
 
 impl<F> Segments<F> {
-    /// Notes a suspect; false if it is settled. Of many in one segment some are enough: all of it is looked at.
+    /// Records a failed read. Returns `false` if the record is already resolved.
     fn suspect(&mut self, RecordLocation { segment, offset, .. }: RecordLocation) -> bool {
-        if self.settled.get(&segment).is_some_and(|settled| settled.contains(&offset)) {
+        if self.resolved.get(&segment).is_some_and(|resolved| resolved.contains(&offset)) {
             return false;
         }
         let suspects = self.suspects.entry(segment).or_default();
@@ -342,24 +348,24 @@ impl<F> Segments<F> {
     }
 
     fn forget(&mut self, segment: u32) {
-        let file = self.admitted.remove(&segment).and_then(|admitted| admitted.file);
+        let file = self.registered.remove(&segment).and_then(|registered| registered.file);
         self.open_files -= usize::from(file.is_some());
     }
 
-    fn keep(&mut self, segment: u32, file: Arc<F>) {
-        // Opened without the lock, it may be gone by now: a handle would keep its space.
-        let Some(admitted) = self.admitted.get_mut(&segment) else { return };
-        self.openings += 1;
-        *admitted.used.get_mut() = self.openings;
-        self.open_files += usize::from(admitted.file.replace(file).is_none());
+    fn cache_file(&mut self, segment: u32, file: Arc<F>) {
+        // The segment may have been deleted while it was being opened. Caching the handle would pin its disk space.
+        let Some(registered) = self.registered.get_mut(&segment) else { return };
+        self.open_count += 1;
+        *registered.used.get_mut() = self.open_count;
+        self.open_files += usize::from(registered.file.replace(file).is_none());
         while self.open_files > self.max_open_files {
             self.close_oldest();
         }
     }
 
     fn close_oldest(&mut self) {
-        let open = self.admitted.values_mut().filter(|admitted| admitted.file.is_some());
-        if let Some(oldest) = open.min_by_key(|admitted| admitted.used.load(Ordering::Relaxed)) {
+        let open = self.registered.values_mut().filter(|registered| registered.file.is_some());
+        if let Some(oldest) = open.min_by_key(|registered| registered.used.load(Ordering::Relaxed)) {
             oldest.file = None;
             self.open_files -= 1;
         }
@@ -374,25 +380,29 @@ mod tests {
     use crate::store::memory::MemoryDisk;
 
     #[test]
-    fn of_more_segments_than_may_be_open_the_one_not_read_for_longest_is_closed() {
+    fn least_recently_used_segment_is_closed_first() {
         let disk = Arc::new(MemoryDisk::default());
         let codec = Codec::new(Compression::None.into(), DataKeys::default());
         let reader = Reader::new(disk.clone(), Arc::new(codec));
         reader.set_max_open_segments(3);
         for segment in 1..=5 {
             disk.create(&segment_name(segment)).unwrap();
-            reader.admit(segment, 0, None);
+            reader.register(segment, 0, None);
         }
         let read = |segments: &[u32]| {
             segments.iter().for_each(|segment| assert!(reader.file(*segment).unwrap().is_some()));
-            let open = reader.look();
-            open.admitted.iter().filter(|(_, admitted)| admitted.file.is_some()).map(|(segment, _)| *segment).collect()
+            let open = reader.read_lock();
+            open.registered
+                .iter()
+                .filter(|(_, registered)| registered.file.is_some())
+                .map(|(segment, _)| *segment)
+                .collect()
         };
         let open: Vec<u32> = read(&[1, 2, 3]);
         assert_eq!(open, [1, 2, 3]);
         assert_eq!(read(&[1, 4]), [1, 3, 4]);
         reader.set_max_open_segments(1);
         assert_eq!(read(&[5]), [5]);
-        assert_eq!(reader.look().open_files, 1);
+        assert_eq!(reader.read_lock().open_files, 1);
     }
 }

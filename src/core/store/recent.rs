@@ -1,64 +1,63 @@
-//! Which key a recent dot belongs to: how an exchange finds what a peer lacks.
+//! Maps recent dots to their keys, so that anti-entropy can find the keys that a peer lacks.
 
 use crate::base::Key;
 use crate::causal::Dot;
 use std::collections::VecDeque;
 
-/// Most recent dots remembered per partition. Beyond it the oldest are forgotten, and an exchange that misses them
-/// falls back to a full listing. What was lost on the way is seldom more; a node that was away gets hints. These are 5 KiB, so
-/// 5 MiB for a node with 1,024 busy partitions; keys too long to lie in place come on top.
+/// Maximum number of dots kept per partition. Anti-entropy falls back to a full sync if it needs an older one. That is
+/// rare, because hinted handoff covers longer outages. Costs 5 KiB per busy partition, plus keys too long to store
+/// inline.
 const MAX_RECENT_DOTS: usize = 128;
 
-/// The dots that came last, with their keys.
+/// The most recent dots of a partition, with their keys.
 ///
-/// One row, searched from its end: a search is for a dot that a peer lacks, and that is rare; a dot arrives with every
-/// write. One that arrives twice is in it twice, with the same key.
+/// This is a ring buffer with linear search, because every write inserts but lookups are rare. It may hold duplicates.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RecentDots {
-    /// In order of arrival, oldest first.
-    arrivals: VecDeque<(Dot, Key)>,
+    /// Oldest first.
+    dots: VecDeque<(Dot, Key)>,
 }
 
 impl RecentDots {
-    /// The key a dot belongs to, if that is remembered.
+    /// Returns the key that `dot` belongs to, if the dot is still in the buffer.
     pub fn key_of(&self, dot: Dot) -> Option<&Key> {
-        self.arrivals.iter().rev().find(|(arrived, _)| *arrived == dot).map(|(_, key)| key)
+        self.dots.iter().rev().find(|(other, _)| *other == dot).map(|(_, key)| key)
     }
 
-    /// How many there are.
+    /// Returns the number of dots.
     pub fn len(&self) -> usize {
-        self.arrivals.len()
+        self.dots.len()
     }
 
-    /// There is none.
+    /// Returns whether the buffer is empty.
     pub fn is_empty(&self) -> bool {
-        self.arrivals.is_empty()
+        self.dots.is_empty()
     }
 
-    /// Fetches both ends into the processor's cache: the next dot to arrive changes them.
+    /// Prefetches both ends of the buffer, which the next insertion modifies, into the CPU cache.
     pub fn prefetch(&self) {
         let counter = |(dot, _): &(Dot, Key)| dot.counter;
-        std::hint::black_box((self.arrivals.front().map(counter), self.arrivals.back().map(counter)));
+        std::hint::black_box((self.dots.front().map(counter), self.dots.decoded().map(counter)));
     }
 
-    /// Remembers the newest.
-    pub(super) fn arrived(&mut self, dot: Dot, key: &Key) {
-        // Room first: a full row would grow to twice its size for one dot more.
-        self.forget(MAX_RECENT_DOTS - 1);
-        self.arrivals.push_back((dot, key.clone()));
+    /// Adds the newest dot, evicting the oldest if the buffer is full.
+    pub(super) fn push(&mut self, dot: Dot, key: &Key) {
+        // Evict first, or a full buffer would double its capacity.
+        self.truncate(MAX_RECENT_DOTS - 1);
+        self.dots.push_back((dot, key.clone()));
     }
 
-    /// Remembers one that is older than all others, while there is room.
-    pub(super) fn recall(&mut self, dot: Dot, key: &Key) {
-        if self.arrivals.len() < MAX_RECENT_DOTS {
-            self.arrivals.push_front((dot, key.clone()));
+    /// Adds a dot that is older than all others, unless the buffer is full.
+    pub(super) fn add_oldest(&mut self, dot: Dot, key: &Key) {
+        if self.dots.len() < MAX_RECENT_DOTS {
+            self.dots.push_front((dot, key.clone()));
         }
     }
 
-    /// Forgets the oldest above `limit`.
-    pub(super) fn forget(&mut self, limit: usize) {
-        let excess = self.arrivals.len().saturating_sub(limit);
-        self.arrivals.drain(..excess);
+    /// Evicts the oldest dots until at most `limit` remain.
+    pub(super) fn truncate(&mut self, limit: usize) {
+        let excess = self.dots.len().saturating_sub(limit);
+        self.dots.drain(..excess);
     }
 }
 
@@ -75,36 +74,36 @@ mod tests {
         Key::new(format!("key-{counter}")).unwrap()
     }
 
-    fn remembered(recent: &RecentDots) -> Vec<u64> {
+    fn known(recent: &RecentDots) -> Vec<u64> {
         (0..1_000).filter(|counter| recent.key_of(dot(*counter)) == Some(&key(*counter))).collect()
     }
 
     #[test]
-    fn the_oldest_make_room_and_what_is_older_still_comes_in_only_where_there_is_some() {
+    fn oldest_dots_are_evicted_and_older_ones_added_only_if_there_is_room() {
         let mut recent = RecentDots::default();
         let limit = MAX_RECENT_DOTS as u64;
         for counter in 100..110 {
-            recent.arrived(dot(counter), &key(counter));
+            recent.push(dot(counter), &key(counter));
         }
         for counter in (0..100).rev() {
-            recent.recall(dot(counter), &key(counter));
+            recent.add_oldest(dot(counter), &key(counter));
         }
-        assert_eq!(remembered(&recent), (0..110).collect::<Vec<_>>());
+        assert_eq!(known(&recent), (0..110).collect::<Vec<_>>());
         for counter in 110..500 {
-            recent.arrived(dot(counter), &key(counter));
+            recent.push(dot(counter), &key(counter));
         }
-        recent.recall(dot(0), &key(0));
-        assert_eq!(remembered(&recent), (500 - limit..500).collect::<Vec<_>>());
-        recent.forget(3);
-        assert_eq!((remembered(&recent), recent.len()), (vec![497, 498, 499], 3));
+        recent.add_oldest(dot(0), &key(0));
+        assert_eq!(known(&recent), (500 - limit..500).collect::<Vec<_>>());
+        recent.truncate(3);
+        assert_eq!((known(&recent), recent.len()), (vec![497, 498, 499], 3));
         assert_eq!(recent.key_of(Dot { actor: Actor(9), counter: 499 }), None);
     }
 
     #[test]
-    fn a_row_that_is_full_grows_no_more() {
+    fn full_buffer_does_not_grow() {
         assert_eq!(size_of::<(Dot, Key)>(), 40);
         let mut recent = RecentDots::default();
-        (1..10_000).for_each(|counter| recent.arrived(dot(counter), &key(counter)));
-        assert_eq!((recent.len(), recent.arrivals.capacity()), (MAX_RECENT_DOTS, MAX_RECENT_DOTS));
+        (1..10_000).for_each(|counter| recent.push(dot(counter), &key(counter)));
+        assert_eq!((recent.len(), recent.dots.capacity()), (MAX_RECENT_DOTS, MAX_RECENT_DOTS));
     }
 }

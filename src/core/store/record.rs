@@ -1,4 +1,4 @@
-//! The log's vocabulary: the only ways a replica's durable state changes.
+//! Log records. Every change to a replica's durable state is one of these.
 
 use super::Sequence;
 use crate::base::{Key, NodeId};
@@ -6,81 +6,81 @@ use crate::causal::{DotSet, Filled, Object};
 use crate::ring::PartitionId;
 use serde::{Deserialize, Serialize};
 
-/// One step of one partition's durable state. Replaying the log's records in order of their sequence
-/// gives the state back.
+/// One change to one partition. Replaying all records in sequence order reproduces the durable state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
-    /// Whose state changes.
+    /// The partition that changes.
     pub partition: PartitionId,
-    /// How.
+    /// The change.
     pub body: Body,
 }
 
-/// What a record says.
+/// The change that a record makes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Body {
-    /// A key's new state, together with the dots that enter the clock by it.
+    /// Replaces the state of a key and adds dots to the clock.
     Object {
         /// The key.
         key: Key,
-        /// Its state, stripped against a clock that is durable before this record.
+        /// The key's new state, stripped against a clock that is durable before this record.
         object: Object,
-        /// Dots whose effect this record is; they enter the clock with it, never apart.
+        /// The dots that this record adds to the clock, atomically with the key's state.
         dots: DotSet,
-        /// The store's own counter in this partition, if this record minted one.
+        /// The new value of the local counter, if this write allocated a dot.
         allocated: Option<u64>,
     },
-    /// An exchange's end: dots whose effects all precede this record (PROTOCOL R2).
+    /// Adds dots to the clock at the end of anti-entropy. All their data precedes this record (anti-entropy commit
+    /// rule).
     Join {
-        /// The dots.
+        /// The dots to add.
         dots: DotSet,
     },
-    /// Own dots burnt by a failed append: seen, without effect (PROTOCOL R3).
+    /// Adds the dots of failed local appends to the clock, without data (failed-append rule).
     Void {
-        /// The burnt dots.
+        /// The aborted dots.
         dots: DotSet,
-        /// The own counter, at least the highest of them.
+        /// The local counter, which is at least the highest aborted dot.
         allocated: u64,
     },
-    /// A write held for primaries that could not be reached.
+    /// Stores a write for primaries that were unreachable.
     Hint(HintBody),
-    /// A hint's target has it durably (PROTOCOL R5).
+    /// Records that a target has durably stored a hint (hint-retention rule).
     HintDone {
-        /// The hint: the sequence of its record.
+        /// The sequence number of the hint's record.
         hint: Sequence,
-        /// Who has it.
+        /// The node that acknowledged the hint.
         target: NodeId,
     },
-    /// From here on this replica is complete in the partition (PROTOCOL R6).
+    /// Marks this replica of the partition as complete (complete-replica rule).
     Complete,
-    /// The clock is replaced by what was read back intact, and the replica is filling (PROTOCOL R8).
-    /// Written by the store when it opens after damage, and by the node for what it has lost or gained.
+    /// Replaces the clock and marks the replica as bootstrapping (clock-reset rule). Written by recovery after
+    /// corruption, and by the node when it loses records or gains a partition.
     Reset {
-        /// The dots of live versions read back intact.
+        /// The new clock. After corruption it holds only the dots of intact live versions.
         clock: DotSet,
     },
-    /// The partition is not this node's any more: whatever lies before this record of its keys counts for nothing, its
-    /// clock claims nothing, and the replica is filling. The counter stays (PROTOCOL R9), and so do hints.
+    /// Discards a partition that this node no longer owns. Earlier object records become obsolete, the clock is cleared
+    /// and the replica is no longer complete. Hints and the counter are kept (unique-dot rule).
     Drop,
 }
 
-/// A hint: one write, one record, whatever the number of its targets (PROTOCOL R11).
+/// A hint. One record holds the write for all of its targets (fallback-record rule).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HintBody {
-    /// Primaries it is held for.
+    /// The primaries that must receive the write.
     pub targets: Vec<NodeId>,
     /// The key.
     pub key: Key,
-    /// The key's whole state, filled.
+    /// The key's state with its context filled.
     pub state: Filled,
-    /// Dots whose effect this is.
+    /// The dots of the write.
     pub dots: DotSet,
-    /// The holder's own counter in the partition, if it coordinated the write itself.
+    /// The new value of the local counter, if this node coordinated the write.
     pub allocated: Option<u64>,
 }
 
 impl Body {
-    /// The key whose slot this record fills, if any.
+    /// Returns the key whose index entry this record replaces, if any.
     pub fn slot_key(&self) -> Option<&Key> {
         match self {
             Body::Object { key, .. } => Some(key),
@@ -88,7 +88,7 @@ impl Body {
         }
     }
 
-    /// The key that it is about, if any.
+    /// Returns the key of an object or hint record.
     pub(super) fn key(&self) -> Option<&Key> {
         match self {
             Body::Object { key, .. } => Some(key),

@@ -1,4 +1,4 @@
-//! What an opening found and decided, for the node and for the operator.
+//! The results of recovery.
 
 use super::{DiskError, PartitionTable, ReadError, RecordLocation, Sequence};
 use crate::base::{Key, NodeId};
@@ -7,193 +7,197 @@ use crate::ring::PartitionId;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// The state of a store as its log gives it back. All of it is durable.
+/// The state rebuilt from the log. All of it is durable.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Recovered {
-    /// Under which new dots are minted.
+    /// The actor under which new dots are allocated.
     pub actor: Actor,
-    /// Whether that actor is the one of before.
+    /// Whether the store kept its previous actor.
     pub outcome: OpenOutcome,
-    /// Partitions with at least one record.
+    /// The tables of all partitions that have at least one record.
     pub tables: BTreeMap<PartitionId, PartitionTable>,
-    /// Hints with a target that has not got them yet.
+    /// The hints that some target has not acknowledged yet.
     pub hints: BTreeMap<Sequence, RecoveredHint>,
-    /// Partitions without a table are complete: born so, and never reset.
+    /// Whether partitions without a table are complete. True for a store that was created complete and has never been
+    /// reset or restored.
     pub complete_by_default: bool,
-    /// What was cut, damaged or set aside.
+    /// The problems that recovery found.
     pub findings: Vec<Finding>,
 }
 
 impl Recovered {
-    /// What a new store gives whose partitions are complete from the beginning.
+    /// Returns the state of a new store whose partitions are complete.
     pub fn empty(actor: Actor) -> Recovered {
         let (tables, hints, findings) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
         Recovered { actor, outcome: OpenOutcome::New, tables, hints, complete_by_default: true, findings }
     }
 }
 
-/// How the store came to its actor (PROTOCOL R9).
+/// Whether recovery kept the store's actor (unique-dot rule).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OpenOutcome {
-    /// A new directory.
+    /// The directory held no store.
     New,
-    /// Every counter is proven: the actor of before.
+    /// All counters were recovered with certainty, so the actor is kept.
     SameActor,
-    /// Something may be forgotten: a new actor.
+    /// Some allocated dots may have been lost, so the store uses a new actor.
     NewActor {
-        /// What may be.
+        /// The reason why dots may have been lost.
         reason: RotationReason,
     },
 }
 
-/// Why a store that has records goes on under a new actor.
+/// The reason why recovery gave an existing store a new actor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RotationReason {
-    /// Records or a segment that were durable are gone or unreadable. All partitions are reset.
+    /// Durable records or segments are missing or corrupt. All clocks are reset.
     Damage,
-    /// A write or sync failed in the last process, or an earlier repair was cut short. All partitions are reset.
+    /// A write or sync failed in the last process, or an earlier repair was interrupted. All clocks are reset.
     Poisoned,
-    /// The directory is a copy of the one the log was written in. All partitions are reset.
+    /// The directory is a file-level copy of another one. All clocks are reset.
     Copied,
-    /// The directory is a backup. Clocks and data are those of an earlier instant, whole and in accord: clocks are
-    /// kept, and all partitions fill again.
+    /// The directory is a backup. Its clocks and data are consistent but old, so the clocks are kept and all partitions
+    /// bootstrap.
     Restored,
-    /// The identity is missing, damaged or older than the log. All partitions are reset.
+    /// The manifest is missing, corrupt or older than the log. All clocks are reset.
     IdentityLost,
-    /// The machine restarted without a clean end, and writes were not synced. A suffix may be lost,
-    /// clocks and data alike; nothing is reset.
+    /// The machine rebooted while the log was open without `fsync`. The end of the log may be lost, but clocks and data
+    /// still agree, so the clocks are kept.
     MachineRestart,
-    /// The last write is torn. Damage to the last answered batch would look the same, so the counters
-    /// are not proven; nothing is reset.
+    /// The last write is incomplete. Corruption of the last acknowledged batch would look the same, so the counters are
+    /// uncertain. The clocks are kept.
     TornTail,
 }
 
 impl RotationReason {
-    /// Must clocks shrink to what was read back intact (PROTOCOL R8)?
+    /// Returns whether clocks must be reduced to the dots of intact live versions (clock-reset rule).
     pub fn resets_clocks(self) -> bool {
         !matches!(self, RotationReason::Restored | RotationReason::MachineRestart | RotationReason::TornTail)
     }
 
-    /// May others have counted on records that are gone? Then nothing here counts towards R until it was compared
-    /// with theirs (PROTOCOL R6).
+    /// Returns whether acknowledged records may be missing. If so, this replica must bootstrap before it counts toward
+    /// read quorums (complete-replica rule).
     pub fn requires_bootstrap(self) -> bool {
         self.resets_clocks() || self == RotationReason::Restored
     }
 }
 
-/// A hint whose hand-off goes on after a restart. Its value stays on disk.
+/// A pending hint found by recovery. Its value stays on disk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecoveredHint {
-    /// The partition.
+    /// The partition of the hinted key.
     pub partition: PartitionId,
-    /// Targets that have not got it yet; never empty.
+    /// The targets that have not acknowledged the hint. Never empty.
     pub targets: Vec<NodeId>,
-    /// The key.
+    /// The hinted key.
     pub key: Key,
-    /// The dots whose effect it is.
+    /// The dots of the hinted write.
     pub dots: DotSet,
-    /// The state it holds, without the values: a fallback's next write of the key builds on it.
+    /// The hinted state without its values. The fallback's next write to the key builds on it.
     pub outline: Outline,
-    /// Where its record is; its length is what the hint costs.
+    /// The location of the hint's record. Its length is used as the hint's size.
     pub location: RecordLocation,
 }
 
-/// One thing that recovery saw and the operator should hear of.
+/// A problem found in the data directory, to be reported to the operator.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Finding {
-    /// What.
+    /// The kind of problem.
     pub kind: FindingKind,
-    /// The segment; 0 when it is about none.
+    /// The affected segment, or 0 if there is none.
     pub segment: u32,
-    /// First byte of it in the segment's file.
+    /// The offset of the affected bytes in the segment file.
     pub offset: u64,
-    /// How many bytes.
+    /// The number of affected bytes.
     pub bytes: u64,
 }
 
-/// What a finding is about.
+/// The kind of a [`Finding`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FindingKind {
-    /// The last write did not reach the disk whole. It was never durable, or looks as if; it was cut.
+    /// The last write reached the disk only in part and was discarded. Nothing indicates that it was ever durable.
     TornTail,
-    /// Bytes that are no record, in the midst of the log. The file is left as it is.
+    /// Bytes in the middle of the log are not a valid frame. The file is left unchanged.
     DamagedBytes,
-    /// The disk reports an error for these bytes.
+    /// Reading these bytes fails with an I/O error.
     UnreadableBytes,
-    /// Records that were durable are gone; `offset` is the first lost sequence, `bytes` how many.
+    /// Durable records are missing. Here `offset` is the first lost sequence number and `bytes` is the number of
+    /// records.
     LostRecords,
-    /// A segment that held answered records is gone, or its header is unreadable (it is then renamed).
+    /// A segment with acknowledged records is missing, or was quarantined because its header is unreadable.
     LostSegment,
-    /// A segment that was begun and never answered for; removed.
+    /// A segment was created but never held an acknowledged record. Recovery deletes it.
     UnfinishedSegment,
-    /// A segment that the manifest has done with, or does not know yet: compacted away, or a compaction
-    /// that was not finished; removed.
+    /// A segment is not in the manifest, because it is the input of a finished compaction or the output of an
+    /// interrupted one. Recovery deletes it.
     SpentSegment,
-    /// The key file of this segment is gone or damaged; written anew from the segment.
+    /// The segment's key file is missing or corrupt. Recovery rebuilds it.
     DamagedKeyFile,
-    /// The checkpoint is gone or damaged; the whole log was read instead.
+    /// The checkpoint is missing or corrupt. Recovery scans the whole log instead.
     DamagedCheckpoint,
 }
 
 impl Finding {
-    /// A finding about a segment as a whole; 0 for none.
+    /// Returns a finding about a whole segment. Pass 0 if no segment is affected.
     pub(super) fn of_segment(kind: FindingKind, segment: u32) -> Finding {
         Finding { kind, segment, offset: 0, bytes: 0 }
     }
 }
 
-/// Why a store could not be opened. Nothing was changed that a later opening would miss.
+/// An error from opening a store. A failed attempt loses nothing that a later one needs.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {
-    /// Another process holds the directory.
+    /// Another process has locked the directory.
     #[error("the data directory is in use by another process")]
     Locked,
-    /// A backup that was cut short.
-    #[error("a backup that was not finished: files are missing; take another one")]
+    /// The directory is an interrupted backup.
+    #[error("the directory is an incomplete backup; take a new backup")]
     UnfinishedBackup,
-    /// A file of a later version of Dunlin.
-    #[error("{file} has format {format}, which this version does not know; use the version that wrote it")]
+    /// A file was written by a newer version of Dunlin.
+    #[error("{file} has unsupported format version {format}; use the version of Dunlin that wrote it")]
     UnknownFormat {
-        /// The file.
+        /// The file name.
         file: String,
-        /// The format it says it has.
+        /// The format version found in the file.
         format: u32,
     },
-    /// The directory is encrypted, and no key was given.
-    #[error("the directory is encrypted, and no key is given (storage.encryption_key_file)")]
+    /// The directory is encrypted, but no master key was given.
+    #[error("the data directory is encrypted; set storage.encryption_key_file")]
     KeyNeeded,
-    /// The keys given are not those of the directory.
-    #[error("none of the keys given (storage.encryption_key_file) opens data key {number} of the directory")]
+    /// None of the given master keys can unwrap one of the directory's data keys.
+    #[error("no key in storage.encryption_key_file can decrypt data key {number} of this data directory")]
     WrongKey {
-        /// The first that does not open.
+        /// The number of the first data key that could not be unwrapped.
         number: u8,
     },
-    /// Segments are there whose data key is not.
-    #[error("segments are encrypted under data key {number}, which the file `keys` does not have; put that file back")]
+    /// Some segments are encrypted with a data key that is not in the `keys` file.
+    #[error("segments are encrypted with data key {number}, which is missing from the `keys` file; restore that file")]
     MissingKey {
-        /// The data key.
+        /// The number of the missing data key.
         number: u8,
     },
-    /// The file `keys` cannot be read.
-    #[error("both copies in the file `keys` are damaged; put that file back")]
+    /// Both copies of the data keys in the `keys` file are corrupt.
+    #[error("both copies of the data keys in the `keys` file are corrupt; restore that file")]
     CorruptKeys,
-    /// Segments under all the data keys that have a number are still there.
-    #[error("255 data keys are in use; let compaction encrypt the directory anew before another is drawn")]
+    /// All 255 data key numbers are in use.
+    #[error(
+        "all 255 data keys are in use; let compaction re-encrypt old segments before rotating the master key again"
+    )]
     TooManyKeys,
-    /// A record whose checksum fits and whose contents mean nothing: written by something else.
-    #[error("record {} in segment {:08x} at {} is intact but not understood", sequence.0, location.segment, location.offset)]
+    /// A record has a valid checksum but cannot be decoded.
+    #[error("record {} in segment {:08x} at offset {} has a valid checksum but cannot be decoded", sequence.0, location.segment, location.offset)]
     UndecodableRecord {
-        /// Which.
+        /// The record's sequence number.
         sequence: Sequence,
-        /// Where.
+        /// The record's location.
         location: RecordLocation,
     },
-    /// A record was intact at the first look and not at the second.
+    /// A record that recovery needs could not be read.
     #[error(transparent)]
     Read(#[from] ReadError),
-    /// The disk failed or is full.
+    /// A disk operation failed.
     #[error(transparent)]
     Disk(#[from] DiskError),
 }

@@ -1,11 +1,11 @@
-//! An opening half-way: from the verdict to an open store.
+//! Executes a recovery plan: replays the unsealed segments, rebuilds the tables and writes the new manifest.
 
 use super::checkpoint::checkpoint_name;
 use super::checkpoint::is_checkpoint;
 use super::codec::Codec;
 use super::compaction::Compacted;
 use super::frame::EncodedRecord;
-use super::gather::Gathered;
+use super::gather::IndexBuilder;
 use super::identity::{
     InitialState, Manifest, genesis_name, poison_marker_name, put_marker, sync_directory, verify_marker_name,
 };
@@ -14,7 +14,7 @@ use super::key_file::segment_of_key_file;
 use super::log::{Phase, Settings, poisoned_by};
 use super::next_segment::Haste;
 use super::reader::OpenSegment;
-use super::scan::{Framed, Window};
+use super::scan::{FrameRef, Window};
 use super::segment::{is_unfinished, quarantine_name, segment_name};
 use super::setback::RecoveryError;
 use super::survey::{DirectoryScan, SegmentDefect};
@@ -31,73 +31,75 @@ use crate::ring::PartitionId;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// Bytes of the unproven tail copied at once: bounds memory, costs nothing in speed.
+/// Batch size for rewriting records that may not be durable. Bounds memory use.
 const COPY_BYTES: usize = 8 << 20;
 
-/// Smallest segment: a header and a few records. Tests use it; below it every record would roll.
+/// Minimum segment size: a header and a few records.
 const MIN_SEGMENT_BYTES: u32 = 4096;
 
-/// An opening half-way.
+/// A recovery attempt in progress.
 pub(super) struct Recovery<D: Disk> {
     log: Log<D>,
-    survey: DirectoryScan,
-    verdict: RecoveryPlan,
-    care: VerifyLevel,
-    /// So far only what recent records say of dots and keys.
+    dir_scan: DirectoryScan,
+    plan: RecoveryPlan,
+    level: VerifyLevel,
+    /// Holds only the recent dots until the indexes are rebuilt.
     tables: BTreeMap<PartitionId, PartitionTable>,
     findings: Vec<Finding>,
 }
 
-/// The state of everything that is not per key at the end of the log, and what is written to get there.
-struct Claimed {
-    tracker: MetaState,
-    gathered: Gathered,
+/// The partition metadata and the indexes as of the end of the log.
+struct Rebuilt {
+    meta_state: MetaState,
+    indexes: IndexBuilder,
 }
 
 impl<D: Disk> Recovery<D> {
-    /// Takes the identity to go on under. What a crash from here on must not forget is written first.
+    /// Starts recovery under the new `manifest`. First persists the decision to change the actor, so that a crash
+    /// during recovery cannot undo it.
     pub(super) fn begin(
         disk: Arc<D>,
         options: &OpenOptions,
-        identity: Manifest,
-        survey: DirectoryScan,
-        verdict: RecoveryPlan,
-        care: VerifyLevel,
+        manifest: Manifest,
+        dir_scan: DirectoryScan,
+        plan: RecoveryPlan,
+        level: VerifyLevel,
         codec: &Arc<Codec>,
     ) -> Result<Self, OpenError> {
-        // A backup's clocks are kept only if all that they claim is there.
-        let doubted = if survey.doubted || verdict.restores() { VerifyLevel::Verifying } else { VerifyLevel::Trusting };
-        let care = if verdict.resets() { VerifyLevel::Resetting } else { care.max(doubted) };
-        match verdict.opening {
-            _ if verdict.resets() => put_marker(&*disk, &poison_marker_name())?,
-            // Cut short, it is a backup still.
-            _ if verdict.restores() => {}
-            super::OpenOutcome::NewActor { .. } => identity.replace(&*disk)?,
+        // A backup's clocks may be kept only if all of its records are intact.
+        let needs_verification =
+            if dir_scan.needs_verification || plan.restores() { VerifyLevel::AllRecords } else { VerifyLevel::Minimal };
+        let level = if plan.resets() { VerifyLevel::ResetClocks } else { level.max(needs_verification) };
+        match plan.outcome {
+            _ if plan.resets() => put_marker(&*disk, &poison_marker_name())?,
+            // Write nothing yet, so that an interrupted restore leaves a valid backup.
+            _ if plan.restores() => {}
+            super::OpenOutcome::NewActor { .. } => manifest.replace(&*disk)?,
             super::OpenOutcome::New | super::OpenOutcome::SameActor => {}
         }
         let reader = Reader::new(disk.clone(), codec.clone());
         let mut finished = VecDeque::new();
-        for sealed in &identity.sealed.segments {
-            reader.admit(sealed.segment, sealed.generation, None);
+        for sealed in &manifest.sealed.segments {
+            reader.register(sealed.segment, sealed.generation, None);
         }
-        for (segment, found) in survey.segments.range(..=identity.newest) {
-            reader.admit(*segment, found.header.generation, None);
-            let seal = codec.keys().segment_key(found.header.data_key);
-            finished.push_back(Arc::new(TailSegment::new(*segment, found.header.generation, seal)));
+        for (segment, found) in dir_scan.segments.range(..=manifest.newest) {
+            reader.register(*segment, found.header.generation, None);
+            let segment_key = codec.keys().segment_key(found.header.data_key);
+            finished.push_back(Arc::new(TailSegment::new(*segment, found.header.generation, segment_key)));
         }
         let settings = Settings {
             segment_bytes: options.segment_bytes.max(MIN_SEGMENT_BYTES),
             durability: options.durability,
-            // An attempt must not take the blocks of the one before for its own.
-            nonce: (options.fresh_actor.0 ^ options.boot.rotate_left(32)).wrapping_add(care as u64),
+            // Each attempt needs its own generations, so that it cannot accept frames written by the previous one.
+            nonce: (options.fresh_actor.0 ^ options.boot.rotate_left(32)).wrapping_add(level as u64),
         };
-        let mut tracker = match &survey.sealed {
-            Some((_, Some(checkpoint))) => checkpoint.tracker(identity.actor, identity.initial_state),
-            _ => MetaState::new(identity.actor, identity.initial_state),
+        let mut meta_state = match &dir_scan.sealed {
+            Some((_, Some(checkpoint))) => checkpoint.meta_state(manifest.actor, manifest.initial_state),
+            _ => MetaState::new(manifest.actor, manifest.initial_state),
         };
-        let lost = lost_of(&identity);
-        tracker.hints.retain(|hint, _| !lost.contains(hint.0));
-        let listed = identity.sealed.segments.last().map_or(0, |sealed| sealed.segment);
+        let lost = lost_of(&manifest);
+        meta_state.hints.retain(|hint, _| !lost.contains(hint.0));
+        let listed = manifest.sealed.segments.last().map_or(0, |sealed| sealed.segment);
         let log = Log {
             disk,
             reader,
@@ -105,47 +107,47 @@ impl<D: Disk> Recovery<D> {
             phase: Phase::Recovering,
             active: None,
             finished,
-            tracker: Arc::new(tracker),
+            meta_state: Arc::new(meta_state),
             ahead: None,
             jobs: Jobs::Free,
             haste: Haste::default(),
             pace: JobTiming::JobsKeepUp,
-            next_segment: survey.highest.max(identity.newest).max(listed).max(identity.sealed.first_tail) + 1,
-            last: verdict.last,
+            next_segment: dir_scan.highest.max(manifest.newest).max(listed).max(manifest.sealed.first_tail) + 1,
+            last: plan.last,
             written_bytes: 0,
-            durable: verdict.durable,
-            predecessor: verdict.end,
+            durable: plan.durable,
+            predecessor: plan.end,
             compacted: Compacted::default(),
             failed: None,
-            manifest: identity,
+            manifest,
         };
-        let findings = verdict.findings.clone();
-        Ok(Recovery { log, survey, verdict, care, tables: BTreeMap::new(), findings })
+        let findings = plan.findings.clone();
+        Ok(Recovery { log, dir_scan, plan, level, tables: BTreeMap::new(), findings })
     }
 
     pub(super) fn run(mut self) -> Result<Opened<D>, RecoveryError> {
-        self.remove_unanswered()?;
-        let findings = self.log.mend(self.care)?;
+        self.remove_unused_segments()?;
+        let findings = self.log.verify_sealed(self.level)?;
         self.findings.extend(findings);
-        self.read_tail()?;
-        let Claimed { tracker, mut gathered } = self.claim()?;
-        for (partition, claims) in tracker.partitions {
-            gathered.tables.entry(partition).or_default().claim(claims);
+        self.replay_tail()?;
+        let Rebuilt { meta_state, mut indexes } = self.rebuild()?;
+        for (partition, meta) in meta_state.partitions {
+            indexes.tables.entry(partition).or_default().set_meta(meta);
         }
-        let Gathered { mut tables, leftovers, hints, latest, .. } = gathered;
-        self.restore_leftovers(&mut tables, leftovers)?;
-        let hints = self.recover_hints(tracker.hints, &hints)?;
+        let IndexBuilder { mut tables, residuals, hints, recent, .. } = indexes;
+        self.restore_residuals(&mut tables, residuals)?;
+        let hints = self.recover_hints(meta_state.hints, &hints)?;
         self.count_from_hints_if_broken(&mut tables, &hints);
         self.cut_torn_tail()?;
-        self.settle()?;
-        // Seals what would keep the next opening long, after several crashes or with a manifest that was lost.
+        self.commit()?;
+        // Seal any backlog left by repeated crashes or a lost manifest, so that the next startup is fast.
         self.log.catch_up().map_err(append_failed)?;
-        if !self.verdict.resets() {
-            latest.recall(&self.log.reader, &mut tables);
+        if !self.plan.resets() {
+            recent.restore_dots(&self.log.reader, &mut tables);
         }
         let recovered = Recovered {
             actor: self.log.manifest.actor,
-            outcome: self.verdict.opening,
+            outcome: self.plan.outcome,
             tables,
             hints,
             complete_by_default: self.log.manifest.initial_state == InitialState::Complete,
@@ -154,51 +156,52 @@ impl<D: Disk> Recovery<D> {
         Ok(Opened { reader: self.log.reader.clone(), log: self.log, recovered })
     }
 
-    /// Takes away segments that were begun and never answered for, so that their names are free.
-    fn remove_unanswered(&mut self) -> Result<(), DiskError> {
-        let unanswered = self.survey.beyond(self.log.manifest.newest);
-        for segment in &unanswered {
+    /// Deletes segments that never held an acknowledged record.
+    fn remove_unused_segments(&mut self) -> Result<(), DiskError> {
+        let unused = self.dir_scan.unsealed_after(self.log.manifest.newest);
+        for segment in &unused {
             self.log.disk.remove(&segment_name(*segment))?;
         }
-        if unanswered.is_empty() { Ok(()) } else { sync_directory(&*self.log.disk) }
+        if unused.is_empty() { Ok(()) } else { sync_directory(&*self.log.disk) }
     }
 
-    /// Notes what the tail says, and makes all of it durable.
-    fn read_tail(&mut self) -> Result<(), RecoveryError> {
-        let accepted = std::mem::take(&mut self.verdict.accepted);
-        self.log.durable = self.stays_through(&accepted);
-        let proven = accepted.partition_point(|framed| framed.sequence <= self.log.durable);
-        let (proven, unproven) = accepted.split_at(proven);
-        // By place: a compacted segment is in no order of sequences.
-        let mut proven = proven.to_vec();
-        proven.sort_by_key(|framed| framed.place);
-        self.sync_originals(&proven)?;
-        self.note_all(&proven)?;
-        self.copy_tail(unproven)?;
+    /// Replays the unsealed records and rewrites those that may not be durable.
+    fn replay_tail(&mut self) -> Result<(), RecoveryError> {
+        let accepted = std::mem::take(&mut self.plan.accepted);
+        self.log.durable = self.durable_in_place(&accepted);
+        let durable_frames = accepted.partition_point(|frame_ref| frame_ref.sequence <= self.log.durable);
+        let (durable_frames, unsynced) = accepted.split_at(durable_frames);
+        // Read by location, because records in a compacted segment are not in sequence order.
+        let mut durable_frames = durable_frames.to_vec();
+        durable_frames.sort_by_key(|frame_ref| frame_ref.location);
+        self.sync_originals(&durable_frames)?;
+        self.replay_in_place(&durable_frames)?;
+        self.copy_tail(unsynced)?;
         Ok(())
     }
 
-    /// Up to where the tail's records stay where they lie; those behind are written anew.
-    fn stays_through(&self, accepted: &[Framed]) -> Sequence {
-        if self.survey.sparse_through() > Sequence(0) {
-            // A compacted log is in no order anyway, and is sealed as one.
-            return self.verdict.durable;
+    /// Returns the last sequence number that can stay where it is. Later records are rewritten.
+    fn durable_in_place(&self, accepted: &[FrameRef]) -> Sequence {
+        if self.dir_scan.compacted_through() > Sequence(0) {
+            // A compacted log is out of order anyway, and all of its segments are sealed together.
+            return self.plan.durable;
         }
         let in_order = first_out_of_order(accepted).map(|first| Sequence(first.0.saturating_sub(1)));
-        // Without an identity an opening that was cut short counts, and only its own markers say what of it is synced.
-        let youngest = self.survey.segments.values().next_back().filter(|_| self.verdict.trust == Trust::Absent);
-        let synced = youngest.map(|found| found.scan.durable);
-        in_order.into_iter().chain(synced).fold(self.verdict.durable, Sequence::min)
+        // Without a manifest, segments from an interrupted recovery are valid too, and only their own durable markers
+        // show how much of them was synced.
+        let last_segment = self.dir_scan.segments.values().next_back().filter(|_| self.plan.trust == Trust::Absent);
+        let synced = last_segment.map(|found| found.scan.durable);
+        in_order.into_iter().chain(synced).fold(self.plan.durable, Sequence::min)
     }
 
-    /// Where the copy that an earlier opening made is damaged, its original counts again. Markers call that sequence durable, but
-    /// the original may be in the page cache alone (PROTOCOL R17).
-    fn sync_originals(&mut self, frames: &[Framed]) -> Result<(), OpenError> {
-        for run in frames.chunk_by(|a, b| a.place.segment == b.place.segment) {
-            let Some(Framed { sequence, place }) = run.last() else { continue };
-            if place.segment != self.log.manifest.newest
-                && *sequence > self.survey.synced_through(place.segment)
-                && let Some(OpenSegment { file, .. }) = self.log.reader.file(place.segment)?
+    /// Syncs segments whose records are used because the copies made by an earlier recovery are corrupt. The durable
+    /// markers refer to the copies, so the originals may exist only in the page cache (fsync rule).
+    fn sync_originals(&mut self, frames: &[FrameRef]) -> Result<(), OpenError> {
+        for run in frames.chunk_by(|a, b| a.location.segment == b.location.segment) {
+            let Some(FrameRef { sequence, location }) = run.last() else { continue };
+            if location.segment != self.log.manifest.newest
+                && *sequence > self.dir_scan.synced_through(location.segment)
+                && let Some(OpenSegment { file, .. }) = self.log.reader.file(location.segment)?
             {
                 self.log.disk.sync(&file).map_err(|error| append_failed(self.log.poison(error)))?;
             }
@@ -206,34 +209,34 @@ impl<D: Disk> Recovery<D> {
         Ok(())
     }
 
-    /// Takes note of records that are durable where they lie.
-    fn note_all(&mut self, frames: &[Framed]) -> Result<(), OpenError> {
+    /// Replays records that are durable at their current location.
+    fn replay_in_place(&mut self, frames: &[FrameRef]) -> Result<(), OpenError> {
         let actor = self.log.manifest.actor;
-        for run in frames.chunk_by(|a, b| a.place.segment == b.place.segment) {
-            let Some(Framed { place: RecordLocation { segment, .. }, .. }) = run.first() else { continue };
+        for run in frames.chunk_by(|a, b| a.location.segment == b.location.segment) {
+            let Some(FrameRef { location: RecordLocation { segment, .. }, .. }) = run.first() else { continue };
             let Some(OpenSegment { file, generation }) = self.log.reader.file(*segment)? else { continue };
             let Some(tail) = self.log.finished.iter_mut().find(|tail| tail.segment == *segment) else { continue };
-            let tail = Arc::get_mut(tail).expect("only jobs share a segment, and none is handed out yet");
-            let mut window = Window::new(&*self.log.disk, &file, Framed::end(run));
-            for framed in run {
-                let Framed { sequence, place } = *framed;
-                let record = window.record(self.log.reader.codec(), framed, generation)?;
-                let record = record.ok_or(OpenError::UndecodableRecord { sequence, location: place })?;
-                tail.note(actor, sequence, &record, place);
+            let tail = Arc::get_mut(tail).expect("no job shares a segment during recovery");
+            let mut window = Window::new(&*self.log.disk, &file, FrameRef::end(run));
+            for frame_ref in run {
+                let FrameRef { sequence, location } = *frame_ref;
+                let record = window.record(self.log.reader.codec(), frame_ref, generation)?;
+                let record = record.ok_or(OpenError::UndecodableRecord { sequence, location })?;
+                tail.add_record(actor, sequence, &record, location);
                 remember(&mut self.tables, &record);
             }
         }
         Ok(())
     }
 
-    /// Writes the records behind the last durable marker anew, under their own sequences: they may be
-    /// in the page cache alone, and a sync of the old file would not tell (PROTOCOL R17).
-    fn copy_tail(&mut self, tail: &[Framed]) -> Result<(), OpenError> {
+    /// Rewrites the records after the last durable marker, keeping their sequence numbers. They may exist only in the
+    /// page cache, and after an earlier sync failure another sync would falsely report success (fsync rule).
+    fn copy_tail(&mut self, tail: &[FrameRef]) -> Result<(), OpenError> {
         let (mut batch, mut bytes) = (Vec::new(), 0);
-        for Framed { sequence, place } in tail.iter().copied() {
-            let record = self.log.reader.read_frame(place, |frame, codec| frame.record(codec))?;
-            bytes += place.length as usize;
-            batch.push((sequence, record.map_err(|_| OpenError::UndecodableRecord { sequence, location: place })?));
+        for FrameRef { sequence, location } in tail.iter().copied() {
+            let record = self.log.reader.read_frame(location, |frame, codec| frame.record(codec))?;
+            bytes += location.length as usize;
+            batch.push((sequence, record.map_err(|_| OpenError::UndecodableRecord { sequence, location })?));
             if bytes >= COPY_BYTES {
                 self.copy_batch(&batch)?;
                 batch.clear();
@@ -252,52 +255,52 @@ impl<D: Disk> Recovery<D> {
         Ok(())
     }
 
-    /// Finds every key, and what each partition claims: after damage, what PROTOCOL R8 leaves of it.
-    fn claim(&mut self) -> Result<Claimed, RecoveryError> {
-        let before = self.tracker_at_end();
+    /// Rebuilds the indexes and the partition metadata. After corruption, also resets the clocks (clock-reset rule).
+    fn rebuild(&mut self) -> Result<Rebuilt, RecoveryError> {
+        let before = self.meta_state_at_end();
         let tables = std::mem::take(&mut self.tables);
-        let gathered = Gathered::from_log(&self.log, tables, &before).map_err(RecoveryError::key_file)?;
-        let clocks = match self.verdict.opening {
-            _ if self.verdict.resets() => self.reduced_clocks(&before, &gathered)?,
-            _ if self.verdict.restores() => clocks_of(&before),
-            _ => return Ok(Claimed { tracker: before, gathered }),
+        let indexes = IndexBuilder::from_log(&self.log, tables, &before).map_err(RecoveryError::key_file)?;
+        let clocks = match self.plan.outcome {
+            _ if self.plan.resets() => self.reset_clocks(&before, &indexes)?,
+            _ if self.plan.restores() => clocks_of(&before),
+            _ => return Ok(Rebuilt { meta_state: before, indexes }),
         };
         self.write_resets(clocks)?;
-        Ok(Claimed { tracker: self.tracker_at_end(), gathered })
+        Ok(Rebuilt { meta_state: self.meta_state_at_end(), indexes })
     }
 
-    /// The next header says that what lies behind the good end does not count.
+    /// Starts a new segment, whose header records where the valid part of the torn one ends.
     fn cut_torn_tail(&mut self) -> Result<(), OpenError> {
-        let torn = self.verdict.findings.iter().any(|finding| finding.kind == FindingKind::TornTail);
+        let torn = self.plan.findings.iter().any(|finding| finding.kind == FindingKind::TornTail);
         if torn && self.log.active.is_none() {
-            self.log.roll(Sequence(self.verdict.last.0 + 1), 0).map_err(append_failed)?;
+            self.log.roll(Sequence(self.plan.last.0 + 1), 0).map_err(append_failed)?;
         }
         Ok(())
     }
 
-    /// The sealed log's state, gone on with by the tail.
-    fn tracker_at_end(&self) -> MetaState {
-        let mut tracker = MetaState::clone(&self.log.tracker);
-        self.log.tails().for_each(|tail| tracker.apply(&tail.steps));
-        tracker
+    /// Returns the checkpointed state with the unsealed segments applied.
+    fn meta_state_at_end(&self) -> MetaState {
+        let mut meta_state = MetaState::clone(&self.log.meta_state);
+        self.log.tails().for_each(|tail| meta_state.apply(&tail.delta));
+        meta_state
     }
 
-    /// Every partition's clock as PROTOCOL R8 allows it: the dots of live versions that are there.
-    fn reduced_clocks(
+    /// Returns each partition's clock reduced to the dots of its intact live versions (clock-reset rule).
+    fn reset_clocks(
         &self,
         before: &MetaState,
-        gathered: &Gathered,
+        indexes: &IndexBuilder,
     ) -> Result<BTreeMap<PartitionId, DotSet>, RecoveryError> {
         if broken(Mutation::DamageKeepClock) || broken(Mutation::DamageSubtractLive) {
             return Ok(clocks_of(before));
         }
         let mut clocks: BTreeMap<PartitionId, DotSet> =
             before.partitions.keys().map(|partition| (*partition, DotSet::EMPTY)).collect();
-        clocks.extend(gathered.live_dots(&self.log)?);
+        clocks.extend(indexes.live_dots(&self.log)?);
         Ok(clocks)
     }
 
-    /// From here on every partition fills, and claims this: R8 in its simple form, or what a backup says.
+    /// Writes a `Reset` record for each partition, which sets its clock and makes it bootstrap.
     fn write_resets(&mut self, clocks: BTreeMap<PartitionId, DotSet>) -> Result<(), OpenError> {
         let records: Vec<Record> =
             clocks.into_iter().map(|(partition, clock)| Record { partition, body: Body::Reset { clock } }).collect();
@@ -306,51 +309,54 @@ impl<D: Disk> Recovery<D> {
         Ok(())
     }
 
-    /// Keys that have seen more than the clock keep saying so (PROTOCOL R12f).
-    fn restore_leftovers(
+    /// Reloads the residual contexts of keys whose context exceeds the clock (log-ordering rule).
+    fn restore_residuals(
         &self,
         tables: &mut BTreeMap<PartitionId, PartitionTable>,
-        mut leftovers: Vec<(RecordLocation, PreviousEntry)>,
+        mut residuals: Vec<(RecordLocation, PreviousEntry)>,
     ) -> Result<(), RecoveryError> {
-        leftovers.sort_by_key(|(place, _)| *place);
-        for (place, before) in leftovers {
-            let Record { partition, body } = self.log.reader.read(place).map_err(RecoveryError::record)?;
+        residuals.sort_by_key(|(location, _)| *location);
+        for (location, before) in residuals {
+            let Record { partition, body } = self.log.reader.read(location).map_err(RecoveryError::record)?;
             if let (Some(table), Body::Object { key, object, .. }) = (tables.get_mut(&partition), &body) {
-                table.restore_leftover(key, place, object, &before);
+                table.restore_residual(key, location, object, &before);
             }
         }
         Ok(())
     }
 
-    /// Hints that are still open, with what their records say. One whose record is gone is given up, but
-    /// only once clocks are reset.
+    /// Reads the records of the pending hints. A hint with a corrupt record is discarded, but only if the clocks are
+    /// being reset.
     fn recover_hints(
         &mut self,
         open: BTreeMap<Sequence, Vec<NodeId>>,
-        places: &BTreeMap<Sequence, RecordLocation>,
+        locations: &BTreeMap<Sequence, RecordLocation>,
     ) -> Result<BTreeMap<Sequence, RecoveredHint>, RecoveryError> {
         let mut hints = BTreeMap::new();
         for (sequence, targets) in open {
-            let place = places.get(&sequence).copied().unwrap_or(RecordLocation { segment: 0, offset: 0, length: 0 });
-            match self.log.reader.read(place) {
+            let location =
+                locations.get(&sequence).copied().unwrap_or(RecordLocation { segment: 0, offset: 0, length: 0 });
+            match self.log.reader.read(location) {
                 Ok(Record { partition, body: Body::Hint(body) }) => {
                     let outline = body.state.outline();
                     let (key, dots) = (body.key, body.dots);
-                    hints.insert(sequence, RecoveredHint { partition, targets, key, dots, outline, location: place });
+                    hints.insert(sequence, RecoveredHint { partition, targets, key, dots, outline, location });
                 }
-                Ok(_) => return Err(OpenError::UndecodableRecord { sequence, location: place }.into()),
-                Err(ReadError::Corrupt { .. }) if self.care == VerifyLevel::Resetting => self.give_up_hint(sequence),
+                Ok(_) => return Err(OpenError::UndecodableRecord { sequence, location }.into()),
+                Err(ReadError::Corrupt { .. }) if self.level == VerifyLevel::ResetClocks => {
+                    self.mark_hint_lost(sequence)
+                }
                 Err(error) => return Err(RecoveryError::record(error)),
             }
         }
         Ok(hints)
     }
 
-    fn give_up_hint(&mut self, sequence: Sequence) {
+    fn mark_hint_lost(&mut self, sequence: Sequence) {
         let mut lost = lost_of(&self.log.manifest);
         lost.insert(sequence.0);
         self.log.manifest.lost = lost.ranges().collect();
-        Arc::make_mut(&mut self.log.tracker).hints.remove(&sequence);
+        Arc::make_mut(&mut self.log.meta_state).hints.remove(&sequence);
     }
 
     fn count_from_hints_if_broken(
@@ -368,16 +374,20 @@ impl<D: Disk> Recovery<D> {
         }
     }
 
-    /// Makes the new identity the directory's, then takes away what it answers.
-    fn settle(&mut self) -> Result<(), RecoveryError> {
+    /// Makes the recovered state durable, writes the new manifest, and deletes obsolete files and markers.
+    fn commit(&mut self) -> Result<(), RecoveryError> {
         self.log.sync().map_err(append_failed)?;
-        if self.survey.sparse_through() > Sequence(0) {
+        if self.dir_scan.compacted_through() > Sequence(0) {
             self.log.seal_found()?;
         }
         let log = &mut self.log;
-        let sealed =
-            self.survey.unsound.iter().filter(|(_, how)| **how == SegmentDefect::Headless).map(|(segment, _)| segment);
-        let tail = self.survey.headless.iter().filter(|segment| **segment <= log.manifest.newest);
+        let sealed = self
+            .dir_scan
+            .defects
+            .iter()
+            .filter(|(_, defect)| **defect == SegmentDefect::BadHeader)
+            .map(|(segment, _)| segment);
+        let tail = self.dir_scan.bad_headers.iter().filter(|segment| **segment <= log.manifest.newest);
         for segment in sealed.chain(tail) {
             log.disk.rename(&segment_name(*segment), &quarantine_name(*segment))?;
         }
@@ -387,20 +397,20 @@ impl<D: Disk> Recovery<D> {
         log.manifest.newest = log.newest().max(log.manifest.newest);
         sync_directory(&*log.disk)?;
         log.manifest.replace(&*log.disk)?;
-        self.remove_spent()?;
+        self.remove_obsolete()?;
         let disk = &*self.log.disk;
-        let spent = [genesis_name(), verify_marker_name(), poison_marker_name()];
-        for name in spent.iter().filter(|name| disk.open(name).is_ok()) {
+        let obsolete = [genesis_name(), verify_marker_name(), poison_marker_name()];
+        for name in obsolete.iter().filter(|name| disk.open(name).is_ok()) {
             disk.remove(name)?;
             sync_directory(disk)?;
         }
         Ok(())
     }
 
-    /// Takes away files that the manifest does not speak of.
-    fn remove_spent(&self) -> Result<(), DiskError> {
+    /// Deletes the files that the manifest does not refer to.
+    fn remove_obsolete(&self) -> Result<(), DiskError> {
         let (disk, sealed) = (&*self.log.disk, &self.log.manifest.sealed);
-        for segment in &self.survey.spent {
+        for segment in &self.dir_scan.obsolete {
             disk.remove(&segment_name(*segment))?;
         }
         let checkpoint = sealed.checkpoint.map(|stamp| checkpoint_name(stamp.sequence));
@@ -415,28 +425,29 @@ impl<D: Disk> Recovery<D> {
     }
 }
 
-/// The first of ascending frames that lies in a newer segment than one that follows it: an original stands in for its damaged
-/// copy. From there on all is written anew, for segments are played and sealed one by one, each as the next stretch of sequences.
-fn first_out_of_order(frames: &[Framed]) -> Option<Sequence> {
-    let (mut oldest_behind, mut first) = (u32::MAX, None);
-    for Framed { sequence, place } in frames.iter().rev() {
-        if place.segment > oldest_behind {
+/// Returns the first sequence number stored in a newer segment than some later record. This happens when an original
+/// replaces its corrupt copy. Everything from there on must be rewritten, because segments are replayed and sealed as
+/// consecutive sequence ranges.
+fn first_out_of_order(frames: &[FrameRef]) -> Option<Sequence> {
+    let (mut oldest_later, mut first) = (u32::MAX, None);
+    for FrameRef { sequence, location } in frames.iter().rev() {
+        if location.segment > oldest_later {
             first = Some(*sequence);
         }
-        oldest_behind = oldest_behind.min(place.segment);
+        oldest_later = oldest_later.min(location.segment);
     }
     first
 }
 
-fn clocks_of(tracker: &MetaState) -> BTreeMap<PartitionId, DotSet> {
-    tracker.partitions.iter().map(|(partition, claims)| (*partition, claims.clock.clone())).collect()
+fn clocks_of(meta_state: &MetaState) -> BTreeMap<PartitionId, DotSet> {
+    meta_state.partitions.iter().map(|(partition, meta)| (*partition, meta.clock.clone())).collect()
 }
 
-/// An exchange finds by it what a peer lacks.
+/// Adds a record's dots to the recent dots that anti-entropy uses.
 fn remember(tables: &mut BTreeMap<PartitionId, PartitionTable>, record: &Record) {
     match &record.body {
         Body::Object { key, dots, .. } => tables.entry(record.partition).or_default().remember(key, dots),
-        Body::Drop => tables.entry(record.partition).or_default().forget_all_recent(),
+        Body::Drop => tables.entry(record.partition).or_default().clear_recent(),
         _ => {}
     }
 }

@@ -17,7 +17,7 @@ impl<D: Disk> Log<D> {
         }
         let next = Manifest { actor, durable: self.durable, ..self.manifest.clone() };
         self.replace_manifest(next)?;
-        Arc::make_mut(&mut self.tracker).renew(actor);
+        Arc::make_mut(&mut self.meta_state).rotate_actor(actor);
         Ok(())
     }
 
@@ -50,19 +50,20 @@ mod tests {
         open(disk.clone(), options).unwrap()
     }
 
-    /// The own counter's next step, as a record.
-    fn minted(actor: u64, counter: u64) -> Record {
+    /// Builds a record that advances the local counter.
+    fn allocate(actor: u64, counter: u64) -> Record {
         let dots = DotSet::from(Dot { actor: Actor(actor), counter });
         Record { partition: PARTITION, body: Body::Void { dots, allocated: counter } }
     }
 
-    /// What an opening finds after `before` records of actor 7, a renewal and `after` records of actor 8.
+    /// Writes `before` records as actor 7, rotates, and writes `after` records as actor 8. Returns the recovered actor
+    /// and counter.
     fn counter_after(before: u64, after: u64) -> (Actor, u64) {
         let disk = Arc::new(MemoryDisk::default());
         let mut log = opened(&disk, 7).log;
-        (1..=before).for_each(|counter| drop(log.append(&[minted(7, counter)]).unwrap()));
+        (1..=before).for_each(|counter| drop(log.append(&[allocate(7, counter)]).unwrap()));
         log.rotate_actor(Actor(8)).unwrap();
-        (1..=after).for_each(|counter| drop(log.append(&[minted(8, counter)]).unwrap()));
+        (1..=after).for_each(|counter| drop(log.append(&[allocate(8, counter)]).unwrap()));
         let crashed = opened(&Arc::new(disk.copied()), 9).recovered;
         log.close().unwrap();
         let closed = opened(&disk, 9).recovered;
@@ -71,24 +72,24 @@ mod tests {
             (recovered.actor, recovered.tables[&PARTITION].allocated)
         };
         assert_eq!(found(&crashed), found(&closed));
-        assert_eq!(closed.tables[&PARTITION].clock.len(), before + after, "clocks stay");
+        assert_eq!(closed.tables[&PARTITION].clock.len(), before + after, "rotation must keep the clocks");
         found(&closed)
     }
 
     #[test]
-    fn the_counters_of_the_actor_before_do_not_count() {
+    fn counters_restart_after_actor_rotation() {
         assert_eq!(counter_after(5, 0), (Actor(8), 0));
         assert_eq!(counter_after(5, 2), (Actor(8), 2));
     }
 
     #[test]
-    fn a_renewal_while_a_segment_is_being_sealed_counts_whatever_the_job_has_written() {
+    fn rotation_during_sealing_discards_the_stale_checkpoint() {
         let disk = Arc::new(MemoryDisk::default());
         let mut log = opened(&disk, 7).log;
         let mut counter = 0;
         while log.next_sealing().is_none() {
             counter += 1;
-            log.append(&[minted(7, counter)]).unwrap();
+            log.append(&[allocate(7, counter)]).unwrap();
         }
         let sealing = loop {
             let mut job = log.next_job().unwrap();
@@ -101,10 +102,10 @@ mod tests {
         log.rotate_actor(Actor(8)).unwrap();
         let sealed = log.manifest.sealed.clone();
         log.finish_job(sealing).unwrap();
-        assert_eq!(log.manifest.sealed, sealed, "its checkpoint has the counters of the actor before");
-        log.append(&[minted(8, 1)]).unwrap();
+        assert_eq!(log.manifest.sealed, sealed, "the checkpoint with the old actor's counters must be discarded");
+        log.append(&[allocate(8, 1)]).unwrap();
         log.run_jobs().unwrap();
-        assert!(log.manifest.sealed.through > sealed.through, "it is sealed again");
+        assert!(log.manifest.sealed.through > sealed.through, "the segment must be sealed again");
         let recovered = opened(&Arc::new(disk.copied()), 9).recovered;
         assert_eq!((recovered.outcome, recovered.actor), (OpenOutcome::SameActor, Actor(8)));
         let table = &recovered.tables[&PARTITION];
@@ -112,16 +113,16 @@ mod tests {
     }
 
     #[test]
-    fn an_actor_kept_by_a_repair_is_noticed() {
+    fn detects_repair_that_keeps_the_actor() {
         crate::base::mutation::activate(Some(Mutation::RepairKeepsActor));
-        let outcome = std::panic::catch_unwind(the_counters_of_the_actor_before_do_not_count);
+        let outcome = std::panic::catch_unwind(counters_restart_after_actor_rotation);
         crate::base::mutation::activate(None);
         assert!(outcome.is_err());
     }
 
     #[test]
-    fn a_renewal_in_any_segment_counts_from_there() {
-        // A record takes about 60 bytes: these lie in one segment, on both sides of its end, or several apart.
+    fn counters_restart_regardless_of_segment_boundaries() {
+        // A record takes about 60 bytes, so 200 records span several segments.
         for (before, after) in [(200, 3), (3, 200), (200, 200)] {
             assert_eq!(counter_after(before, after), (Actor(8), after));
         }

@@ -1,4 +1,4 @@
-//! Reading one segment from end to end, whatever is in it.
+//! Sequential scan of a segment that tolerates corrupt and unreadable ranges.
 
 use super::codec::Codec;
 use super::frame::{self, FRAME_ALIGNMENT, FRAME_HEADER_BYTES, Frame, FrameError, FrameHeader, FramePosition};
@@ -6,60 +6,61 @@ use super::segment::{SEGMENT_HEADER_BYTES, SegmentHeader, segment_name};
 use super::{Disk, DiskError, DiskErrorKind, OpenError, Record, RecordLocation, Sequence};
 use crate::base::{Mutation, broken};
 
-/// Bytes read at once: large enough that calls cost nothing, small enough to stay in the processor's cache.
+/// Read size. Large enough to amortize system calls and small enough to stay in the CPU cache.
 const WINDOW_BYTES: usize = 256 << 10;
 
-/// Stretches of zeros are passed over in steps of this.
+/// Step size for skipping runs of zeros.
 const PAGE_BYTES: usize = 4096;
 
-/// What cannot be read is tried again in pieces of this size, so that one bad sector costs no other.
+/// A failed read is retried in pieces of this size, so that a bad sector does not affect its neighbors.
 const SECTOR_BYTES: u64 = 512;
 
-/// Everything recovery needs to know of one segment.
+/// The result of scanning one segment.
 #[derive(Debug, Default)]
 pub(super) struct Scan {
-    /// Valid frames in order of their offset.
-    pub(super) frames: Vec<Framed>,
-    /// The highest durable marker in them.
+    /// The valid frames, sorted by offset.
+    pub(super) frames: Vec<FrameRef>,
+    /// The highest durable marker in the segment header and the frames.
     pub(super) durable: Sequence,
-    /// Bytes that are neither a frame nor the zeros behind the last one.
+    /// Byte ranges that are neither valid frames nor trailing zeros.
     pub(super) bad: Vec<Span>,
-    /// Bytes the disk would not give back.
+    /// Byte ranges that failed with an I/O error.
     pub(super) unreadable: Vec<Span>,
 }
 
-/// A valid frame.
+/// The sequence number and location of a valid frame.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Framed {
+pub(super) struct FrameRef {
     pub(super) sequence: Sequence,
-    pub(super) place: RecordLocation,
+    pub(super) location: RecordLocation,
 }
 
-impl Framed {
-    /// Where the frame lies in a file of this generation.
-    fn seat(&self, generation: u64) -> FramePosition {
-        FramePosition { segment: self.place.segment, generation, offset: self.place.offset }
+impl FrameRef {
+    /// Returns the frame's position in a segment of the given generation.
+    fn position(&self, generation: u64) -> FramePosition {
+        FramePosition { segment: self.location.segment, generation, offset: self.location.offset }
     }
 
-    /// Where the last of these frames of one segment ends.
-    pub(super) fn end(frames: &[Framed]) -> u64 {
-        let ends = frames.iter().map(|framed| u64::from(framed.place.offset) + u64::from(framed.place.length));
+    /// Returns the highest end offset of `frames`, which must be in one segment.
+    pub(super) fn end(frames: &[FrameRef]) -> u64 {
+        let ends =
+            frames.iter().map(|frame_ref| u64::from(frame_ref.location.offset) + u64::from(frame_ref.location.length));
         ends.max().unwrap_or(0)
     }
 }
 
-/// A range of a file.
+/// A byte range in a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Span {
     pub(super) offset: u64,
     pub(super) bytes: u64,
 }
 
-/// A stretch of a file in memory.
+/// A buffered reader over one segment file.
 pub(super) struct Window<'a, D: Disk> {
     disk: &'a D,
     file: &'a D::File,
-    /// Nothing at or behind this offset is looked at.
+    /// The offset at which reading stops.
     limit: u64,
     start: u64,
     bytes: Vec<u8>,
@@ -67,8 +68,8 @@ pub(super) struct Window<'a, D: Disk> {
 }
 
 impl Scan {
-    /// Looks for frames from the header to `limit`. After a bad one the search goes on: frames behind
-    /// it tell damage from a torn tail, and are worth keeping.
+    /// Finds all valid frames before `limit`. The scan continues after an invalid frame, because later frames are worth
+    /// recovering and distinguish corruption from a torn tail.
     pub(super) fn run<D: Disk>(
         disk: &D,
         file: &D::File,
@@ -80,22 +81,23 @@ impl Scan {
         let mut offset = SEGMENT_HEADER_BYTES as u64;
         let (mut gap, mut written) = (None, 0);
         while offset + FRAME_HEADER_BYTES as u64 <= limit {
-            let seat = FramePosition { segment: header.segment, generation: header.generation, offset: offset as u32 };
-            match window.frame(seat)? {
+            let position =
+                FramePosition { segment: header.segment, generation: header.generation, offset: offset as u32 };
+            match window.frame(position)? {
                 Ok(Frame { header: found, .. }) => {
                     scan.bad.extend(gap.take().map(|from| Span { offset: from, bytes: offset - from }));
                     scan.durable = scan.durable.max(found.durable_before);
                     let length = found.frame_bytes() as u32;
-                    let place = RecordLocation { segment: seat.segment, offset: seat.offset, length };
-                    scan.frames.push(Framed { sequence: found.sequence, place });
+                    let location = RecordLocation { segment: position.segment, offset: position.offset, length };
+                    scan.frames.push(FrameRef { sequence: found.sequence, location });
                     offset += u64::from(length);
                 }
                 Err(FrameError::UnknownFormat(format)) => {
                     let file = segment_name(header.segment).0;
                     return Err(OpenError::UnknownFormat { file, format: format.into() });
                 }
-                Err(FrameError::Damaged) if broken(Mutation::TruncateAtFirstBadRecord) => break,
-                Err(FrameError::Damaged) => {
+                Err(FrameError::Corrupt) if broken(Mutation::TruncateAtFirstBadRecord) => break,
+                Err(FrameError::Corrupt) => {
                     let from = *gap.get_or_insert(offset);
                     let zeros = window.zeros_at(offset)?;
                     offset += if zeros > 0 { zeros } else { FRAME_ALIGNMENT as u64 };
@@ -105,7 +107,7 @@ impl Scan {
                 }
             }
         }
-        // Zeros behind the last frame are room not yet used; anything else is a tail torn or damaged.
+        // Trailing zeros are unused space. Any other trailing bytes are torn or corrupt.
         scan.bad.extend(gap.filter(|_| written > 0).map(|from| Span { offset: from, bytes: written }));
         scan.unreadable = window.unreadable;
         Ok(scan)
@@ -117,30 +119,30 @@ impl<'a, D: Disk> Window<'a, D> {
         Window { disk, file, limit, start: 0, bytes: Vec::new(), unreadable: Vec::new() }
     }
 
-    /// The record of a frame that is in a file of this generation; none if it cannot be verified or understood.
+    /// Decodes the record of `framed`. Returns `None` if it fails verification or decoding.
     pub(super) fn record(
         &mut self,
         codec: &Codec,
-        framed: &Framed,
+        frame_ref: &FrameRef,
         generation: u64,
     ) -> Result<Option<Record>, DiskError> {
-        let frame = self.frame(framed.seat(generation))?;
+        let frame = self.frame(frame_ref.position(generation))?;
         Ok(frame.ok().and_then(|frame| frame.record(codec).ok()))
     }
 
-    /// The frame at a seat; the outer error is the disk's.
-    pub(super) fn frame(&mut self, seat: FramePosition) -> Result<Result<Frame<'_>, FrameError>, DiskError> {
-        let offset = u64::from(seat.offset);
+    /// Verifies the frame at `position`. The outer result reports I/O errors.
+    pub(super) fn frame(&mut self, position: FramePosition) -> Result<Result<Frame<'_>, FrameError>, DiskError> {
+        let offset = u64::from(position.offset);
         let Some(header) = FrameHeader::parse(self.get(offset, FRAME_HEADER_BYTES)?) else {
-            return Ok(Err(FrameError::Damaged));
+            return Ok(Err(FrameError::Corrupt));
         };
         if offset + header.frame_bytes() as u64 > self.limit {
-            return Ok(Err(FrameError::Damaged));
+            return Ok(Err(FrameError::Corrupt));
         }
-        Ok(frame::verify(seat, self.get(offset, header.frame_bytes())?))
+        Ok(frame::verify(position, self.get(offset, header.frame_bytes())?))
     }
 
-    /// How many zeros begin at `offset`: a whole page, one alignment, or none.
+    /// Returns how many zero bytes to skip at `offset`: a page, one alignment unit or 0.
     fn zeros_at(&mut self, offset: u64) -> Result<u64, DiskError> {
         for length in [PAGE_BYTES, FRAME_ALIGNMENT] {
             let bytes = self.get(offset, length)?;
@@ -152,7 +154,7 @@ impl<'a, D: Disk> Window<'a, D> {
         Ok(if rest.iter().all(|byte| *byte == 0) { FRAME_ALIGNMENT as u64 } else { 0 })
     }
 
-    /// `length` bytes at `offset`, fewer at the limit.
+    /// Returns `length` bytes at `offset`, or fewer at the limit.
     fn get(&mut self, offset: u64, length: usize) -> Result<&[u8], DiskError> {
         let length = length.min(usize::try_from(self.limit.saturating_sub(offset)).unwrap_or(usize::MAX));
         let held = self.start..self.start + self.bytes.len() as u64;
@@ -165,7 +167,7 @@ impl<'a, D: Disk> Window<'a, D> {
         Ok(self.bytes.get(from..).map(|bytes| bytes.get(..length).unwrap_or(bytes)).unwrap_or_default())
     }
 
-    /// Reads; what the disk refuses to give becomes zeros, and is noted.
+    /// Reads a range. Unreadable sectors are recorded and replaced with zeros.
     fn load(&mut self, offset: u64, length: usize) -> Result<Vec<u8>, DiskError> {
         match self.disk.read_at(self.file, offset, length) {
             Err(error) if error.kind == DiskErrorKind::Failed => {}

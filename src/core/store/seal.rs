@@ -4,7 +4,7 @@
 //! the manifest is written elsewhere, while batches go on. Cut short anywhere, the segment is still tail, and what
 //! was written for it is written again.
 
-use super::checkpoint::{Checkpoint, checkpoint_name, remove_if_there};
+use super::checkpoint::{Checkpoint, checkpoint_name, remove_if_exists};
 use super::identity::{Manifest, sync_directory};
 use super::key_file::{KeyFileSummary, write_key_file};
 use super::sealed::{CheckpointStamp, KeyFileStamp, SealedLog, SealedSegment};
@@ -41,7 +41,7 @@ impl SealTask {
     /// Writes key file and checkpoint, and makes them durable, names and all.
     pub(super) fn run<D: Disk>(&self, disk: &D) -> Result<SealResult, DiskError> {
         let mut after = MetaState::clone(&self.before);
-        after.apply(&self.tail.steps);
+        after.apply(&self.tail.delta);
         let key_file = write_key_file(disk, &self.tail.run)?;
         let through = self.through.max(self.tail.highest());
         let checkpoint = match self.checkpoint {
@@ -58,14 +58,14 @@ impl<D: Disk> Log<D> {
     pub(super) fn next_sealing(&self) -> Option<SealTask> {
         let tail = self.finished.front().filter(|tail| tail.highest() <= self.durable)?;
         let SealedLog { through, checkpoint, .. } = self.manifest.sealed;
-        Some(SealTask { tail: tail.clone(), before: self.tracker.clone(), through, checkpoint })
+        Some(SealTask { tail: tail.clone(), before: self.meta_state.clone(), through, checkpoint })
     }
 
     /// Lets the manifest say what has come of a sealing. Nothing happens if the log is not what the sealing began
     /// with: it is begun again.
     pub(super) fn install_sealing(&mut self, sealing: &SealTask, sealed: SealResult) -> Result<(), DiskError> {
         let is_oldest = self.finished.front().is_some_and(|tail| Arc::ptr_eq(tail, &sealing.tail));
-        if !is_oldest || !Arc::ptr_eq(&self.tracker, &sealing.before) {
+        if !is_oldest || !Arc::ptr_eq(&self.meta_state, &sealing.before) {
             return Ok(());
         }
         let SealResult { segment, after, through, checkpoint } = sealed;
@@ -76,10 +76,10 @@ impl<D: Disk> Log<D> {
         next.sealed.checkpoint = Some(checkpoint);
         next.replace(&*self.disk)?;
         self.manifest = next;
-        self.tracker = Arc::new(after);
+        self.meta_state = Arc::new(after);
         self.finished.pop_front();
         match sealing.checkpoint {
-            Some(old) if old != checkpoint => remove_if_there(&*self.disk, &checkpoint_name(old.sequence)),
+            Some(old) if old != checkpoint => remove_if_exists(&*self.disk, &checkpoint_name(old.sequence)),
             _ => Ok(()),
         }
     }
@@ -88,17 +88,17 @@ impl<D: Disk> Log<D> {
     /// was lost and that has been compacted: only together do its segments count.
     pub(super) fn seal_found(&mut self) -> Result<(), DiskError> {
         let mut sealed = SealedLog::default();
-        let mut tracker = MetaState::clone(&self.tracker);
+        let mut meta_state = MetaState::clone(&self.meta_state);
         while let Some(tail) = self.finished.pop_front() {
-            tracker.apply(&tail.steps);
+            meta_state.apply(&tail.delta);
             sealed.through = sealed.through.max(tail.highest());
             sealed.first_tail = tail.segment + 1;
             let key_file = write_key_file(&*self.disk, &tail.run)?;
             sealed.put(tail.sealed(key_file.into()));
         }
-        sealed.checkpoint = Some(Checkpoint::of(&tracker, sealed.through).write(&*self.disk)?);
+        sealed.checkpoint = Some(Checkpoint::of(&meta_state, sealed.through).write(&*self.disk)?);
         sync_directory(&*self.disk)?;
-        self.tracker = Arc::new(tracker);
+        self.meta_state = Arc::new(meta_state);
         self.manifest.sealed = sealed;
         Ok(())
     }

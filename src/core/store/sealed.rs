@@ -1,42 +1,42 @@
-//! What the manifest says of segments that are not scanned any more.
+//! The manifest's description of the sealed segments.
 
 use super::Sequence;
 use crate::causal::Intervals;
 use serde::{Deserialize, Serialize};
 
-/// The part of the log that recovery takes from key files and the checkpoint.
+/// The sealed part of the log, which recovery loads from key files and the checkpoint without scanning.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(super) struct SealedLog {
-    /// Every record up to this sequence is in a sealed segment, or was lost or rightly dropped.
+    /// Every record up to this one is in a sealed segment, was removed by compaction or is lost.
     pub(super) through: Sequence,
-    /// The lowest segment number that may be tail.
+    /// The lowest number that an unsealed segment can have.
     pub(super) first_tail: u32,
-    /// Ascending by number.
+    /// Sorted by segment number.
     pub(super) segments: Vec<SealedSegment>,
-    /// None until something is sealed.
+    /// `None` until the first segment is sealed.
     pub(super) checkpoint: Option<CheckpointStamp>,
 }
 
-/// A segment that never changes again.
+/// An immutable segment with a key file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct SealedSegment {
     pub(super) segment: u32,
     pub(super) generation: u64,
-    /// Where the last record that counts ends.
+    /// The end offset of the last valid record.
     pub(super) end: u32,
-    /// The lowest and the highest sequence of its records; none if no record counts.
+    /// The lowest and highest sequence number, or `None` if there is no valid record.
     pub(super) sequences: Option<(Sequence, Sequence)>,
-    /// How many records count.
+    /// The number of valid records.
     pub(super) records: u64,
-    /// Bytes of their frames.
+    /// The total size of the valid records' frames.
     pub(super) bytes: u64,
     pub(super) key_file: KeyFileStamp,
-    /// Under which data key it and its key file are encrypted; 0 for none.
+    /// The data key of the segment and its key file, or 0 if they are not encrypted.
     #[serde(default)]
     pub(super) data_key: u8,
 }
 
-/// Tells a segment's key file from any other.
+/// A fingerprint that identifies a segment's key file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct KeyFileStamp {
     pub(super) entries: u64,
@@ -44,35 +44,35 @@ pub(super) struct KeyFileStamp {
     pub(super) checksum: u32,
 }
 
-/// Tells the checkpoint that counts from any other.
+/// A fingerprint that identifies the current checkpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct CheckpointStamp {
-    /// Part of its name: it is the state after this sequence.
+    /// The last record that the checkpoint covers. Part of its file name.
     pub(super) sequence: Sequence,
     pub(super) checksum: u32,
 }
 
 impl SealedLog {
-    /// The entry of a segment.
+    /// Returns the entry for `segment`.
     pub(super) fn get(&self, segment: u32) -> Option<&SealedSegment> {
         let at = self.segments.binary_search_by_key(&segment, |sealed| sealed.segment).ok()?;
         self.segments.get(at)
     }
 
-    /// Adds or replaces an entry.
+    /// Adds or replaces a segment's entry.
     pub(super) fn put(&mut self, sealed: SealedSegment) {
         match self.segments.binary_search_by_key(&sealed.segment, |other| other.segment) {
             Ok(at) => {
-                if let Some(place) = self.segments.get_mut(at) {
-                    *place = sealed;
+                if let Some(entry) = self.segments.get_mut(at) {
+                    *entry = sealed;
                 }
             }
             Err(at) => self.segments.insert(at, sealed),
         }
     }
 
-    /// The sequences between a segment's lowest and highest that no other segment may hold: compaction
-    /// leaves segments whose ranges overlap.
+    /// Returns the part of a segment's sequence range that no other segment's range covers. Ranges can overlap after
+    /// compaction.
     pub(super) fn only_in(&self, sealed: &SealedSegment) -> Intervals {
         let others = self.segments.iter().filter(|other| other.segment != sealed.segment);
         let mut elsewhere = Intervals::default();
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn the_list_stays_in_order_and_holds_a_segment_once() {
+    fn segments_stay_sorted_and_unique() {
         let mut log = SealedLog::default();
         for segment in [4, 2, 9, 4] {
             log.put(sealed(segment, 1, u64::from(segment)));
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn only_sequences_that_no_other_segment_spans_are_a_segments_own() {
+    fn only_in_excludes_the_ranges_of_other_segments() {
         let mut log = SealedLog::default();
         log.put(sealed(1, 1, 9));
         log.put(sealed(2, 5, 20));

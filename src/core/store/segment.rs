@@ -1,61 +1,60 @@
-//! One file of the log: its name and its header.
+//! The header of a segment file.
 
 use super::frame::{u32_at, u64_at};
 use super::{FileName, Sequence};
 
-/// Bytes before a segment's first frame.
+/// Size of the header that precedes a segment's first frame.
 pub(super) const SEGMENT_HEADER_BYTES: usize = 64;
 
 const MAGIC: &[u8; 8] = b"DUNLINSG";
 const FORMAT: u32 = 1;
 const CHECKSUM_AT: usize = 60;
 
-/// The one flag of a header: [`Origin::Compacted`].
+/// Header flag for [`Origin::Compacted`].
 const COMPACTED: u8 = 1;
 
-/// What a segment says about itself and about what came before it. Written and synced once, before the
-/// segment's first frame.
+/// Identifies a segment and links it to its predecessor. Written once and never changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct SegmentHeader {
-    /// The number in the file's name.
+    /// The segment number, as in the file name.
     pub(super) segment: u32,
-    /// Drawn for this file; part of every checksum in it, so that stale blocks of another are noticed.
+    /// A pseudo-random value included in every checksum of this file, so that stale blocks of other files are detected.
     pub(super) generation: u64,
-    /// The lowest sequence in the segment.
+    /// The lowest sequence number in the segment.
     pub(super) first: Sequence,
-    /// Durable before this segment was made.
+    /// All records up to this one were durable before the segment was created.
     pub(super) durable_before: Sequence,
-    /// The segment written before this one; 0 when there is none.
+    /// The previously written segment, or 0.
     pub(super) predecessor: u32,
-    /// Where the good part of the predecessor ends.
+    /// The end offset of the predecessor's valid data.
     pub(super) predecessor_end: u32,
-    /// Highest sequence that counts in any older segment: what lies beyond was cut.
+    /// The highest valid sequence number in older segments. Later records in them were discarded.
     pub(super) cut_after: Sequence,
     pub(super) origin: Origin,
-    /// Under which data key its frames are encrypted; 0 for none.
+    /// The data key of the frames, or 0 if they are not encrypted.
     pub(super) data_key: u8,
 }
 
-/// How a segment comes to be.
+/// How a segment was created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Origin {
-    /// Written by the log: it counts as soon as the manifest's `newest` says so.
+    /// Written by appends. It becomes part of the log when the manifest's `newest` reaches it.
     Appended,
-    /// Copied together from sealed segments: it counts only if the manifest lists it.
+    /// Written by compaction. It is part of the log only if the manifest lists it.
     Compacted,
 }
 
-/// Why a header is not to be used.
+/// The reason a segment header is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum HeaderError {
-    /// Too short, damaged, or of another file.
-    Damaged,
-    /// Intact, and of a format of a later version.
+    /// The header is truncated, corrupt or belongs to another segment.
+    Corrupt,
+    /// The header is intact but has an unsupported format version.
     UnknownFormat(u32),
 }
 
 impl SegmentHeader {
-    /// The header's bytes.
+    /// Serializes the header.
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(SEGMENT_HEADER_BYTES);
         bytes.extend(MAGIC);
@@ -72,14 +71,14 @@ impl SegmentHeader {
         bytes
     }
 
-    /// Reads the header of the file called after `segment`.
+    /// Parses and verifies the header of segment number `segment`.
     pub(super) fn decode(bytes: &[u8], segment: u32) -> Result<SegmentHeader, HeaderError> {
         let intact =
             bytes.starts_with(MAGIC) && u32_at(bytes, CHECKSUM_AT) == bytes.get(..CHECKSUM_AT).map(crc32c::crc32c);
         match u32_at(bytes, 8) {
             Some(FORMAT) if intact => {}
             Some(format) if intact => return Err(HeaderError::UnknownFormat(format)),
-            _ => return Err(HeaderError::Damaged),
+            _ => return Err(HeaderError::Corrupt),
         }
         let header = || {
             Some(SegmentHeader {
@@ -94,7 +93,7 @@ impl SegmentHeader {
                 data_key: *bytes.get(57)?,
             })
         };
-        header().filter(|header| header.segment == segment).ok_or(HeaderError::Damaged)
+        header().filter(|header| header.segment == segment).ok_or(HeaderError::Corrupt)
     }
 }
 
@@ -151,19 +150,19 @@ mod tests {
     };
 
     #[test]
-    fn a_header_comes_back_and_every_flipped_bit_is_noticed() {
+    fn header_round_trips_and_detects_every_bit_flip() {
         let bytes = HEADER.encode();
         assert_eq!(SegmentHeader::decode(&bytes, 7), Ok(HEADER));
-        assert_eq!(SegmentHeader::decode(&bytes, 8), Err(HeaderError::Damaged));
+        assert_eq!(SegmentHeader::decode(&bytes, 8), Err(HeaderError::Corrupt));
         for bit in 0..bytes.len() * 8 {
             let mut flipped = bytes.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
-            assert_eq!(SegmentHeader::decode(&flipped, 7), Err(HeaderError::Damaged), "bit {bit}");
+            assert_eq!(SegmentHeader::decode(&flipped, 7), Err(HeaderError::Corrupt), "bit {bit}");
         }
     }
 
     #[test]
-    fn a_later_format_is_told_from_damage() {
+    fn unknown_format_is_not_reported_as_corruption() {
         let mut bytes = HEADER.encode();
         bytes[8] = 2;
         let sum = crc32c::crc32c(&bytes[..CHECKSUM_AT]).to_le_bytes();

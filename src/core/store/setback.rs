@@ -18,21 +18,21 @@ impl RecoveryError {
     pub(super) fn record(error: ReadError) -> RecoveryError {
         match error {
             ReadError::Disk(error) if error.kind != DiskErrorKind::Failed => RecoveryError::Failed(error.into()),
-            error => RecoveryError::Retry(VerifyLevel::Resetting, error.into()),
+            error => RecoveryError::Retry(VerifyLevel::ResetClocks, error.into()),
         }
     }
 
     /// A key file cannot be read.
     pub(super) fn key_file(error: KeyFileError) -> RecoveryError {
-        let damaged = |error| RecoveryError::Retry(VerifyLevel::Checking, OpenError::Disk(error));
+        let corrupt = |error| RecoveryError::Retry(VerifyLevel::KeyFiles, OpenError::Disk(error));
         match error {
-            KeyFileError::Disk(error) if is_corruption(&error) => damaged(error),
+            KeyFileError::Disk(error) if is_corruption(&error) => corrupt(error),
             KeyFileError::Disk(error) => RecoveryError::Failed(error.into()),
-            KeyFileError::Damaged { segment, what } => damaged(DiskError {
+            KeyFileError::Corrupt { segment, reason } => corrupt(DiskError {
                 kind: DiskErrorKind::Failed,
                 operation: "read",
                 file: key_file_name(segment).0,
-                detail: what.into(),
+                detail: reason.into(),
             }),
             KeyFileError::UnknownFormat { segment, format } => {
                 RecoveryError::Failed(OpenError::UnknownFormat { file: key_file_name(segment).0, format })

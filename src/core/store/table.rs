@@ -1,4 +1,4 @@
-//! One partition's durable state, as a reader may see it.
+//! The in-memory state of one partition.
 
 use super::claims::{self, PartitionMeta};
 use super::{Body, Index, RecentDots, Record, RecordLocation};
@@ -8,74 +8,74 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeBounds;
 use std::sync::Arc;
 
-/// Clock, counter, slots, leftovers and recent dots of one partition, whole at one instant. The same
-/// `publish` builds it at recovery and keeps it while the node runs.
+/// The clock, counter, index, residual contexts and recent dots of one partition. Reflects only durable records.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PartitionTable {
-    /// Every dot whose effect is in the log.
+    /// The dots of all writes that the log reflects.
     pub clock: DotSet,
-    /// The store's own counter: the highest it has ever minted here (PROTOCOL R9).
+    /// The highest counter that the store's actor has allocated in this partition (unique-dot rule).
     pub allocated: u64,
-    /// May count towards R and coordinate (PROTOCOL R6).
+    /// Whether this replica may count toward read quorums and coordinate requests (complete-replica rule).
     pub complete: bool,
-    /// Order-free hash of (key, live dots) (PROTOCOL R20).
+    /// An order-independent hash of all keys and their live dots (data-hash rule).
     pub hash: u64,
-    /// Where the keys are.
+    /// The location of each key's newest record.
     pub index: Index,
-    /// Keys that have seen dots the clock has not (PROTOCOL R12f), with these dots.
+    /// The keys whose context holds dots that the clock lacks (log-ordering rule).
     pub residuals: BTreeMap<Key, ResidualContext>,
-    /// Keys with a leftover, each under one dot that it still misses: looked at when that dot comes.
+    /// Keys with a residual context, each filed under one dot that the clock lacks. A key is rechecked when that dot
+    /// arrives.
     waiting: BTreeMap<Dot, BTreeSet<Key>>,
-    /// What the latest leftovers have in common.
-    common: Arc<DotSet>,
-    /// Which key a recent dot belongs to.
+    /// The most recent residual context, which other keys share where possible.
+    shared: Arc<DotSet>,
+    /// The keys of the most recent dots.
     pub recent: RecentDots,
 }
 
-/// What one key has seen beyond the clock.
+/// The part of a key's context that the partition's clock does not cover.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ResidualContext {
-    /// They may have come since, but for one at least.
+    /// The residual dots. The clock may have gained some of them since, but still lacks at least one.
     pub dots: Arc<DotSet>,
-    /// The last of them that the clock has not.
+    /// The highest dot that the clock lacks.
     missing: Dot,
-    /// The key's record.
-    place: RecordLocation,
-    /// Whether the record holds a live version: without one the slot goes with the leftover.
-    keeps: Keeps,
+    /// The location of the key's record.
+    location: RecordLocation,
+    /// Whether the key stays in the index once the clock covers these dots.
+    remains: Remains,
 }
 
-/// What stays of a key once the clock covers its leftover.
+/// What remains of a key once the clock covers its residual context.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Keeps {
+enum Remains {
     LiveVersions,
     Nothing,
 }
 
-/// What a key's slot held before a record was published.
+/// A key's index entry, as needed to replace it with a newer record.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct PreviousEntry {
-    /// The place of the key's record until now, if it had one.
+    /// The location of the key's record, if it has one.
     pub location: Option<RecordLocation>,
-    /// Its share of the partition's hash.
+    /// The record's contribution to the partition's hash.
     pub entry_hash: u64,
 }
 
 impl PartitionTable {
-    /// Plays one durable record. `before` is what the key's slot held (only for objects); returns what
-    /// it holds now. Hints do not touch the table but for the own counter.
-    pub fn apply(&mut self, record: &Record, place: RecordLocation, before: &PreviousEntry) -> PreviousEntry {
+    /// Applies one durable record. For an object, `before` is the key's previous index entry and the new entry is
+    /// returned. A hint changes only the counter.
+    pub fn apply(&mut self, record: &Record, location: RecordLocation, before: &PreviousEntry) -> PreviousEntry {
         let counter = claims::counter(&record.body);
-        claims::play(&mut self.clock, &mut self.allocated, &mut self.complete, &record.body, counter);
+        claims::apply_record(&mut self.clock, &mut self.allocated, &mut self.complete, &record.body, counter);
         match &record.body {
             Body::Object { key, object, dots, .. } => {
                 self.remember(key, dots);
-                let now = self.fill_slot(key, place, object, before);
-                self.settle_leftovers(dots);
+                let now = self.replace_entry(key, location, object, before);
+                self.prune_residuals(dots);
                 now
             }
             Body::Join { dots } | Body::Void { dots, .. } => {
-                self.settle_leftovers(dots);
+                self.prune_residuals(dots);
                 PreviousEntry::default()
             }
             Body::Drop => {
@@ -86,79 +86,81 @@ impl PartitionTable {
         }
     }
 
-    /// Without keys it has nothing to remember of them either.
+    /// Clears all per-key state.
     fn drop_keys(&mut self) {
         (self.hash, self.index, self.recent) = Default::default();
-        (self.residuals, self.waiting, self.common) = Default::default();
+        (self.residuals, self.waiting, self.shared) = Default::default();
     }
 
-    /// Takes what recovery has found the partition to claim. Leftovers come after it.
-    pub(super) fn claim(&mut self, claims: PartitionMeta) {
-        PartitionMeta { clock: self.clock, allocated: self.allocated, complete: self.complete, .. } = claims;
+    /// Sets the recovered clock, counter and completeness. Must be called before residual contexts are restored.
+    pub(super) fn set_meta(&mut self, meta: PartitionMeta) {
+        PartitionMeta { clock: self.clock, allocated: self.allocated, complete: self.complete, .. } = meta;
     }
 
-    /// Puts a key with live versions in its slot, as its key file says; the slot was empty.
-    pub(super) fn restore(&mut self, key_hash: u64, place: RecordLocation, entry_hash: u64) {
-        self.index.insert(key_hash, place);
+    /// Adds a live key from a key file. The key must not be in the index yet.
+    pub(super) fn restore(&mut self, key_hash: u64, location: RecordLocation, entry_hash: u64) {
+        self.index.insert(key_hash, location);
         self.hash ^= entry_hash;
     }
 
-    /// Puts a key with a leftover in its slot, once the clock is known. `before` is what
-    /// [`PartitionTable::restore`] has put there, if anything.
-    pub(super) fn restore_leftover(
+    /// Restores a key's residual context once the clock is set. `before` is the entry that [`PartitionTable::restore`]
+    /// added, if any.
+    pub(super) fn restore_residual(
         &mut self,
         key: &Key,
-        place: RecordLocation,
+        location: RecordLocation,
         object: &Object,
         before: &PreviousEntry,
     ) {
-        self.fill_slot(key, place, object, before);
+        self.replace_entry(key, location, object, before);
     }
 
-    /// Looks again at the keys that wait for one of these dots: the clock may cover their leftover now
-    /// (PROTOCOL R12f). A key without a live version vanishes with it. Only those are looked at: during a
-    /// full listing every key has a leftover, and each record moves the clock.
-    fn settle_leftovers(&mut self, dots: &DotSet) {
+    /// Drops the residual contexts that the clock covers now that it includes `dots` (log-ordering rule). A key without
+    /// live versions is removed with its context.
+    ///
+    /// Only keys waiting for one of `dots` are checked, because during a full sync every key has a residual context and
+    /// every record advances the clock.
+    fn prune_residuals(&mut self, dots: &DotSet) {
         if self.waiting.is_empty() {
             return;
         }
         for (actor, counters) in dots.iter() {
             for (first, last) in counters.ranges() {
-                self.settle_waiting(Dot { actor, counter: first }..=Dot { actor, counter: last });
+                self.recheck_waiting(Dot { actor, counter: first }..=Dot { actor, counter: last });
             }
         }
         if dots.of(Actor::GC_WATERMARK).is_some() {
-            // With these came all dots below the floor.
+            // The GC watermark advanced, so the clock now covers all dots below it.
             let below = Dot { actor: Actor::before_epoch(self.clock.gc_watermark()), counter: 0 };
-            self.settle_waiting(Dot { actor: Actor::GC_WATERMARK, counter: 0 }..below);
+            self.recheck_waiting(Dot { actor: Actor::GC_WATERMARK, counter: 0 }..below);
         }
     }
 
-    /// Looks again at the keys that wait for one of these.
-    fn settle_waiting(&mut self, come: impl RangeBounds<Dot>) {
-        let come: Vec<Dot> = self.waiting.range(come).map(|(dot, _)| *dot).collect();
-        let keys: Vec<Key> = come.iter().filter_map(|dot| self.waiting.remove(dot)).flatten().collect();
-        keys.into_iter().for_each(|key| self.settle_leftover(key));
+    /// Rechecks the keys that wait for a dot in the given range.
+    fn recheck_waiting(&mut self, arrived: impl RangeBounds<Dot>) {
+        let arrived: Vec<Dot> = self.waiting.range(arrived).map(|(dot, _)| *dot).collect();
+        let keys: Vec<Key> = arrived.iter().filter_map(|dot| self.waiting.remove(dot)).flatten().collect();
+        keys.into_iter().for_each(|key| self.prune_residual(key));
     }
 
-    fn settle_leftover(&mut self, key: Key) {
-        let Some(leftover) = self.residuals.get_mut(&key) else { return };
-        match leftover.dots.last_missing_in(&self.clock) {
+    fn prune_residual(&mut self, key: Key) {
+        let Some(residual) = self.residuals.get_mut(&key) else { return };
+        match residual.dots.last_missing_in(&self.clock) {
             Some(missing) => {
-                leftover.missing = missing;
+                residual.missing = missing;
                 self.waiting.entry(missing).or_default().insert(key);
             }
             None => {
-                if leftover.keeps == Keeps::Nothing {
-                    self.index.remove(key.hash64(), leftover.place);
+                if residual.remains == Remains::Nothing {
+                    self.index.remove(key.hash64(), residual.location);
                 }
                 self.residuals.remove(&key);
             }
         }
     }
 
-    /// The key's record is replaced: what it waited for is of no interest any more.
-    fn drop_leftover(&mut self, key: &Key) {
+    /// Removes the residual context of a key whose record is being replaced.
+    fn remove_residual(&mut self, key: &Key) {
         let Some(ResidualContext { missing, .. }) = self.residuals.remove(key) else { return };
         if let Some(keys) = self.waiting.get_mut(&missing) {
             keys.remove(key);
@@ -168,7 +170,7 @@ impl PartitionTable {
         }
     }
 
-    /// The key's record was copied. Nothing happens if the slot says another place by now.
+    /// Points a key at the copy made by compaction. Does nothing if the key has been overwritten since.
     pub fn relocate(&mut self, key: &Key, from: RecordLocation, to: RecordLocation) {
         let hash = key.hash64();
         if !self.index.holds(hash, from) {
@@ -176,45 +178,45 @@ impl PartitionTable {
         }
         self.index.remove(hash, from);
         self.index.insert(hash, to);
-        if let Some(leftover) = self.residuals.get_mut(key).filter(|leftover| leftover.place.is_same_record(&from)) {
-            leftover.place = to;
+        if let Some(residual) = self.residuals.get_mut(key).filter(|residual| residual.location.is_same_record(&from)) {
+            residual.location = to;
         }
     }
 
-    /// Remembers which key these dots belong to, forgetting the oldest.
+    /// Adds `dots` to the recent dots, evicting the oldest.
     pub fn remember(&mut self, key: &Key, dots: &DotSet) {
-        dots.dots().for_each(|dot| self.recent.arrived(dot, key));
+        dots.dots().for_each(|dot| self.recent.push(dot, key));
     }
 
-    /// Remembers dots that are older than all that are remembered, while there is room.
-    pub(super) fn recall(&mut self, key: &Key, dots: &DotSet) {
-        dots.dots().for_each(|dot| self.recent.recall(dot, key));
+    /// Adds `dots` as the oldest recent dots, if there is room.
+    pub(super) fn add_oldest(&mut self, key: &Key, dots: &DotSet) {
+        dots.dots().for_each(|dot| self.recent.add_oldest(dot, key));
     }
 
-    /// Forgets all of them.
-    pub(super) fn forget_all_recent(&mut self) {
+    /// Clears the recent dots.
+    pub(super) fn clear_recent(&mut self) {
         self.recent = RecentDots::default();
     }
 
-    /// Forgets the oldest recent dots above `limit`.
+    /// Evicts the oldest recent dots until at most `limit` remain.
     pub fn forget_recent(&mut self, limit: usize) {
-        self.recent.forget(limit);
+        self.recent.truncate(limit);
     }
 
-    /// The same as one set for many keys, if that is true of this one. While a replica fills, whatever is written has seen what
-    /// its coordinator had, and that grows by what comes here, too.
-    fn in_common(&mut self, dots: DotSet) -> Arc<DotSet> {
-        let is_same = self.common.is_subset(&dots) && dots.difference(&self.common).is_subset(&self.clock);
+    /// Returns the previous key's residual context if it is equivalent to `dots` under the current clock. This saves
+    /// memory during bootstrap, when nearly every write carries the same context.
+    fn share_residual(&mut self, dots: DotSet) -> Arc<DotSet> {
+        let is_same = self.shared.is_subset(&dots) && dots.difference(&self.shared).is_subset(&self.clock);
         if !is_same {
-            self.common = Arc::new(dots);
+            self.shared = Arc::new(dots);
         }
-        Arc::clone(&self.common)
+        Arc::clone(&self.shared)
     }
 
-    fn fill_slot(
+    fn replace_entry(
         &mut self,
         key: &Key,
-        place: RecordLocation,
+        location: RecordLocation,
         object: &Object,
         before: &PreviousEntry,
     ) -> PreviousEntry {
@@ -222,21 +224,21 @@ impl PartitionTable {
         if let Some(old) = before.location {
             self.index.remove(hash, old);
         }
-        self.drop_leftover(key);
+        self.remove_residual(key);
         let entry_hash = entry_hash(key, &object.versions);
         self.hash ^= before.entry_hash ^ entry_hash;
         let missing = object.residual.last_missing_in(&self.clock);
         if object.versions.is_empty() && missing.is_none() {
             return PreviousEntry::default();
         }
-        self.index.insert(hash, place);
+        self.index.insert(hash, location);
         if let Some(missing) = missing {
-            let keeps = if object.versions.is_empty() { Keeps::Nothing } else { Keeps::LiveVersions };
-            let dots = self.in_common(object.residual.compact_difference(&self.clock));
-            self.residuals.insert(key.clone(), ResidualContext { dots, missing, place, keeps });
+            let remains = if object.versions.is_empty() { Remains::Nothing } else { Remains::LiveVersions };
+            let dots = self.share_residual(object.residual.compact_difference(&self.clock));
+            self.residuals.insert(key.clone(), ResidualContext { dots, missing, location, remains });
             self.waiting.entry(missing).or_default().insert(key.clone());
         }
-        PreviousEntry { location: Some(place), entry_hash }
+        PreviousEntry { location: Some(location), entry_hash }
     }
 }
 
@@ -255,15 +257,15 @@ mod tests {
         counters.into_iter().map(|counter| dot(9, counter)).collect()
     }
 
-    /// Plays records at places of their own, without slots held before.
-    fn play(table: &mut PartitionTable, bodies: Vec<Body>) {
+    /// Applies records at distinct locations, as if each key were new.
+    fn apply_all(table: &mut PartitionTable, bodies: Vec<Body>) {
         for (body, offset) in bodies.into_iter().zip(1..) {
-            let place = RecordLocation { segment: 1, offset: offset * 8, length: 8 };
-            table.apply(&Record { partition: PartitionId(0), body }, place, &PreviousEntry::default());
+            let location = RecordLocation { segment: 1, offset: offset * 8, length: 8 };
+            table.apply(&Record { partition: PartitionId(0), body }, location, &PreviousEntry::default());
         }
     }
 
-    fn object(key: &'static str, live: Option<Dot>, leftover: DotSet) -> Body {
+    fn object(key: &'static str, live: Option<Dot>, residual: DotSet) -> Body {
         let content = Arc::new(Content {
             value: bytes::Bytes::new(),
             content_type: String::new(),
@@ -273,73 +275,68 @@ mod tests {
         });
         let versions: Versions = live.into_iter().map(|dot| Version { dot, content: content.clone() }).collect();
         let dots = versions.iter().map(|version| version.dot).collect();
-        Body::Object {
-            key: Key::new(key).unwrap(),
-            object: Object { versions, residual: leftover },
-            dots,
-            allocated: None,
-        }
+        Body::Object { key: Key::new(key).unwrap(), object: Object { versions, residual }, dots, allocated: None }
     }
 
     #[test]
-    fn a_key_without_versions_vanishes_when_the_clock_covers_its_leftover() {
+    fn tombstone_is_removed_when_the_clock_covers_its_residual_context() {
         let mut table = PartitionTable::default();
-        play(&mut table, vec![object("gone", None, dots([2, 5])), object("kept", Some(dot(1, 1)), dots([5]))]);
+        apply_all(&mut table, vec![object("gone", None, dots([2, 5])), object("kept", Some(dot(1, 1)), dots([5]))]);
         assert_eq!((table.residuals.len(), table.index.len()), (2, 2));
-        play(&mut table, vec![Body::Join { dots: dots([2, 3]) }]);
-        assert_eq!((table.residuals.len(), table.index.len()), (2, 2), "5 is still missing");
-        play(&mut table, vec![Body::Void { dots: dots([4, 5]), allocated: 0 }]);
+        apply_all(&mut table, vec![Body::Join { dots: dots([2, 3]) }]);
+        assert_eq!((table.residuals.len(), table.index.len()), (2, 2), "dot 5 is still missing");
+        apply_all(&mut table, vec![Body::Void { dots: dots([4, 5]), allocated: 0 }]);
         assert_eq!((table.residuals.len(), table.index.len()), (0, 1));
         assert!(table.waiting.is_empty());
     }
 
     #[test]
-    fn a_seal_settles_the_leftovers_of_older_epochs() {
+    fn gc_watermark_clears_residual_contexts_of_older_epochs() {
         let mut table = PartitionTable::default();
         let new: DotSet = Dot { actor: Actor::from_random(2, 5), counter: 1 }.into();
-        play(&mut table, vec![object("old", None, dots([2, 5])), object("new", None, new)]);
-        play(&mut table, vec![Body::Join { dots: DotSet::from_gc_watermark(2) }]);
+        apply_all(&mut table, vec![object("old", None, dots([2, 5])), object("new", None, new)]);
+        apply_all(&mut table, vec![Body::Join { dots: DotSet::from_gc_watermark(2) }]);
         assert_eq!((table.residuals.len(), table.index.len(), table.waiting.len()), (1, 1, 1));
-        play(&mut table, vec![Body::Join { dots: DotSet::from_gc_watermark(3) }]);
+        apply_all(&mut table, vec![Body::Join { dots: DotSet::from_gc_watermark(3) }]);
         assert!(table.residuals.is_empty() && table.index.is_empty() && table.waiting.is_empty());
     }
 
     #[test]
-    fn a_record_s_own_dots_settle_the_leftovers_of_other_keys() {
+    fn dots_of_one_record_clear_residual_contexts_of_other_keys() {
         let mut table = PartitionTable::default();
-        play(&mut table, vec![object("a", None, dots([1])), object("b", Some(dot(9, 1)), DotSet::EMPTY)]);
+        apply_all(&mut table, vec![object("a", None, dots([1])), object("b", Some(dot(9, 1)), DotSet::EMPTY)]);
         assert!(table.residuals.is_empty() && table.waiting.is_empty());
         assert_eq!(table.index.len(), 1);
     }
 
     #[test]
-    fn a_moved_record_is_found_at_its_new_place_and_an_old_one_nowhere() {
+    fn relocation_applies_only_to_the_current_record() {
         let mut table = PartitionTable::default();
-        play(&mut table, vec![object("k", None, dots([7])), object("other", Some(dot(1, 1)), DotSet::EMPTY)]);
+        apply_all(&mut table, vec![object("k", None, dots([7])), object("other", Some(dot(1, 1)), DotSet::EMPTY)]);
         let key = Key::new("k").unwrap();
-        let place = |segment, offset| RecordLocation { segment, offset, length: 8 };
+        let location = |segment, offset| RecordLocation { segment, offset, length: 8 };
         let found = |table: &PartitionTable| table.index.candidates(key.hash64()).collect::<Vec<_>>();
-        table.relocate(&key, place(1, 96), place(2, 8));
-        assert_eq!(found(&table), [place(1, 8)], "superseded meanwhile");
-        table.relocate(&key, place(1, 8), place(2, 8));
-        assert_eq!(found(&table), [place(2, 8)]);
-        play(&mut table, vec![Body::Join { dots: dots([7]) }]);
-        assert_eq!(found(&table), [], "the leftover is settled: the slot goes, wherever the record is");
+        table.relocate(&key, location(1, 96), location(2, 8));
+        assert_eq!(found(&table), [location(1, 8)], "a stale relocation must be ignored");
+        table.relocate(&key, location(1, 8), location(2, 8));
+        assert_eq!(found(&table), [location(2, 8)]);
+        apply_all(&mut table, vec![Body::Join { dots: dots([7]) }]);
+        assert_eq!(found(&table), [], "the relocated tombstone must be removed with its residual context");
     }
 
     #[test]
-    fn a_replaced_leftover_waits_for_nothing() {
+    fn overwrite_removes_the_previous_residual_context() {
         let mut table = PartitionTable::default();
-        play(&mut table, vec![object("k", None, dots([1])), object("k", Some(dot(1, 1)), dots([7]))]);
+        apply_all(&mut table, vec![object("k", None, dots([1])), object("k", Some(dot(1, 1)), dots([7]))]);
         assert_eq!(table.waiting.keys().copied().collect::<Vec<_>>(), [dot(9, 7)]);
-        play(&mut table, vec![object("k", Some(dot(1, 2)), DotSet::EMPTY)]);
+        apply_all(&mut table, vec![object("k", Some(dot(1, 2)), DotSet::EMPTY)]);
         assert!(table.residuals.is_empty() && table.waiting.is_empty());
     }
 
     #[test]
-    fn keys_written_while_a_replica_fills_share_what_they_have_seen() {
+    fn keys_written_during_bootstrap_share_residual_contexts() {
         let (mut table, mut random) = (PartitionTable::default(), crate::base::Random::from_seed(5));
-        // What a coordinator has; now and then a write of it comes here later than the next ones.
+        // The coordinator's clock. Occasionally one of its writes arrives out of order.
         let mut seen: DotSet = (1..=500).flat_map(|counter| [dot(1, counter), dot(2, counter)]).collect();
         let mut late = None;
         for counter in 501..=700 {
@@ -357,14 +354,14 @@ mod tests {
             let (key, dots) =
                 (Key::new(counter.to_be_bytes()).unwrap(), late.take().into_iter().chain([written]).collect());
             let body = Body::Object { key: key.clone(), object: object.clone(), dots, allocated: None };
-            let place = RecordLocation { segment: 1, offset: counter as u32 * 8, length: 8 };
-            table.apply(&Record { partition: PartitionId(0), body }, place, &PreviousEntry::default());
+            let location = RecordLocation { segment: 1, offset: counter as u32 * 8, length: 8 };
+            table.apply(&Record { partition: PartitionId(0), body }, location, &PreviousEntry::default());
             assert_eq!(object.clone().fill(&table.clock).context, {
                 let residual = (*table.residuals[&key].dots).clone();
                 Object { residual, ..object }.fill(&table.clock).context
             });
         }
-        let different: BTreeSet<&DotSet> = table.residuals.values().map(|leftover| &*leftover.dots).collect();
+        let different: BTreeSet<&DotSet> = table.residuals.values().map(|residual| &*residual.dots).collect();
         assert!(
             table.residuals.len() > 150 && different.len() < 30,
             "{} of {}",
@@ -372,7 +369,7 @@ mod tests {
             table.residuals.len()
         );
         assert!(different.iter().all(|dots| dots.ranges() <= 4));
-        play(&mut table, vec![Body::Join { dots: seen }]);
+        apply_all(&mut table, vec![Body::Join { dots: seen }]);
         assert!(table.residuals.is_empty() && table.waiting.is_empty());
     }
 }

@@ -1,4 +1,4 @@
-//! A segment that is not sealed yet, and what its sealing will need.
+//! The in-memory state of an unsealed segment.
 
 use super::cipher::SegmentKey;
 use super::key_file::{EntryKind, KeyEntry, KeyRun};
@@ -8,26 +8,26 @@ use super::tracker::MetaDelta;
 use super::{Body, Record, RecordLocation, Sequence};
 use crate::causal::{Actor, Object, entry_hash};
 
-/// What has been written to a segment, or read back from one.
+/// A summary of an unsealed segment's records, with everything needed to seal it.
 #[derive(Debug)]
 pub(super) struct TailSegment {
     pub(super) segment: u32,
     pub(super) generation: u64,
-    /// Where the last record that counts ends.
+    /// The end offset of the last valid record.
     pub(super) end: u32,
-    /// The lowest and the highest sequence.
+    /// The lowest and highest sequence number.
     pub(super) sequences: Option<(Sequence, Sequence)>,
     pub(super) records: u64,
-    /// Bytes of the frames that count.
+    /// The total size of the valid frames.
     pub(super) bytes: u64,
-    /// Its future key file.
+    /// The entries of the future key file.
     pub(super) run: KeyRun,
-    /// What it does to clocks and hints.
-    pub(super) steps: MetaDelta,
+    /// The segment's effect on partition metadata and pending hints.
+    pub(super) delta: MetaDelta,
 }
 
 impl TailSegment {
-    pub(super) fn new(segment: u32, generation: u64, seal: SegmentKey) -> Self {
+    pub(super) fn new(segment: u32, generation: u64, segment_key: SegmentKey) -> Self {
         TailSegment {
             segment,
             generation,
@@ -35,30 +35,30 @@ impl TailSegment {
             sequences: None,
             records: 0,
             bytes: 0,
-            run: KeyRun::new(segment, generation, seal),
-            steps: MetaDelta::default(),
+            run: KeyRun::new(segment, generation, segment_key),
+            delta: MetaDelta::default(),
         }
     }
 
-    /// Takes note of a record of a log whose owner is `actor`; they come in ascending order.
-    pub(super) fn note(&mut self, actor: Actor, sequence: Sequence, record: &Record, place: RecordLocation) {
-        self.end = self.end.max(place.offset.saturating_add(place.length));
+    /// Adds a record. Records must arrive in sequence order, and `actor` is the store's current actor.
+    pub(super) fn add_record(&mut self, actor: Actor, sequence: Sequence, record: &Record, location: RecordLocation) {
+        self.end = self.end.max(location.offset.saturating_add(location.length));
         let (lowest, highest) = self.sequences.unwrap_or((sequence, sequence));
         self.sequences = Some((lowest.min(sequence), highest.max(sequence)));
         self.records += 1;
-        self.bytes += u64::from(place.length);
-        if let Some(entry) = entry_of(sequence, record, place) {
+        self.bytes += u64::from(location.length);
+        if let Some(entry) = entry_of(sequence, record, location) {
             self.run.push(entry);
         }
-        self.steps.note(actor, sequence, record);
+        self.delta.add_record(actor, sequence, record);
     }
 
-    /// The highest sequence; 0 without a record.
+    /// Returns the highest sequence number, or 0 if there are no records.
     pub(super) fn highest(&self) -> Sequence {
         self.sequences.map_or(Sequence(0), |(_, highest)| highest)
     }
 
-    /// The manifest's entry of this segment.
+    /// Returns the manifest entry for this segment.
     pub(super) fn sealed(&self, key_file: KeyFileStamp) -> SealedSegment {
         SealedSegment {
             segment: self.segment,
@@ -73,23 +73,23 @@ impl TailSegment {
     }
 }
 
-/// What the key file says of a record; nothing of those without a key.
-fn entry_of(sequence: Sequence, record: &Record, place: RecordLocation) -> Option<KeyEntry> {
+/// Returns a record's key file entry, or `None` if the record has no key.
+fn entry_of(sequence: Sequence, record: &Record, location: RecordLocation) -> Option<KeyEntry> {
     let (key, kind, entry_hash) = match &record.body {
         Body::Object { key, object, .. } => (key, kind_of(object), entry_hash(key, &object.versions)),
         Body::Hint(hint) => (&hint.key, EntryKind::Hint, 0),
         Body::Join { .. } | Body::Void { .. } | Body::HintDone { .. } => return None,
         Body::Complete | Body::Reset { .. } | Body::Drop => return None,
     };
-    let RecordLocation { offset, length, .. } = place;
+    let RecordLocation { offset, length, .. } = location;
     Some(KeyEntry { partition: record.partition, key: key.clone(), sequence, offset, length, entry_hash, kind })
 }
 
 fn kind_of(object: &Object) -> EntryKind {
     match (object.versions.is_empty(), object.residual.is_empty()) {
         (false, true) => EntryKind::Live,
-        (false, false) => EntryKind::LiveWithLeftover,
-        (true, true) => EntryKind::Gone,
-        (true, false) => EntryKind::GoneWithLeftover,
+        (false, false) => EntryKind::LiveWithResidual,
+        (true, true) => EntryKind::Tombstone,
+        (true, false) => EntryKind::TombstoneWithResidual,
     }
 }

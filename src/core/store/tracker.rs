@@ -1,4 +1,4 @@
-//! The state of everything that is not per key, carried along with the log.
+//! The store's state apart from its keys, and the changes that segments make to it.
 
 use super::claims::PartitionMeta;
 use super::{Body, InitialState, Record, Sequence};
@@ -7,115 +7,116 @@ use crate::causal::{Actor, DotSet};
 use crate::ring::PartitionId;
 use std::collections::BTreeMap;
 
-/// Clocks, counters, completeness and open hints, as of one sequence.
+/// Partition metadata and pending hints as of one sequence number.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct MetaState {
-    /// Whose counters count.
+    /// The actor that the counters belong to.
     pub(super) actor: Actor,
-    /// What a partition is before its first record.
-    pub(super) birth: InitialState,
-    /// Partitions with a record.
+    /// The state of a partition before its first record.
+    pub(super) initial_state: InitialState,
+    /// The partitions that have at least one record.
     pub(super) partitions: BTreeMap<PartitionId, PartitionMeta>,
-    /// Targets that have not got the hint of this sequence yet; never empty.
+    /// For each pending hint, the targets that have not acknowledged it. The lists are never empty.
     pub(super) hints: BTreeMap<Sequence, Vec<NodeId>>,
 }
 
-/// What a stretch of the log does to a tracker: as good as its records, played one by one, and no
-/// larger than the clocks they touch.
+/// The combined effect of consecutive records on a [`MetaState`]. Applying it is equivalent to applying the records one
+/// by one.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct MetaDelta {
-    /// Whose counters count: the owner as of its last record.
+    /// The store's actor at the last record. The counters belong to it.
     owner: Option<Actor>,
-    partitions: BTreeMap<PartitionId, PartitionSteps>,
-    /// Hints of the stretch that it leaves open.
-    held: BTreeMap<Sequence, Vec<NodeId>>,
-    /// Targets that got an older hint.
-    handed_over: Vec<(Sequence, NodeId)>,
+    partitions: BTreeMap<PartitionId, PartitionDelta>,
+    /// Hints created by these records that are still pending.
+    new_hints: BTreeMap<Sequence, Vec<NodeId>>,
+    /// Acknowledgements of hints created before these records.
+    acknowledged: Vec<(Sequence, NodeId)>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-struct PartitionSteps {
-    claims: PartitionMeta,
-    since: Since,
+struct PartitionDelta {
+    meta: PartitionMeta,
+    base: Base,
 }
 
-/// What the claims of a stretch stand on.
+/// Whether a partition's changes add to its earlier state or replace it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-enum Since {
-    /// What was claimed before.
+enum Base {
+    /// They add to the earlier state.
     #[default]
-    Before,
-    /// A reset or a drop: what was claimed before is void.
+    Extends,
+    /// A `Reset` or `Drop` record discarded the earlier clock and completeness.
     Reset,
 }
 
 impl MetaState {
-    pub(super) fn new(actor: Actor, birth: InitialState) -> Self {
-        MetaState { actor, birth, partitions: BTreeMap::new(), hints: BTreeMap::new() }
+    pub(super) fn new(actor: Actor, initial_state: InitialState) -> Self {
+        MetaState { actor, initial_state, partitions: BTreeMap::new(), hints: BTreeMap::new() }
     }
 
-    /// Goes on under a new owner, which has minted nothing yet (PROTOCOL R9).
-    pub(super) fn renew(&mut self, actor: Actor) {
+    /// Switches to a new actor and restarts all counters at zero (unique-dot rule).
+    pub(super) fn rotate_actor(&mut self, actor: Actor) {
         self.actor = actor;
-        self.partitions.values_mut().for_each(|claims| claims.allocated = 0);
+        self.partitions.values_mut().for_each(|meta| meta.allocated = 0);
     }
 
-    /// Does a key's record of this sequence count, if it is the key's newest? Not if its partition was dropped since.
+    /// Returns whether an object record is newer than the last `Drop` of its partition.
     pub(super) fn keeps(&self, partition: PartitionId, sequence: Sequence) -> bool {
-        let claims = self.partitions.get(&partition);
-        claims.is_none_or(|claims| sequence > claims.dropped) || broken(Mutation::DropForgotten)
+        let meta = self.partitions.get(&partition);
+        meta.is_none_or(|meta| sequence > meta.dropped) || broken(Mutation::DropForgotten)
     }
 
-    /// Goes on by a stretch.
-    pub(super) fn apply(&mut self, steps: &MetaDelta) {
-        let blank = PartitionMeta { complete: self.birth == InitialState::Complete, ..PartitionMeta::default() };
-        for (partition, PartitionSteps { claims, since }) in &steps.partitions {
+    /// Applies the changes of the next records.
+    pub(super) fn apply(&mut self, delta: &MetaDelta) {
+        let blank =
+            PartitionMeta { complete: self.initial_state == InitialState::Complete, ..PartitionMeta::default() };
+        for (partition, PartitionDelta { meta, base }) in &delta.partitions {
             let now = self.partitions.entry(*partition).or_insert_with(|| blank.clone());
-            if *since == Since::Reset {
+            if *base == Base::Reset {
                 (now.clock, now.complete) = (DotSet::EMPTY, false);
             }
-            now.clock.union(&claims.clock);
-            // What an owner before has minted is nothing to this one (PROTOCOL R9).
-            let minted = if steps.owner == Some(self.actor) { claims.allocated } else { 0 };
-            now.allocated = now.allocated.max(minted);
-            now.complete |= claims.complete;
-            now.dropped = now.dropped.max(claims.dropped);
+            now.clock.union(&meta.clock);
+            // Counters of a previous actor do not apply to the current one (unique-dot rule).
+            let allocated = if delta.owner == Some(self.actor) { meta.allocated } else { 0 };
+            now.allocated = now.allocated.max(allocated);
+            now.complete |= meta.complete;
+            now.dropped = now.dropped.max(meta.dropped);
         }
-        self.hints.extend(steps.held.iter().map(|(hint, targets)| (*hint, targets.clone())));
-        steps.handed_over.iter().for_each(|(hint, target)| hand_over(&mut self.hints, *hint, *target));
+        self.hints.extend(delta.new_hints.iter().map(|(hint, targets)| (*hint, targets.clone())));
+        delta.acknowledged.iter().for_each(|(hint, target)| acknowledge(&mut self.hints, *hint, *target));
     }
 }
 
 impl MetaDelta {
-    /// Partitions that the stretch has dropped, and where.
+    /// Returns the dropped partitions, each with the sequence number of its last `Drop` record.
     pub(super) fn dropped(&self) -> impl Iterator<Item = (PartitionId, Sequence)> + '_ {
-        let all = self.partitions.iter().map(|(partition, steps)| (*partition, steps.claims.dropped));
+        let all = self.partitions.iter().map(|(partition, delta)| (*partition, delta.meta.dropped));
         all.filter(|(_, dropped)| *dropped > Sequence(0))
     }
 
-    /// Adds a record of a log whose owner is `actor`; they must come in ascending order.
-    pub(super) fn note(&mut self, actor: Actor, sequence: Sequence, record: &Record) {
+    /// Adds a record. Records must arrive in sequence order, and `actor` is the store's current actor.
+    pub(super) fn add_record(&mut self, actor: Actor, sequence: Sequence, record: &Record) {
         if self.owner.replace(actor).is_some_and(|before| before != actor) {
-            self.partitions.values_mut().for_each(|steps| steps.claims.allocated = 0);
+            self.partitions.values_mut().for_each(|delta| delta.meta.allocated = 0);
         }
-        let steps = self.partitions.entry(record.partition).or_default();
-        steps.claims.apply(actor, &record.body);
+        let delta = self.partitions.entry(record.partition).or_default();
+        delta.meta.apply(actor, &record.body);
         match &record.body {
-            Body::Reset { .. } => steps.since = Since::Reset,
-            Body::Drop => (steps.since, steps.claims.dropped) = (Since::Reset, sequence),
+            Body::Reset { .. } => delta.base = Base::Reset,
+            Body::Drop => (delta.base, delta.meta.dropped) = (Base::Reset, sequence),
             Body::Hint(hint) if !hint.targets.is_empty() => {
-                self.held.insert(sequence, hint.targets.clone());
+                self.new_hints.insert(sequence, hint.targets.clone());
             }
-            Body::HintDone { hint, target } if self.held.contains_key(hint) => {
-                hand_over(&mut self.held, *hint, *target);
+            Body::HintDone { hint, target } if self.new_hints.contains_key(hint) => {
+                acknowledge(&mut self.new_hints, *hint, *target);
             }
-            Body::HintDone { hint, target } => self.handed_over.push((*hint, *target)),
+            Body::HintDone { hint, target } => self.acknowledged.push((*hint, *target)),
             _ => {}
         }
     }
 }
 
-fn hand_over(hints: &mut BTreeMap<Sequence, Vec<NodeId>>, hint: Sequence, target: NodeId) {
+fn acknowledge(hints: &mut BTreeMap<Sequence, Vec<NodeId>>, hint: Sequence, target: NodeId) {
     if let Some(open) = hints.get_mut(&hint) {
         open.retain(|other| *other != target);
         if open.is_empty() {
@@ -155,43 +156,43 @@ mod tests {
     }
 
     #[test]
-    fn stretches_amount_to_their_records_one_by_one() {
+    fn delta_equals_applying_records_one_by_one() {
         for seed in 0..300 {
             let random = &mut Random::from_seed(seed);
-            let birth = if random.chance(0.5) { InitialState::Complete } else { InitialState::Filling };
-            let mut singly = MetaState::new(OWN, birth);
-            let mut by_stretch = singly.clone();
-            let mut stretch = MetaDelta::default();
+            let initial_state = if random.chance(0.5) { InitialState::Complete } else { InitialState::Filling };
+            let mut one_by_one = MetaState::new(OWN, initial_state);
+            let mut batched = one_by_one.clone();
+            let mut pending = MetaDelta::default();
             for sequence in 1..60 {
                 let record = record(random, sequence);
                 let mut one = MetaDelta::default();
-                one.note(OWN, Sequence(sequence), &record);
-                singly.apply(&one);
-                stretch.note(OWN, Sequence(sequence), &record);
+                one.add_record(OWN, Sequence(sequence), &record);
+                one_by_one.apply(&one);
+                pending.add_record(OWN, Sequence(sequence), &record);
                 if random.chance(0.2) {
-                    by_stretch.apply(&std::mem::take(&mut stretch));
+                    batched.apply(&std::mem::take(&mut pending));
                 }
             }
-            by_stretch.apply(&stretch);
-            assert_eq!(by_stretch, singly, "seed {seed}");
+            batched.apply(&pending);
+            assert_eq!(batched, one_by_one, "seed {seed}");
         }
     }
 
     #[test]
-    fn a_reset_voids_what_was_claimed_before() {
+    fn reset_replaces_the_clock_and_keeps_the_counter() {
         let dots = |counter| DotSet::from(Dot { actor: OWN, counter });
-        let note = |steps: &mut MetaDelta, at, body| {
-            steps.note(OWN, Sequence(at), &Record { partition: PartitionId(0), body });
+        let note = |delta: &mut MetaDelta, at, body| {
+            delta.add_record(OWN, Sequence(at), &Record { partition: PartitionId(0), body });
         };
-        let mut tracker = MetaState::new(OWN, InitialState::Complete);
+        let mut meta_state = MetaState::new(OWN, InitialState::Complete);
         let mut before = MetaDelta::default();
         note(&mut before, 1, Body::Void { dots: dots(5), allocated: 5 });
-        tracker.apply(&before);
+        meta_state.apply(&before);
         let mut after = MetaDelta::default();
         note(&mut after, 2, Body::Join { dots: dots(9) });
         note(&mut after, 3, Body::Reset { clock: dots(2) });
-        tracker.apply(&after);
+        meta_state.apply(&after);
         let expected = PartitionMeta { clock: dots(2), allocated: 5, complete: false, dropped: Sequence(0) };
-        assert_eq!(tracker.partitions[&PartitionId(0)], expected);
+        assert_eq!(meta_state.partitions[&PartitionId(0)], expected);
     }
 }

@@ -1,9 +1,9 @@
-//! Numbers of as many bytes as they need: seven bits in each, the lowest first (LEB128).
+//! Variable-length integers (unsigned LEB128) and related helpers for parsing byte slices.
 
-/// Most bytes a 64-bit number takes.
+/// Maximum encoded size of a `u64`.
 const MAX_VARINT_BYTES: usize = 10;
 
-/// Appends a number.
+/// Appends `number` as a varint.
 pub(super) fn put_varint(bytes: &mut Vec<u8>, mut number: u64) {
     while number >= 0x80 {
         bytes.push(number as u8 | 0x80);
@@ -12,7 +12,7 @@ pub(super) fn put_varint(bytes: &mut Vec<u8>, mut number: u64) {
     bytes.push(number as u8);
 }
 
-/// Takes a number from the front; none if the bytes end too early or it is larger than 64 bits.
+/// Consumes a varint from the front of `bytes`. Returns `None` if it is truncated or exceeds 64 bits.
 pub(super) fn take_varint(bytes: &mut &[u8]) -> Option<u64> {
     let mut number = 0;
     for (at, byte) in bytes.iter().enumerate().take(MAX_VARINT_BYTES) {
@@ -30,7 +30,7 @@ pub(super) fn take_varint(bytes: &mut &[u8]) -> Option<u64> {
     None
 }
 
-/// Takes `count` bytes from the front; none if there are fewer.
+/// Consumes `count` bytes from the front of `bytes`. Returns `None` if there are fewer.
 pub(super) fn take_bytes<'a>(bytes: &mut &'a [u8], count: usize) -> Option<&'a [u8]> {
     let (taken, rest) = bytes.split_at_checked(count)?;
     *bytes = rest;
@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_width_of_number_comes_back() {
+    fn numbers_of_every_width_round_trip() {
         for number in (0..64).flat_map(|bit| [(1 << bit) - 1, 1 << bit, u64::MAX >> bit]) {
             let mut bytes = Vec::new();
             put_varint(&mut bytes, number);
@@ -54,7 +54,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_that_does_not_end_or_does_not_fit_is_none() {
+    fn truncated_or_oversized_number_is_rejected() {
         let too_large = [[0xff; 9].as_slice(), &[2]].concat();
         for mut bytes in [[].as_slice(), &[0x80], &[0xff; 20], &too_large] {
             assert_eq!(take_varint(&mut bytes), None);

@@ -1,48 +1,47 @@
-//! Deciding what of a found log counts, and whether its counters are proven.
+//! The second step of recovery: decides which records are valid and whether the actor can be kept. Performs no I/O.
 
 use super::identity::{BACKUP, Durability, Manifest, ManifestState, Shutdown};
-use super::scan::{Framed, Span};
+use super::scan::{FrameRef, Span};
 use super::sealed::{SealedLog, SealedSegment};
 use super::survey::{DirectoryScan, FoundSegment, SegmentDefect};
 use super::{Finding, FindingKind, OpenOutcome, RotationReason, Sequence};
 use crate::base::{Mutation, broken};
 use crate::causal::Intervals;
 
-/// What recovery goes by.
+/// The decisions that recovery will carry out.
 pub(super) struct RecoveryPlan {
-    pub(super) opening: OpenOutcome,
-    /// Whether the identity found is one to go by.
+    pub(super) outcome: OpenOutcome,
+    /// Whether the manifest on disk is usable.
     pub(super) trust: Trust,
-    /// The sealed log as far as its segments are there.
+    /// The sealed segments that still exist.
     pub(super) sealed: SealedLog,
-    /// Frames of the tail that count, one per sequence, ascending.
-    pub(super) accepted: Vec<Framed>,
-    /// Everything that counts up to here was durable already.
+    /// The valid frames of the unsealed segments, one per sequence number, in ascending order.
+    pub(super) accepted: Vec<FrameRef>,
+    /// All valid records up to this one are already durable.
     pub(super) durable: Sequence,
-    /// The last sequence that counts, or that was lost.
+    /// The last sequence number that is either valid or lost.
     pub(super) last: Sequence,
-    /// Sequences lost for good, those of earlier damage included.
+    /// All lost sequence numbers, including those from earlier recoveries.
     pub(super) lost: Intervals,
-    /// The segment the log ended in and where its good part ends.
+    /// The last segment and the end offset of its valid data.
     pub(super) end: (u32, u32),
     pub(super) findings: Vec<Finding>,
 }
 
 impl RecoveryPlan {
-    /// Weighs a survey. `now` is the directory's identity and the boot of now.
+    /// Makes a plan from a directory scan. `now` holds the current directory id and boot id.
     ///
-    /// Sequences behind the sealed log are contiguous. All up to the highest durable marker must be
-    /// there: what is missing was damaged. Beyond the marker the log counts up to the first gap: what
-    /// follows was torn.
-    pub(super) fn reach(survey: &DirectoryScan, now: (u64, u64), care: VerifyLevel) -> RecoveryPlan {
-        let identity = trusted(survey);
-        let sealed = survey.sealed.as_ref().map(|(sealed, _)| sealed.clone()).unwrap_or_default();
-        let frames = counted_frames(survey, identity, sealed.through);
-        let durable = durable(survey, identity);
-        let known_lost = identity.map(lost_of).unwrap_or_default();
+    /// Sequence numbers after the sealed segments are contiguous. A gap at or below the highest durable marker is
+    /// corruption. The first gap above the marker is a torn tail, and the log ends there.
+    pub(super) fn new(dir_scan: &DirectoryScan, now: (u64, u64), level: VerifyLevel) -> RecoveryPlan {
+        let manifest = usable_manifest(dir_scan);
+        let sealed = dir_scan.sealed.as_ref().map(|(sealed, _)| sealed.clone()).unwrap_or_default();
+        let frames = valid_frames(dir_scan, manifest, sealed.through);
+        let durable = durable(dir_scan, manifest);
+        let known_lost = manifest.map(lost_of).unwrap_or_default();
         let mut present = known_lost.clone();
-        present.insert_range(1, sealed.through.max(survey.sparse_through()).0);
-        frames.iter().for_each(|framed| present.insert(framed.sequence.0));
+        present.insert_range(1, sealed.through.max(dir_scan.compacted_through()).0);
+        frames.iter().for_each(|frame_ref| present.insert(frame_ref.sequence.0));
         let missing = Intervals::up_to(durable.0).difference(&present);
         let (mut durable, mut missing) = (durable, missing);
         if broken(Mutation::TruncateAtFirstBadRecord) {
@@ -51,12 +50,12 @@ impl RecoveryPlan {
         let mut covered = present;
         covered.insert_range(1, durable.0);
         let last = if broken(Mutation::DiskNoPrefix) { covered.highest() } else { covered.base() };
-        let accepted = frames.into_iter().filter(|framed| framed.sequence.0 <= last).collect::<Vec<_>>();
+        let accepted = frames.into_iter().filter(|frame_ref| frame_ref.sequence.0 <= last).collect::<Vec<_>>();
         let mut lost = known_lost;
         lost.union(&missing);
-        let mut verdict = RecoveryPlan {
-            opening: OpenOutcome::SameActor,
-            trust: if identity.is_some() { Trust::Trusted } else { Trust::Absent },
+        let mut plan = RecoveryPlan {
+            outcome: OpenOutcome::SameActor,
+            trust: if manifest.is_some() { Trust::Trusted } else { Trust::Absent },
             end: sealed.segments.last().map_or((0, 0), |last| (last.segment, last.end)),
             sealed,
             accepted,
@@ -65,209 +64,216 @@ impl RecoveryPlan {
             lost,
             findings: missing.ranges().map(|(from, to)| lost_records(from, to)).collect(),
         };
-        let doubted = if care == VerifyLevel::Resetting { State::Damaged } else { State::Sound };
-        let state = verdict.look_at_sealed(survey).max(verdict.look_at_segments(survey, identity)).max(doubted);
-        verdict.opening = opening(survey, identity, now, state.max(State::of_missing(&missing)));
-        verdict
+        let minimum = if level == VerifyLevel::ResetClocks { Condition::Corrupt } else { Condition::Intact };
+        let condition = plan.check_sealed(dir_scan).max(plan.check_tail(dir_scan, manifest)).max(minimum);
+        plan.outcome = outcome(dir_scan, manifest, now, condition.max(Condition::of_missing(&missing)));
+        plan
     }
 
-    /// Must clocks shrink to what can be read back (PROTOCOL R8)?
+    /// Returns whether clocks must be reduced to the dots of intact live versions (clock-reset rule).
     pub(super) fn resets(&self) -> bool {
-        matches!(self.opening, OpenOutcome::NewActor { reason } if reason.resets_clocks())
+        matches!(self.outcome, OpenOutcome::NewActor { reason } if reason.resets_clocks())
     }
 
-    /// Is what the log says true, and of an earlier instant?
+    /// Returns whether the directory is an intact backup.
     pub(super) fn restores(&self) -> bool {
-        self.opening == OpenOutcome::NewActor { reason: RotationReason::Restored }
+        self.outcome == OpenOutcome::NewActor { reason: RotationReason::Restored }
     }
 
-    /// Takes sealed segments that are gone off the list.
-    fn look_at_sealed(&mut self, survey: &DirectoryScan) -> State {
-        let identity = latest(survey);
-        if identity.is_some_and(|identity| identity.sealed.checkpoint.is_some()) && survey.sealed.is_none() {
+    /// Reports problems with the checkpoint and the sealed segments, and removes lost segments from the plan.
+    fn check_sealed(&mut self, dir_scan: &DirectoryScan) -> Condition {
+        let manifest = current_manifest(dir_scan);
+        if manifest.is_some_and(|manifest| manifest.sealed.checkpoint.is_some()) && dir_scan.sealed.is_none() {
             self.findings.push(Finding::of_segment(FindingKind::DamagedCheckpoint, 0));
         }
-        self.findings.extend(survey.spent.iter().map(|spent| Finding::of_segment(FindingKind::SpentSegment, *spent)));
-        let gone = |sealed: &SealedSegment| {
-            survey.unsound.get(&sealed.segment).is_some_and(|how| *how != SegmentDefect::Short)
+        self.findings
+            .extend(dir_scan.obsolete.iter().map(|obsolete| Finding::of_segment(FindingKind::SpentSegment, *obsolete)));
+        let missing = |sealed: &SealedSegment| {
+            dir_scan.defects.get(&sealed.segment).is_some_and(|defect| *defect != SegmentDefect::Truncated)
         };
-        let (gone, there): (Vec<_>, Vec<_>) = std::mem::take(&mut self.sealed.segments).into_iter().partition(gone);
-        self.sealed.segments = there;
-        for sealed in &gone {
+        let (missing, present): (Vec<_>, Vec<_>) =
+            std::mem::take(&mut self.sealed.segments).into_iter().partition(missing);
+        self.sealed.segments = present;
+        for sealed in &missing {
             self.findings.push(Finding::of_segment(FindingKind::LostSegment, sealed.segment));
             if let Some((lowest, _)) = sealed.sequences {
                 self.findings.push(lost_records(lowest.0, lowest.0 + sealed.records.saturating_sub(1)));
             }
             self.lost.union(&self.sealed.only_in(sealed));
         }
-        if survey.unsound.is_empty() { State::Sound } else { State::Damaged }
+        if dir_scan.defects.is_empty() { Condition::Intact } else { Condition::Corrupt }
     }
 
-    /// Notes what is wrong with each segment; the answer is the worst of it.
-    fn look_at_segments(&mut self, survey: &DirectoryScan, identity: Option<&Manifest>) -> State {
-        let newest = identity.map_or(u32::MAX, |identity| identity.newest);
-        let mut state = State::Sound;
-        for segment in &survey.headless {
+    /// Reports problems with the unsealed segments and returns the worst condition.
+    fn check_tail(&mut self, dir_scan: &DirectoryScan, manifest: Option<&Manifest>) -> Condition {
+        let newest = manifest.map_or(u32::MAX, |manifest| manifest.newest);
+        let mut condition = Condition::Intact;
+        for segment in &dir_scan.bad_headers {
             let kind = if *segment > newest { FindingKind::UnfinishedSegment } else { FindingKind::LostSegment };
-            state = state.max(if *segment > newest { State::Sound } else { State::Damaged });
+            condition = condition.max(if *segment > newest { Condition::Intact } else { Condition::Corrupt });
             self.findings.push(Finding::of_segment(kind, *segment));
         }
-        if identity.is_some() && newest > 0 && !survey.knows(newest) {
-            state = State::Damaged;
+        if manifest.is_some() && newest > 0 && !dir_scan.accounts_for(newest) {
+            condition = Condition::Corrupt;
             self.findings.push(Finding::of_segment(FindingKind::LostSegment, newest));
         }
-        let counted = survey.segments.range(..=newest);
-        let youngest = counted.clone().next_back().map(|(segment, _)| *segment);
-        let cuts = survey.cuts(newest);
-        for (segment, found) in counted {
+        let valid = dir_scan.segments.range(..=newest);
+        let last_segment = valid.clone().next_back().map(|(segment, _)| *segment);
+        let cuts = dir_scan.cuts(newest);
+        for (segment, found) in valid {
             let cut = cuts.get(segment).copied().unwrap_or_default().min(self.last);
-            let end = self.good_end(found, cut);
-            let seen = self.look_at(*segment, found, end);
-            if youngest == Some(*segment) {
+            let end = self.valid_end(found, cut);
+            let seen = self.check_segment(*segment, found, end);
+            if last_segment == Some(*segment) {
                 self.end = (*segment, end);
-                state = state.max(seen);
+                condition = condition.max(seen);
             }
         }
-        for segment in survey.segments.keys().filter(|segment| **segment > newest) {
+        for segment in dir_scan.segments.keys().filter(|segment| **segment > newest) {
             self.findings.push(Finding::of_segment(FindingKind::UnfinishedSegment, *segment));
         }
-        state
+        condition
     }
 
-    /// Where the last frame that counts ends.
-    fn good_end(&self, found: &FoundSegment, cut: Sequence) -> u32 {
-        let counting = found.scan.frames.iter().filter(|framed| framed.sequence <= cut);
-        let ends = counting.map(|framed| framed.place.offset.saturating_add(framed.place.length));
+    /// Returns the end offset of the last frame with a sequence number up to `cut`.
+    fn valid_end(&self, found: &FoundSegment, cut: Sequence) -> u32 {
+        let valid = found.scan.frames.iter().filter(|frame_ref| frame_ref.sequence <= cut);
+        let ends = valid.map(|frame_ref| frame_ref.location.offset.saturating_add(frame_ref.location.length));
         ends.max().unwrap_or(super::segment::SEGMENT_HEADER_BYTES as u32)
     }
 
-    /// Notes bad bytes before the good end as damage, everything behind it as torn.
-    fn look_at(&mut self, segment: u32, found: &FoundSegment, end: u32) -> State {
-        let mut state = State::Sound;
-        let mut note =
+    /// Reports invalid bytes before `end` as corruption, and everything after it as a torn tail.
+    fn check_segment(&mut self, segment: u32, found: &FoundSegment, end: u32) -> Condition {
+        let mut condition = Condition::Intact;
+        let mut report =
             |kind, span: Span| self.findings.push(Finding { kind, segment, offset: span.offset, bytes: span.bytes });
         for span in &found.scan.unreadable {
-            note(FindingKind::UnreadableBytes, *span);
-            state = State::Damaged;
+            report(FindingKind::UnreadableBytes, *span);
+            condition = Condition::Corrupt;
         }
-        let frames = found
-            .scan
-            .frames
-            .iter()
-            .map(|framed| Span { offset: framed.place.offset.into(), bytes: framed.place.length.into() });
+        let frames = found.scan.frames.iter().map(|frame_ref| Span {
+            offset: frame_ref.location.offset.into(),
+            bytes: frame_ref.location.length.into(),
+        });
         let (inner, torn): (Vec<Span>, Vec<Span>) =
             found.scan.bad.iter().copied().partition(|span| span.offset < u64::from(end));
-        inner.into_iter().for_each(|span| note(FindingKind::DamagedBytes, span));
-        let behind = frames.filter(|span| span.offset >= u64::from(end)).chain(torn);
-        if let Some(stop) = behind.map(|span| span.offset + span.bytes).max() {
-            note(FindingKind::TornTail, Span { offset: end.into(), bytes: stop - u64::from(end) });
-            state = state.max(State::Torn);
+        inner.into_iter().for_each(|span| report(FindingKind::DamagedBytes, span));
+        let trailing = frames.filter(|span| span.offset >= u64::from(end)).chain(torn);
+        if let Some(stop) = trailing.map(|span| span.offset + span.bytes).max() {
+            report(FindingKind::TornTail, Span { offset: end.into(), bytes: stop - u64::from(end) });
+            condition = condition.max(Condition::Torn);
         }
-        state
+        condition
     }
 }
 
-/// How closely to look before believing the sealed log. What is found in passing makes the opening begin
-/// again, one step more careful; each step is taken at most once.
+/// How thoroughly recovery verifies the sealed segments. When an attempt finds corruption, recovery restarts at a
+/// higher level. Each level is tried at most once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum VerifyLevel {
-    /// Each block of a key file is verified when it is read.
-    Trusting,
-    /// All key files are verified first, and written anew where they are damaged.
-    Checking,
-    /// Besides, every record of every sealed segment is: one was damaged when it was last read.
-    Verifying,
-    /// Records are lost: all are verified, and clocks are reset.
-    Resetting,
+    /// Key file blocks are verified as they are read.
+    Minimal,
+    /// All key files are verified first and rebuilt if corrupt.
+    KeyFiles,
+    /// All sealed records are verified as well. Used after a failed read and when restoring a backup.
+    AllRecords,
+    /// Records are lost. Everything is verified and all clocks are reset.
+    ResetClocks,
 }
 
-/// Whether there is an identity to go by.
+/// Whether the directory has a usable manifest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Trust {
     Trusted,
     Absent,
 }
 
-/// How bad it is, mildest first.
+/// The condition of the log, from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum State {
-    Sound,
+enum Condition {
+    Intact,
     Torn,
-    Damaged,
+    Corrupt,
 }
 
-impl State {
-    fn of_missing(missing: &Intervals) -> State {
-        if missing.is_empty() { State::Sound } else { State::Damaged }
+impl Condition {
+    fn of_missing(missing: &Intervals) -> Condition {
+        if missing.is_empty() { Condition::Intact } else { Condition::Corrupt }
     }
 }
 
-/// The identity, if it is the last one.
-fn latest(survey: &DirectoryScan) -> Option<&Manifest> {
-    match &survey.manifest {
-        ManifestState::Known(identity) if !survey.identity_is_stale() => Some(identity),
+/// Returns the manifest unless it is unreadable or older than the log.
+fn current_manifest(dir_scan: &DirectoryScan) -> Option<&Manifest> {
+    match &dir_scan.manifest {
+        ManifestState::Known(manifest) if !dir_scan.manifest_is_stale() => Some(manifest),
         _ => None,
     }
 }
 
-/// The identity, if it is one to go by. Without the checkpoint of a compacted log nothing tells what was dropped
-/// from what is lost.
-fn trusted(survey: &DirectoryScan) -> Option<&Manifest> {
-    latest(survey).filter(|_| survey.sparse_through() == Sequence(0))
+/// Returns the manifest if recovery can rely on it. A compacted log also needs its checkpoint, without which removed
+/// records cannot be distinguished from lost ones.
+fn usable_manifest(dir_scan: &DirectoryScan) -> Option<&Manifest> {
+    current_manifest(dir_scan).filter(|_| dir_scan.compacted_through() == Sequence(0))
 }
 
-/// Frames behind `sealed` that were not cut, ascending by sequence, one each: the copy in the newer segment
-/// counts, for it was synced.
-fn counted_frames(survey: &DirectoryScan, identity: Option<&Manifest>, sealed: Sequence) -> Vec<Framed> {
-    let newest = identity.map_or(u32::MAX, |identity| identity.newest);
-    let lost = identity.map(lost_of).unwrap_or_default();
-    let cuts = survey.cuts(newest);
-    let mut frames: Vec<Framed> = Vec::new();
-    for (segment, found) in survey.segments.range(..=newest) {
+/// Returns the valid frames after `sealed`, one per sequence number, in ascending order. Of duplicates, the copy in the
+/// newest segment wins because it was synced.
+fn valid_frames(dir_scan: &DirectoryScan, manifest: Option<&Manifest>, sealed: Sequence) -> Vec<FrameRef> {
+    let newest = manifest.map_or(u32::MAX, |manifest| manifest.newest);
+    let lost = manifest.map(lost_of).unwrap_or_default();
+    let cuts = dir_scan.cuts(newest);
+    let mut frames: Vec<FrameRef> = Vec::new();
+    for (segment, found) in dir_scan.segments.range(..=newest) {
         let cut = cuts.get(segment).copied().unwrap_or_default();
-        let counted =
-            |framed: &&Framed| framed.sequence > sealed && framed.sequence <= cut && !lost.contains(framed.sequence.0);
-        frames.extend(found.scan.frames.iter().filter(counted));
+        let valid = |frame_ref: &&FrameRef| {
+            frame_ref.sequence > sealed && frame_ref.sequence <= cut && !lost.contains(frame_ref.sequence.0)
+        };
+        frames.extend(found.scan.frames.iter().filter(valid));
     }
-    frames.sort_by_key(|framed| (framed.sequence, std::cmp::Reverse(framed.place)));
-    frames.dedup_by_key(|framed| framed.sequence);
+    frames.sort_by_key(|frame_ref| (frame_ref.sequence, std::cmp::Reverse(frame_ref.location)));
+    frames.dedup_by_key(|frame_ref| frame_ref.sequence);
     frames
 }
 
-/// The highest sequence that anything in the directory says is durable.
-fn durable(survey: &DirectoryScan, identity: Option<&Manifest>) -> Sequence {
-    let newest = identity.map_or(u32::MAX, |identity| identity.newest);
-    let markers = survey.segments.range(..=newest).map(|(_, found)| found.scan.durable);
-    markers.chain(identity.map(|identity| identity.durable)).max().unwrap_or_default()
+/// Returns the highest sequence number that the manifest or any durable marker records as durable.
+fn durable(dir_scan: &DirectoryScan, manifest: Option<&Manifest>) -> Sequence {
+    let newest = manifest.map_or(u32::MAX, |manifest| manifest.newest);
+    let markers = dir_scan.segments.range(..=newest).map(|(_, found)| found.scan.durable);
+    markers.chain(manifest.map(|manifest| manifest.durable)).max().unwrap_or_default()
 }
 
 /// The sequences that an identity says are lost.
-pub(super) fn lost_of(identity: &Manifest) -> Intervals {
+pub(super) fn lost_of(manifest: &Manifest) -> Intervals {
     let mut lost = Intervals::default();
-    identity.lost.iter().for_each(|(from, to)| lost.insert_range(*from, *to));
+    manifest.lost.iter().for_each(|(from, to)| lost.insert_range(*from, *to));
     lost
 }
 
-fn opening(survey: &DirectoryScan, identity: Option<&Manifest>, now: (u64, u64), state: State) -> OpenOutcome {
-    let renewed = |reason| OpenOutcome::NewActor { reason };
-    if matches!(survey.manifest, ManifestState::Absent) && !survey.had_log {
+fn outcome(
+    dir_scan: &DirectoryScan,
+    manifest: Option<&Manifest>,
+    now: (u64, u64),
+    condition: Condition,
+) -> OpenOutcome {
+    let new_actor = |reason| OpenOutcome::NewActor { reason };
+    if matches!(dir_scan.manifest, ManifestState::Absent) && !dir_scan.had_log {
         return OpenOutcome::New;
     }
     let (directory, boot) = now;
-    let Some(identity) = identity else { return renewed(RotationReason::IdentityLost) };
-    let unsynced = identity.durability == Durability::Os && identity.shutdown == Shutdown::Open;
-    if survey.poisoned {
-        renewed(RotationReason::Poisoned)
-    } else if identity.directory == BACKUP {
-        renewed(if state == State::Damaged { RotationReason::Damage } else { RotationReason::Restored })
-    } else if identity.directory != directory && !broken(Mutation::ReuseActorAfterWipe) {
-        renewed(RotationReason::Copied)
-    } else if state == State::Damaged {
-        renewed(RotationReason::Damage)
-    } else if unsynced && identity.boot != boot {
-        renewed(RotationReason::MachineRestart)
-    } else if state == State::Torn {
-        renewed(RotationReason::TornTail)
+    let Some(manifest) = manifest else { return new_actor(RotationReason::IdentityLost) };
+    let unsynced = manifest.durability == Durability::Os && manifest.shutdown == Shutdown::Open;
+    if dir_scan.poisoned {
+        new_actor(RotationReason::Poisoned)
+    } else if manifest.directory == BACKUP {
+        new_actor(if condition == Condition::Corrupt { RotationReason::Damage } else { RotationReason::Restored })
+    } else if manifest.directory != directory && !broken(Mutation::ReuseActorAfterWipe) {
+        new_actor(RotationReason::Copied)
+    } else if condition == Condition::Corrupt {
+        new_actor(RotationReason::Damage)
+    } else if unsynced && manifest.boot != boot {
+        new_actor(RotationReason::MachineRestart)
+    } else if condition == Condition::Torn {
+        new_actor(RotationReason::TornTail)
     } else {
         OpenOutcome::SameActor
     }

@@ -1,4 +1,4 @@
-//! The power goes at every call of a backup.
+//! Power cuts during backup and restore.
 
 use crate::crash::power::{crashes, run};
 use dunlin_core::store::{
@@ -10,7 +10,7 @@ use dunlin_sim::crash::JobSchedule;
 use dunlin_sim::crash::model::{ACTOR, Model, encrypted, options, workload};
 use std::sync::Arc;
 
-/// A store in the midst of its work, and what it amounts to.
+/// Runs the standard workload. Returns a snapshot of the disk and the still open log.
 fn source() -> (SimDisk, Log<SimDisk>) {
     let disk = Arc::new(SimDisk::new(1));
     let mut store = open(disk.clone(), options(7)).unwrap();
@@ -21,7 +21,7 @@ fn source() -> (SimDisk, Log<SimDisk>) {
     (disk.snapshot(), store.log)
 }
 
-/// A backup made while the target's power lasts; did it come to its end?
+/// Runs a backup whose target loses power after `calls` calls. Returns the target and whether the backup finished.
 fn back_up(source: &SimDisk, calls: u64) -> (SimDisk, bool) {
     let target = SimDisk::new(2);
     target.cut_power_after(calls);
@@ -30,7 +30,7 @@ fn back_up(source: &SimDisk, calls: u64) -> (SimDisk, bool) {
 }
 
 #[test]
-fn a_backup_cut_short_anywhere_is_refused_or_whole_and_its_source_unharmed() {
+fn interrupted_backup_is_refused_or_complete_and_leaves_the_source_unchanged() {
     let (source, _log) = source();
     let before = source.digest();
     let whole = Model::read(&open(Arc::new(source.copied(1)), options(8)).unwrap());
@@ -44,7 +44,7 @@ fn a_backup_cut_short_anywhere_is_refused_or_whole_and_its_source_unharmed() {
             match open(target.clone(), options(9)) {
                 Err(OpenError::UnfinishedBackup) if !done => refused += 1,
                 Err(error) => panic!("{calls}: {error}"),
-                // Not even the marker is there: nothing is.
+                // The cut came before even the marker was durable, so the directory is empty.
                 Ok(store) if store.recovered.outcome == OpenOutcome::New => assert!(calls <= 2 && !done, "{calls}"),
                 Ok(store) => {
                     let restored = OpenOutcome::NewActor { reason: RotationReason::Restored };
@@ -55,7 +55,7 @@ fn a_backup_cut_short_anywhere_is_refused_or_whole_and_its_source_unharmed() {
                         partitions.map(|(id, found)| (*id, found.clock.clone(), found.objects.clone())).collect()
                     };
                     assert_eq!((keys(&model), &model.hints), (keys(&whole), &whole.hints), "{calls}");
-                    assert!(model.partitions.values().all(|found| found.filling && found.minted == 0));
+                    assert!(model.partitions.values().all(|found| found.bootstrapping && found.allocated == 0));
                     opened += 1;
                 }
             }
@@ -68,7 +68,7 @@ fn a_backup_cut_short_anywhere_is_refused_or_whole_and_its_source_unharmed() {
 }
 
 #[test]
-fn an_opening_of_a_backup_that_is_cut_short_leaves_a_backup() {
+fn interrupted_restore_can_be_repeated() {
     let (source, _log) = source();
     let (target, done) = back_up(&source, u64::MAX);
     assert!(done);
@@ -84,7 +84,7 @@ fn an_opening_of_a_backup_that_is_cut_short_leaves_a_backup() {
             let store = open(disk, options(10)).unwrap();
             assert!(
                 store.recovered.tables.values().all(|table| !table.complete),
-                "{calls}: it counts without its suffix"
+                "{calls}: a restored partition is marked complete"
             );
             match store.recovered.outcome {
                 opening if opening == restored => again += 1,
@@ -96,18 +96,18 @@ fn an_opening_of_a_backup_that_is_cut_short_leaves_a_backup() {
             break;
         }
     }
-    assert!(again > 50 && over > 0, "{again} backups still, {over} opened");
+    assert!(again > 50 && over > 0, "{again} repeated restores, {over} completed ones");
 }
 
-/// A backup is taken between any two calls of the source's process, then the source's power goes: whatever the backup
-/// holds the source still has. If it had not, it would mint the same dots again (PROTOCOL R1).
+/// Takes a backup between any two disk calls of the source, then cuts the source's power. The source must still have
+/// everything in the backup, or it would allocate the same dots again (durable-state rule).
 #[test]
-pub(crate) fn nothing_is_in_a_backup_that_its_source_may_still_lose() {
+pub(crate) fn backup_holds_only_durable_records() {
     let mut backups = 0;
     for durability in [Durability::Fsync, Durability::Os] {
         for calls in 0.. {
             let run = run(calls, OpenOptions { durability, ..options(ACTOR) }, JobSchedule::StepByStep);
-            // The process stands between two calls: the power is there, for the backup too.
+            // The source process is only paused, so restore power for the backup.
             run.disk.cut_power_after(u64::MAX);
             let (backup, done) = back_up(&run.disk, u64::MAX);
             if done {
@@ -131,12 +131,15 @@ fn assert_has_all_of(source: &Opened<SimDisk>, restored: &Opened<SimDisk>, calls
     for (partition, table) in &restored.recovered.tables {
         let kept = source.recovered.tables.get(partition);
         let has_all = kept.is_some_and(|kept| table.clock.is_subset(&kept.clock));
-        assert!(has_all || table.clock.is_empty(), "{calls}: dots of {partition:?} are in the backup alone");
+        assert!(
+            has_all || table.clock.is_empty(),
+            "{calls}: the backup has dots of {partition:?} that the source lost"
+        );
     }
 }
 
 #[test]
-fn a_backup_takes_the_good_copy_of_the_data_keys_when_the_other_cannot_be_read() {
+fn backup_uses_the_readable_copy_of_the_data_keys() {
     let disk = Arc::new(SimDisk::new(1));
     let mut store = open(disk.clone(), encrypted(options(ACTOR), &[1], 0x81)).unwrap();
     workload().iter().for_each(|batch| drop(store.log.append(batch).unwrap()));

@@ -1,7 +1,7 @@
-//! Compaction between and during appends; the power goes at every call.
+//! Power cuts and disk faults during compaction.
 
 use crate::crash::model::{ACTOR, Model, delete, dot, hint, options, plain, put, workload};
-use crate::crash::power::{Run, check, check_lasting, crashes};
+use crate::crash::power::{Run, check, check_repeatedly, crashes};
 use dunlin_core::ring::PartitionId;
 use dunlin_core::store::{
     AppendError, Body, CompactionError, Durability, FindingKind, OpenOptions, OpenOutcome, Record, RotationReason, open,
@@ -11,7 +11,7 @@ use dunlin_sim::crash::{JobRunner, JobSchedule, Stage, StoreHarness};
 use dunlin_sim::disk::CrashOutcome;
 use std::sync::Arc;
 
-/// Puts, overwrites and deletes over many small segments, behind one record of every kind.
+/// Returns the standard workload followed by overwrites, deletes, drops and hints over many segments.
 fn overwrites() -> Vec<Vec<Record>> {
     let mut batches = workload();
     for n in 0..24u64 {
@@ -31,74 +31,75 @@ fn overwrites() -> Vec<Vec<Record>> {
     batches
 }
 
-/// Runs the workload with `pieces` of a compaction behind each batch, until the power goes.
-fn run(calls: u64, options: OpenOptions, pieces: usize, pace: JobSchedule) -> (Run, usize) {
+/// Runs the workload with `compaction_steps` after each batch, until the power cut. Also returns the number of
+/// completed compactions.
+fn run(calls: u64, options: OpenOptions, compaction_steps: usize, schedule: JobSchedule) -> (Run, usize) {
     let disk = Arc::new(SimDisk::new(1));
     disk.cut_power_after(calls);
     let (mut acknowledged, mut tried, mut finished, mut retired) = (0, 0, false, 0);
-    if let Ok(mut scene) = StoreHarness::open(&disk, options) {
+    if let Ok(mut harness) = StoreHarness::open(&disk, options) {
         finished = true;
-        scene.jobs = JobRunner::new(pace);
+        harness.jobs = JobRunner::new(schedule);
         for batch in overwrites() {
             tried += batch.len();
-            if scene.append(&batch).is_err() {
+            if harness.append(&batch).is_err() {
                 finished = false;
                 break;
             }
             acknowledged += batch.len();
-            if scene.step_jobs().is_err() || (0..pieces).any(|_| scene.step_compaction().is_err()) {
+            if harness.step_jobs().is_err() || (0..compaction_steps).any(|_| harness.step_compaction().is_err()) {
                 finished = false;
                 break;
             }
         }
-        retired = scene.retired;
-        finished = finished && scene.close().is_ok();
+        retired = harness.retired;
+        finished = finished && harness.close().is_ok();
     }
     (Run { disk: disk.snapshot(), acknowledged, tried, finished }, retired)
 }
 
-fn every_crash(durability: Durability, pieces: usize, pace: JobSchedule) {
+fn every_crash(durability: Durability, compaction_steps: usize, schedule: JobSchedule) {
     let records: Vec<Record> = overwrites().into_iter().flatten().collect();
     let options = OpenOptions { durability, ..options(ACTOR) };
     for calls in 0.. {
-        let (mut run, retired) = run(calls, options.clone(), pieces, pace);
+        let (mut run, retired) = run(calls, options.clone(), compaction_steps, schedule);
         if durability == Durability::Os && !run.finished {
             run.acknowledged = 0;
         }
         for crash in crashes(run.disk.unsynced()) {
             let disk = Arc::new(run.disk.snapshot());
             disk.crash_with(crash);
-            check_lasting(&disk, &records, &run);
+            check_repeatedly(&disk, &records, &run);
         }
         if run.finished {
-            assert!(retired >= 2, "only {retired} compactions were finished");
+            assert!(retired >= 2, "only {retired} compactions completed");
             return;
         }
     }
 }
 
 #[test]
-pub(crate) fn every_crash_while_compacting_leaves_what_was_acknowledged() {
+pub(crate) fn every_crash_during_compaction_keeps_acknowledged_writes() {
     every_crash(Durability::Fsync, 3, JobSchedule::Immediate);
 }
 
 #[test]
-pub(crate) fn every_crash_while_compacting_and_sealing_at_once_leaves_what_was_acknowledged() {
+pub(crate) fn every_crash_during_compaction_and_sealing_keeps_acknowledged_writes() {
     every_crash(Durability::Fsync, 4, JobSchedule::StepByStep);
 }
 
 #[test]
-pub(crate) fn every_crash_of_a_slow_compaction_leaves_what_was_acknowledged() {
+pub(crate) fn every_crash_during_slow_compaction_keeps_acknowledged_writes() {
     every_crash(Durability::Fsync, 1, JobSchedule::Immediate);
 }
 
 #[test]
-pub(crate) fn without_syncs_a_crash_while_compacting_still_leaves_a_prefix() {
+pub(crate) fn every_crash_during_compaction_without_fsync_leaves_a_prefix() {
     every_crash(Durability::Os, 3, JobSchedule::Immediate);
 }
 
 #[test]
-pub(crate) fn a_crash_inside_the_recovery_of_a_compacted_log_changes_nothing() {
+pub(crate) fn crash_during_recovery_of_a_compacted_log_keeps_acknowledged_writes() {
     let records: Vec<Record> = overwrites().into_iter().flatten().collect();
     for calls in (0..).step_by(3) {
         let (run, _) = run(calls, options(ACTOR), 3, JobSchedule::Immediate);
@@ -123,88 +124,90 @@ pub(crate) fn a_crash_inside_the_recovery_of_a_compacted_log_changes_nothing() {
     }
 }
 
-/// A store into which all batches were written.
+/// Builds a store from `batches`.
 fn written(batches: &[Vec<Record>]) -> (Arc<SimDisk>, StoreHarness, Vec<Record>) {
     let disk = Arc::new(SimDisk::new(1));
-    let mut scene = StoreHarness::open(&disk, options(ACTOR)).unwrap();
+    let mut harness = StoreHarness::open(&disk, options(ACTOR)).unwrap();
     for batch in batches {
-        scene.append(batch).unwrap();
-        scene.step_jobs().unwrap();
+        harness.append(batch).unwrap();
+        harness.step_jobs().unwrap();
     }
-    (disk, scene, batches.iter().flatten().cloned().collect())
+    (disk, harness, batches.iter().flatten().cloned().collect())
 }
 
-/// How many bytes segments and key files take.
+/// Returns the total size of the segment files.
 fn segment_bytes(disk: &SimDisk) -> usize {
     let segments = disk.file_names().into_iter().filter(|name| name.starts_with("segment-"));
     segments.map(|name| disk.contents(&name).unwrap().len()).sum()
 }
 
-/// Crashes, opens and compares with all records.
+/// Crashes a copy of the disk and checks that it recovers all `records`.
 fn compare(disk: &SimDisk, records: &[Record]) -> Arc<SimDisk> {
     let crashed = Arc::new(disk.snapshot());
     crashed.crash_with(|_| CrashOutcome::Dropped);
     let run = Run { disk: disk.snapshot(), acknowledged: records.len(), tried: records.len(), finished: true };
-    check_lasting(&crashed, records, &run);
+    check_repeatedly(&crashed, records, &run);
     let again = Arc::new(disk.snapshot());
     again.crash_with(|_| CrashOutcome::Dropped);
     again
 }
 
 #[test]
-pub(crate) fn a_delete_stays_while_an_older_record_of_its_key_is_left() {
-    // The put lies among records that stay, the delete among such that go.
+pub(crate) fn tombstone_is_kept_while_an_older_record_exists() {
+    // The put shares its segment with live records, and the tombstone shares its segment with garbage.
     let mut batches = vec![vec![put(0, "deleted", dot(ACTOR, 1), 100)]];
     batches.extend((2..6).map(|n| vec![put(0, &format!("stays {n}"), dot(ACTOR, n), 800)]));
     batches.extend((6..9).map(|n| vec![put(0, "overwritten", dot(ACTOR, n), 800)]));
     batches.push(vec![delete(0, "deleted", dot(ACTOR, 9))]);
     batches.extend((10..30).map(|n| vec![put(0, "overwritten", dot(ACTOR, n), 800)]));
-    let (disk, mut scene, records) = written(&batches);
-    scene.lowest_live_share = 0.5;
-    scene.compact().unwrap();
-    assert!(scene.retired > 0 && disk.contents("segment-00000001.log").is_some());
+    let (disk, mut harness, records) = written(&batches);
+    harness.lowest_live_share = 0.5;
+    harness.compact().unwrap();
+    assert!(harness.retired > 0 && disk.contents("segment-00000001.log").is_some());
     compare(&disk, &records);
 }
 
 #[test]
-pub(crate) fn deletes_and_what_they_hide_vanish() {
+pub(crate) fn tombstones_and_deleted_values_are_eventually_removed() {
     let mut batches: Vec<Vec<Record>> =
         (1..60).map(|n| vec![put(0, &format!("key {n}"), dot(ACTOR, n), 500)]).collect();
     batches.extend((1..60).map(|n| vec![delete(0, &format!("key {n}"), dot(ACTOR, 100 + n))]));
     batches.extend((1..12).map(|n| vec![put(0, "last", dot(ACTOR, 200 + n), 900)]));
-    let (disk, mut scene, records) = written(&batches);
+    let (disk, mut harness, records) = written(&batches);
     let before = segment_bytes(&disk);
     for _ in 0..4 {
-        scene.compact().unwrap();
+        harness.compact().unwrap();
     }
-    scene.compact().unwrap();
+    harness.compact().unwrap();
     let after = segment_bytes(&disk);
     assert!(after * 3 < before, "{before} bytes became {after}");
     compare(&disk, &records);
-    scene.store.log.close().unwrap();
+    harness.store.log.close().unwrap();
     disk.end_process();
     let inspected = dunlin_core::store::inspect(&disk, dunlin_core::store::InspectDepth::Records).unwrap();
     assert!(!inspected.is_corrupt());
-    assert!(inspected.contents.unwrap().kinds["object"] < 20, "deletes are left");
+    assert!(inspected.contents.unwrap().kinds["object"] < 20, "tombstones were not removed");
 }
 
 #[test]
-pub(crate) fn a_compacted_log_reads_and_compacts_again() {
-    let (disk, mut scene, mut records) = written(&overwrites());
+pub(crate) fn log_stays_readable_over_repeated_compactions() {
+    let (disk, mut harness, mut records) = written(&overwrites());
     for round in 0..6u64 {
-        scene.compact().unwrap();
+        harness.compact().unwrap();
         let model = Model::of(&records);
-        for (id, table) in &scene.tables {
-            for (_, place) in table.index.from(0) {
-                let record = scene.store.reader.read(place).unwrap();
-                let Body::Object { key, object, .. } = record.body else { panic!("a slot holds {:?}", record.body) };
+        for (id, table) in &harness.tables {
+            for (_, location) in table.index.from(0) {
+                let record = harness.store.reader.read(location).unwrap();
+                let Body::Object { key, object, .. } = record.body else {
+                    panic!("the index points to {:?}", record.body)
+                };
                 assert_eq!(model.partitions[id].objects[&key], object);
             }
         }
         for n in 0..12 {
             let batch = [put(0, &format!("key-{}", n % 5), dot(ACTOR, 1000 + 20 * round + n), 700)];
-            scene.append(&batch).unwrap();
-            scene.step_jobs().unwrap();
+            harness.append(&batch).unwrap();
+            harness.step_jobs().unwrap();
             records.extend(batch);
         }
         compare(&disk, &records);
@@ -214,39 +217,39 @@ pub(crate) fn a_compacted_log_reads_and_compacts_again() {
 }
 
 #[test]
-pub(crate) fn a_full_disk_only_puts_compaction_off() {
+pub(crate) fn full_disk_postpones_compaction() {
     let mut refused = 0;
     for spare in (0..9000).step_by(150) {
-        let (disk, mut scene, mut records) = written(&overwrites());
+        let (disk, mut harness, mut records) = written(&overwrites());
         disk.set_capacity(disk.used() + spare);
-        refused += u32::from(scene.compact().is_err());
+        refused += u32::from(harness.compact().is_err());
         let made = |name: &&String| name.starts_with("segment-") && name.ends_with(".new");
-        // The next segment may be made ahead.
-        assert!(disk.file_names().iter().filter(made).count() <= 1, "a rest of the output is left");
+        // One temporary file is allowed: the preallocated next segment.
+        assert!(disk.file_names().iter().filter(made).count() <= 1, "an incomplete compaction output remains");
         disk.set_capacity(1 << 30);
         let more = [put(0, "more", dot(ACTOR, 1000), 10)];
-        scene.append(&more).unwrap();
-        scene.step_jobs().unwrap();
+        harness.append(&more).unwrap();
+        harness.step_jobs().unwrap();
         records.extend(more);
-        scene.compact().unwrap();
-        assert!(scene.retired > 0);
+        harness.compact().unwrap();
+        assert!(harness.retired > 0);
         compare(&disk, &records);
     }
-    assert!(refused > 3, "refused {refused} times");
+    assert!(refused > 3, "compaction failed only {refused} times");
 }
 
-/// Makes each call of one kind fail in turn; how many there are.
+/// Fails each call of one kind in turn and checks that the log is poisoned. Returns the number of calls.
 fn every_failure(fail: fn(&SimDisk, u64)) -> u64 {
     let poisons = |nth: &u64| {
-        let (disk, mut scene, _) = written(&overwrites());
+        let (disk, mut harness, _) = written(&overwrites());
         fail(&disk, *nth);
-        let compacted = scene.compact();
+        let compacted = harness.compact();
         if disk.has_pending_faults() {
-            assert_eq!((compacted, scene.retired), (Ok(()), 1));
+            assert_eq!((compacted, harness.retired), (Ok(()), 1));
             return false;
         }
-        assert!(matches!(compacted, Err(CompactionError::Failed(_))), "call {nth} has failed: {compacted:?}");
-        assert!(matches!(scene.append(&[put(0, "more", dot(ACTOR, 1000), 10)]), Err(AppendError::Poisoned(_))));
+        assert!(matches!(compacted, Err(CompactionError::Failed(_))), "after failing call {nth}: {compacted:?}");
+        assert!(matches!(harness.append(&[put(0, "more", dot(ACTOR, 1000), 10)]), Err(AppendError::Poisoned(_))));
         disk.end_process();
         let store = open(disk, options(8)).unwrap();
         assert_eq!(store.recovered.outcome, OpenOutcome::NewActor { reason: RotationReason::Poisoned });
@@ -256,36 +259,36 @@ fn every_failure(fail: fn(&SimDisk, u64)) -> u64 {
 }
 
 #[test]
-pub(crate) fn a_failed_write_or_sync_while_compacting_poisons_the_log() {
+pub(crate) fn io_error_during_compaction_poisons_the_log() {
     let (syncs, writes) = (every_failure(SimDisk::fail_sync), every_failure(SimDisk::fail_write));
-    // The output is written and synced in pieces; then its end, its key file and two manifests.
+    // The output is written and synced in pieces, followed by its header, its key file and two manifests.
     assert!(syncs >= 5 && writes >= 9, "{syncs} syncs, {writes} writes");
 }
 
 #[test]
-pub(crate) fn a_damaged_segment_is_left_as_it_is() {
-    let (disk, mut scene, records) = written(&overwrites());
-    let (_, place) = scene.tables[&PartitionId(0)].index.from(0).min_by_key(|(_, place)| *place).unwrap();
-    let name = format!("segment-{:08x}.log", place.segment);
-    assert!(disk.flip_bit(&name, place.offset as usize + 30, 1));
+pub(crate) fn compaction_skips_a_corrupt_segment() {
+    let (disk, mut harness, records) = written(&overwrites());
+    let (_, location) = harness.tables[&PartitionId(0)].index.from(0).min_by_key(|(_, location)| *location).unwrap();
+    let name = format!("segment-{:08x}.log", location.segment);
+    assert!(disk.flip_bit(&name, location.offset as usize + 30, 1));
     let mut found = None;
     for _ in 0..40 {
-        if let Err(CompactionError::Corrupt(finding)) = scene.compact() {
-            assert_eq!((finding.kind, finding.segment), (FindingKind::DamagedBytes, place.segment));
+        if let Err(CompactionError::Corrupt(finding)) = harness.compact() {
+            assert_eq!((finding.kind, finding.segment), (FindingKind::DamagedBytes, location.segment));
             found = Some(finding);
         }
     }
-    assert!(found.is_some() && scene.retired > 0);
+    assert!(found.is_some() && harness.retired > 0);
     assert!(disk.file_names().contains(&name));
-    assert!(disk.flip_bit(&name, place.offset as usize + 30, 1));
+    assert!(disk.flip_bit(&name, location.offset as usize + 30, 1));
     compare(&disk, &records);
 }
 
 #[test]
-pub(crate) fn a_compacted_log_without_its_manifest_or_checkpoint_gives_what_is_left() {
-    let (disk, mut scene, records) = written(&overwrites());
-    scene.compact().unwrap();
-    scene.append(&[put(0, "more", dot(ACTOR, 1000), 10)]).unwrap();
+pub(crate) fn compacted_log_recovers_without_its_manifest_or_checkpoint() {
+    let (disk, mut harness, records) = written(&overwrites());
+    harness.compact().unwrap();
+    harness.append(&[put(0, "more", dot(ACTOR, 1000), 10)]).unwrap();
     let full = Model::of(records.iter().chain(&[put(0, "more", dot(ACTOR, 1000), 10)]));
     let checkpoint = disk.file_names().into_iter().filter(|name| name.starts_with("checkpoint-")).max().unwrap();
     for name in ["identity".to_owned(), checkpoint] {
@@ -312,7 +315,7 @@ pub(crate) fn a_compacted_log_without_its_manifest_or_checkpoint_gives_what_is_l
                 let live = partition.objects.iter().filter(|(_, object)| !object.versions.is_empty());
                 for (key, object) in live {
                     let found = model.partitions[id].objects.get(key);
-                    assert_eq!(found, Some(object), "{name}, cut short at {inside}: {key}");
+                    assert_eq!(found, Some(object), "{name} lost, recovery interrupted at call {inside}: {key}");
                 }
             }
             if !cut_short {
@@ -323,18 +326,18 @@ pub(crate) fn a_compacted_log_without_its_manifest_or_checkpoint_gives_what_is_l
 }
 
 #[test]
-pub(crate) fn copies_rank_as_what_they_are_copies_of() {
-    // Each key is overwritten between its copy and the copy's coming into force.
-    let (disk, mut scene, mut records) = written(&overwrites());
-    while !matches!(scene.stage, Stage::Installed(_)) {
-        scene.step_compaction().unwrap();
+pub(crate) fn copies_keep_their_sequence_numbers() {
+    // Overwrite each key after it was copied but before the index points to the copy.
+    let (disk, mut harness, mut records) = written(&overwrites());
+    while !matches!(harness.stage, Stage::Installed(_)) {
+        harness.step_compaction().unwrap();
     }
     for n in 0..5 {
         let batch: Vec<Record> = (0..2).map(|p| put(p, &format!("key-{n}"), dot(ACTOR, 1000 + n), 20)).collect();
-        scene.append(&batch).unwrap();
+        harness.append(&batch).unwrap();
         records.extend(batch);
     }
     compare(&disk, &records);
-    scene.compact().unwrap();
+    harness.compact().unwrap();
     compare(&disk, &records);
 }

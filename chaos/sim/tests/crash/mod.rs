@@ -1,5 +1,4 @@
-//! Crash tests of the store: every prefix of its disk calls, every un-synced change kept or lost,
-//! every byte flipped.
+//! Crash and corruption tests of the store on the simulated disk.
 
 use dunlin_sim::crash::model;
 

@@ -1,11 +1,12 @@
-//! Each rule of the store broken in turn: the tests must notice. Built with the feature `mutants`.
+//! Mutation tests: each enables a deliberate bug in the store and checks that a crash test fails. Requires the
+//! `mutants` feature.
 
 use crate::crash::{backup, compaction, damage, power, states};
 use dunlin_core::base::Mutation;
 use dunlin_core::base::mutation::activate;
 use std::panic::catch_unwind;
 
-fn caught(mutation: Mutation, by: fn()) {
+fn assert_detected(mutation: Mutation, by: fn()) {
     activate(Some(mutation));
     let outcome = catch_unwind(by);
     activate(None);
@@ -13,85 +14,91 @@ fn caught(mutation: Mutation, by: fn()) {
 }
 
 #[test]
-fn names_that_are_never_synced_are_noticed() {
-    caught(Mutation::SkipDirectorySync, power::every_crash_leaves_a_prefix_that_holds_what_was_acknowledged);
+fn detects_skipped_directory_sync() {
+    assert_detected(Mutation::SkipDirectorySync, power::every_crash_keeps_acknowledged_writes);
 }
 
 #[test]
-fn crash_states_show_names_that_are_never_synced() {
-    caught(Mutation::SkipDirectorySync, states::no_crash_state_loses_or_resurrects_anything);
+fn crash_enumeration_detects_skipped_directory_sync() {
+    assert_detected(Mutation::SkipDirectorySync, states::no_crash_state_loses_or_resurrects_data);
 }
 
 #[test]
-fn an_answer_before_the_sync_is_noticed() {
-    caught(Mutation::AnswerBeforeSync, states::no_crash_state_loses_or_resurrects_anything);
-    caught(Mutation::AnswerBeforeSync, power::every_crash_leaves_a_prefix_that_holds_what_was_acknowledged);
+fn detects_acknowledgement_before_sync() {
+    assert_detected(Mutation::AnswerBeforeSync, states::no_crash_state_loses_or_resurrects_data);
+    assert_detected(Mutation::AnswerBeforeSync, power::every_crash_keeps_acknowledged_writes);
 }
 
 #[test]
-fn a_failed_sync_that_is_tried_again_is_noticed() {
-    caught(Mutation::RetryFailedSync, damage::after_a_failed_sync_nothing_is_answered);
+fn detects_retry_of_failed_sync() {
+    assert_detected(Mutation::RetryFailedSync, damage::nothing_is_acknowledged_after_a_failed_sync);
 }
 
 #[test]
-fn records_taken_from_behind_a_gap_are_noticed() {
-    caught(Mutation::DiskNoPrefix, power::every_crash_leaves_a_prefix_that_holds_what_was_acknowledged);
+fn detects_records_accepted_after_a_gap() {
+    assert_detected(Mutation::DiskNoPrefix, power::every_crash_keeps_acknowledged_writes);
 }
 
 #[test]
-fn counters_forgotten_at_a_restart_are_noticed() {
-    caught(Mutation::CounterReuse, power::every_crash_leaves_a_prefix_that_holds_what_was_acknowledged);
+fn detects_counters_lost_at_restart() {
+    assert_detected(Mutation::CounterReuse, power::every_crash_keeps_acknowledged_writes);
 }
 
 #[test]
-fn counters_taken_from_the_hints_still_held_are_noticed() {
-    caught(Mutation::CounterFromHints, power::every_crash_leaves_a_prefix_that_holds_what_was_acknowledged);
+fn detects_counters_derived_from_pending_hints() {
+    assert_detected(Mutation::CounterFromHints, power::every_crash_keeps_acknowledged_writes);
 }
 
 #[test]
-fn a_log_cut_at_its_first_bad_record_is_noticed() {
-    caught(Mutation::TruncateAtFirstBadRecord, damage::a_torn_tail_is_told_from_damage_in_the_midst);
-    caught(Mutation::TruncateAtFirstBadRecord, damage::every_flipped_byte_of_a_crashed_store_is_noticed_or_harmless);
+fn detects_truncation_at_first_corrupt_record() {
+    assert_detected(Mutation::TruncateAtFirstBadRecord, damage::torn_tail_is_distinguished_from_earlier_corruption);
+    assert_detected(
+        Mutation::TruncateAtFirstBadRecord,
+        damage::every_flipped_byte_of_a_crashed_store_is_detected_or_harmless,
+    );
 }
 
 #[test]
-fn a_checksum_that_does_not_know_its_place_is_noticed() {
-    caught(Mutation::ChecksumWithoutOffset, damage::a_block_that_belongs_elsewhere_is_an_error_to_a_reader);
+fn detects_checksum_without_position() {
+    assert_detected(Mutation::ChecksumWithoutOffset, damage::reader_rejects_a_misdirected_write);
 }
 
 #[test]
-fn keys_of_a_dropped_partition_that_come_back_are_noticed() {
-    caught(Mutation::DropForgotten, compaction::every_crash_while_compacting_leaves_what_was_acknowledged);
-    caught(Mutation::DropForgotten, states::no_crash_state_loses_or_resurrects_anything);
+fn detects_resurrected_keys_of_dropped_partition() {
+    assert_detected(Mutation::DropForgotten, compaction::every_crash_during_compaction_keeps_acknowledged_writes);
+    assert_detected(Mutation::DropForgotten, states::no_crash_state_loses_or_resurrects_data);
 }
 
 #[test]
-fn a_copy_that_keeps_its_actor_is_noticed() {
-    caught(Mutation::ReuseActorAfterWipe, damage::a_copied_directory_claims_only_what_it_has);
+fn detects_copied_directory_that_keeps_its_actor() {
+    assert_detected(Mutation::ReuseActorAfterWipe, damage::copied_directory_resets_its_clocks);
 }
 
 #[test]
-fn a_clock_kept_after_damage_is_noticed() {
-    caught(Mutation::DamageKeepClock, damage::every_lost_file_is_noticed);
-    caught(Mutation::DamageSubtractLive, damage::every_lost_file_is_noticed);
+fn detects_clock_kept_after_corruption() {
+    assert_detected(Mutation::DamageKeepClock, damage::every_lost_file_is_detected);
+    assert_detected(Mutation::DamageSubtractLive, damage::every_lost_file_is_detected);
 }
 
 #[test]
-fn a_delete_dropped_over_an_older_record_is_noticed() {
-    caught(Mutation::CompactDropsDeletes, compaction::a_delete_stays_while_an_older_record_of_its_key_is_left);
+fn detects_tombstone_dropped_too_early() {
+    assert_detected(Mutation::CompactDropsDeletes, compaction::tombstone_is_kept_while_an_older_record_exists);
 }
 
 #[test]
-fn records_dropped_before_their_copies_are_durable_are_noticed() {
-    caught(Mutation::CompactBeforeDurable, compaction::every_crash_while_compacting_leaves_what_was_acknowledged);
+fn detects_inputs_retired_before_output_is_durable() {
+    assert_detected(
+        Mutation::CompactBeforeDurable,
+        compaction::every_crash_during_compaction_keeps_acknowledged_writes,
+    );
 }
 
 #[test]
-fn copies_that_pass_for_new_records_are_noticed() {
-    caught(Mutation::CompactByPosition, compaction::copies_rank_as_what_they_are_copies_of);
+fn detects_copies_with_new_sequence_numbers() {
+    assert_detected(Mutation::CompactByPosition, compaction::copies_keep_their_sequence_numbers);
 }
 
 #[test]
-fn a_backup_of_what_is_not_yet_durable_is_noticed() {
-    caught(Mutation::BackupUnsynced, backup::nothing_is_in_a_backup_that_its_source_may_still_lose);
+fn detects_backup_of_unsynced_records() {
+    assert_detected(Mutation::BackupUnsynced, backup::backup_holds_only_durable_records);
 }

@@ -1,4 +1,4 @@
-//! The power goes at every call.
+//! Power cuts at every disk call of the standard workload, and behavior on a full disk.
 
 use crate::crash::model::{ACTOR, Model, assert_same, options, put, workload};
 use dunlin_core::causal::Actor;
@@ -8,8 +8,8 @@ use dunlin_sim::crash::{JobRunner, JobSchedule};
 use dunlin_sim::disk::CrashOutcome;
 use std::sync::Arc;
 
-/// Runs the workload until the power goes after `calls` changing calls; how many records were
-/// acknowledged, how many were tried, and whether it came to its end.
+/// The result of running a workload until a power cut: the disk, the numbers of acknowledged and attempted records, and
+/// whether the workload finished.
 pub(crate) struct Run {
     pub(crate) disk: SimDisk,
     pub(crate) acknowledged: usize,
@@ -18,19 +18,19 @@ pub(crate) struct Run {
 }
 
 impl Run {
-    /// How many segments have a key file, finished or not.
+    /// Returns the number of key files, including incomplete ones.
     fn key_files(&self) -> usize {
         self.disk.file_names().iter().filter(|name| name.starts_with("keys-")).count()
     }
 }
 
-pub(crate) fn run(calls: u64, options: OpenOptions, pace: JobSchedule) -> Run {
+pub(crate) fn run(calls: u64, options: OpenOptions, schedule: JobSchedule) -> Run {
     let disk = Arc::new(SimDisk::new(1));
     disk.cut_power_after(calls);
     let (mut acknowledged, mut tried, mut finished) = (0, 0, false);
     if let Ok(mut store) = open(disk.clone(), options) {
         finished = true;
-        let mut jobs = JobRunner::new(pace);
+        let mut jobs = JobRunner::new(schedule);
         for batch in workload() {
             tried += batch.len();
             if store.log.append(&batch).is_err() {
@@ -48,8 +48,8 @@ pub(crate) fn run(calls: u64, options: OpenOptions, pace: JobSchedule) -> Run {
     Run { disk: disk.snapshot(), acknowledged, tried, finished }
 }
 
-/// Every crash worth telling apart: nothing kept, everything kept, each change alone lost, each alone
-/// kept, and torn in several ways.
+/// Returns the outcomes to try for the unsynced changes: all dropped, all kept, each one alone dropped or kept, and
+/// torn writes.
 pub(crate) fn crashes(unsynced: usize) -> Vec<Box<dyn Fn(usize) -> CrashOutcome>> {
     let mut crashes: Vec<Box<dyn Fn(usize) -> CrashOutcome>> =
         vec![Box::new(|_| CrashOutcome::Dropped), Box::new(|_| CrashOutcome::Kept)];
@@ -65,36 +65,40 @@ pub(crate) fn crashes(unsynced: usize) -> Vec<Box<dyn Fn(usize) -> CrashOutcome>
     crashes
 }
 
-/// Opens after a crash and compares: some prefix that holds all that was acknowledged.
+/// Recovers the store and checks that it equals a prefix of `records` that includes all acknowledged ones. Returns the
+/// store and the prefix length.
 pub(crate) fn check(disk: &Arc<SimDisk>, records: &[Record], run: &Run, actor: u64) -> (Opened<SimDisk>, usize) {
     let store = open(disk.clone(), options(actor)).unwrap();
     let counters_proven = match store.recovered.outcome {
         OpenOutcome::New | OpenOutcome::SameActor => true,
         OpenOutcome::NewActor { reason: RotationReason::TornTail } => false,
-        renewed => panic!("a mere crash was taken for {renewed:?}: {:?}", store.recovered.findings),
+        renewed => panic!("a plain crash was reported as {renewed:?}: {:?}", store.recovered.findings),
     };
     let model = Model::read(&store);
     let prefix = (run.acknowledged..=run.tried).find(|length| {
         let mut expected = Model::of(records.iter().take(*length));
         if !counters_proven || store.recovered.actor != Actor(ACTOR) {
-            expected.partitions.values_mut().for_each(|partition| partition.minted = 0);
+            expected.partitions.values_mut().for_each(|partition| partition.allocated = 0);
         }
         expected == model
     });
     let prefix = prefix.unwrap_or_else(|| {
-        panic!("of {}..={} no prefix is {model:#?}; {:?}", run.acknowledged, run.tried, store.recovered.findings)
+        panic!(
+            "no prefix of {}..={} records matches {model:#?}; {:?}",
+            run.acknowledged, run.tried, store.recovered.findings
+        )
     });
     assert!(store.recovered.complete_by_default);
     (store, prefix)
 }
 
-/// Opens again and again; then appends, crashes and opens once more.
-pub(crate) fn check_lasting(disk: &Arc<SimDisk>, records: &[Record], run: &Run) {
+/// Checks that the recovered state survives a restart, and then a further append and crash.
+pub(crate) fn check_repeatedly(disk: &Arc<SimDisk>, records: &[Record], run: &Run) {
     let (first, prefix) = check(disk, records, run, 8);
     disk.end_process();
     let (mut second, _) =
         check(disk, records, &Run { disk: disk.snapshot(), tried: prefix, acknowledged: prefix, ..*run }, 9);
-    assert_same(&first.recovered, &second.recovered, "opened again");
+    assert_same(&first.recovered, &second.recovered, "second recovery");
     assert_eq!(first.recovered.actor, second.recovered.actor);
     let mut longer: Vec<Record> = records.iter().take(prefix).cloned().collect();
     longer.push(put(2, "after", crate::crash::model::dot(1234, 1), 10));
@@ -104,19 +108,19 @@ pub(crate) fn check_lasting(disk: &Arc<SimDisk>, records: &[Record], run: &Run) 
     check(disk, &longer, &run, 10);
 }
 
-pub(crate) fn every_crash(durability: Durability, pace: JobSchedule) {
+pub(crate) fn every_crash(durability: Durability, schedule: JobSchedule) {
     let records: Vec<Record> = workload().into_iter().flatten().collect();
     let options = OpenOptions { durability, ..options(ACTOR) };
     let mut sealing = 0;
     for calls in 0.. {
-        let mut run = run(calls, options.clone(), pace);
+        let mut run = run(calls, options.clone(), schedule);
         if durability == Durability::Os && !run.finished {
             run.acknowledged = 0;
         }
         for crash in crashes(run.disk.unsynced()) {
             let disk = Arc::new(run.disk.snapshot());
             disk.crash_with(crash);
-            check_lasting(&disk, &records, &run);
+            check_repeatedly(&disk, &records, &run);
         }
         let unnamed = run.disk.file_names().contains(&"identity.new".to_owned());
         sealing += usize::from(!run.finished && unnamed && run.key_files() > 0);
@@ -129,27 +133,27 @@ pub(crate) fn every_crash(durability: Durability, pace: JobSchedule) {
 }
 
 #[test]
-pub(crate) fn every_crash_leaves_a_prefix_that_holds_what_was_acknowledged() {
+pub(crate) fn every_crash_keeps_acknowledged_writes() {
     every_crash(Durability::Fsync, JobSchedule::Immediate);
 }
 
 #[test]
-pub(crate) fn every_crash_while_segments_are_made_and_sealed_elsewhere_leaves_what_was_acknowledged() {
+pub(crate) fn every_crash_with_interleaved_jobs_keeps_acknowledged_writes() {
     every_crash(Durability::Fsync, JobSchedule::StepByStep);
 }
 
 #[test]
-pub(crate) fn every_crash_of_a_log_whose_jobs_nobody_does_leaves_what_was_acknowledged() {
+pub(crate) fn every_crash_without_background_jobs_keeps_acknowledged_writes() {
     every_crash(Durability::Fsync, JobSchedule::Never);
 }
 
 #[test]
-pub(crate) fn without_syncs_every_crash_still_leaves_a_prefix() {
+pub(crate) fn every_crash_without_fsync_leaves_a_prefix() {
     every_crash(Durability::Os, JobSchedule::StepByStep);
 }
 
 #[test]
-pub(crate) fn a_crash_inside_recovery_changes_nothing() {
+pub(crate) fn crash_during_recovery_keeps_acknowledged_writes() {
     let records: Vec<Record> = workload().into_iter().flatten().collect();
     for calls in 0.. {
         let run = run(calls, options(ACTOR), JobSchedule::Immediate);
@@ -177,7 +181,7 @@ pub(crate) fn a_crash_inside_recovery_changes_nothing() {
 }
 
 #[test]
-pub(crate) fn a_killed_process_loses_nothing_that_the_page_cache_has() {
+pub(crate) fn records_recovered_from_the_page_cache_are_made_durable() {
     let records: Vec<Record> = workload().into_iter().flatten().collect();
     for calls in 0.. {
         let run = run(calls, options(ACTOR), JobSchedule::Immediate);
@@ -185,7 +189,7 @@ pub(crate) fn a_killed_process_loses_nothing_that_the_page_cache_has() {
         disk.end_process();
         let (store, prefix) = check(&disk, &records, &run, 8);
         drop(store);
-        // What was served must survive a crash now, although the dead process never synced it.
+        // Recovered records must now survive a power cut, although the killed process never synced them.
         disk.crash_with(|_| CrashOutcome::Dropped);
         check(&disk, &records, &Run { disk: disk.snapshot(), acknowledged: prefix, ..run }, 9);
         if run.finished {
@@ -195,7 +199,7 @@ pub(crate) fn a_killed_process_loses_nothing_that_the_page_cache_has() {
 }
 
 #[test]
-pub(crate) fn after_a_machine_restart_unsynced_writes_cost_the_actor() {
+pub(crate) fn reboot_without_fsync_replaces_the_actor() {
     let disk = Arc::new(SimDisk::new(1));
     let lazy = OpenOptions { durability: Durability::Os, ..options(ACTOR) };
     let mut store = open(disk.clone(), lazy.clone()).unwrap();
@@ -210,12 +214,12 @@ pub(crate) fn after_a_machine_restart_unsynced_writes_cost_the_actor() {
 }
 
 #[test]
-pub(crate) fn a_full_disk_refuses_a_batch_whole_and_takes_the_next_when_there_is_space() {
+pub(crate) fn full_disk_rejects_whole_batches_until_space_is_freed() {
     let disk = Arc::new(SimDisk::new(1));
     let mut store = open(disk.clone(), options(ACTOR)).unwrap();
     let (mut taken, mut refused): (Vec<Record>, u32) = (Vec::new(), 0);
     for (at, batch) in workload().into_iter().enumerate() {
-        // Sometimes the segment finds no room, sometimes the identity behind it.
+        // Alternate between no space for the segment and no space for the manifest that follows it.
         disk.set_capacity(disk.used() + if at % 2 == 0 { 0 } else { 4112 });
         let mut outcome = store.log.append(&batch);
         if outcome.is_err() {
@@ -224,10 +228,10 @@ pub(crate) fn a_full_disk_refuses_a_batch_whole_and_takes_the_next_when_there_is
             let crashed = Arc::new(disk.snapshot());
             crashed.crash_with(|_| CrashOutcome::Kept);
             let run = Run { disk: disk.snapshot(), acknowledged: taken.len(), tried: taken.len(), finished: false };
-            // Full or not, it opens with what was acknowledged once there is space.
+            // Once space is available, recovery must return all acknowledged records.
             crashed.set_capacity(1 << 30);
             check(&crashed, &taken, &run, 8);
-            // A small batch may still fit behind the refused one.
+            // A smaller batch may still fit in the active segment.
             let small = put(2, "small", crate::crash::model::dot(77, at as u64 + 1), 1);
             if store.log.append(std::slice::from_ref(&small)).is_ok() {
                 taken.push(small);
@@ -243,11 +247,11 @@ pub(crate) fn a_full_disk_refuses_a_batch_whole_and_takes_the_next_when_there_is
         let run = Run { disk: disk.snapshot(), acknowledged: taken.len(), tried: taken.len(), finished: false };
         check(&crashed, &taken, &run, 8);
     }
-    assert!(refused >= 3, "only {refused} batches were refused");
+    assert!(refused >= 3, "only {refused} batches were rejected");
 }
 
 #[test]
-pub(crate) fn a_segment_that_could_not_be_finished_cuts_nothing() {
+pub(crate) fn failed_rollover_does_not_truncate_the_active_segment() {
     for spare in [0, 4112] {
         let disk = Arc::new(SimDisk::new(1));
         let mut store = open(disk.clone(), options(ACTOR)).unwrap();
@@ -263,12 +267,12 @@ pub(crate) fn a_segment_that_could_not_be_finished_cuts_nothing() {
         store.log.close().unwrap();
         disk.crash_with(|_| CrashOutcome::Dropped);
         let run = Run { disk: disk.snapshot(), acknowledged: 2, tried: 2, finished: true };
-        check_lasting(&disk, &records, &run);
+        check_repeatedly(&disk, &records, &run);
     }
 }
 
 #[test]
-pub(crate) fn a_clean_restart_reads_no_record_but_hints_and_leftovers() {
+pub(crate) fn clean_restart_does_not_need_sealed_objects() {
     let disk = Arc::new(SimDisk::new(1));
     let mut store = open(disk.clone(), options(ACTOR)).unwrap();
     let records: Vec<Record> = (1..40)
@@ -277,19 +281,24 @@ pub(crate) fn a_clean_restart_reads_no_record_but_hints_and_leftovers() {
     records.iter().for_each(|record| drop(store.log.append(std::slice::from_ref(record)).unwrap()));
     store.log.close().unwrap();
     disk.end_process();
-    let worn = Arc::new(disk.snapshot());
-    for name in worn.file_names().iter().filter(|name| name.starts_with("segment-")) {
-        (512..worn.contents(name).unwrap().len()).step_by(512).for_each(|at| worn.make_unreadable(name, at));
+    let unreadable = Arc::new(disk.snapshot());
+    for name in unreadable.file_names().iter().filter(|name| name.starts_with("segment-")) {
+        (512..unreadable.contents(name).unwrap().len())
+            .step_by(512)
+            .for_each(|at| unreadable.make_unreadable(name, at));
     }
-    let (blind, sighted) = (open(worn, options(8)).unwrap(), open(disk, options(8)).unwrap());
-    assert_eq!((blind.recovered.outcome, &blind.recovered.findings), (OpenOutcome::SameActor, &vec![]));
-    assert_same(&blind.recovered, &sighted.recovered, "unreadable");
-    assert_eq!(Model::read(&sighted), Model::of(&records));
+    let (without_records, normal) = (open(unreadable, options(8)).unwrap(), open(disk, options(8)).unwrap());
+    assert_eq!(
+        (without_records.recovered.outcome, &without_records.recovered.findings),
+        (OpenOutcome::SameActor, &vec![])
+    );
+    assert_same(&without_records.recovered, &normal.recovered, "unreadable");
+    assert_eq!(Model::read(&normal), Model::of(&records));
 }
 
 #[test]
-pub(crate) fn a_full_disk_only_puts_sealing_off() {
-    let mut put_off = 0;
+pub(crate) fn full_disk_postpones_sealing() {
+    let mut postponed = 0;
     for spare in (0..4000).step_by(40) {
         let disk = Arc::new(SimDisk::new(1));
         let mut store = open(disk.clone(), options(ACTOR)).unwrap();
@@ -297,13 +306,13 @@ pub(crate) fn a_full_disk_only_puts_sealing_off() {
             (1..9).map(|n| put(0, &format!("key {n}"), crate::crash::model::dot(ACTOR, n), 1000)).collect();
         for (at, record) in records.iter().enumerate() {
             if at == 3 {
-                // The next segment is there, the fourth record begins it; room for a little more.
+                // The fourth record starts the preallocated segment. Leave only a little space beyond it.
                 disk.set_capacity(disk.used() + spare);
             }
             let taken = store.log.append(std::slice::from_ref(record));
             store.log.run_jobs().unwrap();
             if at == 3 {
-                put_off += u32::from(taken.is_ok() && !disk.file_names().contains(&"keys-00000001.idx".to_owned()));
+                postponed += u32::from(taken.is_ok() && !disk.file_names().contains(&"keys-00000001.idx".to_owned()));
                 disk.set_capacity(1 << 30);
             }
             if taken.is_err() {
@@ -311,10 +320,10 @@ pub(crate) fn a_full_disk_only_puts_sealing_off() {
                 store.log.append(std::slice::from_ref(record)).unwrap();
             }
         }
-        assert!(disk.file_names().contains(&"keys-00000001.idx".to_owned()), "never sealed");
+        assert!(disk.file_names().contains(&"keys-00000001.idx".to_owned()), "the segment was never sealed");
         disk.crash_with(|_| CrashOutcome::Dropped);
         let run = Run { disk: disk.snapshot(), acknowledged: 8, tried: 8, finished: true };
-        check_lasting(&disk, &records, &run);
+        check_repeatedly(&disk, &records, &run);
     }
-    assert!(put_off > 3, "sealing was put off {put_off} times");
+    assert!(postponed > 3, "sealing was postponed only {postponed} times");
 }

@@ -1,7 +1,7 @@
-//! The file `keys`: the data keys of a directory, each wrapped by a master key. It holds its contents twice, since
-//! without it nothing else can be read.
+//! The `keys` file, which holds the directory's data keys wrapped by a master key. The contents are stored twice,
+//! because no encrypted data can be read without them.
 
-use crate::store::checkpoint::remove_if_there;
+use crate::store::checkpoint::remove_if_exists;
 use crate::store::frame::u32_at;
 use crate::store::identity::sync_directory;
 use crate::store::{Disk, DiskError, DiskErrorKind, FileName, OpenError, envelope};
@@ -10,30 +10,30 @@ use serde::{Deserialize, Serialize};
 const MAGIC: &[u8; 8] = b"DUNLINDK";
 const FORMAT: u32 = 1;
 
-/// Longest file that is read: 255 keys, twice, fit many times over.
+/// Size limit for one copy. Far more than 255 keys need.
 const MAX_FILE_BYTES: usize = 1 << 20;
 
-/// How often the file holds its contents.
+/// Number of copies in the file.
 pub(super) const COPIES: usize = 2;
 
-/// Each copy fills whole blocks of the disk, so that one bad block takes one copy.
+/// Each copy is padded to whole disk blocks, so that a bad block affects only one copy.
 const COPY_ALIGNMENT: usize = 4096;
 
-/// A data key as the file has it.
+/// A data key encrypted with a master key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct WrappedKey {
-    /// 1 to 255: what frames and headers call it.
+    /// The number, from 1 to 255, by which frames and headers refer to the key.
     pub(super) number: u8,
     #[serde(with = "serde_bytes")]
     pub(super) wrapped: Vec<u8>,
 }
 
-/// What the file holds.
+/// The contents of the `keys` file.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct FoundKeys {
-    /// The oldest first.
+    /// Oldest first.
     pub(super) keys: Vec<WrappedKey>,
-    /// How many of its two copies are intact: one at least.
+    /// The number of intact copies, 1 or 2.
     pub(super) copies: usize,
 }
 
@@ -47,7 +47,7 @@ pub(in crate::store) fn new_keys_name() -> FileName {
     FileName("keys.new".into())
 }
 
-/// The keys in the file; none without a file.
+/// Reads the wrapped keys. Returns `None` if the file does not exist.
 pub(super) fn read<D: Disk>(disk: &D) -> Result<Option<FoundKeys>, OpenError> {
     let file = match disk.open(&keys_name()) {
         Ok(file) => file,
@@ -58,7 +58,7 @@ pub(super) fn read<D: Disk>(disk: &D) -> Result<Option<FoundKeys>, OpenError> {
     let half = (length / COPIES).min(MAX_FILE_BYTES);
     let mut found: Option<FoundKeys> = None;
     for offset in [0, half] {
-        // Not beyond the copy: what lies there may be unreadable.
+        // Read each copy separately, because the other one may be unreadable.
         let bytes = match disk.read_at(&file, offset as u64, half) {
             Err(error) if error.kind == DiskErrorKind::Failed => continue,
             read => read?,
@@ -72,17 +72,17 @@ pub(super) fn read<D: Disk>(disk: &D) -> Result<Option<FoundKeys>, OpenError> {
     found.map(Some).ok_or(OpenError::CorruptKeys)
 }
 
-/// The file as it was written: one damaged or unreadable copy is put right. None without a file.
+/// Returns the file's contents with both copies intact, or `None` if the file does not exist.
 pub(in crate::store) fn intact_keys<D: Disk>(disk: &D) -> Result<Option<Vec<u8>>, OpenError> {
     Ok(read(disk)?.map(|found| encode(&found.keys)))
 }
 
-/// Takes away what a replacement that was cut short has left.
+/// Deletes the temporary file of an interrupted replacement.
 pub(super) fn remove_unfinished<D: Disk>(disk: &D) -> Result<(), DiskError> {
-    remove_if_there(disk, &new_keys_name())
+    remove_if_exists(disk, &new_keys_name())
 }
 
-/// Replaces the file durably: the old or the new one is there at any instant.
+/// Atomically and durably replaces the file.
 pub(super) fn replace<D: Disk>(disk: &D, keys: &[WrappedKey]) -> Result<(), DiskError> {
     remove_unfinished(disk)?;
     let file = disk.create(&new_keys_name())?;
@@ -93,13 +93,13 @@ pub(super) fn replace<D: Disk>(disk: &D, keys: &[WrappedKey]) -> Result<(), Disk
 }
 
 fn encode(keys: &[WrappedKey]) -> Vec<u8> {
-    let payload = rmp_serde::to_vec(keys).expect("wrapped keys hold nothing MessagePack cannot say");
+    let payload = rmp_serde::to_vec(keys).expect("wrapped keys are always serializable");
     let mut copy = envelope::encode(MAGIC, FORMAT, &payload);
     copy.resize(copy.len().next_multiple_of(COPY_ALIGNMENT), 0);
     copy.repeat(COPIES)
 }
 
-/// The copy that begins with these bytes; none if it is damaged.
+/// Parses the copy at the start of `bytes`. Returns `None` if it is corrupt.
 fn decode(bytes: &[u8]) -> Result<Option<Vec<WrappedKey>>, OpenError> {
     let length = u32_at(bytes, 12).map(|payload| envelope::ENVELOPE_BYTES.saturating_add(payload as usize));
     let copy = length.and_then(|length| bytes.get(..length)).and_then(|bytes| envelope::decode(MAGIC, bytes));
@@ -118,7 +118,7 @@ mod tests {
     use crate::store::memory::MemoryDisk;
 
     #[test]
-    fn one_damaged_copy_is_borne_and_two_are_noticed() {
+    fn one_corrupt_copy_is_tolerated_and_two_are_an_error() {
         let disk = MemoryDisk::default();
         assert_eq!(read(&disk), Ok(None));
         let keys: Vec<WrappedKey> = (1..9).map(|number| WrappedKey { number, wrapped: vec![number; 48] }).collect();

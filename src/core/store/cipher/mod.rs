@@ -1,15 +1,14 @@
-//! Floor 2: encryption at rest.
+//! Encryption at rest.
 //!
 //! ```text
-//!  master key (the operator's) --wraps--> data keys (the file `keys`) --> frames, key files
+//!  master key (from the operator) --wraps--> data keys (in the `keys` file) --encrypt--> frames, key files
 //! ```
 //!
-//! Owns: the data keys of a directory and the file that holds them wrapped, what they make of bytes. Must not
-//! know: records, manifests, where keys of operators come from. Invariant: what opens is what was sealed, at its
-//! own seat, under this data key; nothing is sealed under a data key that is not durable in the file.
+//! A data key is durable in the `keys` file before anything is encrypted with it. Every ciphertext is bound to its
+//! position, so modified or moved data fails authentication.
 //!
-//! AES-256-GCM-SIV: a seat is the nonce, so that none is stored, and should a seat ever be written twice it shows
-//! whether the contents were equal, and nothing else.
+//! The cipher is AES-256-GCM-SIV (RFC 8452). Nonces are derived from the position and are not stored. Writing a
+//! position twice reveals only whether the contents were equal.
 
 mod data_key;
 mod file;
@@ -23,11 +22,11 @@ pub(super) use file::{intact_keys, keys_name, new_keys_name};
 pub(super) use ring::{DataKeys, SegmentKey};
 pub use secret::SecretKey;
 
-/// How a directory is encrypted.
+/// The keys for encrypting a data directory.
 #[derive(Debug, Clone)]
 pub struct Encryption {
-    /// Keys of the operator. The first wraps the data keys from now on; the others may have wrapped them before.
+    /// The operator's master keys. The first one wraps all data keys; the others only unwrap keys after a rotation.
     pub master_keys: Vec<SecretKey>,
-    /// Drawn by the driver for this opening; used if a new data key is needed.
+    /// A randomly generated key, used if the store needs a new data key.
     pub fresh_data_key: SecretKey,
 }

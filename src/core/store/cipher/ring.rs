@@ -1,4 +1,4 @@
-//! The data keys of a directory: which there are, and which is used for what is written.
+//! The key ring: all data keys of a directory, and their rotation.
 
 use super::data_key::{unwrap, wrap};
 use super::file::{self, COPIES, WrappedKey};
@@ -8,32 +8,32 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-/// The data keys of a directory; without any nothing is encrypted.
+/// The data keys of a directory. Empty if encryption is off.
 #[derive(Default)]
 pub(in crate::store) struct DataKeys {
     keys: BTreeMap<u8, Arc<DataKey>>,
-    /// As the file has them, the oldest first.
+    /// The keys as stored in the `keys` file, oldest first.
     wrapped: Vec<WrappedKey>,
 }
 
-/// Under which data key a segment and its key file are sealed.
+/// The data key of one segment and its key file.
 #[derive(Clone, Default)]
 pub(in crate::store) struct SegmentKey {
-    /// 0: under none.
+    /// The key's number, or 0 if the segment is not encrypted.
     pub(in crate::store) number: u8,
-    /// None without a number, or if it is not known.
+    /// `None` if the segment is not encrypted or the key is unavailable.
     pub(in crate::store) key: Option<Arc<DataKey>>,
 }
 
 impl SegmentKey {
-    /// Is it under a data key that is not known?
+    /// Returns whether the segment is encrypted with an unavailable key.
     pub(in crate::store) fn is_locked(&self) -> bool {
         self.number > 0 && self.key.is_none()
     }
 }
 
 impl DataKeys {
-    /// Unwraps what the directory has and writes nothing. Segments are sealed under the data keys `needed`.
+    /// Unwraps the directory's data keys without writing anything. Fails if one of the `needed` keys is missing.
     pub(in crate::store) fn read<D: Disk>(
         disk: &D,
         encryption: Option<&Encryption>,
@@ -55,7 +55,7 @@ impl DataKeys {
         }
     }
 
-    /// No data key, once the file was seen to have all that are `needed`, whoever can unwrap them.
+    /// Checks that the `keys` file has all `needed` keys, without unwrapping them. Returns an empty key ring.
     pub(in crate::store) fn locked<D: Disk>(disk: &D, needed: &BTreeSet<u8>) -> Result<DataKeys, OpenError> {
         let found = file::read(disk)?.map(|found| found.keys).unwrap_or_default();
         let is_there = |number: &u8| found.iter().any(|key| key.number == *number);
@@ -65,8 +65,8 @@ impl DataKeys {
         }
     }
 
-    /// As [`DataKeys::read`], for writing, too: all wrapped by the first master key. If it did not wrap all of them before, a new
-    /// data key is drawn: a new master key would protect little if what it unwraps stayed the same.
+    /// Like [`DataKeys::read`], but prepares for writing. After a master key rotation, it rewraps all data keys and
+    /// adds a new one, so that the old master key cannot decrypt new data.
     pub(in crate::store) fn open<D: Disk>(
         disk: &D,
         encryption: Option<&Encryption>,
@@ -88,12 +88,12 @@ impl DataKeys {
         } else if file::read(disk)?.is_some_and(|found| found.copies == COPIES) {
             return Ok(ring);
         }
-        // Also if only one copy was left: without it nothing could be read.
+        // This also repairs a file with only one intact copy.
         file::replace(disk, &ring.wrapped)?;
         Ok(ring)
     }
 
-    /// Wraps all by one of these master keys, by whichever of them they are wrapped.
+    /// Rewraps all data keys with `master`, using `masters` to unwrap them.
     fn wrap_by(&mut self, master: &SecretKey, masters: &[SecretKey]) {
         for WrappedKey { number, wrapped } in &mut self.wrapped {
             if let Some(key) = masters.iter().find_map(|master| unwrap(master, *number, wrapped)) {
@@ -102,28 +102,28 @@ impl DataKeys {
         }
     }
 
-    /// What is written is sealed under this; 0 for not at all.
+    /// Returns the number of the key for new data, or 0 if encryption is off.
     pub(in crate::store) fn current(&self) -> u8 {
         self.wrapped.last().map_or(0, |key| key.number)
     }
 
-    /// The data key of this number.
+    /// Returns data key `number`.
     pub(in crate::store) fn get(&self, number: u8) -> Option<&DataKey> {
         self.keys.get(&number).map(Arc::as_ref)
     }
 
-    /// The same for whoever keeps it.
+    /// Returns an owned handle to data key `number`.
     pub(in crate::store) fn segment_key(&self, number: u8) -> SegmentKey {
         SegmentKey { number, key: self.keys.get(&number).cloned() }
     }
 
-    /// Takes these out of the file; here they go on to be known.
+    /// Removes the `unused` keys from the file. They stay available in memory.
     pub(in crate::store) fn remove<D: Disk>(&self, disk: &D, unused: &BTreeSet<u8>) -> Result<(), DiskError> {
         let kept = self.wrapped.iter().filter(|key| !unused.contains(&key.number));
         file::replace(disk, &kept.cloned().collect::<Vec<_>>())
     }
 
-    /// All numbers there are, the current one among them.
+    /// Returns the numbers of all data keys.
     pub(in crate::store) fn numbers(&self) -> BTreeSet<u8> {
         self.keys.keys().copied().collect()
     }
@@ -133,21 +133,21 @@ impl DataKeys {
         self.wrapped.push(WrappedKey { number, wrapped });
     }
 
-    /// The next number after the newest that no key has.
+    /// Returns the first unused number after the current one, wrapping around.
     fn free_number(&self) -> Option<u8> {
         let after = (1..=u8::MAX).cycle().skip(usize::from(self.current())).take(usize::from(u8::MAX));
         after.into_iter().find(|number| !self.keys.contains_key(number))
     }
 }
 
-/// The number alone.
+/// Shows only the key number.
 impl fmt::Debug for SegmentKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Seal({})", self.number)
     }
 }
 
-/// Numbers alone.
+/// Shows only the key numbers.
 impl fmt::Debug for DataKeys {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_set().entries(self.keys.keys()).finish()

@@ -1,22 +1,23 @@
-//! A key's 32 bytes, kept out of messages.
+//! A 256-bit secret key.
 
 use std::fmt;
 
-/// Bytes of a key.
 const KEY_BYTES: usize = 32;
 
-/// A key. It is never shown, by `Debug` neither.
+/// A 256-bit key. Its `Debug` output is redacted.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SecretKey([u8; KEY_BYTES]);
 
 impl SecretKey {
-    /// The key of these bytes, which must come from a source of randomness.
+    /// Creates a key from `bytes`, which must be cryptographically random.
     pub fn new(bytes: [u8; KEY_BYTES]) -> SecretKey {
         SecretKey(bytes)
     }
 
-    /// A key as an operator writes it: 32 random bytes, or 64 hexadecimal digits and perhaps a line's end. 32 bytes of
-    /// text are a password, or half the digits, and none: nothing here makes guessing one slow.
+    /// Parses the contents of a master key file: 32 raw bytes, or 64 hexadecimal digits with optional trailing
+    /// whitespace.
+    ///
+    /// Rejects 32 bytes of printable text. They are probably a password, and no key stretching is applied.
     pub fn parse(text: &[u8]) -> Option<SecretKey> {
         if let Ok(bytes) = <[u8; KEY_BYTES]>::try_from(text) {
             let is_text = bytes.iter().all(|byte| byte.is_ascii_graphic() || byte.is_ascii_whitespace());
@@ -31,7 +32,6 @@ impl SecretKey {
         bytes?.try_into().ok().map(SecretKey)
     }
 
-    /// The bytes.
     pub(super) fn bytes(&self) -> &[u8; KEY_BYTES] {
         &self.0
     }
@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_is_32_bytes_or_64_digits() {
+    fn parses_32_raw_bytes_or_64_hex_digits() {
         let key = SecretKey::new([0xab; 32]);
         let digits = "aB".repeat(32);
         assert_eq!(SecretKey::parse(&[0xab; 32]), Some(key.clone()));
@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_not_shown() {
+    fn debug_output_is_redacted() {
         assert_eq!(format!("{:?}", SecretKey::new([0xab; 32])), "SecretKey(..)");
     }
 }

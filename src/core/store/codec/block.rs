@@ -1,12 +1,12 @@
-//! A compressed block: the length it had, u32 little-endian, then what the algorithm makes of it.
+//! Compressed blocks: the uncompressed length as a little-endian `u32`, followed by the compressed bytes.
 
 use super::Compression;
 use crate::store::frame::u32_at;
 
-/// Bytes of the length.
+/// Size of the length prefix.
 const LENGTH_BYTES: usize = 4;
 
-/// The block of some bytes; none without compression, or if the algorithm fails.
+/// Compresses `plain` into a block. Returns `None` for `Compression::None` or if the library fails.
 pub(super) fn compress(compression: Compression, plain: &[u8]) -> Option<Vec<u8>> {
     let length = u32::try_from(plain.len()).ok()?;
     let body = match compression {
@@ -17,10 +17,10 @@ pub(super) fn compress(compression: Compression, plain: &[u8]) -> Option<Vec<u8>
     Some([length.to_le_bytes().as_slice(), &body].concat())
 }
 
-/// What a block was made of; none if it was not made by this algorithm, or of more than `most_bytes`: so many
-/// are allocated at the utmost, whatever the block says.
-pub(super) fn decompress(compression: Compression, block: &[u8], most_bytes: usize) -> Option<Vec<u8>> {
-    let length = u32_at(block, 0).map(|length| length as usize).filter(|length| *length <= most_bytes)?;
+/// Decompresses a block. Returns `None` if it is invalid or larger than `max_bytes`. Never allocates more than
+/// `max_bytes`.
+pub(super) fn decompress(compression: Compression, block: &[u8], max_bytes: usize) -> Option<Vec<u8>> {
+    let length = u32_at(block, 0).map(|length| length as usize).filter(|length| *length <= max_bytes)?;
     let body = block.get(LENGTH_BYTES..)?;
     let plain = match compression {
         Compression::None => return None,
@@ -38,7 +38,7 @@ pub(super) fn decompress(compression: Compression, block: &[u8], most_bytes: usi
 #[cfg(feature = "zstd")]
 use super::zstd::{compress as zstd_compress, decompress as zstd_decompress};
 
-/// Without its library nothing is compressed so; [`super::Encoding::of_flags`] refuses what others have.
+/// Stub for builds without Zstandard. [`super::Encoding::of_flags`] rejects frames that use it.
 #[cfg(not(feature = "zstd"))]
 fn zstd_compress(_: &[u8]) -> Option<Vec<u8>> {
     None

@@ -1,20 +1,20 @@
-//! Which compression a payload has, as a frame's flags say it.
+//! Compression algorithms and their representation in frame flags.
 
 pub use crate::policy::Compression;
 
-/// How a payload is stored: what the flags of its frame say.
+/// The compression and encryption of a payload, stored in its frame's flags.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::store) struct Encoding {
     pub(in crate::store) compression: Compression,
-    /// Under which data key it is encrypted; 0 for none.
+    /// The number of the data key, or 0 if the payload is not encrypted.
     pub(in crate::store) data_key: u8,
 }
 
 impl Encoding {
-    /// As it is.
+    /// Neither compressed nor encrypted.
     pub(in crate::store) const PLAIN: Encoding = Encoding { compression: Compression::None, data_key: 0 };
 
-    /// The flags of a frame.
+    /// Returns the frame flags for this encoding.
     pub(in crate::store) fn flags(self) -> u16 {
         let compression = match self.compression {
             Compression::None => 0,
@@ -24,7 +24,7 @@ impl Encoding {
         u16::from_le_bytes([compression, self.data_key])
     }
 
-    /// What flags say; none if this program cannot decode it.
+    /// Parses frame flags. Returns `None` if this build does not support the compression.
     pub(in crate::store) fn of_flags(flags: u16) -> Option<Encoding> {
         let [compression, data_key] = flags.to_le_bytes();
         let compression = match compression {

@@ -1,8 +1,7 @@
-//! Floor 2: how a record's payload is stored.
+//! Converts records to frame payloads and back: serialization, then compression, then encryption.
 //!
-//! Owns: the way from a record to a frame's payload and back, which compression a key's records get, and that what
-//! is compressed is encrypted after it. Must not know: files, what a record does to a replica. Invariant: what is decoded is what was encoded, whatever
-//! the rules say by now; a payload that lies about its length costs no more memory than the longest frame.
+//! Each frame records its own encoding, so payloads stay readable when the compression settings change. Decoding never
+//! allocates more than the maximum frame size, even if a length field is corrupt.
 
 mod block;
 mod compression;
@@ -25,62 +24,62 @@ use crate::base::Key;
 use serde::Deserialize;
 use std::sync::Arc;
 
-/// Deepest nesting a record may have; the deepest has nine levels.
+/// Maximum nesting depth when decoding. The deepest valid record has nine levels.
 const MAX_DEPTH: usize = 32;
 
-/// Shorter payloads are stored as they are: they hold little but a key, a dot and a time, which do not repeat.
+/// Smaller payloads are not compressed. They consist mostly of a key, a dot and a timestamp, which compress poorly.
 const MIN_COMPRESSED_BYTES: usize = 128;
 
-/// What compression must save to be kept: one part in so many. Less is not worth decoding at every read.
-const LEAST_GAIN: usize = 8;
+/// Compression must save at least one part in this many to justify decompressing on every read.
+const MIN_SAVING_DIVISOR: usize = 8;
 
-/// How to encode what is written from now on.
+/// Encoding settings for new records.
 #[derive(Debug, Clone)]
 pub struct CodecOptions {
-    /// Which records are compressed, and how.
+    /// Selects the compression of each record.
     pub compression: Arc<dyn CompressionChoice>,
-    /// How all of it is encrypted; none for not at all, which a directory that is encrypted refuses.
+    /// The encryption keys, or `None` for no encryption. An encrypted directory cannot be opened without keys.
     pub encryption: Option<Encryption>,
 }
 
 impl Default for CodecOptions {
-    /// Everything as it is.
+    /// No compression and no encryption.
     fn default() -> Self {
         CodecOptions { compression: Compression::None.into(), encryption: None }
     }
 }
 
-/// Encodes and decodes the payloads of one store.
+/// Encodes and decodes the record payloads of one store.
 #[derive(Debug)]
 pub(super) struct Codec {
     compression: Arc<dyn CompressionChoice>,
     keys: DataKeys,
 }
 
-/// A payload ready for a frame, which encrypts it in its place.
+/// A serialized and possibly compressed payload. It is encrypted later, once its position is known.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Stored {
     pub(super) encoding: Encoding,
     pub(super) bytes: Vec<u8>,
 }
 
-/// Why a payload whose checksum fits cannot be decoded.
+/// The reason a payload with a valid checksum cannot be decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Undecodable {
     NoKey,
-    Forged,
+    NotAuthentic,
     NotCompressed,
     NotARecord,
 }
 
 impl Undecodable {
-    /// In words.
-    pub(super) fn what(self) -> &'static str {
+    /// Returns a description for error messages.
+    pub(super) fn reason(self) -> &'static str {
         match self {
-            Undecodable::NoKey => "the checksum fits, the data key is not known",
-            Undecodable::Forged => "the checksum fits, the contents were not encrypted for this place",
-            Undecodable::NotCompressed => "the checksum fits, the contents cannot be decompressed",
-            Undecodable::NotARecord => "the checksum fits, the contents are not a record",
+            Undecodable::NoKey => "the data key is unavailable",
+            Undecodable::NotAuthentic => "the checksum is valid but decryption failed",
+            Undecodable::NotCompressed => "the checksum is valid but decompression failed",
+            Undecodable::NotARecord => "the checksum is valid but the payload is not a record",
         }
     }
 }
@@ -90,45 +89,44 @@ impl Codec {
         Codec { compression, keys }
     }
 
-    /// The data keys there are.
     pub(super) fn keys(&self) -> &DataKeys {
         &self.keys
     }
 
-    /// Under which data key a new segment is sealed.
+    /// Returns the data key for new segments.
     pub(super) fn current_key(&self) -> SegmentKey {
         self.keys.segment_key(self.keys.current())
     }
 
-    /// A record's payload.
+    /// Serializes and compresses a record.
     pub(super) fn encode(&self, record: &Record) -> Stored {
-        let general = || rmp_serde::to_vec(record).expect("records hold nothing MessagePack cannot say");
+        let general = || rmp_serde::to_vec(record).expect("a record is always serializable");
         let plain = packed::pack(record).unwrap_or_else(general);
         self.stored(self.compression.of(record.body.key()), plain)
     }
 
-    /// Encrypts a payload in the place where it is to stay; what belongs behind it.
+    /// Encrypts a payload in place and returns the authentication tag.
     pub(super) fn encrypt(
         &self,
         encoding: Encoding,
-        spot: CipherPosition<'_>,
+        cipher_position: CipherPosition<'_>,
         payload: &mut [u8],
     ) -> Option<[u8; TAG_BYTES]> {
-        self.keys.get(encoding.data_key).map(|key| key.encrypt_frame(spot, payload))
+        self.keys.get(encoding.data_key).map(|key| key.encrypt_frame(cipher_position, payload))
     }
 
-    /// What was encrypted in a place.
+    /// Authenticates and decrypts a payload.
     pub(super) fn decrypt(
         &self,
         encoding: Encoding,
-        spot: CipherPosition<'_>,
+        cipher_position: CipherPosition<'_>,
         payload: &[u8],
     ) -> Result<Vec<u8>, Undecodable> {
         let key = self.keys.get(encoding.data_key).ok_or(Undecodable::NoKey)?;
-        key.decrypt_frame(spot, payload).ok_or(Undecodable::Forged)
+        key.decrypt_frame(cipher_position, payload).ok_or(Undecodable::NotAuthentic)
     }
 
-    /// The record in an opened payload.
+    /// Decompresses and deserializes a decrypted payload.
     pub(super) fn decode(&self, encoding: Encoding, payload: &[u8]) -> Result<Record, Undecodable> {
         match encoding.compression {
             Compression::None => record_in(payload),
@@ -136,9 +134,9 @@ impl Codec {
         }
     }
 
-    /// The opened payload of a record of `key` for another place: as it is, if it has the compression that the rules
-    /// give the key.
-    pub(super) fn encode_again(&self, key: &Key, encoding: Encoding, payload: Vec<u8>) -> Result<Stored, Undecodable> {
+    /// Prepares a decrypted payload for copying. Recompresses it unless it already has the compression configured for
+    /// `key`.
+    pub(super) fn reencode(&self, key: &Key, encoding: Encoding, payload: Vec<u8>) -> Result<Stored, Undecodable> {
         let wanted = self.compression.of(Some(key));
         let plain = match encoding.compression {
             found if found == wanted && found != Compression::None => {
@@ -158,18 +156,18 @@ impl Codec {
 }
 
 impl Stored {
-    /// Bytes in a frame.
+    /// Returns the payload's size in a frame, including the authentication tag.
     pub(super) fn stored_bytes(&self) -> usize {
         self.bytes.len() + if self.encoding.data_key == 0 { 0 } else { TAG_BYTES }
     }
 }
 
-/// Compresses what is worth it. What is too long for a frame stays so, to be refused as what it is: it could
-/// not be read back.
+/// Compresses `plain` if that saves enough space. An oversized record is left uncompressed so that the append rejects
+/// it, because it could not be decompressed again.
 fn compressed(compression: Compression, plain: Vec<u8>) -> (Compression, Vec<u8>) {
     let worth_trying = (MIN_COMPRESSED_BYTES..=MAX_RECORD_BYTES).contains(&plain.len());
     let block = if worth_trying { block::compress(compression, &plain) } else { None };
-    match block.filter(|block| block.len() <= plain.len() - plain.len() / LEAST_GAIN) {
+    match block.filter(|block| block.len() <= plain.len() - plain.len() / MIN_SAVING_DIVISOR) {
         Some(block) => (compression, block),
         None => (Compression::None, plain),
     }

@@ -1,18 +1,18 @@
-//! Which keys' records are compressed how.
+//! Selection of the compression algorithm by key.
 
 use super::Compression;
 use crate::base::Key;
 use std::fmt;
 use std::sync::Arc;
 
-/// Says how what is written now is compressed. Asked for every record, by the threads of the log; the answer may
-/// change from one to the next.
+/// Selects the compression for new records. It is called for every record, from several threads, and its result may
+/// change over time.
 pub trait CompressionChoice: fmt::Debug + Send + Sync {
-    /// For the records of a key; for those without one, if there is none.
+    /// Returns the compression for records of `key`, or for records without a key if `key` is `None`.
     fn of(&self, key: Option<&Key>) -> Compression;
 }
 
-/// The same for all keys.
+/// Uses the same algorithm for all keys.
 impl CompressionChoice for Compression {
     fn of(&self, _: Option<&Key>) -> Compression {
         *self
@@ -25,16 +25,16 @@ impl From<Compression> for Arc<dyn CompressionChoice> {
     }
 }
 
-/// Compression by key prefix: of several prefixes that fit a key the longest counts.
+/// Selects compression by key prefix. The longest matching prefix wins.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct CompressionRules {
-    /// The longest prefix first.
+    /// Sorted by descending prefix length.
     rules: Vec<(Vec<u8>, Compression)>,
 }
 
 impl CompressionRules {
-    /// Rules for these prefixes; keys that none fits are not compressed. Of a prefix that comes twice the first
-    /// counts.
+    /// Creates rules from prefixes and algorithms. Keys that match no prefix are not compressed. If a prefix appears
+    /// twice, the first entry wins.
     pub fn new(rules: impl IntoIterator<Item = (Vec<u8>, Compression)>) -> CompressionRules {
         let mut rules: Vec<_> = rules.into_iter().collect();
         rules.sort_by_key(|(prefix, _)| std::cmp::Reverse(prefix.len()));
@@ -42,7 +42,7 @@ impl CompressionRules {
     }
 }
 
-/// The empty prefix is that of records without a key, too.
+/// Records without a key match the empty prefix.
 impl CompressionChoice for CompressionRules {
     fn of(&self, key: Option<&Key>) -> Compression {
         let key = key.map_or(&[][..], Key::as_bytes);
@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_longest_prefix_that_fits_counts() {
+    fn longest_matching_prefix_wins() {
         let rules = CompressionRules::new([
             (b"".to_vec(), Compression::Lz4),
             (b"logs/".to_vec(), Compression::Zstd),

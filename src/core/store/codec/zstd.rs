@@ -1,10 +1,10 @@
-//! Zstandard by its C library. A context is kept for each thread: making one costs more than a record does
-//! (13 us instead of 5 to compress, 9 instead of 1.6 to decompress).
+//! Zstandard compression through the C library. Each thread reuses its contexts, because creating one costs more than
+//! processing a record (compression takes 13 µs instead of 5, decompression 9 instead of 1.6).
 
 use std::cell::RefCell;
 use zstd::bulk::{Compressor, Decompressor};
 
-/// The quickest of the ordinary levels: higher ones save two bytes in a hundred of a record, for twice the work.
+/// The fastest regular level. Higher levels save about 2% more at twice the CPU cost.
 const LEVEL: i32 = 1;
 
 thread_local! {
@@ -12,7 +12,7 @@ thread_local! {
     static DECOMPRESSOR: RefCell<Option<Decompressor<'static>>> = const { RefCell::new(None) };
 }
 
-/// A frame without the length, which the block says; none if the library fails.
+/// Compresses `plain`. Returns `None` if the library fails.
 pub(super) fn compress(plain: &[u8]) -> Option<Vec<u8>> {
     COMPRESSOR.with_borrow_mut(|kept| {
         let compressor = match kept {
@@ -23,7 +23,7 @@ pub(super) fn compress(plain: &[u8]) -> Option<Vec<u8>> {
     })
 }
 
-/// At most `length` bytes; none if there are more, or if it is no such frame.
+/// Decompresses `body`. Returns `None` if it is invalid or expands to more than `length` bytes.
 pub(super) fn decompress(body: &[u8], length: usize) -> Option<Vec<u8>> {
     DECOMPRESSOR.with_borrow_mut(|kept| {
         let decompressor = match kept {

@@ -1,39 +1,41 @@
-//! Which segments are worth compacting together.
+//! Selects the input segments of a compaction.
 
 use super::estimate::{Encrypted, Estimate};
 use std::collections::BTreeSet;
 
-/// So many small segments are made one although nothing in them is superseded: every opening reads the key
-/// file of each. Fewer are not worth the copying, which each of them pays again and again.
-const WORTH_JOINING: usize = 8;
+/// Number of small segments that triggers a merge even without garbage. Each segment adds a key file to read at
+/// startup, but merging fewer would copy the same data too often.
+const MIN_SMALL_SEGMENTS: usize = 8;
 
-/// A segment below this share of a usual one is small.
+/// A segment is small if it is below this fraction of the configured segment size.
 const SMALL_SHARE: f64 = 0.5;
 
-/// Most segments compacted at once: bounds the key files and segments open at a time.
+/// Maximum number of inputs. Bounds the number of open files.
 const MAX_INPUTS: usize = 16;
 
-/// Most bytes compacted at once, whatever they are thought to hold: offsets in the output are 32 bits.
+/// Maximum total input size, because offsets in the output are 32 bits.
 const MAX_INPUT_BYTES: f64 = (1u64 << 31) as f64;
 
-/// The inputs of the next compaction; none if nothing is worth it. Condemned ones come first, then those that are not
-/// encrypted as new ones are or hold less than `lowest_share` of current records, those that hold least before
-/// others; small ones fill up the output, whose size should be a usual segment's.
+/// Returns the inputs of the next compaction, or an empty set if none is worthwhile.
+///
+/// Prioritized segments come first. Next come segments that use an old data key or whose live share is below
+/// `lowest_share`, emptiest first. Small segments then fill the output up to `segment_bytes`.
 pub(super) fn choose(
     estimates: &[Estimate],
-    condemned: &BTreeSet<u32>,
+    prioritized: &BTreeSet<u32>,
     lowest_share: f64,
     segment_bytes: f64,
 ) -> BTreeSet<u32> {
-    let worth = |estimate: &Estimate| if condemned.contains(&estimate.segment) { -1.0 } else { estimate.live_share() };
+    let score =
+        |estimate: &Estimate| if prioritized.contains(&estimate.segment) { -1.0 } else { estimate.live_share() };
     let (mut sparse, others): (Vec<&Estimate>, Vec<&Estimate>) = estimates
         .iter()
-        .partition(|estimate| worth(estimate) < lowest_share || estimate.encrypted == Encrypted::Otherwise);
-    sparse.sort_by(|a, b| worth(a).total_cmp(&worth(b)).then(a.segment.cmp(&b.segment)));
+        .partition(|estimate| score(estimate) < lowest_share || estimate.encrypted == Encrypted::WithOtherKey);
+    sparse.sort_by(|a, b| score(a).total_cmp(&score(b)).then(a.segment.cmp(&b.segment)));
     let mut small: Vec<&Estimate> =
         others.into_iter().filter(|estimate| estimate.file_bytes < segment_bytes * SMALL_SHARE).collect();
     small.sort_by(|a, b| a.file_bytes.total_cmp(&b.file_bytes).then(a.segment.cmp(&b.segment)));
-    if sparse.is_empty() && small.len() < WORTH_JOINING {
+    if sparse.is_empty() && small.len() < MIN_SMALL_SEGMENTS {
         return BTreeSet::new();
     }
     let (mut chosen, mut live, mut bytes) = (BTreeSet::new(), 0.0, 0.0);
@@ -53,7 +55,7 @@ mod tests {
     use super::*;
 
     fn estimate(segment: u32, live_bytes: f64, file_bytes: f64) -> Estimate {
-        Estimate { segment, live_bytes, file_bytes, encrypted: Encrypted::AsNewOnes }
+        Estimate { segment, live_bytes, file_bytes, encrypted: Encrypted::WithCurrentKey }
     }
 
     fn chosen(estimates: &[Estimate]) -> Vec<u32> {
@@ -61,20 +63,20 @@ mod tests {
     }
 
     #[test]
-    fn a_condemned_segment_comes_first_whatever_it_holds() {
+    fn prioritized_segment_is_chosen_first() {
         let estimates = [estimate(1, 10.0, 100.0), estimate(2, 95.0, 100.0), estimate(3, 90.0, 100.0)];
         let chosen = choose(&estimates, &BTreeSet::from([2]), 0.7, 100.0);
         assert_eq!(chosen.into_iter().collect::<Vec<_>>(), [2]);
     }
 
     #[test]
-    fn nothing_is_chosen_from_a_log_that_is_worth_keeping() {
+    fn nothing_is_chosen_without_enough_garbage() {
         assert!(chosen(&[]).is_empty());
         assert!(chosen(&[estimate(1, 70.0, 100.0), estimate(2, 10.0, 10.0)]).is_empty());
     }
 
     #[test]
-    fn the_emptiest_come_first_and_fill_one_segment() {
+    fn emptiest_segments_are_chosen_until_the_output_is_full() {
         let estimates = [estimate(1, 60.0, 100.0), estimate(2, 30.0, 100.0), estimate(3, 90.0, 100.0)];
         assert_eq!(chosen(&estimates), [1, 2]);
         let estimates = [estimate(1, 60.0, 100.0), estimate(2, 30.0, 100.0), estimate(3, 50.0, 100.0)];
@@ -82,19 +84,19 @@ mod tests {
     }
 
     #[test]
-    fn a_segment_that_is_not_encrypted_as_new_ones_are_is_worth_it_however_full() {
+    fn segment_with_old_data_key_is_chosen_even_without_garbage() {
         let estimates =
-            [estimate(1, 100.0, 100.0), Estimate { encrypted: Encrypted::Otherwise, ..estimate(2, 100.0, 100.0) }];
+            [estimate(1, 100.0, 100.0), Estimate { encrypted: Encrypted::WithOtherKey, ..estimate(2, 100.0, 100.0) }];
         assert_eq!(chosen(&estimates), [2]);
     }
 
     #[test]
-    fn a_segment_longer_than_the_others_is_chosen_alone() {
+    fn oversized_segment_is_chosen_alone() {
         assert_eq!(chosen(&[estimate(1, 300.0, 1000.0)]), [1]);
     }
 
     #[test]
-    fn small_segments_are_joined_once_there_are_several_or_on_the_way() {
+    fn small_segments_are_merged_when_numerous_or_alongside_other_inputs() {
         let small: Vec<Estimate> = (1..9).map(|segment| estimate(segment, 5.0, 5.0)).collect();
         assert!(chosen(&small[..7]).is_empty());
         assert_eq!(chosen(&small).len(), 8);

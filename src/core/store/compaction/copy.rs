@@ -1,9 +1,9 @@
-//! Which records of the inputs are kept, and their copies.
+//! The copy phase: decides which input records to keep and writes them to the output.
 
 use super::CompactionError;
 use super::output::Output;
-use super::source::{RecordRef, Source, may_fill_a_slot, place_of};
-use super::work::Ask;
+use super::source::{RecordRef, Source, location_of, may_be_indexed};
+use super::work::CurrentCheck;
 use crate::base::Key;
 use crate::causal::{DotSet, Object};
 use crate::ring::PartitionId;
@@ -14,48 +14,48 @@ use crate::store::sealed::SealedSegment;
 use crate::store::{Body, Disk, ReadError, Record, Sequence};
 use std::collections::{BTreeSet, VecDeque};
 
-/// Entries looked at before something is asked: an answer may come from another thread.
-const ENTRIES_AT_ONCE: usize = 256;
+/// Number of entries per call of `is_current`, which may wait for another thread.
+const BATCH_ENTRIES: usize = 256;
 
-/// A frame's header, and its payload for another place.
-type Again = (FrameHeader, Result<Stored, Undecodable>);
+/// A frame's header and its payload, re-encoded for copying.
+type CopiedFrame = (FrameHeader, Result<Stored, Undecodable>);
 
-/// What an entry that is looked at counts for in a budget, kept or not: to ask for it costs about that. A step
-/// goes on until its budget is spent, for whoever keeps a pace waits as if it were.
-const LOOKED_AT_BYTES: usize = 128;
+/// Budget charged per entry checked, even if it is dropped. A step must use up its budget, because the rate limiter
+/// assumes that it did.
+const ENTRY_COST_BYTES: usize = 128;
 
-/// A copy under way: the entries of all inputs in order of key.
+/// The state of the copy phase, which visits the entries of all inputs in key order.
 pub(super) struct Copying<D: Disk> {
     pub(super) inputs: BTreeSet<u32>,
     number: (u32, u64),
     merge: Merge<D>,
-    /// The entry before.
+    /// The key of the previous entry.
     before: Option<Seen>,
-    /// What is kept and not copied yet.
+    /// Entries selected for copying but not yet copied.
     kept: VecDeque<(u32, KeyEntry)>,
     output: Option<Output<D::File>>,
     pub(super) dropped_deletes: u64,
-    /// By the last step.
+    /// The budget used by the last step.
     pub(super) spent_bytes: u64,
 }
 
-/// Where in the order of entries we are.
+/// The entries already seen for the current key.
 struct Seen {
     key: Key,
-    /// The newest hint of the key.
+    /// The key's most recently seen hint.
     hint: Option<KeyEntry>,
-    /// Partitions of which an object of the key has been seen: all others are older.
+    /// The partitions in which the key's newest object has been seen.
     objects: Vec<PartitionId>,
 }
 
-/// An entry whose fate is still open.
+/// An entry that has yet to be kept or dropped.
 struct Candidate {
     segment: u32,
     entry: KeyEntry,
     newest: Rank,
 }
 
-/// An entry's rank among the objects of its key in the inputs.
+/// Whether an entry is the newest for its key among the inputs.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Rank {
     Newest,
@@ -85,12 +85,13 @@ impl<D: Disk> Copying<D> {
         })
     }
 
-    /// Looks and copies for about `budget_bytes`; none once all is copied and durable, or nothing was to be kept.
+    /// Checks and copies about `budget_bytes`. Returns `None` while work remains, `Some(Some(output))` once the output
+    /// is durable, and `Some(None)` if no record was kept.
     pub(super) fn step(
         &mut self,
         source: &mut Source<D>,
         budget_bytes: usize,
-        ask: Ask<'_>,
+        is_current: CurrentCheck<'_>,
     ) -> Result<Option<Option<SealedSegment>>, CompactionError> {
         let mut spent = 0;
         while spent < budget_bytes {
@@ -99,62 +100,61 @@ impl<D: Disk> Copying<D> {
                 self.copy(source, segment, &entry)?;
                 continue;
             }
-            match self.look(source, ask)? {
+            match self.check_batch(source, is_current)? {
                 0 if spent > 0 => break,
                 0 => {
                     let output = self.output.take();
                     return output.map(|output| output.finish(&*source.disk)).transpose().map(Some);
                 }
-                looked_at => spent += looked_at * LOOKED_AT_BYTES,
+                checked => spent += checked * ENTRY_COST_BYTES,
             }
         }
         self.spent_bytes = spent as u64;
         Ok(None)
     }
 
-    /// Looks at the next entries, and notes those to be kept; how many it looked at, 0 at the end.
-    fn look(&mut self, source: &mut Source<D>, ask: Ask<'_>) -> Result<usize, CompactionError> {
+    /// Checks the next batch of entries and queues those to keep. Returns the number checked, or 0 at the end.
+    fn check_batch(&mut self, source: &mut Source<D>, is_current: CurrentCheck<'_>) -> Result<usize, CompactionError> {
         let mut candidates = Vec::new();
-        for _ in 0..ENTRIES_AT_ONCE {
+        for _ in 0..BATCH_ENTRIES {
             let Some((segment, entry)) = self.merge.next().map_err(key_file_failed)? else { break };
             let newest = self.rank(&entry);
             candidates.push(Candidate { segment, entry, newest });
         }
-        let looked_at = candidates.len();
-        let asked = candidates.iter().filter(|candidate| may_fill_a_slot(candidate.entry.kind));
-        let questions: Vec<RecordRef> =
-            asked.map(|candidate| RecordRef::about(candidate.segment, &candidate.entry)).collect();
-        let answers = if questions.is_empty() { Vec::new() } else { ask(&questions) };
-        let mut answers = answers.into_iter();
+        let checked = candidates.len();
+        let to_check = candidates.iter().filter(|candidate| may_be_indexed(candidate.entry.kind));
+        let records: Vec<RecordRef> =
+            to_check.map(|candidate| RecordRef::about(candidate.segment, &candidate.entry)).collect();
+        let results = if records.is_empty() { Vec::new() } else { is_current(&records) };
+        let mut results = results.into_iter();
         for Candidate { segment, entry, newest } in candidates {
-            // What is not answered is kept: it costs space, and nothing else.
-            let current = may_fill_a_slot(entry.kind) && answers.next().unwrap_or(true);
+            // Keep a record if there is no result for it. That only wastes space.
+            let current = may_be_indexed(entry.kind) && results.next().unwrap_or(true);
             if current || self.is_kept(source, &entry, newest) {
                 self.kept.push_back((segment, entry));
-            } else if entry.kind == EntryKind::Gone {
+            } else if entry.kind == EntryKind::Tombstone {
                 self.dropped_deletes += 1;
             }
         }
-        Ok(looked_at)
+        Ok(checked)
     }
 
-    /// Must a record be kept that no slot says?
+    /// Returns whether a record must be kept although the index does not point to it (log-ordering rule).
     ///
-    /// An object with versions need not: its slot has moved on to a record that is durable, and the checkpoint
-    /// covers its dots (PROTOCOL R12b). A delete must while an older record of its key is left that it hides
-    /// (R12c); of several only the newest, which hides what the others do. A hint must for as long as the
-    /// checkpoint says that it is open.
+    /// - A superseded object is dropped: its replacement is durable and the checkpoint covers its dots.
+    /// - The newest tombstone of a key is kept while another segment holds an older record of that key.
+    /// - A hint is kept while the checkpoint lists it as pending.
     fn is_kept(&self, source: &mut Source<D>, entry: &KeyEntry, rank: Rank) -> bool {
         match entry.kind {
-            EntryKind::Live | EntryKind::LiveWithLeftover => false,
-            EntryKind::Gone | EntryKind::GoneWithLeftover => {
+            EntryKind::Live | EntryKind::LiveWithResidual => false,
+            EntryKind::Tombstone | EntryKind::TombstoneWithResidual => {
                 rank == Rank::Newest && source.is_older_elsewhere(entry, &self.inputs)
             }
             EntryKind::Hint => rank == Rank::Newest && source.hints.contains(&entry.sequence),
         }
     }
 
-    /// Is it the newest of its key? Two copies of one record are told apart: the first is the newer.
+    /// Returns whether `entry` is the newest for its key. Of two copies of one record, only the first counts as newest.
     fn rank(&mut self, entry: &KeyEntry) -> Rank {
         if self.before.as_ref().is_none_or(|seen| seen.key != entry.key) {
             self.before = Some(Seen { key: entry.key.clone(), hint: None, objects: Vec::new() });
@@ -173,19 +173,19 @@ impl<D: Disk> Copying<D> {
     }
 
     fn copy(&mut self, source: &Source<D>, segment: u32, entry: &KeyEntry) -> Result<(), CompactionError> {
-        let place = place_of(segment, entry);
-        let damaged = |error| CompactionError::of_read(segment, error);
-        let again = |frame: &Frame<'_>, codec: &Codec| (frame.header, frame.payload_again(codec, &entry.key));
-        let (header, payload) = match source.reader.read_frame(place, again) {
-            Err(ReadError::Corrupt { .. }) if entry.kind == EntryKind::Gone => {
+        let location = location_of(segment, entry);
+        let corrupt = |error| CompactionError::of_read(segment, error);
+        let reencoded = |frame: &Frame<'_>, codec: &Codec| (frame.header, frame.payload_for_copy(codec, &entry.key));
+        let (header, payload) = match source.reader.read_frame(location, reencoded) {
+            Err(ReadError::Corrupt { .. }) if entry.kind == EntryKind::Tombstone => {
                 rewritten_delete(source.reader.codec(), entry)
             }
-            read => read.map_err(damaged)?,
+            read => read.map_err(corrupt)?,
         };
-        let payload = payload.map_err(|why| damaged(ReadError::Corrupt { location: place, reason: why.what() }))?;
+        let payload = payload.map_err(|error| corrupt(ReadError::Corrupt { location, reason: error.reason() }))?;
         if header.sequence != entry.sequence {
-            let what = "another record than the key file says";
-            return Err(damaged(ReadError::Corrupt { location: place, reason: what }));
+            let reason = "the sequence number does not match the key file";
+            return Err(corrupt(ReadError::Corrupt { location, reason }));
         }
         let disk = &*source.disk;
         let output = match &mut self.output {
@@ -196,22 +196,22 @@ impl<D: Disk> Copying<D> {
     }
 }
 
-/// A delete that cannot be read says nothing that its key file's entry does not: the checkpoint has its dots.
-fn rewritten_delete(codec: &Codec, entry: &KeyEntry) -> Again {
+/// Rebuilds a corrupt tombstone from its key file entry. Its dots are not needed, because the checkpoint has them.
+fn rewritten_delete(codec: &Codec, entry: &KeyEntry) -> CopiedFrame {
     let (key, object, dots) = (entry.key.clone(), Object::default(), DotSet::EMPTY);
     let record = Record { partition: entry.partition, body: Body::Object { key, object, dots, allocated: None } };
-    let seat = FramePosition { segment: 0, generation: 0, offset: 0 };
+    let position = FramePosition { segment: 0, generation: 0, offset: 0 };
     let mut bytes = Vec::new();
     let before = Sequence(entry.sequence.0.saturating_sub(1));
-    EncodedRecord::of(codec, entry.sequence, &record).put(codec, &mut bytes, seat, before);
-    let frame = frame::verify(seat, &bytes).expect("a frame is valid where it was put");
-    (frame.header, frame.payload_again(codec, &entry.key))
+    EncodedRecord::of(codec, entry.sequence, &record).put(codec, &mut bytes, position, before);
+    let frame = frame::verify(position, &bytes).expect("a frame that was just encoded is valid");
+    (frame.header, frame.payload_for_copy(codec, &entry.key))
 }
 
-/// A merge does not say whose error it is but for damage.
+/// Converts an error from a merge. I/O errors do not identify their key file, so they are reported for segment 0.
 pub(super) fn key_file_failed(error: KeyFileError) -> CompactionError {
     let segment = match &error {
-        KeyFileError::Damaged { segment, .. } | KeyFileError::UnknownFormat { segment, .. } => *segment,
+        KeyFileError::Corrupt { segment, .. } | KeyFileError::UnknownFormat { segment, .. } => *segment,
         KeyFileError::Disk(_) => 0,
     };
     CompactionError::of_key_file(segment, error)

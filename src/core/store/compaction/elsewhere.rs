@@ -1,19 +1,20 @@
 //! Whether a delete still has something to hide.
 
-use super::source::{Source, may_fill_a_slot};
+use super::source::{Source, may_be_indexed};
 use crate::base::{Mutation, broken};
 use crate::store::Disk;
 use crate::store::key_file::KeyEntry;
 use std::collections::BTreeSet;
 
-/// Most key files a compaction has open at once: with as many segments of 64 MiB a log holds 16 GiB, and a quarter of the
-/// customary 1,024 descriptors of a process are taken.
+/// Maximum number of key files that a compaction opens to check tombstones. They cover 16 GiB of 64 MiB segments and
+/// use a quarter of the usual 1,024 file descriptors.
 pub const MAX_COMPACTION_KEY_FILES: usize = 256;
 
 impl<D: Disk> Source<D> {
-    /// Does a sealed segment other than `inputs` hold an older record of the key of this delete, which an
-    /// opening would take for the newest if the delete were gone (PROTOCOL R12c)? Segments that are not
-    /// sealed cannot: their records are later than all sealed ones. A segment that cannot be asked may.
+    /// Returns whether a sealed segment outside `inputs` may hold an older record of the tombstone's key. Dropping the
+    /// tombstone would resurrect that record at the next recovery (log-ordering rule).
+    ///
+    /// Unsealed segments hold only newer records. A segment that cannot be checked is assumed to hold an older one.
     pub(super) fn is_older_elsewhere(&mut self, delete: &KeyEntry, inputs: &BTreeSet<u32>) -> bool {
         if broken(Mutation::CompactDropsDeletes) {
             return false;
@@ -33,7 +34,7 @@ impl<D: Disk> Source<D> {
         }
         let Ok(file) = self.key_file(segment) else { return true };
         let is_older = |entry: &KeyEntry| {
-            entry.partition == delete.partition && entry.sequence < delete.sequence && may_fill_a_slot(entry.kind)
+            entry.partition == delete.partition && entry.sequence < delete.sequence && may_be_indexed(entry.kind)
         };
         file.may_contain(&delete.key) && file.get(&delete.key).map_or(true, |found| found.iter().any(is_older))
     }

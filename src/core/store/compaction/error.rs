@@ -1,46 +1,46 @@
-//! Why a compaction does not go on.
+//! Compaction errors.
 
 use crate::store::key_file::KeyFileError;
 use crate::store::{DiskError, DiskErrorKind, Finding, FindingKind, ReadError};
 
-/// Why a compaction does not go on. The log holds what it held.
+/// An error that stops a compaction. The contents of the log are unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CompactionError {
-    /// No space, or no descriptor: it may succeed later.
-    #[error("no space for a compaction's output")]
+    /// Disk space or file descriptors ran out. A later compaction may succeed.
+    #[error("not enough disk space or file descriptors for compaction")]
     Full,
-    /// A segment cannot be read; it stays as it is.
-    #[error("segment {:08x} is damaged", .0.segment)]
+    /// A segment or its key file is corrupt. It is left unchanged.
+    #[error("segment {:08x} is corrupt", .0.segment)]
     Corrupt(Finding),
-    /// A write or sync failed: the process must end, as after a failed append.
+    /// A write or sync failed. The process must exit, as after a failed append.
     #[error(transparent)]
     Failed(DiskError),
 }
 
 impl CompactionError {
-    /// The output could not be written.
+    /// Converts an error from writing the output.
     pub(super) fn of_write(error: DiskError) -> CompactionError {
-        if is_short(&error) { CompactionError::Full } else { CompactionError::Failed(error) }
+        if is_exhaustion(&error) { CompactionError::Full } else { CompactionError::Failed(error) }
     }
 
-    /// A record of this segment could not be read.
+    /// Converts an error from reading a record of `segment`.
     pub(super) fn of_read(segment: u32, error: ReadError) -> CompactionError {
         match error {
-            ReadError::Disk(error) if is_short(&error) => CompactionError::Full,
+            ReadError::Disk(error) if is_exhaustion(&error) => CompactionError::Full,
             ReadError::Disk(_) => CompactionError::about(FindingKind::UnreadableBytes, segment, 0, 0),
-            ReadError::Corrupt { location: place, .. } => CompactionError::about(
+            ReadError::Corrupt { location, .. } => CompactionError::about(
                 FindingKind::DamagedBytes,
                 segment,
-                u64::from(place.offset),
-                u64::from(place.length),
+                u64::from(location.offset),
+                u64::from(location.length),
             ),
         }
     }
 
-    /// The key file of this segment could not be read.
+    /// Converts an error from reading the key file of `segment`.
     pub(super) fn of_key_file(segment: u32, error: KeyFileError) -> CompactionError {
         match error {
-            KeyFileError::Disk(error) if is_short(&error) => CompactionError::Full,
+            KeyFileError::Disk(error) if is_exhaustion(&error) => CompactionError::Full,
             _ => CompactionError::about(FindingKind::DamagedKeyFile, segment, 0, 0),
         }
     }
@@ -50,6 +50,6 @@ impl CompactionError {
     }
 }
 
-fn is_short(error: &DiskError) -> bool {
+fn is_exhaustion(error: &DiskError) -> bool {
     matches!(error.kind, DiskErrorKind::Full | DiskErrorKind::TooManyOpenFiles)
 }

@@ -1,33 +1,33 @@
-//! How much of a segment is current: a sample of its key file.
+//! Estimates the live share of a segment by sampling its key file.
 
 use super::CompactionError;
-use super::source::{RecordRef, Source, may_fill_a_slot};
-use super::work::Ask;
+use super::source::{RecordRef, Source, may_be_indexed};
+use super::work::CurrentCheck;
 use crate::base::Random;
 use crate::store::Disk;
 use crate::store::key_file::{EntryKind, KeyEntry};
 use crate::store::segment::segment_name;
 use std::collections::BTreeSet;
 
-/// Entries asked about for each segment: the share they give is off by six percent, as a rule.
+/// Number of entries sampled per segment. The standard error is about six percentage points.
 const SAMPLED_ENTRIES: usize = 64;
 
-/// What a segment is thought to hold.
+/// The estimated contents of a segment.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Estimate {
     pub(super) segment: u32,
-    /// Bytes of records that must be kept.
+    /// The total size of the records that compaction would keep.
     pub(super) live_bytes: f64,
-    /// Bytes of the file.
+    /// The size of the segment file.
     pub(super) file_bytes: f64,
     pub(super) encrypted: Encrypted,
 }
 
-/// Is a segment encrypted as new ones are?
+/// Whether a segment uses the current data key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Encrypted {
-    AsNewOnes,
-    Otherwise,
+    WithCurrentKey,
+    WithOtherKey,
 }
 
 impl Estimate {
@@ -35,25 +35,25 @@ impl Estimate {
         if self.file_bytes > 0.0 { self.live_bytes / self.file_bytes } else { 1.0 }
     }
 
-    /// Draws a sample and asks about it.
+    /// Samples the segment's key file and checks which sampled records are current.
     pub(super) fn of<D: Disk>(
         source: &mut Source<D>,
         segment: u32,
         random: &mut Random,
-        ask: Ask<'_>,
+        is_current: CurrentCheck<'_>,
     ) -> Result<Estimate, CompactionError> {
         let file = source.key_file(segment)?;
-        let drawn = file.sample(random, SAMPLED_ENTRIES);
-        let drawn = drawn.map_err(|error| CompactionError::of_key_file(segment, error))?;
-        let asked = drawn.iter().filter(|entry| may_fill_a_slot(entry.kind));
-        let questions: Vec<RecordRef> = asked.map(|entry| RecordRef::about(segment, entry)).collect();
-        let answers = if questions.is_empty() { Vec::new() } else { ask(&questions) };
-        let (mut answers, mut live) = (answers.into_iter(), 0);
-        for entry in &drawn {
-            let current = may_fill_a_slot(entry.kind) && answers.next().unwrap_or(true);
-            live += if current || source.outlives_its_slot(segment, entry) { u64::from(entry.length) } else { 0 };
+        let sampled = file.sample(random, SAMPLED_ENTRIES);
+        let sampled = sampled.map_err(|error| CompactionError::of_key_file(segment, error))?;
+        let to_check = sampled.iter().filter(|entry| may_be_indexed(entry.kind));
+        let records: Vec<RecordRef> = to_check.map(|entry| RecordRef::about(segment, entry)).collect();
+        let results = if records.is_empty() { Vec::new() } else { is_current(&records) };
+        let (mut results, mut live) = (results.into_iter(), 0);
+        for entry in &sampled {
+            let current = may_be_indexed(entry.kind) && results.next().unwrap_or(true);
+            live += if current || source.is_kept_unindexed(segment, entry) { u64::from(entry.length) } else { 0 };
         }
-        let each = live as f64 / drawn.len().max(1) as f64;
+        let each = live as f64 / sampled.len().max(1) as f64;
         let live_bytes = each * file.summary().entries as f64;
         let file_bytes = source.file_bytes(segment)? as f64;
         Ok(Estimate { segment, live_bytes, file_bytes, encrypted: source.encrypted(segment) })
@@ -61,12 +61,14 @@ impl Estimate {
 }
 
 impl<D: Disk> Source<D> {
-    /// Would a compaction of this segment alone keep a record that no slot says? What is kept counts, or the
-    /// segment would be compacted again and again.
-    fn outlives_its_slot(&mut self, segment: u32, entry: &KeyEntry) -> bool {
+    /// Returns whether compacting only this segment would keep a record that the index does not point to. Such records
+    /// must count as live, or the segment would be compacted over and over.
+    fn is_kept_unindexed(&mut self, segment: u32, entry: &KeyEntry) -> bool {
         match entry.kind {
-            EntryKind::Live | EntryKind::LiveWithLeftover => false,
-            EntryKind::Gone | EntryKind::GoneWithLeftover => self.is_older_elsewhere(entry, &BTreeSet::from([segment])),
+            EntryKind::Live | EntryKind::LiveWithResidual => false,
+            EntryKind::Tombstone | EntryKind::TombstoneWithResidual => {
+                self.is_older_elsewhere(entry, &BTreeSet::from([segment]))
+            }
             EntryKind::Hint => self.hints.contains(&entry.sequence),
         }
     }
@@ -74,7 +76,7 @@ impl<D: Disk> Source<D> {
     fn encrypted(&self, segment: u32) -> Encrypted {
         let current = self.reader.codec().keys().current();
         let own = self.sealed.iter().find(|sealed| sealed.segment == segment).map(|sealed| sealed.data_key);
-        if own == Some(current) { Encrypted::AsNewOnes } else { Encrypted::Otherwise }
+        if own == Some(current) { Encrypted::WithCurrentKey } else { Encrypted::WithOtherKey }
     }
 
     fn file_bytes(&self, segment: u32) -> Result<u64, CompactionError> {

@@ -1,10 +1,10 @@
-//! The segment that a compaction writes.
+//! Writes the output segment of a compaction.
 
 use super::CompactionError;
 use super::source::Source;
 use crate::base::{Mutation, broken};
 use crate::store::codec::{Codec, Stored};
-use crate::store::frame::{FrameHeader, FramePosition, put_again};
+use crate::store::frame::{FrameHeader, FramePosition, put_copy};
 use crate::store::identity::sync_directory;
 use crate::store::key_file::{KeyEntry, KeyRun, key_file_name, write_key_file};
 use crate::store::sealed::SealedSegment;
@@ -12,27 +12,28 @@ use crate::store::segment::{Origin, SEGMENT_HEADER_BYTES, SegmentHeader, segment
 use crate::store::{Disk, FileName, Sequence};
 use std::sync::Arc;
 
-/// Bytes after which a sync is due at the latest. The log's own syncs wait behind them at the device: for 10 ms, if it writes 100 MiB/s.
+/// Maximum bytes written between syncs. Appends queue behind such a sync, for about 10 ms at 100 MiB/s.
 pub(super) const MAX_SYNC_BYTES: u32 = 1 << 20;
 
-/// A smaller segment is synced about so often: with those of a few KiB, crash states and simulation cut an output between its pieces, too.
+/// Small segments are synced about this many times, so that crash tests and the simulator also cover partly synced
+/// outputs.
 const SYNCS_PER_SEGMENT: u64 = 4;
 
-/// Bytes are gathered before they are written: few calls, and little memory.
+/// Number of buffered writes between syncs.
 const WRITES_PER_SYNC: u32 = 4;
 
-/// A segment being written. It has another name until its contents are durable: what a crash leaves of it is
-/// told from a segment of the log whatever its header has come to.
+/// An output segment being written. It has a temporary name until it is durable, so that recovery can recognize an
+/// interrupted output even if its header is torn.
 pub(super) struct Output<F> {
     number: u32,
     generation: u64,
-    /// What was sealed when it was begun.
+    /// The last sealed sequence number when the compaction began.
     through: Sequence,
     file: F,
     end: u32,
-    /// Where the end was at the last sync.
+    /// The end offset at the last sync.
     synced: u32,
-    /// Written between two syncs.
+    /// The number of bytes between syncs.
     sync_bytes: u32,
     pending: Vec<u8>,
     run: KeyRun,
@@ -64,7 +65,7 @@ impl<F> Output<F> {
         })
     }
 
-    /// Adds a record, verified at its old place, under its own sequence.
+    /// Appends a verified record, keeping its sequence number.
     pub(super) fn put<D: Disk<File = F>>(
         &mut self,
         disk: &D,
@@ -76,14 +77,14 @@ impl<F> Output<F> {
         if broken(Mutation::CompactByPosition) {
             header.sequence = Sequence(self.through.0 + self.run.len() as u64 + 1);
         }
-        let seat = FramePosition { segment: self.number, generation: self.generation, offset: self.end };
-        let place = put_again(&self.codec, &mut self.pending, seat, &header, payload);
-        self.end = self.end.checked_add(place.length).ok_or(CompactionError::Full)?;
-        self.bytes += u64::from(place.length);
+        let position = FramePosition { segment: self.number, generation: self.generation, offset: self.end };
+        let location = put_copy(&self.codec, &mut self.pending, position, &header, payload);
+        self.end = self.end.checked_add(location.length).ok_or(CompactionError::Full)?;
+        self.bytes += u64::from(location.length);
         let sequence = header.sequence;
         let (lowest, highest) = self.sequences.unwrap_or((sequence, sequence));
         self.sequences = Some((lowest.min(sequence), highest.max(sequence)));
-        self.run.push(KeyEntry { sequence, offset: place.offset, length: place.length, ..entry.clone() });
+        self.run.push(KeyEntry { sequence, offset: location.offset, length: location.length, ..entry.clone() });
         if self.pending.len() >= (self.sync_bytes / WRITES_PER_SYNC) as usize {
             self.flush(disk)?;
             if self.end - self.synced >= self.sync_bytes {
@@ -94,7 +95,7 @@ impl<F> Output<F> {
         Ok(())
     }
 
-    /// Makes it a segment with a key file, durable as a whole. It counts once the manifest lists it.
+    /// Durably completes the segment and its key file. They become part of the log when the manifest lists them.
     pub(super) fn finish<D: Disk<File = F>>(mut self, disk: &D) -> Result<SealedSegment, CompactionError> {
         self.flush(disk)?;
         let header = SegmentHeader {
@@ -137,14 +138,14 @@ impl<F> Output<F> {
     }
 }
 
-/// Takes away what was written of an output, as far as the disk lets us: an opening removes the rest.
+/// Deletes an output's files, ignoring errors. Recovery deletes any that remain.
 pub(super) fn remove_output<D: Disk>(disk: &D, number: u32) {
     for name in output_names(number) {
         let _ = disk.remove(&name);
     }
 }
 
-/// The files that an output may have.
+/// Returns the names of all files that an output may have created.
 pub(super) fn output_names(number: u32) -> [FileName; 3] {
     [unfinished_name(number), segment_name(number), key_file_name(number)]
 }

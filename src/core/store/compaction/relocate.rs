@@ -1,17 +1,17 @@
-//! Which records a compaction has moved, and where.
+//! Lists the old and new locations of the records that a compaction copied.
 
 use super::CompactionError;
 use super::copy::key_file_failed;
-use super::source::{Source, place_of};
+use super::source::{Source, location_of};
 use crate::store::key_file::{EntryKind, KeyEntry, KeyFile, Merge};
 use crate::store::sealed::SealedSegment;
 use crate::store::{Disk, RecordOwner, Relocation};
 use std::collections::BTreeSet;
 
-/// Entries looked at for one list: bounds what the node does at once.
-const ENTRIES_AT_ONCE: usize = 1024;
+/// Number of entries examined per batch. Bounds the node's work per batch.
+const BATCH_ENTRIES: usize = 1024;
 
-/// The key files of the inputs beside the output's: equal sequences are copies. Nothing of it need be held
+/// Merges the key files of the inputs and the output to pair each original with its copy, without holding all entries
 /// in memory.
 pub(super) struct Relocations<D: Disk> {
     output: u32,
@@ -26,8 +26,8 @@ impl<D: Disk> Relocations<D> {
         output: &SealedSegment,
     ) -> Result<Self, CompactionError> {
         let failed = |error| CompactionError::of_key_file(output.segment, error);
-        let seal = source.reader.codec().keys().segment_key(output.data_key);
-        let own = KeyFile::open(source.disk.clone(), output.segment, output.generation, seal).map_err(failed)?;
+        let segment_key = source.reader.codec().keys().segment_key(output.data_key);
+        let own = KeyFile::open(source.disk.clone(), output.segment, output.generation, segment_key).map_err(failed)?;
         let mut sources = vec![own.iter_from(&[])];
         for segment in inputs {
             sources.push(source.key_file(*segment)?.iter_from(&[]));
@@ -36,12 +36,12 @@ impl<D: Disk> Relocations<D> {
         Ok(Relocations { output: output.segment, merge, copied: None })
     }
 
-    /// The next of them, perhaps none yet; no list once there are no more.
+    /// Returns the next batch, which may be empty, or `None` at the end.
     pub(super) fn next(&mut self) -> Result<Option<Vec<Relocation>>, CompactionError> {
         let mut moved = Vec::new();
-        for looked_at in 0..ENTRIES_AT_ONCE {
+        for checked in 0..BATCH_ENTRIES {
             let Some((segment, entry)) = self.merge.next().map_err(key_file_failed)? else {
-                return Ok((looked_at > 0).then_some(moved));
+                return Ok((checked > 0).then_some(moved));
             };
             if segment == self.output {
                 self.copied = Some(entry);
@@ -53,17 +53,12 @@ impl<D: Disk> Relocations<D> {
     }
 
     fn moved(&self, segment: u32, entry: &KeyEntry, copy: &KeyEntry) -> Option<Relocation> {
-        let identity = |entry: &KeyEntry| (entry.key.clone(), entry.partition, entry.sequence);
-        let holder = match entry.kind {
+        let id = |entry: &KeyEntry| (entry.key.clone(), entry.partition, entry.sequence);
+        let owner = match entry.kind {
             EntryKind::Hint => RecordOwner::Hint(entry.sequence),
             _ => RecordOwner::Key(entry.key.clone()),
         };
-        let (from, to) = (place_of(segment, entry), place_of(self.output, copy));
-        (identity(entry) == identity(copy)).then_some(Relocation {
-            partition: entry.partition,
-            owner: holder,
-            from,
-            to,
-        })
+        let (from, to) = (location_of(segment, entry), location_of(self.output, copy));
+        (id(entry) == id(copy)).then_some(Relocation { partition: entry.partition, owner, from, to })
     }
 }

@@ -1,4 +1,4 @@
-//! What a compaction is given: the sealed log as it was when it began.
+//! The snapshot of the sealed segments that a compaction works on.
 
 use super::CompactionError;
 use crate::ring::PartitionId;
@@ -8,34 +8,34 @@ use crate::store::{Disk, LostRecord, Reader, RecordLocation, RecordOwner, Sequen
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The sealed log as it was when a compaction began. What is sealed since holds only later records.
+/// The sealed segments at the start of a compaction. Segments sealed later hold only newer records.
 pub(super) struct Source<D: Disk> {
     pub(super) disk: Arc<D>,
     pub(super) reader: Reader<D>,
-    /// Ascending by number.
+    /// Sorted by segment number.
     pub(super) sealed: Vec<SealedSegment>,
-    /// Every record up to here is sealed.
+    /// All records up to this one are sealed.
     pub(super) through: Sequence,
-    /// Hints that the checkpoint says are open: an opening will look for them.
+    /// The hints that the checkpoint lists as pending. Recovery needs their records.
     pub(super) hints: BTreeSet<Sequence>,
-    /// Segments in which damage was found.
-    pub(super) shunned: BTreeSet<u32>,
-    /// Segments with records that cannot be read and do not count: compacted first.
-    pub(super) condemned: BTreeSet<u32>,
-    /// Bytes of a usual segment.
+    /// Segments to skip because they are corrupt.
+    pub(super) excluded: BTreeSet<u32>,
+    /// Segments to compact first, because they hold corrupt records that are no longer needed.
+    pub(super) prioritized: BTreeSet<u32>,
+    /// The configured segment size.
     pub(super) segment_bytes: u64,
-    /// Key files that are open.
+    /// A cache of open key files.
     pub(super) key_files: BTreeMap<u32, KeyFile<D>>,
 }
 
-/// Is this the record that the key's slot says?
+/// Identifies a record so that the node can check whether it is still current.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecordRef {
-    /// The partition.
+    /// The record's partition.
     pub partition: PartitionId,
-    /// Whose record it is.
+    /// The key or hint that the record belongs to.
     pub owner: RecordOwner,
-    /// Where it lies.
+    /// The record's location.
     pub location: RecordLocation,
 }
 
@@ -44,7 +44,7 @@ impl RecordRef {
         RecordRef {
             partition: entry.partition,
             owner: RecordOwner::Key(entry.key.clone()),
-            location: place_of(segment, entry),
+            location: location_of(segment, entry),
         }
     }
 }
@@ -56,16 +56,16 @@ impl From<&LostRecord> for RecordRef {
 }
 
 impl<D: Disk> Source<D> {
-    /// The key file of a sealed segment, as the manifest knows it.
+    /// Opens a sealed segment's key file and checks it against the manifest.
     pub(super) fn key_file(&mut self, segment: u32) -> Result<KeyFile<D>, CompactionError> {
         if let Some(file) = self.key_files.get(&segment) {
             return Ok(file.clone());
         }
-        let damaged = |error| CompactionError::of_key_file(segment, error);
-        let another = || damaged(KeyFileError::Damaged { segment, what: "not the one the manifest speaks of" });
+        let corrupt = |error| CompactionError::of_key_file(segment, error);
+        let another = || corrupt(KeyFileError::Corrupt { segment, reason: "does not match the manifest" });
         let sealed = self.sealed.iter().find(|sealed| sealed.segment == segment).ok_or_else(another)?;
-        let seal = self.reader.codec().keys().segment_key(sealed.data_key);
-        let file = KeyFile::open(self.disk.clone(), segment, sealed.generation, seal).map_err(damaged)?;
+        let segment_key = self.reader.codec().keys().segment_key(sealed.data_key);
+        let file = KeyFile::open(self.disk.clone(), segment, sealed.generation, segment_key).map_err(corrupt)?;
         if sealed.key_file != file.summary().into() {
             return Err(another());
         }
@@ -75,11 +75,11 @@ impl<D: Disk> Source<D> {
 }
 
 /// Where the record of an entry lies.
-pub(super) fn place_of(segment: u32, entry: &KeyEntry) -> RecordLocation {
+pub(super) fn location_of(segment: u32, entry: &KeyEntry) -> RecordLocation {
     RecordLocation { segment, offset: entry.offset, length: entry.length }
 }
 
 /// May a slot say a record of this kind?
-pub(in crate::store) fn may_fill_a_slot(kind: EntryKind) -> bool {
-    matches!(kind, EntryKind::Live | EntryKind::LiveWithLeftover | EntryKind::GoneWithLeftover)
+pub(in crate::store) fn may_be_indexed(kind: EntryKind) -> bool {
+    matches!(kind, EntryKind::Live | EntryKind::LiveWithResidual | EntryKind::TombstoneWithResidual)
 }

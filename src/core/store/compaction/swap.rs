@@ -3,7 +3,7 @@
 use super::output::remove_output;
 use super::source::Source;
 use super::{Compaction, CompactionError, CompactionOptions};
-use crate::store::checkpoint::remove_if_there;
+use crate::store::checkpoint::remove_if_exists;
 use crate::store::cipher::DataKeys;
 use crate::store::identity::{Manifest, sync_directory};
 use crate::store::key_file::key_file_name;
@@ -18,9 +18,9 @@ pub(in crate::store) struct Compacted {
     /// Segments that count no more; their files are still there for reads under way.
     retired: Vec<u32>,
     /// Segments in which damage was found: left alone until they were examined.
-    shunned: BTreeSet<u32>,
+    excluded: BTreeSet<u32>,
     /// Segments with records that cannot be read and do not count.
-    condemned: BTreeSet<u32>,
+    prioritized: BTreeSet<u32>,
     /// The output that counts while the node is still told what has moved there.
     relocating: Option<u32>,
     /// Data keys that are out of the file, and with it out of this directory.
@@ -34,8 +34,8 @@ impl Compacted {
     }
 
     pub(in crate::store) fn condemn(&mut self, segment: u32) {
-        self.shunned.remove(&segment);
-        self.condemned.insert(segment);
+        self.excluded.remove(&segment);
+        self.prioritized.insert(segment);
     }
 }
 
@@ -52,9 +52,9 @@ impl<D: Disk> Log<D> {
             reader: self.reader.clone(),
             sealed: self.manifest.sealed.segments.clone(),
             through: self.manifest.sealed.through,
-            hints: self.tracker.hints.keys().copied().collect(),
-            shunned: self.compacted.shunned.clone(),
-            condemned: self.compacted.condemned.clone(),
+            hints: self.meta_state.hints.keys().copied().collect(),
+            excluded: self.compacted.excluded.clone(),
+            prioritized: self.compacted.prioritized.clone(),
             segment_bytes: u64::from(self.settings.segment_bytes),
             key_files: BTreeMap::new(),
         };
@@ -70,7 +70,7 @@ impl<D: Disk> Log<D> {
         next.sealed.put(output);
         self.replace_manifest(next)?;
         self.compacted.relocating = Some(segment);
-        self.reader.admit(segment, generation, None);
+        self.reader.register(segment, generation, None);
         Ok(())
     }
 
@@ -95,24 +95,24 @@ impl<D: Disk> Log<D> {
         next.sealed.segments.retain(|sealed| !copied.inputs.contains(&sealed.segment));
         self.replace_manifest(next)?;
         self.compacted.relocating = None;
-        self.compacted.condemned.retain(|segment| !copied.inputs.contains(segment));
+        self.compacted.prioritized.retain(|segment| !copied.inputs.contains(segment));
         self.compacted.retired.extend(&copied.inputs);
         Ok(())
     }
 
     /// Ends a compaction that cannot go on: its output goes, unless it is installed. A log whose disk has failed
     /// is poisoned.
-    pub fn abandon(&mut self, compaction: Compaction<D>, why: CompactionError) -> Result<(), AppendError> {
+    pub fn abandon(&mut self, compaction: Compaction<D>, error: CompactionError) -> Result<(), AppendError> {
         let ((number, _), inputs) = (compaction.number, compaction.inputs());
         drop(compaction);
         self.compacted.relocating = None;
-        match why {
+        match error {
             CompactionError::Failed(error) => return Err(self.poison(error)),
             // Which of the inputs it is in, a key file that the disk cannot read does not say.
             CompactionError::Corrupt(finding) if finding.segment == 0 => {
-                self.compacted.shunned.extend(inputs);
+                self.compacted.excluded.extend(inputs);
             }
-            CompactionError::Corrupt(finding) => drop(self.compacted.shunned.insert(finding.segment)),
+            CompactionError::Corrupt(finding) => drop(self.compacted.excluded.insert(finding.segment)),
             CompactionError::Full => {}
         }
         if self.manifest.sealed.get(number).is_none() {
@@ -144,8 +144,8 @@ impl<D: Disk> Log<D> {
         retired.sort_unstable();
         let held = retired.iter().copied().flat_map(files_of).filter_map(|name| self.disk.open(&name).ok()).collect();
         for segment in retired {
-            self.reader.forget(segment);
-            if files_of(segment).iter().any(|name| remove_if_there(&*self.disk, name).is_err()) {
+            self.reader.unregister(segment);
+            if files_of(segment).iter().any(|name| remove_if_exists(&*self.disk, name).is_err()) {
                 self.compacted.retired.push(segment);
             }
         }

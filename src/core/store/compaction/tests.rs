@@ -13,7 +13,7 @@ use crate::store::{
 use crate::store::{Disk, InspectDepth};
 use std::sync::Arc;
 
-/// Whatever is in them, all segments are worth it.
+/// Options under which every segment qualifies for compaction.
 const ALL: CompactionOptions = CompactionOptions { seed: 1, lowest_live_share: 2.0 };
 
 fn options(actor: u64) -> OpenOptions {
@@ -59,7 +59,7 @@ fn hint(counter: u64) -> Record {
     Record { partition: PartitionId(0), body: Body::Hint(body) }
 }
 
-/// A store whose first segments are sealed.
+/// Builds a store from `records`, sealing each finished segment.
 fn store(records: &[Record]) -> (Arc<MemoryDisk>, Opened<MemoryDisk>) {
     let disk = Arc::new(MemoryDisk::default());
     let mut store = open(disk.clone(), options(7)).unwrap();
@@ -70,9 +70,12 @@ fn store(records: &[Record]) -> (Arc<MemoryDisk>, Opened<MemoryDisk>) {
     (disk, store)
 }
 
-fn copied(store: &mut Opened<MemoryDisk>, ask: &mut dyn FnMut(&[RecordRef]) -> Vec<bool>) -> Compaction<MemoryDisk> {
+fn copied(
+    store: &mut Opened<MemoryDisk>,
+    is_current: &mut dyn FnMut(&[RecordRef]) -> Vec<bool>,
+) -> Compaction<MemoryDisk> {
     let mut compaction = store.log.begin_compaction(ALL);
-    while compaction.step(1000, ask).unwrap() == Progress::More {}
+    while compaction.step(1000, is_current).unwrap() == Progress::More {}
     compaction
 }
 
@@ -85,26 +88,29 @@ fn moves(compaction: &mut Compaction<MemoryDisk>) -> Vec<Relocation> {
 }
 
 #[test]
-fn what_is_not_answered_is_kept_and_every_move_is_told() {
+fn unchecked_records_are_kept_and_every_relocation_is_reported() {
     let records: Vec<Record> = (1..40).map(|counter| put(&format!("key {counter:02}"), counter)).collect();
     let (_, mut store) = store(&records);
     let mut compaction = copied(&mut store, &mut |_| Vec::new());
     store.log.install(&compaction).unwrap();
     let moved = moves(&mut compaction);
     assert!(moved.len() > 5 && moved.is_sorted_by_key(|moved| moved.owner.clone()));
-    for Relocation { owner: holder, from, to, .. } in &moved {
+    for Relocation { owner, from, to, .. } in &moved {
         let record = store.reader.read(*from).unwrap();
         assert_eq!(store.reader.read(*to).unwrap(), record);
-        assert_eq!(record.body.slot_key().cloned().map(RecordOwner::Key).as_ref(), Some(holder));
+        assert_eq!(record.body.slot_key().cloned().map(RecordOwner::Key).as_ref(), Some(owner));
     }
     store.log.retire(&compaction).unwrap();
-    assert!(moved.iter().all(|moved| store.reader.read(moved.from).is_ok()), "files stay for reads under way");
+    assert!(
+        moved.iter().all(|moved| store.reader.read(moved.from).is_ok()),
+        "retired files must stay readable for reads in flight"
+    );
     drop(compaction);
     store.log.begin_compaction(ALL);
     assert!(moved.iter().all(|moved| store.reader.read(moved.from).is_err() && store.reader.read(moved.to).is_ok()));
 }
 
-/// A store that has retired its sealed segments.
+/// Builds a store whose sealed segments have been compacted and retired.
 fn retired() -> (Arc<MemoryDisk>, Opened<MemoryDisk>) {
     let records: Vec<Record> = (1..40).map(|counter| put(&format!("key {counter:02}"), counter)).collect();
     let (disk, mut store) = store(&records);
@@ -115,7 +121,7 @@ fn retired() -> (Arc<MemoryDisk>, Opened<MemoryDisk>) {
 }
 
 #[test]
-fn whoever_takes_retired_files_is_the_last_to_close_each_of_them() {
+fn take_retired_returns_the_last_handle_of_each_file() {
     let (disk, mut store) = retired();
     let files = disk.list().unwrap().len();
     let mut next = store.log.begin_compaction(ALL);
@@ -126,7 +132,7 @@ fn whoever_takes_retired_files_is_the_last_to_close_each_of_them() {
 }
 
 #[test]
-fn retired_files_that_nobody_takes_are_closed_by_the_first_step() {
+fn first_step_closes_retired_files_that_were_not_taken() {
     let (disk, mut store) = retired();
     let file = Arc::downgrade(&disk.open(&segment_name(1)).unwrap());
     let mut next = store.log.begin_compaction(ALL);
@@ -136,40 +142,40 @@ fn retired_files_that_nobody_takes_are_closed_by_the_first_step() {
 }
 
 #[test]
-fn a_copy_has_the_compression_that_the_rules_give_by_now() {
+fn copies_use_the_current_compression_setting() {
     let records: Vec<Record> = (1..40).map(|counter| put(&format!("key {counter:02}"), counter)).collect();
     let (disk, store) = store(&records);
     store.log.close().unwrap();
     let bytes =
         |disk: &Arc<MemoryDisk>| inspect(disk, InspectDepth::Frames).unwrap().sealed.iter().map(|s| s.bytes).sum();
     let mut lengths: Vec<u64> = vec![bytes(&disk)];
-    for (life, compression) in [(8, Compression::Lz4), (9, Compression::Lz4), (10, Compression::None)] {
+    for (session, compression) in [(8, Compression::Lz4), (9, Compression::Lz4), (10, Compression::None)] {
         let codec = CodecOptions { compression: compression.into(), encryption: None };
-        let mut store = open(disk.clone(), OpenOptions { codec, segment_bytes: 1 << 20, ..options(life) }).unwrap();
+        let mut store = open(disk.clone(), OpenOptions { codec, segment_bytes: 1 << 20, ..options(session) }).unwrap();
         let compaction = copied(&mut store, &mut |_| Vec::new());
         store.log.install(&compaction).unwrap();
         store.log.retire(&compaction).unwrap();
         store.log.close().unwrap();
         lengths.push(bytes(&disk));
-        let store = open(disk.clone(), options(20 + life)).unwrap();
+        let store = open(disk.clone(), options(20 + session)).unwrap();
         for record in &records {
             let key = record.body.slot_key().unwrap();
-            let place = store.recovered.tables[&PartitionId(0)].index.candidates(key.hash64()).next().unwrap();
-            assert_eq!(store.reader.read(place).unwrap(), *record);
+            let location = store.recovered.tables[&PartitionId(0)].index.candidates(key.hash64()).next().unwrap();
+            assert_eq!(store.reader.read(location).unwrap(), *record);
         }
     }
-    let [plain, short, same, again] = lengths[..] else { panic!("four lengths") };
+    let [plain, short, same, again] = lengths[..] else { panic!("expected four lengths") };
     assert!(short * 2 < plain && same == short && again == plain, "{lengths:?}");
 }
 
 #[test]
-fn a_hint_goes_once_the_checkpoint_has_it_closed() {
+fn hint_is_dropped_once_the_checkpoint_has_it_delivered() {
     let mut records = vec![hint(1), hint(2), put("a", 3)];
     let done = Body::HintDone { hint: Sequence(1), target: NodeId(1) };
     records.push(Record { partition: PartitionId(0), body: done });
     records.extend((4..30).map(|counter| put("b", counter)));
     let (disk, mut store) = store(&records);
-    let mut compaction = copied(&mut store, &mut |asked| vec![false; asked.len()]);
+    let mut compaction = copied(&mut store, &mut |to_check| vec![false; to_check.len()]);
     store.log.install(&compaction).unwrap();
     let held: Vec<RecordOwner> = moves(&mut compaction).into_iter().map(|moved| moved.owner).collect();
     assert_eq!(held, [RecordOwner::Hint(Sequence(2))]);
@@ -181,7 +187,7 @@ fn a_hint_goes_once_the_checkpoint_has_it_closed() {
 }
 
 #[test]
-fn nothing_is_retired_whose_copy_is_not_installed() {
+fn inputs_are_not_retired_before_the_output_is_installed() {
     let records: Vec<Record> = (1..40).map(|counter| put(&format!("key {counter:02}"), counter)).collect();
     let (disk, mut store) = store(&records);
     let sealed = |disk: &Arc<MemoryDisk>| inspect(disk, InspectDepth::Frames).unwrap().sealed;
@@ -195,19 +201,19 @@ fn nothing_is_retired_whose_copy_is_not_installed() {
     assert!(!disk.list().unwrap().contains(&output));
 }
 
-/// A compaction of all there is, up to the first sync of its output, which has failed.
+/// Runs a compaction until the first sync of its output fails with `Full`.
 fn refused(disk: &MemoryDisk, store: &mut Opened<MemoryDisk>) -> Compaction<MemoryDisk> {
     let mut compaction = store.log.begin_compaction(ALL);
-    disk.lack_space_for_a_sync();
+    disk.fail_next_sync();
     let step = || compaction.step(1000, &mut |_| Vec::new());
     assert_eq!(std::iter::repeat_with(step).find(|step| *step != Ok(Progress::More)), Some(Err(CompactionError::Full)));
     compaction
 }
 
 #[test]
-fn a_step_that_has_failed_is_not_made_up_for_by_another() {
+fn failed_compaction_cannot_be_resumed() {
     let records: Vec<Record> = (1..40).map(|counter| put(&format!("key {counter:02}"), counter)).collect();
-    // The sync that fails is in the middle of the output; then, with room for all of it in one piece, the last.
+    // With small segments a sync in the middle of the output fails. With large ones the final sync fails.
     for segment_bytes in [4096, 1 << 20] {
         let (disk, store) = store(&records);
         store.log.close().unwrap();
@@ -223,7 +229,7 @@ fn a_step_that_has_failed_is_not_made_up_for_by_another() {
 }
 
 #[test]
-fn nothing_is_retired_if_the_node_could_not_be_told_what_has_moved() {
+fn inputs_are_not_retired_if_listing_relocations_fails() {
     let records: Vec<Record> = (1..40).map(|counter| put(&format!("key {counter:02}"), counter)).collect();
     let (disk, mut store) = store(&records);
     let mut compaction = copied(&mut store, &mut |_| Vec::new());
@@ -235,7 +241,7 @@ fn nothing_is_retired_if_the_node_could_not_be_told_what_has_moved() {
 }
 
 #[test]
-fn a_long_output_is_synced_piece_by_piece() {
+fn large_output_is_synced_incrementally() {
     let disk = Arc::new(MemoryDisk::default());
     let mut store = open(disk.clone(), OpenOptions { segment_bytes: 8 * MAX_SYNC_BYTES, ..options(7) }).unwrap();
     let records: Vec<Record> = (1..=30_000).map(|counter| put(&format!("key {counter:05}"), counter)).collect();
@@ -248,7 +254,7 @@ fn a_long_output_is_synced_piece_by_piece() {
     assert_eq!(written / MAX_SYNC_BYTES, 1, "{written} bytes before the first sync");
     let held = compaction.open_output_files();
     store.log.abandon(compaction, CompactionError::Full).unwrap();
-    assert_eq!(held.iter().map(Arc::strong_count).collect::<Vec<_>>(), [1], "its holder closes it last");
+    assert_eq!(held.iter().map(Arc::strong_count).collect::<Vec<_>>(), [1], "the caller must hold the last handle");
     let mut compaction = copied(&mut store, &mut |_| Vec::new());
     store.log.install(&compaction).unwrap();
     let moved = moves(&mut compaction);
@@ -257,10 +263,10 @@ fn a_long_output_is_synced_piece_by_piece() {
 }
 
 #[test]
-fn nothing_current_leaves_no_output() {
+fn no_output_is_written_if_nothing_is_current() {
     let records: Vec<Record> = (1..40).map(|counter| put("same", counter)).collect();
     let (disk, mut store) = store(&records);
-    let mut compaction = copied(&mut store, &mut |asked| vec![false; asked.len()]);
+    let mut compaction = copied(&mut store, &mut |to_check| vec![false; to_check.len()]);
     store.log.install(&compaction).unwrap();
     assert_eq!(moves(&mut compaction), []);
     let segments = inspect(&disk, InspectDepth::Frames).unwrap().sealed.len();
@@ -273,7 +279,7 @@ fn nothing_current_leaves_no_output() {
 }
 
 #[test]
-fn a_step_goes_on_until_its_budget_is_spent_whatever_it_drops() {
+fn step_uses_its_whole_budget_when_dropping_records() {
     const RECORDS: u64 = 3000;
     let roomy = OpenOptions { segment_bytes: 1 << 18, ..options(7) };
     let mut store = open(Arc::new(MemoryDisk::default()), roomy).unwrap();
@@ -282,14 +288,14 @@ fn a_step_goes_on_until_its_budget_is_spent_whatever_it_drops() {
         store.log.run_jobs().unwrap();
     }
     let mut compaction = store.log.begin_compaction(ALL);
-    let (mut looked_at, mut steps) = (0, 0);
-    let mut ask = |questions: &[RecordRef]| {
-        looked_at += questions.len();
-        vec![false; questions.len()]
+    let (mut checked, mut steps) = (0, 0);
+    let mut is_current = |records: &[RecordRef]| {
+        checked += records.len();
+        vec![false; records.len()]
     };
-    while compaction.step(1 << 20, &mut ask).unwrap() == Progress::More {
+    while compaction.step(1 << 20, &mut is_current).unwrap() == Progress::More {
         steps += usize::from(compaction.is_copying());
     }
-    assert!(looked_at > 2000, "{looked_at}");
-    assert!(steps <= 2, "{steps} steps of a mebibyte to drop a mebibyte");
+    assert!(checked > 2000, "{checked}");
+    assert!(steps <= 2, "dropping 1 MiB took {steps} steps of 1 MiB");
 }

@@ -1,4 +1,4 @@
-//! One compaction, step by step.
+//! The state machine of one compaction.
 
 use super::CompactionError;
 use super::choice::choose;
@@ -13,68 +13,67 @@ use crate::store::{Disk, Relocation};
 use std::collections::BTreeSet;
 use std::mem;
 
-/// A segment is worth compacting once less than this share of its file are current records: the log is then at
-/// most 1.43 times as large as they are, and each is copied 2.3 times in its life at the utmost.
+/// Default live share below which a segment is compacted. It bounds space amplification at 1.43 and copies each record
+/// at most 2.3 times on average.
 pub const DEFAULT_LIVE_SHARE: f64 = 0.7;
 
-/// Most segments looked at for one compaction, drawn at random: what a larger log has besides, later ones find.
+/// Maximum number of randomly chosen segments estimated per compaction. Later compactions cover the rest.
 const MAX_ESTIMATED: usize = 32;
 
-/// What looking at one counts, in bytes copied: some sixteen blocks of its key file are read, and its shards asked.
+/// Budget charged for estimating one segment, which reads about 16 key file blocks and queries the shards.
 const ESTIMATE_COST: u64 = 64 << 10;
 
-/// Asks which records are current, all at once: an answer for each, true if it is. What is not answered counts
-/// as current.
-pub(super) type Ask<'a> = &'a mut dyn FnMut(&[RecordRef]) -> Vec<bool>;
+/// Returns for each record whether it is current. Records without a result count as current.
+pub(super) type CurrentCheck<'a> = &'a mut dyn FnMut(&[RecordRef]) -> Vec<bool>;
 
-/// How to compact.
+/// Options for one compaction.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct CompactionOptions {
-    /// Where samples are drawn from; another one for each compaction.
+    /// The seed for sampling. Use a different one for each compaction.
     pub seed: u64,
-    /// Segments with a smaller share of current records are compacted; see [`DEFAULT_LIVE_SHARE`].
+    /// Segments with a smaller share of current records are compacted. See [`DEFAULT_LIVE_SHARE`].
     pub lowest_live_share: f64,
 }
 
-/// A compaction under way.
+/// A compaction in progress.
 pub struct Compaction<D: Disk> {
     pub(super) source: Source<D>,
     options: CompactionOptions,
     random: Random,
-    /// Number and generation of the output.
+    /// The segment number and generation of the output.
     pub(super) number: (u32, u64),
     stage: Stage<D>,
-    /// Why it has failed. What it was at is lost, and a sync that succeeds after one that failed proves nothing.
+    /// The first error. It is permanent, because the failed step's progress is lost and a sync cannot be retried
+    /// safely.
     failed: Option<CompactionError>,
-    /// The files that the compaction before has retired: open, so that their space outlasts their names.
+    /// Handles of the previous compaction's deleted inputs. Their disk space is freed when they are closed.
     retired: Vec<D::File>,
 }
 
-/// How far it is.
 enum Stage<D: Disk> {
-    Choosing { ahead: Vec<u32>, estimates: Vec<Estimate> },
+    Choosing { candidates: Vec<u32>, estimates: Vec<Estimate> },
     Copying(Box<Copying<D>>),
     Copied(Box<Copied<D>>),
-    Over,
+    Finished,
 }
 
-/// A copy that is durable, and counts once it is installed.
+/// A durable output that is ready to be installed.
 pub(super) struct Copied<D: Disk> {
     pub(super) inputs: BTreeSet<u32>,
-    /// None if nothing was to be kept.
+    /// `None` if no record was kept.
     pub(super) output: Option<SealedSegment>,
     dropped_deletes: u64,
     relocations: Option<Relocations<D>>,
 }
 
-/// How far a step has come.
+/// The result of one compaction step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Progress {
-    /// There is more to do: another step.
+    /// The compaction is not finished. Call [`Compaction::step`] again.
     More,
-    /// No segment is worth it; the compaction is over.
+    /// No segment is worth compacting. The compaction is finished.
     Nothing,
-    /// All that is current is copied and durable: to be installed.
+    /// All current records are copied and durable. The output can be installed.
     Copied,
 }
 
@@ -87,31 +86,33 @@ impl<D: Disk> Compaction<D> {
     ) -> Self {
         let mut random = Random::from_seed(options.seed);
         let sealed = source.sealed.iter().map(|sealed| sealed.segment);
-        let mut ahead: Vec<u32> = sealed.filter(|segment| !source.shunned.contains(segment)).collect();
-        random.shuffle(&mut ahead);
-        // Those that must go come first, however many there are.
-        ahead.sort_by_key(|segment| !source.condemned.contains(segment));
-        ahead.truncate(MAX_ESTIMATED);
-        let stage = Stage::Choosing { ahead, estimates: Vec::new() };
+        let mut candidates: Vec<u32> = sealed.filter(|segment| !source.excluded.contains(segment)).collect();
+        random.shuffle(&mut candidates);
+        // Prioritized segments must survive the truncation below.
+        candidates.sort_by_key(|segment| !source.prioritized.contains(segment));
+        candidates.truncate(MAX_ESTIMATED);
+        let stage = Stage::Choosing { candidates, estimates: Vec::new() };
         Compaction { source, options, random, number, stage, failed: None, retired }
     }
 
-    /// The files of the compaction before. Whoever closes one frees its space, which takes tens of milliseconds. Those that are not
-    /// taken, the first step closes all at once.
+    /// Takes the handles of the previous compaction's deleted inputs. Closing one frees its disk space and can take
+    /// tens of milliseconds, so the caller may want to pace that. Otherwise the first step closes them all.
     pub fn take_retired(&mut self) -> Vec<D::File> {
         mem::take(&mut self.retired)
     }
 
-    /// Does a bounded piece of the work: looks at one segment, or copies about `budget_bytes` (one record at
-    /// least), or makes the output durable. Questions are asked by `ask`, many at once: true for a record that
-    /// is current; what is left unanswered counts as current. After an error every step fails with it.
+    /// Performs one bounded unit of work: estimates one segment, copies about `budget_bytes` (at least one record), or
+    /// makes the output durable.
+    ///
+    /// `is_current` receives a batch of records and returns whether each is current. Records without a result count as
+    /// current. After an error, every later step returns the same error.
     pub fn step(
         &mut self,
         budget_bytes: usize,
-        ask: &mut dyn FnMut(&[RecordRef]) -> Vec<bool>,
+        is_current: &mut dyn FnMut(&[RecordRef]) -> Vec<bool>,
     ) -> Result<Progress, CompactionError> {
         self.retired.clear();
-        self.unless_failed(|compaction| compaction.go_on(budget_bytes, ask))
+        self.unless_failed(|compaction| compaction.advance(budget_bytes, is_current))
     }
 
     fn unless_failed<T>(
@@ -124,18 +125,18 @@ impl<D: Disk> Compaction<D> {
         work(self).inspect_err(|error| self.failed = Some(error.clone()))
     }
 
-    fn go_on(&mut self, budget_bytes: usize, ask: Ask<'_>) -> Result<Progress, CompactionError> {
+    fn advance(&mut self, budget_bytes: usize, is_current: CurrentCheck<'_>) -> Result<Progress, CompactionError> {
         match &mut self.stage {
-            Stage::Choosing { ahead, estimates } => {
-                if let Some(segment) = ahead.pop() {
-                    estimates.push(Estimate::of(&mut self.source, segment, &mut self.random, ask)?);
+            Stage::Choosing { candidates, estimates } => {
+                if let Some(segment) = candidates.pop() {
+                    estimates.push(Estimate::of(&mut self.source, segment, &mut self.random, is_current)?);
                     return Ok(Progress::More);
                 }
                 let estimates = mem::take(estimates);
                 self.begin_copying(&estimates)
             }
             Stage::Copying(copying) => {
-                let Some(output) = copying.step(&mut self.source, budget_bytes.max(1), ask)? else {
+                let Some(output) = copying.step(&mut self.source, budget_bytes.max(1), is_current)? else {
                     return Ok(Progress::More);
                 };
                 let (inputs, dropped_deletes) = (mem::take(&mut copying.inputs), copying.dropped_deletes);
@@ -144,32 +145,32 @@ impl<D: Disk> Compaction<D> {
                 Ok(Progress::Copied)
             }
             Stage::Copied(_) => Ok(Progress::Copied),
-            Stage::Over => Ok(Progress::Nothing),
+            Stage::Finished => Ok(Progress::Nothing),
         }
     }
 
-    /// What the last step has cost, as if all of it were bytes copied.
+    /// Returns the cost of the last step, expressed in bytes copied.
     pub fn spent_bytes(&self) -> u64 {
         match &self.stage {
             Stage::Choosing { .. } => ESTIMATE_COST,
             Stage::Copying(copying) => copying.spent_bytes.max(ESTIMATE_COST),
-            Stage::Copied(_) | Stage::Over => 0,
+            Stage::Copied(_) | Stage::Finished => 0,
         }
     }
 
     fn begin_copying(&mut self, estimates: &[Estimate]) -> Result<Progress, CompactionError> {
         let (lowest, bytes) = (self.options.lowest_live_share, self.source.segment_bytes as f64);
-        let inputs = choose(estimates, &self.source.condemned, lowest, bytes);
+        let inputs = choose(estimates, &self.source.prioritized, lowest, bytes);
         if inputs.is_empty() {
-            self.stage = Stage::Over;
+            self.stage = Stage::Finished;
             return Ok(Progress::Nothing);
         }
         self.stage = Stage::Copying(Box::new(Copying::begin(&mut self.source, inputs, self.number)?));
         Ok(Progress::More)
     }
 
-    /// What has moved, a list at a time; no list once there are no more. To be asked once the output is installed,
-    /// and to be given to the node before the inputs are retired. After an error they cannot be.
+    /// Returns the next batch of relocations, or `None` at the end. Call this after installing the output, and pass
+    /// every batch to the node before retiring the inputs. After an error the inputs cannot be retired.
     pub fn relocations(&mut self) -> Result<Option<Vec<Relocation>>, CompactionError> {
         self.unless_failed(Self::next_relocations)
     }
@@ -184,31 +185,32 @@ impl<D: Disk> Compaction<D> {
         relocations.next()
     }
 
-    /// Opens the files that go if it is abandoned, for the reason of [`Compaction::take_retired`].
+    /// Opens the files that abandoning this compaction would delete, so that the caller controls when their space is
+    /// freed. See [`Compaction::take_retired`].
     pub fn open_output_files(&self) -> Vec<D::File> {
         output_names(self.number.0).iter().filter_map(|name| self.source.disk.open(name).ok()).collect()
     }
 
-    /// Has it chosen its segments? If not, it may still find nothing worth it.
+    /// Returns whether the inputs have been chosen.
     pub fn is_copying(&self) -> bool {
         matches!(self.stage, Stage::Copying(_) | Stage::Copied(_))
     }
 
-    /// How many deletes were dropped: nothing is left that they hide.
+    /// Returns the number of tombstones dropped because no older record of their key remains.
     pub fn dropped_deletes(&self) -> u64 {
         self.copied().map_or(0, |copied| copied.dropped_deletes)
     }
 
-    /// The segments that are compacted, once they are chosen.
+    /// Returns the input segments, or an empty set if they have not been chosen.
     pub(super) fn inputs(&self) -> BTreeSet<u32> {
         match &self.stage {
-            Stage::Choosing { .. } | Stage::Over => BTreeSet::new(),
+            Stage::Choosing { .. } | Stage::Finished => BTreeSet::new(),
             Stage::Copying(copying) => copying.inputs.clone(),
             Stage::Copied(copied) => copied.inputs.clone(),
         }
     }
 
-    /// What was copied, once all of it is durable, and unless anything has failed.
+    /// Returns the result of the copy phase, if it has finished and nothing has failed.
     pub(super) fn copied(&self) -> Option<&Copied<D>> {
         match &self.stage {
             Stage::Copied(copied) if self.failed.is_none() => Some(copied),

@@ -1,19 +1,20 @@
-//! Where a key file's blocks lie, and which keys are in which: its index, in memory.
+//! The in-memory block index of a key file.
 
 use super::layout::HEADER_BYTES;
 use crate::store::frame::u32_at;
 use crate::store::varint::{take_bytes, take_varint};
 
-/// The blocks of a key file in order: their separators in one arena, 32 bytes for each.
+/// The blocks of a key file in order. Each takes 32 bytes plus its separator key, which is stored in a shared arena.
 #[derive(Debug)]
 pub(super) struct BlockList {
     separators: Vec<u8>,
-    blocks: Vec<BlockPlace>,
+    blocks: Vec<BlockLocation>,
 }
 
-/// One block. Keys below its separator are in blocks before it, unless one key goes across.
+/// The location of one block. All keys below its separator are in earlier blocks, and one key's entries may span
+/// several blocks.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct BlockPlace {
+pub(super) struct BlockLocation {
     pub(super) offset: u64,
     pub(super) length: usize,
     pub(super) checksum: u32,
@@ -22,7 +23,7 @@ pub(super) struct BlockPlace {
 }
 
 impl BlockList {
-    /// Reads the index; none if it does not list blocks that fill the file up to `end`.
+    /// Parses the block index. Returns `None` if it is malformed or its blocks do not end exactly at `end`.
     pub(super) fn decode(mut bytes: &[u8], end: u64) -> Option<BlockList> {
         let mut list = BlockList { separators: Vec::new(), blocks: Vec::new() };
         let mut offset = HEADER_BYTES as u64;
@@ -33,8 +34,13 @@ impl BlockList {
             let checksum = u32_at(take_bytes(&mut bytes, 4)?, 0)?;
             let separator_at = list.separators.len();
             list.separators.extend_from_slice(separator);
-            let block =
-                BlockPlace { offset, length: usize::try_from(length).ok()?, checksum, separator_bytes, separator_at };
+            let block = BlockLocation {
+                offset,
+                length: usize::try_from(length).ok()?,
+                checksum,
+                separator_bytes,
+                separator_at,
+            };
             list.blocks.push(block);
             offset = offset.checked_add(length)?;
         }
@@ -43,24 +49,24 @@ impl BlockList {
         (offset == end).then_some(list)
     }
 
-    /// How many blocks.
+    /// Returns the number of blocks.
     pub(super) fn len(&self) -> usize {
         self.blocks.len()
     }
 
-    /// The block of this number.
-    pub(super) fn get(&self, number: usize) -> Option<BlockPlace> {
+    /// Returns the location of block `number`.
+    pub(super) fn get(&self, number: usize) -> Option<BlockLocation> {
         self.blocks.get(number).copied()
     }
 
-    /// The number of the first block that may hold `key` or a higher one. One block more than need be when
-    /// the separator is the key itself: only so the entries of one key in two blocks are all found.
+    /// Returns the first block that may hold `key` or a higher key. If a separator equals `key`, this is the preceding
+    /// block, where the key's entries may begin.
     pub(super) fn first_for(&self, key: &[u8]) -> usize {
         self.blocks.partition_point(|block| self.separator(block) < key).saturating_sub(1)
     }
 
-    fn separator(&self, block: &BlockPlace) -> &[u8] {
+    fn separator(&self, block: &BlockLocation) -> &[u8] {
         let range = block.separator_at..block.separator_at + usize::from(block.separator_bytes);
-        self.separators.get(range).expect("a block's separator was put into the arena with it")
+        self.separators.get(range).expect("every block's separator is in the arena")
     }
 }

@@ -1,29 +1,29 @@
-//! Reading a key file, or a piece of a run, in order, one block in memory.
+//! Ordered iteration over a key file or an in-memory chunk, one block at a time.
 
 use super::block::Block;
-use super::entry::Facts;
-use super::piece::Piece;
+use super::entry::EntryMeta;
+use super::piece::Chunk;
 use super::reader::Parts;
 use super::{KeyEntry, KeyFileError};
 use crate::base::Key;
 use crate::store::{Disk, Sequence};
 use std::sync::Arc;
 
-/// Entries of one key file or piece in order of key, then the highest sequence first.
+/// Iterates over entries by ascending key, then by descending sequence number.
 pub(crate) struct KeyCursor<D: Disk> {
     blocks: Blocks<D>,
     block: Block,
     next_block: usize,
-    /// Keys below this are passed over; empty once one is reached that is not.
+    /// Keys below this one are skipped. Cleared once it is reached.
     start: Vec<u8>,
-    /// An entry that was looked at and not passed.
-    peeked: Option<Facts>,
+    /// The entry returned by `peek` and not yet consumed.
+    peeked: Option<EntryMeta>,
 }
 
-/// Where a cursor's blocks come from.
+/// The source of a cursor's blocks.
 pub(super) enum Blocks<D: Disk> {
     File(Arc<Parts<D>>),
-    Piece(Arc<Piece>),
+    Chunk(Arc<Chunk>),
 }
 
 impl<D: Disk> KeyCursor<D> {
@@ -33,50 +33,50 @@ impl<D: Disk> KeyCursor<D> {
         cursor
     }
 
-    /// Goes before the first entry whose key is at least `start`.
+    /// Positions the cursor before the first entry whose key is at least `start`.
     pub(super) fn seek(&mut self, start: &[u8]) {
         (self.block, self.next_block) = (Block::default(), self.blocks.first_for(start));
         (self.start, self.peeked) = (start.to_vec(), None);
     }
 
-    /// The segment that the entries are of.
+    /// Returns the segment that the entries belong to.
     pub(crate) fn segment(&self) -> u32 {
         match &self.blocks {
             Blocks::File(file) => file.segment(),
-            Blocks::Piece(piece) => piece.segment(),
+            Blocks::Chunk(chunk) => chunk.segment(),
         }
     }
 
-    /// The next entry, none at the end. After an error the cursor stays where it is: nothing is skipped.
+    /// Returns the next entry, or `None` at the end. An error does not advance the cursor, so no entry is skipped.
     pub(crate) fn next(&mut self) -> Result<Option<KeyEntry>, KeyFileError> {
-        let Some(facts) = self.advance()? else { return Ok(None) };
-        let key = Key::new(self.key()).expect("a block refuses what is not as long as a key");
-        Ok(Some(KeyEntry::new(key, facts)))
+        let Some(meta) = self.advance()? else { return Ok(None) };
+        let key = Key::new(self.key()).expect("blocks validate key lengths");
+        Ok(Some(KeyEntry::new(key, meta)))
     }
 
-    /// Looks at the next entry, whose key is then [`KeyCursor::key`], and stays before it.
-    pub(super) fn peek(&mut self) -> Result<Option<Facts>, KeyFileError> {
+    /// Returns the next entry without consuming it. Its key is available from [`KeyCursor::key`].
+    pub(super) fn peek(&mut self) -> Result<Option<EntryMeta>, KeyFileError> {
         if self.peeked.is_none() {
             self.peeked = self.advance()?;
         }
         Ok(self.peeked)
     }
 
-    /// Goes behind the entry that was looked at.
-    pub(super) fn pass(&mut self) {
+    /// Consumes the entry returned by `peek`.
+    pub(super) fn consume(&mut self) {
         self.peeked = None;
     }
 
-    /// Goes to the next entry, whose key is then [`KeyCursor::key`].
-    pub(super) fn advance(&mut self) -> Result<Option<Facts>, KeyFileError> {
+    /// Reads the next entry. Its key is available from [`KeyCursor::key`].
+    pub(super) fn advance(&mut self) -> Result<Option<EntryMeta>, KeyFileError> {
         loop {
             let read = self.block.next(self.blocks.lowest());
-            let what = "a block's checksum fits, its contents are no entries";
-            match read.map_err(|_| KeyFileError::Damaged { segment: self.segment(), what })? {
+            let reason = "a block has a valid checksum but malformed entries";
+            match read.map_err(|_| KeyFileError::Corrupt { segment: self.segment(), reason })? {
                 Some(_) if self.key() < self.start.as_slice() => {}
-                Some(facts) => {
+                Some(meta) => {
                     self.start.clear();
-                    return Ok(Some(facts));
+                    return Ok(Some(meta));
                 }
                 None => match self.blocks.get(self.next_block)? {
                     Some(block) => {
@@ -89,7 +89,7 @@ impl<D: Disk> KeyCursor<D> {
         }
     }
 
-    /// The key of the entry read last.
+    /// Returns the key of the last entry read.
     pub(super) fn key(&self) -> &[u8] {
         self.block.key()
     }
@@ -99,21 +99,21 @@ impl<D: Disk> Blocks<D> {
     fn lowest(&self) -> Sequence {
         match self {
             Blocks::File(file) => file.lowest(),
-            Blocks::Piece(piece) => piece.lowest(),
+            Blocks::Chunk(chunk) => chunk.lowest(),
         }
     }
 
     fn first_for(&self, key: &[u8]) -> usize {
         match self {
             Blocks::File(file) => file.first_block_for(key),
-            Blocks::Piece(piece) => piece.first_block_for(key),
+            Blocks::Chunk(chunk) => chunk.first_block_for(key),
         }
     }
 
     fn get(&self, number: usize) -> Result<Option<Block>, KeyFileError> {
         match self {
             Blocks::File(file) => file.block(number),
-            Blocks::Piece(piece) => Ok(piece.block(number)),
+            Blocks::Chunk(chunk) => Ok(chunk.block(number)),
         }
     }
 }

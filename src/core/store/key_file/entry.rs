@@ -1,47 +1,42 @@
-//! What a key file says of one record.
+//! Key file entries.
 
 use crate::base::Key;
 use crate::ring::PartitionId;
 use crate::store::Sequence;
 use std::cmp::{Ordering, Reverse};
 
-/// What a key file says of one record.
+/// The key file's description of one record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct KeyEntry {
-    /// Whose state the record changes.
     pub(crate) partition: PartitionId,
-    /// The key.
     pub(crate) key: Key,
-    /// The record's rank.
     pub(crate) sequence: Sequence,
-    /// First byte of the record's frame in the segment.
+    /// The offset of the record's frame in the segment.
     pub(crate) offset: u32,
-    /// Bytes of the whole frame.
+    /// The size of the record's frame.
     pub(crate) length: u32,
-    /// What the record adds to its partition's hash (PROTOCOL R20).
+    /// The record's contribution to its partition's hash (data-hash rule).
     pub(crate) entry_hash: u64,
-    /// What kind of record.
     pub(crate) kind: EntryKind,
 }
 
-/// What kind of record an entry stands for.
+/// The kind of record that an entry describes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum EntryKind {
-    /// An object with versions, without a leftover when it was written.
+    /// An object with live versions and no residual context.
     Live,
-    /// An object with versions and a leftover.
-    LiveWithLeftover,
-    /// An object with neither.
-    Gone,
-    /// An object without a version, with a leftover.
-    GoneWithLeftover,
-    /// A hint.
+    /// An object with live versions and a residual context.
+    LiveWithResidual,
+    /// A tombstone without a residual context.
+    Tombstone,
+    /// A tombstone with a residual context. It stays in the index until the clock covers that context.
+    TombstoneWithResidual,
     Hint,
 }
 
-/// All of an entry but its key.
+/// A key file entry without its key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Facts {
+pub(super) struct EntryMeta {
     pub(super) partition: PartitionId,
     pub(super) sequence: Sequence,
     pub(super) offset: u32,
@@ -51,12 +46,12 @@ pub(super) struct Facts {
 }
 
 impl KeyEntry {
-    pub(super) fn new(key: Key, facts: Facts) -> KeyEntry {
-        let Facts { partition, sequence, offset, length, entry_hash, kind } = facts;
+    pub(super) fn new(key: Key, meta: EntryMeta) -> KeyEntry {
+        let EntryMeta { partition, sequence, offset, length, entry_hash, kind } = meta;
         KeyEntry { partition, key, sequence, offset, length, entry_hash, kind }
     }
 
-    /// The order of a key file: by key, then the highest sequence first; of two copies the later in the segment first.
+    /// Compares entries in key file order: by key, then by descending sequence number, then by descending offset.
     pub(super) fn order(&self, other: &KeyEntry) -> Ordering {
         let rank = |entry: &KeyEntry| Reverse((entry.sequence, entry.offset));
         self.key.cmp(&other.key).then_with(|| rank(self).cmp(&rank(other)))

@@ -1,27 +1,21 @@
-//! Why a key file cannot be used.
+//! Key file errors.
 
 use crate::store::DiskError;
 
-/// Why a key file cannot be used. All but [`KeyFileError::Disk`] are mended by writing it anew from its segment.
+/// An error from reading a key file. A missing or corrupt key file can be rebuilt from its segment.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum KeyFileError {
-    /// The disk failed; `NotFound` when there is no such file.
+    /// An I/O error. The kind is `NotFound` if the file does not exist.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// The bytes are not those that were written, or belong to another segment or generation.
-    #[error("the key file of segment {segment:08x}: {what}")]
-    Damaged {
-        /// Whose key file.
+    /// The file is corrupt or belongs to another segment or generation.
+    #[error("corrupt key file for segment {segment:08x}: {reason}")]
+    Corrupt {
         segment: u32,
-        /// What is wrong.
-        what: &'static str,
+        /// The check that failed.
+        reason: &'static str,
     },
-    /// Intact, and of a format of a later version.
-    #[error("the key file of segment {segment:08x} has format {format}, which this version does not know")]
-    UnknownFormat {
-        /// Whose key file.
-        segment: u32,
-        /// The format it says it has.
-        format: u32,
-    },
+    /// The file is intact but has an unsupported format version.
+    #[error("key file for segment {segment:08x} has unsupported format version {format}")]
+    UnknownFormat { segment: u32, format: u32 },
 }

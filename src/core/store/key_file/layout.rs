@@ -1,26 +1,26 @@
-//! The two ends of a key file, and how its checksums are bound to it.
+//! The header, footer and checksums of a key file.
 
 use crate::store::Sequence;
 use crate::store::cipher::CipherPosition;
 use crate::store::frame::{u32_at, u64_at};
 
-/// Bytes before the first block.
+/// Size of the header that precedes the first block.
 pub(super) const HEADER_BYTES: usize = 32;
 
-/// Bytes behind the filter.
+/// Size of the footer that follows the filter.
 pub(super) const FOOTER_BYTES: usize = 48;
 
-/// Where the footer's own checksum begins.
+/// Offset of the checksum within the footer.
 pub(super) const FOOTER_CHECKSUM_AT: usize = 44;
 
 const MAGIC: &[u8; 8] = b"DUNLINKY";
-/// Of a file that is not encrypted.
+/// Format of an unencrypted file.
 const FORMAT_PLAIN: u32 = 1;
-/// Its blocks and its index are encrypted, its filter has other hashes.
-const FORMAT_SEALED: u32 = 2;
+/// Format of an encrypted file. Its blocks and block index are encrypted, and its filter uses keyed hashes.
+const FORMAT_ENCRYPTED: u32 = 2;
 const HEADER_CHECKSUM_AT: usize = 28;
 
-/// Where a part of a key file lies: part of its checksum, so that it is valid in one place only.
+/// The position of a part of a key file. It is part of the checksum, so a misdirected or stale part fails verification.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct PartPosition {
     pub(super) segment: u32,
@@ -28,18 +28,18 @@ pub(super) struct PartPosition {
     pub(super) offset: u64,
 }
 
-/// Why a header is not the expected one.
+/// The reason a key file header is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum HeaderError {
-    /// Too short or damaged.
-    Damaged,
-    /// Intact, and of another segment or generation.
-    OfAnother,
-    /// Intact, and of a format of a later version.
+    /// The header is truncated or corrupt.
+    Corrupt,
+    /// The header is intact but has a different segment, generation or data key.
+    Mismatch,
+    /// The header is intact but has an unsupported format version.
     UnknownFormat(u32),
 }
 
-/// Where the parts of a key file begin, and what its entries are as a whole.
+/// The offsets of a key file's parts, and statistics of its entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Footer {
     pub(super) index_at: u64,
@@ -50,7 +50,7 @@ pub(super) struct Footer {
 }
 
 impl PartPosition {
-    /// crc32c over the seat and the bytes.
+    /// Returns the CRC-32C of the position and `bytes`.
     pub(super) fn checksum(self, bytes: &[u8]) -> u32 {
         let mut sum = crc32c::crc32c(&self.segment.to_le_bytes());
         sum = crc32c::crc32c_append(sum, &self.generation.to_le_bytes());
@@ -58,20 +58,20 @@ impl PartPosition {
         crc32c::crc32c_append(sum, bytes)
     }
 
-    /// The same as what encryption binds bytes to; `beside` is [`Seat::beside`].
-    pub(super) fn spot(self, beside: &[u8]) -> CipherPosition<'_> {
-        CipherPosition { generation: self.generation, offset: self.offset, associated_data: beside }
+    /// Returns the position for encryption. `associated_data` must come from [`PartPosition::associated_data`].
+    pub(super) fn cipher_position(self, associated_data: &[u8]) -> CipherPosition<'_> {
+        CipherPosition { generation: self.generation, offset: self.offset, associated_data }
     }
 
-    pub(super) fn beside(self) -> [u8; 12] {
-        let mut beside = [0; 12];
+    pub(super) fn associated_data(self) -> [u8; 12] {
+        let mut associated_data = [0; 12];
         let bytes = self.segment.to_le_bytes().into_iter().chain(self.offset.to_le_bytes());
-        beside.iter_mut().zip(bytes).for_each(|(to, from)| *to = from);
-        beside
+        associated_data.iter_mut().zip(bytes).for_each(|(to, from)| *to = from);
+        associated_data
     }
 }
 
-/// The header's bytes.
+/// Serializes a header.
 pub(super) fn encode_header(segment: u32, generation: u64, data_key: u8) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(HEADER_BYTES);
     bytes.extend(MAGIC);
@@ -85,27 +85,27 @@ pub(super) fn encode_header(segment: u32, generation: u64, data_key: u8) -> Vec<
 }
 
 fn format_under(data_key: u8) -> u32 {
-    if data_key == 0 { FORMAT_PLAIN } else { FORMAT_SEALED }
+    if data_key == 0 { FORMAT_PLAIN } else { FORMAT_ENCRYPTED }
 }
 
-/// Is this the header of the key file of that segment?
+/// Checks that `bytes` is a valid header for this segment, generation and data key.
 pub(super) fn check_header(bytes: &[u8], segment: u32, generation: u64, data_key: u8) -> Result<(), HeaderError> {
     let sum = bytes.get(..HEADER_CHECKSUM_AT).map(crc32c::crc32c);
     let intact = bytes.starts_with(MAGIC) && sum.is_some() && u32_at(bytes, HEADER_CHECKSUM_AT) == sum;
     match u32_at(bytes, 8) {
-        Some(FORMAT_PLAIN | FORMAT_SEALED) if intact => {}
+        Some(FORMAT_PLAIN | FORMAT_ENCRYPTED) if intact => {}
         Some(format) if intact => return Err(HeaderError::UnknownFormat(format)),
-        _ => return Err(HeaderError::Damaged),
+        _ => return Err(HeaderError::Corrupt),
     }
     let ours = u32_at(bytes, 8) == Some(format_under(data_key))
         && u32_at(bytes, 12) == Some(segment)
         && u64_at(bytes, 16) == Some(generation)
         && bytes.get(24) == Some(&data_key);
-    if ours { Ok(()) } else { Err(HeaderError::OfAnother) }
+    if ours { Ok(()) } else { Err(HeaderError::Mismatch) }
 }
 
 impl Footer {
-    /// The footer's bytes, its checksum left out.
+    /// Serializes the footer without its checksum.
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(FOOTER_BYTES);
         for number in [self.index_at, self.filter_at, self.entries, self.lowest.0, self.highest.0] {
@@ -115,7 +115,7 @@ impl Footer {
         bytes
     }
 
-    /// Reads a footer, nothing verified; none if it is too short.
+    /// Parses a footer without verifying it. Returns `None` if `bytes` is too short.
     pub(super) fn decode(bytes: &[u8]) -> Option<Footer> {
         Some(Footer {
             index_at: u64_at(bytes, 0)?,

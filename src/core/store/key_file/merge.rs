@@ -1,4 +1,4 @@
-//! Many key files and runs, read as one.
+//! A k-way merge of key cursors.
 
 use super::{KeyCursor, KeyEntry, KeyFileError};
 use crate::base::Key;
@@ -8,8 +8,8 @@ use std::collections::BinaryHeap;
 use std::collections::binary_heap::PeekMut;
 use std::mem;
 
-/// Many cursors as one: by key, then the highest sequence first; of two copies of a record the one in
-/// the higher segment first. Holds one entry of each source.
+/// Merges cursors by ascending key, then by descending sequence number. Of two copies of a record, the one in the
+/// higher segment comes first. Holds one entry per source in memory.
 pub(crate) struct Merge<D: Disk> {
     sources: Vec<KeyCursor<D>>,
     heads: BinaryHeap<Head>,
@@ -28,7 +28,7 @@ struct Head {
 }
 
 impl<D: Disk> Merge<D> {
-    /// Begins with the first entry of every source; reads one block of each file.
+    /// Creates a merge, reading the first block of every source.
     pub(crate) fn new(mut sources: Vec<KeyCursor<D>>) -> Result<Self, KeyFileError> {
         let mut heads = BinaryHeap::with_capacity(sources.len());
         for (number, source) in sources.iter_mut().enumerate() {
@@ -37,8 +37,8 @@ impl<D: Disk> Merge<D> {
         Ok(Merge { sources, heads, failed: None })
     }
 
-    /// The next entry and the segment it is of, none at the end. After an error only that error: nothing
-    /// is skipped.
+    /// Returns the next entry with its segment, or `None` at the end. After an error, every call returns that error, so
+    /// no entry is skipped.
     pub(crate) fn next(&mut self) -> Result<Option<(u32, KeyEntry)>, KeyFileError> {
         if let Some(error) = &self.failed {
             return Err(error.clone());
@@ -60,7 +60,7 @@ impl<D: Disk> Merge<D> {
 
     fn take_first(&mut self) -> Result<Option<(u32, KeyEntry)>, KeyFileError> {
         let Some(mut first) = self.heads.peek_mut() else { return Ok(None) };
-        let source = self.sources.get_mut(first.source).expect("a head names the source it was read from");
+        let source = self.sources.get_mut(first.source).expect("a head refers to an existing source");
         let taken = match Head::next_of(source, first.source)? {
             Some(next) => mem::replace(&mut *first, next),
             None => PeekMut::pop(first),
@@ -75,7 +75,7 @@ impl Head {
     }
 }
 
-/// The highest head is the next: the order of what comes out, turned round.
+/// Reversed, because `BinaryHeap` is a max-heap.
 impl Ord for Head {
     fn cmp(&self, other: &Self) -> Ordering {
         let rank = |head: &Head| {

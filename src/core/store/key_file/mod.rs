@@ -1,9 +1,10 @@
-//! Floor 2: the sorted key file beside each sealed segment.
+//! Key files: the sorted list of keys and record locations stored next to each sealed segment.
 //!
-//! Owns: the file's format, its entries while a segment is written ([`KeyRun`]), looking up one key,
-//! and reading many files as one ([`Merge`]). Must not know: the manifest, the index, which record of a
-//! key counts. Invariant: what is read is what was written, or an error; never an entry less, never
-//! another. Memory: per open file its list of blocks, per cursor one block.
+//! A [`KeyRun`] collects the entries in memory while a segment is written, and [`write_key_file`] stores them when it
+//! is sealed. Recovery, compaction and key listing read them back through [`KeyFile`] and [`Merge`].
+//!
+//! A reader either returns exactly the entries that were written or fails. An open file keeps its block index in
+//! memory, and a cursor holds one block.
 
 mod block;
 mod block_list;

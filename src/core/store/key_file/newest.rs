@@ -1,57 +1,54 @@
-//! The keys of a segment, each once.
+//! Iteration over the distinct keys of a segment.
 
 use super::{EntryKind, KeyCursor, KeyEntry, KeyFileError};
 use crate::base::Key;
 use crate::ring::PartitionId;
 use crate::store::{Disk, Sequence};
 
-/// So many entries of one key are passed over one by one; then its end is looked up in the index.
-const PASSED_SINGLY: usize = 64;
+/// Number of older entries of one key to skip linearly before seeking through the block index.
+const MAX_LINEAR_SKIPS: usize = 64;
 
-/// One key of a segment.
+/// The newest entry of one key in a segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct NewestEntry {
-    /// The key.
     pub(crate) key: Key,
-    /// Its partition.
     pub(crate) partition: PartitionId,
-    /// The rank of the entry.
     pub(crate) sequence: Sequence,
-    /// What its newest object is; a hint only if the segment has no object of the key.
+    /// The kind of the key's newest object. `Hint` only if the segment has no object for the key.
     pub(crate) kind: EntryKind,
 }
 
-/// Keys in ascending order, each once.
+/// Yields each key once, in ascending order.
 pub(crate) struct NewestCursor<D: Disk> {
     cursor: KeyCursor<D>,
-    /// The key given out last; empty before the first.
+    /// The last key returned. Empty before the first.
     last: Vec<u8>,
 }
 
 impl From<&KeyEntry> for NewestEntry {
-    /// As if it were its key's only one.
+    /// Treats `entry` as the only entry of its key.
     fn from(entry: &KeyEntry) -> Self {
         NewestEntry { key: entry.key.clone(), partition: entry.partition, sequence: entry.sequence, kind: entry.kind }
     }
 }
 
 impl<D: Disk> NewestCursor<D> {
-    /// The keys that a cursor has before it.
+    /// Wraps `cursor`, continuing from its current position.
     pub(crate) fn new(cursor: KeyCursor<D>) -> Self {
         NewestCursor { cursor, last: Vec::new() }
     }
 
-    /// The next key; none at the end.
+    /// Returns the next key, or `None` at the end.
     pub(crate) fn next(&mut self) -> Result<Option<NewestEntry>, KeyFileError> {
         let Some(mut newest) = self.next_key()? else { return Ok(None) };
         self.last.clear();
         self.last.extend_from_slice(newest.key.as_bytes());
-        // Hints come between the objects of a key, newest first.
+        // Hints are interleaved with the key's objects. Skip them to find the newest object.
         while newest.kind == EntryKind::Hint {
             match self.cursor.peek()? {
-                Some(facts) if self.cursor.key() == self.last => {
-                    (newest.sequence, newest.kind) = (facts.sequence, facts.kind);
-                    self.cursor.pass();
+                Some(meta) if self.cursor.key() == self.last => {
+                    (newest.sequence, newest.kind) = (meta.sequence, meta.kind);
+                    self.cursor.consume();
                 }
                 _ => break,
             }
@@ -59,20 +56,20 @@ impl<D: Disk> NewestCursor<D> {
         Ok(Some(newest))
     }
 
-    /// The first entry of the next key.
+    /// Returns the first entry of the next key.
     fn next_key(&mut self) -> Result<Option<NewestEntry>, KeyFileError> {
-        let mut passed = 0;
+        let mut skipped = 0;
         loop {
-            let Some(facts) = self.cursor.peek()? else { return Ok(None) };
+            let Some(meta) = self.cursor.peek()? else { return Ok(None) };
             if self.cursor.key() != self.last {
-                let (partition, sequence, kind) = (facts.partition, facts.sequence, facts.kind);
+                let (partition, sequence, kind) = (meta.partition, meta.sequence, meta.kind);
                 let key = key_of(self.cursor.key());
-                self.cursor.pass();
+                self.cursor.consume();
                 return Ok(Some(NewestEntry { key, partition, sequence, kind }));
             }
-            self.cursor.pass();
-            passed += 1;
-            if passed == PASSED_SINGLY {
+            self.cursor.consume();
+            skipped += 1;
+            if skipped == MAX_LINEAR_SKIPS {
                 let mut behind = self.last.clone();
                 behind.push(0);
                 self.cursor.seek(&behind);
@@ -82,5 +79,5 @@ impl<D: Disk> NewestCursor<D> {
 }
 
 fn key_of(bytes: &[u8]) -> Key {
-    Key::new(bytes).expect("entries are made of keys, and blocks refuse other lengths")
+    Key::new(bytes).expect("blocks validate key lengths")
 }

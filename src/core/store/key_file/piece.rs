@@ -1,24 +1,24 @@
-//! Some entries of a run, sorted and packed as in a key file.
+//! Sorted, compressed chunks of a [`KeyRun`](super::KeyRun).
 
 use super::KeyEntry;
 use super::block::{Block, BlockBuilder, first_key};
 use crate::store::Sequence;
 
-/// A block is ended once it has this many bytes: a listing looks through half a block of every piece.
+/// Target block size. Kept small because a key listing scans half a block of every chunk on average.
 const BLOCK_BYTES: usize = 1 << 10;
 
-/// Entries that nothing is added to any more, read by several at once. One takes 20 bytes and what its key does not share
-/// with its neighbour.
+/// An immutable, shareable batch of entries in key file encoding. An entry takes about 20 bytes plus the suffix that
+/// its key does not share with the previous one.
 #[derive(Debug)]
-pub(super) struct Piece {
+pub(super) struct Chunk {
     segment: u32,
     lowest: Sequence,
     blocks: Box<[Box<[u8]>]>,
 }
 
-impl Piece {
-    /// These entries of a segment, which may be in any order.
-    pub(super) fn of(segment: u32, entries: &[KeyEntry]) -> Piece {
+impl Chunk {
+    /// Sorts and encodes `entries`.
+    pub(super) fn of(segment: u32, entries: &[KeyEntry]) -> Chunk {
         let mut sorted: Vec<&KeyEntry> = entries.iter().collect();
         sorted.sort_by(|one, other| one.order(other));
         let lowest = entries.iter().map(|entry| entry.sequence).min().unwrap_or_default();
@@ -30,24 +30,25 @@ impl Piece {
                 block.clear();
             }
         }
-        Piece { segment, lowest, blocks: blocks.into() }
+        Chunk { segment, lowest, blocks: blocks.into() }
     }
 
     pub(super) fn segment(&self) -> u32 {
         self.segment
     }
 
-    /// The lowest sequence, from which those of the entries count.
+    /// Returns the base for the entries' relative sequence numbers.
     pub(super) fn lowest(&self) -> Sequence {
         self.lowest
     }
 
-    /// The first block that may hold `key` or a higher one: the entries of a key may begin in the block before its own.
+    /// Returns the first block that may hold `key` or a higher key. A key's entries may begin in the block before the
+    /// one that starts with it.
     pub(super) fn first_block_for(&self, key: &[u8]) -> usize {
         self.blocks.partition_point(|block| first_key(block) < key).saturating_sub(1)
     }
 
-    /// A block; none behind the last.
+    /// Returns block `number`, or `None` past the end.
     pub(super) fn block(&self, number: usize) -> Option<Block> {
         self.blocks.get(number).map(|bytes| Block::new(bytes.to_vec()))
     }
@@ -60,9 +61,9 @@ mod tests {
     use crate::ring::PartitionId;
     use crate::store::key_file::EntryKind;
 
-    /// The memory of a node that is written to (docs/benchmarks.md) rests on this.
+    /// The memory use of a node under write load depends on this.
     #[test]
-    fn an_entry_with_a_usual_key_takes_less_than_half_of_what_it_does_unpacked() {
+    fn typical_entry_takes_less_than_half_its_unpacked_size() {
         let entry = |number: u32| KeyEntry {
             partition: PartitionId(number % 1024),
             key: Key::new(format!("user{:012}", number * 7919 % 100_000)).unwrap(),
@@ -73,8 +74,8 @@ mod tests {
             kind: EntryKind::Live,
         };
         let entries: Vec<KeyEntry> = (0..2048).map(entry).collect();
-        let piece = Piece::of(1, &entries);
-        let bytes = size_of_val(&*piece.blocks) + piece.blocks.iter().map(|bytes| bytes.len()).sum::<usize>();
+        let chunk = Chunk::of(1, &entries);
+        let bytes = size_of_val(&*chunk.blocks) + chunk.blocks.iter().map(|bytes| bytes.len()).sum::<usize>();
         assert!(2 * bytes < size_of_val(entries.as_slice()), "{bytes} bytes");
     }
 }

@@ -1,4 +1,4 @@
-//! Key files against a sorted list, and against a disk that lies or fails.
+//! Tests key files against a sorted list as the model, and under corruption and I/O errors.
 
 use super::block::BLOCK_BYTES;
 use super::layout::{FOOTER_BYTES, HEADER_BYTES};
@@ -21,15 +21,20 @@ use std::sync::atomic::{AtomicU64, Ordering};
 const SEGMENT: u32 = 7;
 const GENERATION: u64 = 1 << 60;
 
-const KINDS: [EntryKind; 5] =
-    [EntryKind::Live, EntryKind::LiveWithLeftover, EntryKind::Gone, EntryKind::GoneWithLeftover, EntryKind::Hint];
+const KINDS: [EntryKind; 5] = [
+    EntryKind::Live,
+    EntryKind::LiveWithResidual,
+    EntryKind::Tombstone,
+    EntryKind::TombstoneWithResidual,
+    EntryKind::Hint,
+];
 
 fn key(bytes: impl Into<Vec<u8>>) -> Key {
     let bytes: Vec<u8> = bytes.into();
     Key::new(bytes).unwrap()
 }
 
-/// An entry whose other fields follow from its sequence, among them the extremes.
+/// Builds an entry whose other fields, including extreme values, are derived from `sequence`.
 fn entry(key: Key, sequence: u64) -> KeyEntry {
     let mut random = Random::from_seed(sequence);
     let edge = |random: &mut Random, usual: u32| *random.pick(&[usual, usual, usual, 0, 1, u32::MAX]).unwrap();
@@ -57,7 +62,7 @@ fn sorted(mut entries: Vec<KeyEntry>) -> Vec<KeyEntry> {
     entries
 }
 
-/// A file of these entries, opened.
+/// Writes `entries` to a key file and opens it.
 fn file_of(entries: &[KeyEntry]) -> KeyFile<MemoryDisk> {
     let disk = Arc::new(MemoryDisk::default());
     let summary = write_key_file(&*disk, &run_of(SEGMENT, entries)).unwrap();
@@ -74,12 +79,12 @@ fn drained<D: Disk>(mut cursor: KeyCursor<D>) -> Result<Vec<KeyEntry>, KeyFileEr
     Ok(entries)
 }
 
-/// Everything a reader can ask of a file, as long as nothing fails.
+/// Opens the key file and reads all entries.
 fn read_all<D: Disk>(disk: Arc<D>) -> Result<Vec<KeyEntry>, KeyFileError> {
     drained(KeyFile::open(disk, SEGMENT, GENERATION, SegmentKey::default())?.iter_from(&[]))
 }
 
-/// Keys that share prefixes, from 1 to 1,024 bytes long.
+/// Generates keys of 1 to 1,024 bytes, many with shared prefixes.
 fn any_key() -> impl Strategy<Value = Key> {
     prop_oneof![
         6 => "user:[ab]{1,3}:[0-9]{1,4}".prop_map(key),
@@ -91,7 +96,7 @@ fn any_key() -> impl Strategy<Value = Key> {
 }
 
 fn any_entries(most: usize) -> impl Strategy<Value = Vec<KeyEntry>> {
-    // Sequences of one store are all different; here any order of them.
+    // Sequence numbers are distinct, as in a real store, but shuffled.
     (proptest::collection::vec(any_key(), 0..most), any::<u32>(), any::<u64>()).prop_map(|(keys, first, seed)| {
         let mut sequences: Vec<u64> = (0..keys.len() as u64).map(|n| u64::from(first) * n.min(2) + n + 1).collect();
         Random::from_seed(seed).shuffle(&mut sequences);
@@ -103,7 +108,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
     #[test]
-    fn a_file_gives_back_what_was_written(entries in any_entries(600), starts in proptest::collection::vec(any_key(), 8)) {
+    fn key_file_round_trips(entries in any_entries(600), starts in proptest::collection::vec(any_key(), 8)) {
         let file = file_of(&entries);
         let model = sorted(entries.clone());
         prop_assert_eq!(&drained(file.iter_from(&[])).unwrap(), &model);
@@ -125,7 +130,7 @@ proptest! {
     }
 
     #[test]
-    fn a_summary_says_what_is_in_the_file(entries in any_entries(60)) {
+    fn summary_matches_the_entries(entries in any_entries(60)) {
         let disk = MemoryDisk::default();
         let summary = write_key_file(&disk, &run_of(SEGMENT, &entries)).unwrap();
         let sequences = || entries.iter().map(|entry| entry.sequence);
@@ -136,9 +141,10 @@ proptest! {
     }
 
     #[test]
-    fn a_merge_equals_a_sort(runs in proptest::collection::vec(any_entries(60), 1..=20), in_files in any::<u32>()) {
+    fn merge_equals_sort(runs in proptest::collection::vec(any_entries(60), 1..=20), in_files in any::<u32>()) {
         let disk = Arc::new(MemoryDisk::default());
-        // A record may lie in several segments: what R17 or a compaction copies keeps its sequence.
+        // A record may be in several segments, because copies made by recovery or compaction keep their sequence
+        // number.
         let mut model: Vec<(u32, KeyEntry)> =
             runs.iter().zip(1..).flat_map(|(run, segment)| run.iter().map(move |entry| (segment, entry.clone()))).collect();
         model.sort_by_key(|(segment, entry)| (entry.key.clone(), Reverse((entry.sequence, *segment, entry.offset))));
@@ -161,13 +167,13 @@ proptest! {
     }
 }
 
-/// Many blocks, several keys that go across blocks.
+/// Returns entries for many blocks, with keys that span several blocks.
 fn many_entries() -> Vec<KeyEntry> {
     (1..20_000u64).map(|n| entry(key(format!("hot:{}", n * n % 97 % 11).into_bytes()), n)).collect()
 }
 
 #[test]
-fn a_key_that_goes_across_blocks_is_found_whole() {
+fn lookup_returns_entries_that_span_blocks() {
     let entries = many_entries();
     let file = file_of(&entries);
     assert!(file.summary().bytes > 10 * BLOCK_BYTES as u64);
@@ -180,7 +186,7 @@ fn a_key_that_goes_across_blocks_is_found_whole() {
 }
 
 #[test]
-fn a_file_without_entries_holds_no_key() {
+fn empty_file_holds_no_key() {
     let file = file_of(&[]);
     let summary = file.summary();
     assert_eq!((summary.entries, summary.lowest, summary.highest), (0, Sequence(0), Sequence(0)));
@@ -190,7 +196,7 @@ fn a_file_without_entries_holds_no_key() {
 }
 
 #[test]
-fn few_absent_keys_pass_the_filter_and_no_present_one_is_denied() {
+fn filter_has_no_false_negatives_and_few_false_positives() {
     let named = |kind: &str, n: u64| key(format!("user:{kind}:{n:09}").into_bytes());
     let entries: Vec<_> = (1..=30_000).map(|n| entry(named("there", n), n)).collect();
     let file = file_of(&entries);
@@ -200,7 +206,7 @@ fn few_absent_keys_pass_the_filter_and_no_present_one_is_denied() {
 }
 
 #[test]
-fn the_order_in_which_entries_came_leaves_no_trace() {
+fn file_bytes_do_not_depend_on_insertion_order() {
     let mut entries = many_entries();
     let bytes = bytes_of(&entries);
     Random::from_seed(1).shuffle(&mut entries);
@@ -208,40 +214,43 @@ fn the_order_in_which_entries_came_leaves_no_trace() {
 }
 
 #[test]
-fn the_bytes_are_those_the_document_names() {
+fn encoding_matches_the_documented_bytes() {
     let of = |text: &str, sequence, offset, entry_hash, kind| {
         let (key, sequence, partition) = (key(text), Sequence(sequence), PartitionId(300));
         KeyEntry { partition, key, sequence, offset, length: 168, entry_hash, kind }
     };
     let bytes = bytes_of(&[of("ab", 9, 64, 0x0102_0304, EntryKind::Live), of("aa", 5, 68, 0, EntryKind::Hint)]);
-    // Shared, suffix, kind, partition 300, sequence behind 5, offset and length turned right by three bits, hash.
+    // Shared length, suffix, kind, partition 300, sequence relative to 5, rotated offset and length, hash.
     let aa = [0, 2, b'a', b'a', 5, 0xac, 2, 0, 0x88, 0x80, 0x80, 0x80, 0x08, 21];
     let ab = [1, 1, b'b', 0x81, 0xac, 2, 4, 8, 21, 4, 3, 2, 1, 0, 0, 0, 0];
     let block = [aa.as_slice(), &ab].concat();
     let (index_at, filter_at) = (32 + block.len(), 32 + block.len() + 7);
     assert_eq!(bytes.len(), filter_at + 64 + 48);
-    let seated = |offset: usize, part: &[u8]| {
-        let seat = [&SEGMENT.to_le_bytes()[..], &GENERATION.to_le_bytes(), &(offset as u64).to_le_bytes()].concat();
-        crc32c::crc32c(&[&seat, part].concat()).to_le_bytes()
+    let checksum_at = |offset: usize, part: &[u8]| {
+        let position = [&SEGMENT.to_le_bytes()[..], &GENERATION.to_le_bytes(), &(offset as u64).to_le_bytes()].concat();
+        crc32c::crc32c(&[&position, part].concat()).to_le_bytes()
     };
     let header = [b"DUNLINKY".as_slice(), &[1, 0, 0, 0, 7, 0, 0, 0], &GENERATION.to_le_bytes(), &[0; 4]].concat();
     assert_eq!(bytes[..28], header);
     assert_eq!(bytes[28..32], crc32c::crc32c(&header).to_le_bytes());
     assert_eq!(bytes[32..index_at], block);
-    assert_eq!(bytes[index_at..filter_at], [&[1, b'a', block.len() as u8], seated(32, &block).as_slice()].concat());
+    assert_eq!(
+        bytes[index_at..filter_at],
+        [&[1, b'a', block.len() as u8], checksum_at(32, &block).as_slice()].concat()
+    );
     let line = &bytes[filter_at..filter_at + 64];
-    assert_eq!(line[60..], seated(filter_at, &line[..60]));
+    assert_eq!(line[60..], checksum_at(filter_at, &line[..60]));
     let (footer, sum) = bytes[filter_at + 64..].split_at(44);
     let numbers = [index_at as u64, filter_at as u64, 2, 5, 9].map(u64::to_le_bytes).concat();
     assert_eq!(*footer, [&numbers, [0; 4].as_slice()].concat());
     assert_eq!(*sum, crc32c::crc32c(&[&bytes[..32], &bytes[index_at..bytes.len() - 4]].concat()).to_le_bytes());
 }
 
-/// Pieces are closed by the number of their entries, and by the bytes of long keys.
+/// Covers both limits that end a chunk: the entry count and the total key size.
 #[test]
-fn a_run_of_many_pieces_is_read_as_one_from_any_key_on_and_a_copy_stays_as_it_was() {
+fn run_with_many_chunks_reads_in_order_and_clones_are_unaffected_by_pushes() {
     let long = (1..1_000u64).map(|n| entry(key(format!("hot:{}{n:>999}", n % 11).into_bytes()), 20_000 + n));
-    for (entries, pieces) in [(many_entries(), 10), (long.collect(), 4)] {
+    for (entries, chunks) in [(many_entries(), 10), (long.collect(), 4)] {
         let mut run = run_of(SEGMENT, &entries);
         let copy = run.clone();
         entries.iter().for_each(|entry| run.push(entry.clone()));
@@ -250,20 +259,20 @@ fn a_run_of_many_pieces_is_read_as_one_from_any_key_on_and_a_copy_stays_as_it_wa
         assert!(copy.entries::<MemoryDisk>().eq(model.iter().cloned()));
         for start in ["", "hot:1", "hot:10", "hot:4", "hot:5 ", "hot:9", "hou"].map(str::as_bytes) {
             let cursors: Vec<KeyCursor<MemoryDisk>> = copy.cursors_from(start).collect();
-            assert!(cursors.len() == pieces && cursors.iter().all(|cursor| cursor.segment() == SEGMENT));
+            assert!(cursors.len() == chunks && cursors.iter().all(|cursor| cursor.segment() == SEGMENT));
             let found = sorted(cursors.into_iter().flat_map(|cursor| drained(cursor).unwrap()).collect());
             assert!(found.iter().eq(model.iter().filter(|entry| entry.key.as_bytes() >= start)));
         }
     }
 }
 
-/// The bytes of the one key file.
+/// Returns the bytes of the key file.
 fn contents(disk: &MemoryDisk) -> Vec<u8> {
     let file = disk.open(&key_file_name(SEGMENT)).unwrap();
     disk.read_at(&file, 0, usize::MAX >> 1).unwrap()
 }
 
-/// A disk whose one key file has these bytes.
+/// Returns a disk whose only key file has these bytes.
 fn disk_with(bytes: &[u8]) -> Arc<MemoryDisk> {
     let disk = MemoryDisk::default();
     let file = disk.create(&key_file_name(SEGMENT)).unwrap();
@@ -285,23 +294,23 @@ fn small_file() -> Vec<u8> {
     bytes_of(&small_entries())
 }
 
-fn is_damaged<T>(result: &Result<T, KeyFileError>) -> bool {
-    matches!(result, Err(KeyFileError::Damaged { segment: SEGMENT, .. }))
+fn is_corrupt<T>(result: &Result<T, KeyFileError>) -> bool {
+    matches!(result, Err(KeyFileError::Corrupt { segment: SEGMENT, .. }))
 }
 
 #[test]
-fn every_flipped_bit_is_noticed() {
+fn every_bit_flip_is_detected() {
     let bytes = small_file();
     assert_eq!(read_all(disk_with(&bytes)), Ok(sorted(small_entries())));
     for bit in 0..bytes.len() * 8 {
         let mut flipped = bytes.clone();
         flipped[bit / 8] ^= 1 << (bit % 8);
-        assert!(is_damaged(&read_all(disk_with(&flipped))), "bit {bit}");
+        assert!(is_corrupt(&read_all(disk_with(&flipped))), "bit {bit}");
     }
 }
 
 #[test]
-fn a_bit_flipped_after_the_opening_is_noticed_or_changes_nothing() {
+fn bit_flip_after_opening_is_detected_or_harmless() {
     let bytes = small_file();
     let model = sorted(small_entries());
     for bit in 0..bytes.len() * 8 {
@@ -310,29 +319,29 @@ fn a_bit_flipped_after_the_opening_is_noticed_or_changes_nothing() {
         let handle = disk.open(&key_file_name(SEGMENT)).unwrap();
         disk.write_at(&handle, bit as u64 / 8, &[bytes[bit / 8] ^ 1 << (bit % 8)]).unwrap();
         let read = drained(file.iter_from(&[]));
-        assert!(is_damaged(&read) || read.as_ref() == Ok(&model), "bit {bit}");
+        assert!(is_corrupt(&read) || read.as_ref() == Ok(&model), "bit {bit}");
         assert!(model.iter().all(|entry| file.may_contain(&entry.key)), "bit {bit}");
         let found = file.get(&model[0].key);
-        assert_eq!(is_damaged(&found), is_damaged(&read), "bit {bit}");
+        assert_eq!(is_corrupt(&found), is_corrupt(&read), "bit {bit}");
     }
 }
 
 #[test]
-fn a_truncated_or_lengthened_file_is_damaged() {
+fn truncated_or_extended_file_is_corrupt() {
     let bytes = small_file();
     for length in 0..bytes.len() {
-        assert!(is_damaged(&read_all(disk_with(&bytes[..length]))), "{length} bytes");
+        assert!(is_corrupt(&read_all(disk_with(&bytes[..length]))), "{length} bytes");
     }
     let longer = |more: usize, with: u8| [bytes.as_slice(), &vec![with; more]].concat();
     for more in [1, 8, FOOTER_BYTES, 4096] {
-        assert!(is_damaged(&read_all(disk_with(&longer(more, 0)))), "{more} more");
+        assert!(is_corrupt(&read_all(disk_with(&longer(more, 0)))), "{more} more");
     }
     let doubled = [bytes.as_slice(), &bytes[bytes.len() - FOOTER_BYTES..]].concat();
-    assert!(is_damaged(&read_all(disk_with(&doubled))));
+    assert!(is_corrupt(&read_all(disk_with(&doubled))));
 }
 
 #[test]
-fn a_stale_block_at_the_place_of_a_good_one_is_noticed() {
+fn stale_block_is_detected() {
     let entries = many_entries();
     let flip = |entry: &KeyEntry| KeyEntry { entry_hash: entry.entry_hash.saturating_sub(1).max(1), ..entry.clone() };
     let with_hash: Vec<_> = entries.into_iter().filter(|entry| entry.entry_hash > 2).collect();
@@ -340,34 +349,34 @@ fn a_stale_block_at_the_place_of_a_good_one_is_noticed() {
     let block = HEADER_BYTES..HEADER_BYTES + BLOCK_BYTES;
     assert_eq!(bytes.len(), stale.len());
     bytes[block.clone()].copy_from_slice(&stale[block]);
-    assert!(is_damaged(&read_all(disk_with(&bytes))));
+    assert!(is_corrupt(&read_all(disk_with(&bytes))));
 }
 
 #[test]
-fn the_file_of_another_segment_or_generation_is_damaged() {
+fn file_of_another_segment_or_generation_is_corrupt() {
     let disk = disk_with(&small_file());
-    assert!(is_damaged(&KeyFile::open(disk.clone(), SEGMENT, GENERATION + 1, SegmentKey::default())));
+    assert!(is_corrupt(&KeyFile::open(disk.clone(), SEGMENT, GENERATION + 1, SegmentKey::default())));
     disk.rename(&key_file_name(SEGMENT), &key_file_name(SEGMENT + 1)).unwrap();
     let opened = KeyFile::open(disk.clone(), SEGMENT + 1, GENERATION, SegmentKey::default());
-    assert!(matches!(opened, Err(KeyFileError::Damaged { segment, .. }) if segment == SEGMENT + 1));
+    assert!(matches!(opened, Err(KeyFileError::Corrupt { segment, .. }) if segment == SEGMENT + 1));
     let missing = KeyFile::open(disk, SEGMENT, GENERATION, SegmentKey::default());
     assert!(matches!(missing, Err(KeyFileError::Disk(DiskError { kind: DiskErrorKind::NotFound, .. }))));
 }
 
 #[test]
-fn a_later_format_is_told_from_damage() {
+fn unknown_format_is_not_reported_as_corruption() {
     let mut bytes = small_file();
     bytes[8] = 3;
     let sum = crc32c::crc32c(&bytes[..HEADER_BYTES - 4]).to_le_bytes();
     bytes[HEADER_BYTES - 4..HEADER_BYTES].copy_from_slice(&sum);
     let unknown = KeyFileError::UnknownFormat { segment: SEGMENT, format: 3 };
-    // A later format may have another end: nothing behind the header is looked at.
+    // A future format may have a different footer, so only the header may be read.
     for length in [bytes.len(), bytes.len() - 1, HEADER_BYTES] {
         assert_eq!(read_all(disk_with(&bytes[..length])), Err(unknown.clone()));
     }
 }
 
-/// A disk of which one call fails, or all from one on.
+/// A disk that fails a chosen range of calls.
 #[derive(Default)]
 struct FailingDisk {
     disk: MemoryDisk,
@@ -378,7 +387,7 @@ struct FailingDisk {
 }
 
 impl FailingDisk {
-    /// `how_many` calls fail from now on, the first one behind `after` that do not.
+    /// Makes `how_many` calls fail after `after` more successful ones.
     fn arm(&self, after: u64, how_many: u64) {
         self.first.store(self.calls.load(Ordering::Relaxed) + after, Ordering::Relaxed);
         self.how_many.store(how_many, Ordering::Relaxed);
@@ -387,7 +396,7 @@ impl FailingDisk {
     fn step(&self, operation: &'static str) -> Result<(), DiskError> {
         let (call, first) = (self.calls.fetch_add(1, Ordering::Relaxed), self.first.load(Ordering::Relaxed));
         let fails = call >= first && call - first < self.how_many.load(Ordering::Relaxed);
-        let error = |kind| DiskError { kind, operation, file: "any".into(), detail: "as told".into() };
+        let error = |kind| DiskError { kind, operation, file: "any".into(), detail: "injected failure".into() };
         self.failure.filter(|_| fails).map_or(Ok(()), |kind| Err(error(kind)))
     }
 }
@@ -396,7 +405,7 @@ impl Disk for FailingDisk {
     type File = <MemoryDisk as Disk>::File;
 
     fn create(&self, name: &FileName) -> Result<Self::File, DiskError> {
-        assert!(self.disk.open(name).is_err(), "a name is created that is there");
+        assert!(self.disk.open(name).is_err(), "the file already exists");
         self.step("create")?;
         self.disk.create(name)
     }
@@ -453,7 +462,7 @@ fn failing(kind: DiskErrorKind) -> Arc<FailingDisk> {
 }
 
 #[test]
-fn a_file_that_cannot_be_written_is_taken_away_and_can_be_written_later() {
+fn failed_write_deletes_the_file_and_can_be_retried() {
     let entries = many_entries();
     let run = run_of(SEGMENT, &entries);
     let mut refused = 0;
@@ -469,23 +478,23 @@ fn a_file_that_cannot_be_written_is_taken_away_and_can_be_written_later() {
         assert!(read_all(disk).unwrap() == sorted(entries.clone()));
         refused += 1;
     }
-    assert!(refused >= 4, "remove, create, write and sync have failed: {refused}");
+    assert!(refused >= 4, "expected remove, create, write and sync to fail, but got {refused} failures");
 }
 
 #[test]
-fn a_file_is_replaced_even_where_an_unfinished_one_was_left() {
+fn write_replaces_an_incomplete_file() {
     let disk = failing(DiskErrorKind::Failed);
     disk.arm(2, 9);
     assert!(write_key_file(&*disk, &run_of(SEGMENT, &many_entries())).is_err());
     let left: Vec<_> = disk.list().unwrap().iter().map(segment_of_key_file).collect();
-    assert_eq!(left, [Some(SEGMENT)], "the disk let nothing be removed");
+    assert_eq!(left, [Some(SEGMENT)], "the incomplete file must remain when deletion fails");
     disk.arm(0, 0);
     write_key_file(&*disk, &run_of(SEGMENT, &small_entries())).unwrap();
     assert_eq!(read_all(disk), Ok(sorted(small_entries())));
 }
 
 #[test]
-fn a_failed_read_is_told_and_never_an_entry_skipped() {
+fn failed_read_is_reported_and_skips_no_entry() {
     let entries = many_entries();
     let model = sorted(entries.clone());
     let disk = failing(DiskErrorKind::Failed);
@@ -512,11 +521,11 @@ fn a_failed_read_is_told_and_never_an_entry_skipped() {
     assert!(read == model);
     disk.arm(0, u64::MAX);
     assert!(matches!(file.get(&model[0].key), Err(KeyFileError::Disk(_))));
-    assert!(file.may_contain(&key("certainly absent")), "a filter that cannot be read denies nothing");
+    assert!(file.may_contain(&key("certainly absent")), "an unreadable filter must not rule out any key");
 }
 
 #[test]
-fn a_merge_that_failed_gives_nothing_more() {
+fn merge_repeats_its_first_error() {
     let entries = many_entries();
     let disk = failing(DiskErrorKind::Failed);
     write_key_file(&*disk, &run_of(SEGMENT, &entries)).unwrap();

@@ -1,4 +1,4 @@
-//! Writing a run as a key file.
+//! Writes key files.
 
 use super::block::{BLOCK_BYTES, BlockBuilder, shared_bytes};
 use super::filter::{Filter, key_hash};
@@ -9,31 +9,31 @@ use crate::base::Key;
 use crate::store::varint::put_varint;
 use crate::store::{Disk, DiskError, DiskErrorKind, FileName, Sequence};
 
-/// Bytes gathered before they are written: few calls, and little memory.
+/// Size of the write buffer.
 const WRITE_BYTES: usize = 256 << 10;
 
-/// Writes a run as the key file of its segment, replacing what is there under that name. The
-/// contents are synced, the name is not: `sync_dir` is the caller's. A file not finished is taken away again.
+/// Writes and syncs the key file of the run's segment, replacing any existing one. The caller must sync the directory.
+/// On failure, the incomplete file is deleted.
 pub(crate) fn write_key_file<D: Disk>(disk: &D, run: &KeyRun) -> Result<KeyFileSummary, DiskError> {
     let name = key_file_name(run.segment());
-    remove_if_there(disk, &name)?;
+    remove_if_exists(disk, &name)?;
     let file = disk.create(&name)?;
     let written = write_parts(disk, &file, run);
     if written.is_err() {
-        // It would fill the disk further; the error that counts is the first, and nothing refers to the file.
+        // Free the space if possible. Nothing refers to the file, and the first error is the one to report.
         let _ = disk.remove(&name);
     }
     written
 }
 
 fn write_parts<D: Disk>(disk: &D, file: &D::File, run: &KeyRun) -> Result<KeyFileSummary, DiskError> {
-    let (range, keys) = survey(run.entries::<D>());
+    let (range, keys) = statistics(run.entries::<D>());
     let mut output = Output { disk, file, written: 0, pending: Vec::new() };
     let header = encode_header(run.segment(), run.generation(), run.segment_key().number);
     output.put(&header)?;
     let (mut index, filter) = write_blocks(&mut output, run, range.0, Filter::for_keys(keys))?;
     let index_at = output.at();
-    seal_part(run, index_at, &mut index);
+    encrypt_part(run, index_at, &mut index);
     output.put(&index)?;
     let filter_at = output.at();
     let mut checksum = crc32c::crc32c_append(crc32c::crc32c(&header), &index);
@@ -53,7 +53,7 @@ fn write_parts<D: Disk>(disk: &D, file: &D::File, run: &KeyRun) -> Result<KeyFil
     Ok(footer.summary(output.at(), checksum))
 }
 
-/// Writes the blocks; gives back the index, and the filter with all keys in it.
+/// Writes the blocks. Returns the block index and the populated filter.
 fn write_blocks<D: Disk>(
     output: &mut Output<'_, D>,
     run: &KeyRun,
@@ -81,7 +81,7 @@ fn write_blocks<D: Disk>(
     Ok((index, filter))
 }
 
-/// Writes one block and its line of the index.
+/// Writes one block and appends its entry to the block index.
 fn end_block<D: Disk>(
     output: &mut Output<'_, D>,
     run: &KeyRun,
@@ -89,32 +89,32 @@ fn end_block<D: Disk>(
     separator: &[u8],
     block: &mut BlockBuilder,
 ) -> Result<(), DiskError> {
-    let seat = seal_part(run, output.at(), &mut block.bytes);
+    let position = encrypt_part(run, output.at(), &mut block.bytes);
     put_varint(index, separator.len() as u64);
     index.extend_from_slice(separator);
     put_varint(index, block.bytes.len() as u64);
-    index.extend(seat.checksum(&block.bytes).to_le_bytes());
+    index.extend(position.checksum(&block.bytes).to_le_bytes());
     output.put(&block.bytes)?;
     block.clear();
     Ok(())
 }
 
-/// Encrypts a part that is to lie at `offset`, if the segment is; the part's seat.
-fn seal_part(run: &KeyRun, offset: u64, part: &mut Vec<u8>) -> PartPosition {
-    let seat = PartPosition { segment: run.segment(), generation: run.generation(), offset };
+/// Encrypts a part destined for `offset`, if the segment is encrypted. Returns the part's position.
+fn encrypt_part(run: &KeyRun, offset: u64, part: &mut Vec<u8>) -> PartPosition {
+    let position = PartPosition { segment: run.segment(), generation: run.generation(), offset };
     if let Some(key) = &run.segment_key().key {
-        key.encrypt_part(seat.spot(&seat.beside()), part);
+        key.encrypt_part(position.cipher_position(&position.associated_data()), part);
     }
-    seat
+    position
 }
 
-/// What parts two blocks: as much of the first key as tells it from the last key before.
+/// Returns the shortest prefix of `key` that sorts after `before`, or all of `key` if they are equal.
 fn separator_of<'a>(before: &[u8], key: &'a [u8]) -> &'a [u8] {
     key.get(..=shared_bytes(before, key)).unwrap_or(key)
 }
 
-/// Lowest and highest sequence, and the number of different keys of sorted entries.
-fn survey(entries: impl Iterator<Item = KeyEntry>) -> ((Sequence, Sequence), u64) {
+/// Returns the sequence range and the number of distinct keys of sorted entries.
+fn statistics(entries: impl Iterator<Item = KeyEntry>) -> ((Sequence, Sequence), u64) {
     let (mut range, mut keys, mut before) = (None, 0, None);
     for KeyEntry { key, sequence, .. } in entries {
         let (low, high) = range.unwrap_or((sequence, sequence));
@@ -125,14 +125,14 @@ fn survey(entries: impl Iterator<Item = KeyEntry>) -> ((Sequence, Sequence), u64
     (range.unwrap_or_default(), keys)
 }
 
-fn remove_if_there<D: Disk>(disk: &D, name: &FileName) -> Result<(), DiskError> {
+fn remove_if_exists<D: Disk>(disk: &D, name: &FileName) -> Result<(), DiskError> {
     match disk.remove(name) {
         Err(error) if error.kind != DiskErrorKind::NotFound => Err(error),
         _ => Ok(()),
     }
 }
 
-/// A file that only grows.
+/// A buffered, append-only file writer.
 struct Output<'a, D: Disk> {
     disk: &'a D,
     file: &'a D::File,
@@ -141,7 +141,7 @@ struct Output<'a, D: Disk> {
 }
 
 impl<D: Disk> Output<'_, D> {
-    /// Where the next byte will lie.
+    /// Returns the offset of the next byte.
     fn at(&self) -> u64 {
         self.written + self.pending.len() as u64
     }

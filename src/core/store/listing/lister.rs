@@ -1,4 +1,4 @@
-//! Makes pages, and keeps key files open between them.
+//! Builds pages of keys, caching open key files between requests.
 
 use super::page::Merge;
 use super::{KeyPage, KeyQuery, KeySnapshot};
@@ -9,60 +9,60 @@ use crate::store::{Disk, DiskErrorKind};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Most key files whose descriptors are kept: at 64 MiB a segment they cover 8 GiB. Those beyond are opened for each
-/// block that is read (about 5 us more).
+/// Maximum number of key files kept open, which covers 8 GiB of 64 MiB segments. The others are reopened for each block
+/// read (about 5 µs).
 pub const MAX_OPEN_KEY_FILES: usize = 128;
 
-/// Lists keys, on any thread. One for each store: it remembers what it has opened.
+/// Lists keys from any thread. Use one per store, because it caches key files.
 pub struct KeyLister<D: Disk> {
     disk: Arc<D>,
     open: Mutex<BTreeMap<u32, Open<D>>>,
 }
 
-/// A key file whose index is in memory.
+/// A cached key file.
 struct Open<D: Disk> {
     generation: u64,
     descriptor: Descriptor,
     file: KeyFile<D>,
 }
 
-/// Why there is no page. Nothing of it is known: an error is never "no keys".
+/// An error from listing keys. It must never be treated as an empty page.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ListError {
-    /// A segment of the snapshot has been compacted away: take another snapshot.
-    #[error("a segment of the snapshot is gone")]
+    /// Compaction has deleted a segment of the snapshot. Retry with a new snapshot.
+    #[error("the key snapshot refers to a segment that compaction has deleted")]
     Stale,
-    /// A key file cannot be read; the next opening mends it.
+    /// A key file is corrupt or unreadable. A scrub or the next recovery rebuilds it.
     #[error("{0}")]
     Unreadable(String),
 }
 
 impl<D: Disk> KeyLister<D> {
-    /// A lister of the store in this directory.
+    /// Creates a lister for the store on `disk`.
     pub fn new(disk: Arc<D>) -> Self {
         KeyLister { disk, open: Mutex::default() }
     }
 
-    /// The keys of a snapshot that are asked for and in a partition that is `wanted`.
+    /// Returns the keys in `snapshot` that match `query` and belong to a `wanted` partition.
     pub fn page(
         &self,
         snapshot: &KeySnapshot,
         query: &KeyQuery,
         wanted: &dyn Fn(PartitionId) -> bool,
     ) -> Result<KeyPage, ListError> {
-        self.forget_all_but(snapshot);
-        let made = self.make(snapshot, query, wanted);
-        made.map_err(|error| match error {
+        self.evict_compacted(snapshot);
+        let page = self.build_page(snapshot, query, wanted);
+        page.map_err(|error| match error {
             KeyFileError::Disk(error) if error.kind == DiskErrorKind::NotFound => ListError::Stale,
             error => {
-                // Whichever it is: it may be written anew.
+                // The failed file may be rebuilt, and the error does not always identify it, so clear the whole cache.
                 self.lock().clear();
                 ListError::Unreadable(error.to_string())
             }
         })
     }
 
-    fn make(
+    fn build_page(
         &self,
         snapshot: &KeySnapshot,
         query: &KeyQuery,
@@ -82,7 +82,7 @@ impl<D: Disk> KeyLister<D> {
             .page(query, &counts)
     }
 
-    /// The key file of a sealed segment, as the manifest knows it.
+    /// Opens a sealed segment's key file, or takes it from the cache, and checks it against the manifest.
     fn key_file(&self, snapshot: &KeySnapshot, sealed: &SealedSegment) -> Result<KeyFile<D>, KeyFileError> {
         let (descriptor, known) = {
             let open = self.lock();
@@ -91,23 +91,24 @@ impl<D: Disk> KeyLister<D> {
             let known = open.get(&sealed.segment).filter(|open| open.generation == sealed.generation);
             (descriptor, known.map(|open| open.file.clone()))
         };
-        // One that was written anew since is another.
+        // Ignore the cached file if it has been rebuilt with different contents.
         if let Some(file) = known.filter(|file| sealed.key_file == file.summary().into()) {
             return Ok(file);
         }
         let (segment, generation) = (sealed.segment, sealed.generation);
-        // Without the lock: others list from what is open.
-        let seal = snapshot.codec.keys().segment_key(sealed.data_key);
-        let file = KeyFile::open_as(self.disk.clone(), segment, generation, seal, descriptor)?;
+        // Open without holding the lock, so that other listings continue.
+        let segment_key = snapshot.codec.keys().segment_key(sealed.data_key);
+        let file = KeyFile::open_as(self.disk.clone(), segment, generation, segment_key, descriptor)?;
         if sealed.key_file != file.summary().into() {
-            return Err(KeyFileError::Damaged { segment, what: "not the one the manifest speaks of" });
+            return Err(KeyFileError::Corrupt { segment, reason: "does not match the manifest" });
         }
         self.lock().insert(segment, Open { generation, descriptor, file: file.clone() });
         Ok(file)
     }
 
-    /// Closes what is compacted away. A higher number than any of the snapshot's is of a later one.
-    fn forget_all_but(&self, snapshot: &KeySnapshot) {
+    /// Closes the key files of compacted segments. Keeps segments with higher numbers than the snapshot's, which belong
+    /// to a newer snapshot.
+    fn evict_compacted(&self, snapshot: &KeySnapshot) {
         let listed = |segment: &u32| snapshot.sealed.binary_search_by_key(segment, |sealed| sealed.segment).is_ok();
         let highest = snapshot.sealed.last().map_or(0, |sealed| sealed.segment);
         self.lock().retain(|segment, _| *segment > highest || listed(segment));

@@ -1,4 +1,4 @@
-//! One page: many cursors as one.
+//! Merges the keys of all segments into one page.
 
 use crate::base::Key;
 use crate::ring::PartitionId;
@@ -11,41 +11,41 @@ use std::collections::BinaryHeap;
 use std::collections::binary_heap::PeekMut;
 use std::mem;
 
-/// Keys looked at for one page, those passed over included: after some 30 ms it ends, however little it has found,
-/// and says how far it came.
-const MAX_LOOKED_AT: usize = 16_384;
+/// Maximum number of keys examined per page, including skipped ones. Bounds a page at about 30 ms, even if it is still
+/// empty.
+const MAX_EXAMINED_KEYS: usize = 16_384;
 
-/// Which keys.
+/// The range of keys to list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyQuery {
-    /// What they begin with; empty for all.
+    /// The prefix that keys must have. Empty matches all keys.
     pub prefix: Bytes,
-    /// Where to begin: keys at least as high. Any bytes.
+    /// The inclusive lower bound. It need not be a valid key.
     pub from: Bytes,
-    /// How many at most.
+    /// The maximum number of keys to return.
     pub limit: usize,
 }
 
-/// Keys in ascending order.
+/// One page of a key listing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyPage {
-    /// Each has a version in its newest record.
+    /// The live keys, in ascending order.
     pub keys: Vec<Key>,
-    /// How far no key is missing.
+    /// The end of the range that this page covers.
     pub reach: PageEnd,
 }
 
-/// How far a page is complete.
+/// The end of the key range that a page covers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PageEnd {
-    /// Up to this key, it included. It need not be on the page.
+    /// The page covers all keys up to and including this one, which need not be on the page.
     Through(Key),
-    /// To the end of what was asked for.
+    /// The page covers the rest of the query's range.
     End,
 }
 
 impl PageEnd {
-    /// The last key that is covered; none if all are.
+    /// Returns the last key covered, or `None` if the page reaches the end.
     pub fn through(&self) -> Option<&Key> {
         match self {
             PageEnd::Through(key) => Some(key),
@@ -54,13 +54,13 @@ impl PageEnd {
     }
 }
 
-/// Cursors and single entries that are read as one: by key, then the highest sequence first. Holds one entry of each cursor.
+/// Merges cursors and individual entries by ascending key, then by descending sequence number.
 pub(super) struct Merge<D: Disk> {
     cursors: Vec<NewestCursor<D>>,
     heads: BinaryHeap<Head>,
 }
 
-/// The next entry of one cursor, or a single one.
+/// The next entry of a cursor, or an individual entry.
 #[derive(Debug, PartialEq, Eq)]
 struct Head {
     entry: NewestEntry,
@@ -68,7 +68,7 @@ struct Head {
 }
 
 impl<D: Disk> Merge<D> {
-    /// Begins with the first entry of each cursor. `singles` may be in any order: only those that are taken get sorted.
+    /// Creates a merge. `singles` may be in any order and are sorted lazily by the heap.
     pub(super) fn new(
         mut cursors: Vec<NewestCursor<D>>,
         singles: impl Iterator<Item = NewestEntry>,
@@ -80,7 +80,7 @@ impl<D: Disk> Merge<D> {
         Ok(Merge { cursors, heads: heads.into() })
     }
 
-    /// Keys that the cursors, which begin where the query does, have next.
+    /// Builds a page. The cursors must be positioned at the start of the query's range.
     pub(super) fn page(
         &mut self,
         query: &KeyQuery,
@@ -88,7 +88,7 @@ impl<D: Disk> Merge<D> {
     ) -> Result<KeyPage, KeyFileError> {
         let mut keys = Vec::new();
         let mut last = None;
-        for _ in 0..MAX_LOOKED_AT {
+        for _ in 0..MAX_EXAMINED_KEYS {
             if keys.len() >= query.limit {
                 break;
             }
@@ -100,13 +100,13 @@ impl<D: Disk> Merge<D> {
             }
             last = Some(key);
         }
-        // Who has all of it is not sent on for nothing.
-        let goes_on = self.heads.peek().is_some_and(|head| head.entry.key.as_bytes().starts_with(&query.prefix));
-        let reach = last.filter(|_| goes_on).map_or(PageEnd::End, PageEnd::Through);
+        // Report the end right away if no key follows, to save the client a request for an empty page.
+        let has_more = self.heads.peek().is_some_and(|head| head.entry.key.as_bytes().starts_with(&query.prefix));
+        let reach = last.filter(|_| has_more).map_or(PageEnd::End, PageEnd::Through);
         Ok(KeyPage { keys, reach })
     }
 
-    /// The next key that begins with `prefix`.
+    /// Returns the next key, or `None` if it does not start with `prefix`.
     fn next_key(
         &mut self,
         prefix: &[u8],
@@ -117,22 +117,22 @@ impl<D: Disk> Merge<D> {
         };
         let (key, mut newest) = (first.key.clone(), first);
         while self.heads.peek().is_some_and(|head| head.entry.key == key) {
-            // The highest sequence comes first; only a hint, which is no object, gives way.
+            // The newest entry comes first and wins, unless it is a hint.
             let Some(next) = self.take_first()? else { break };
             if newest.kind == EntryKind::Hint {
                 newest = next;
             }
         }
-        let live = matches!(newest.kind, EntryKind::Live | EntryKind::LiveWithLeftover);
+        let live = matches!(newest.kind, EntryKind::Live | EntryKind::LiveWithResidual);
         let live = live && wanted(newest.partition, newest.sequence);
-        Ok(Some((key, if live { Found::Live } else { Found::PassedOver })))
+        Ok(Some((key, if live { Found::Live } else { Found::Skipped })))
     }
 
     fn take_first(&mut self) -> Result<Option<NewestEntry>, KeyFileError> {
         let Some(mut first) = self.heads.peek_mut() else { return Ok(None) };
         let cursor = first.cursor;
         let next = match cursor {
-            Some(number) => self.cursors.get_mut(number).expect("a head names the cursor it was read from").next()?,
+            Some(number) => self.cursors.get_mut(number).expect("a head refers to an existing cursor").next()?,
             None => None,
         };
         let taken = match next {
@@ -143,16 +143,15 @@ impl<D: Disk> Merge<D> {
     }
 }
 
-/// What is found of a key.
+/// Whether a key belongs on the page.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Found {
-    /// It belongs on the page.
     Live,
-    /// It is deleted, only hinted at, or not asked for.
-    PassedOver,
+    /// The key is deleted, has only hints, or is in an unwanted or dropped partition.
+    Skipped,
 }
 
-/// The highest head is the next: the order of what comes out, turned round.
+/// Reversed, because `BinaryHeap` is a max-heap.
 impl Ord for Head {
     fn cmp(&self, other: &Self) -> Ordering {
         let rank = |head: &Head| (Reverse(head.entry.sequence), head.cursor);

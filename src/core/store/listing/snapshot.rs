@@ -1,4 +1,4 @@
-//! What a listing is made from: the segments of one instant.
+//! Point-in-time snapshots for key listing.
 
 use crate::ring::PartitionId;
 use crate::store::codec::Codec;
@@ -8,22 +8,21 @@ use crate::store::{Disk, Log, Sequence};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// All entries of a log at one instant, shared with it. Segments that are compacted away meanwhile make it stale:
-/// their key files go when the next compaction begins.
+/// The key entries of a log at one instant. A snapshot becomes stale when compaction deletes one of its segments.
 #[derive(Debug, Clone)]
 pub struct KeySnapshot {
-    /// Ascending by number.
+    /// Sorted by segment number.
     pub(super) sealed: Vec<SealedSegment>,
-    /// What is not sealed.
+    /// The entries of the unsealed segments.
     pub(super) runs: Vec<KeyRun>,
-    /// Opens key files that are encrypted.
+    /// Supplies the data keys of encrypted key files.
     pub(super) codec: Arc<Codec>,
-    /// Up to which record the keys of a partition were dropped.
+    /// The sequence number of each dropped partition's last `Drop` record.
     dropped: BTreeMap<PartitionId, Sequence>,
 }
 
 impl KeySnapshot {
-    /// Does a key's record of this sequence count, if it is the key's newest?
+    /// Returns whether an object record is newer than the last `Drop` of its partition.
     pub(super) fn keeps(&self, partition: PartitionId, sequence: Sequence) -> bool {
         self.dropped.get(&partition).is_none_or(|dropped| sequence > *dropped)
     }
@@ -41,8 +40,8 @@ impl<D: Disk> Log<D> {
     }
 
     fn dropped(&self) -> BTreeMap<PartitionId, Sequence> {
-        let sealed = self.tracker.partitions.iter().map(|(partition, claims)| (*partition, claims.dropped));
-        let tails = self.tails().flat_map(|tail| tail.steps.dropped());
+        let sealed = self.meta_state.partitions.iter().map(|(partition, meta)| (*partition, meta.dropped));
+        let tails = self.tails().flat_map(|tail| tail.delta.dropped());
         // What is later in the log comes later here.
         sealed.filter(|(_, dropped)| *dropped > Sequence(0)).chain(tails).collect()
     }
