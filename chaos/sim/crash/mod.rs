@@ -13,17 +13,17 @@
 mod enumeration;
 mod flips;
 pub mod golden;
+mod harness;
 mod history;
 mod jobs;
 pub mod model;
-mod scene;
 mod script;
 mod states;
 mod written;
 
 pub use enumeration::{CrashViolation, enumerate};
 pub use flips::{Coverage, FileFlips, Flips, flip};
+pub use harness::{CompactionStatus, Stage, StoreHarness};
 pub use jobs::{JobRunner, JobSchedule};
-pub use scene::{CompactionStatus, Stage, StoreHarness};
 pub use states::StateCounts;
 pub use written::{CorruptRange, EncryptionMode, Impact, ShutdownKind, WrittenStore};

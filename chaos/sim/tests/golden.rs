@@ -34,7 +34,7 @@ fn golden_directories_have_their_expected_contents() {
     assert!(golden.len() >= 2, "only {:?}", golden.keys());
     for (name, (files, expected)) in &golden {
         assert_eq!(&read(files).unwrap(), expected, "{name}");
-        assert!(expected.starts_with("actor 0000000000000007, Kept, found ["), "{name}: {expected}");
+        assert!(expected.starts_with("actor 0000000000000007, SameActor, found ["), "{name}: {expected}");
         assert!(expected.contains("partition 0: complete") && expected.contains(" bytes, xxh3 "), "{name}");
     }
     let bytes: usize = golden.values().flat_map(|(files, _)| files.values()).map(Vec::len).sum();

@@ -11,6 +11,7 @@ pub mod mutation;
 mod node_map;
 mod random;
 mod time;
+pub(crate) mod varint;
 
 pub use id::{ClusterId, IdError, NodeId};
 pub use key::{Key, KeyError};

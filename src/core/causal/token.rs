@@ -1,6 +1,7 @@
 //! What a client carries between a read and a write: opaque, authenticated, bound to its key.
 
 use super::{Actor, Dot, DotSet, Intervals};
+use crate::base::varint::{put_varint, take_u64, take_varint};
 use crate::base::{Key, Mutation, broken};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -156,34 +157,6 @@ fn decode(body: &[u8]) -> Option<Token> {
         context.insert_all(actor, &counters);
     }
     rest.is_empty().then_some(Token { context, live_hash })
-}
-
-fn put_varint(out: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        out.push((value as u8) | 0x80);
-        value >>= 7;
-    }
-    out.push(value as u8);
-}
-
-fn take_varint(from: &mut &[u8]) -> Option<u64> {
-    let mut value = 0u64;
-    for shift in (0..64).step_by(7) {
-        let (byte, rest) = from.split_first()?;
-        *from = rest;
-        let bits = u64::from(byte & 0x7f);
-        value |= bits.checked_shl(shift).filter(|shifted| shifted >> shift == bits)?;
-        if byte & 0x80 == 0 {
-            return Some(value);
-        }
-    }
-    None
-}
-
-fn take_u64(from: &mut &[u8]) -> Option<u64> {
-    let (bytes, rest) = from.split_first_chunk::<8>()?;
-    *from = rest;
-    Some(u64::from_le_bytes(*bytes))
 }
 
 impl Token {

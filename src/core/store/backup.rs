@@ -9,17 +9,18 @@
 //! the files it lists stay until compaction deletes them. If a file disappears before it is linked or opened, the
 //! backup starts over. The node may also rebuild a corrupt key file, so a restore verifies all key files.
 
-use super::checkpoint::checkpoint_name;
-use super::cipher::{intact_keys, keys_name};
-use super::identity::{
-    BACKUP, Manifest, ManifestState, poison_marker_name, put_marker, sync_directory, unfinished_backup_name,
-};
-use super::key_file::key_file_name;
-use super::scan::{FrameRef, Scan};
-use super::segment::{Origin, SEGMENT_HEADER_BYTES, SegmentHeader, quarantine_name, segment_name, segment_of};
-use super::{Disk, DiskError, DiskErrorKind, FileName, OpenError, Sequence};
 use crate::base::Mutation;
 use crate::base::mutation::broken;
+use crate::store::cipher::intact_keys;
+use crate::store::disk::files::{put_marker, sync_directory};
+use crate::store::format::manifest::{BACKUP, Manifest, ManifestState};
+use crate::store::format::names::{
+    checkpoint_name, key_file_name, keys_name, poison_marker_name, quarantine_name, segment_name, segment_of,
+    unfinished_backup_name,
+};
+use crate::store::segment::header::{Origin, SEGMENT_HEADER_BYTES, SegmentHeader};
+use crate::store::segment::scan::{FrameRef, Scan};
+use crate::store::{Disk, DiskError, DiskErrorKind, FileName, OpenError, Sequence};
 
 /// Maximum number of attempts. Linking is much faster than compaction, so repeated failures mean that a file is
 /// permanently missing.
@@ -332,10 +333,9 @@ mod tests {
     use crate::base::{HybridTime, Key};
     use crate::causal::{Actor, Content, Dot, DotSet, Object, Version, Versions};
     use crate::ring::PartitionId;
-    use crate::store::memory::MemoryDisk;
     use crate::store::{
-        Body, CodecOptions, CompactionOptions, Durability, InitialState, Log, OpenOptions, OpenOutcome, Opened,
-        PartitionTable, Progress, Record, RotationReason, open,
+        Body, CodecOptions, CompactionOptions, Durability, InitialState, Log, MemoryDisk, OpenOptions, OpenOutcome,
+        Opened, PartitionTable, Progress, Record, RotationReason, open,
     };
     use std::sync::Arc;
 
@@ -385,7 +385,7 @@ mod tests {
         let mut store = opened(&disk, 7);
         write_all(&mut store.log, 1..150);
         store.log.run_jobs().unwrap();
-        while store.log.tails().count() < 2 {
+        while store.log.writer().tails().count() < 2 {
             write_all(&mut store.log, 150..151);
         }
         (disk, store)
@@ -412,7 +412,7 @@ mod tests {
                 Ok(linking)
             };
             let done = back_up(&*disk, &*target, &[], &mut link).unwrap();
-            assert_eq!((done.through, done.copied == 1), (store.log.last, linking == Linked::Yes));
+            assert_eq!((done.through, done.copied == 1), (store.log.writer().last(), linking == Linked::Yes));
             assert_eq!(disk.contents(), before, "the backup modified its source");
             let crashed = opened(&Arc::new(disk.copied()), 8);
             let restored = opened(&target, 9);
@@ -438,7 +438,7 @@ mod tests {
         let (disk, store) = source();
         let target = Arc::new(MemoryDisk::default());
         back_up(&*disk, &*target, &[], &mut no_links).unwrap();
-        let newest = segment_name(store.log.newest());
+        let newest = segment_name(store.log.writer().active_segment());
         let header = target.read_at(&target.open(&newest).unwrap(), 0, SEGMENT_HEADER_BYTES).unwrap();
         target.remove(&newest).unwrap();
         write_small(&*target, &newest, &header).unwrap();
@@ -500,7 +500,7 @@ mod tests {
     #[test]
     fn missing_finished_segment_fails_the_backup() {
         let (disk, store) = source();
-        let finished = store.log.tails().next().unwrap().segment;
+        let finished = store.log.writer().tails().next().unwrap().segment;
         disk.remove(&segment_name(finished)).unwrap();
         let refused = back_up(&*disk, &MemoryDisk::default(), &[], &mut no_links).unwrap_err();
         assert_eq!(refused, BackupError::Missing(segment_name(finished)));

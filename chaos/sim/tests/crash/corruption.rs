@@ -158,7 +158,7 @@ pub(crate) fn every_flipped_byte_of_a_record_fails_the_read() {
 #[test]
 pub(crate) fn every_lost_file_is_detected() {
     let (disk, records, _) = written(false);
-    // Older checkpoints are removed, but a crash may bring them back: they count for nothing.
+    // Older checkpoints are removed, but a crash may bring them back. Recovery ignores them.
     let checkpoint = disk.file_names().into_iter().filter(|name| name.starts_with("checkpoint-")).max();
     for name in disk.file_names() {
         if name.starts_with("checkpoint-") && Some(&name) != checkpoint.as_ref() {

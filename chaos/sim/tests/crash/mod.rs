@@ -4,10 +4,10 @@ use dunlin_sim::crash::model;
 
 mod backup;
 mod compaction;
-mod damage;
+mod corruption;
 mod flips;
-mod lives;
 #[cfg(feature = "mutants")]
 mod mutants;
 mod power;
+mod restarts;
 mod states;

@@ -1,16 +1,19 @@
 //! Mutation tests: each enables a deliberate bug in the store and checks that a crash test fails. Requires the
 //! `mutants` feature.
 
-use crate::crash::{backup, compaction, damage, power, states};
+use crate::crash::{backup, compaction, corruption, power, states};
 use dunlin_core::base::Mutation;
 use dunlin_core::base::mutation::activate;
 use std::panic::catch_unwind;
 
-fn assert_detected(mutation: Mutation, by: fn()) {
+/// Asserts that `test` passes normally and fails with `mutation`. Without the clean run, a test that always fails
+/// would appear to detect every mutation.
+fn assert_detected(mutation: Mutation, test: fn()) {
+    test();
     activate(Some(mutation));
-    let outcome = catch_unwind(by);
+    let outcome = catch_unwind(test);
     activate(None);
-    assert!(outcome.is_err(), "{mutation:?} went unnoticed");
+    assert!(outcome.is_err(), "{mutation:?} was not detected");
 }
 
 #[test]
@@ -31,7 +34,7 @@ fn detects_acknowledgement_before_sync() {
 
 #[test]
 fn detects_retry_of_failed_sync() {
-    assert_detected(Mutation::RetryFailedSync, damage::nothing_is_acknowledged_after_a_failed_sync);
+    assert_detected(Mutation::RetryFailedSync, corruption::nothing_is_acknowledged_after_a_failed_sync);
 }
 
 #[test]
@@ -51,16 +54,16 @@ fn detects_counters_derived_from_pending_hints() {
 
 #[test]
 fn detects_truncation_at_first_corrupt_record() {
-    assert_detected(Mutation::TruncateAtFirstBadRecord, damage::torn_tail_is_distinguished_from_earlier_corruption);
+    assert_detected(Mutation::TruncateAtFirstBadRecord, corruption::torn_tail_is_distinguished_from_earlier_corruption);
     assert_detected(
         Mutation::TruncateAtFirstBadRecord,
-        damage::every_flipped_byte_of_a_crashed_store_is_detected_or_harmless,
+        corruption::every_flipped_byte_of_a_crashed_store_is_detected_or_harmless,
     );
 }
 
 #[test]
 fn detects_checksum_without_position() {
-    assert_detected(Mutation::ChecksumWithoutOffset, damage::reader_rejects_a_misdirected_write);
+    assert_detected(Mutation::ChecksumWithoutOffset, corruption::reader_rejects_a_misdirected_write);
 }
 
 #[test]
@@ -71,13 +74,13 @@ fn detects_resurrected_keys_of_dropped_partition() {
 
 #[test]
 fn detects_copied_directory_that_keeps_its_actor() {
-    assert_detected(Mutation::ReuseActorAfterWipe, damage::copied_directory_resets_its_clocks);
+    assert_detected(Mutation::ReuseActorAfterWipe, corruption::copied_directory_resets_its_clocks);
 }
 
 #[test]
 fn detects_clock_kept_after_corruption() {
-    assert_detected(Mutation::DamageKeepClock, damage::every_lost_file_is_detected);
-    assert_detected(Mutation::DamageSubtractLive, damage::every_lost_file_is_detected);
+    assert_detected(Mutation::DamageKeepClock, corruption::every_lost_file_is_detected);
+    assert_detected(Mutation::DamageSubtractLive, corruption::every_lost_file_is_detected);
 }
 
 #[test]

@@ -1,11 +1,9 @@
 //! Encryption and decryption with one data key, and key wrapping.
 
 use super::SecretKey;
+use crate::store::format::limits::TAG_BYTES;
 use aes_gcm_siv::aead::AeadInOut;
 use aes_gcm_siv::{Aes256GcmSiv, KeyInit, Nonce, Tag};
-
-/// Size of the authentication tag that encryption appends.
-pub(in crate::store) const TAG_BYTES: usize = 16;
 
 /// Key derivation contexts. Each use has its own subkey, so equal nonces in different kinds of file are harmless.
 const FRAMES: &str = "dunlin 2026-11 frames of segments";
@@ -14,7 +12,7 @@ const FILTERS: &str = "dunlin 2026-11 filters of key files";
 const WRAPPING: &str = "dunlin 2026-11 wrapped data keys";
 
 /// The subkeys derived from one data key.
-pub(in crate::store) struct DataKey {
+pub(crate) struct DataKey {
     frames: Aes256GcmSiv,
     key_files: Aes256GcmSiv,
     filters: [u8; 32],
@@ -22,13 +20,13 @@ pub(in crate::store) struct DataKey {
 
 /// The position of a ciphertext, which determines its nonce, and its associated data.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::store) struct CipherPosition<'a> {
+pub(crate) struct CipherPosition<'a> {
     /// The segment's generation, which is unique to the segment.
-    pub(in crate::store) generation: u64,
+    pub(crate) generation: u64,
     /// The offset in the file.
-    pub(in crate::store) offset: u64,
+    pub(crate) offset: u64,
     /// Data that is authenticated but not encrypted.
-    pub(in crate::store) associated_data: &'a [u8],
+    pub(crate) associated_data: &'a [u8],
 }
 
 impl DataKey {
@@ -41,36 +39,28 @@ impl DataKey {
     }
 
     /// Encrypts a frame's payload in place and returns the authentication tag.
-    pub(in crate::store) fn encrypt_frame(
-        &self,
-        cipher_position: CipherPosition<'_>,
-        payload: &mut [u8],
-    ) -> [u8; TAG_BYTES] {
+    pub(crate) fn encrypt_frame(&self, cipher_position: CipherPosition<'_>, payload: &mut [u8]) -> [u8; TAG_BYTES] {
         encrypt(&self.frames, cipher_position, payload)
     }
 
     /// Decrypts a frame's payload, which ends with its tag. Returns `None` if authentication fails.
-    pub(in crate::store) fn decrypt_frame(
-        &self,
-        cipher_position: CipherPosition<'_>,
-        payload: &[u8],
-    ) -> Option<Vec<u8>> {
+    pub(crate) fn decrypt_frame(&self, cipher_position: CipherPosition<'_>, payload: &[u8]) -> Option<Vec<u8>> {
         decrypt(&self.frames, cipher_position, payload)
     }
 
     /// Encrypts a part of a key file in place and appends the authentication tag.
-    pub(in crate::store) fn encrypt_part(&self, cipher_position: CipherPosition<'_>, part: &mut Vec<u8>) {
+    pub(crate) fn encrypt_part(&self, cipher_position: CipherPosition<'_>, part: &mut Vec<u8>) {
         let tag = encrypt(&self.key_files, cipher_position, part);
         part.extend(tag);
     }
 
     /// Decrypts a part of a key file. Returns `None` if authentication fails.
-    pub(in crate::store) fn decrypt_part(&self, cipher_position: CipherPosition<'_>, part: &[u8]) -> Option<Vec<u8>> {
+    pub(crate) fn decrypt_part(&self, cipher_position: CipherPosition<'_>, part: &[u8]) -> Option<Vec<u8>> {
         decrypt(&self.key_files, cipher_position, part)
     }
 
     /// Returns the keyed hash of `key` for the Bloom filter of an encrypted key file.
-    pub(in crate::store) fn filter_hash(&self, key: &[u8]) -> u64 {
+    pub(crate) fn filter_hash(&self, key: &[u8]) -> u64 {
         let hash = blake3::keyed_hash(&self.filters, key);
         hash.as_bytes().first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes))
     }

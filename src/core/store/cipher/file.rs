@@ -1,10 +1,11 @@
 //! The `keys` file, which holds the directory's data keys wrapped by a master key. The contents are stored twice,
 //! because no encrypted data can be read without them.
 
-use crate::store::checkpoint::remove_if_exists;
-use crate::store::frame::u32_at;
-use crate::store::identity::sync_directory;
-use crate::store::{Disk, DiskError, DiskErrorKind, FileName, OpenError, envelope};
+use crate::store::disk::files::{remove_if_exists, sync_directory};
+use crate::store::format::bytes::u32_at;
+use crate::store::format::envelope;
+use crate::store::format::names::{keys_name, new_keys_name};
+use crate::store::{Disk, DiskError, DiskErrorKind, OpenError};
 use serde::{Deserialize, Serialize};
 
 const MAGIC: &[u8; 8] = b"DUNLINDK";
@@ -37,16 +38,6 @@ pub(super) struct FoundKeys {
     pub(super) copies: usize,
 }
 
-/// The file's name.
-pub(in crate::store) fn keys_name() -> FileName {
-    FileName("keys".into())
-}
-
-/// The file while it is being written.
-pub(in crate::store) fn new_keys_name() -> FileName {
-    FileName("keys.new".into())
-}
-
 /// Reads the wrapped keys. Returns `None` if the file does not exist.
 pub(super) fn read<D: Disk>(disk: &D) -> Result<Option<FoundKeys>, OpenError> {
     let file = match disk.open(&keys_name()) {
@@ -73,7 +64,7 @@ pub(super) fn read<D: Disk>(disk: &D) -> Result<Option<FoundKeys>, OpenError> {
 }
 
 /// Returns the file's contents with both copies intact, or `None` if the file does not exist.
-pub(in crate::store) fn intact_keys<D: Disk>(disk: &D) -> Result<Option<Vec<u8>>, OpenError> {
+pub(crate) fn intact_keys<D: Disk>(disk: &D) -> Result<Option<Vec<u8>>, OpenError> {
     Ok(read(disk)?.map(|found| encode(&found.keys)))
 }
 
@@ -115,7 +106,7 @@ fn decode(bytes: &[u8]) -> Result<Option<Vec<WrappedKey>>, OpenError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::memory::MemoryDisk;
+    use crate::store::MemoryDisk;
 
     #[test]
     fn one_corrupt_copy_is_tolerated_and_two_are_an_error() {

@@ -17,9 +17,9 @@ mod secret;
 #[cfg(test)]
 mod tests;
 
-pub(super) use data_key::{CipherPosition, DataKey, TAG_BYTES};
-pub(super) use file::{intact_keys, keys_name, new_keys_name};
-pub(super) use ring::{DataKeys, SegmentKey};
+pub(crate) use data_key::{CipherPosition, DataKey};
+pub(crate) use file::intact_keys;
+pub(crate) use ring::{DataKeys, SegmentKey};
 pub use secret::SecretKey;
 
 /// The keys for encrypting a data directory.

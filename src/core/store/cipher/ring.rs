@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 /// The data keys of a directory. Empty if encryption is off.
 #[derive(Default)]
-pub(in crate::store) struct DataKeys {
+pub(crate) struct DataKeys {
     keys: BTreeMap<u8, Arc<DataKey>>,
     /// The keys as stored in the `keys` file, oldest first.
     wrapped: Vec<WrappedKey>,
@@ -18,23 +18,23 @@ pub(in crate::store) struct DataKeys {
 
 /// The data key of one segment and its key file.
 #[derive(Clone, Default)]
-pub(in crate::store) struct SegmentKey {
+pub(crate) struct SegmentKey {
     /// The key's number, or 0 if the segment is not encrypted.
-    pub(in crate::store) number: u8,
+    pub(crate) number: u8,
     /// `None` if the segment is not encrypted or the key is unavailable.
-    pub(in crate::store) key: Option<Arc<DataKey>>,
+    pub(crate) key: Option<Arc<DataKey>>,
 }
 
 impl SegmentKey {
     /// Returns whether the segment is encrypted with an unavailable key.
-    pub(in crate::store) fn is_locked(&self) -> bool {
+    pub(crate) fn is_locked(&self) -> bool {
         self.number > 0 && self.key.is_none()
     }
 }
 
 impl DataKeys {
     /// Unwraps the directory's data keys without writing anything. Fails if one of the `needed` keys is missing.
-    pub(in crate::store) fn read<D: Disk>(
+    pub(crate) fn read<D: Disk>(
         disk: &D,
         encryption: Option<&Encryption>,
         needed: &BTreeSet<u8>,
@@ -56,7 +56,7 @@ impl DataKeys {
     }
 
     /// Checks that the `keys` file has all `needed` keys, without unwrapping them. Returns an empty key ring.
-    pub(in crate::store) fn locked<D: Disk>(disk: &D, needed: &BTreeSet<u8>) -> Result<DataKeys, OpenError> {
+    pub(crate) fn locked<D: Disk>(disk: &D, needed: &BTreeSet<u8>) -> Result<DataKeys, OpenError> {
         let found = file::read(disk)?.map(|found| found.keys).unwrap_or_default();
         let is_there = |number: &u8| found.iter().any(|key| key.number == *number);
         match needed.iter().find(|number| !is_there(number)) {
@@ -67,7 +67,7 @@ impl DataKeys {
 
     /// Like [`DataKeys::read`], but prepares for writing. After a master key rotation, it rewraps all data keys and
     /// adds a new one, so that the old master key cannot decrypt new data.
-    pub(in crate::store) fn open<D: Disk>(
+    pub(crate) fn open<D: Disk>(
         disk: &D,
         encryption: Option<&Encryption>,
         needed: &BTreeSet<u8>,
@@ -103,28 +103,28 @@ impl DataKeys {
     }
 
     /// Returns the number of the key for new data, or 0 if encryption is off.
-    pub(in crate::store) fn current(&self) -> u8 {
+    pub(crate) fn current(&self) -> u8 {
         self.wrapped.last().map_or(0, |key| key.number)
     }
 
     /// Returns data key `number`.
-    pub(in crate::store) fn get(&self, number: u8) -> Option<&DataKey> {
+    pub(crate) fn get(&self, number: u8) -> Option<&DataKey> {
         self.keys.get(&number).map(Arc::as_ref)
     }
 
     /// Returns an owned handle to data key `number`.
-    pub(in crate::store) fn segment_key(&self, number: u8) -> SegmentKey {
+    pub(crate) fn segment_key(&self, number: u8) -> SegmentKey {
         SegmentKey { number, key: self.keys.get(&number).cloned() }
     }
 
     /// Removes the `unused` keys from the file. They stay available in memory.
-    pub(in crate::store) fn remove<D: Disk>(&self, disk: &D, unused: &BTreeSet<u8>) -> Result<(), DiskError> {
+    pub(crate) fn remove<D: Disk>(&self, disk: &D, unused: &BTreeSet<u8>) -> Result<(), DiskError> {
         let kept = self.wrapped.iter().filter(|key| !unused.contains(&key.number));
         file::replace(disk, &kept.cloned().collect::<Vec<_>>())
     }
 
     /// Returns the numbers of all data keys.
-    pub(in crate::store) fn numbers(&self) -> BTreeSet<u8> {
+    pub(crate) fn numbers(&self) -> BTreeSet<u8> {
         self.keys.keys().copied().collect()
     }
 

@@ -2,14 +2,13 @@ use super::{Encryption, SecretKey};
 use crate::base::{HybridTime, Key, NodeId};
 use crate::causal::{Actor, Content, Dot, DotSet, Filled, Object, Version};
 use crate::ring::PartitionId;
-use crate::store::compaction::CompactionOptions;
-use crate::store::memory::MemoryDisk;
-use crate::store::scan::Scan;
-use crate::store::segment::{SEGMENT_HEADER_BYTES, SegmentHeader, segment_name};
+use crate::store::format::names::{keys_name, segment_name};
+use crate::store::segment::header::{SEGMENT_HEADER_BYTES, SegmentHeader};
+use crate::store::segment::scan::Scan;
 use crate::store::{
-    Body, CodecOptions, Disk, Durability, FileName, FindingKind, HintBody, InitialState, InspectDepth, Linked,
-    LockedFiles, OpenError, OpenOptions, OpenOutcome, Opened, Progress, Record, RecordCounts, RotationReason, back_up,
-    inspect, inspect_encrypted, open,
+    Body, CodecOptions, CompactionOptions, Disk, Durability, FileName, FindingKind, HintBody, InitialState,
+    InspectDepth, Linked, LockedFiles, MemoryDisk, OpenError, OpenOptions, OpenOutcome, Opened, Progress, Record,
+    RecordCounts, RotationReason, back_up, inspect, inspect_encrypted, open,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -218,7 +217,7 @@ fn wrong_or_missing_key_is_refused_without_changing_files() {
     assert_eq!(refused(&[2]), Some(OpenError::WrongKey { number: 1 }));
     assert_eq!(refused(&[2, 3]), Some(OpenError::WrongKey { number: 1 }));
     assert_eq!(files(&disk), before);
-    let keys = super::file::keys_name();
+    let keys = keys_name();
     disk.remove(&keys).unwrap();
     assert_eq!(refused(&[1]), Some(OpenError::MissingKey { number: 1 }));
     assert_eq!(refused(&[]), Some(OpenError::KeyNeeded));
@@ -248,7 +247,7 @@ fn compaction_encrypts_a_plaintext_directory() {
 fn recovery_repairs_a_corrupt_copy_of_the_data_keys() {
     let disk = Arc::new(MemoryDisk::default());
     write(&mut open(disk.clone(), options(7, &[1])).unwrap(), 1..9);
-    let (keys, before) = (super::file::keys_name(), files(&disk));
+    let (keys, before) = (keys_name(), files(&disk));
     disk.write_at(&disk.open(&keys).unwrap(), 30, &[0xff; 9]).unwrap();
     assert_ne!(files(&disk)[&keys], before[&keys]);
     drop(open(disk.clone(), options(8, &[1])).unwrap());
@@ -300,7 +299,7 @@ fn data_key_is_kept_while_an_unsealed_segment_uses_it() {
     let mut sealed_after_a_compaction = 0;
     while let Some(mut job) = store.log.next_job() {
         compact(&mut store);
-        let is_tail = store.log.tails().any(|tail| tail.run.segment_key().number == 1);
+        let is_tail = store.log.writer().tails().any(|tail| tail.run.segment_key().number == 1);
         assert_eq!(data_keys(&disk), if is_tail { 2 } else { 1 });
         sealed_after_a_compaction += usize::from(is_tail);
         job.run();

@@ -1,7 +1,7 @@
 //! Compressed blocks: the uncompressed length as a little-endian `u32`, followed by the compressed bytes.
 
 use super::Compression;
-use crate::store::frame::u32_at;
+use crate::store::format::bytes::u32_at;
 
 /// Size of the length prefix.
 const LENGTH_BYTES: usize = 4;

@@ -4,18 +4,18 @@ pub use crate::policy::Compression;
 
 /// The compression and encryption of a payload, stored in its frame's flags.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::store) struct Encoding {
-    pub(in crate::store) compression: Compression,
+pub(crate) struct Encoding {
+    pub(crate) compression: Compression,
     /// The number of the data key, or 0 if the payload is not encrypted.
-    pub(in crate::store) data_key: u8,
+    pub(crate) data_key: u8,
 }
 
 impl Encoding {
     /// Neither compressed nor encrypted.
-    pub(in crate::store) const PLAIN: Encoding = Encoding { compression: Compression::None, data_key: 0 };
+    pub(crate) const PLAIN: Encoding = Encoding { compression: Compression::None, data_key: 0 };
 
     /// Returns the frame flags for this encoding.
-    pub(in crate::store) fn flags(self) -> u16 {
+    pub(crate) fn flags(self) -> u16 {
         let compression = match self.compression {
             Compression::None => 0,
             Compression::Lz4 => 1,
@@ -25,7 +25,7 @@ impl Encoding {
     }
 
     /// Parses frame flags. Returns `None` if this build does not support the compression.
-    pub(in crate::store) fn of_flags(flags: u16) -> Option<Encoding> {
+    pub(crate) fn of_flags(flags: u16) -> Option<Encoding> {
         let [compression, data_key] = flags.to_le_bytes();
         let compression = match compression {
             0 => Compression::None,

@@ -13,14 +13,14 @@ mod tests;
 mod zstd;
 
 pub use compression::Compression;
-pub(super) use compression::Encoding;
+pub(crate) use compression::Encoding;
 pub use packed::PackedRecord;
 pub use rules::{CompressionChoice, CompressionRules};
 
-use super::Record;
-use super::cipher::{CipherPosition, DataKeys, Encryption, SegmentKey, TAG_BYTES};
-use super::frame::{MAX_PAYLOAD_BYTES, MAX_RECORD_BYTES};
 use crate::base::Key;
+use crate::store::cipher::{CipherPosition, DataKeys, SegmentKey};
+use crate::store::format::limits::{MAX_PAYLOAD_BYTES, MAX_RECORD_BYTES, TAG_BYTES};
+use crate::store::{Encryption, Record};
 use serde::Deserialize;
 use std::sync::Arc;
 
@@ -51,21 +51,21 @@ impl Default for CodecOptions {
 
 /// Encodes and decodes the record payloads of one store.
 #[derive(Debug)]
-pub(super) struct Codec {
+pub(crate) struct Codec {
     compression: Arc<dyn CompressionChoice>,
     keys: DataKeys,
 }
 
 /// A serialized and possibly compressed payload. It is encrypted later, once its position is known.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Stored {
-    pub(super) encoding: Encoding,
-    pub(super) bytes: Vec<u8>,
+pub(crate) struct Stored {
+    pub(crate) encoding: Encoding,
+    pub(crate) bytes: Vec<u8>,
 }
 
 /// The reason a payload with a valid checksum cannot be decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Undecodable {
+pub(crate) enum Undecodable {
     NoKey,
     NotAuthentic,
     NotCompressed,
@@ -74,7 +74,7 @@ pub(super) enum Undecodable {
 
 impl Undecodable {
     /// Returns a description for error messages.
-    pub(super) fn reason(self) -> &'static str {
+    pub(crate) fn reason(self) -> &'static str {
         match self {
             Undecodable::NoKey => "the data key is unavailable",
             Undecodable::NotAuthentic => "the checksum is valid but decryption failed",
@@ -85,28 +85,28 @@ impl Undecodable {
 }
 
 impl Codec {
-    pub(super) fn new(compression: Arc<dyn CompressionChoice>, keys: DataKeys) -> Codec {
+    pub(crate) fn new(compression: Arc<dyn CompressionChoice>, keys: DataKeys) -> Codec {
         Codec { compression, keys }
     }
 
-    pub(super) fn keys(&self) -> &DataKeys {
+    pub(crate) fn keys(&self) -> &DataKeys {
         &self.keys
     }
 
     /// Returns the data key for new segments.
-    pub(super) fn current_key(&self) -> SegmentKey {
+    pub(crate) fn current_key(&self) -> SegmentKey {
         self.keys.segment_key(self.keys.current())
     }
 
     /// Serializes and compresses a record.
-    pub(super) fn encode(&self, record: &Record) -> Stored {
+    pub(crate) fn encode(&self, record: &Record) -> Stored {
         let general = || rmp_serde::to_vec(record).expect("a record is always serializable");
         let plain = packed::pack(record).unwrap_or_else(general);
         self.stored(self.compression.of(record.body.key()), plain)
     }
 
     /// Encrypts a payload in place and returns the authentication tag.
-    pub(super) fn encrypt(
+    pub(crate) fn encrypt(
         &self,
         encoding: Encoding,
         cipher_position: CipherPosition<'_>,
@@ -116,7 +116,7 @@ impl Codec {
     }
 
     /// Authenticates and decrypts a payload.
-    pub(super) fn decrypt(
+    pub(crate) fn decrypt(
         &self,
         encoding: Encoding,
         cipher_position: CipherPosition<'_>,
@@ -127,7 +127,7 @@ impl Codec {
     }
 
     /// Decompresses and deserializes a decrypted payload.
-    pub(super) fn decode(&self, encoding: Encoding, payload: &[u8]) -> Result<Record, Undecodable> {
+    pub(crate) fn decode(&self, encoding: Encoding, payload: &[u8]) -> Result<Record, Undecodable> {
         match encoding.compression {
             Compression::None => record_in(payload),
             compression => record_in(&decompressed(compression, payload)?),
@@ -136,7 +136,7 @@ impl Codec {
 
     /// Prepares a decrypted payload for copying. Recompresses it unless it already has the compression configured for
     /// `key`.
-    pub(super) fn reencode(&self, key: &Key, encoding: Encoding, payload: Vec<u8>) -> Result<Stored, Undecodable> {
+    pub(crate) fn reencode(&self, key: &Key, encoding: Encoding, payload: Vec<u8>) -> Result<Stored, Undecodable> {
         let wanted = self.compression.of(Some(key));
         let plain = match encoding.compression {
             found if found == wanted && found != Compression::None => {
@@ -157,7 +157,7 @@ impl Codec {
 
 impl Stored {
     /// Returns the payload's size in a frame, including the authentication tag.
-    pub(super) fn stored_bytes(&self) -> usize {
+    pub(crate) fn stored_bytes(&self) -> usize {
         self.bytes.len() + if self.encoding.data_key == 0 { 0 } else { TAG_BYTES }
     }
 }

@@ -1,9 +1,9 @@
 //! A compact encoding for the most common record: one write of one value. Other records use MessagePack.
 
+use crate::base::varint::{put_varint, take_bytes, take_u64, take_varint};
 use crate::base::{HybridTime, Key, WallTime};
 use crate::causal::{Actor, Content, Dot, DotSet, Object, Version};
 use crate::ring::PartitionId;
-use crate::store::varint::{put_varint, take_bytes, take_varint};
 use crate::store::{Body, Record};
 use bytes::Bytes;
 use std::sync::Arc;
@@ -110,10 +110,6 @@ fn put_counted(out: &mut Vec<u8>, bytes: &[u8]) {
 fn take_counted<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     let count = take_varint(rest)?.try_into().ok()?;
     take_bytes(rest, count)
-}
-
-fn take_u64(rest: &mut &[u8]) -> Option<u64> {
-    take_bytes(rest, 8)?.try_into().ok().map(u64::from_le_bytes)
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Selects the input segments of a compaction.
 
-use super::estimate::{Encrypted, Estimate};
+use super::estimate::Estimate;
 use std::collections::BTreeSet;
 
 /// Number of small segments that triggers a merge even without garbage. Each segment adds a key file to read at
@@ -28,9 +28,8 @@ pub(super) fn choose(
 ) -> BTreeSet<u32> {
     let score =
         |estimate: &Estimate| if prioritized.contains(&estimate.segment) { -1.0 } else { estimate.live_share() };
-    let (mut sparse, others): (Vec<&Estimate>, Vec<&Estimate>) = estimates
-        .iter()
-        .partition(|estimate| score(estimate) < lowest_share || estimate.encrypted == Encrypted::WithOtherKey);
+    let (mut sparse, others): (Vec<&Estimate>, Vec<&Estimate>) =
+        estimates.iter().partition(|estimate| score(estimate) < lowest_share || !estimate.uses_current_key);
     sparse.sort_by(|a, b| score(a).total_cmp(&score(b)).then(a.segment.cmp(&b.segment)));
     let mut small: Vec<&Estimate> =
         others.into_iter().filter(|estimate| estimate.file_bytes < segment_bytes * SMALL_SHARE).collect();
@@ -55,7 +54,7 @@ mod tests {
     use super::*;
 
     fn estimate(segment: u32, live_bytes: f64, file_bytes: f64) -> Estimate {
-        Estimate { segment, live_bytes, file_bytes, encrypted: Encrypted::WithCurrentKey }
+        Estimate { segment, live_bytes, file_bytes, uses_current_key: true }
     }
 
     fn chosen(estimates: &[Estimate]) -> Vec<u32> {
@@ -85,8 +84,7 @@ mod tests {
 
     #[test]
     fn segment_with_old_data_key_is_chosen_even_without_garbage() {
-        let estimates =
-            [estimate(1, 100.0, 100.0), Estimate { encrypted: Encrypted::WithOtherKey, ..estimate(2, 100.0, 100.0) }];
+        let estimates = [estimate(1, 100.0, 100.0), Estimate { uses_current_key: false, ..estimate(2, 100.0, 100.0) }];
         assert_eq!(chosen(&estimates), [2]);
     }
 

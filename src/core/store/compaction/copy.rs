@@ -2,15 +2,15 @@
 
 use super::CompactionError;
 use super::output::Output;
-use super::source::{RecordRef, Source, location_of, may_be_indexed};
+use super::source::{RecordRef, Source};
 use super::work::CurrentCheck;
 use crate::base::Key;
 use crate::causal::{DotSet, Object};
 use crate::ring::PartitionId;
 use crate::store::codec::{Codec, Stored, Undecodable};
-use crate::store::frame::{self, EncodedRecord, Frame, FrameHeader, FramePosition};
+use crate::store::format::sealed::SealedSegment;
 use crate::store::key_file::{EntryKind, KeyEntry, KeyFileError, Merge};
-use crate::store::sealed::SealedSegment;
+use crate::store::segment::frame::{self, EncodedRecord, Frame, FrameHeader, FramePosition};
 use crate::store::{Body, Disk, ReadError, Record, Sequence};
 use std::collections::{BTreeSet, VecDeque};
 
@@ -122,14 +122,14 @@ impl<D: Disk> Copying<D> {
             candidates.push(Candidate { segment, entry, newest });
         }
         let checked = candidates.len();
-        let to_check = candidates.iter().filter(|candidate| may_be_indexed(candidate.entry.kind));
+        let to_check = candidates.iter().filter(|candidate| candidate.entry.kind.may_be_indexed());
         let records: Vec<RecordRef> =
             to_check.map(|candidate| RecordRef::about(candidate.segment, &candidate.entry)).collect();
         let results = if records.is_empty() { Vec::new() } else { is_current(&records) };
         let mut results = results.into_iter();
         for Candidate { segment, entry, newest } in candidates {
             // Keep a record if there is no result for it. That only wastes space.
-            let current = may_be_indexed(entry.kind) && results.next().unwrap_or(true);
+            let current = entry.kind.may_be_indexed() && results.next().unwrap_or(true);
             if current || self.is_kept(source, &entry, newest) {
                 self.kept.push_back((segment, entry));
             } else if entry.kind == EntryKind::Tombstone {
@@ -173,7 +173,7 @@ impl<D: Disk> Copying<D> {
     }
 
     fn copy(&mut self, source: &Source<D>, segment: u32, entry: &KeyEntry) -> Result<(), CompactionError> {
-        let location = location_of(segment, entry);
+        let location = entry.location(segment);
         let corrupt = |error| CompactionError::of_read(segment, error);
         let reencoded = |frame: &Frame<'_>, codec: &Codec| (frame.header, frame.payload_for_copy(codec, &entry.key));
         let (header, payload) = match source.reader.read_frame(location, reencoded) {

@@ -1,7 +1,7 @@
 //! Compaction errors.
 
 use crate::store::key_file::KeyFileError;
-use crate::store::{DiskError, DiskErrorKind, Finding, FindingKind, ReadError};
+use crate::store::{DiskError, Finding, FindingKind, ReadError};
 
 /// An error that stops a compaction. The contents of the log are unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -20,13 +20,13 @@ pub enum CompactionError {
 impl CompactionError {
     /// Converts an error from writing the output.
     pub(super) fn of_write(error: DiskError) -> CompactionError {
-        if is_exhaustion(&error) { CompactionError::Full } else { CompactionError::Failed(error) }
+        if error.is_exhaustion() { CompactionError::Full } else { CompactionError::Failed(error) }
     }
 
     /// Converts an error from reading a record of `segment`.
     pub(super) fn of_read(segment: u32, error: ReadError) -> CompactionError {
         match error {
-            ReadError::Disk(error) if is_exhaustion(&error) => CompactionError::Full,
+            ReadError::Disk(error) if error.is_exhaustion() => CompactionError::Full,
             ReadError::Disk(_) => CompactionError::about(FindingKind::UnreadableBytes, segment, 0, 0),
             ReadError::Corrupt { location, .. } => CompactionError::about(
                 FindingKind::DamagedBytes,
@@ -40,7 +40,7 @@ impl CompactionError {
     /// Converts an error from reading the key file of `segment`.
     pub(super) fn of_key_file(segment: u32, error: KeyFileError) -> CompactionError {
         match error {
-            KeyFileError::Disk(error) if is_exhaustion(&error) => CompactionError::Full,
+            KeyFileError::Disk(error) if error.is_exhaustion() => CompactionError::Full,
             _ => CompactionError::about(FindingKind::DamagedKeyFile, segment, 0, 0),
         }
     }
@@ -48,8 +48,4 @@ impl CompactionError {
     fn about(kind: FindingKind, segment: u32, offset: u64, bytes: u64) -> CompactionError {
         CompactionError::Corrupt(Finding { kind, segment, offset, bytes })
     }
-}
-
-fn is_exhaustion(error: &DiskError) -> bool {
-    matches!(error.kind, DiskErrorKind::Full | DiskErrorKind::TooManyOpenFiles)
 }

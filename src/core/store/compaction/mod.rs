@@ -34,20 +34,19 @@
 
 mod choice;
 mod copy;
-mod elsewhere;
+
 mod error;
 mod estimate;
 mod output;
 mod relocate;
 mod source;
-mod swap;
+
 #[cfg(test)]
 mod tests;
 mod work;
 
-pub use elsewhere::MAX_COMPACTION_KEY_FILES;
 pub use error::CompactionError;
-pub use source::RecordRef;
-pub(super) use source::may_be_indexed;
-pub(super) use swap::Compacted;
+pub(crate) use output::remove_output;
+pub(crate) use source::Source;
+pub use source::{MAX_COMPACTION_KEY_FILES, RecordRef};
 pub use work::{Compaction, CompactionOptions, DEFAULT_LIVE_SHARE, Progress};

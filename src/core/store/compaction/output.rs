@@ -4,11 +4,12 @@ use super::CompactionError;
 use super::source::Source;
 use crate::base::{Mutation, broken};
 use crate::store::codec::{Codec, Stored};
-use crate::store::frame::{FrameHeader, FramePosition, put_copy};
-use crate::store::identity::sync_directory;
-use crate::store::key_file::{KeyEntry, KeyRun, key_file_name, write_key_file};
-use crate::store::sealed::SealedSegment;
-use crate::store::segment::{Origin, SEGMENT_HEADER_BYTES, SegmentHeader, segment_name, unfinished_name};
+use crate::store::disk::files::sync_directory;
+use crate::store::format::names::{key_file_name, segment_name, unfinished_name};
+use crate::store::format::sealed::SealedSegment;
+use crate::store::key_file::{KeyEntry, KeyRun, write_key_file};
+use crate::store::segment::frame::{FrameHeader, FramePosition, put_copy};
+use crate::store::segment::header::{Origin, SEGMENT_HEADER_BYTES, SegmentHeader};
 use crate::store::{Disk, FileName, Sequence};
 use std::sync::Arc;
 
@@ -139,7 +140,7 @@ impl<F> Output<F> {
 }
 
 /// Deletes an output's files, ignoring errors. Recovery deletes any that remain.
-pub(super) fn remove_output<D: Disk>(disk: &D, number: u32) {
+pub(crate) fn remove_output<D: Disk>(disk: &D, number: u32) {
     for name in output_names(number) {
         let _ = disk.remove(&name);
     }

@@ -2,9 +2,9 @@
 
 use super::CompactionError;
 use super::copy::key_file_failed;
-use super::source::{Source, location_of};
+use super::source::Source;
+use crate::store::format::sealed::SealedSegment;
 use crate::store::key_file::{EntryKind, KeyEntry, KeyFile, Merge};
-use crate::store::sealed::SealedSegment;
 use crate::store::{Disk, RecordOwner, Relocation};
 use std::collections::BTreeSet;
 
@@ -58,7 +58,7 @@ impl<D: Disk> Relocations<D> {
             EntryKind::Hint => RecordOwner::Hint(entry.sequence),
             _ => RecordOwner::Key(entry.key.clone()),
         };
-        let (from, to) = (location_of(segment, entry), location_of(self.output, copy));
+        let (from, to) = (entry.location(segment), copy.location(self.output));
         (id(entry) == id(copy)).then_some(Relocation { partition: entry.partition, owner, from, to })
     }
 }

@@ -1,31 +1,37 @@
 //! The snapshot of the sealed segments that a compaction works on.
 
 use super::CompactionError;
+use crate::base::{Mutation, broken};
 use crate::ring::PartitionId;
+use crate::store::format::names::segment_name;
+use crate::store::format::sealed::SealedSegment;
 use crate::store::key_file::{EntryKind, KeyEntry, KeyFile, KeyFileError};
-use crate::store::sealed::SealedSegment;
-use crate::store::{Disk, LostRecord, Reader, RecordLocation, RecordOwner, Sequence};
+use crate::store::{Disk, LostRecord, ReadError, Reader, RecordLocation, RecordOwner, Sequence};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+/// Maximum number of key files that a compaction opens to check tombstones. They cover 16 GiB of 64 MiB segments and
+/// use a quarter of the usual 1,024 file descriptors.
+pub const MAX_COMPACTION_KEY_FILES: usize = 256;
+
 /// The sealed segments at the start of a compaction. Segments sealed later hold only newer records.
-pub(super) struct Source<D: Disk> {
-    pub(super) disk: Arc<D>,
-    pub(super) reader: Reader<D>,
+pub(crate) struct Source<D: Disk> {
+    pub(crate) disk: Arc<D>,
+    pub(crate) reader: Reader<D>,
     /// Sorted by segment number.
-    pub(super) sealed: Vec<SealedSegment>,
+    pub(crate) sealed: Vec<SealedSegment>,
     /// All records up to this one are sealed.
-    pub(super) through: Sequence,
+    pub(crate) through: Sequence,
     /// The hints that the checkpoint lists as pending. Recovery needs their records.
-    pub(super) hints: BTreeSet<Sequence>,
+    pub(crate) hints: BTreeSet<Sequence>,
     /// Segments to skip because they are corrupt.
-    pub(super) excluded: BTreeSet<u32>,
+    pub(crate) excluded: BTreeSet<u32>,
     /// Segments to compact first, because they hold corrupt records that are no longer needed.
-    pub(super) prioritized: BTreeSet<u32>,
+    pub(crate) prioritized: BTreeSet<u32>,
     /// The configured segment size.
-    pub(super) segment_bytes: u64,
+    pub(crate) segment_bytes: u64,
     /// A cache of open key files.
-    pub(super) key_files: BTreeMap<u32, KeyFile<D>>,
+    pub(crate) key_files: BTreeMap<u32, KeyFile<D>>,
 }
 
 /// Identifies a record so that the node can check whether it is still current.
@@ -44,7 +50,7 @@ impl RecordRef {
         RecordRef {
             partition: entry.partition,
             owner: RecordOwner::Key(entry.key.clone()),
-            location: location_of(segment, entry),
+            location: entry.location(segment),
         }
     }
 }
@@ -72,14 +78,54 @@ impl<D: Disk> Source<D> {
         self.key_files.insert(segment, file.clone());
         Ok(file)
     }
-}
 
-/// Where the record of an entry lies.
-pub(super) fn location_of(segment: u32, entry: &KeyEntry) -> RecordLocation {
-    RecordLocation { segment, offset: entry.offset, length: entry.length }
-}
+    /// Returns whether a sealed segment outside `inputs` may hold an older record of the tombstone's key. Dropping the
+    /// tombstone would resurrect that record at the next recovery (log-ordering rule).
+    ///
+    /// Unsealed segments hold only newer records. A segment that cannot be checked is assumed to hold an older one.
+    pub(super) fn is_older_elsewhere(&mut self, delete: &KeyEntry, inputs: &BTreeSet<u32>) -> bool {
+        if broken(Mutation::CompactDropsDeletes) {
+            return false;
+        }
+        let begins_before = |lowest| lowest < delete.sequence;
+        let others: Vec<u32> = (self.sealed.iter())
+            .filter(|sealed| sealed.sequences.is_some_and(|(lowest, _)| begins_before(lowest)))
+            .map(|sealed| sealed.segment)
+            .filter(|segment| !inputs.contains(segment))
+            .collect();
+        others.into_iter().any(|segment| self.may_hold_older(segment, delete))
+    }
 
-/// May a slot say a record of this kind?
-pub(in crate::store) fn may_be_indexed(kind: EntryKind) -> bool {
-    matches!(kind, EntryKind::Live | EntryKind::LiveWithResidual | EntryKind::TombstoneWithResidual)
+    fn may_hold_older(&mut self, segment: u32, delete: &KeyEntry) -> bool {
+        if !self.key_files.contains_key(&segment) && self.key_files.len() >= MAX_COMPACTION_KEY_FILES {
+            return true;
+        }
+        let Ok(file) = self.key_file(segment) else { return true };
+        let is_older = |entry: &KeyEntry| {
+            entry.partition == delete.partition && entry.sequence < delete.sequence && entry.kind.may_be_indexed()
+        };
+        file.may_contain(&delete.key) && file.get(&delete.key).map_or(true, |found| found.iter().any(is_older))
+    }
+
+    /// Returns whether compacting only this segment would keep a record that the index does not point to. Such records
+    /// must count as live, or the segment would be compacted over and over.
+    pub(super) fn is_kept_unindexed(&mut self, segment: u32, entry: &KeyEntry) -> bool {
+        match entry.kind {
+            EntryKind::Live | EntryKind::LiveWithResidual => false,
+            EntryKind::Tombstone | EntryKind::TombstoneWithResidual => {
+                self.is_older_elsewhere(entry, &BTreeSet::from([segment]))
+            }
+            EntryKind::Hint => self.hints.contains(&entry.sequence),
+        }
+    }
+
+    pub(super) fn file_bytes(&self, segment: u32) -> Result<u64, CompactionError> {
+        let length = self.disk.open(&segment_name(segment)).and_then(|file| self.disk.len(&file));
+        length.map_err(|error| CompactionError::of_read(segment, ReadError::Disk(error)))
+    }
+
+    pub(super) fn uses_current_key(&self, segment: u32) -> bool {
+        let current = self.reader.codec().keys().current();
+        self.sealed.iter().any(|sealed| sealed.segment == segment && sealed.data_key == current)
+    }
 }

@@ -3,14 +3,11 @@ use super::{Compaction, CompactionError, CompactionOptions, Progress, RecordRef}
 use crate::base::{HybridTime, Key, NodeId};
 use crate::causal::{Actor, Content, Dot, DotSet, Filled, Object, Version};
 use crate::ring::PartitionId;
-use crate::store::key_file::key_file_name;
-use crate::store::memory::MemoryDisk;
-use crate::store::segment::{segment_name, unfinished_name};
+use crate::store::format::names::{key_file_name, segment_name, unfinished_name};
 use crate::store::{
-    Body, CodecOptions, Compression, Durability, HintBody, InitialState, OpenOptions, OpenOutcome, Opened, Record,
-    RecordOwner, Relocation, Sequence, inspect, open,
+    Body, CodecOptions, Compression, Disk, Durability, HintBody, InitialState, InspectDepth, MemoryDisk, OpenOptions,
+    OpenOutcome, Opened, Record, RecordOwner, Relocation, Sequence, inspect, open,
 };
-use crate::store::{Disk, InspectDepth};
 use std::sync::Arc;
 
 /// Options under which every segment qualifies for compaction.
@@ -195,7 +192,7 @@ fn inputs_are_not_retired_before_the_output_is_installed() {
     let compaction = copied(&mut store, &mut |_| Vec::new());
     store.log.retire(&compaction).unwrap();
     assert_eq!(sealed(&disk), before);
-    let output = unfinished_name(compaction.number.0);
+    let output = unfinished_name(compaction.output_segment());
     store.log.abandon(compaction, CompactionError::Full).unwrap();
     assert_eq!(sealed(&disk), before);
     assert!(!disk.list().unwrap().contains(&output));
@@ -234,7 +231,7 @@ fn inputs_are_not_retired_if_listing_relocations_fails() {
     let (disk, mut store) = store(&records);
     let mut compaction = copied(&mut store, &mut |_| Vec::new());
     store.log.install(&compaction).unwrap();
-    disk.remove(&key_file_name(compaction.number.0)).unwrap();
+    disk.remove(&key_file_name(compaction.output_segment())).unwrap();
     assert!(compaction.relocations().is_err());
     store.log.retire(&compaction).unwrap();
     assert!(store.log.begin_compaction(ALL).take_retired().is_empty());
@@ -250,7 +247,7 @@ fn large_output_is_synced_incrementally() {
         store.log.run_jobs().unwrap();
     }
     let compaction = refused(&disk, &mut store);
-    let written = disk.contents()[&unfinished_name(compaction.number.0)].len() as u32;
+    let written = disk.contents()[&unfinished_name(compaction.output_segment())].len() as u32;
     assert_eq!(written / MAX_SYNC_BYTES, 1, "{written} bytes before the first sync");
     let held = compaction.open_output_files();
     store.log.abandon(compaction, CompactionError::Full).unwrap();

@@ -8,7 +8,7 @@ use super::output::output_names;
 use super::relocate::Relocations;
 use super::source::{RecordRef, Source};
 use crate::base::Random;
-use crate::store::sealed::SealedSegment;
+use crate::store::format::sealed::SealedSegment;
 use crate::store::{Disk, Relocation};
 use std::collections::BTreeSet;
 use std::mem;
@@ -37,11 +37,11 @@ pub struct CompactionOptions {
 
 /// A compaction in progress.
 pub struct Compaction<D: Disk> {
-    pub(super) source: Source<D>,
+    source: Source<D>,
     options: CompactionOptions,
     random: Random,
     /// The segment number and generation of the output.
-    pub(super) number: (u32, u64),
+    number: (u32, u64),
     stage: Stage<D>,
     /// The first error. It is permanent, because the failed step's progress is lost and a sync cannot be retried
     /// safely.
@@ -58,10 +58,10 @@ enum Stage<D: Disk> {
 }
 
 /// A durable output that is ready to be installed.
-pub(super) struct Copied<D: Disk> {
-    pub(super) inputs: BTreeSet<u32>,
+pub(crate) struct Copied<D: Disk> {
+    pub(crate) inputs: BTreeSet<u32>,
     /// `None` if no record was kept.
-    pub(super) output: Option<SealedSegment>,
+    pub(crate) output: Option<SealedSegment>,
     dropped_deletes: u64,
     relocations: Option<Relocations<D>>,
 }
@@ -78,7 +78,7 @@ pub enum Progress {
 }
 
 impl<D: Disk> Compaction<D> {
-    pub(super) fn new(
+    pub(crate) fn new(
         source: Source<D>,
         options: CompactionOptions,
         number: (u32, u64),
@@ -201,8 +201,13 @@ impl<D: Disk> Compaction<D> {
         self.copied().map_or(0, |copied| copied.dropped_deletes)
     }
 
+    /// Returns the number of the output segment.
+    pub(crate) fn output_segment(&self) -> u32 {
+        self.number.0
+    }
+
     /// Returns the input segments, or an empty set if they have not been chosen.
-    pub(super) fn inputs(&self) -> BTreeSet<u32> {
+    pub(crate) fn inputs(&self) -> BTreeSet<u32> {
         match &self.stage {
             Stage::Choosing { .. } | Stage::Finished => BTreeSet::new(),
             Stage::Copying(copying) => copying.inputs.clone(),
@@ -211,7 +216,7 @@ impl<D: Disk> Compaction<D> {
     }
 
     /// Returns the result of the copy phase, if it has finished and nothing has failed.
-    pub(super) fn copied(&self) -> Option<&Copied<D>> {
+    pub(crate) fn copied(&self) -> Option<&Copied<D>> {
         match &self.stage {
             Stage::Copied(copied) if self.failed.is_none() => Some(copied),
             _ => None,

@@ -22,39 +22,39 @@ type Interruption = (FileName, Box<dyn FnOnce() + Send>);
 
 impl MemoryDisk {
     /// Makes every later `sync_dir` fail with `Full`.
-    pub(super) fn fail_directory_syncs(&self) {
+    pub(crate) fn fail_directory_syncs(&self) {
         self.directory_syncs_fail.store(true, Ordering::Relaxed);
     }
 
     /// Makes the next `sync` fail with `Full`.
-    pub(super) fn fail_next_sync(&self) {
+    pub(crate) fn fail_next_sync(&self) {
         self.next_sync_fails.store(true, Ordering::Relaxed);
     }
 
     /// Runs `action` once, just before `name` is next opened.
-    pub(super) fn interrupt(&self, name: FileName, action: impl FnOnce() + Send + 'static) {
+    pub(crate) fn interrupt(&self, name: FileName, action: impl FnOnce() + Send + 'static) {
         *self.interruption.lock().unwrap_or_else(PoisonError::into_inner) = Some((name, Box::new(action)));
     }
 
     /// Returns an independent copy of all files.
-    pub(super) fn copied(&self) -> MemoryDisk {
+    pub(crate) fn copied(&self) -> MemoryDisk {
         let copy = |(name, file): (&FileName, &Bytes)| (name.clone(), Arc::new(Mutex::new(locked(file).clone())));
         MemoryDisk { files: Mutex::new(self.files().iter().map(copy).collect()), ..MemoryDisk::default() }
     }
 
     /// Hard-links a file into `other`.
-    pub(super) fn link_to(&self, other: &MemoryDisk, name: &FileName) {
+    pub(crate) fn link_to(&self, other: &MemoryDisk, name: &FileName) {
         let file = self.files().get(name).cloned();
         file.into_iter().for_each(|file| drop(other.files().insert(name.clone(), file)));
     }
 
     /// Returns the contents of all files.
-    pub(super) fn contents(&self) -> BTreeMap<FileName, Vec<u8>> {
+    pub(crate) fn contents(&self) -> BTreeMap<FileName, Vec<u8>> {
         self.files().iter().map(|(name, file)| (name.clone(), locked(file).clone())).collect()
     }
 
     /// Returns the total number of bytes read.
-    pub(super) fn bytes_read(&self) -> u64 {
+    pub(crate) fn bytes_read(&self) -> u64 {
         self.bytes_read.load(Ordering::Relaxed)
     }
 

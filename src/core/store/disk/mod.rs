@@ -1,5 +1,9 @@
 //! The file system interface of the store.
 
+pub(crate) mod files;
+#[cfg(test)]
+pub(crate) mod memory;
+
 use std::fmt;
 
 /// The name of a file in the data directory. Contains only letters, digits, `-` and `.`, and is never derived from a
@@ -36,6 +40,18 @@ pub struct DiskError {
     pub file: String,
     /// The error message from the operating system.
     pub detail: String,
+}
+
+impl DiskError {
+    /// Returns whether the call failed without effect because disk space or file descriptors ran out.
+    pub(crate) fn is_exhaustion(&self) -> bool {
+        matches!(self.kind, DiskErrorKind::Full | DiskErrorKind::TooManyOpenFiles)
+    }
+
+    /// Returns whether this error, from reading a file that should exist, means that its data is lost.
+    pub(crate) fn is_corruption(&self) -> bool {
+        matches!(self.kind, DiskErrorKind::NotFound | DiskErrorKind::Failed)
+    }
 }
 
 /// Blocking access to the files of one directory. Implemented by the runtime and by the simulator.

@@ -1,12 +1,18 @@
 //! The `checkpoint-<sequence>` file: partition metadata and pending hints as of the last sealed record.
 
-use super::claims::PartitionMeta;
+use super::envelope;
+use super::error::OpenError;
+use super::location::Sequence;
+use super::manifest::InitialState;
+use super::meta_state::MetaState;
+use super::names::checkpoint_name;
+use super::partition_meta::PartitionMeta;
 use super::sealed::CheckpointStamp;
-use super::tracker::MetaState;
-use super::{Disk, DiskError, DiskErrorKind, FileName, InitialState, OpenError, Sequence, envelope};
 use crate::base::{Mutation, NodeId, broken};
 use crate::causal::Actor;
 use crate::ring::PartitionId;
+use crate::store::disk::files::remove_if_exists;
+use crate::store::{Disk, DiskError, DiskErrorKind};
 use serde::{Deserialize, Serialize};
 
 const MAGIC: &[u8; 8] = b"DUNLINCP";
@@ -19,7 +25,7 @@ const MAX_CHECKPOINT_BYTES: usize = 1 << 30;
 
 /// The contents of a checkpoint file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Checkpoint {
+pub(crate) struct Checkpoint {
     /// The last record that the checkpoint covers.
     sequence: Sequence,
     /// The actor that the counters belong to.
@@ -30,20 +36,9 @@ pub(super) struct Checkpoint {
     hints: Vec<(Sequence, Vec<NodeId>)>,
 }
 
-/// The file as of a sequence.
-pub(super) fn checkpoint_name(sequence: Sequence) -> FileName {
-    FileName(format!("checkpoint-{:016x}", sequence.0))
-}
-
-/// Is this a checkpoint's name?
-pub(super) fn is_checkpoint(name: &FileName) -> bool {
-    let sequence = name.0.strip_prefix("checkpoint-").and_then(|digits| u64::from_str_radix(digits, 16).ok());
-    sequence.is_some_and(|sequence| checkpoint_name(Sequence(sequence)) == *name)
-}
-
 impl Checkpoint {
     /// Captures `meta_state`, which must be the state just after record `sequence`.
-    pub(super) fn of(meta_state: &MetaState, sequence: Sequence) -> Checkpoint {
+    pub(crate) fn of(meta_state: &MetaState, sequence: Sequence) -> Checkpoint {
         Checkpoint {
             sequence,
             actor: meta_state.actor,
@@ -53,7 +48,7 @@ impl Checkpoint {
     }
 
     /// Returns the stored state. Counters restart at zero if `actor` has changed (unique-dot rule).
-    pub(super) fn meta_state(&self, actor: Actor, initial_state: InitialState) -> MetaState {
+    pub(crate) fn meta_state(&self, actor: Actor, initial_state: InitialState) -> MetaState {
         let mut meta_state = MetaState::new(actor, initial_state);
         meta_state.partitions.extend(self.partitions.iter().cloned());
         if actor != self.actor || broken(Mutation::CounterReuse) {
@@ -64,7 +59,7 @@ impl Checkpoint {
     }
 
     /// Writes and syncs the file. The caller must sync the directory.
-    pub(super) fn write<D: Disk>(&self, disk: &D) -> Result<CheckpointStamp, DiskError> {
+    pub(crate) fn write<D: Disk>(&self, disk: &D) -> Result<CheckpointStamp, DiskError> {
         let payload = rmp_serde::to_vec(self).expect("a checkpoint is always serializable");
         let bytes = envelope::encode(MAGIC, FORMAT, &payload);
         let name = checkpoint_name(self.sequence);
@@ -77,7 +72,7 @@ impl Checkpoint {
     }
 
     /// Reads the checkpoint identified by `stamp`. Returns `None` if the file is missing, corrupt or does not match.
-    pub(super) fn read<D: Disk>(disk: &D, stamp: CheckpointStamp) -> Result<Option<Checkpoint>, OpenError> {
+    pub(crate) fn read<D: Disk>(disk: &D, stamp: CheckpointStamp) -> Result<Option<Checkpoint>, OpenError> {
         let name = checkpoint_name(stamp.sequence);
         let bytes = match disk.open(&name).and_then(|file| disk.read_at(&file, 0, MAX_CHECKPOINT_BYTES)) {
             Ok(bytes) => bytes,
@@ -93,19 +88,11 @@ impl Checkpoint {
     }
 }
 
-/// Removes a file that need not be there.
-pub(super) fn remove_if_exists<D: Disk>(disk: &D, name: &FileName) -> Result<(), DiskError> {
-    match disk.remove(name) {
-        Err(error) if error.kind != DiskErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::causal::{Dot, DotSet};
-    use crate::store::memory::MemoryDisk;
+    use crate::store::MemoryDisk;
 
     fn checkpoint() -> Checkpoint {
         let mut meta_state = MetaState::new(Actor(7), InitialState::Complete);
@@ -138,13 +125,5 @@ mod tests {
         let allocated =
             |actor| checkpoint().meta_state(Actor(actor), InitialState::Complete).partitions[&PartitionId(5)].allocated;
         assert_eq!((allocated(7), allocated(8)), (3, 0));
-    }
-
-    #[test]
-    fn only_a_checkpoint_s_exact_name_is_one() {
-        assert!(is_checkpoint(&checkpoint_name(Sequence(0xab))));
-        for name in ["checkpoint-ab", "checkpoint-00000000000000AB", "checkpoint-", "identity"] {
-            assert!(!is_checkpoint(&FileName(name.into())), "{name}");
-        }
     }
 }

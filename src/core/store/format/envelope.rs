@@ -1,25 +1,25 @@
 //! The container format of small files that are read and replaced whole: magic, format version, length, checksum,
 //! payload.
 
-use super::frame::u32_at;
+use super::bytes::u32_at;
 
 /// Size of the header that precedes the payload.
-pub(super) const ENVELOPE_BYTES: usize = 20;
+pub(crate) const ENVELOPE_BYTES: usize = 20;
 
 /// Offset of the checksum, which covers the preceding header bytes and the payload.
 const CHECKSUM_AT: usize = 16;
 
 /// The contents of a file with a valid checksum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Envelope<'a> {
-    pub(super) format: u32,
+pub(crate) struct Envelope<'a> {
+    pub(crate) format: u32,
     /// The file's checksum. Distinguishes it from other valid files of the same name.
-    pub(super) checksum: u32,
-    pub(super) payload: &'a [u8],
+    pub(crate) checksum: u32,
+    pub(crate) payload: &'a [u8],
 }
 
 /// Wraps `payload`, which must be shorter than 4 GiB, in an envelope.
-pub(super) fn encode(magic: &[u8; 8], format: u32, payload: &[u8]) -> Vec<u8> {
+pub(crate) fn encode(magic: &[u8; 8], format: u32, payload: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(ENVELOPE_BYTES + payload.len());
     bytes.extend(magic);
     bytes.extend(format.to_le_bytes());
@@ -31,7 +31,7 @@ pub(super) fn encode(magic: &[u8; 8], format: u32, payload: &[u8]) -> Vec<u8> {
 }
 
 /// Verifies and parses an envelope. Returns `None` if it is corrupt or has a different magic number.
-pub(super) fn decode<'a>(magic: &[u8; 8], bytes: &'a [u8]) -> Option<Envelope<'a>> {
+pub(crate) fn decode<'a>(magic: &[u8; 8], bytes: &'a [u8]) -> Option<Envelope<'a>> {
     let (header, payload) = bytes.split_at_checked(ENVELOPE_BYTES)?;
     let checksum = crc32c::crc32c_append(crc32c::crc32c(header.get(..CHECKSUM_AT)?), payload);
     let intact = header.starts_with(magic)

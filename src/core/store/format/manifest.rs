@@ -1,9 +1,12 @@
 //! The manifest: the store's actor, its live files, and how much of the log is known to be durable.
 
+use super::envelope;
+use super::location::Sequence;
+use super::names::{manifest_name, new_manifest_name};
 use super::sealed::SealedLog;
-use super::{Disk, DiskError, DiskErrorKind, FileName, Sequence, envelope};
-use crate::base::{Mutation, broken};
-use crate::causal::Actor;
+use crate::causal::{Actor, Intervals};
+use crate::store::disk::files::{remove_if_exists, sync_directory};
+use crate::store::{Disk, DiskError, DiskErrorKind};
 use serde::{Deserialize, Serialize};
 
 const MAGIC: &[u8; 8] = b"DUNLINID";
@@ -25,7 +28,7 @@ const FORMAT_WITHOUT_SEALED: u32 = 1;
 const MAX_MANIFEST_BYTES: usize = 16 << 20;
 
 /// The directory id stored in the manifest of a backup.
-pub(super) const BACKUP: u64 = 0;
+pub(crate) const BACKUP: u64 = 0;
 
 /// The point at which an append is acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,7 +50,7 @@ pub enum InitialState {
 
 /// Whether the last process closed the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Shutdown {
+pub(crate) enum Shutdown {
     /// The log is still open, or the process crashed.
     Open,
     /// The log was synced and closed.
@@ -56,69 +59,39 @@ pub(super) enum Shutdown {
 
 /// The contents of the manifest file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Manifest {
-    pub(super) actor: Actor,
+pub(crate) struct Manifest {
+    pub(crate) actor: Actor,
     /// The [`Disk::directory_id`] of the data directory, or [`BACKUP`].
-    pub(super) directory: u64,
+    pub(crate) directory: u64,
     /// Hash of the kernel boot id when the store was last opened.
-    pub(super) boot: u64,
-    pub(super) shutdown: Shutdown,
+    pub(crate) boot: u64,
+    pub(crate) shutdown: Shutdown,
     /// The state of partitions that have no record yet.
-    pub(super) initial_state: InitialState,
-    pub(super) durability: Durability,
+    pub(crate) initial_state: InitialState,
+    pub(crate) durability: Durability,
     /// All records up to this one were durable when the manifest was written.
-    pub(super) durable: Sequence,
+    pub(crate) durable: Sequence,
     /// The newest segment that may hold acknowledged records, or 0.
-    pub(super) newest: u32,
+    pub(crate) newest: u32,
     /// Inclusive ranges of sequence numbers that an earlier recovery recorded as lost.
-    pub(super) lost: Vec<(u64, u64)>,
+    pub(crate) lost: Vec<(u64, u64)>,
     /// The sealed segments, which recovery does not scan.
     #[serde(default)]
-    pub(super) sealed: SealedLog,
+    pub(crate) sealed: SealedLog,
 }
 
 /// The result of reading the manifest.
 #[derive(Debug)]
-pub(super) enum ManifestState {
+pub(crate) enum ManifestState {
     Absent,
     Corrupt,
     UnknownFormat(u32),
     Known(Box<Manifest>),
 }
 
-/// The identity's file.
-pub(super) fn manifest_name() -> FileName {
-    FileName("identity".into())
-}
-
-/// The identity while it is being written.
-pub(super) fn new_manifest_name() -> FileName {
-    FileName("identity.new".into())
-}
-
-/// Present while damage is being dealt with, and after a failed write or sync (PROTOCOL R17).
-pub(super) fn poison_marker_name() -> FileName {
-    FileName("poisoned".into())
-}
-
-/// Present after a record could not be verified: the next opening verifies all of them.
-pub(super) fn verify_marker_name() -> FileName {
-    FileName("doubted".into())
-}
-
-/// Present in a backup until it is whole.
-pub(super) fn unfinished_backup_name() -> FileName {
-    FileName("backup-unfinished".into())
-}
-
-/// Put by the operator's `init` into the directory of a new cluster's node.
-pub(super) fn genesis_name() -> FileName {
-    FileName("genesis".into())
-}
-
 impl Manifest {
     /// Reads the manifest. Only I/O failures are returned as errors.
-    pub(super) fn read<D: Disk>(disk: &D) -> Result<ManifestState, DiskError> {
+    pub(crate) fn read<D: Disk>(disk: &D) -> Result<ManifestState, DiskError> {
         let file = match disk.open(&manifest_name()) {
             Ok(file) => file,
             Err(error) if error.kind == DiskErrorKind::NotFound => return Ok(ManifestState::Absent),
@@ -128,11 +101,8 @@ impl Manifest {
     }
 
     /// Atomically and durably replaces the manifest. After a `Full` error the old manifest is still in place.
-    pub(super) fn replace<D: Disk>(&self, disk: &D) -> Result<(), DiskError> {
-        match disk.remove(&new_manifest_name()) {
-            Err(error) if error.kind != DiskErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
+    pub(crate) fn replace<D: Disk>(&self, disk: &D) -> Result<(), DiskError> {
+        remove_if_exists(disk, &new_manifest_name())?;
         let file = disk.create(&new_manifest_name())?;
         disk.write_at(&file, 0, &self.encode())?;
         disk.sync(&file)?;
@@ -140,6 +110,13 @@ impl Manifest {
         // Some file systems report a full disk only here. Either manifest may survive a crash now, so this must not be
         // reported as `Full`.
         sync_directory(disk).map_err(|error| DiskError { kind: DiskErrorKind::Failed, ..error })
+    }
+
+    /// Returns the sequence numbers recorded as lost.
+    pub(crate) fn lost_sequences(&self) -> Intervals {
+        let mut lost = Intervals::default();
+        self.lost.iter().for_each(|(from, to)| lost.insert_range(*from, *to));
+        lost
     }
 
     fn encode(&self) -> Vec<u8> {
@@ -159,27 +136,11 @@ impl Manifest {
     }
 }
 
-/// Makes names durable.
-pub(super) fn sync_directory<D: Disk>(disk: &D) -> Result<(), DiskError> {
-    if broken(Mutation::SkipDirectorySync) {
-        return Ok(());
-    }
-    disk.sync_dir()
-}
-
-/// Makes an empty file whose name alone says something; durable when this returns.
-pub(super) fn put_marker<D: Disk>(disk: &D, name: &FileName) -> Result<(), DiskError> {
-    if disk.open(name).is_err() {
-        disk.create(name)?;
-    }
-    sync_directory(disk)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::memory::MemoryDisk;
-    use crate::store::sealed::{CheckpointStamp, KeyFileStamp, SealedSegment};
+    use crate::store::MemoryDisk;
+    use crate::store::format::sealed::{CheckpointStamp, KeyFileStamp, SealedSegment};
 
     fn manifest() -> Manifest {
         Manifest {

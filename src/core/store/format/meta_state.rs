@@ -1,7 +1,9 @@
 //! The store's state apart from its keys, and the changes that segments make to it.
 
-use super::claims::PartitionMeta;
-use super::{Body, InitialState, Record, Sequence};
+use super::location::Sequence;
+use super::manifest::InitialState;
+use super::partition_meta::PartitionMeta;
+use super::record::{Body, Record};
 use crate::base::{Mutation, NodeId, broken};
 use crate::causal::{Actor, DotSet};
 use crate::ring::PartitionId;
@@ -9,21 +11,21 @@ use std::collections::BTreeMap;
 
 /// Partition metadata and pending hints as of one sequence number.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct MetaState {
+pub(crate) struct MetaState {
     /// The actor that the counters belong to.
-    pub(super) actor: Actor,
+    pub(crate) actor: Actor,
     /// The state of a partition before its first record.
-    pub(super) initial_state: InitialState,
+    pub(crate) initial_state: InitialState,
     /// The partitions that have at least one record.
-    pub(super) partitions: BTreeMap<PartitionId, PartitionMeta>,
+    pub(crate) partitions: BTreeMap<PartitionId, PartitionMeta>,
     /// For each pending hint, the targets that have not acknowledged it. The lists are never empty.
-    pub(super) hints: BTreeMap<Sequence, Vec<NodeId>>,
+    pub(crate) hints: BTreeMap<Sequence, Vec<NodeId>>,
 }
 
 /// The combined effect of consecutive records on a [`MetaState`]. Applying it is equivalent to applying the records one
 /// by one.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(super) struct MetaDelta {
+pub(crate) struct MetaDelta {
     /// The store's actor at the last record. The counters belong to it.
     owner: Option<Actor>,
     partitions: BTreeMap<PartitionId, PartitionDelta>,
@@ -50,24 +52,24 @@ enum Base {
 }
 
 impl MetaState {
-    pub(super) fn new(actor: Actor, initial_state: InitialState) -> Self {
+    pub(crate) fn new(actor: Actor, initial_state: InitialState) -> Self {
         MetaState { actor, initial_state, partitions: BTreeMap::new(), hints: BTreeMap::new() }
     }
 
     /// Switches to a new actor and restarts all counters at zero (unique-dot rule).
-    pub(super) fn rotate_actor(&mut self, actor: Actor) {
+    pub(crate) fn rotate_actor(&mut self, actor: Actor) {
         self.actor = actor;
         self.partitions.values_mut().for_each(|meta| meta.allocated = 0);
     }
 
     /// Returns whether an object record is newer than the last `Drop` of its partition.
-    pub(super) fn keeps(&self, partition: PartitionId, sequence: Sequence) -> bool {
+    pub(crate) fn keeps(&self, partition: PartitionId, sequence: Sequence) -> bool {
         let meta = self.partitions.get(&partition);
         meta.is_none_or(|meta| sequence > meta.dropped) || broken(Mutation::DropForgotten)
     }
 
     /// Applies the changes of the next records.
-    pub(super) fn apply(&mut self, delta: &MetaDelta) {
+    pub(crate) fn apply(&mut self, delta: &MetaDelta) {
         let blank =
             PartitionMeta { complete: self.initial_state == InitialState::Complete, ..PartitionMeta::default() };
         for (partition, PartitionDelta { meta, base }) in &delta.partitions {
@@ -89,13 +91,13 @@ impl MetaState {
 
 impl MetaDelta {
     /// Returns the dropped partitions, each with the sequence number of its last `Drop` record.
-    pub(super) fn dropped(&self) -> impl Iterator<Item = (PartitionId, Sequence)> + '_ {
+    pub(crate) fn dropped(&self) -> impl Iterator<Item = (PartitionId, Sequence)> + '_ {
         let all = self.partitions.iter().map(|(partition, delta)| (*partition, delta.meta.dropped));
         all.filter(|(_, dropped)| *dropped > Sequence(0))
     }
 
     /// Adds a record. Records must arrive in sequence order, and `actor` is the store's current actor.
-    pub(super) fn add_record(&mut self, actor: Actor, sequence: Sequence, record: &Record) {
+    pub(crate) fn add_record(&mut self, actor: Actor, sequence: Sequence, record: &Record) {
         if self.owner.replace(actor).is_some_and(|before| before != actor) {
             self.partitions.values_mut().for_each(|delta| delta.meta.allocated = 0);
         }

@@ -1,23 +1,109 @@
-//! Which files of a data directory are the store's.
+//! The names of all files that the store keeps in a data directory.
 
-use super::FileName;
-use super::checkpoint::is_checkpoint;
-use super::cipher::{keys_name, new_keys_name};
-use super::identity::{
-    genesis_name, manifest_name, new_manifest_name, poison_marker_name, unfinished_backup_name, verify_marker_name,
-};
-use super::key_file::segment_of_key_file;
-use super::segment::{is_quarantine, is_unfinished, segment_of};
+use super::location::Sequence;
+use crate::store::FileName;
 
-/// Is this the name of a file that a store makes or heeds? Others are left alone.
+pub(crate) fn manifest_name() -> FileName {
+    FileName("identity".into())
+}
+
+/// Returns the temporary name of a manifest that is being written.
+pub(crate) fn new_manifest_name() -> FileName {
+    FileName("identity.new".into())
+}
+
+/// Returns the name of the file with the wrapped data keys.
+pub(crate) fn keys_name() -> FileName {
+    FileName("keys".into())
+}
+
+/// Returns the temporary name of a `keys` file that is being written.
+pub(crate) fn new_keys_name() -> FileName {
+    FileName("keys.new".into())
+}
+
+/// Returns the name of the marker that makes recovery reset all clocks. It is created after a failed write or sync
+/// (fsync rule), and exists while recovery repairs corruption.
+pub(crate) fn poison_marker_name() -> FileName {
+    FileName("poisoned".into())
+}
+
+/// Returns the name of the marker that makes recovery verify every record. It is created after a failed read.
+pub(crate) fn verify_marker_name() -> FileName {
+    FileName("doubted".into())
+}
+
+/// Returns the name of the marker that exists in a backup until it is complete.
+pub(crate) fn unfinished_backup_name() -> FileName {
+    FileName("backup-unfinished".into())
+}
+
+/// Returns the name of the marker that identifies the data directory of a newly created cluster.
+pub(crate) fn genesis_name() -> FileName {
+    FileName("genesis".into())
+}
+
+pub(crate) fn segment_name(segment: u32) -> FileName {
+    FileName(format!("segment-{segment:08x}.log"))
+}
+
+/// Returns the temporary name of a preallocated segment or a compaction output. Recovery deletes such files.
+pub(crate) fn unfinished_name(segment: u32) -> FileName {
+    FileName(format!("segment-{segment:08x}.new"))
+}
+
+/// Returns the new name for a segment with an unreadable header. The file is kept only for the operator.
+pub(crate) fn quarantine_name(segment: u32) -> FileName {
+    FileName(format!("damaged-{segment:08x}.log"))
+}
+
+pub(crate) fn key_file_name(segment: u32) -> FileName {
+    FileName(format!("keys-{segment:08x}.idx"))
+}
+
+/// Returns the name of the checkpoint that covers all records up to `sequence`.
+pub(crate) fn checkpoint_name(sequence: Sequence) -> FileName {
+    FileName(format!("checkpoint-{:016x}", sequence.0))
+}
+
+/// Returns the segment number if `name` is a segment file.
+pub(crate) fn segment_of(name: &FileName) -> Option<u32> {
+    number_in(name, segment_name)
+}
+
+/// Returns the segment number if `name` is a key file.
+pub(crate) fn segment_of_key_file(name: &FileName) -> Option<u32> {
+    number_in(name, key_file_name)
+}
+
+pub(crate) fn is_unfinished(name: &FileName) -> bool {
+    number_in(name, unfinished_name).is_some()
+}
+
+pub(crate) fn is_quarantine(name: &FileName) -> bool {
+    number_in(name, quarantine_name).is_some()
+}
+
+pub(crate) fn is_checkpoint(name: &FileName) -> bool {
+    number_in(name, |sequence| checkpoint_name(Sequence(sequence))).is_some()
+}
+
+/// Returns the number for which `name_of` produces exactly `name`.
+fn number_in<N: Copy + TryFrom<u64>>(name: &FileName, name_of: impl Fn(N) -> FileName) -> Option<N> {
+    let digits = name.0.split(['-', '.']).nth(1)?;
+    let number = N::try_from(u64::from_str_radix(digits, 16).ok()?).ok()?;
+    (name_of(number) == *name).then_some(number)
+}
+
+/// Returns whether the store creates or reads a file of this name. The store ignores all other files.
 pub fn is_store_file(name: &FileName) -> bool {
     let markers = [genesis_name(), unfinished_backup_name()];
     let own = [manifest_name(), new_manifest_name(), keys_name(), new_keys_name()];
     own.contains(name) || markers.contains(name) || is_unfinished(name) || is_evidence_of_log(name)
 }
 
-/// Is this a file that exists only once a log was begun? A directory with one is not new, whatever else it has lost.
-pub(super) fn is_evidence_of_log(name: &FileName) -> bool {
+/// Returns whether this file can exist only after a log was started. A directory that has one is never new.
+pub(crate) fn is_evidence_of_log(name: &FileName) -> bool {
     [poison_marker_name(), verify_marker_name()].contains(name)
         || segment_of(name).is_some()
         || segment_of_key_file(name).is_some()
@@ -28,13 +114,13 @@ pub(super) fn is_evidence_of_log(name: &FileName) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::memory::MemoryDisk;
-    use crate::store::segment::{quarantine_name, unfinished_name};
-    use crate::store::{CodecOptions, Disk, Durability, Encryption, InitialState, OpenOptions, SecretKey, open};
+    use crate::store::{
+        CodecOptions, Disk, Durability, Encryption, InitialState, MemoryDisk, OpenOptions, SecretKey, open,
+    };
     use std::sync::Arc;
 
     #[test]
-    fn every_file_that_a_store_makes_is_its_own_and_no_other() {
+    fn recognizes_exactly_the_files_that_a_store_creates() {
         let disk = Arc::new(MemoryDisk::default());
         let secret = SecretKey::new([1; 32]);
         let encryption = Encryption { master_keys: vec![secret.clone()], fresh_data_key: secret };
@@ -53,12 +139,41 @@ mod tests {
         log.run_jobs().unwrap();
         let names = disk.list().unwrap();
         let has = |part: &str| names.iter().any(|name| name.0.contains(part));
-        assert!(["identity", ".log", ".idx", "checkpoint-"].into_iter().all(has), "{names:?}");
-        assert!(names.contains(&keys_name()), "{names:?}");
+        assert!([".log", ".idx", "checkpoint-"].into_iter().all(has), "{names:?}");
+        assert!(names.contains(&manifest_name()) && names.contains(&keys_name()), "{names:?}");
         assert_eq!(names.iter().find(|name| !is_store_file(name)), None);
         assert!(is_store_file(&quarantine_name(7)) && is_store_file(&unfinished_name(7)));
         assert!(is_store_file(&new_keys_name()));
-        for name in ["segment-00000001.log.bak", "identity~", "layout.json", "checkpoint", "damaged-7.log"] {
+    }
+
+    #[test]
+    fn numbered_names_must_match_exactly() {
+        assert_eq!(segment_of(&segment_name(0xab)), Some(0xab));
+        assert_eq!(segment_of_key_file(&key_file_name(0xab)), Some(0xab));
+        assert!(is_unfinished(&unfinished_name(0xab)) && is_checkpoint(&checkpoint_name(Sequence(0xab))));
+        assert!(!is_unfinished(&segment_name(0xab)) && !is_unfinished(&new_manifest_name()));
+        assert_eq!((segment_of(&manifest_name()), segment_of_key_file(&manifest_name())), (None, None));
+        assert!(!is_checkpoint(&manifest_name()));
+        for name in [
+            "segment-ab.log",
+            "segment-000000AB.log",
+            "segment-+00000ab.log",
+            "segment-000000ab.tmp",
+            "segment-00000001.log.bak",
+            "segment-ab.new",
+            "segment-000000AB.new",
+            "keys-ab.idx",
+            "keys-000000AB.idx",
+            "keys-+00000ab.idx",
+            "keys-000000ab.new",
+            "checkpoint",
+            "checkpoint-",
+            "checkpoint-ab",
+            "checkpoint-00000000000000AB",
+            "damaged-7.log",
+            "identity~",
+            "layout.json",
+        ] {
             assert!(!is_store_file(&FileName(name.into())), "{name}");
         }
     }

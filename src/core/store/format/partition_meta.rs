@@ -1,27 +1,28 @@
 //! Per-partition metadata, and how each record changes it.
 
-use super::{Body, HintBody, Sequence};
+use super::location::Sequence;
+use super::record::{Body, HintBody};
 use crate::base::{Mutation, broken};
 use crate::causal::{Actor, DotSet};
 use serde::{Deserialize, Serialize};
 
 /// The state of a partition apart from its keys.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(super) struct PartitionMeta {
+pub(crate) struct PartitionMeta {
     /// The dots of all writes that the log reflects.
-    pub(super) clock: DotSet,
+    pub(crate) clock: DotSet,
     /// The highest counter that the store's actor has allocated in this partition.
-    pub(super) allocated: u64,
+    pub(crate) allocated: u64,
     /// Whether this replica may count toward read quorums and coordinate requests.
-    pub(super) complete: bool,
+    pub(crate) complete: bool,
     /// Sequence number of the partition's last `Drop` record, or 0. Earlier object records are obsolete.
     #[serde(default)]
-    pub(super) dropped: Sequence,
+    pub(crate) dropped: Sequence,
 }
 
 impl PartitionMeta {
     /// Applies one record. Its counter is ignored unless it belongs to `actor`.
-    pub(super) fn apply(&mut self, actor: Actor, body: &Body) {
+    pub(crate) fn apply(&mut self, actor: Actor, body: &Body) {
         let counter = if is_own(actor, body) { counter(body) } else { 0 };
         apply_record(&mut self.clock, &mut self.allocated, &mut self.complete, body, counter);
     }
@@ -29,7 +30,7 @@ impl PartitionMeta {
 
 /// Applies a record to a partition's clock, counter and completeness. Shared by the in-memory tables, the checkpoint
 /// and recovery, so that they cannot diverge.
-pub(super) fn apply_record(clock: &mut DotSet, allocated: &mut u64, complete: &mut bool, body: &Body, counter: u64) {
+pub(crate) fn apply_record(clock: &mut DotSet, allocated: &mut u64, complete: &mut bool, body: &Body, counter: u64) {
     *allocated = counter.max(*allocated);
     match body {
         Body::Object { dots, .. } | Body::Join { dots } | Body::Void { dots, .. } => clock.union(dots),
@@ -44,7 +45,7 @@ pub(super) fn apply_record(clock: &mut DotSet, allocated: &mut u64, complete: &m
 }
 
 /// Returns the local counter stored in a record, or 0 if it has none.
-pub(super) fn counter(body: &Body) -> u64 {
+pub(crate) fn counter(body: &Body) -> u64 {
     match body {
         Body::Object { allocated, .. } | Body::Hint(HintBody { allocated, .. }) => allocated.unwrap_or(0),
         Body::Void { allocated, .. } => *allocated,

@@ -1,6 +1,6 @@
 //! Log records. Every change to a replica's durable state is one of these.
 
-use super::Sequence;
+use super::location::Sequence;
 use crate::base::{Key, NodeId};
 use crate::causal::{DotSet, Filled, Object};
 use crate::ring::PartitionId;
@@ -89,7 +89,7 @@ impl Body {
     }
 
     /// Returns the key of an object or hint record.
-    pub(super) fn key(&self) -> Option<&Key> {
+    pub(crate) fn key(&self) -> Option<&Key> {
         match self {
             Body::Object { key, .. } => Some(key),
             Body::Hint(hint) => Some(&hint.key),

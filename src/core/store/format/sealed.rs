@@ -1,66 +1,66 @@
 //! The manifest's description of the sealed segments.
 
-use super::Sequence;
+use super::location::Sequence;
 use crate::causal::Intervals;
 use serde::{Deserialize, Serialize};
 
 /// The sealed part of the log, which recovery loads from key files and the checkpoint without scanning.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(super) struct SealedLog {
+pub(crate) struct SealedLog {
     /// Every record up to this one is in a sealed segment, was removed by compaction or is lost.
-    pub(super) through: Sequence,
+    pub(crate) through: Sequence,
     /// The lowest number that an unsealed segment can have.
-    pub(super) first_tail: u32,
+    pub(crate) first_tail: u32,
     /// Sorted by segment number.
-    pub(super) segments: Vec<SealedSegment>,
+    pub(crate) segments: Vec<SealedSegment>,
     /// `None` until the first segment is sealed.
-    pub(super) checkpoint: Option<CheckpointStamp>,
+    pub(crate) checkpoint: Option<CheckpointStamp>,
 }
 
 /// An immutable segment with a key file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct SealedSegment {
-    pub(super) segment: u32,
-    pub(super) generation: u64,
+pub(crate) struct SealedSegment {
+    pub(crate) segment: u32,
+    pub(crate) generation: u64,
     /// The end offset of the last valid record.
-    pub(super) end: u32,
+    pub(crate) end: u32,
     /// The lowest and highest sequence number, or `None` if there is no valid record.
-    pub(super) sequences: Option<(Sequence, Sequence)>,
+    pub(crate) sequences: Option<(Sequence, Sequence)>,
     /// The number of valid records.
-    pub(super) records: u64,
+    pub(crate) records: u64,
     /// The total size of the valid records' frames.
-    pub(super) bytes: u64,
-    pub(super) key_file: KeyFileStamp,
+    pub(crate) bytes: u64,
+    pub(crate) key_file: KeyFileStamp,
     /// The data key of the segment and its key file, or 0 if they are not encrypted.
     #[serde(default)]
-    pub(super) data_key: u8,
+    pub(crate) data_key: u8,
 }
 
 /// A fingerprint that identifies a segment's key file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct KeyFileStamp {
-    pub(super) entries: u64,
-    pub(super) bytes: u64,
-    pub(super) checksum: u32,
+pub(crate) struct KeyFileStamp {
+    pub(crate) entries: u64,
+    pub(crate) bytes: u64,
+    pub(crate) checksum: u32,
 }
 
 /// A fingerprint that identifies the current checkpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct CheckpointStamp {
+pub(crate) struct CheckpointStamp {
     /// The last record that the checkpoint covers. Part of its file name.
-    pub(super) sequence: Sequence,
-    pub(super) checksum: u32,
+    pub(crate) sequence: Sequence,
+    pub(crate) checksum: u32,
 }
 
 impl SealedLog {
     /// Returns the entry for `segment`.
-    pub(super) fn get(&self, segment: u32) -> Option<&SealedSegment> {
+    pub(crate) fn get(&self, segment: u32) -> Option<&SealedSegment> {
         let at = self.segments.binary_search_by_key(&segment, |sealed| sealed.segment).ok()?;
         self.segments.get(at)
     }
 
     /// Adds or replaces a segment's entry.
-    pub(super) fn put(&mut self, sealed: SealedSegment) {
+    pub(crate) fn put(&mut self, sealed: SealedSegment) {
         match self.segments.binary_search_by_key(&sealed.segment, |other| other.segment) {
             Ok(at) => {
                 if let Some(entry) = self.segments.get_mut(at) {
@@ -73,7 +73,7 @@ impl SealedLog {
 
     /// Returns the part of a segment's sequence range that no other segment's range covers. Ranges can overlap after
     /// compaction.
-    pub(super) fn only_in(&self, sealed: &SealedSegment) -> Intervals {
+    pub(crate) fn only_in(&self, sealed: &SealedSegment) -> Intervals {
         let others = self.segments.iter().filter(|other| other.segment != sealed.segment);
         let mut elsewhere = Intervals::default();
         others.filter_map(|other| other.sequences).for_each(|(from, to)| elsewhere.insert_range(from.0, to.0));

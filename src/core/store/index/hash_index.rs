@@ -1,7 +1,7 @@
 //! A compact in-memory hash index from key hashes to record locations.
 
-use super::RecordLocation;
 use super::slot::{KEPT_BITS, Slot};
+use crate::store::RecordLocation;
 
 /// Load factor in percent above which the table grows, to keep probe sequences short.
 const MAX_LOAD_PERCENT: usize = 85;

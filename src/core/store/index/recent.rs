@@ -37,7 +37,7 @@ impl RecentDots {
     /// Prefetches both ends of the buffer, which the next insertion modifies, into the CPU cache.
     pub fn prefetch(&self) {
         let counter = |(dot, _): &(Dot, Key)| dot.counter;
-        std::hint::black_box((self.dots.front().map(counter), self.dots.decoded().map(counter)));
+        std::hint::black_box((self.dots.front().map(counter), self.dots.back().map(counter)));
     }
 
     /// Adds the newest dot, evicting the oldest if the buffer is full.

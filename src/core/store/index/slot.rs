@@ -1,7 +1,7 @@
 //! An index slot: a record location and part of the key's hash, packed into 12 bytes.
 
-use super::RecordLocation;
-use super::frame::FRAME_ALIGNMENT;
+use crate::store::RecordLocation;
+use crate::store::format::limits::FRAME_ALIGNMENT;
 
 /// Number of hash bits stored per slot. A lookup of an absent key causes a needless read with probability (keys in the
 /// partition) / 2^28, or 1 in 13,000 at 20,000 keys.
@@ -93,7 +93,7 @@ fn longest_of(class: u32) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::frame::MAX_FRAME_BYTES;
+    use crate::store::format::limits::MAX_FRAME_BYTES;
     use proptest::prelude::*;
 
     #[test]

@@ -1,9 +1,11 @@
 //! The in-memory state of one partition.
 
-use super::claims::{self, PartitionMeta};
-use super::{Body, Index, RecentDots, Record, RecordLocation};
+use super::hash_index::Index;
+use super::recent::RecentDots;
 use crate::base::Key;
 use crate::causal::{Actor, Dot, DotSet, Object, entry_hash};
+use crate::store::format::partition_meta::{self, PartitionMeta};
+use crate::store::{Body, Record, RecordLocation};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeBounds;
 use std::sync::Arc;
@@ -65,8 +67,8 @@ impl PartitionTable {
     /// Applies one durable record. For an object, `before` is the key's previous index entry and the new entry is
     /// returned. A hint changes only the counter.
     pub fn apply(&mut self, record: &Record, location: RecordLocation, before: &PreviousEntry) -> PreviousEntry {
-        let counter = claims::counter(&record.body);
-        claims::apply_record(&mut self.clock, &mut self.allocated, &mut self.complete, &record.body, counter);
+        let counter = partition_meta::counter(&record.body);
+        partition_meta::apply_record(&mut self.clock, &mut self.allocated, &mut self.complete, &record.body, counter);
         match &record.body {
             Body::Object { key, object, dots, .. } => {
                 self.remember(key, dots);
@@ -93,19 +95,19 @@ impl PartitionTable {
     }
 
     /// Sets the recovered clock, counter and completeness. Must be called before residual contexts are restored.
-    pub(super) fn set_meta(&mut self, meta: PartitionMeta) {
+    pub(crate) fn set_meta(&mut self, meta: PartitionMeta) {
         PartitionMeta { clock: self.clock, allocated: self.allocated, complete: self.complete, .. } = meta;
     }
 
     /// Adds a live key from a key file. The key must not be in the index yet.
-    pub(super) fn restore(&mut self, key_hash: u64, location: RecordLocation, entry_hash: u64) {
+    pub(crate) fn restore(&mut self, key_hash: u64, location: RecordLocation, entry_hash: u64) {
         self.index.insert(key_hash, location);
         self.hash ^= entry_hash;
     }
 
     /// Restores a key's residual context once the clock is set. `before` is the entry that [`PartitionTable::restore`]
     /// added, if any.
-    pub(super) fn restore_residual(
+    pub(crate) fn restore_residual(
         &mut self,
         key: &Key,
         location: RecordLocation,
@@ -189,12 +191,12 @@ impl PartitionTable {
     }
 
     /// Adds `dots` as the oldest recent dots, if there is room.
-    pub(super) fn add_oldest(&mut self, key: &Key, dots: &DotSet) {
+    pub(crate) fn remember_oldest(&mut self, key: &Key, dots: &DotSet) {
         dots.dots().for_each(|dot| self.recent.add_oldest(dot, key));
     }
 
     /// Clears the recent dots.
-    pub(super) fn clear_recent(&mut self) {
+    pub(crate) fn clear_recent(&mut self) {
         self.recent = RecentDots::default();
     }
 

@@ -1,29 +1,28 @@
 //! Read-only consistency check of the manifest, key files, checkpoint and records against each other.
 
-use super::cipher::SegmentKey;
-use super::codec::Codec;
-use super::compaction::may_be_indexed;
-use super::inspect::RecordCounts;
-use super::key_file::{EntryKind, KeyCursor, KeyEntry, KeyFile, KeyRun, Merge};
-use super::mend::{DecodedSegment, SealedFrames, key_file_is_intact};
-use super::reader::OpenSegment;
-use super::scan::{FrameRef, Window};
-use super::sealed::SealedSegment;
-use super::segment::{Origin, SEGMENT_HEADER_BYTES, SegmentHeader, segment_name};
-use super::setback::RecoveryError;
-use super::survey::DirectoryScan;
-use super::tail::TailSegment;
-use super::tracker::MetaState;
-use super::verdict::RecoveryPlan;
-use super::{Body, Disk, Finding, FindingKind, InitialState, OpenError, Reader, Sequence};
+use super::RecordCounts;
 use crate::base::Key;
 use crate::causal::{Actor, Dot};
 use crate::ring::PartitionId;
+use crate::store::cipher::SegmentKey;
+use crate::store::codec::Codec;
+use crate::store::format::meta_state::MetaState;
+use crate::store::format::names::segment_name;
+use crate::store::format::sealed::SealedSegment;
+use crate::store::key_file::{EntryKind, KeyCursor, KeyEntry, KeyFile, KeyFileError, KeyRun, Merge};
+use crate::store::recovery::directory_scan::DirectoryScan;
+use crate::store::recovery::plan::RecoveryPlan;
+use crate::store::scrub::verify::{DecodedSegment, SealedFrames, key_file_is_intact};
+use crate::store::segment::header::{Origin, SEGMENT_HEADER_BYTES, SegmentHeader};
+use crate::store::segment::reader::OpenSegment;
+use crate::store::segment::scan::{FrameRef, Window};
+use crate::store::segment::tail::TailSegment;
+use crate::store::{Body, Disk, Finding, FindingKind, InitialState, OpenError, Reader, Sequence};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Maximum number of inconsistencies reported.
-pub(super) const MAX_INCONSISTENCIES: usize = 100;
+pub(crate) const MAX_INCONSISTENCIES: usize = 100;
 
 /// A disagreement between two parts of a data directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -76,15 +75,15 @@ pub enum Inconsistency {
 }
 
 /// The state and results of a consistency check.
-pub(super) struct Audit<'a, D: Disk> {
+pub(crate) struct Audit<'a, D: Disk> {
     disk: &'a Arc<D>,
     reader: Reader<D>,
     plan: &'a RecoveryPlan,
-    pub(super) contents: RecordCounts,
-    pub(super) findings: Vec<Finding>,
-    pub(super) inconsistencies: Vec<Inconsistency>,
+    pub(crate) contents: RecordCounts,
+    pub(crate) findings: Vec<Finding>,
+    pub(crate) inconsistencies: Vec<Inconsistency>,
     /// Bytes of current records per segment. `None` unless all keys could be read.
-    pub(super) current_bytes: Option<BTreeMap<u32, u64>>,
+    pub(crate) current_bytes: Option<BTreeMap<u32, u64>>,
     tails: Vec<TailSegment>,
     /// The state obtained by replaying the sealed records, for comparison with the checkpoint. `None` if some records
     /// are unavailable, for example after compaction.
@@ -93,20 +92,20 @@ pub(super) struct Audit<'a, D: Disk> {
 
 /// The store's actor and the initial state of its partitions.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Owner {
-    pub(super) actor: Actor,
-    pub(super) initial_state: InitialState,
+pub(crate) struct Owner {
+    pub(crate) actor: Actor,
+    pub(crate) initial_state: InitialState,
 }
 
 impl Owner {
     /// Used when the manifest is unreadable. No stored counter belongs to this actor.
-    pub(super) const UNKNOWN: Owner = Owner { actor: Actor(0), initial_state: InitialState::Filling };
+    pub(crate) const UNKNOWN: Owner = Owner { actor: Actor(0), initial_state: InitialState::Filling };
 }
 
 impl<'a, D: Disk> Audit<'a, D> {
     /// Reads and checks every valid record. For segments whose data key `codec` lacks, checks only the unencrypted
     /// parts.
-    pub(super) fn of(
+    pub(crate) fn of(
         disk: &'a Arc<D>,
         codec: Arc<Codec>,
         dir_scan: &DirectoryScan,
@@ -201,7 +200,7 @@ impl<'a, D: Disk> Audit<'a, D> {
         let segment = sealed.segment;
         let mut entries = self.key_file(sealed)?.iter_from(&[]);
         let mut records = run.entries::<D>();
-        let mut next = (entries.next().map_err(unreadable)?, records.next());
+        let mut next = (entries.next().map_err(KeyFileError::into_open_error)?, records.next());
         loop {
             let unmatched = match &next {
                 (None, None) => return Ok(()),
@@ -222,7 +221,7 @@ impl<'a, D: Disk> Audit<'a, D> {
                 self.report(Inconsistency::MissingKeyFileEntry { segment, offset, key });
             }
             if unmatched != Unmatched::Record {
-                next.0 = entries.next().map_err(unreadable)?;
+                next.0 = entries.next().map_err(KeyFileError::into_open_error)?;
             }
             if unmatched != Unmatched::Entry {
                 next.1 = records.next();
@@ -232,7 +231,8 @@ impl<'a, D: Disk> Audit<'a, D> {
 
     fn key_file(&self, sealed: &SealedSegment) -> Result<KeyFile<D>, OpenError> {
         let segment_key = self.segment_key(sealed.data_key);
-        KeyFile::open(self.disk.clone(), sealed.segment, sealed.generation, segment_key).map_err(unreadable)
+        KeyFile::open(self.disk.clone(), sealed.segment, sealed.generation, segment_key)
+            .map_err(KeyFileError::into_open_error)
     }
 
     fn segment_key(&self, data_key: u8) -> SegmentKey {
@@ -290,7 +290,7 @@ impl<'a, D: Disk> Audit<'a, D> {
         let mut accepted = self.plan.accepted.clone();
         // Records in a compacted segment are not in sequence order, so read by location. Otherwise keep sequence order,
         // even where an original replaces its corrupt copy.
-        if dir_scan.sparse_through() > Sequence(0) {
+        if dir_scan.compacted_through() > Sequence(0) {
             accepted.sort_by_key(|frame_ref| frame_ref.location);
         }
         for run in accepted.chunk_by(|a, b| a.location.segment == b.location.segment) {
@@ -322,14 +322,14 @@ impl<'a, D: Disk> Audit<'a, D> {
     fn check_current_records(&mut self, meta_state: &MetaState) -> Result<(), OpenError> {
         let (mut bytes, mut live) = (BTreeMap::new(), BTreeMap::<u32, Vec<FrameRef>>::new());
         let mut hints: BTreeSet<Sequence> = meta_state.hints.keys().copied().collect();
-        let mut merge = Merge::new(self.sources()?).map_err(unreadable)?;
+        let mut merge = Merge::new(self.sources()?).map_err(KeyFileError::into_open_error)?;
         let mut newest: Option<(Key, BTreeSet<PartitionId>)> = None;
-        while let Some((segment, entry)) = merge.next().map_err(unreadable)? {
+        while let Some((segment, entry)) = merge.next().map_err(KeyFileError::into_open_error)? {
             let current = match entry.kind {
                 EntryKind::Hint => hints.remove(&entry.sequence),
                 kind => {
                     let kept = meta_state.keeps(entry.partition, entry.sequence);
-                    is_first(&mut newest, &entry) && kept && may_be_indexed(kind)
+                    is_first(&mut newest, &entry) && kept && kind.may_be_indexed()
                 }
             };
             if !current {
@@ -337,7 +337,7 @@ impl<'a, D: Disk> Audit<'a, D> {
             }
             *bytes.entry(segment).or_default() += u64::from(entry.length);
             if matches!(entry.kind, EntryKind::Live | EntryKind::LiveWithResidual) {
-                let location = super::RecordLocation { segment, offset: entry.offset, length: entry.length };
+                let location = entry.location(segment);
                 live.entry(segment).or_default().push(FrameRef { sequence: entry.sequence, location });
             }
         }
@@ -414,25 +414,17 @@ fn is_first(newest: &mut Option<(Key, BTreeSet<PartitionId>)>, entry: &KeyEntry)
     }
 }
 
-/// A key file that was sound a moment ago.
-fn unreadable(error: super::key_file::KeyFileError) -> OpenError {
-    match RecoveryError::key_file(error) {
-        RecoveryError::Failed(error) | RecoveryError::Retry(_, error) => error,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::base::{HybridTime, NodeId};
     use crate::causal::{Content, DotSet, Filled, Object, Version, Versions};
-    use crate::store::checkpoint::Checkpoint;
-    use crate::store::identity::{Manifest, ManifestState};
+    use crate::store::format::checkpoint::Checkpoint;
+    use crate::store::format::manifest::{Manifest, ManifestState};
+    use crate::store::format::names::quarantine_name;
     use crate::store::key_file::write_key_file;
-    use crate::store::memory::MemoryDisk;
-    use crate::store::segment::quarantine_name;
     use crate::store::{
-        CodecOptions, Durability, HintBody, InspectDepth, Inspection, OpenOptions, Record, inspect, open,
+        CodecOptions, Durability, HintBody, InspectDepth, Inspection, MemoryDisk, OpenOptions, Record, inspect, open,
     };
 
     const PARTITION: PartitionId = PartitionId(3);

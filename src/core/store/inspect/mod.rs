@@ -1,17 +1,22 @@
 //! Offline inspection of a data directory. Takes no lock and writes nothing.
 
-use super::audit::{Audit, Inconsistency, Owner};
-use super::cipher::{DataKeys, Encryption};
-use super::codec::{Codec, Compression};
-use super::identity::{ManifestState, Shutdown};
-use super::mend::key_file_is_intact;
-use super::sealed::SealedSegment;
-use super::segment::is_quarantine;
-use super::survey::{DirectoryScan, FoundSegment};
-use super::verdict::{RecoveryPlan, VerifyLevel};
-use super::{Body, Disk, Durability, FileName, Finding, FindingKind, OpenError, OpenOutcome, Record, Sequence};
+pub(crate) mod audit;
+
 use crate::causal::Actor;
 use crate::ring::PartitionId;
+use crate::store::cipher::DataKeys;
+use crate::store::codec::Codec;
+use crate::store::format::manifest::{ManifestState, Shutdown};
+use crate::store::format::names::is_quarantine;
+use crate::store::format::sealed::SealedSegment;
+use crate::store::recovery::directory_scan::{DirectoryScan, FoundSegment};
+use crate::store::recovery::plan::{RecoveryPlan, VerifyLevel};
+use crate::store::scrub::verify::key_file_is_intact;
+use crate::store::{
+    Body, Compression, Disk, Durability, Encryption, FileName, Finding, FindingKind, OpenError, OpenOutcome, Record,
+    Sequence,
+};
+use audit::{Audit, Inconsistency, Owner};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -201,7 +206,7 @@ fn inspect_once<D: Disk>(
     match depth {
         InspectDepth::Frames => inspection.check_key_files(disk, codec.keys(), &plan)?,
         InspectDepth::Records => {
-            let owner = known.map_or(Owner::NOBODY, |manifest| Owner {
+            let owner = known.map_or(Owner::UNKNOWN, |manifest| Owner {
                 actor: manifest.actor,
                 initial_state: manifest.initial_state,
             });
@@ -274,7 +279,7 @@ impl InspectedSealed {
 }
 
 impl RecordCounts {
-    pub(super) fn count(&mut self, record: &Record) {
+    pub(crate) fn count(&mut self, record: &Record) {
         *self.kinds.entry(kind_name(&record.body)).or_default() += 1;
         self.partitions.insert(record.partition);
     }

@@ -3,9 +3,9 @@
 use super::entry::EntryMeta;
 use super::{EntryKind, KeyEntry};
 use crate::base::limits::MAX_KEY_BYTES;
+use crate::base::varint::{put_varint, take_bytes, take_varint};
 use crate::ring::PartitionId;
 use crate::store::Sequence;
-use crate::store::varint::{put_varint, take_bytes, take_varint};
 
 /// Target block size: one read, and small enough to search linearly.
 pub(super) const BLOCK_BYTES: usize = 16 << 10;

@@ -1,8 +1,8 @@
 //! Ordered iteration over a key file or an in-memory chunk, one block at a time.
 
 use super::block::Block;
+use super::chunk::Chunk;
 use super::entry::EntryMeta;
-use super::piece::Chunk;
 use super::reader::Parts;
 use super::{KeyEntry, KeyFileError};
 use crate::base::Key;

@@ -2,7 +2,7 @@
 
 use crate::base::Key;
 use crate::ring::PartitionId;
-use crate::store::Sequence;
+use crate::store::{RecordLocation, Sequence};
 use std::cmp::{Ordering, Reverse};
 
 /// The key file's description of one record.
@@ -34,6 +34,13 @@ pub(crate) enum EntryKind {
     Hint,
 }
 
+impl EntryKind {
+    /// Returns whether the in-memory index can point to a record of this kind.
+    pub(crate) fn may_be_indexed(self) -> bool {
+        matches!(self, EntryKind::Live | EntryKind::LiveWithResidual | EntryKind::TombstoneWithResidual)
+    }
+}
+
 /// A key file entry without its key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct EntryMeta {
@@ -55,5 +62,10 @@ impl KeyEntry {
     pub(super) fn order(&self, other: &KeyEntry) -> Ordering {
         let rank = |entry: &KeyEntry| Reverse((entry.sequence, entry.offset));
         self.key.cmp(&other.key).then_with(|| rank(self).cmp(&rank(other)))
+    }
+
+    /// Returns the location of the entry's record, given the segment that the entry belongs to.
+    pub(crate) fn location(&self, segment: u32) -> RecordLocation {
+        RecordLocation { segment, offset: self.offset, length: self.length }
     }
 }

@@ -2,7 +2,7 @@
 
 use super::layout::PartPosition;
 use crate::store::cipher::SegmentKey;
-use crate::store::frame::u32_at;
+use crate::store::format::bytes::u32_at;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Size of one filter line: its bits and their checksum. Lines are read and verified individually.

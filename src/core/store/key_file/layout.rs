@@ -1,8 +1,10 @@
 //! The header, footer and checksums of a key file.
 
+use super::filter::LINE_BYTES;
 use crate::store::Sequence;
 use crate::store::cipher::CipherPosition;
-use crate::store::frame::{u32_at, u64_at};
+use crate::store::format::bytes::{u32_at, u64_at};
+use crate::store::format::sealed::KeyFileStamp;
 
 /// Size of the header that precedes the first block.
 pub(super) const HEADER_BYTES: usize = 32;
@@ -124,5 +126,38 @@ impl Footer {
             lowest: Sequence(u64_at(bytes, 24)?),
             highest: Sequence(u64_at(bytes, 32)?),
         })
+    }
+
+    /// Returns whether the part offsets are consistent with a footer at `footer_at`.
+    pub(super) fn fits(&self, footer_at: u64) -> bool {
+        let filter_bytes = footer_at.checked_sub(self.filter_at);
+        (HEADER_BYTES as u64..=self.filter_at).contains(&self.index_at)
+            && filter_bytes.is_some_and(|bytes| bytes % LINE_BYTES as u64 == 0)
+    }
+
+    /// Returns the summary of a file with this footer.
+    pub(super) fn summary(&self, bytes: u64, checksum: u32) -> KeyFileSummary {
+        KeyFileSummary { entries: self.entries, bytes, checksum, lowest: self.lowest, highest: self.highest }
+    }
+}
+
+/// Statistics and checksum of a key file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct KeyFileSummary {
+    /// The number of entries.
+    pub(crate) entries: u64,
+    /// The file size.
+    pub(crate) bytes: u64,
+    /// The footer checksum. It covers the whole file, because it includes the checksum of every block.
+    pub(crate) checksum: u32,
+    /// The lowest sequence number among the entries, or 0 if there are none.
+    pub(crate) lowest: Sequence,
+    /// The highest sequence number among the entries, or 0 if there are none.
+    pub(crate) highest: Sequence,
+}
+
+impl From<KeyFileSummary> for KeyFileStamp {
+    fn from(summary: KeyFileSummary) -> Self {
+        KeyFileStamp { entries: summary.entries, bytes: summary.bytes, checksum: summary.checksum }
     }
 }

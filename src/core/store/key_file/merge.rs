@@ -1,7 +1,6 @@
 //! A k-way merge of key cursors.
 
 use super::{KeyCursor, KeyEntry, KeyFileError};
-use crate::base::Key;
 use crate::store::Disk;
 use std::cmp::{Ordering, Reverse};
 use std::collections::BinaryHeap;
@@ -15,9 +14,6 @@ pub(crate) struct Merge<D: Disk> {
     heads: BinaryHeap<Head>,
     failed: Option<KeyFileError>,
 }
-
-/// A key, and its entries with the segments they are of.
-pub(crate) type KeyGroup = (Key, Vec<(u32, KeyEntry)>);
 
 /// The next entry of one source.
 #[derive(Debug, PartialEq, Eq)]
@@ -44,18 +40,6 @@ impl<D: Disk> Merge<D> {
             return Err(error.clone());
         }
         self.take_first().inspect_err(|error| self.failed = Some(error.clone()))
-    }
-
-    /// The next key with all its entries, each with its segment. They are held in memory together: for keys
-    /// written very often [`Merge::next`] is the better way. After an error only that error.
-    pub(crate) fn next_key(&mut self) -> Result<Option<KeyGroup>, KeyFileError> {
-        let Some(first) = self.next()? else { return Ok(None) };
-        let key = first.1.key.clone();
-        let mut entries = vec![first];
-        while self.heads.peek().is_some_and(|head| head.entry.key == key) {
-            entries.extend(self.next()?);
-        }
-        Ok(Some((key, entries)))
     }
 
     fn take_first(&mut self) -> Result<Option<(u32, KeyEntry)>, KeyFileError> {

@@ -14,12 +14,12 @@ mod error;
 mod filter;
 mod layout;
 mod merge;
-mod name;
+
+mod chunk;
 mod newest;
-mod piece;
 mod reader;
 mod run;
-mod summary;
+
 #[cfg(test)]
 mod tests;
 mod writer;
@@ -28,9 +28,9 @@ pub(crate) use cursor::KeyCursor;
 pub(crate) use entry::{EntryKind, KeyEntry};
 pub(crate) use error::KeyFileError;
 pub(crate) use merge::Merge;
-pub(crate) use name::{key_file_name, segment_of_key_file};
+
 pub(crate) use newest::{NewestCursor, NewestEntry};
 pub(crate) use reader::{Descriptor, KeyFile};
 pub(crate) use run::KeyRun;
-pub(crate) use summary::KeyFileSummary;
+
 pub(crate) use writer::write_key_file;

@@ -4,12 +4,14 @@ use super::block::Block;
 use super::block_list::BlockList;
 use super::cursor::Blocks;
 use super::filter::{LINE_BYTES, key_hash, line_allows, line_of, line_position};
-use super::key_file_name;
-use super::layout::{FOOTER_BYTES, FOOTER_CHECKSUM_AT, Footer, HEADER_BYTES, HeaderError, PartPosition, check_header};
-use super::{KeyCursor, KeyEntry, KeyFileError, KeyFileSummary};
+use super::layout::{
+    FOOTER_BYTES, FOOTER_CHECKSUM_AT, Footer, HEADER_BYTES, HeaderError, KeyFileSummary, PartPosition, check_header,
+};
+use super::{KeyCursor, KeyEntry, KeyFileError};
 use crate::base::{Key, Random};
 use crate::store::cipher::SegmentKey;
-use crate::store::frame::u32_at;
+use crate::store::format::bytes::u32_at;
+use crate::store::format::names::key_file_name;
 use crate::store::{Disk, DiskError, Sequence};
 use std::sync::Arc;
 
@@ -67,7 +69,7 @@ impl<D: Disk> Clone for KeyFile<D> {
 
 impl<D: Disk> KeyFile<D> {
     /// Opens a segment's key file and verifies everything except the blocks, which are verified when read.
-    pub(in crate::store) fn open(
+    pub(crate) fn open(
         disk: Arc<D>,
         segment: u32,
         generation: u64,
@@ -77,7 +79,7 @@ impl<D: Disk> KeyFile<D> {
     }
 
     /// Like [`KeyFile::open`], with a choice of whether to keep the file descriptor.
-    pub(in crate::store) fn open_as(
+    pub(crate) fn open_as(
         disk: Arc<D>,
         segment: u32,
         generation: u64,
@@ -94,7 +96,7 @@ impl<D: Disk> KeyFile<D> {
 
     /// Returns the summary of an encrypted key file whose data key is unavailable. The blocks are not verified, because
     /// their checksums are in the encrypted block index.
-    pub(in crate::store) fn summary_of_locked(
+    pub(crate) fn summary_of_locked(
         disk: Arc<D>,
         segment: u32,
         generation: u64,
@@ -102,11 +104,6 @@ impl<D: Disk> KeyFile<D> {
     ) -> Result<KeyFileSummary, KeyFileError> {
         let file = Some(disk.open(&key_file_name(segment))?);
         Bytes { disk, file, segment, generation, segment_key }.read_metadata().map(|metadata| metadata.summary)
-    }
-
-    /// The segment it belongs to.
-    pub(crate) fn segment(&self) -> u32 {
-        self.parts.segment()
     }
 
     /// Returns the summary to compare with the manifest.
@@ -213,15 +210,6 @@ impl<D: Disk> Parts<D> {
         let position = line_position(self.bytes.position(begin), line_of(hash, lines));
         let line = self.bytes.read(position.offset, LINE_BYTES as u64).ok()?;
         line_allows(position, &line, hash)
-    }
-}
-
-impl Footer {
-    /// Returns whether the part offsets are consistent with a footer at `footer_at`.
-    fn fits(&self, footer_at: u64) -> bool {
-        let filter_bytes = footer_at.checked_sub(self.filter_at);
-        (HEADER_BYTES as u64..=self.filter_at).contains(&self.index_at)
-            && filter_bytes.is_some_and(|bytes| bytes % LINE_BYTES as u64 == 0)
     }
 }
 

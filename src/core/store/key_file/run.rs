@@ -1,7 +1,7 @@
 //! The in-memory key entries of an unsealed segment.
 
+use super::chunk::Chunk;
 use super::cursor::Blocks;
-use super::piece::Chunk;
 use super::{KeyCursor, KeyEntry, Merge};
 use crate::store::Disk;
 use crate::store::cipher::SegmentKey;
@@ -31,7 +31,7 @@ pub(crate) struct KeyRun {
 
 impl KeyRun {
     /// Creates an empty run for a segment.
-    pub(in crate::store) fn new(segment: u32, generation: u64, segment_key: SegmentKey) -> KeyRun {
+    pub(crate) fn new(segment: u32, generation: u64, segment_key: SegmentKey) -> KeyRun {
         KeyRun { segment, generation, segment_key, closed: Vec::new(), open: Vec::new(), open_key_bytes: 0, len: 0 }
     }
 
@@ -44,7 +44,7 @@ impl KeyRun {
     }
 
     /// Returns the data key of the segment and its key file.
-    pub(in crate::store) fn segment_key(&self) -> &SegmentKey {
+    pub(crate) fn segment_key(&self) -> &SegmentKey {
         &self.segment_key
     }
 

@@ -2,16 +2,13 @@
 
 use super::block::BLOCK_BYTES;
 use super::layout::{FOOTER_BYTES, HEADER_BYTES};
-use super::{
-    EntryKind, KeyCursor, KeyEntry, KeyFile, KeyFileError, KeyRun, Merge, key_file_name, segment_of_key_file,
-    write_key_file,
-};
+use super::{EntryKind, KeyCursor, KeyEntry, KeyFile, KeyFileError, KeyRun, Merge, write_key_file};
 use crate::base::limits::MAX_KEY_BYTES;
 use crate::base::{Key, Random};
 use crate::ring::PartitionId;
 use crate::store::cipher::SegmentKey;
-use crate::store::memory::MemoryDisk;
-use crate::store::{Disk, DiskError, DiskErrorKind, FileName, Sequence};
+use crate::store::format::names::{key_file_name, segment_of_key_file};
+use crate::store::{Disk, DiskError, DiskErrorKind, FileName, MemoryDisk, Sequence};
 use proptest::prelude::*;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -67,7 +64,7 @@ fn file_of(entries: &[KeyEntry]) -> KeyFile<MemoryDisk> {
     let disk = Arc::new(MemoryDisk::default());
     let summary = write_key_file(&*disk, &run_of(SEGMENT, entries)).unwrap();
     let file = KeyFile::open(disk, SEGMENT, GENERATION, SegmentKey::default()).unwrap();
-    assert_eq!((file.summary(), file.segment(), file.iter_from(&[]).segment()), (summary, SEGMENT, SEGMENT));
+    assert_eq!((file.summary(), file.iter_from(&[]).segment()), (summary, SEGMENT));
     file
 }
 
@@ -159,11 +156,6 @@ proptest! {
         let mut merge = Merge::<MemoryDisk>::new(sources()).unwrap();
         let merged: Vec<_> = std::iter::from_fn(|| merge.next().unwrap()).collect();
         prop_assert_eq!(&merged, &model);
-        let mut merge = Merge::<MemoryDisk>::new(sources()).unwrap();
-        let groups: Vec<_> = std::iter::from_fn(|| merge.next_key().unwrap()).collect();
-        prop_assert!(groups.iter().all(|(key, entries)| entries.iter().all(|(_, entry)| entry.key == *key)));
-        prop_assert!(groups.is_sorted_by(|a, b| a.0 < b.0));
-        prop_assert_eq!(groups.into_iter().flat_map(|(_, entries)| entries).collect::<Vec<_>>(), model);
     }
 }
 
@@ -539,7 +531,7 @@ fn merge_repeats_its_first_error() {
     }
     assert!(before > 100);
     let error = merge.next().unwrap_err();
-    assert_eq!((merge.next(), merge.next_key()), (Err(error.clone()), Err(error)));
+    assert_eq!(merge.next(), Err(error));
     disk.arm(0, 1);
     let begun = Merge::new(vec![file.clone().iter_from(&[])]);
     assert!(matches!(begun, Err(KeyFileError::Disk(_))));

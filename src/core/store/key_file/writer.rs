@@ -2,12 +2,13 @@
 
 use super::block::{BLOCK_BYTES, BlockBuilder, shared_bytes};
 use super::filter::{Filter, key_hash};
-use super::key_file_name;
-use super::layout::{Footer, PartPosition, encode_header};
-use super::{KeyEntry, KeyFileSummary, KeyRun};
+use super::layout::{Footer, KeyFileSummary, PartPosition, encode_header};
+use super::{KeyEntry, KeyRun};
 use crate::base::Key;
-use crate::store::varint::put_varint;
-use crate::store::{Disk, DiskError, DiskErrorKind, FileName, Sequence};
+use crate::base::varint::put_varint;
+use crate::store::disk::files::remove_if_exists;
+use crate::store::format::names::key_file_name;
+use crate::store::{Disk, DiskError, Sequence};
 
 /// Size of the write buffer.
 const WRITE_BYTES: usize = 256 << 10;
@@ -123,13 +124,6 @@ fn statistics(entries: impl Iterator<Item = KeyEntry>) -> ((Sequence, Sequence),
         before = Some(key);
     }
     (range.unwrap_or_default(), keys)
-}
-
-fn remove_if_exists<D: Disk>(disk: &D, name: &FileName) -> Result<(), DiskError> {
-    match disk.remove(name) {
-        Err(error) if error.kind != DiskErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
 }
 
 /// A buffered, append-only file writer.

@@ -3,8 +3,8 @@
 use super::page::Merge;
 use super::{KeyPage, KeyQuery, KeySnapshot};
 use crate::ring::PartitionId;
+use crate::store::format::sealed::SealedSegment;
 use crate::store::key_file::{Descriptor, KeyFile, KeyFileError, KeyRun, NewestCursor, NewestEntry};
-use crate::store::sealed::SealedSegment;
 use crate::store::{Disk, DiskErrorKind};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

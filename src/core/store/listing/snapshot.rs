@@ -1,10 +1,12 @@
 //! Point-in-time snapshots for key listing.
 
 use crate::ring::PartitionId;
+use crate::store::Sequence;
 use crate::store::codec::Codec;
+use crate::store::format::meta_state::MetaState;
+use crate::store::format::sealed::{SealedLog, SealedSegment};
 use crate::store::key_file::KeyRun;
-use crate::store::sealed::SealedSegment;
-use crate::store::{Disk, Log, Sequence};
+use crate::store::segment::tail::TailSegment;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -22,27 +24,23 @@ pub struct KeySnapshot {
 }
 
 impl KeySnapshot {
+    /// Captures the sealed segments, their checkpointed state and the unsealed `tails`, which must be oldest first.
+    pub(crate) fn new<'a>(
+        sealed: &SealedLog,
+        meta_state: &MetaState,
+        tails: impl Iterator<Item = &'a TailSegment> + Clone,
+        codec: Arc<Codec>,
+    ) -> Self {
+        let checkpointed = meta_state.partitions.iter().map(|(partition, meta)| (*partition, meta.dropped));
+        let checkpointed = checkpointed.filter(|(_, dropped)| *dropped > Sequence(0));
+        // Later drops overwrite earlier ones in the map.
+        let dropped = checkpointed.chain(tails.clone().flat_map(|tail| tail.delta.dropped())).collect();
+        let runs = tails.map(|tail| tail.run.clone()).collect();
+        KeySnapshot { sealed: sealed.segments.clone(), runs, codec, dropped }
+    }
+
     /// Returns whether an object record is newer than the last `Drop` of its partition.
     pub(super) fn keeps(&self, partition: PartitionId, sequence: Sequence) -> bool {
         self.dropped.get(&partition).is_none_or(|dropped| sequence > *dropped)
-    }
-}
-
-impl<D: Disk> Log<D> {
-    /// The entries of now. Everything that an append has been answered for is in it.
-    pub fn key_snapshot(&self) -> KeySnapshot {
-        KeySnapshot {
-            sealed: self.manifest.sealed.segments.clone(),
-            runs: self.tails().map(|tail| tail.run.clone()).collect(),
-            codec: self.reader.codec().clone(),
-            dropped: self.dropped(),
-        }
-    }
-
-    fn dropped(&self) -> BTreeMap<PartitionId, Sequence> {
-        let sealed = self.meta_state.partitions.iter().map(|(partition, meta)| (*partition, meta.dropped));
-        let tails = self.tails().flat_map(|tail| tail.delta.dropped());
-        // What is later in the log comes later here.
-        sealed.filter(|(_, dropped)| *dropped > Sequence(0)).chain(tails).collect()
     }
 }

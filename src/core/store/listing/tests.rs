@@ -2,10 +2,9 @@ use super::{KeyLister, KeyPage, KeyQuery, KeySnapshot, ListError, PageEnd};
 use crate::base::{HybridTime, Key, NodeId, Random};
 use crate::causal::{Actor, Content, Dot, DotSet, Filled, Object, Version, Versions};
 use crate::ring::PartitionId;
-use crate::store::memory::MemoryDisk;
 use crate::store::{
-    Body, CodecOptions, CompactionOptions, Durability, HintBody, InitialState, OpenOptions, Opened, Progress, Record,
-    RecordLocation, RecordOwner, RecordRef, open,
+    Body, CodecOptions, CompactionOptions, Durability, HintBody, InitialState, MemoryDisk, OpenOptions, Opened,
+    Progress, Record, RecordLocation, RecordOwner, RecordRef, open,
 };
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -276,7 +275,7 @@ fn snapshot_is_stale_once_its_segments_are_deleted() {
 #[test]
 fn corrupt_key_file_fails_the_listing() {
     use crate::store::Disk;
-    use crate::store::key_file::key_file_name;
+    use crate::store::format::names::key_file_name;
     let mut fixture = Fixture::new(4096);
     (0..200).for_each(|number| fixture.put(&format!("key {number:03}")));
     let file = fixture.disk.open(&key_file_name(1)).unwrap();

@@ -1,130 +1,103 @@
-//! A new actor while the log is open.
+//! Tests of actor rotation. The crash tests in the simulator cover appends and sealing.
 
-use super::identity::Manifest;
-use super::{AppendError, Disk, Log};
-use crate::base::{Mutation, broken};
-use crate::causal::Actor;
+use crate::base::Mutation;
+use crate::causal::{Actor, Dot, DotSet};
+use crate::ring::PartitionId;
+use crate::store::Disk;
+use crate::store::MemoryDisk;
+use crate::store::format::names::key_file_name;
+use crate::store::{Body, CodecOptions, Durability, InitialState, OpenOptions, OpenOutcome, Opened, Record, open};
 use std::sync::Arc;
 
-impl<D: Disk> Log<D> {
-    /// Goes on under `actor`, which must be fresh: the one before may have forgotten something and mints no more
-    /// (PROTOCOL R8, R9). Durable when this returns; clocks and records stay as they are, all counters begin at 0.
-    /// No record with a dot of the old actor's minting may be appended afterwards. `Full`: nothing has changed, try
-    /// again later.
-    pub fn rotate_actor(&mut self, actor: Actor) -> Result<(), AppendError> {
-        if broken(Mutation::RepairKeepsActor) {
-            return Ok(());
-        }
-        let next = Manifest { actor, durable: self.durable, ..self.manifest.clone() };
-        self.replace_manifest(next)?;
-        Arc::make_mut(&mut self.meta_state).rotate_actor(actor);
-        Ok(())
-    }
+const PARTITION: PartitionId = PartitionId(3);
 
-    /// Under which dots are minted.
-    pub fn actor(&self) -> Actor {
-        self.manifest.actor
-    }
+fn opened(disk: &Arc<MemoryDisk>, actor: u64) -> Opened<MemoryDisk> {
+    let options = OpenOptions {
+        fresh_actor: Actor(actor),
+        segment_bytes: 4096,
+        durability: Durability::Fsync,
+        boot: 1,
+        initial_state: InitialState::Complete,
+        codec: CodecOptions::default(),
+    };
+    open(disk.clone(), options).unwrap()
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::causal::{Dot, DotSet};
-    use crate::ring::PartitionId;
-    use crate::store::key_file::key_file_name;
-    use crate::store::memory::MemoryDisk;
-    use crate::store::{Body, CodecOptions, Durability, InitialState, OpenOptions, OpenOutcome, Opened, Record, open};
+/// Builds a record that advances the local counter.
+fn allocate(actor: u64, counter: u64) -> Record {
+    let dots = DotSet::from(Dot { actor: Actor(actor), counter });
+    Record { partition: PARTITION, body: Body::Void { dots, allocated: counter } }
+}
 
-    const PARTITION: PartitionId = PartitionId(3);
+/// Writes `before` records as actor 7, rotates, and writes `after` records as actor 8. Returns the recovered actor
+/// and counter.
+fn counter_after(before: u64, after: u64) -> (Actor, u64) {
+    let disk = Arc::new(MemoryDisk::default());
+    let mut log = opened(&disk, 7).log;
+    (1..=before).for_each(|counter| drop(log.append(&[allocate(7, counter)]).unwrap()));
+    log.rotate_actor(Actor(8)).unwrap();
+    (1..=after).for_each(|counter| drop(log.append(&[allocate(8, counter)]).unwrap()));
+    let crashed = opened(&Arc::new(disk.copied()), 9).recovered;
+    log.close().unwrap();
+    let closed = opened(&disk, 9).recovered;
+    let found = |recovered: &crate::store::Recovered| {
+        assert_eq!(recovered.outcome, OpenOutcome::SameActor);
+        (recovered.actor, recovered.tables[&PARTITION].allocated)
+    };
+    assert_eq!(found(&crashed), found(&closed));
+    assert_eq!(closed.tables[&PARTITION].clock.len(), before + after, "rotation must keep the clocks");
+    found(&closed)
+}
 
-    fn opened(disk: &Arc<MemoryDisk>, actor: u64) -> Opened<MemoryDisk> {
-        let options = OpenOptions {
-            fresh_actor: Actor(actor),
-            segment_bytes: 4096,
-            durability: Durability::Fsync,
-            boot: 1,
-            initial_state: InitialState::Complete,
-            codec: CodecOptions::default(),
-        };
-        open(disk.clone(), options).unwrap()
+#[test]
+fn counters_restart_after_actor_rotation() {
+    assert_eq!(counter_after(5, 0), (Actor(8), 0));
+    assert_eq!(counter_after(5, 2), (Actor(8), 2));
+}
+
+#[test]
+fn rotation_during_sealing_discards_the_stale_checkpoint() {
+    let disk = Arc::new(MemoryDisk::default());
+    let mut log = opened(&disk, 7).log;
+    let mut counter = 0;
+    while log.writer.next_to_seal().is_none() {
+        counter += 1;
+        log.append(&[allocate(7, counter)]).unwrap();
     }
-
-    /// Builds a record that advances the local counter.
-    fn allocate(actor: u64, counter: u64) -> Record {
-        let dots = DotSet::from(Dot { actor: Actor(actor), counter });
-        Record { partition: PARTITION, body: Body::Void { dots, allocated: counter } }
-    }
-
-    /// Writes `before` records as actor 7, rotates, and writes `after` records as actor 8. Returns the recovered actor
-    /// and counter.
-    fn counter_after(before: u64, after: u64) -> (Actor, u64) {
-        let disk = Arc::new(MemoryDisk::default());
-        let mut log = opened(&disk, 7).log;
-        (1..=before).for_each(|counter| drop(log.append(&[allocate(7, counter)]).unwrap()));
-        log.rotate_actor(Actor(8)).unwrap();
-        (1..=after).for_each(|counter| drop(log.append(&[allocate(8, counter)]).unwrap()));
-        let crashed = opened(&Arc::new(disk.copied()), 9).recovered;
-        log.close().unwrap();
-        let closed = opened(&disk, 9).recovered;
-        let found = |recovered: &crate::store::Recovered| {
-            assert_eq!(recovered.outcome, OpenOutcome::SameActor);
-            (recovered.actor, recovered.tables[&PARTITION].allocated)
-        };
-        assert_eq!(found(&crashed), found(&closed));
-        assert_eq!(closed.tables[&PARTITION].clock.len(), before + after, "rotation must keep the clocks");
-        found(&closed)
-    }
-
-    #[test]
-    fn counters_restart_after_actor_rotation() {
-        assert_eq!(counter_after(5, 0), (Actor(8), 0));
-        assert_eq!(counter_after(5, 2), (Actor(8), 2));
-    }
-
-    #[test]
-    fn rotation_during_sealing_discards_the_stale_checkpoint() {
-        let disk = Arc::new(MemoryDisk::default());
-        let mut log = opened(&disk, 7).log;
-        let mut counter = 0;
-        while log.next_sealing().is_none() {
-            counter += 1;
-            log.append(&[allocate(7, counter)]).unwrap();
+    let sealing = loop {
+        let mut job = log.next_job().unwrap();
+        job.run();
+        if disk.open(&key_file_name(1)).is_ok() {
+            break job;
         }
-        let sealing = loop {
-            let mut job = log.next_job().unwrap();
-            job.run();
-            if disk.open(&key_file_name(1)).is_ok() {
-                break job;
-            }
-            log.finish_job(job).unwrap();
-        };
-        log.rotate_actor(Actor(8)).unwrap();
-        let sealed = log.manifest.sealed.clone();
-        log.finish_job(sealing).unwrap();
-        assert_eq!(log.manifest.sealed, sealed, "the checkpoint with the old actor's counters must be discarded");
-        log.append(&[allocate(8, 1)]).unwrap();
-        log.run_jobs().unwrap();
-        assert!(log.manifest.sealed.through > sealed.through, "the segment must be sealed again");
-        let recovered = opened(&Arc::new(disk.copied()), 9).recovered;
-        assert_eq!((recovered.outcome, recovered.actor), (OpenOutcome::SameActor, Actor(8)));
-        let table = &recovered.tables[&PARTITION];
-        assert_eq!((table.allocated, table.clock.len()), (1, counter + 1));
-    }
+        log.finish_job(job).unwrap();
+    };
+    log.rotate_actor(Actor(8)).unwrap();
+    let sealed = log.manifest.sealed().clone();
+    log.finish_job(sealing).unwrap();
+    assert_eq!(log.manifest.sealed(), &sealed, "the checkpoint with the old actor's counters must be discarded");
+    log.append(&[allocate(8, 1)]).unwrap();
+    log.run_jobs().unwrap();
+    assert!(log.manifest.sealed().through > sealed.through, "the segment must be sealed again");
+    let recovered = opened(&Arc::new(disk.copied()), 9).recovered;
+    assert_eq!((recovered.outcome, recovered.actor), (OpenOutcome::SameActor, Actor(8)));
+    let table = &recovered.tables[&PARTITION];
+    assert_eq!((table.allocated, table.clock.len()), (1, counter + 1));
+}
 
-    #[test]
-    fn detects_repair_that_keeps_the_actor() {
-        crate::base::mutation::activate(Some(Mutation::RepairKeepsActor));
-        let outcome = std::panic::catch_unwind(counters_restart_after_actor_rotation);
-        crate::base::mutation::activate(None);
-        assert!(outcome.is_err());
-    }
+#[test]
+fn detects_repair_that_keeps_the_actor() {
+    counters_restart_after_actor_rotation();
+    crate::base::mutation::activate(Some(Mutation::RepairKeepsActor));
+    let outcome = std::panic::catch_unwind(counters_restart_after_actor_rotation);
+    crate::base::mutation::activate(None);
+    assert!(outcome.is_err());
+}
 
-    #[test]
-    fn counters_restart_regardless_of_segment_boundaries() {
-        // A record takes about 60 bytes, so 200 records span several segments.
-        for (before, after) in [(200, 3), (3, 200), (200, 200)] {
-            assert_eq!(counter_after(before, after), (Actor(8), after));
-        }
+#[test]
+fn counters_restart_regardless_of_segment_boundaries() {
+    // A record takes about 60 bytes, so 200 records span several segments.
+    for (before, after) in [(200, 3), (3, 200), (200, 200)] {
+        assert_eq!(counter_after(before, after), (Actor(8), after));
     }
 }

@@ -1,52 +1,53 @@
 //! The first, read-only step of recovery: reads the manifest, the segment headers and the frames of the unsealed
 //! segments.
 
-use super::checkpoint::Checkpoint;
-use super::identity::{
-    Manifest, ManifestState, genesis_name, poison_marker_name, unfinished_backup_name, verify_marker_name,
+use crate::store::format::checkpoint::Checkpoint;
+use crate::store::format::manifest::{Manifest, ManifestState};
+use crate::store::format::names::{
+    genesis_name, is_evidence_of_log, poison_marker_name, segment_name, segment_of, unfinished_backup_name,
+    verify_marker_name,
 };
-use super::names::is_evidence_of_log;
-use super::scan::Scan;
-use super::sealed::{SealedLog, SealedSegment};
-use super::segment::{HeaderError, Origin, SEGMENT_HEADER_BYTES, SegmentHeader, segment_name, segment_of};
-use super::{Disk, DiskError, DiskErrorKind, OpenError, Sequence};
+use crate::store::format::sealed::{SealedLog, SealedSegment};
+use crate::store::segment::header::{HeaderError, Origin, SEGMENT_HEADER_BYTES, SegmentHeader};
+use crate::store::segment::scan::Scan;
+use crate::store::{Disk, DiskError, DiskErrorKind, OpenError, Sequence};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The state of the data directory before recovery.
-pub(super) struct DirectoryScan {
-    pub(super) manifest: ManifestState,
+pub(crate) struct DirectoryScan {
+    pub(crate) manifest: ManifestState,
     /// Whether any file shows that the directory once held a log.
-    pub(super) had_log: bool,
+    pub(crate) had_log: bool,
     /// Whether the poison marker exists.
-    pub(super) poisoned: bool,
+    pub(crate) poisoned: bool,
     /// Whether the verification marker exists, because a record failed to read in the last process.
-    pub(super) needs_verification: bool,
+    pub(crate) needs_verification: bool,
     /// Whether the `genesis` marker of a new cluster exists.
-    pub(super) genesis: bool,
+    pub(crate) genesis: bool,
     /// The sealed segments and the checkpoint. `None` if the manifest or the checkpoint is unusable, in which case all
     /// segments are treated as unsealed.
-    pub(super) sealed: Option<(SealedLog, Option<Checkpoint>)>,
+    pub(crate) sealed: Option<(SealedLog, Option<Checkpoint>)>,
     /// Sealed segments whose files do not match the manifest.
-    pub(super) defects: BTreeMap<u32, SegmentDefect>,
+    pub(crate) defects: BTreeMap<u32, SegmentDefect>,
     /// Unsealed segments with a valid header.
-    pub(super) segments: BTreeMap<u32, FoundSegment>,
+    pub(crate) segments: BTreeMap<u32, FoundSegment>,
     /// Unsealed segments with an invalid header.
-    pub(super) bad_headers: Vec<u32>,
+    pub(crate) bad_headers: Vec<u32>,
     /// Inputs of finished compactions and outputs of interrupted ones.
-    pub(super) obsolete: Vec<u32>,
+    pub(crate) obsolete: Vec<u32>,
     /// The highest segment number in any file name or segment header.
-    pub(super) highest: u32,
+    pub(crate) highest: u32,
 }
 
 /// An unsealed segment with a valid header.
-pub(super) struct FoundSegment {
-    pub(super) header: SegmentHeader,
-    pub(super) scan: Scan,
+pub(crate) struct FoundSegment {
+    pub(crate) header: SegmentHeader,
+    pub(crate) scan: Scan,
 }
 
 /// A problem with a sealed segment that is visible without scanning it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum SegmentDefect {
+pub(crate) enum SegmentDefect {
     /// The file does not exist.
     Missing,
     /// The header is unreadable or belongs to another file.
@@ -60,7 +61,7 @@ type Head = (Option<SegmentHeader>, u64);
 
 impl DirectoryScan {
     /// Lists the directory and scans all unsealed segments.
-    pub(super) fn take<D: Disk>(disk: &D) -> Result<DirectoryScan, OpenError> {
+    pub(crate) fn take<D: Disk>(disk: &D) -> Result<DirectoryScan, OpenError> {
         let names = disk.list()?;
         if names.contains(&unfinished_backup_name()) {
             return Err(OpenError::UnfinishedBackup);
@@ -170,27 +171,27 @@ impl DirectoryScan {
     }
 
     /// Returns the unsealed segments after `newest`. They never held an acknowledged record.
-    pub(super) fn unsealed_after(&self, newest: u32) -> Vec<u32> {
+    pub(crate) fn unsealed_after(&self, newest: u32) -> Vec<u32> {
         let known = self.segments.keys().chain(&self.bad_headers);
         known.copied().filter(|segment| *segment > newest).collect()
     }
 
     /// Returns the data keys needed to read the log.
-    pub(super) fn data_keys(&self) -> BTreeSet<u8> {
+    pub(crate) fn data_keys(&self) -> BTreeSet<u8> {
         let sealed = self.sealed.iter().flat_map(|(sealed, _)| &sealed.segments).map(|sealed| sealed.data_key);
         let tail = self.segments.values().map(|found| found.header.data_key);
         sealed.chain(tail).filter(|number| *number > 0).collect()
     }
 
     /// Returns whether the manifest is out of date, which shows as synced records in a segment newer than it lists.
-    pub(super) fn manifest_is_stale(&self) -> bool {
+    pub(crate) fn manifest_is_stale(&self) -> bool {
         let newest = self.newest();
         let used = |found: &FoundSegment| found.scan.durable > found.header.durable_before;
         self.segments.range(newest.saturating_add(1)..).any(|(segment, found)| *segment > newest && used(found))
     }
 
     /// Returns whether `segment` is accounted for: it has a file, is sealed, or was compacted away.
-    pub(super) fn accounts_for(&self, segment: u32) -> bool {
+    pub(crate) fn accounts_for(&self, segment: u32) -> bool {
         let was_sealed = |sealed: &SealedLog| sealed.get(segment).is_some() || segment < sealed.first_tail;
         let sealed = self.sealed.as_ref().is_some_and(|(sealed, _)| was_sealed(sealed));
         sealed || self.segments.contains_key(&segment) || self.bad_headers.contains(&segment)
@@ -198,21 +199,21 @@ impl DirectoryScan {
 
     /// Returns the sequence number up to which compaction may have left gaps in the scanned segments. It is 0 unless a
     /// lost manifest or checkpoint forced a scan of compacted segments.
-    pub(super) fn compacted_through(&self) -> Sequence {
+    pub(crate) fn compacted_through(&self) -> Sequence {
         let compacted = self.segments.values().filter(|found| found.header.origin == Origin::Compacted);
         compacted.map(|found| found.header.durable_before).max().unwrap_or_default()
     }
 
     /// Returns the last sequence number synced in an unsealed segment according to its first successor, or 0 if it has
     /// none.
-    pub(super) fn synced_through(&self, segment: u32) -> Sequence {
+    pub(crate) fn synced_through(&self, segment: u32) -> Sequence {
         let successor = self.segments.values().find(|found| found.header.predecessor == segment);
         successor.map(|found| found.header.durable_before).unwrap_or_default()
     }
 
     /// Returns the highest valid sequence number of each unsealed segment up to `newest`, as limited by the headers of
     /// newer segments.
-    pub(super) fn cuts(&self, newest: u32) -> BTreeMap<u32, Sequence> {
+    pub(crate) fn cuts(&self, newest: u32) -> BTreeMap<u32, Sequence> {
         let mut lowest = Sequence(u64::MAX);
         let mut cuts = BTreeMap::new();
         for (segment, found) in self.segments.range(..=newest).rev() {

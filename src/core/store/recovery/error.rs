@@ -1,20 +1,21 @@
-//! Why an opening stops half-way.
+//! The errors that end a recovery attempt.
 
-use super::key_file::{KeyFileError, key_file_name};
-use super::verdict::VerifyLevel;
-use super::{DiskError, DiskErrorKind, OpenError, ReadError};
+use super::plan::VerifyLevel;
+use crate::store::key_file::KeyFileError;
+use crate::store::{DiskErrorKind, OpenError, ReadError};
 
-/// Why an opening stops half-way.
+/// The reason a recovery attempt stopped.
 #[derive(Debug)]
 pub(super) enum RecoveryError {
-    /// It cannot go on.
+    /// The store cannot be opened.
     Failed(OpenError),
-    /// The sealed log is damaged: begin again with more care. The error stands for it if that is no use.
+    /// The sealed segments are corrupt, so recovery must restart at this level. The error is reported if that level
+    /// has already been tried.
     Retry(VerifyLevel, OpenError),
 }
 
 impl RecoveryError {
-    /// A record that the sealed log says is there cannot be read.
+    /// Converts an error from reading a record that a key file or the checkpoint refers to.
     pub(super) fn record(error: ReadError) -> RecoveryError {
         match error {
             ReadError::Disk(error) if error.kind != DiskErrorKind::Failed => RecoveryError::Failed(error.into()),
@@ -22,28 +23,14 @@ impl RecoveryError {
         }
     }
 
-    /// A key file cannot be read.
+    /// Converts an error from reading a key file.
     pub(super) fn key_file(error: KeyFileError) -> RecoveryError {
-        let corrupt = |error| RecoveryError::Retry(VerifyLevel::KeyFiles, OpenError::Disk(error));
-        match error {
-            KeyFileError::Disk(error) if is_corruption(&error) => corrupt(error),
-            KeyFileError::Disk(error) => RecoveryError::Failed(error.into()),
-            KeyFileError::Corrupt { segment, reason } => corrupt(DiskError {
-                kind: DiskErrorKind::Failed,
-                operation: "read",
-                file: key_file_name(segment).0,
-                detail: reason.into(),
-            }),
-            KeyFileError::UnknownFormat { segment, format } => {
-                RecoveryError::Failed(OpenError::UnknownFormat { file: key_file_name(segment).0, format })
-            }
+        if error.is_corruption() {
+            RecoveryError::Retry(VerifyLevel::KeyFiles, error.into_open_error())
+        } else {
+            RecoveryError::Failed(error.into_open_error())
         }
     }
-}
-
-/// Does the disk say that what was written is not there any more?
-pub(super) fn is_corruption(error: &DiskError) -> bool {
-    matches!(error.kind, DiskErrorKind::NotFound | DiskErrorKind::Failed)
 }
 
 impl<E: Into<OpenError>> From<E> for RecoveryError {

@@ -1,16 +1,26 @@
 //! Rebuilds the partition indexes by merging the key entries of all segments.
 
-use super::key_file::{EntryKind, KeyCursor, KeyEntry, KeyFile, KeyFileError, Merge};
-use super::latest::RecentRecords;
-use super::reader::OpenSegment;
-use super::scan::{FrameRef, Window};
-use super::setback::RecoveryError;
-use super::tracker::MetaState;
-use super::{Body, Disk, Log, OpenError, PartitionTable, PreviousEntry, RecordLocation, Sequence};
+use super::error::RecoveryError;
+use super::recent_records::RecentRecords;
 use crate::base::{Key, Mutation, broken};
 use crate::causal::DotSet;
 use crate::ring::PartitionId;
+use crate::store::format::meta_state::MetaState;
+use crate::store::format::sealed::SealedLog;
+use crate::store::key_file::{EntryKind, KeyCursor, KeyEntry, KeyFile, KeyFileError, Merge};
+use crate::store::log::directory::LogDirectory;
+use crate::store::log::writer::Writer;
+use crate::store::segment::reader::OpenSegment;
+use crate::store::segment::scan::{FrameRef, Window};
+use crate::store::{Body, Disk, OpenError, PartitionTable, PreviousEntry, RecordLocation, Sequence};
 use std::collections::BTreeMap;
+
+/// Read access to all segments of the log being recovered.
+pub(super) struct LogView<'a, D: Disk> {
+    pub(super) directory: &'a LogDirectory<D>,
+    pub(super) sealed: &'a SealedLog,
+    pub(super) writer: &'a Writer<D>,
+}
 
 /// The result of merging the key entries of all segments.
 pub(super) struct IndexBuilder {
@@ -48,7 +58,7 @@ impl IndexBuilder {
     /// Merges the key files of the sealed segments with the in-memory entries of the unsealed ones. `meta_state`
     /// supplies the pending hints and dropped partitions. Holds one block per key file in memory.
     pub(super) fn from_log<D: Disk>(
-        log: &Log<D>,
+        log: &LogView<'_, D>,
         tables: BTreeMap<PartitionId, PartitionTable>,
         meta_state: &MetaState,
     ) -> Result<IndexBuilder, KeyFileError> {
@@ -60,8 +70,8 @@ impl IndexBuilder {
             if entry.kind != EntryKind::Hint && !meta_state.keeps(entry.partition, entry.sequence) {
                 continue;
             }
-            if entry.sequence <= log.manifest.sealed.through {
-                indexes.recent.offer(&entry, location_of(segment, &entry));
+            if entry.sequence <= log.sealed.through {
+                indexes.recent.offer(&entry, entry.location(segment));
             }
             if entry.kind != EntryKind::Hint {
                 if newest.is_other_key(&entry.key) {
@@ -69,7 +79,7 @@ impl IndexBuilder {
                 }
                 newest.offer(segment, entry);
             } else if meta_state.hints.contains_key(&entry.sequence) {
-                indexes.hints.entry(entry.sequence).or_insert(location_of(segment, &entry));
+                indexes.hints.entry(entry.sequence).or_insert(entry.location(segment));
             }
         }
         newest.entries.drain(..).for_each(|(segment, entry)| indexes.add_newest(segment, &entry));
@@ -79,7 +89,7 @@ impl IndexBuilder {
     }
 
     fn add_newest(&mut self, segment: u32, entry: &KeyEntry) {
-        let (location, &KeyEntry { partition, entry_hash, .. }) = (location_of(segment, entry), entry);
+        let (location, &KeyEntry { partition, entry_hash, .. }) = (entry.location(segment), entry);
         let before = match entry.kind {
             EntryKind::Live | EntryKind::LiveWithResidual => {
                 self.slots.push(Slot { partition, key_hash: entry.key.hash64(), location, entry_hash });
@@ -104,16 +114,21 @@ impl IndexBuilder {
     }
 
     /// Returns the dots of all live versions per partition (clock-reset rule). Reads every live record.
-    pub(super) fn live_dots<D: Disk>(&self, log: &Log<D>) -> Result<BTreeMap<PartitionId, DotSet>, RecoveryError> {
+    pub(super) fn live_dots<D: Disk>(
+        &self,
+        log: &LogView<'_, D>,
+    ) -> Result<BTreeMap<PartitionId, DotSet>, RecoveryError> {
         let mut clocks: BTreeMap<PartitionId, DotSet> = BTreeMap::new();
         for source in sources(log).map_err(RecoveryError::key_file)? {
             let mut live = self.live_frames(source).map_err(RecoveryError::key_file)?;
             live.sort_by_key(|frame_ref| frame_ref.location);
             let Some(FrameRef { location, .. }) = live.first() else { continue };
-            let Some(OpenSegment { file, generation }) = log.reader.file(location.segment)? else { continue };
-            let mut window = Window::new(&*log.disk, &file, FrameRef::end(&live));
+            let Some(OpenSegment { file, generation }) = log.directory.reader().file(location.segment)? else {
+                continue;
+            };
+            let mut window = Window::new(log.directory.disk(), &file, FrameRef::end(&live));
             for frame_ref in &live {
-                let record = window.record(log.reader.codec(), frame_ref, generation)?;
+                let record = window.record(log.directory.reader().codec(), frame_ref, generation)?;
                 let FrameRef { sequence, location } = *frame_ref;
                 let record = record.ok_or(OpenError::UndecodableRecord { sequence, location })?;
                 if let Body::Object { object, .. } = &record.body {
@@ -130,7 +145,7 @@ impl IndexBuilder {
         let mut merge = Merge::new(vec![source])?;
         let mut live = Vec::new();
         while let Some((segment, entry)) = merge.next()? {
-            let location = location_of(segment, &entry);
+            let location = entry.location(segment);
             let is_indexed = |table: &PartitionTable| table.index.holds(entry.key.hash64(), location);
             if self.tables.get(&entry.partition).is_some_and(is_indexed) {
                 live.push(FrameRef { sequence: entry.sequence, location });
@@ -151,7 +166,7 @@ impl Newest {
         match self.entries.iter_mut().find(|(_, other)| other.partition == entry.partition) {
             None => self.entries.push((segment, entry)),
             Some(other) if broken(Mutation::DiskPositionOrder) => {
-                if location_of(segment, &entry) > location_of(other.0, &other.1) {
+                if entry.location(segment) > other.1.location(other.0) {
                     *other = (segment, entry);
                 }
             }
@@ -160,21 +175,17 @@ impl Newest {
     }
 }
 
-fn location_of(segment: u32, entry: &KeyEntry) -> RecordLocation {
-    RecordLocation { segment, offset: entry.offset, length: entry.length }
-}
-
 /// Returns cursors over the key entries of all segments, sealed or not.
-fn sources<D: Disk>(log: &Log<D>) -> Result<Vec<KeyCursor<D>>, KeyFileError> {
+fn sources<D: Disk>(log: &LogView<'_, D>) -> Result<Vec<KeyCursor<D>>, KeyFileError> {
     let mut sources = Vec::new();
-    for sealed in &log.manifest.sealed.segments {
-        let segment_key = log.reader.codec().keys().segment_key(sealed.data_key);
-        let file = KeyFile::open(log.disk.clone(), sealed.segment, sealed.generation, segment_key)?;
+    for sealed in &log.sealed.segments {
+        let segment_key = log.directory.reader().codec().keys().segment_key(sealed.data_key);
+        let file = KeyFile::open(log.directory.shared_disk(), sealed.segment, sealed.generation, segment_key)?;
         if sealed.key_file != file.summary().into() {
             return Err(KeyFileError::Corrupt { segment: sealed.segment, reason: "does not match the manifest" });
         }
         sources.push(file.iter_from(&[]));
     }
-    sources.extend(log.tails().flat_map(|tail| tail.run.cursors_from(&[])));
+    sources.extend(log.writer.tails().flat_map(|tail| tail.run.cursors_from(&[])));
     Ok(sources)
 }

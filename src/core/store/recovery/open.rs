@@ -1,14 +1,15 @@
 //! The entry point for opening a data directory.
 
-use super::cipher::DataKeys;
-use super::codec::{Codec, CodecOptions};
-use super::identity::{Durability, InitialState, Manifest, ManifestState, Shutdown};
-use super::recovery::Recovery;
-use super::setback::RecoveryError;
-use super::survey::DirectoryScan;
-use super::verdict::{RecoveryPlan, Trust, VerifyLevel};
-use super::{Disk, DiskErrorKind, Log, OpenError, OpenOutcome, Reader, Recovered};
+use super::directory_scan::DirectoryScan;
+use super::error::RecoveryError;
+use super::plan::{RecoveryPlan, Trust, VerifyLevel};
+use super::recovered::{OpenOutcome, Recovered};
+use super::replay::Recovery;
 use crate::causal::Actor;
+use crate::store::cipher::DataKeys;
+use crate::store::codec::Codec;
+use crate::store::format::manifest::{Manifest, ManifestState, Shutdown};
+use crate::store::{CodecOptions, Disk, DiskErrorKind, Durability, InitialState, Log, OpenError, Reader};
 use std::sync::Arc;
 
 /// Default segment size. 256 segments hold 16 GiB, and losing one to corruption affects little data.
@@ -140,14 +141,12 @@ mod tests {
     use crate::base::{HybridTime, Key};
     use crate::causal::{Content, Dot, DotSet, Object, Version};
     use crate::ring::PartitionId;
-    use crate::store::frame::EncodedRecord;
-    use crate::store::identity::poison_marker_name;
-    use crate::store::job::MAX_UNSEALED;
-    use crate::store::key_file::key_file_name;
-    use crate::store::memory::MemoryDisk;
-    use crate::store::sealed::SealedLog;
-    use crate::store::segment::{Origin, SegmentHeader, segment_name};
-    use crate::store::{Body, FindingKind, Record, RotationReason, Sequence};
+    use crate::store::format::names::{key_file_name, poison_marker_name, segment_name};
+    use crate::store::format::sealed::SealedLog;
+    use crate::store::log::jobs::MAX_UNSEALED;
+    use crate::store::segment::frame::EncodedRecord;
+    use crate::store::segment::header::{Origin, SegmentHeader};
+    use crate::store::{Body, FindingKind, MemoryDisk, Record, RotationReason, Sequence};
 
     fn options(actor: u64) -> OpenOptions {
         OpenOptions {
@@ -179,12 +178,12 @@ mod tests {
     /// Writes an older record of a key after a newer one, as compaction can, and checks that the newer one wins.
     fn older_record_found_last() {
         let disk = Arc::new(MemoryDisk::default());
-        let mut log = open(disk.clone(), options(7)).unwrap().log;
+        let Opened { mut log, reader, .. } = open(disk.clone(), options(7)).unwrap();
         let entries = [(2, put("a", 2, 1)), (1, put("a", 1, 1)), (3, put("b", 3, 3))];
-        let codec = log.reader.codec().clone();
+        let codec = reader.codec().clone();
         let entries: Vec<EncodedRecord> =
             entries.iter().map(|(at, record)| EncodedRecord::of(&codec, Sequence(*at), record)).collect();
-        log.write(&entries).unwrap();
+        log.write_encoded(&entries).unwrap();
         log.close().unwrap();
         let store = open(disk, options(8)).unwrap();
         assert_eq!(store.recovered.outcome, OpenOutcome::SameActor);
@@ -219,6 +218,7 @@ mod tests {
 
     #[test]
     fn detects_recovery_by_disk_position() {
+        older_record_found_last();
         crate::base::mutation::activate(Some(crate::base::Mutation::DiskPositionOrder));
         let outcome = std::panic::catch_unwind(older_record_found_last);
         crate::base::mutation::activate(None);
@@ -263,7 +263,7 @@ mod tests {
         let locations = store.log.append(&batch).unwrap();
         assert!(locations.iter().all(|(location, _)| location.segment == 1));
         store.log.append(&batch[..100]).unwrap();
-        assert_eq!(store.log.newest(), 2);
+        assert_eq!(store.log.writer().active_segment(), 2);
         store.log.close().unwrap();
         let store = open(disk, options(8)).unwrap();
         assert_eq!(store.recovered.tables[&PartitionId(0)].index.len(), 1999);

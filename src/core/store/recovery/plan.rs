@@ -1,31 +1,33 @@
 //! The second step of recovery: decides which records are valid and whether the actor can be kept. Performs no I/O.
 
-use super::identity::{BACKUP, Durability, Manifest, ManifestState, Shutdown};
-use super::scan::{FrameRef, Span};
-use super::sealed::{SealedLog, SealedSegment};
-use super::survey::{DirectoryScan, FoundSegment, SegmentDefect};
-use super::{Finding, FindingKind, OpenOutcome, RotationReason, Sequence};
+use super::directory_scan::{DirectoryScan, FoundSegment, SegmentDefect};
+use super::recovered::{OpenOutcome, RotationReason};
 use crate::base::{Mutation, broken};
 use crate::causal::Intervals;
+use crate::store::format::manifest::{BACKUP, Manifest, ManifestState, Shutdown};
+use crate::store::format::sealed::{SealedLog, SealedSegment};
+use crate::store::segment::header::SEGMENT_HEADER_BYTES;
+use crate::store::segment::scan::{FrameRef, Span};
+use crate::store::{Durability, Finding, FindingKind, Sequence};
 
 /// The decisions that recovery will carry out.
-pub(super) struct RecoveryPlan {
-    pub(super) outcome: OpenOutcome,
+pub(crate) struct RecoveryPlan {
+    pub(crate) outcome: OpenOutcome,
     /// Whether the manifest on disk is usable.
-    pub(super) trust: Trust,
+    pub(crate) trust: Trust,
     /// The sealed segments that still exist.
-    pub(super) sealed: SealedLog,
+    pub(crate) sealed: SealedLog,
     /// The valid frames of the unsealed segments, one per sequence number, in ascending order.
-    pub(super) accepted: Vec<FrameRef>,
+    pub(crate) accepted: Vec<FrameRef>,
     /// All valid records up to this one are already durable.
-    pub(super) durable: Sequence,
+    pub(crate) durable: Sequence,
     /// The last sequence number that is either valid or lost.
-    pub(super) last: Sequence,
+    pub(crate) last: Sequence,
     /// All lost sequence numbers, including those from earlier recoveries.
-    pub(super) lost: Intervals,
+    pub(crate) lost: Intervals,
     /// The last segment and the end offset of its valid data.
-    pub(super) end: (u32, u32),
-    pub(super) findings: Vec<Finding>,
+    pub(crate) end: (u32, u32),
+    pub(crate) findings: Vec<Finding>,
 }
 
 impl RecoveryPlan {
@@ -33,12 +35,12 @@ impl RecoveryPlan {
     ///
     /// Sequence numbers after the sealed segments are contiguous. A gap at or below the highest durable marker is
     /// corruption. The first gap above the marker is a torn tail, and the log ends there.
-    pub(super) fn new(dir_scan: &DirectoryScan, now: (u64, u64), level: VerifyLevel) -> RecoveryPlan {
+    pub(crate) fn new(dir_scan: &DirectoryScan, now: (u64, u64), level: VerifyLevel) -> RecoveryPlan {
         let manifest = usable_manifest(dir_scan);
         let sealed = dir_scan.sealed.as_ref().map(|(sealed, _)| sealed.clone()).unwrap_or_default();
         let frames = valid_frames(dir_scan, manifest, sealed.through);
         let durable = durable(dir_scan, manifest);
-        let known_lost = manifest.map(lost_of).unwrap_or_default();
+        let known_lost = manifest.map(Manifest::lost_sequences).unwrap_or_default();
         let mut present = known_lost.clone();
         present.insert_range(1, sealed.through.max(dir_scan.compacted_through()).0);
         frames.iter().for_each(|frame_ref| present.insert(frame_ref.sequence.0));
@@ -62,7 +64,7 @@ impl RecoveryPlan {
             durable,
             last: Sequence(last),
             lost,
-            findings: missing.ranges().map(|(from, to)| lost_records(from, to)).collect(),
+            findings: missing.ranges().map(|(from, to)| Finding::lost_records(from, to)).collect(),
         };
         let minimum = if level == VerifyLevel::ResetClocks { Condition::Corrupt } else { Condition::Intact };
         let condition = plan.check_sealed(dir_scan).max(plan.check_tail(dir_scan, manifest)).max(minimum);
@@ -71,12 +73,12 @@ impl RecoveryPlan {
     }
 
     /// Returns whether clocks must be reduced to the dots of intact live versions (clock-reset rule).
-    pub(super) fn resets(&self) -> bool {
+    pub(crate) fn resets(&self) -> bool {
         matches!(self.outcome, OpenOutcome::NewActor { reason } if reason.resets_clocks())
     }
 
     /// Returns whether the directory is an intact backup.
-    pub(super) fn restores(&self) -> bool {
+    pub(crate) fn restores(&self) -> bool {
         self.outcome == OpenOutcome::NewActor { reason: RotationReason::Restored }
     }
 
@@ -97,7 +99,7 @@ impl RecoveryPlan {
         for sealed in &missing {
             self.findings.push(Finding::of_segment(FindingKind::LostSegment, sealed.segment));
             if let Some((lowest, _)) = sealed.sequences {
-                self.findings.push(lost_records(lowest.0, lowest.0 + sealed.records.saturating_sub(1)));
+                self.findings.push(Finding::lost_records(lowest.0, lowest.0 + sealed.records.saturating_sub(1)));
             }
             self.lost.union(&self.sealed.only_in(sealed));
         }
@@ -139,7 +141,7 @@ impl RecoveryPlan {
     fn valid_end(&self, found: &FoundSegment, cut: Sequence) -> u32 {
         let valid = found.scan.frames.iter().filter(|frame_ref| frame_ref.sequence <= cut);
         let ends = valid.map(|frame_ref| frame_ref.location.offset.saturating_add(frame_ref.location.length));
-        ends.max().unwrap_or(super::segment::SEGMENT_HEADER_BYTES as u32)
+        ends.max().unwrap_or(SEGMENT_HEADER_BYTES as u32)
     }
 
     /// Reports invalid bytes before `end` as corruption, and everything after it as a torn tail.
@@ -170,7 +172,7 @@ impl RecoveryPlan {
 /// How thoroughly recovery verifies the sealed segments. When an attempt finds corruption, recovery restarts at a
 /// higher level. Each level is tried at most once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum VerifyLevel {
+pub(crate) enum VerifyLevel {
     /// Key file blocks are verified as they are read.
     Minimal,
     /// All key files are verified first and rebuilt if corrupt.
@@ -183,7 +185,7 @@ pub(super) enum VerifyLevel {
 
 /// Whether the directory has a usable manifest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Trust {
+pub(crate) enum Trust {
     Trusted,
     Absent,
 }
@@ -220,7 +222,7 @@ fn usable_manifest(dir_scan: &DirectoryScan) -> Option<&Manifest> {
 /// newest segment wins because it was synced.
 fn valid_frames(dir_scan: &DirectoryScan, manifest: Option<&Manifest>, sealed: Sequence) -> Vec<FrameRef> {
     let newest = manifest.map_or(u32::MAX, |manifest| manifest.newest);
-    let lost = manifest.map(lost_of).unwrap_or_default();
+    let lost = manifest.map(Manifest::lost_sequences).unwrap_or_default();
     let cuts = dir_scan.cuts(newest);
     let mut frames: Vec<FrameRef> = Vec::new();
     for (segment, found) in dir_scan.segments.range(..=newest) {
@@ -240,13 +242,6 @@ fn durable(dir_scan: &DirectoryScan, manifest: Option<&Manifest>) -> Sequence {
     let newest = manifest.map_or(u32::MAX, |manifest| manifest.newest);
     let markers = dir_scan.segments.range(..=newest).map(|(_, found)| found.scan.durable);
     markers.chain(manifest.map(|manifest| manifest.durable)).max().unwrap_or_default()
-}
-
-/// The sequences that an identity says are lost.
-pub(super) fn lost_of(manifest: &Manifest) -> Intervals {
-    let mut lost = Intervals::default();
-    manifest.lost.iter().for_each(|(from, to)| lost.insert_range(*from, *to));
-    lost
 }
 
 fn outcome(
@@ -277,9 +272,4 @@ fn outcome(
     } else {
         OpenOutcome::SameActor
     }
-}
-
-/// So many records are gone, from this sequence on.
-pub(super) fn lost_records(from: u64, to: u64) -> Finding {
-    Finding { kind: FindingKind::LostRecords, segment: 0, offset: from, bytes: to - from + 1 }
 }

@@ -1,9 +1,9 @@
 //! Reloads the dots of the most recent sealed records at startup, so that anti-entropy can find the keys a peer lacks
 //! without a full sync.
 
-use super::key_file::{EntryKind, KeyEntry};
-use super::{Body, Disk, PartitionTable, Reader, RecordLocation, Sequence};
 use crate::ring::PartitionId;
+use crate::store::key_file::{EntryKind, KeyEntry};
+use crate::store::{Body, Disk, PartitionTable, Reader, RecordLocation, Sequence};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
@@ -45,7 +45,7 @@ impl RecentRecords {
             }
             let Ok(record) = reader.read_untracked(location) else { return };
             if let (Body::Object { key, dots, .. }, Some(table)) = (&record.body, tables.get_mut(&record.partition)) {
-                table.add_oldest(key, dots);
+                table.remember_oldest(key, dots);
             }
         }
     }

@@ -1,9 +1,9 @@
 //! The results of recovery.
 
-use super::{DiskError, PartitionTable, ReadError, RecordLocation, Sequence};
 use crate::base::{Key, NodeId};
 use crate::causal::{Actor, DotSet, Outline};
 use crate::ring::PartitionId;
+use crate::store::{Finding, PartitionTable, RecordLocation, Sequence};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -98,106 +98,4 @@ pub struct RecoveredHint {
     pub outline: Outline,
     /// The location of the hint's record. Its length is used as the hint's size.
     pub location: RecordLocation,
-}
-
-/// A problem found in the data directory, to be reported to the operator.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Finding {
-    /// The kind of problem.
-    pub kind: FindingKind,
-    /// The affected segment, or 0 if there is none.
-    pub segment: u32,
-    /// The offset of the affected bytes in the segment file.
-    pub offset: u64,
-    /// The number of affected bytes.
-    pub bytes: u64,
-}
-
-/// The kind of a [`Finding`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum FindingKind {
-    /// The last write reached the disk only in part and was discarded. Nothing indicates that it was ever durable.
-    TornTail,
-    /// Bytes in the middle of the log are not a valid frame. The file is left unchanged.
-    DamagedBytes,
-    /// Reading these bytes fails with an I/O error.
-    UnreadableBytes,
-    /// Durable records are missing. Here `offset` is the first lost sequence number and `bytes` is the number of
-    /// records.
-    LostRecords,
-    /// A segment with acknowledged records is missing, or was quarantined because its header is unreadable.
-    LostSegment,
-    /// A segment was created but never held an acknowledged record. Recovery deletes it.
-    UnfinishedSegment,
-    /// A segment is not in the manifest, because it is the input of a finished compaction or the output of an
-    /// interrupted one. Recovery deletes it.
-    SpentSegment,
-    /// The segment's key file is missing or corrupt. Recovery rebuilds it.
-    DamagedKeyFile,
-    /// The checkpoint is missing or corrupt. Recovery scans the whole log instead.
-    DamagedCheckpoint,
-}
-
-impl Finding {
-    /// Returns a finding about a whole segment. Pass 0 if no segment is affected.
-    pub(super) fn of_segment(kind: FindingKind, segment: u32) -> Finding {
-        Finding { kind, segment, offset: 0, bytes: 0 }
-    }
-}
-
-/// An error from opening a store. A failed attempt loses nothing that a later one needs.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum OpenError {
-    /// Another process has locked the directory.
-    #[error("the data directory is in use by another process")]
-    Locked,
-    /// The directory is an interrupted backup.
-    #[error("the directory is an incomplete backup; take a new backup")]
-    UnfinishedBackup,
-    /// A file was written by a newer version of Dunlin.
-    #[error("{file} has unsupported format version {format}; use the version of Dunlin that wrote it")]
-    UnknownFormat {
-        /// The file name.
-        file: String,
-        /// The format version found in the file.
-        format: u32,
-    },
-    /// The directory is encrypted, but no master key was given.
-    #[error("the data directory is encrypted; set storage.encryption_key_file")]
-    KeyNeeded,
-    /// None of the given master keys can unwrap one of the directory's data keys.
-    #[error("no key in storage.encryption_key_file can decrypt data key {number} of this data directory")]
-    WrongKey {
-        /// The number of the first data key that could not be unwrapped.
-        number: u8,
-    },
-    /// Some segments are encrypted with a data key that is not in the `keys` file.
-    #[error("segments are encrypted with data key {number}, which is missing from the `keys` file; restore that file")]
-    MissingKey {
-        /// The number of the missing data key.
-        number: u8,
-    },
-    /// Both copies of the data keys in the `keys` file are corrupt.
-    #[error("both copies of the data keys in the `keys` file are corrupt; restore that file")]
-    CorruptKeys,
-    /// All 255 data key numbers are in use.
-    #[error(
-        "all 255 data keys are in use; let compaction re-encrypt old segments before rotating the master key again"
-    )]
-    TooManyKeys,
-    /// A record has a valid checksum but cannot be decoded.
-    #[error("record {} in segment {:08x} at offset {} has a valid checksum but cannot be decoded", sequence.0, location.segment, location.offset)]
-    UndecodableRecord {
-        /// The record's sequence number.
-        sequence: Sequence,
-        /// The record's location.
-        location: RecordLocation,
-    },
-    /// A record that recovery needs could not be read.
-    #[error(transparent)]
-    Read(#[from] ReadError),
-    /// A disk operation failed.
-    #[error(transparent)]
-    Disk(#[from] DiskError),
 }

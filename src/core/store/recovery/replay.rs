@@ -1,33 +1,37 @@
 //! Executes a recovery plan: replays the unsealed segments, rebuilds the tables and writes the new manifest.
 
-use super::checkpoint::checkpoint_name;
-use super::checkpoint::is_checkpoint;
-use super::codec::Codec;
-use super::compaction::Compacted;
-use super::frame::EncodedRecord;
-use super::gather::IndexBuilder;
-use super::identity::{
-    InitialState, Manifest, genesis_name, poison_marker_name, put_marker, sync_directory, verify_marker_name,
-};
-use super::job::{JobTiming, Jobs};
-use super::key_file::segment_of_key_file;
-use super::log::{Phase, Settings, poisoned_by};
-use super::next_segment::Haste;
-use super::reader::OpenSegment;
-use super::scan::{FrameRef, Window};
-use super::segment::{is_unfinished, quarantine_name, segment_name};
-use super::setback::RecoveryError;
-use super::survey::{DirectoryScan, SegmentDefect};
-use super::tail::TailSegment;
-use super::tracker::MetaState;
-use super::verdict::{RecoveryPlan, Trust, VerifyLevel, lost_of};
-use super::{
-    AppendError, Body, Disk, DiskError, Finding, FindingKind, Log, OpenError, OpenOptions, Opened, PartitionTable,
-    PreviousEntry, ReadError, Reader, Record, RecordLocation, Recovered, RecoveredHint, Sequence,
-};
+use super::directory_scan::{DirectoryScan, SegmentDefect};
+use super::error::RecoveryError;
+use super::index_builder::{IndexBuilder, LogView};
+use super::open::{OpenOptions, Opened};
+use super::plan::{RecoveryPlan, Trust, VerifyLevel};
+use super::recovered::{OpenOutcome, Recovered, RecoveredHint};
 use crate::base::{Mutation, NodeId, broken};
 use crate::causal::DotSet;
 use crate::ring::PartitionId;
+use crate::store::codec::Codec;
+use crate::store::disk::files::{put_marker, sync_directory};
+use crate::store::format::manifest::Manifest;
+use crate::store::format::meta_state::MetaState;
+use crate::store::format::names::{
+    checkpoint_name, genesis_name, is_checkpoint, is_unfinished, poison_marker_name, quarantine_name, segment_name,
+    segment_of_key_file, verify_marker_name,
+};
+use crate::store::format::sealed::SealedSegment;
+use crate::store::key_file::write_key_file;
+use crate::store::log::allocator::SegmentAllocator;
+use crate::store::log::directory::LogDirectory;
+use crate::store::log::manifest::ManifestStore;
+use crate::store::log::writer::Writer;
+use crate::store::scrub::verify::{DecodedSegment, key_file_is_intact};
+use crate::store::segment::frame::EncodedRecord;
+use crate::store::segment::reader::OpenSegment;
+use crate::store::segment::scan::{FrameRef, Window};
+use crate::store::segment::tail::TailSegment;
+use crate::store::{
+    AppendError, Body, Disk, DiskError, DiskErrorKind, Finding, FindingKind, InitialState, Log, OpenError,
+    PartitionTable, PreviousEntry, ReadError, Reader, Record, RecordLocation, Sequence,
+};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -39,7 +43,9 @@ const MIN_SEGMENT_BYTES: u32 = 4096;
 
 /// A recovery attempt in progress.
 pub(super) struct Recovery<D: Disk> {
-    log: Log<D>,
+    directory: LogDirectory<D>,
+    writer: Writer<D>,
+    manifest: ManifestStore,
     dir_scan: DirectoryScan,
     plan: RecoveryPlan,
     level: VerifyLevel,
@@ -67,15 +73,15 @@ impl<D: Disk> Recovery<D> {
         codec: &Arc<Codec>,
     ) -> Result<Self, OpenError> {
         // A backup's clocks may be kept only if all of its records are intact.
-        let needs_verification =
+        let minimum =
             if dir_scan.needs_verification || plan.restores() { VerifyLevel::AllRecords } else { VerifyLevel::Minimal };
-        let level = if plan.resets() { VerifyLevel::ResetClocks } else { level.max(needs_verification) };
+        let level = if plan.resets() { VerifyLevel::ResetClocks } else { level.max(minimum) };
         match plan.outcome {
             _ if plan.resets() => put_marker(&*disk, &poison_marker_name())?,
             // Write nothing yet, so that an interrupted restore leaves a valid backup.
             _ if plan.restores() => {}
-            super::OpenOutcome::NewActor { .. } => manifest.replace(&*disk)?,
-            super::OpenOutcome::New | super::OpenOutcome::SameActor => {}
+            OpenOutcome::NewActor { .. } => manifest.replace(&*disk)?,
+            OpenOutcome::New | OpenOutcome::SameActor => {}
         }
         let reader = Reader::new(disk.clone(), codec.clone());
         let mut finished = VecDeque::new();
@@ -87,48 +93,27 @@ impl<D: Disk> Recovery<D> {
             let segment_key = codec.keys().segment_key(found.header.data_key);
             finished.push_back(Arc::new(TailSegment::new(*segment, found.header.generation, segment_key)));
         }
-        let settings = Settings {
-            segment_bytes: options.segment_bytes.max(MIN_SEGMENT_BYTES),
-            durability: options.durability,
-            // Each attempt needs its own generations, so that it cannot accept frames written by the previous one.
-            nonce: (options.fresh_actor.0 ^ options.boot.rotate_left(32)).wrapping_add(level as u64),
-        };
         let mut meta_state = match &dir_scan.sealed {
             Some((_, Some(checkpoint))) => checkpoint.meta_state(manifest.actor, manifest.initial_state),
             _ => MetaState::new(manifest.actor, manifest.initial_state),
         };
-        let lost = lost_of(&manifest);
+        let lost = manifest.lost_sequences();
         meta_state.hints.retain(|hint, _| !lost.contains(hint.0));
         let listed = manifest.sealed.segments.last().map_or(0, |sealed| sealed.segment);
-        let log = Log {
-            disk,
-            reader,
-            settings,
-            phase: Phase::Recovering,
-            active: None,
-            finished,
-            meta_state: Arc::new(meta_state),
-            ahead: None,
-            jobs: Jobs::Free,
-            haste: Haste::default(),
-            pace: JobTiming::JobsKeepUp,
-            next_segment: dir_scan.highest.max(manifest.newest).max(listed).max(manifest.sealed.first_tail) + 1,
-            last: plan.last,
-            written_bytes: 0,
-            durable: plan.durable,
-            predecessor: plan.end,
-            compacted: Compacted::default(),
-            failed: None,
-            manifest,
-        };
+        let highest = dir_scan.highest.max(manifest.newest).max(listed).max(manifest.sealed.first_tail);
+        // Each attempt needs its own generations, so that it cannot accept frames written by the previous one.
+        let nonce = (options.fresh_actor.0 ^ options.boot.rotate_left(32)).wrapping_add(level as u64);
+        let segment_bytes = options.segment_bytes.max(MIN_SEGMENT_BYTES);
+        let allocator = SegmentAllocator::new(segment_bytes, options.durability, nonce, highest + 1);
+        let writer = Writer::recovering(allocator, finished, plan.end, plan.last, durable_in_place(&dir_scan, &plan));
+        let (directory, manifest) = (LogDirectory::new(disk, reader), ManifestStore::new(manifest, meta_state));
         let findings = plan.findings.clone();
-        Ok(Recovery { log, dir_scan, plan, level, tables: BTreeMap::new(), findings })
+        Ok(Recovery { directory, writer, manifest, dir_scan, plan, level, tables: BTreeMap::new(), findings })
     }
 
     pub(super) fn run(mut self) -> Result<Opened<D>, RecoveryError> {
         self.remove_unused_segments()?;
-        let findings = self.log.verify_sealed(self.level)?;
-        self.findings.extend(findings);
+        self.verify_sealed()?;
         self.replay_tail()?;
         let Rebuilt { meta_state, mut indexes } = self.rebuild()?;
         for (partition, meta) in meta_state.partitions {
@@ -140,37 +125,89 @@ impl<D: Disk> Recovery<D> {
         self.count_from_hints_if_broken(&mut tables, &hints);
         self.cut_torn_tail()?;
         self.commit()?;
+        let Manifest { actor, initial_state, .. } = *self.manifest.current();
+        let reader = self.directory.reader().clone();
+        let mut log = Log::new(self.directory, self.writer, self.manifest);
         // Seal any backlog left by repeated crashes or a lost manifest, so that the next startup is fast.
-        self.log.catch_up().map_err(append_failed)?;
+        log.seal_backlog().map_err(append_failed)?;
         if !self.plan.resets() {
-            recent.restore_dots(&self.log.reader, &mut tables);
+            recent.restore_dots(&reader, &mut tables);
         }
-        let recovered = Recovered {
-            actor: self.log.manifest.actor,
-            outcome: self.plan.outcome,
-            tables,
-            hints,
-            complete_by_default: self.log.manifest.initial_state == InitialState::Complete,
-            findings: self.findings,
-        };
-        Ok(Opened { reader: self.log.reader.clone(), log: self.log, recovered })
+        let (outcome, complete_by_default) = (self.plan.outcome, initial_state == InitialState::Complete);
+        let recovered = Recovered { actor, outcome, tables, hints, complete_by_default, findings: self.findings };
+        Ok(Opened { log, reader, recovered })
+    }
+
+    /// Verifies the sealed segments as thoroughly as the level requires. Rebuilds corrupt key files. Missing records
+    /// are accepted only at `ResetClocks`; at lower levels recovery restarts.
+    fn verify_sealed(&mut self) -> Result<(), RecoveryError> {
+        let level = self.level;
+        if level == VerifyLevel::Minimal {
+            return Ok(());
+        }
+        for sealed in self.manifest.sealed().segments.clone() {
+            let intact =
+                key_file_is_intact(&self.directory.shared_disk(), self.directory.reader().codec().keys(), &sealed)?;
+            if intact && level < VerifyLevel::AllRecords {
+                continue;
+            }
+            let lost = self.manifest.current().lost_sequences();
+            let decoded = DecodedSegment::read(self.directory.disk(), self.directory.reader(), &sealed, &lost, |_| {})?;
+            let missing = decoded.missing(&sealed);
+            if missing.is_some() && level < VerifyLevel::ResetClocks {
+                return Err(RecoveryError::Retry(VerifyLevel::ResetClocks, OpenError::Disk(incomplete(&sealed))));
+            }
+            if !intact {
+                self.findings.push(Finding::of_segment(FindingKind::DamagedKeyFile, sealed.segment));
+            }
+            self.findings.extend(decoded.findings.iter().cloned());
+            if missing.is_some() {
+                self.mark_lost(&sealed, &decoded);
+            }
+            if !intact || missing.is_some() {
+                self.replace_key_file(&decoded.found)?;
+            }
+            self.findings.extend(missing);
+        }
+        Ok(())
+    }
+
+    /// Records a segment's missing sequence numbers as lost. Skips compacted segments, whose many gaps would bloat the
+    /// manifest.
+    fn mark_lost(&mut self, sealed: &SealedSegment, decoded: &DecodedSegment) {
+        if sealed.sequences.is_some_and(|(lowest, highest)| highest.0 - lowest.0 >= sealed.records) {
+            return;
+        }
+        self.manifest.stage_lost(&self.manifest.sealed().only_in(sealed).difference(&decoded.sequences));
+    }
+
+    /// Rebuilds a key file from decoded records. The manifest is written later; until then, the old one matches the new
+    /// file only if the contents are identical.
+    fn replace_key_file(&mut self, found: &TailSegment) -> Result<(), DiskError> {
+        let summary = write_key_file(self.directory.disk(), &found.run)?;
+        sync_directory(self.directory.disk())?;
+        self.manifest.stage_segment(found.sealed(summary.into()));
+        Ok(())
+    }
+
+    fn view(&self) -> LogView<'_, D> {
+        LogView { directory: &self.directory, sealed: self.manifest.sealed(), writer: &self.writer }
     }
 
     /// Deletes segments that never held an acknowledged record.
     fn remove_unused_segments(&mut self) -> Result<(), DiskError> {
-        let unused = self.dir_scan.unsealed_after(self.log.manifest.newest);
+        let unused = self.dir_scan.unsealed_after(self.manifest.current().newest);
         for segment in &unused {
-            self.log.disk.remove(&segment_name(*segment))?;
+            self.directory.disk().remove(&segment_name(*segment))?;
         }
-        if unused.is_empty() { Ok(()) } else { sync_directory(&*self.log.disk) }
+        if unused.is_empty() { Ok(()) } else { sync_directory(self.directory.disk()) }
     }
 
     /// Replays the unsealed records and rewrites those that may not be durable.
     fn replay_tail(&mut self) -> Result<(), RecoveryError> {
         let accepted = std::mem::take(&mut self.plan.accepted);
-        self.log.durable = self.durable_in_place(&accepted);
-        let durable_frames = accepted.partition_point(|frame_ref| frame_ref.sequence <= self.log.durable);
-        let (durable_frames, unsynced) = accepted.split_at(durable_frames);
+        let durable_count = accepted.partition_point(|frame_ref| frame_ref.sequence <= self.writer.durable());
+        let (durable_frames, unsynced) = accepted.split_at(durable_count);
         // Read by location, because records in a compacted segment are not in sequence order.
         let mut durable_frames = durable_frames.to_vec();
         durable_frames.sort_by_key(|frame_ref| frame_ref.location);
@@ -180,30 +217,16 @@ impl<D: Disk> Recovery<D> {
         Ok(())
     }
 
-    /// Returns the last sequence number that can stay where it is. Later records are rewritten.
-    fn durable_in_place(&self, accepted: &[FrameRef]) -> Sequence {
-        if self.dir_scan.compacted_through() > Sequence(0) {
-            // A compacted log is out of order anyway, and all of its segments are sealed together.
-            return self.plan.durable;
-        }
-        let in_order = first_out_of_order(accepted).map(|first| Sequence(first.0.saturating_sub(1)));
-        // Without a manifest, segments from an interrupted recovery are valid too, and only their own durable markers
-        // show how much of them was synced.
-        let last_segment = self.dir_scan.segments.values().next_back().filter(|_| self.plan.trust == Trust::Absent);
-        let synced = last_segment.map(|found| found.scan.durable);
-        in_order.into_iter().chain(synced).fold(self.plan.durable, Sequence::min)
-    }
-
     /// Syncs segments whose records are used because the copies made by an earlier recovery are corrupt. The durable
     /// markers refer to the copies, so the originals may exist only in the page cache (fsync rule).
     fn sync_originals(&mut self, frames: &[FrameRef]) -> Result<(), OpenError> {
         for run in frames.chunk_by(|a, b| a.location.segment == b.location.segment) {
             let Some(FrameRef { sequence, location }) = run.last() else { continue };
-            if location.segment != self.log.manifest.newest
+            if location.segment != self.manifest.current().newest
                 && *sequence > self.dir_scan.synced_through(location.segment)
-                && let Some(OpenSegment { file, .. }) = self.log.reader.file(location.segment)?
+                && let Some(OpenSegment { file, .. }) = self.directory.reader().file(location.segment)?
             {
-                self.log.disk.sync(&file).map_err(|error| append_failed(self.log.poison(error)))?;
+                self.directory.disk().sync(&file).map_err(|error| append_failed(self.directory.poison(error)))?;
             }
         }
         Ok(())
@@ -211,16 +234,15 @@ impl<D: Disk> Recovery<D> {
 
     /// Replays records that are durable at their current location.
     fn replay_in_place(&mut self, frames: &[FrameRef]) -> Result<(), OpenError> {
-        let actor = self.log.manifest.actor;
+        let actor = self.manifest.current().actor;
         for run in frames.chunk_by(|a, b| a.location.segment == b.location.segment) {
             let Some(FrameRef { location: RecordLocation { segment, .. }, .. }) = run.first() else { continue };
-            let Some(OpenSegment { file, generation }) = self.log.reader.file(*segment)? else { continue };
-            let Some(tail) = self.log.finished.iter_mut().find(|tail| tail.segment == *segment) else { continue };
-            let tail = Arc::get_mut(tail).expect("no job shares a segment during recovery");
-            let mut window = Window::new(&*self.log.disk, &file, FrameRef::end(run));
+            let Some(OpenSegment { file, generation }) = self.directory.reader().file(*segment)? else { continue };
+            let Some(tail) = self.writer.finished_mut(*segment) else { continue };
+            let mut window = Window::new(self.directory.disk(), &file, FrameRef::end(run));
             for frame_ref in run {
                 let FrameRef { sequence, location } = *frame_ref;
-                let record = window.record(self.log.reader.codec(), frame_ref, generation)?;
+                let record = window.record(self.directory.reader().codec(), frame_ref, generation)?;
                 let record = record.ok_or(OpenError::UndecodableRecord { sequence, location })?;
                 tail.add_record(actor, sequence, &record, location);
                 remember(&mut self.tables, &record);
@@ -234,7 +256,7 @@ impl<D: Disk> Recovery<D> {
     fn copy_tail(&mut self, tail: &[FrameRef]) -> Result<(), OpenError> {
         let (mut batch, mut bytes) = (Vec::new(), 0);
         for FrameRef { sequence, location } in tail.iter().copied() {
-            let record = self.log.reader.read_frame(location, |frame, codec| frame.record(codec))?;
+            let record = self.directory.reader().read_frame(location, |frame, codec| frame.record(codec))?;
             bytes += location.length as usize;
             batch.push((sequence, record.map_err(|_| OpenError::UndecodableRecord { sequence, location })?));
             if bytes >= COPY_BYTES {
@@ -248,10 +270,10 @@ impl<D: Disk> Recovery<D> {
 
     fn copy_batch(&mut self, batch: &[(Sequence, Record)]) -> Result<(), OpenError> {
         batch.iter().for_each(|(_, record)| remember(&mut self.tables, record));
-        let codec = self.log.reader.codec();
+        let codec = self.directory.reader().codec();
         let entries: Vec<EncodedRecord<'_>> =
             batch.iter().map(|(sequence, record)| EncodedRecord::of(codec, *sequence, record)).collect();
-        self.log.write(&entries).map_err(append_failed)?;
+        self.writer.write(&mut self.directory, &mut self.manifest, &entries).map_err(append_failed)?;
         Ok(())
     }
 
@@ -259,7 +281,7 @@ impl<D: Disk> Recovery<D> {
     fn rebuild(&mut self) -> Result<Rebuilt, RecoveryError> {
         let before = self.meta_state_at_end();
         let tables = std::mem::take(&mut self.tables);
-        let indexes = IndexBuilder::from_log(&self.log, tables, &before).map_err(RecoveryError::key_file)?;
+        let indexes = IndexBuilder::from_log(&self.view(), tables, &before).map_err(RecoveryError::key_file)?;
         let clocks = match self.plan.outcome {
             _ if self.plan.resets() => self.reset_clocks(&before, &indexes)?,
             _ if self.plan.restores() => clocks_of(&before),
@@ -272,16 +294,16 @@ impl<D: Disk> Recovery<D> {
     /// Starts a new segment, whose header records where the valid part of the torn one ends.
     fn cut_torn_tail(&mut self) -> Result<(), OpenError> {
         let torn = self.plan.findings.iter().any(|finding| finding.kind == FindingKind::TornTail);
-        if torn && self.log.active.is_none() {
-            self.log.roll(Sequence(self.plan.last.0 + 1), 0).map_err(append_failed)?;
+        if torn && self.writer.active_segment() == 0 {
+            self.writer.start_segment(&mut self.directory, &mut self.manifest).map_err(append_failed)?;
         }
         Ok(())
     }
 
     /// Returns the checkpointed state with the unsealed segments applied.
     fn meta_state_at_end(&self) -> MetaState {
-        let mut meta_state = MetaState::clone(&self.log.meta_state);
-        self.log.tails().for_each(|tail| meta_state.apply(&tail.delta));
+        let mut meta_state = self.manifest.meta_state().clone();
+        self.writer.tails().for_each(|tail| meta_state.apply(&tail.delta));
         meta_state
     }
 
@@ -296,7 +318,7 @@ impl<D: Disk> Recovery<D> {
         }
         let mut clocks: BTreeMap<PartitionId, DotSet> =
             before.partitions.keys().map(|partition| (*partition, DotSet::EMPTY)).collect();
-        clocks.extend(indexes.live_dots(&self.log)?);
+        clocks.extend(indexes.live_dots(&self.view())?);
         Ok(clocks)
     }
 
@@ -304,8 +326,8 @@ impl<D: Disk> Recovery<D> {
     fn write_resets(&mut self, clocks: BTreeMap<PartitionId, DotSet>) -> Result<(), OpenError> {
         let records: Vec<Record> =
             clocks.into_iter().map(|(partition, clock)| Record { partition, body: Body::Reset { clock } }).collect();
-        let entries = EncodedRecord::all_after(self.log.reader.codec(), self.log.last, &records);
-        self.log.write(&entries).map_err(append_failed)?;
+        let entries = EncodedRecord::all_after(self.directory.reader().codec(), self.writer.last(), &records);
+        self.writer.write(&mut self.directory, &mut self.manifest, &entries).map_err(append_failed)?;
         Ok(())
     }
 
@@ -317,7 +339,7 @@ impl<D: Disk> Recovery<D> {
     ) -> Result<(), RecoveryError> {
         residuals.sort_by_key(|(location, _)| *location);
         for (location, before) in residuals {
-            let Record { partition, body } = self.log.reader.read(location).map_err(RecoveryError::record)?;
+            let Record { partition, body } = self.directory.reader().read(location).map_err(RecoveryError::record)?;
             if let (Some(table), Body::Object { key, object, .. }) = (tables.get_mut(&partition), &body) {
                 table.restore_residual(key, location, object, &before);
             }
@@ -336,7 +358,7 @@ impl<D: Disk> Recovery<D> {
         for (sequence, targets) in open {
             let location =
                 locations.get(&sequence).copied().unwrap_or(RecordLocation { segment: 0, offset: 0, length: 0 });
-            match self.log.reader.read(location) {
+            match self.directory.reader().read(location) {
                 Ok(Record { partition, body: Body::Hint(body) }) => {
                     let outline = body.state.outline();
                     let (key, dots) = (body.key, body.dots);
@@ -344,19 +366,12 @@ impl<D: Disk> Recovery<D> {
                 }
                 Ok(_) => return Err(OpenError::UndecodableRecord { sequence, location }.into()),
                 Err(ReadError::Corrupt { .. }) if self.level == VerifyLevel::ResetClocks => {
-                    self.mark_hint_lost(sequence)
+                    self.manifest.stage_lost_hint(sequence)
                 }
                 Err(error) => return Err(RecoveryError::record(error)),
             }
         }
         Ok(hints)
-    }
-
-    fn mark_hint_lost(&mut self, sequence: Sequence) {
-        let mut lost = lost_of(&self.log.manifest);
-        lost.insert(sequence.0);
-        self.log.manifest.lost = lost.ranges().collect();
-        Arc::make_mut(&mut self.log.meta_state).hints.remove(&sequence);
     }
 
     fn count_from_hints_if_broken(
@@ -367,7 +382,7 @@ impl<D: Disk> Recovery<D> {
         if !broken(Mutation::CounterFromHints) {
             return;
         }
-        let actor = self.log.manifest.actor;
+        let actor = self.manifest.current().actor;
         for (partition, table) in tables {
             let held = hints.values().filter(|hint| hint.partition == *partition);
             table.allocated = held.filter_map(|hint| hint.dots.of(actor)).map(|own| own.highest()).max().unwrap_or(0);
@@ -376,31 +391,23 @@ impl<D: Disk> Recovery<D> {
 
     /// Makes the recovered state durable, writes the new manifest, and deletes obsolete files and markers.
     fn commit(&mut self) -> Result<(), RecoveryError> {
-        self.log.sync().map_err(append_failed)?;
+        self.writer.sync(&mut self.directory).map_err(append_failed)?;
         if self.dir_scan.compacted_through() > Sequence(0) {
-            self.log.seal_found()?;
+            self.manifest.stage_sealed_log(self.directory.disk(), std::iter::from_fn(|| self.writer.pop_finished()))?;
         }
-        let log = &mut self.log;
-        let sealed = self
-            .dir_scan
-            .defects
-            .iter()
-            .filter(|(_, defect)| **defect == SegmentDefect::BadHeader)
-            .map(|(segment, _)| segment);
-        let tail = self.dir_scan.bad_headers.iter().filter(|segment| **segment <= log.manifest.newest);
-        for segment in sealed.chain(tail) {
-            log.disk.rename(&segment_name(*segment), &quarantine_name(*segment))?;
+        let (disk, newest) = (self.directory.disk(), self.manifest.current().newest);
+        let sealed = self.dir_scan.defects.iter().filter(|(_, defect)| **defect == SegmentDefect::BadHeader);
+        let tail = self.dir_scan.bad_headers.iter().filter(|segment| **segment <= newest);
+        for segment in sealed.map(|(segment, _)| segment).chain(tail) {
+            disk.rename(&segment_name(*segment), &quarantine_name(*segment))?;
         }
-        log.phase = Phase::Serving;
-        log.durable = log.last;
-        log.manifest.durable = log.last;
-        log.manifest.newest = log.newest().max(log.manifest.newest);
-        sync_directory(&*log.disk)?;
-        log.manifest.replace(&*log.disk)?;
+        self.writer.start_serving();
+        sync_directory(disk)?;
+        let newest = self.writer.active_segment().max(newest);
+        self.manifest.update(disk, self.writer.last(), |next| next.newest = newest)?;
         self.remove_obsolete()?;
-        let disk = &*self.log.disk;
-        let obsolete = [genesis_name(), verify_marker_name(), poison_marker_name()];
-        for name in obsolete.iter().filter(|name| disk.open(name).is_ok()) {
+        let markers = [genesis_name(), verify_marker_name(), poison_marker_name()];
+        for name in markers.iter().filter(|name| disk.open(name).is_ok()) {
             disk.remove(name)?;
             sync_directory(disk)?;
         }
@@ -409,7 +416,7 @@ impl<D: Disk> Recovery<D> {
 
     /// Deletes the files that the manifest does not refer to.
     fn remove_obsolete(&self) -> Result<(), DiskError> {
-        let (disk, sealed) = (&*self.log.disk, &self.log.manifest.sealed);
+        let (disk, sealed) = (self.directory.disk(), self.manifest.sealed());
         for segment in &self.dir_scan.obsolete {
             disk.remove(&segment_name(*segment))?;
         }
@@ -453,5 +460,28 @@ fn remember(tables: &mut BTreeMap<PartitionId, PartitionTable>, record: &Record)
 }
 
 fn append_failed(error: AppendError) -> OpenError {
-    OpenError::Disk(poisoned_by(error))
+    OpenError::Disk(error.into_disk_error())
+}
+
+/// Returns the last sequence number that can stay where it is. Later records are rewritten.
+fn durable_in_place(dir_scan: &DirectoryScan, plan: &RecoveryPlan) -> Sequence {
+    if dir_scan.compacted_through() > Sequence(0) {
+        // A compacted log is out of order anyway, and all of its segments are sealed together.
+        return plan.durable;
+    }
+    let in_order = first_out_of_order(&plan.accepted).map(|first| Sequence(first.0.saturating_sub(1)));
+    // Without a manifest, segments from an interrupted recovery are valid too, and only their own durable markers
+    // show how much of them was synced.
+    let last_segment = dir_scan.segments.values().next_back().filter(|_| plan.trust == Trust::Absent);
+    let synced = last_segment.map(|found| found.scan.durable);
+    in_order.into_iter().chain(synced).fold(plan.durable, Sequence::min)
+}
+
+fn incomplete(sealed: &SealedSegment) -> DiskError {
+    DiskError {
+        kind: DiskErrorKind::Failed,
+        operation: "read",
+        file: segment_name(sealed.segment).0,
+        detail: "records of a sealed segment are missing".into(),
+    }
 }

@@ -3,20 +3,18 @@
 //! A sealed segment consists of consecutive frames, so one sequential pass verifies an intact segment. After the first
 //! corrupt frame, the key file supplies the locations of the remaining records.
 
-use super::compaction::may_be_indexed;
-use super::frame::FramePosition;
-use super::identity::sync_directory;
-use super::key_file::{EntryKind, KeyCursor, KeyEntry, KeyFile, KeyFileError, write_key_file};
-use super::mend::DecodedSegment;
-use super::scan::Window;
-use super::sealed::SealedSegment;
-use super::segment::{SEGMENT_HEADER_BYTES, SegmentHeader, segment_name};
-use super::setback::is_corruption;
-use super::verdict::lost_of;
-use super::{
-    Disk, DiskError, DiskErrorKind, Log, LostRecord, OpenError, ReadError, Reader, RecordLocation, RecordOwner,
-};
+use super::verify::DecodedSegment;
 use crate::causal::Intervals;
+use crate::store::disk::files::sync_directory;
+use crate::store::format::names::segment_name;
+use crate::store::format::sealed::SealedSegment;
+use crate::store::key_file::{EntryKind, KeyCursor, KeyEntry, KeyFile, KeyFileError, write_key_file};
+use crate::store::segment::frame::FramePosition;
+use crate::store::segment::header::{SEGMENT_HEADER_BYTES, SegmentHeader};
+use crate::store::segment::scan::Window;
+use crate::store::{
+    Disk, DiskError, DiskErrorKind, LostRecord, OpenError, ReadError, Reader, RecordLocation, RecordOwner,
+};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -81,6 +79,12 @@ pub enum ScrubProgress {
 }
 
 impl<D: Disk> SegmentScrub<D> {
+    pub(crate) fn new(disk: Arc<D>, reader: Reader<D>, sealed: SealedSegment, lost: Intervals) -> Self {
+        let suspects = reader.suspects_in(sealed.segment);
+        let (stage, corrupt) = (Stage::Frames { offset: 0 }, CorruptRecords::default());
+        SegmentScrub { disk, reader, sealed, lost, suspects, stage, intact_until: 0, verified_bytes: 0, corrupt }
+    }
+
     /// Verifies about `budget_bytes`, and at least one record. Rebuilding a key file takes a single step regardless of
     /// the budget.
     ///
@@ -106,10 +110,16 @@ impl<D: Disk> SegmentScrub<D> {
         self.verified_bytes
     }
 
+    /// Clears the suspects that this scrub checked, and notes that the `corrupt` records are no longer needed.
+    pub(crate) fn resolve(&self, corrupt: &CorruptRecords) -> Result<(), DiskError> {
+        let locations = corrupt.records.iter().map(|lost| &lost.location).chain(&corrupt.tombstones);
+        self.reader.resolve_suspects(self.segment(), &self.suspects, locations.map(|location| location.offset))
+    }
+
     fn verify_frames(&mut self, mut offset: u64, budget_bytes: usize) -> Result<ScrubProgress, DiskError> {
         let SealedSegment { segment, generation, end, .. } = self.sealed;
         let file = match self.disk.open(&segment_name(segment)) {
-            Err(error) if is_corruption(&error) => return self.frames_verified(0),
+            Err(error) if error.is_corruption() => return self.frames_verified(0),
             file => file?,
         };
         if offset == 0 {
@@ -181,10 +191,10 @@ impl<D: Disk> SegmentScrub<D> {
     }
 
     fn verify_record(&mut self, entry: KeyEntry) -> Result<(), DiskError> {
-        let location = RecordLocation { segment: self.sealed.segment, offset: entry.offset, length: entry.length };
+        let location = entry.location(self.sealed.segment);
         match self.reader.read_untracked(location) {
             Ok(_) => return Ok(()),
-            Err(ReadError::Disk(error)) if !is_corruption(&error) => return Err(error),
+            Err(ReadError::Disk(error)) if !error.is_corruption() => return Err(error),
             // Already resolved. The record stays until compaction removes it.
             Err(_) if self.reader.is_resolved(location) => return Ok(()),
             Err(_) => {}
@@ -192,7 +202,7 @@ impl<D: Disk> SegmentScrub<D> {
         let KeyEntry { partition, key, entry_hash, sequence, kind, .. } = entry;
         let owner = match kind {
             EntryKind::Hint => RecordOwner::Hint(sequence),
-            kind if may_be_indexed(kind) => RecordOwner::Key(key),
+            kind if kind.may_be_indexed() => RecordOwner::Key(key),
             _ => {
                 self.corrupt.tombstones.push(location);
                 return Ok(());
@@ -216,7 +226,7 @@ impl<D: Disk> SegmentScrub<D> {
 
     fn key_file_failed(&mut self, error: KeyFileError) -> Result<ScrubProgress, DiskError> {
         match error {
-            KeyFileError::Disk(error) if !is_corruption(&error) => Err(error),
+            KeyFileError::Disk(error) if !error.is_corruption() => Err(error),
             _ => self.rebuild_key_file(),
         }
     }
@@ -226,7 +236,7 @@ impl<D: Disk> SegmentScrub<D> {
         self.stage = Stage::Finished;
         let decoded = match DecodedSegment::read(&*self.disk, &self.reader, &self.sealed, &self.lost, |_| {}) {
             Ok(decoded) => Some(decoded),
-            Err(OpenError::Disk(error)) if !is_corruption(&error) => return Err(error),
+            Err(OpenError::Disk(error)) if !error.is_corruption() => return Err(error),
             Err(_) => None,
         };
         if let Some(decoded) = decoded.filter(|decoded| decoded.found.records == self.sealed.records) {
@@ -241,84 +251,16 @@ impl<D: Disk> SegmentScrub<D> {
     }
 }
 
-impl<D: Disk> Log<D> {
-    /// Begins to examine a segment; none if it is not sealed (any more). None, too, while a compaction tells the
-    /// node what it has moved there: what does not count yet would pass for superseded.
-    pub fn begin_scrub(&self, segment: u32) -> Option<SegmentScrub<D>> {
-        if self.compacted.is_relocating(segment) {
-            return None;
-        }
-        Some(SegmentScrub {
-            disk: self.disk.clone(),
-            reader: self.reader.clone(),
-            sealed: self.manifest.sealed.get(segment)?.clone(),
-            lost: lost_of(&self.manifest),
-            suspects: self.reader.suspects_in(segment),
-            stage: Stage::Frames { offset: 0 },
-            intact_until: 0,
-            verified_bytes: 0,
-            corrupt: CorruptRecords::default(),
-        })
-    }
-
-    /// The first sealed segment behind this one.
-    pub fn next_sealed_after(&self, segment: u32) -> Option<u32> {
-        let numbers = self.manifest.sealed.segments.iter().map(|sealed| sealed.segment);
-        numbers.filter(|number| *number > segment).min()
-    }
-
-    /// Sees to it that a segment with suspects, which is not sealed, is so soon: only then is there a key file to
-    /// repair by. Of a segment that is gone the suspects go, too.
-    pub fn force_seal(&mut self, segment: u32) -> Result<(), super::AppendError> {
-        if self.manifest.sealed.get(segment).is_some() {
-            return Ok(());
-        }
-        if !self.tails().any(|tail| tail.segment == segment) {
-            // Compacted away meanwhile, the suspects with it.
-            let looked_at = self.reader.suspects_in(segment);
-            let settled = self.reader.resolve_suspects(segment, &looked_at, std::iter::empty());
-            return settled.map_err(|error| self.poison(error));
-        }
-        if self.newest() == segment {
-            self.roll(super::Sequence(self.last.0 + 1), 0)?;
-        }
-        self.run_jobs()
-    }
-
-    /// A segment was examined, and of the damage that was found nothing counts any more. What superseded it is
-    /// synced first; then the next opening need not verify, unless there are other suspects.
-    pub fn resolve_corruption(
-        &mut self,
-        scrub: &SegmentScrub<D>,
-        corrupt: &CorruptRecords,
-    ) -> Result<(), super::AppendError> {
-        if self.durable < self.last {
-            self.sync()?;
-        }
-        let locations = corrupt.records.iter().map(|lost| &lost.location).chain(&corrupt.tombstones);
-        let offsets = locations.map(|location| location.offset);
-        let settled = self.reader.resolve_suspects(scrub.segment(), &scrub.suspects, offsets);
-        settled.map_err(|error| self.poison(error))
-    }
-
-    /// A segment holds records that cannot be read and do not count: the next compaction takes it first.
-    pub fn prioritize_compaction(&mut self, segment: u32) {
-        self.compacted.condemn(segment);
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::base::{HybridTime, Key};
     use crate::causal::{Actor, Content, Dot, DotSet, Object, Version};
     use crate::ring::PartitionId;
-    use crate::store::identity::verify_marker_name;
-    use crate::store::key_file::key_file_name;
-    use crate::store::memory::MemoryDisk;
+    use crate::store::format::names::{key_file_name, verify_marker_name};
     use crate::store::{
-        Body, CodecOptions, Compaction, CompactionOptions, Durability, InitialState, OpenOptions, OpenOutcome, Opened,
-        Progress, Record, open,
+        Body, CodecOptions, Compaction, CompactionOptions, Durability, InitialState, MemoryDisk, OpenOptions,
+        OpenOutcome, Opened, Progress, Record, open,
     };
 
     const PARTITION: PartitionId = PartitionId(0);

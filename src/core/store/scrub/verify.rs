@@ -1,29 +1,26 @@
 //! Full verification of a sealed segment and its key file. Used by scrubbing, recovery and inspection.
 
-use super::cipher::DataKeys;
-use super::identity::sync_directory;
-use super::key_file::{KeyFile, write_key_file};
-use super::reader::OpenSegment;
-use super::scan::{FrameRef, Scan, Span, Window};
-use super::sealed::SealedSegment;
-use super::segment::{Origin, SegmentHeader};
-use super::setback::RecoveryError;
-use super::tail::TailSegment;
-use super::verdict::{VerifyLevel, lost_of, lost_records};
-use super::{Disk, DiskError, DiskErrorKind, Finding, FindingKind, Log, OpenError, Reader, Record, Sequence};
 use crate::causal::{Actor, Intervals};
+use crate::store::cipher::DataKeys;
+use crate::store::format::sealed::SealedSegment;
+use crate::store::key_file::{KeyFile, KeyFileError};
+use crate::store::segment::header::{Origin, SegmentHeader};
+use crate::store::segment::reader::OpenSegment;
+use crate::store::segment::scan::{FrameRef, Scan, Span, Window};
+use crate::store::segment::tail::TailSegment;
+use crate::store::{Disk, Finding, FindingKind, OpenError, Reader, Record, Sequence};
 use std::sync::Arc;
 
 /// The valid frames of a sealed segment, checksummed but not decoded.
-pub(super) struct SealedFrames {
-    pub(super) frames: Vec<FrameRef>,
+pub(crate) struct SealedFrames {
+    pub(crate) frames: Vec<FrameRef>,
     /// Corrupt or unreadable byte ranges.
-    pub(super) findings: Vec<Finding>,
+    pub(crate) findings: Vec<Finding>,
 }
 
 impl SealedFrames {
     /// Scans a whole segment, skipping the sequence numbers in `lost`.
-    pub(super) fn read<D: Disk>(
+    pub(crate) fn read<D: Disk>(
         disk: &D,
         reader: &Reader<D>,
         sealed: &SealedSegment,
@@ -45,12 +42,12 @@ impl SealedFrames {
     }
 
     /// Returns a `LostRecords` finding if there are fewer records than the manifest lists.
-    pub(super) fn missing(&self, sealed: &SealedSegment) -> Option<Finding> {
+    pub(crate) fn missing(&self, sealed: &SealedSegment) -> Option<Finding> {
         missing(sealed, self.frames.len() as u64)
     }
 
     /// Returns whether the frames match the counts in the manifest.
-    pub(super) fn match_manifest(&self, sealed: &SealedSegment) -> bool {
+    pub(crate) fn match_manifest(&self, sealed: &SealedSegment) -> bool {
         let bytes: u64 = self.frames.iter().map(|frame_ref| u64::from(frame_ref.location.length)).sum();
         let sequences = self.frames.iter().map(|frame_ref| frame_ref.sequence);
         let sequences = sequences.clone().min().zip(sequences.max());
@@ -59,17 +56,17 @@ impl SealedFrames {
 }
 
 /// A sealed segment's state, rebuilt by decoding its records.
-pub(super) struct DecodedSegment {
-    pub(super) found: TailSegment,
+pub(crate) struct DecodedSegment {
+    pub(crate) found: TailSegment,
     /// The sequence numbers of the decoded records.
-    pub(super) sequences: Intervals,
+    pub(crate) sequences: Intervals,
     /// Corrupt or unreadable byte ranges.
-    pub(super) findings: Vec<Finding>,
+    pub(crate) findings: Vec<Finding>,
 }
 
 impl DecodedSegment {
     /// Decodes every valid record of a segment and passes it to `visit`, skipping the sequence numbers in `lost`.
-    pub(super) fn read<D: Disk>(
+    pub(crate) fn read<D: Disk>(
         disk: &D,
         reader: &Reader<D>,
         sealed: &SealedSegment,
@@ -91,14 +88,14 @@ impl DecodedSegment {
                 .ok_or(OpenError::UndecodableRecord { sequence: frame_ref.sequence, location: frame_ref.location })?;
             visit(&record);
             // The actor only affects counters, which are irrelevant to the key file.
-            decoded.found.finding(Actor(0), frame_ref.sequence, &record, frame_ref.location);
+            decoded.found.add_record(Actor(0), frame_ref.sequence, &record, frame_ref.location);
             decoded.sequences.insert(frame_ref.sequence.0);
         }
         Ok(decoded)
     }
 
     /// Returns a `LostRecords` finding if there are fewer records than the manifest lists.
-    pub(super) fn missing(&self, sealed: &SealedSegment) -> Option<Finding> {
+    pub(crate) fn missing(&self, sealed: &SealedSegment) -> Option<Finding> {
         missing(sealed, self.found.records)
     }
 }
@@ -106,7 +103,7 @@ impl DecodedSegment {
 fn missing(sealed: &SealedSegment, found: u64) -> Option<Finding> {
     let count = sealed.records.checked_sub(found).filter(|count| *count > 0)?;
     let from = sealed.sequences.map_or(0, |(lowest, _)| lowest.0);
-    Some(Finding { segment: sealed.segment, ..lost_records(from, from + count - 1) })
+    Some(Finding { segment: sealed.segment, ..Finding::lost_records(from, from + count - 1) })
 }
 
 /// Builds a header with only the fields needed to verify frames.
@@ -126,7 +123,7 @@ fn header_of(sealed: &SealedSegment) -> SegmentHeader {
 
 /// Reads a whole key file and returns whether it is intact and matches the manifest. Without the data key, its blocks
 /// are not verified.
-pub(super) fn key_file_is_intact<D: Disk>(
+pub(crate) fn key_file_is_intact<D: Disk>(
     disk: &Arc<D>,
     keys: &DataKeys,
     sealed: &SealedSegment,
@@ -142,72 +139,5 @@ pub(super) fn key_file_is_intact<D: Disk>(
         while cursor.next()?.is_some() {}
         Ok(sealed.key_file == file.summary().into())
     };
-    match read().map_err(RecoveryError::key_file) {
-        Ok(intact) => Ok(intact),
-        Err(RecoveryError::Retry(..)) => Ok(false),
-        Err(RecoveryError::Failed(error)) => Err(error),
-    }
-}
-
-impl<D: Disk> Log<D> {
-    /// Verifies the sealed segments as thoroughly as the level requires. Rebuilds corrupt key files. Missing records
-    /// are accepted only at `ResetClocks`; at lower levels recovery restarts.
-    pub(super) fn verify_sealed(&mut self, level: VerifyLevel) -> Result<Vec<Finding>, RecoveryError> {
-        let mut findings = Vec::new();
-        if level == VerifyLevel::Minimal {
-            return Ok(findings);
-        }
-        for sealed in self.manifest.sealed.segments.clone() {
-            let intact = key_file_is_intact(&self.disk, self.reader.codec().keys(), &sealed)?;
-            if intact && level < VerifyLevel::AllRecords {
-                continue;
-            }
-            let decoded = DecodedSegment::read(&*self.disk, &self.reader, &sealed, &lost_of(&self.manifest), |_| {})?;
-            let missing = decoded.missing(&sealed);
-            if missing.is_some() && level < VerifyLevel::ResetClocks {
-                return Err(RecoveryError::Retry(VerifyLevel::ResetClocks, OpenError::Disk(incomplete(&sealed))));
-            }
-            if !intact {
-                findings.push(Finding::of_segment(FindingKind::DamagedKeyFile, sealed.segment));
-            }
-            findings.extend(decoded.findings.iter().cloned());
-            if missing.is_some() {
-                self.mark_lost(&sealed, &decoded);
-            }
-            if !intact || missing.is_some() {
-                self.replace_key_file(&decoded.found)?;
-            }
-            findings.extend(missing);
-        }
-        Ok(findings)
-    }
-
-    /// Records a segment's missing sequence numbers as lost. Skips compacted segments, whose many gaps would bloat the
-    /// manifest.
-    fn mark_lost(&mut self, sealed: &SealedSegment, decoded: &DecodedSegment) {
-        if sealed.sequences.is_some_and(|(lowest, highest)| highest.0 - lowest.0 >= sealed.records) {
-            return;
-        }
-        let mut lost = lost_of(&self.manifest);
-        lost.union(&self.manifest.sealed.only_in(sealed).difference(&decoded.sequences));
-        self.manifest.lost = lost.ranges().collect();
-    }
-
-    /// Rebuilds a key file from decoded records. The manifest is written later; until then, the old one matches the new
-    /// file only if the contents are identical.
-    fn replace_key_file(&mut self, found: &TailSegment) -> Result<(), DiskError> {
-        let summary = write_key_file(&*self.disk, &found.run)?;
-        sync_directory(&*self.disk)?;
-        self.manifest.sealed.put(found.sealed(summary.into()));
-        Ok(())
-    }
-}
-
-fn incomplete(sealed: &SealedSegment) -> DiskError {
-    DiskError {
-        kind: DiskErrorKind::Failed,
-        operation: "read",
-        file: super::segment::segment_name(sealed.segment).0,
-        detail: "records of a sealed segment are missing".into(),
-    }
+    read().or_else(|error: KeyFileError| if error.is_corruption() { Ok(false) } else { Err(error.into_open_error()) })
 }

@@ -1,32 +1,17 @@
 //! Frames, the on-disk form of records: a checksummed header followed by a payload.
 
-use super::cipher::{CipherPosition, TAG_BYTES};
-use super::codec::{Codec, Encoding, Stored, Undecodable};
-use super::{Body, Record, RecordLocation, Sequence};
 use crate::base::{Key, Mutation, broken};
+use crate::store::cipher::CipherPosition;
+use crate::store::codec::{Codec, Encoding, Stored, Undecodable};
+use crate::store::format::bytes::{u32_at, u64_at};
+use crate::store::format::limits::{FRAME_ALIGNMENT, FRAME_HEADER_BYTES, MAX_FRAME_BYTES, MAX_RECORD_BYTES};
+use crate::store::{Body, Record, RecordLocation, Sequence};
 use std::borrow::Cow;
-
-/// Size of a frame header.
-pub(super) const FRAME_HEADER_BYTES: usize = 28;
 
 /// Offset from which the header is authenticated with an encrypted payload. The length and checksum precede it and are
 /// excluded.
 const BOUND_FROM: usize = 8;
 const ASSOCIATED_DATA_BYTES: usize = 4 + FRAME_HEADER_BYTES - BOUND_FROM;
-
-/// Alignment of frame offsets. The search for the next frame after corrupt bytes tries only these offsets.
-pub(super) const FRAME_ALIGNMENT: usize = 8;
-
-/// Maximum frame size. Four times the size of 64 siblings of 1 MiB, because replication never rejects siblings. Also
-/// bounds the allocation that a corrupt length field can cause.
-pub(super) const MAX_FRAME_BYTES: usize = 256 << 20;
-
-/// Maximum size of a frame's payload.
-pub(super) const MAX_PAYLOAD_BYTES: usize = MAX_FRAME_BYTES - FRAME_HEADER_BYTES;
-
-/// Maximum size of an encoded record. Leaves room to store the record uncompressed and encrypted if the settings
-/// change.
-pub(super) const MAX_RECORD_BYTES: usize = MAX_PAYLOAD_BYTES - TAG_BYTES;
 
 /// Format of a frame with an unencoded payload. Its flags are 0.
 const FORMAT_PLAIN: u8 = 1;
@@ -36,37 +21,37 @@ const FORMAT_ENCODED: u8 = 2;
 
 /// The position of a frame. It is part of the checksum, so a misdirected or stale frame fails verification.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct FramePosition {
-    pub(super) segment: u32,
-    pub(super) generation: u64,
-    pub(super) offset: u32,
+pub(crate) struct FramePosition {
+    pub(crate) segment: u32,
+    pub(crate) generation: u64,
+    pub(crate) offset: u32,
 }
 
 /// The header of a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct FrameHeader {
-    pub(super) payload_bytes: u32,
-    pub(super) checksum: u32,
-    pub(super) format: u8,
-    pub(super) kind: u8,
-    pub(super) flags: u16,
-    pub(super) sequence: Sequence,
+pub(crate) struct FrameHeader {
+    pub(crate) payload_bytes: u32,
+    pub(crate) checksum: u32,
+    pub(crate) format: u8,
+    pub(crate) kind: u8,
+    pub(crate) flags: u16,
+    pub(crate) sequence: Sequence,
     /// The durable marker: all records up to this sequence number were durable before this frame was written.
-    pub(super) durable_before: Sequence,
+    pub(crate) durable_before: Sequence,
 }
 
 /// A record with its encoded payload, ready to be written as a frame.
 #[derive(Debug, Clone)]
-pub(super) struct EncodedRecord<'a> {
-    pub(super) sequence: Sequence,
-    pub(super) record: &'a Record,
+pub(crate) struct EncodedRecord<'a> {
+    pub(crate) sequence: Sequence,
+    pub(crate) record: &'a Record,
     payload: Stored,
 }
 
 /// A frame with a valid checksum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Frame<'a> {
-    pub(super) header: FrameHeader,
+pub(crate) struct Frame<'a> {
+    pub(crate) header: FrameHeader,
     encoding: Encoding,
     position: FramePosition,
     bytes: &'a [u8],
@@ -75,7 +60,7 @@ pub(super) struct Frame<'a> {
 
 /// The reason a frame failed verification.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum FrameError {
+pub(crate) enum FrameError {
     /// The bytes are corrupt or are not a frame.
     Corrupt,
     /// The checksum is valid, but the format or flags are not supported by this version.
@@ -88,11 +73,15 @@ impl FramePosition {
         let FramePosition { segment, generation, offset } = self;
         (u128::from(offset) << 96 | u128::from(generation) << 32 | u128::from(segment)).to_le_bytes()
     }
+
+    fn cipher_position<'a>(&self, associated_data: &'a [u8]) -> CipherPosition<'a> {
+        CipherPosition { generation: self.generation, offset: self.offset.into(), associated_data }
+    }
 }
 
 impl FrameHeader {
     /// Parses a header without verifying the checksum. Cheap plausibility checks keep a scan from checksumming garbage.
-    pub(super) fn parse(bytes: &[u8]) -> Option<FrameHeader> {
+    pub(crate) fn parse(bytes: &[u8]) -> Option<FrameHeader> {
         let header = FrameHeader {
             payload_bytes: u32_at(bytes, 0)?,
             checksum: u32_at(bytes, 4)?,
@@ -110,7 +99,7 @@ impl FrameHeader {
     }
 
     /// Returns the size of the whole frame, including padding.
-    pub(super) fn frame_bytes(&self) -> usize {
+    pub(crate) fn frame_bytes(&self) -> usize {
         frame_bytes(self.payload_bytes as usize)
     }
 
@@ -126,12 +115,12 @@ impl FrameHeader {
 
 impl<'a> EncodedRecord<'a> {
     /// Encodes `record` for the given sequence number.
-    pub(super) fn of(codec: &Codec, sequence: Sequence, record: &'a Record) -> Self {
+    pub(crate) fn of(codec: &Codec, sequence: Sequence, record: &'a Record) -> Self {
         EncodedRecord { sequence, record, payload: codec.encode(record) }
     }
 
     /// Encodes `records` with consecutive sequence numbers after `last`.
-    pub(super) fn all_after(codec: &Codec, last: Sequence, records: &'a [Record]) -> Vec<Self> {
+    pub(crate) fn all_after(codec: &Codec, last: Sequence, records: &'a [Record]) -> Vec<Self> {
         (last.0 + 1..)
             .zip(records)
             .map(|(sequence, record)| EncodedRecord::of(codec, Sequence(sequence), record))
@@ -139,17 +128,17 @@ impl<'a> EncodedRecord<'a> {
     }
 
     /// Returns the size of the record's frame.
-    pub(super) fn frame_bytes(&self) -> usize {
+    pub(crate) fn frame_bytes(&self) -> usize {
         frame_bytes(self.payload.stored_bytes())
     }
 
     /// Returns whether the record exceeds [`MAX_RECORD_BYTES`].
-    pub(super) fn is_too_long(&self) -> bool {
+    pub(crate) fn is_too_long(&self) -> bool {
         self.payload.bytes.len() > MAX_RECORD_BYTES
     }
 
     /// Appends the frame to `out` and returns its location.
-    pub(super) fn put(
+    pub(crate) fn put(
         &self,
         codec: &Codec,
         out: &mut Vec<u8>,
@@ -162,7 +151,7 @@ impl<'a> EncodedRecord<'a> {
 
 /// Appends a copy of a frame for a new position, keeping its sequence number, and returns its location. The record and
 /// all earlier ones must be durable.
-pub(super) fn put_copy(
+pub(crate) fn put_copy(
     codec: &Codec,
     out: &mut Vec<u8>,
     position: FramePosition,
@@ -219,14 +208,8 @@ fn associated_data(position: FramePosition, frame: &[u8]) -> [u8; ASSOCIATED_DAT
     associated_data
 }
 
-impl FramePosition {
-    fn cipher_position<'a>(&self, associated_data: &'a [u8]) -> CipherPosition<'a> {
-        CipherPosition { generation: self.generation, offset: self.offset.into(), associated_data }
-    }
-}
-
 /// Verifies that `bytes` is exactly one frame written at `position`.
-pub(super) fn verify(position: FramePosition, bytes: &[u8]) -> Result<Frame<'_>, FrameError> {
+pub(crate) fn verify(position: FramePosition, bytes: &[u8]) -> Result<Frame<'_>, FrameError> {
     let header = FrameHeader::parse(bytes).ok_or(FrameError::Corrupt)?;
     if header.frame_bytes() != bytes.len() || checksum(position, bytes) != header.checksum {
         return Err(FrameError::Corrupt);
@@ -239,12 +222,12 @@ pub(super) fn verify(position: FramePosition, bytes: &[u8]) -> Result<Frame<'_>,
 
 impl Frame<'_> {
     /// Decodes the frame's record.
-    pub(super) fn record(&self, codec: &Codec) -> Result<Record, Undecodable> {
+    pub(crate) fn record(&self, codec: &Codec) -> Result<Record, Undecodable> {
         codec.decode(self.encoding, &self.decrypted(codec)?)
     }
 
     /// Returns the payload re-encoded for a copy of this frame.
-    pub(super) fn payload_for_copy(&self, codec: &Codec, key: &Key) -> Result<Stored, Undecodable> {
+    pub(crate) fn payload_for_copy(&self, codec: &Codec, key: &Key) -> Result<Stored, Undecodable> {
         codec.reencode(key, self.encoding, self.decrypted(codec)?.into_owned())
     }
 
@@ -293,24 +276,13 @@ fn u16_at(bytes: &[u8], at: usize) -> Option<u16> {
     bytes.get(at..at + 2)?.try_into().ok().map(u16::from_le_bytes)
 }
 
-/// Reads a little-endian `u32` at offset `at`. Returns `None` if `bytes` is too short.
-pub(super) fn u32_at(bytes: &[u8], at: usize) -> Option<u32> {
-    bytes.get(at..at + 4)?.try_into().ok().map(u32::from_le_bytes)
-}
-
-/// Reads a little-endian `u64` at offset `at`. Returns `None` if `bytes` is too short.
-pub(super) fn u64_at(bytes: &[u8], at: usize) -> Option<u64> {
-    bytes.get(at..at + 8)?.try_into().ok().map(u64::from_le_bytes)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::causal::{Actor, Dot};
     use crate::ring::PartitionId;
     use crate::store::cipher::DataKeys;
-    use crate::store::memory::MemoryDisk;
-    use crate::store::{Compression, Encryption, SecretKey};
+    use crate::store::{Compression, Encryption, MemoryDisk, SecretKey};
     use std::collections::BTreeSet;
 
     const POSITION: FramePosition = FramePosition { segment: 3, generation: 9, offset: 64 };

@@ -1,10 +1,10 @@
 //! The header of a segment file.
 
-use super::frame::{u32_at, u64_at};
-use super::{FileName, Sequence};
+use crate::store::Sequence;
+use crate::store::format::bytes::{u32_at, u64_at};
 
 /// Size of the header that precedes a segment's first frame.
-pub(super) const SEGMENT_HEADER_BYTES: usize = 64;
+pub(crate) const SEGMENT_HEADER_BYTES: usize = 64;
 
 const MAGIC: &[u8; 8] = b"DUNLINSG";
 const FORMAT: u32 = 1;
@@ -15,29 +15,29 @@ const COMPACTED: u8 = 1;
 
 /// Identifies a segment and links it to its predecessor. Written once and never changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct SegmentHeader {
+pub(crate) struct SegmentHeader {
     /// The segment number, as in the file name.
-    pub(super) segment: u32,
+    pub(crate) segment: u32,
     /// A pseudo-random value included in every checksum of this file, so that stale blocks of other files are detected.
-    pub(super) generation: u64,
+    pub(crate) generation: u64,
     /// The lowest sequence number in the segment.
-    pub(super) first: Sequence,
+    pub(crate) first: Sequence,
     /// All records up to this one were durable before the segment was created.
-    pub(super) durable_before: Sequence,
+    pub(crate) durable_before: Sequence,
     /// The previously written segment, or 0.
-    pub(super) predecessor: u32,
+    pub(crate) predecessor: u32,
     /// The end offset of the predecessor's valid data.
-    pub(super) predecessor_end: u32,
+    pub(crate) predecessor_end: u32,
     /// The highest valid sequence number in older segments. Later records in them were discarded.
-    pub(super) cut_after: Sequence,
-    pub(super) origin: Origin,
+    pub(crate) cut_after: Sequence,
+    pub(crate) origin: Origin,
     /// The data key of the frames, or 0 if they are not encrypted.
-    pub(super) data_key: u8,
+    pub(crate) data_key: u8,
 }
 
 /// How a segment was created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Origin {
+pub(crate) enum Origin {
     /// Written by appends. It becomes part of the log when the manifest's `newest` reaches it.
     Appended,
     /// Written by compaction. It is part of the log only if the manifest lists it.
@@ -46,7 +46,7 @@ pub(super) enum Origin {
 
 /// The reason a segment header is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum HeaderError {
+pub(crate) enum HeaderError {
     /// The header is truncated, corrupt or belongs to another segment.
     Corrupt,
     /// The header is intact but has an unsupported format version.
@@ -55,7 +55,7 @@ pub(super) enum HeaderError {
 
 impl SegmentHeader {
     /// Serializes the header.
-    pub(super) fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(SEGMENT_HEADER_BYTES);
         bytes.extend(MAGIC);
         bytes.extend(FORMAT.to_le_bytes());
@@ -72,7 +72,7 @@ impl SegmentHeader {
     }
 
     /// Parses and verifies the header of segment number `segment`.
-    pub(super) fn decode(bytes: &[u8], segment: u32) -> Result<SegmentHeader, HeaderError> {
+    pub(crate) fn decode(bytes: &[u8], segment: u32) -> Result<SegmentHeader, HeaderError> {
         let intact =
             bytes.starts_with(MAGIC) && u32_at(bytes, CHECKSUM_AT) == bytes.get(..CHECKSUM_AT).map(crc32c::crc32c);
         match u32_at(bytes, 8) {
@@ -95,42 +95,6 @@ impl SegmentHeader {
         };
         header().filter(|header| header.segment == segment).ok_or(HeaderError::Corrupt)
     }
-}
-
-/// The file of a segment.
-pub(super) fn segment_name(segment: u32) -> FileName {
-    FileName(format!("segment-{segment:08x}.log"))
-}
-
-/// The file of a segment that is being made: for the log, or by compaction. It counts for nothing, whatever is in it.
-pub(super) fn unfinished_name(segment: u32) -> FileName {
-    FileName(format!("segment-{segment:08x}.new"))
-}
-
-/// Is this the name of a segment that is being made?
-pub(super) fn is_unfinished(name: &FileName) -> bool {
-    let digits = name.0.strip_prefix("segment-").and_then(|rest| rest.strip_suffix(".new"));
-    let number = digits.and_then(|digits| u32::from_str_radix(digits, 16).ok());
-    number.is_some_and(|number| unfinished_name(number) == *name)
-}
-
-/// Where a segment goes whose header cannot be read: kept for the operator, never read again.
-pub(super) fn quarantine_name(segment: u32) -> FileName {
-    FileName(format!("damaged-{segment:08x}.log"))
-}
-
-/// Is this the name of a segment that was set aside?
-pub(super) fn is_quarantine(name: &FileName) -> bool {
-    let digits = name.0.strip_prefix("damaged-").and_then(|rest| rest.strip_suffix(".log"));
-    let number = digits.and_then(|digits| u32::from_str_radix(digits, 16).ok());
-    number.is_some_and(|number| quarantine_name(number) == *name)
-}
-
-/// The segment a file holds, if its name is a segment's.
-pub(super) fn segment_of(name: &FileName) -> Option<u32> {
-    let digits = name.0.strip_prefix("segment-")?.strip_suffix(".log")?;
-    let number = u32::from_str_radix(digits, 16).ok()?;
-    (segment_name(number) == *name).then_some(number)
 }
 
 #[cfg(test)]
@@ -168,23 +132,5 @@ mod tests {
         let sum = crc32c::crc32c(&bytes[..CHECKSUM_AT]).to_le_bytes();
         bytes[CHECKSUM_AT..].copy_from_slice(&sum);
         assert_eq!(SegmentHeader::decode(&bytes, 7), Err(HeaderError::UnknownFormat(2)));
-    }
-
-    #[test]
-    fn only_an_unfinished_segments_exact_name_is_one() {
-        assert!(is_unfinished(&unfinished_name(0xab)));
-        for name in ["segment-000000ab.log", "segment-ab.new", "segment-000000AB.new", "identity.new"] {
-            assert!(!is_unfinished(&FileName(name.into())), "{name}");
-        }
-    }
-
-    #[test]
-    fn only_a_segments_exact_name_is_one() {
-        assert_eq!(segment_of(&segment_name(0xab)), Some(0xab));
-        for name in
-            ["segment-ab.log", "segment-000000AB.log", "segment-+00000ab.log", "segment-000000ab.tmp", "identity"]
-        {
-            assert_eq!(segment_of(&FileName(name.into())), None, "{name}");
-        }
     }
 }

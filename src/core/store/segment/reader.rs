@@ -1,11 +1,11 @@
 //! Thread-safe random access to records, with a cache of open segment files.
 
-use super::checkpoint::remove_if_exists;
-use super::codec::{Codec, Undecodable};
-use super::frame::{self, FRAME_HEADER_BYTES, Frame, FrameError, FrameHeader, FramePosition, MAX_FRAME_BYTES};
-use super::identity::{put_marker, verify_marker_name};
-use super::segment::segment_name;
-use super::{Disk, DiskError, DiskErrorKind, Record, RecordLocation};
+use super::frame::{self, Frame, FrameError, FrameHeader, FramePosition};
+use crate::store::codec::{Codec, Undecodable};
+use crate::store::disk::files::{put_marker, remove_if_exists};
+use crate::store::format::limits::{FRAME_HEADER_BYTES, MAX_FRAME_BYTES};
+use crate::store::format::names::{segment_name, verify_marker_name};
+use crate::store::{Disk, DiskError, DiskErrorKind, ReadError, Record, RecordLocation};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -25,27 +25,10 @@ pub struct Reader<D: Disk> {
     segments: Arc<RwLock<Segments<D::File>>>,
 }
 
-/// An error from reading a record. It never means that the key is absent, because the record is known to have been
-/// written.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum ReadError {
-    /// The read failed with an I/O error.
-    #[error(transparent)]
-    Disk(DiskError),
-    /// The bytes on disk differ from the record that was written.
-    #[error("corrupt record in segment {:08x} at offset {} ({} bytes): {reason}", location.segment, location.offset, location.length)]
-    Corrupt {
-        /// The record's location.
-        location: RecordLocation,
-        /// The check that failed.
-        reason: &'static str,
-    },
-}
-
 /// An open segment file and its generation.
-pub(super) struct OpenSegment<F> {
-    pub(super) file: Arc<F>,
-    pub(super) generation: u64,
+pub(crate) struct OpenSegment<F> {
+    pub(crate) file: Arc<F>,
+    pub(crate) generation: u64,
 }
 
 struct Segments<F> {
@@ -87,7 +70,7 @@ impl<D: Disk> Clone for Reader<D> {
 }
 
 impl<D: Disk> Reader<D> {
-    pub(super) fn new(disk: Arc<D>, codec: Arc<Codec>) -> Self {
+    pub(crate) fn new(disk: Arc<D>, codec: Arc<Codec>) -> Self {
         let segments = Segments {
             marker: Marker::Absent,
             suspects: BTreeMap::new(),
@@ -106,7 +89,7 @@ impl<D: Disk> Reader<D> {
         self.write_lock().max_open_files = max_segments.max(1);
     }
 
-    pub(super) fn codec(&self) -> &Arc<Codec> {
+    pub(crate) fn codec(&self) -> &Arc<Codec> {
         &self.codec
     }
 
@@ -117,7 +100,7 @@ impl<D: Disk> Reader<D> {
     }
 
     /// Like [`Reader::read`], but a failure does not mark the segment as suspect.
-    pub(super) fn read_untracked(&self, location: RecordLocation) -> Result<Record, ReadError> {
+    pub(crate) fn read_untracked(&self, location: RecordLocation) -> Result<Record, ReadError> {
         let record = self.frame_at(location, |frame, codec| frame.record(codec))?;
         record.map_err(|error| undecodable(location, error))
     }
@@ -140,7 +123,7 @@ impl<D: Disk> Reader<D> {
     }
 
     /// Verifies the frame at `location` and passes it to `visit`.
-    pub(super) fn read_frame<T>(
+    pub(crate) fn read_frame<T>(
         &self,
         location: RecordLocation,
         visit: impl FnOnce(&Frame<'_>, &Codec) -> T,
@@ -208,17 +191,17 @@ impl<D: Disk> Reader<D> {
     }
 
     /// Returns whether the record is known to be corrupt and no longer needed.
-    pub(super) fn is_resolved(&self, location: RecordLocation) -> bool {
+    pub(crate) fn is_resolved(&self, location: RecordLocation) -> bool {
         self.read_lock().resolved.get(&location.segment).is_some_and(|resolved| resolved.contains(&location.offset))
     }
 
     /// Returns the offsets of failed reads in `segment`.
-    pub(super) fn suspects_in(&self, segment: u32) -> BTreeSet<u32> {
+    pub(crate) fn suspects_in(&self, segment: u32) -> BTreeSet<u32> {
         self.read_lock().suspects.get(&segment).cloned().unwrap_or_default()
     }
 
     /// Marks `segment` as suspect, so that recovery verifies all records unless the corruption is resolved first.
-    pub(super) fn mark_suspect(&self, segment: u32) -> Result<(), DiskError> {
+    pub(crate) fn mark_suspect(&self, segment: u32) -> Result<(), DiskError> {
         let mut segments = self.write_lock();
         segments.suspects.entry(segment).or_default();
         self.mark(&mut segments)
@@ -233,7 +216,7 @@ impl<D: Disk> Reader<D> {
 
     /// Clears the `checked` suspects of a segment and notes that the records at the `lost` offsets are no longer
     /// needed. Removes the marker file when no suspects remain.
-    pub(super) fn resolve_suspects(
+    pub(crate) fn resolve_suspects(
         &self,
         segment: u32,
         checked: &BTreeSet<u32>,
@@ -265,7 +248,7 @@ impl<D: Disk> Reader<D> {
     }
 
     /// Registers a segment for reading.
-    pub(super) fn register(&self, segment: u32, generation: u64, file: Option<Arc<D::File>>) {
+    pub(crate) fn register(&self, segment: u32, generation: u64, file: Option<Arc<D::File>>) {
         let mut segments = self.write_lock();
         segments.forget(segment);
         segments.registered.insert(segment, Registered { generation, file: None, used: AtomicU64::new(0) });
@@ -275,14 +258,14 @@ impl<D: Disk> Reader<D> {
     }
 
     /// Unregisters a segment and closes its file. Reads in flight are unaffected.
-    pub(super) fn unregister(&self, segment: u32) {
+    pub(crate) fn unregister(&self, segment: u32) {
         let mut segments = self.write_lock();
         segments.forget(segment);
         segments.resolved.remove(&segment);
     }
 
     /// Returns a segment's file, opening it if necessary. Returns `None` if the segment is not registered.
-    pub(super) fn file(&self, segment: u32) -> Result<Option<OpenSegment<D::File>>, ReadError> {
+    pub(crate) fn file(&self, segment: u32) -> Result<Option<OpenSegment<D::File>>, ReadError> {
         if let Some(open) = self.opened(segment) {
             return Ok(Some(open));
         }
@@ -376,8 +359,7 @@ impl<F> Segments<F> {
 mod tests {
     use super::*;
     use crate::store::cipher::DataKeys;
-    use crate::store::codec::Compression;
-    use crate::store::memory::MemoryDisk;
+    use crate::store::{Compression, MemoryDisk};
 
     #[test]
     fn least_recently_used_segment_is_closed_first() {

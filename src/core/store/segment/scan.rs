@@ -1,10 +1,12 @@
 //! Sequential scan of a segment that tolerates corrupt and unreadable ranges.
 
-use super::codec::Codec;
-use super::frame::{self, FRAME_ALIGNMENT, FRAME_HEADER_BYTES, Frame, FrameError, FrameHeader, FramePosition};
-use super::segment::{SEGMENT_HEADER_BYTES, SegmentHeader, segment_name};
-use super::{Disk, DiskError, DiskErrorKind, OpenError, Record, RecordLocation, Sequence};
+use super::frame::{self, Frame, FrameError, FrameHeader, FramePosition};
+use super::header::{SEGMENT_HEADER_BYTES, SegmentHeader};
 use crate::base::{Mutation, broken};
+use crate::store::codec::Codec;
+use crate::store::format::limits::{FRAME_ALIGNMENT, FRAME_HEADER_BYTES};
+use crate::store::format::names::segment_name;
+use crate::store::{Disk, DiskError, DiskErrorKind, OpenError, Record, RecordLocation, Sequence};
 
 /// Read size. Large enough to amortize system calls and small enough to stay in the CPU cache.
 const WINDOW_BYTES: usize = 256 << 10;
@@ -17,22 +19,22 @@ const SECTOR_BYTES: u64 = 512;
 
 /// The result of scanning one segment.
 #[derive(Debug, Default)]
-pub(super) struct Scan {
+pub(crate) struct Scan {
     /// The valid frames, sorted by offset.
-    pub(super) frames: Vec<FrameRef>,
+    pub(crate) frames: Vec<FrameRef>,
     /// The highest durable marker in the segment header and the frames.
-    pub(super) durable: Sequence,
+    pub(crate) durable: Sequence,
     /// Byte ranges that are neither valid frames nor trailing zeros.
-    pub(super) bad: Vec<Span>,
+    pub(crate) bad: Vec<Span>,
     /// Byte ranges that failed with an I/O error.
-    pub(super) unreadable: Vec<Span>,
+    pub(crate) unreadable: Vec<Span>,
 }
 
 /// The sequence number and location of a valid frame.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct FrameRef {
-    pub(super) sequence: Sequence,
-    pub(super) location: RecordLocation,
+pub(crate) struct FrameRef {
+    pub(crate) sequence: Sequence,
+    pub(crate) location: RecordLocation,
 }
 
 impl FrameRef {
@@ -42,7 +44,7 @@ impl FrameRef {
     }
 
     /// Returns the highest end offset of `frames`, which must be in one segment.
-    pub(super) fn end(frames: &[FrameRef]) -> u64 {
+    pub(crate) fn end(frames: &[FrameRef]) -> u64 {
         let ends =
             frames.iter().map(|frame_ref| u64::from(frame_ref.location.offset) + u64::from(frame_ref.location.length));
         ends.max().unwrap_or(0)
@@ -51,13 +53,13 @@ impl FrameRef {
 
 /// A byte range in a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Span {
-    pub(super) offset: u64,
-    pub(super) bytes: u64,
+pub(crate) struct Span {
+    pub(crate) offset: u64,
+    pub(crate) bytes: u64,
 }
 
 /// A buffered reader over one segment file.
-pub(super) struct Window<'a, D: Disk> {
+pub(crate) struct Window<'a, D: Disk> {
     disk: &'a D,
     file: &'a D::File,
     /// The offset at which reading stops.
@@ -70,7 +72,7 @@ pub(super) struct Window<'a, D: Disk> {
 impl Scan {
     /// Finds all valid frames before `limit`. The scan continues after an invalid frame, because later frames are worth
     /// recovering and distinguish corruption from a torn tail.
-    pub(super) fn run<D: Disk>(
+    pub(crate) fn run<D: Disk>(
         disk: &D,
         file: &D::File,
         header: &SegmentHeader,
@@ -115,12 +117,12 @@ impl Scan {
 }
 
 impl<'a, D: Disk> Window<'a, D> {
-    pub(super) fn new(disk: &'a D, file: &'a D::File, limit: u64) -> Self {
+    pub(crate) fn new(disk: &'a D, file: &'a D::File, limit: u64) -> Self {
         Window { disk, file, limit, start: 0, bytes: Vec::new(), unreadable: Vec::new() }
     }
 
     /// Decodes the record of `framed`. Returns `None` if it fails verification or decoding.
-    pub(super) fn record(
+    pub(crate) fn record(
         &mut self,
         codec: &Codec,
         frame_ref: &FrameRef,
@@ -131,7 +133,7 @@ impl<'a, D: Disk> Window<'a, D> {
     }
 
     /// Verifies the frame at `position`. The outer result reports I/O errors.
-    pub(super) fn frame(&mut self, position: FramePosition) -> Result<Result<Frame<'_>, FrameError>, DiskError> {
+    pub(crate) fn frame(&mut self, position: FramePosition) -> Result<Result<Frame<'_>, FrameError>, DiskError> {
         let offset = u64::from(position.offset);
         let Some(header) = FrameHeader::parse(self.get(offset, FRAME_HEADER_BYTES)?) else {
             return Ok(Err(FrameError::Corrupt));

@@ -1,33 +1,33 @@
 //! The in-memory state of an unsealed segment.
 
-use super::cipher::SegmentKey;
-use super::key_file::{EntryKind, KeyEntry, KeyRun};
-use super::sealed::{KeyFileStamp, SealedSegment};
-use super::segment::SEGMENT_HEADER_BYTES;
-use super::tracker::MetaDelta;
-use super::{Body, Record, RecordLocation, Sequence};
+use super::header::SEGMENT_HEADER_BYTES;
 use crate::causal::{Actor, Object, entry_hash};
+use crate::store::cipher::SegmentKey;
+use crate::store::format::meta_state::MetaDelta;
+use crate::store::format::sealed::{KeyFileStamp, SealedSegment};
+use crate::store::key_file::{EntryKind, KeyEntry, KeyRun};
+use crate::store::{Body, Record, RecordLocation, Sequence};
 
 /// A summary of an unsealed segment's records, with everything needed to seal it.
 #[derive(Debug)]
-pub(super) struct TailSegment {
-    pub(super) segment: u32,
-    pub(super) generation: u64,
+pub(crate) struct TailSegment {
+    pub(crate) segment: u32,
+    pub(crate) generation: u64,
     /// The end offset of the last valid record.
-    pub(super) end: u32,
+    pub(crate) end: u32,
     /// The lowest and highest sequence number.
-    pub(super) sequences: Option<(Sequence, Sequence)>,
-    pub(super) records: u64,
+    pub(crate) sequences: Option<(Sequence, Sequence)>,
+    pub(crate) records: u64,
     /// The total size of the valid frames.
-    pub(super) bytes: u64,
+    pub(crate) bytes: u64,
     /// The entries of the future key file.
-    pub(super) run: KeyRun,
+    pub(crate) run: KeyRun,
     /// The segment's effect on partition metadata and pending hints.
-    pub(super) delta: MetaDelta,
+    pub(crate) delta: MetaDelta,
 }
 
 impl TailSegment {
-    pub(super) fn new(segment: u32, generation: u64, segment_key: SegmentKey) -> Self {
+    pub(crate) fn new(segment: u32, generation: u64, segment_key: SegmentKey) -> Self {
         TailSegment {
             segment,
             generation,
@@ -41,7 +41,7 @@ impl TailSegment {
     }
 
     /// Adds a record. Records must arrive in sequence order, and `actor` is the store's current actor.
-    pub(super) fn add_record(&mut self, actor: Actor, sequence: Sequence, record: &Record, location: RecordLocation) {
+    pub(crate) fn add_record(&mut self, actor: Actor, sequence: Sequence, record: &Record, location: RecordLocation) {
         self.end = self.end.max(location.offset.saturating_add(location.length));
         let (lowest, highest) = self.sequences.unwrap_or((sequence, sequence));
         self.sequences = Some((lowest.min(sequence), highest.max(sequence)));
@@ -54,12 +54,12 @@ impl TailSegment {
     }
 
     /// Returns the highest sequence number, or 0 if there are no records.
-    pub(super) fn highest(&self) -> Sequence {
+    pub(crate) fn highest(&self) -> Sequence {
         self.sequences.map_or(Sequence(0), |(_, highest)| highest)
     }
 
     /// Returns the manifest entry for this segment.
-    pub(super) fn sealed(&self, key_file: KeyFileStamp) -> SealedSegment {
+    pub(crate) fn sealed(&self, key_file: KeyFileStamp) -> SealedSegment {
         SealedSegment {
             segment: self.segment,
             generation: self.generation,

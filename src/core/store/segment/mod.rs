@@ -1,0 +1,7 @@
+//! Segment files, which hold the log's records: a header followed by checksummed frames.
+
+pub(crate) mod frame;
+pub(crate) mod header;
+pub(crate) mod reader;
+pub(crate) mod scan;
+pub(crate) mod tail;
