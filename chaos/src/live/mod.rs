@@ -1,59 +1,33 @@
-//! Breaks real processes: a cluster of the shipped binary, clients over HTTP, SIGKILL.
+//! Fault injection against real `dunlin` processes.
 //!
-//! Owns: the processes and their directory, the load and its history, what is asked of nodes from outside,
-//! and the verdict. Must not know: anything a client or an operator could not see; it runs `dunlin cluster
-//! ...` and `dunlin serve`, and speaks HTTP. Invariant: no process outlives a run, and nothing is called
-//! held that was not looked at.
+//! The harness uses only what clients and operators can use: the `dunlin` commands, the HTTP API, signals, logs and
+//! files. No process outlives a run. The modules of `chaos live`, from the top down:
 //!
-//! ```text
-//! scenario --kills, restarts--> cluster (processes)        input --records--> load --PUT--> nodes
-//!    |                                                                          | history, failures by class
-//!    +--> watch (/cluster: hints)   convergence (/cluster/partitions)   verify (GET r=all at every node)
-//!    +--> verdict <-- numbers of all of them --> report
-//! ```
+//! - `command` starts a run and writes its report.
+//! - `scenario` lists the steps of each scenario.
+//! - `faults` kills nodes, cuts links, corrupts disks and changes the layout.
+//! - `harness` owns the cluster and the clients of a run, and runs the final checks.
+//! - `config` defines the flags and the catalog of scenarios.
+//! - `report` summarizes the results and decides the verdict.
+//! - `checkers` compares replicas and reads all records back.
+//! - `workload` runs the clients and records their results.
+//! - `cluster` starts and queries the node processes.
+//!
+//! `inject` implements `chaos inject`, which injects faults into the system calls of a single node.
 
-mod book;
-mod clock;
+mod checkers;
 mod cluster;
-mod convergence;
-mod deaths;
-mod directory;
+mod command;
+mod config;
 mod faults;
-mod fleet;
-mod history;
-mod html;
-mod idle;
+mod harness;
 mod inject;
-mod input;
-mod link;
-mod load;
-mod meddler;
-mod memory;
-mod network;
-mod no_run;
-mod operator;
-mod options;
-mod outcome;
-mod probe;
-mod process;
-mod registers;
 mod report;
-mod rot;
 mod scenario;
-mod slowness;
-mod small_disk;
-mod stage;
-mod throttle;
-mod timeline;
-mod transition;
-mod verdict;
-mod verify;
-mod visit;
-mod watch;
-mod weather;
+mod workload;
 
-pub use clock::ClockedNode;
+pub use cluster::clock::ClockedNode;
+pub use command::Live;
+pub use config::scenario::Scenario;
 pub use inject::Inject;
-pub use options::Live;
-pub use report::Report;
-pub use scenario::Scenario;
+pub use report::summary::Report;

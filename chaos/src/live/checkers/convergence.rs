@@ -1,11 +1,11 @@
 //! Are the replicas of every partition equal?
 
-use super::probe::{Probe, ReplicaSummary};
+use crate::live::cluster::probe::{Probe, ReplicaSummary};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 /// How long replicas may take to become equal after faults end (promise P4).
-pub(super) const CONVERGENCE_LIMIT: Duration = Duration::from_secs(60);
+pub(crate) const CONVERGENCE_LIMIT: Duration = Duration::from_secs(60);
 
 /// Between two looks; more than the age of what a node shows (200 ms), so that the second of two equal
 /// looks is about the time after the first.
@@ -16,16 +16,16 @@ const MAX_REPORTED_DIFFERENCES: usize = 5;
 
 /// All replicas are equal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Converged {
+pub(crate) struct Converged {
     /// From the question to the first look that found them so.
-    pub(super) ms: u64,
-    pub(super) partitions: usize,
+    pub(crate) ms: u64,
+    pub(crate) partitions: usize,
     /// Keys of the cluster, each counted once.
-    pub(super) keys: u64,
+    pub(crate) keys: u64,
 }
 
 /// Waits for equality: two looks in a row must find it. An error names what differs.
-pub(super) async fn wait_for_convergence(probe: &Probe, names: &[String]) -> Result<Converged, String> {
+pub(crate) async fn wait_for_convergence(probe: &Probe, names: &[String]) -> Result<Converged, String> {
     let begun = Instant::now();
     let mut first: Option<Converged> = None;
     loop {

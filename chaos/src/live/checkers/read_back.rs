@@ -1,8 +1,8 @@
 //! Reads every record back through every node, from as many of its replicas as is asked.
 
-use super::book::RecordState;
-use super::fleet::NodeTracker;
-use super::input::{Record, Records, has_valid_hash};
+use crate::live::workload::records::{Record, Records, has_valid_hash};
+use crate::live::workload::stats::RecordState;
+use crate::live::workload::tracker::NodeTracker;
 use dunlin::client::{Client, ClientError, Request, Response};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -42,26 +42,26 @@ enum Found {
 
 /// What all reads found.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(super) struct ReadBack {
-    pub(super) reads: u64,
+pub(crate) struct ReadBack {
+    pub(crate) reads: u64,
     /// Reads that were tried more than once.
-    pub(super) retried: u64,
-    pub(super) seconds: f64,
-    pub(super) violations: u64,
-    pub(super) first_violations: Vec<String>,
+    pub(crate) retried: u64,
+    pub(crate) seconds: f64,
+    pub(crate) violations: u64,
+    pub(crate) first_violations: Vec<String>,
 }
 
 /// From how many replicas each record is read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct ReadQuorum {
-    pub(super) required: usize,
-    pub(super) replicas: usize,
-    pub(super) agreement: Agreement,
+pub(crate) struct ReadQuorum {
+    pub(crate) required: usize,
+    pub(crate) replicas: usize,
+    pub(crate) agreement: Agreement,
 }
 
 /// Must all nodes say the same of a record in doubt?
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Agreement {
+pub(crate) enum Agreement {
     /// Replicas are, or should be, equal.
     Required,
     /// They need not be yet.
@@ -88,7 +88,7 @@ struct Inner {
 }
 
 /// Reads all of these records through all nodes, so many at a time.
-pub(super) async fn read_back(
+pub(crate) async fn read_back(
     client: Client,
     fleet: Arc<NodeTracker>,
     records: Arc<Records>,

@@ -22,7 +22,7 @@ const STROBE_INTERVAL_MS: u64 = 50;
 
 /// What a node takes for the time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(super) enum WrongClock {
+pub(crate) enum WrongClock {
     /// A hundred years ahead
     Ahead,
     /// 288 s behind
@@ -37,7 +37,7 @@ pub(super) enum WrongClock {
 
 impl WrongClock {
     /// All of them.
-    pub(super) const ALL: [WrongClock; 5] =
+    pub(crate) const ALL: [WrongClock; 5] =
         [WrongClock::Ahead, WrongClock::Behind, WrongClock::Jumping, WrongClock::Strobing, WrongClock::Stuck];
 
     /// What it shows at this time, if it was started at that one.

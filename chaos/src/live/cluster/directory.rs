@@ -7,14 +7,14 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 /// A new directory; unless kept, it goes with this value.
 #[derive(Debug)]
-pub(super) struct RunDirectory {
+pub(crate) struct RunDirectory {
     path: PathBuf,
     keep: Keep,
 }
 
 /// What becomes of the directory at the end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Keep {
+pub(crate) enum Keep {
     /// It is removed.
     Nothing,
     /// It stays: somebody wants to look.
@@ -23,7 +23,7 @@ pub(super) enum Keep {
 
 impl RunDirectory {
     /// Makes one that only this user can read.
-    pub(super) fn create(keep: Keep) -> Result<RunDirectory, String> {
+    pub(crate) fn create(keep: Keep) -> Result<RunDirectory, String> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
         let path = std::env::temp_dir().join(format!("dunlin-chaos-{}-{now:x}", std::process::id()));
         let made = DirBuilder::new().mode(0o700).create(&path);
@@ -32,12 +32,12 @@ impl RunDirectory {
     }
 
     /// Where it is.
-    pub(super) fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
     /// Leaves it behind.
-    pub(super) fn keep(&mut self) {
+    pub(crate) fn keep(&mut self) {
         self.keep = Keep::Everything;
     }
 }

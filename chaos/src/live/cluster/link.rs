@@ -12,26 +12,26 @@ const MAX_DATAGRAM_BYTES: usize = 1_472;
 
 /// What a link does to datagrams.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) struct Link {
+pub(crate) struct Link {
     /// The share that does not arrive.
-    pub(super) loss: f64,
+    pub(crate) loss: f64,
     /// The share that arrives twice.
-    pub(super) duplication: f64,
+    pub(crate) duplication: f64,
     /// How much later all arrive.
-    pub(super) delay: Duration,
+    pub(crate) delay: Duration,
     /// How much later still one may arrive, by chance: they overtake one another.
-    pub(super) jitter: Duration,
+    pub(crate) jitter: Duration,
     /// Bytes carried in a second. None: as many as are sent.
-    pub(super) bytes_per_second: Option<u64>,
+    pub(crate) bytes_per_second: Option<u64>,
 }
 
 impl Link {
     /// Everything arrives.
-    pub(super) const HEALTHY: Link =
+    pub(crate) const HEALTHY: Link =
         Link { loss: 0.0, duplication: 0.0, delay: Duration::ZERO, jitter: Duration::ZERO, bytes_per_second: None };
 
     /// Nothing arrives.
-    pub(super) const CUT: Link = Link { loss: 1.0, ..Link::HEALTHY };
+    pub(crate) const CUT: Link = Link { loss: 1.0, ..Link::HEALTHY };
 }
 
 impl fmt::Display for Link {
@@ -51,23 +51,23 @@ impl fmt::Display for Link {
 
 /// A link in use.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct LinkState {
+pub(crate) struct LinkState {
     link: Link,
     /// When all that was sent so far is through.
     free_at: Instant,
 }
 
 /// After how long a datagram arrives, and, if it comes twice, arrives again.
-pub(super) type Arrivals = [Option<Duration>; 2];
+pub(crate) type Arrivals = [Option<Duration>; 2];
 
 impl LinkState {
     /// Nothing is under way on it.
-    pub(super) fn new(link: Link) -> LinkState {
+    pub(crate) fn new(link: Link) -> LinkState {
         LinkState { link, free_at: Instant::now() }
     }
 
     /// What becomes of a datagram of so many bytes that is sent now.
-    pub(super) fn send(&mut self, bytes: usize, now: Instant, random: &mut Random) -> Arrivals {
+    pub(crate) fn send(&mut self, bytes: usize, now: Instant, random: &mut Random) -> Arrivals {
         let Link { loss: lost, duplication: doubled, delay: late, jitter: scattered, bytes_per_second } = self.link;
         if bytes > MAX_DATAGRAM_BYTES || random.chance(lost) {
             return [None; 2];

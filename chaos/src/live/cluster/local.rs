@@ -1,10 +1,10 @@
 //! A real cluster: processes of the shipped binary, in a directory of their own.
 
 use super::directory::{Keep, RunDirectory};
-use super::network::{Network, next_port};
-use super::no_run::RunError;
 use super::operator::Operator;
 use super::process::NodeProcess;
+use super::proxy::{Network, next_port};
+use super::run_error::RunError;
 use super::small_disk::SmallDisk;
 use dunlin::base::Random;
 use dunlin::causal::TokenSecret;
@@ -23,23 +23,23 @@ const REPLICAS: usize = 3;
 const SMALL_DISK_MEBIBYTES: u32 = 256;
 
 /// Below this such a node refuses puts.
-pub(super) const SMALL_DISK_RESERVE_BYTES: u64 = 16 << 20;
+pub(crate) const SMALL_DISK_RESERVE_BYTES: u64 = 16 << 20;
 
 /// Tries at finding two UDP ports side by side. One in two succeeds on a busy machine.
 const PORT_ATTEMPTS: usize = 100;
 
 /// The cluster; its processes and, unless kept, its directory go with this value.
 #[derive(Debug)]
-pub(super) struct Cluster {
-    pub(super) nodes: Vec<NodeProcess>,
-    pub(super) replicas: usize,
+pub(crate) struct Cluster {
+    pub(crate) nodes: Vec<NodeProcess>,
+    pub(crate) replicas: usize,
     /// What their datagrams go through, if the scenario disturbs links.
-    pub(super) network: Option<Network>,
+    pub(crate) network: Option<Network>,
     /// Where all nodes serve, those included that are still to join.
     http: Vec<SocketAddr>,
     binary: PathBuf,
     /// A node's disk that can be filled up. It goes after the processes, which write.
-    pub(super) small_disk: Option<SmallDisk>,
+    pub(crate) small_disk: Option<SmallDisk>,
     /// The last to go.
     directory: RunDirectory,
 }
@@ -47,7 +47,7 @@ pub(super) struct Cluster {
 impl Cluster {
     /// Makes a cluster's files with `dunlin cluster init`, and room for so many more nodes; starts nothing. With
     /// randomness for them its links can be disturbed.
-    pub(super) fn create(
+    pub(crate) fn create(
         binary: &Path,
         (nodes, more): (usize, usize),
         keep: Keep,
@@ -78,12 +78,12 @@ impl Cluster {
     }
 
     /// Starts all nodes.
-    pub(super) fn start_all(&mut self) -> Result<(), String> {
+    pub(crate) fn start_all(&mut self) -> Result<(), String> {
         self.nodes.iter_mut().try_for_each(NodeProcess::start)
     }
 
     /// Starts one more node, with a ticket.
-    pub(super) fn add(&mut self, name: &str, ticket: String) -> Result<(), String> {
+    pub(crate) fn add(&mut self, name: &str, ticket: String) -> Result<(), String> {
         let http = self.http.get(self.nodes.len()).copied().ok_or("no room was made for one more node")?;
         let peer = free_udp_pairs(1)?.pop().ok_or("no free UDP port")?;
         let directory = self.home().join(name);
@@ -98,7 +98,7 @@ impl Cluster {
     }
 
     /// Gives a node that was never started a small disk of its own.
-    pub(super) fn use_small_disk(&mut self, node: usize) -> Result<(), RunError> {
+    pub(crate) fn use_small_disk(&mut self, node: usize) -> Result<(), RunError> {
         let disk = SmallDisk::mount(&self.directory.path().join("disk"), SMALL_DISK_MEBIBYTES)?;
         let node = &mut self.nodes[node];
         node.set("DUNLIN_NODE_DATA_DIR", &disk.path().join("data").display().to_string());
@@ -109,14 +109,14 @@ impl Cluster {
     }
 
     /// What its tokens are made with, as its operator can read it.
-    pub(super) fn secret(&self) -> Result<TokenSecret, String> {
+    pub(crate) fn secret(&self) -> Result<TokenSecret, String> {
         let path = self.home().join("node1/secret");
         let bytes = std::fs::read(&path).map_err(|error| format!("{}: {error}", path.display()))?;
         bytes.try_into().map(TokenSecret::new).map_err(|_| format!("{}: no secret of 32 bytes", path.display()))
     }
 
     /// Who may change the cluster.
-    pub(super) fn operator(&self) -> Operator {
+    pub(crate) fn operator(&self) -> Operator {
         Operator::new(&self.binary, self.home())
     }
 
@@ -125,34 +125,34 @@ impl Cluster {
     }
 
     /// SIGKILL to these, at once; returns when they are gone.
-    pub(super) fn kill(&mut self, nodes: &[usize]) -> Result<(), String> {
+    pub(crate) fn kill(&mut self, nodes: &[usize]) -> Result<(), String> {
         nodes.iter().try_for_each(|node| self.nodes[*node].kill())?;
         nodes.iter().try_for_each(|node| self.nodes[*node].reap())
     }
 
     /// Nodes that ended by themselves since the last look, and how.
-    pub(super) fn unexpected_exits(&mut self) -> Vec<String> {
+    pub(crate) fn unexpected_exits(&mut self) -> Vec<String> {
         self.nodes.iter_mut().filter_map(NodeProcess::unexpected_exit).collect()
     }
 
     /// A client of all nodes, those included that are still to join.
-    pub(super) fn client(&self) -> Result<Client, String> {
+    pub(crate) fn client(&self) -> Result<Client, String> {
         Client::new(self.http.iter().map(|http| format!("http://{http}"))).map_err(|error| error.to_string())
     }
 
     /// Everything of the run: the nodes' directories, their logs, the history.
-    pub(super) fn directory(&self) -> &Path {
+    pub(crate) fn directory(&self) -> &Path {
         self.directory.path()
     }
 
     /// Leaves the directory behind.
-    pub(super) fn keep(&mut self) {
+    pub(crate) fn keep(&mut self) {
         self.directory.keep();
     }
 }
 
 /// The binary to test: the one named, or the one built into the same directory as this program.
-pub(super) fn find_binary(named: Option<&Path>) -> Result<PathBuf, String> {
+pub(crate) fn find_binary(named: Option<&Path>) -> Result<PathBuf, String> {
     let own = std::env::current_exe().map_err(|error| format!("where is this program? {error}"))?;
     let beside = own.parent().unwrap_or(Path::new(".")).join("dunlin");
     let binary = named.map_or(beside, Path::to_path_buf);
@@ -163,7 +163,7 @@ pub(super) fn find_binary(named: Option<&Path>) -> Result<PathBuf, String> {
     Err(format!("there is no {}; build it with: cargo build{release} --bin dunlin", binary.display()))
 }
 
-pub(super) fn init_cluster(
+pub(crate) fn init_cluster(
     binary: &Path,
     home: &Path,
     names: &[String],
@@ -182,12 +182,12 @@ pub(super) fn init_cluster(
 }
 
 /// For the next minute the kernel picks them for nobody else.
-pub(super) fn free_tcp(count: usize) -> Result<Vec<SocketAddr>, String> {
+pub(crate) fn free_tcp(count: usize) -> Result<Vec<SocketAddr>, String> {
     (0..count).map(|_| ReservedPort::at(0).map(|port| port.address()).map_err(|error| no_port(&error))).collect()
 }
 
 /// Ports whose successor is free as well: membership takes it.
-pub(super) fn free_udp_pairs(count: usize) -> Result<Vec<SocketAddr>, String> {
+pub(crate) fn free_udp_pairs(count: usize) -> Result<Vec<SocketAddr>, String> {
     let mut held = Vec::new();
     let mut chosen = Vec::new();
     for _ in 0..PORT_ATTEMPTS * count {

@@ -1,5 +1,6 @@
 //! How much memory nodes have, by what the system says of their processes.
 
+use procfs::process::Process;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -24,7 +25,7 @@ const MAX_BODY_BYTES: u64 = 256 << 20;
 
 /// Are there so many clients that their values count?
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum BodyMemory {
+pub(crate) enum BodyMemory {
     /// A few hundred clients with values of some hundred bytes: no.
     Negligible,
     /// Thousands.
@@ -33,7 +34,7 @@ pub(super) enum BodyMemory {
 
 impl BodyMemory {
     /// What docs/operations.md says a node with so many keys has at most.
-    pub(super) fn allowed_bytes(self, keys: u64) -> u64 {
+    pub(crate) fn allowed_bytes(self, keys: u64) -> u64 {
         let bodies = if self == BodyMemory::AtLimit { MAX_BODY_BYTES } else { 0 };
         BASELINE_BYTES + CACHE_BYTES + KEY_BYTES * keys + bodies
     }
@@ -41,37 +42,36 @@ impl BodyMemory {
 
 /// All nodes' memory.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-pub(super) struct MemoryReport {
+pub(crate) struct MemoryReport {
     /// By what is documented.
-    pub(super) allowed_bytes: u64,
+    pub(crate) allowed_bytes: u64,
     /// By name; none of a cluster that exists.
-    pub(super) nodes: BTreeMap<String, Usage>,
+    pub(crate) nodes: BTreeMap<String, Usage>,
 }
 
 /// Resident memory of a node, over all its processes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
-pub(super) struct Usage {
+pub(crate) struct Usage {
     /// At any time.
-    pub(super) most_bytes: u64,
+    pub(crate) most_bytes: u64,
     /// At the last look.
-    pub(super) last_bytes: u64,
+    pub(crate) last_bytes: u64,
 }
 
 /// Looks at a node's process as long as there is one.
 #[derive(Debug, Default)]
-pub(super) struct MemoryMonitor {
+pub(crate) struct MemoryMonitor {
     usage: Arc<Mutex<Usage>>,
     task: JoinSet<()>,
 }
 
 impl MemoryMonitor {
     /// The node has a new process.
-    pub(super) fn follow(&mut self, process: u32) {
+    pub(crate) fn follow(&mut self, process: u32) {
         self.task = JoinSet::new();
         let usage = Arc::clone(&self.usage);
         self.task.spawn(async move {
-            let path = format!("/proc/{process}/status");
-            while let Some(now) = std::fs::read_to_string(&path).ok().and_then(|status| Usage::of(&status)) {
+            while let Some(now) = Usage::of(process) {
                 {
                     let mut usage = usage.lock().unwrap_or_else(PoisonError::into_inner);
                     *usage = Usage { most_bytes: usage.most_bytes.max(now.most_bytes), ..now };
@@ -82,19 +82,16 @@ impl MemoryMonitor {
     }
 
     /// What was seen so far; nothing but zeros if the system does not tell.
-    pub(super) fn usage(&self) -> Usage {
+    pub(crate) fn usage(&self) -> Usage {
         *self.usage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Usage {
     /// By the system's account of a process; none if it has ended and has no memory any more.
-    fn of(status: &str) -> Option<Usage> {
-        let field = |name: &str| {
-            let rest = status.lines().find_map(|line| line.strip_prefix(name))?;
-            rest.trim().strip_suffix(" kB")?.parse::<u64>().ok().map(|kibibytes| kibibytes << 10)
-        };
-        Some(Usage { most_bytes: field("VmHWM:")?, last_bytes: field("VmRSS:")? })
+    fn of(process: u32) -> Option<Usage> {
+        let status = Process::new(process.cast_signed()).and_then(|process| process.status()).ok()?;
+        Some(Usage { most_bytes: status.vmhwm? << 10, last_bytes: status.vmrss? << 10 })
     }
 }
 
@@ -103,10 +100,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_systems_account_is_understood() {
-        let status = "Name:\tdunlin\nVmPeak:\t  900 kB\nVmHWM:\t  300 kB\nVmRSS:\t  200 kB\nThreads:\t9\n";
-        assert_eq!(Usage::of(status), Some(Usage { most_bytes: 300 << 10, last_bytes: 200 << 10 }));
-        assert_eq!(Usage::of("Name:\tdunlin\nState:\tZ (zombie)\n"), None);
+    fn usage_is_in_bytes_and_absent_after_exit() {
+        let usage = Usage::of(std::process::id()).unwrap();
+        assert!(usage.most_bytes >= usage.last_bytes && usage.last_bytes > 1 << 20, "{usage:?}");
+
+        let mut child = std::process::Command::new("true").spawn().unwrap();
+        // The child stays a zombie until `wait`, so this loop ends only if a zombie has no usage.
+        while Usage::of(child.id()).is_some() {
+            std::thread::yield_now();
+        }
+        child.wait().unwrap();
     }
 
     #[tokio::test]

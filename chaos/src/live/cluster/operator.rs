@@ -6,7 +6,7 @@ use tokio::process::Command;
 
 /// Runs `dunlin cluster ...` against a node.
 #[derive(Debug, Clone)]
-pub(super) struct Operator {
+pub(crate) struct Operator {
     binary: PathBuf,
     /// What `cluster init` made.
     home: PathBuf,
@@ -14,24 +14,24 @@ pub(super) struct Operator {
 
 impl Operator {
     /// With this program and this directory of the cluster's authority.
-    pub(super) fn new(binary: &Path, home: PathBuf) -> Operator {
+    pub(crate) fn new(binary: &Path, home: PathBuf) -> Operator {
         Operator { binary: binary.into(), home }
     }
 
     /// `dunlin cluster <words> --url <url>`
-    pub(super) async fn cluster_command(&self, url: &str, words: &[&str]) -> Result<(), String> {
+    pub(crate) async fn cluster_command(&self, url: &str, words: &[&str]) -> Result<(), String> {
         self.run(Command::new(&self.binary).arg("cluster").args(words).args(["--url", url])).await.map(|_| ())
     }
 
     /// A new certificate for a node of this name, in place of the one it has.
-    pub(super) async fn renew_certificate(&self, name: &str) -> Result<(), String> {
+    pub(crate) async fn renew_certificate(&self, name: &str) -> Result<(), String> {
         let mut command = Command::new(&self.binary);
         command.args(["certs", "issue", "--node", name, "--dir"]).arg(&self.home);
         self.run(&mut command).await.map(|_| ())
     }
 
     /// A ticket for a node of this name.
-    pub(super) async fn invite(&self, name: &str) -> Result<String, String> {
+    pub(crate) async fn invite(&self, name: &str) -> Result<String, String> {
         let mut command = Command::new(&self.binary);
         command.args(["cluster", "invite", "--name", name, "--dir"]).arg(&self.home);
         Ok(self.run(&mut command).await?.trim().to_owned())

@@ -1,9 +1,8 @@
 //! What nodes tell of themselves over HTTP.
 
-use super::report::Transferred;
 use dunlin::client::{Client, Method, ReadResult, Request, key_path};
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -12,11 +11,11 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Asks nodes about themselves, on connections apart from the load's.
 #[derive(Debug)]
-pub(super) struct Probe(Client);
+pub(crate) struct Probe(Client);
 
 /// What matters here of `GET /cluster`.
 #[derive(Debug, Deserialize)]
-pub(super) struct ClusterView {
+pub(crate) struct ClusterView {
     members: Vec<MemberView>,
     hints: Vec<HintsView>,
     transfers: Vec<TransferView>,
@@ -38,14 +37,21 @@ struct TransferView {
     bytes: u64,
 }
 
+/// What copies are made of.
+#[derive(Debug, Clone, Copy, Default, Serialize)]
+pub(crate) struct Transferred {
+    pub(crate) objects: u64,
+    pub(crate) bytes: u64,
+}
+
 /// One partition at one replica, of `GET /cluster/partitions`.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-pub(super) struct ReplicaSummary {
-    pub(super) partition: u32,
-    pub(super) clock: String,
-    pub(super) data: String,
-    pub(super) complete: bool,
-    pub(super) keys: u64,
+pub(crate) struct ReplicaSummary {
+    pub(crate) partition: u32,
+    pub(crate) clock: String,
+    pub(crate) data: String,
+    pub(crate) complete: bool,
+    pub(crate) keys: u64,
 }
 
 #[derive(Debug, Deserialize)]
@@ -71,21 +77,21 @@ struct NameView {
 
 /// What matters here of `GET /admin/layout`.
 #[derive(Debug, Deserialize)]
-pub(super) struct LayoutsView {
+pub(crate) struct LayoutsView {
     /// Versions written to.
-    pub(super) live: Vec<u64>,
+    pub(crate) live: Vec<u64>,
     /// The version read by.
-    pub(super) reading: u64,
+    pub(crate) reading: u64,
 }
 
 /// What matters here of `GET /admin/layout/plan`.
 #[derive(Debug, Deserialize)]
-pub(super) struct PlanView {
+pub(crate) struct PlanView {
     version: StepView,
-    pub(super) partitions: u64,
+    pub(crate) partitions: u64,
     copies: StepView,
     /// Copies that move.
-    pub(super) moves: u64,
+    pub(crate) moves: u64,
 }
 
 #[derive(Debug, Deserialize)]
@@ -95,12 +101,12 @@ struct StepView {
 
 impl PlanView {
     /// The version that is to come.
-    pub(super) fn version(&self) -> u64 {
+    pub(crate) fn version(&self) -> u64 {
         self.version.after
     }
 
     /// All copies there will be.
-    pub(super) fn copies(&self) -> u64 {
+    pub(crate) fn copies(&self) -> u64 {
         self.partitions * self.copies.after
     }
 }
@@ -113,17 +119,17 @@ struct RowView {
 
 impl ClusterView {
     /// Members this node believes to be alive.
-    pub(super) fn alive(&self) -> usize {
+    pub(crate) fn alive(&self) -> usize {
         self.members.iter().filter(|member| member.state == "alive").count()
     }
 
     /// Hints it holds, for whomever.
-    pub(super) fn hints(&self) -> u64 {
+    pub(crate) fn hints(&self) -> u64 {
         self.hints.iter().map(|hints| hints.count).sum()
     }
 
     /// Objects and bytes that came for partitions that are copied to it, since it was started.
-    pub(super) fn transferred(&self) -> Transferred {
+    pub(crate) fn transferred(&self) -> Transferred {
         let sum = |of: fn(&TransferView) -> u64| self.transfers.iter().map(of).sum();
         Transferred { objects: sum(|of| of.objects), bytes: sum(|of| of.bytes) }
     }
@@ -131,12 +137,12 @@ impl ClusterView {
 
 impl Probe {
     /// Asks the nodes of this client.
-    pub(super) fn new(client: Client) -> Probe {
+    pub(crate) fn new(client: Client) -> Probe {
         Probe(client.with_timeout(PROBE_TIMEOUT))
     }
 
     /// Does the node want clients? If not, why.
-    pub(super) async fn ready(&self, node: usize) -> Result<(), String> {
+    pub(crate) async fn ready(&self, node: usize) -> Result<(), String> {
         let answer = self.0.send(Request::raw(Method::GET, "/readyz").at(node)).await;
         let answer = answer.map_err(|error| error.to_string())?;
         let reasons = String::from_utf8_lossy(&answer.body).trim().to_owned();
@@ -144,40 +150,40 @@ impl Probe {
     }
 
     /// The cluster in the eyes of the node.
-    pub(super) async fn cluster(&self, node: usize) -> Result<ClusterView, String> {
+    pub(crate) async fn cluster(&self, node: usize) -> Result<ClusterView, String> {
         self.json(node, "/cluster").await
     }
 
     /// What the node holds.
-    pub(super) async fn partitions(&self, node: usize) -> Result<Vec<ReplicaSummary>, String> {
+    pub(crate) async fn partitions(&self, node: usize) -> Result<Vec<ReplicaSummary>, String> {
         Ok(self.json::<PartitionsView>(node, "/cluster/partitions").await?.partitions)
     }
 
     /// The primaries of each partition, by name.
-    pub(super) async fn ring(&self, node: usize) -> Result<BTreeMap<u32, Vec<String>>, String> {
+    pub(crate) async fn ring(&self, node: usize) -> Result<BTreeMap<u32, Vec<String>>, String> {
         let ring: RingView = self.json(node, "/cluster/ring").await?;
         Ok(ring.partitions.into_iter().map(|row| (row.partition, row.primaries)).collect())
     }
 
     /// The primaries of a key, by name.
-    pub(super) async fn primaries(&self, key: &[u8]) -> Result<Vec<String>, String> {
+    pub(crate) async fn primaries(&self, key: &[u8]) -> Result<Vec<String>, String> {
         let path = key_path(key).replacen("/kv/", "/cluster/ring/", 1);
         let view: KeyView = self.json(0, &path).await?;
         Ok(view.primaries.into_iter().map(|primary| primary.name).collect())
     }
 
     /// The layouts that the node goes by.
-    pub(super) async fn layouts(&self, node: usize) -> Result<LayoutsView, String> {
+    pub(crate) async fn layouts(&self, node: usize) -> Result<LayoutsView, String> {
         self.json(node, "/admin/layout").await
     }
 
     /// What would become of what is staged at the node.
-    pub(super) async fn plan(&self, node: usize) -> Result<PlanView, String> {
+    pub(crate) async fn plan(&self, node: usize) -> Result<PlanView, String> {
         self.json(node, "/admin/layout/plan").await
     }
 
     /// What the node counts under a name without labels; 0 if it does not.
-    pub(super) async fn metric(&self, node: usize, name: &str) -> Result<u64, String> {
+    pub(crate) async fn metric(&self, node: usize, name: &str) -> Result<u64, String> {
         let answer = self.0.send(Request::raw(Method::GET, "/metrics").at(node)).await;
         let answer = answer.map_err(|error| error.to_string())?;
         let text = String::from_utf8_lossy(&answer.body);
@@ -186,7 +192,7 @@ impl Probe {
     }
 
     /// How many values the node shows of a key, by what all replicas say.
-    pub(super) async fn siblings(&self, node: usize, key: &[u8]) -> Result<usize, String> {
+    pub(crate) async fn siblings(&self, node: usize, key: &[u8]) -> Result<usize, String> {
         let request = Request::get(key).query("r", "all").query("sloppy", "false").at(node);
         let answer = self.0.send(request).await.map_err(|error| error.to_string())?;
         if !matches!(answer.status.as_u16(), 200 | 404 | 409) {

@@ -27,9 +27,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A node: its files, and its process while there is one.
 #[derive(Debug)]
-pub(super) struct NodeProcess {
-    pub(super) name: String,
-    pub(super) http: SocketAddr,
+pub(crate) struct NodeProcess {
+    pub(crate) name: String,
+    pub(crate) http: SocketAddr,
     binary: PathBuf,
     directory: PathBuf,
     join_mode: JoinMode,
@@ -52,7 +52,7 @@ enum JoinMode {
 
 impl NodeProcess {
     /// A node whose files are in `directory`; not started yet.
-    pub(super) fn new(name: &str, http: SocketAddr, binary: &Path, directory: PathBuf) -> NodeProcess {
+    pub(crate) fn new(name: &str, http: SocketAddr, binary: &Path, directory: PathBuf) -> NodeProcess {
         NodeProcess {
             name: name.into(),
             http,
@@ -67,39 +67,39 @@ impl NodeProcess {
     }
 
     /// A node with an empty directory that joins with this ticket.
-    pub(super) fn invited(mut self, ticket: String, peer: SocketAddr) -> NodeProcess {
+    pub(crate) fn invited(mut self, ticket: String, peer: SocketAddr) -> NodeProcess {
         self.join_mode = JoinMode::Invited { ticket, peer };
         self
     }
 
     /// Sets a setting by its variable, from the next start on.
-    pub(super) fn set(&mut self, variable: &'static str, value: &str) {
+    pub(crate) fn set(&mut self, variable: &'static str, value: &str) {
         self.environment.push((variable, value.into()));
     }
 
     /// Has it go by a wrong clock from the next start on.
-    pub(super) fn set_clock(&mut self, clock: WrongClock) {
+    pub(crate) fn set_clock(&mut self, clock: WrongClock) {
         self.clock = Some(clock);
     }
 
     /// Its memory so far.
-    pub(super) fn memory(&self) -> Usage {
+    pub(crate) fn memory(&self) -> Usage {
         self.memory.usage()
     }
 
     /// Its process, if there is one.
-    pub(super) fn pid(&self) -> Result<Pid, String> {
+    pub(crate) fn pid(&self) -> Result<Pid, String> {
         let pid = self.child.as_ref().and_then(|child| Pid::from_raw(child.id().cast_signed()));
         pid.ok_or_else(|| format!("{} is not running", self.name))
     }
 
     /// Where its data are.
-    pub(super) fn data_dir(&self) -> PathBuf {
+    pub(crate) fn data_dir(&self) -> PathBuf {
         self.directory.join("data")
     }
 
     /// Starts it. It ends when this process does, however that comes about: it watches its standard input.
-    pub(super) fn start(&mut self) -> Result<(), String> {
+    pub(crate) fn start(&mut self) -> Result<(), String> {
         let log = self.log();
         let told = |error: std::io::Error| format!("cannot start {}: {error}", self.name);
         let log = OpenOptions::new().create(true).append(true).open(log).map_err(told)?;
@@ -132,46 +132,46 @@ impl NodeProcess {
     }
 
     /// Starts it again if it is not running.
-    pub(super) fn start_if_stopped(&mut self) -> Result<(), String> {
+    pub(crate) fn start_if_stopped(&mut self) -> Result<(), String> {
         if self.child.is_some() { Ok(()) } else { self.start() }
     }
 
     /// Sends SIGKILL, without waiting for the end: several can be killed at once.
-    pub(super) fn kill(&mut self) -> Result<(), String> {
+    pub(crate) fn kill(&mut self) -> Result<(), String> {
         let Some(child) = &mut self.child else { return Ok(()) };
         child.kill().map_err(|error| format!("cannot kill {}: {error}", self.name))
     }
 
     /// Waits for the end of a process that was killed. An error if it had ended otherwise before.
-    pub(super) fn reap(&mut self) -> Result<(), String> {
+    pub(crate) fn reap(&mut self) -> Result<(), String> {
         let Some(mut child) = self.child.take() else { return Ok(()) };
         let status = child.wait().map_err(|error| format!("{}: {error}", self.name))?;
         if status.signal() == Some(SIGKILL) { Ok(()) } else { Err(self.exit_message(&status.to_string())) }
     }
 
     /// Is there a process, paused or not?
-    pub(super) fn is_running(&self) -> bool {
+    pub(crate) fn is_running(&self) -> bool {
         self.child.is_some()
     }
 
     /// Stops the process in its tracks (SIGSTOP).
-    pub(super) fn pause(&self) -> Result<(), String> {
+    pub(crate) fn pause(&self) -> Result<(), String> {
         self.signal(Signal::STOP)
     }
 
     /// Lets it go on (SIGCONT).
-    pub(super) fn resume(&self) -> Result<(), String> {
+    pub(crate) fn resume(&self) -> Result<(), String> {
         self.signal(Signal::CONT)
     }
 
     /// Asks it to end (SIGTERM), and waits until it has. An error if it does not end well.
-    pub(super) async fn stop(&mut self) -> Result<(), String> {
+    pub(crate) async fn stop(&mut self) -> Result<(), String> {
         self.signal(Signal::TERM)?;
         self.wait_for_exit(0).await
     }
 
     /// Waits until it has ended, which it is about to do by itself. An error if it does not, or ends with another status.
-    pub(super) async fn wait_for_exit(&mut self, expected: i32) -> Result<(), String> {
+    pub(crate) async fn wait_for_exit(&mut self, expected: i32) -> Result<(), String> {
         let begun = Instant::now();
         while begun.elapsed() < STOP_TIMEOUT {
             let Some(child) = &mut self.child else { break };
@@ -191,21 +191,21 @@ impl NodeProcess {
     }
 
     /// Says how the process ended, if it did although nobody killed it.
-    pub(super) fn unexpected_exit(&mut self) -> Option<String> {
+    pub(crate) fn unexpected_exit(&mut self) -> Option<String> {
         let status = self.child.as_mut()?.try_wait().ok().flatten()?;
         self.child = None;
         Some(self.exit_message(&status.to_string()))
     }
 
     /// What its log says of panics.
-    pub(super) fn panics(&self) -> Vec<String> {
+    pub(crate) fn panics(&self) -> Vec<String> {
         let log = std::fs::read_to_string(self.log()).unwrap_or_default();
         let panics = log.lines().filter(|line| line.contains("panicked at"));
         panics.map(|line| format!("{}: {line}", self.name)).collect()
     }
 
     /// Where clients reach it.
-    pub(super) fn url(&self) -> String {
+    pub(crate) fn url(&self) -> String {
         format!("http://{}", self.http)
     }
 

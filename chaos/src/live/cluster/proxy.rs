@@ -26,7 +26,7 @@ const MAX_IN_FLIGHT: usize = 65_536;
 
 /// The links between all nodes. The thread that carries their datagrams ends with this value.
 #[derive(Debug)]
-pub(super) struct Network {
+pub(crate) struct Network {
     links: Arc<Links>,
     fronts: Vec<SocketAddr>,
     _shutdown: oneshot::Sender<()>,
@@ -42,7 +42,7 @@ struct Links {
 impl Network {
     /// Sound links between nodes that listen at these addresses for data, and at the next port for membership. On a
     /// thread of its own: whatever else this program does must not look like a slow network.
-    pub(super) fn start(nodes: &[SocketAddr], random: Random) -> Result<Network, String> {
+    pub(crate) fn start(nodes: &[SocketAddr], random: Random) -> Result<Network, String> {
         let state = Mutex::new((vec![LinkState::new(Link::HEALTHY); nodes.len() * nodes.len()], random));
         let links = Arc::new(Links { nodes: nodes.len(), state, in_flight: Arc::new(Semaphore::new(MAX_IN_FLIGHT)) });
         let front = |(number, node): (usize, &SocketAddr)| {
@@ -74,18 +74,18 @@ impl Network {
     }
 
     /// Where the others reach each node.
-    pub(super) fn fronts(&self) -> &[SocketAddr] {
+    pub(crate) fn fronts(&self) -> &[SocketAddr] {
         &self.fronts
     }
 
     /// Changes the links from the one node to the other and back.
-    pub(super) fn set(&self, one: usize, other: usize, link: Link) {
+    pub(crate) fn set(&self, one: usize, other: usize, link: Link) {
         self.set_one_way(one, other, link);
         self.set_one_way(other, one, link);
     }
 
     /// Changes the link from the one node to the other, not the one back.
-    pub(super) fn set_one_way(&self, from: usize, to: usize, link: Link) {
+    pub(crate) fn set_one_way(&self, from: usize, to: usize, link: Link) {
         let (roads, _) = &mut *self.links.state.lock().unwrap_or_else(PoisonError::into_inner);
         roads[from * self.links.nodes + to] = LinkState::new(link);
     }
@@ -188,7 +188,7 @@ fn bind(nodes: &[SocketAddr], fronts: &[SocketAddr]) -> io::Result<Vec<Proxy>> {
 }
 
 /// Where membership is, beside the data.
-pub(super) fn next_port(mut address: SocketAddr) -> SocketAddr {
+pub(crate) fn next_port(mut address: SocketAddr) -> SocketAddr {
     address.set_port(address.port() + 1);
     address
 }

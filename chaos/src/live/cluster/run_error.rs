@@ -7,7 +7,7 @@ const SKIPPED: u8 = 77;
 
 /// Why a run gives no answer.
 #[derive(Debug)]
-pub(super) enum RunError {
+pub(crate) enum RunError {
     /// It cannot be done on this machine.
     Skipped(String),
     /// It went wrong.
@@ -22,7 +22,7 @@ impl From<String> for RunError {
 
 impl RunError {
     /// Says why, and how the program ends.
-    pub(super) fn report(&self) -> ExitCode {
+    pub(crate) fn report(&self) -> ExitCode {
         match self {
             RunError::Failed(error) => {
                 eprintln!("chaos: {error}");

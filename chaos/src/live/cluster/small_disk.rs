@@ -1,6 +1,6 @@
 //! A small file system in memory that another program can fill up. For root only.
 
-use super::no_run::RunError;
+use super::run_error::RunError;
 use std::io::{ErrorKind, Write};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -11,11 +11,11 @@ const BLOCK_BYTES: usize = 64 << 10;
 
 /// The file system; it goes with this value.
 #[derive(Debug)]
-pub(super) struct SmallDisk(PathBuf);
+pub(crate) struct SmallDisk(PathBuf);
 
 impl SmallDisk {
     /// Mounts so many MiB at a new directory.
-    pub(super) fn mount(at: &Path, mebibytes: u32) -> Result<SmallDisk, RunError> {
+    pub(crate) fn mount(at: &Path, mebibytes: u32) -> Result<SmallDisk, RunError> {
         std::fs::create_dir(at).map_err(|error| format!("{}: {error}", at.display()))?;
         let mounted = Command::new("mount")
             .args(["-t", "tmpfs", "-o", &format!("size={mebibytes}m"), "dunlin-chaos"])
@@ -33,12 +33,12 @@ impl SmallDisk {
     }
 
     /// Where it is mounted.
-    pub(super) fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.0
     }
 
     /// The other program takes so many bytes more, or as many as there are; how many.
-    pub(super) fn fill(&self, most: usize) -> Result<usize, String> {
+    pub(crate) fn fill(&self, most: usize) -> Result<usize, String> {
         let told = |error: std::io::Error| format!("{}: {error}", self.ballast().display());
         let mut file = std::fs::File::options().create(true).append(true).open(self.ballast()).map_err(told)?;
         let (block, mut written) = (vec![b'b'; BLOCK_BYTES], 0);
@@ -54,7 +54,7 @@ impl SmallDisk {
     }
 
     /// It gives everything back.
-    pub(super) fn free(&self) -> Result<(), String> {
+    pub(crate) fn free(&self) -> Result<(), String> {
         std::fs::remove_file(self.ballast()).map_err(|error| format!("{}: {error}", self.ballast().display()))
     }
 

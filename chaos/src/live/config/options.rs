@@ -1,20 +1,15 @@
 //! `chaos live`: the command line.
 
-use super::directory::Keep;
-use super::html;
-use super::input::Records;
-use super::no_run::RunError;
-use super::report::{BuildReport, InputReport, Report};
-use super::scenario::{self, Scenario};
-use super::verdict::Strictness;
-use super::visit;
+use super::scenario::Scenario;
+use crate::live::cluster::directory::Keep;
+use crate::live::report::summary::{BuildReport, InputReport, Report};
+use crate::live::report::verdict::Strictness;
+use crate::live::workload::records::Records;
 use clap::Parser;
 use dunlin::cli::login::{LoginArgs, Secret};
 use dunlin::client::Client;
-use dunlin::runtime::process::open_files::OpenFiles;
 use std::path::PathBuf;
-use std::process::ExitCode;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 /// Records that are made unless told otherwise. Beside so many, registers are deleted twice as often as a run needs to count.
 const DEFAULT_RECORDS: usize = 40_000;
@@ -25,25 +20,15 @@ const ENDLESS_RECORDS: usize = 100_000_000;
 /// Longer than any suspicion lasts, so that each side gives up the other.
 const DEFAULT_CUT: Duration = Duration::from_secs(30);
 
-/// Exit status after Ctrl-C: the shells' number for "interrupted".
-const INTERRUPTED: u8 = 130;
-
-/// Break a cluster of real processes and look whether it keeps its promises
-///
-/// Prints a report as JSON on standard output, all else on standard error. Exit status 0: every promise held; 77: too little
-/// was done to say so, or this machine cannot do it. After a failure the directory with the nodes' logs, their data and the
-/// history of requests is kept.
-///
-/// With --url nothing is started and nothing broken: a cluster that exists gets the load and the checks, and whoever
-/// operates it breaks what he likes while the load lasts. Ctrl-C ends the load, and the checks follow.
+/// The parameters of a run.
 #[derive(Debug, Clone, clap::Args)]
-pub struct Live {
+pub(crate) struct Options {
     /// What happens to a cluster of its own; `chaos list` tells of each
     #[arg(long, required_unless_present = "url")]
-    pub(super) scenario: Option<Scenario>,
+    pub(crate) scenario: Option<Scenario>,
     /// Nodes of a cluster that exists, instead of a scenario: those that clients are to ask
     #[arg(long, value_name = "URL,URL...", value_delimiter = ',', conflicts_with_all = SCENARIO_FLAGS)]
-    pub(super) url: Vec<String>,
+    pub(crate) url: Vec<String>,
     /// A bearer token for that cluster [default: DUNLIN_TOKEN, which others on this machine do not see]
     #[arg(long, conflicts_with = "scenario")]
     token: Option<Secret>,
@@ -52,46 +37,46 @@ pub struct Live {
     ca: Option<PathBuf>,
     /// How long to write, instead of a number of records: 60s, 5m
     #[arg(long, value_parser = parse_duration, conflicts_with_all = ["input", "records"])]
-    pub(super) duration: Option<Duration>,
+    pub(crate) duration: Option<Duration>,
     /// Which nodes are asked and killed, and what is made to be written [default: the clock]
     #[arg(long)]
-    pub(super) seed: Option<u64>,
+    pub(crate) seed: Option<u64>,
     /// How many nodes; each record is kept by three of them
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(3..=32))]
-    pub(super) nodes: u64,
+    pub(crate) nodes: u64,
     /// Records to write: Debian control stanzas (apt-cache dumpavail), or lines of key TAB value
     #[arg(long, value_name = "FILE")]
-    pub(super) input: Option<PathBuf>,
+    pub(crate) input: Option<PathBuf>,
     /// How many records to make up if there is no file [default: 40000]
     #[arg(long, conflicts_with = "input", value_parser = clap::value_parser!(u64).range(1..=10_000_000))]
-    pub(super) records: Option<u64>,
+    pub(crate) records: Option<u64>,
     /// How long something is broken, where a scenario says so [default: a third of the duration, or 30s]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
-    pub(super) cut: Option<Duration>,
+    pub(crate) cut: Option<Duration>,
     /// Clients that write at the same time
     #[arg(long, default_value_t = 32, value_parser = clap::value_parser!(u64).range(1..=1024))]
-    pub(super) connections: u64,
+    pub(crate) connections: u64,
     /// Records to begin a second, at most [default: as many as the clients can]
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
-    pub(super) rate: Option<u64>,
+    pub(crate) rate: Option<u64>,
     /// Clients that overwrite, delete and read some registers meanwhile, and add to some sets; 0: none
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u64).range(0..=64))]
-    pub(super) register_clients: u64,
+    pub(crate) register_clients: u64,
     /// The program under test; nodes with wrong clocks are this program's own [default: dunlin beside this program]
     #[arg(long, value_name = "PATH")]
-    pub(super) binary: Option<PathBuf>,
+    pub(crate) binary: Option<PathBuf>,
     /// Where the report goes [default: standard output]
     #[arg(long, value_name = "FILE")]
-    pub(super) report: Option<PathBuf>,
+    pub(crate) report: Option<PathBuf>,
     /// Besides, the report as a page for people, with what was broken when and what clients felt of it
     #[arg(long, value_name = "FILE")]
-    pub(super) html: Option<PathBuf>,
+    pub(crate) html: Option<PathBuf>,
     /// No request may fail but those in flight at a killed node (sent or passed on to it), not even within the budget of promise P6
     #[arg(long)]
-    pub(super) strict: bool,
+    pub(crate) strict: bool,
     /// Leave the run's directory behind, and in a cluster that exists the run's keys
     #[arg(long)]
-    pub(super) keep: bool,
+    pub(crate) keep: bool,
 }
 
 /// What says how a cluster is made or broken, or what it promises meanwhile: senseless for one that somebody else operates.
@@ -105,91 +90,16 @@ struct Environment {
     login: LoginArgs,
 }
 
-impl Live {
-    /// Runs the scenario.
-    pub fn run(mut self) -> ExitCode {
-        // Thousands of clients and connections to nodes, in the scenario that overloads them.
-        OpenFiles::raise();
-        // Chosen here, so that the replay command can name it.
-        self.seed.get_or_insert_with(seed_from_clock);
-        let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-            Ok(runtime) => runtime,
-            Err(error) => return failed(&format!("cannot start the runtime: {error}")),
-        };
-        let ended = runtime.block_on(async {
-            tokio::select! {
-                result = self.execute() => Some(result),
-                () = self.cancelled() => None,
-            }
-        });
-        // Dropping the run's future has ended the nodes and removed their directory.
-        match ended {
-            None => ExitCode::from(INTERRUPTED),
-            Some(Err(no_run)) => no_run.report(),
-            Some(Ok(report)) => self.write_report(&report),
-        }
-    }
-
-    async fn execute(&self) -> Result<Report, RunError> {
-        match self.scenario {
-            Some(scenario) => scenario::run(scenario, self).await,
-            None => Ok(visit::run(self).await?),
-        }
-    }
-
-    /// Returns when nobody wants to hear of this run any more.
-    async fn cancelled(&self) {
-        if self.scenario.is_none() {
-            // The first time only the load ends.
-            interrupted().await;
-        }
-        interrupted().await;
-    }
-
-    fn write_report(&self, report: &Report) -> ExitCode {
-        let text = match serde_json::to_string_pretty(report) {
-            Ok(text) => text,
-            Err(error) => return failed(&format!("cannot write the report: {error}")),
-        };
-        match &self.report {
-            None => println!("{text}"),
-            Some(path) => {
-                if let Err(error) = std::fs::write(path, text + "\n") {
-                    return failed(&format!("{}: {error}", path.display()));
-                }
-            }
-        }
-        if let Some(path) = &self.html
-            && let Err(error) = std::fs::write(path, html::page(report))
-        {
-            return failed(&format!("{}: {error}", path.display()));
-        }
-        eprintln!("chaos: {}", report.summary());
-        if report.passed() && report.void {
-            return RunError::Skipped(
-                "too few operations of a kind: this run proves nothing; more records, time or register clients".into(),
-            )
-            .report();
-        }
-        if report.passed() {
-            return ExitCode::SUCCESS;
-        }
-        for violation in &report.violations {
-            eprintln!("chaos: broken: {violation}");
-        }
-        eprintln!("chaos: seed {}; again: {}", report.seed, report.replay);
-        ExitCode::FAILURE
-    }
-
+impl Options {
     /// Records made up under this prefix: as many as are wanted, or as time allows.
-    pub(super) fn generate_records(&self, prefix: String) -> Records {
+    pub(crate) fn generate_records(&self, prefix: String) -> Records {
         let number = self.records.map_or(DEFAULT_RECORDS, |records| records as usize);
         let count = if self.duration.is_some() { ENDLESS_RECORDS } else { number };
         Records::Generated { prefix, seed: self.seed.unwrap_or(0), count }
     }
 
     /// A client of the cluster that exists.
-    pub(super) fn client(&self) -> Result<Client, String> {
+    pub(crate) fn client(&self) -> Result<Client, String> {
         let Environment { mut login } = Environment::try_parse_from(["chaos"]).map_err(|error| error.to_string())?;
         login.credentials.token = self.token.clone().or(login.credentials.token);
         login.ca = self.ca.clone().or(login.ca);
@@ -197,7 +107,7 @@ impl Live {
     }
 
     /// The report of a run that begins.
-    pub(super) fn report(&self, nodes: usize, replicas: usize, records: &Records) -> Report {
+    pub(crate) fn report(&self, nodes: usize, replicas: usize, records: &Records) -> Report {
         let from = self.input.as_ref().map_or("generated".into(), |path| path.display().to_string());
         let counted = self.duration.is_none().then(|| records.count());
         let mut report = Report {
@@ -216,22 +126,22 @@ impl Live {
         report
     }
 
-    pub(super) fn fault_duration(&self) -> Duration {
+    pub(crate) fn fault_duration(&self) -> Duration {
         self.cut.or(self.duration.map(|duration| duration / 3)).unwrap_or(DEFAULT_CUT)
     }
 
-    pub(super) fn keep_policy(&self) -> Keep {
+    pub(crate) fn keep_policy(&self) -> Keep {
         if self.keep { Keep::Everything } else { Keep::Nothing }
     }
 
     /// What the scenario promises, or more.
-    pub(super) fn strictness(&self, scenario: Scenario) -> Strictness {
+    pub(crate) fn strictness(&self, scenario: Scenario) -> Strictness {
         let promised = scenario.strictness(self.nodes);
         if self.strict { promised.without_failures() } else { promised }
     }
 
     /// The command that does the same again.
-    pub(super) fn replay(&self) -> String {
+    pub(crate) fn replay(&self) -> String {
         let mut words = vec!["cargo run --release -p chaos -- live".to_string()];
         match self.scenario {
             Some(scenario) => words.push(format!("--scenario {scenario} --nodes {}", self.nodes)),
@@ -250,41 +160,9 @@ impl Live {
     }
 }
 
-fn failed(error: &str) -> ExitCode {
-    eprintln!("chaos: {error}");
-    ExitCode::FAILURE
-}
-
-fn seed_from_clock() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_micros() as u64)
-}
-
-/// Returns at Ctrl-C, at SIGTERM, and when the terminal is closed.
-pub(super) async fn interrupted() {
-    use tokio::signal::unix::{SignalKind, signal};
-    match [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()].map(signal) {
-        [Ok(mut interrupt), Ok(mut terminate), Ok(mut hangup)] => {
-            tokio::select! {
-                _ = interrupt.recv() => {}
-                _ = terminate.recv() => {}
-                _ = hangup.recv() => {}
-            }
-        }
-        // Without them a signal ends the process the system's way, and the nodes see their input end.
-        _ => std::future::pending().await,
-    }
-}
-
-fn parse_duration(text: &str) -> Result<Duration, String> {
-    let at = text.find(|character: char| !character.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(at);
-    let number: u64 = number.parse().map_err(|_| format!("{text}: a number with ms, s or m is expected"))?;
-    match unit {
-        "ms" => Ok(Duration::from_millis(number)),
-        "" | "s" => Ok(Duration::from_secs(number)),
-        "m" => Ok(Duration::from_secs(number * 60)),
-        _ => Err(format!("{text}: a number with ms, s or m is expected")),
-    }
+/// Parses a duration such as `250ms` or `5m`. A bare number means seconds.
+fn parse_duration(text: &str) -> Result<Duration, humantime::DurationError> {
+    text.parse().map(Duration::from_secs).or_else(|_| humantime::parse_duration(text))
 }
 
 #[cfg(test)]
@@ -294,10 +172,10 @@ mod tests {
     #[derive(Debug, Parser)]
     struct Line {
         #[command(flatten)]
-        live: Live,
+        live: Options,
     }
 
-    fn parse(line: &str) -> Live {
+    fn parse(line: &str) -> Options {
         Line::try_parse_from(line.split_whitespace()).unwrap().live
     }
 
@@ -345,6 +223,7 @@ mod tests {
     fn durations_have_units() {
         assert_eq!(parse_duration("2m"), Ok(Duration::from_secs(120)));
         assert_eq!(parse_duration("250ms"), Ok(Duration::from_millis(250)));
-        assert!(parse_duration("1h").is_err() && parse_duration("").is_err() && parse_duration("s").is_err());
+        assert_eq!(parse_duration("90"), Ok(Duration::from_secs(90)));
+        assert!(parse_duration("1x").is_err() && parse_duration("").is_err() && parse_duration("s").is_err());
     }
 }

@@ -1,29 +1,13 @@
-//! The scenarios: what is broken when, and what is looked at afterwards.
-//!
-//! Owns: their names, what each promises, the order of things in each. Must not know: how anything is broken or judged; a
-//! [`Stage`] does that. Invariant: what is broken is mended before a scenario ends, and every scenario ends with all that
-//! was written being read.
+//! The catalog of scenarios: the name, setup and availability requirement of each.
 
-mod clocks;
-mod crowds;
-mod disks;
-mod everything;
-mod layouts;
-mod links;
-mod overload;
-mod processes;
-mod soak;
-
-use super::memory::BodyMemory;
-use super::no_run::RunError;
-use super::options::Live;
-use super::registers::Disks;
-use super::report::Report;
-use super::rot::SEGMENT_BYTES;
-use super::stage::Harness;
-use super::verdict::Strictness;
+use crate::live::cluster::memory::BodyMemory;
+use crate::live::report::verdict::Strictness;
+use crate::live::workload::registers::Disks;
 use clap::ValueEnum;
 use std::fmt;
+
+/// Segments of so many bytes are sealed soon; the least that is allowed.
+const SEGMENT_BYTES: &str = "1MiB";
 
 /// What a node may hold for others where hints must not be enough: some hundred records.
 const FEW_HINT_BYTES: &str = "64KiB";
@@ -115,7 +99,7 @@ impl Scenario {
     }
 
     /// Does it do anything to the network between nodes?
-    pub(super) fn disturbs_links(self) -> bool {
+    pub(crate) fn disturbs_links(self) -> bool {
         use Scenario::{BadNetwork, Bridge, Clogged, Flapping, Lossy, OneWay, Partition, Ring, SlowLink};
         let by_links =
             matches!(self, Partition | OneWay | Flapping | Bridge | Ring | SlowLink | Clogged | Lossy | BadNetwork);
@@ -123,7 +107,7 @@ impl Scenario {
     }
 
     /// How many of so many nodes have a wrong clock. These are the harness's own program, not the one under test.
-    pub(super) fn wrong_clocks(self, nodes: usize) -> usize {
+    pub(crate) fn wrong_clocks(self, nodes: usize) -> usize {
         match self {
             Scenario::Clocks => nodes,
             Scenario::Everything => nodes / 2,
@@ -132,12 +116,12 @@ impl Scenario {
     }
 
     /// Does it take strace, attached to a node?
-    pub(super) fn tampers_with_syncs(self) -> bool {
+    pub(crate) fn tampers_with_syncs(self) -> bool {
         matches!(self, Scenario::SlowDisk | Scenario::SyncError)
     }
 
     /// A setting that all nodes have for it, as a variable.
-    pub(super) fn setting(self) -> Option<(&'static str, &'static str)> {
+    pub(crate) fn setting(self) -> Option<(&'static str, &'static str)> {
         match self {
             Scenario::Rot | Scenario::Truncation => Some(("DUNLIN_STORAGE_SEGMENT_BYTES", SEGMENT_BYTES)),
             Scenario::LongAbsence => Some(("DUNLIN_REPAIR_HINT_BYTES", FEW_HINT_BYTES)),
@@ -149,7 +133,7 @@ impl Scenario {
     }
 
     /// Do values of clients count in the nodes' memory?
-    pub(super) fn body_memory(self) -> BodyMemory {
+    pub(crate) fn body_memory(self) -> BodyMemory {
         match self {
             Scenario::Overload => BodyMemory::AtLimit,
             _ => BodyMemory::Negligible,
@@ -157,7 +141,7 @@ impl Scenario {
     }
 
     /// What is expected of requests to living nodes meanwhile.
-    pub(super) fn strictness(self, nodes: u64) -> Strictness {
+    pub(crate) fn strictness(self, nodes: u64) -> Strictness {
         match self {
             // P6 is about one node away, not about two of five that go on by themselves.
             Scenario::Partition if nodes <= MINORITY_IS_ONE => Strictness::ShortWindow,
@@ -179,7 +163,7 @@ impl Scenario {
     }
 
     /// Does any node lose data in it?
-    pub(super) fn disks(self) -> Disks {
+    pub(crate) fn disks(self) -> Disks {
         if matches!(self, Scenario::Rot | Scenario::Truncation | Scenario::Wipe) {
             Disks::Corrupted
         } else {
@@ -188,49 +172,10 @@ impl Scenario {
     }
 
     /// Nodes that join in the course of it.
-    pub(super) fn joining_nodes(self) -> usize {
+    pub(crate) fn joining_nodes(self) -> usize {
         match self {
             Scenario::LayoutChanges => 3,
             _ => 0,
-        }
-    }
-
-    async fn play(self, stage: &mut Harness) -> Result<(), String> {
-        match self {
-            Scenario::KillOne => processes::kill_one(stage).await,
-            Scenario::KillMinority => processes::kill_minority(stage).await,
-            Scenario::KillMajority => processes::kill_majority(stage).await,
-            Scenario::KillAll => processes::kill_all(stage).await,
-            Scenario::Pause => processes::pause(stage).await,
-            Scenario::SlowCpu => processes::slow_cpu(stage).await,
-            Scenario::LongAbsence => processes::long_absence(stage).await,
-            Scenario::Clocks => clocks::clocks(stage).await,
-            Scenario::RollingRestart => processes::rolling_restart(stage).await,
-            Scenario::Certificates => processes::certificates(stage).await,
-            Scenario::Hints => processes::hints(stage).await,
-            Scenario::Partition => links::partition(stage).await,
-            Scenario::OneWay => links::one_way(stage).await,
-            Scenario::Flapping => links::flapping(stage).await,
-            Scenario::Bridge => links::bridge(stage).await,
-            Scenario::Ring => links::ring(stage).await,
-            Scenario::SlowLink => links::slow_link(stage).await,
-            Scenario::Clogged => links::clogged(stage).await,
-            Scenario::Lossy => links::lossy(stage).await,
-            Scenario::BadNetwork => links::bad_network(stage).await,
-            Scenario::Rot => disks::rot(stage).await,
-            Scenario::Truncation => disks::truncation(stage).await,
-            Scenario::SlowDisk => disks::slow_disk(stage).await,
-            Scenario::SyncError => disks::sync_error(stage).await,
-            Scenario::Wipe => disks::wipe(stage).await,
-            Scenario::DiskFull => disks::disk_full(stage).await,
-            Scenario::LayoutChanges => layouts::layout_changes(stage).await,
-            Scenario::LayoutFaults => layouts::layout_faults(stage).await,
-            Scenario::TwoOperators => layouts::two_operators(stage).await,
-            Scenario::Overload => overload::overload(stage).await,
-            Scenario::HotKey => crowds::hot_key(stage).await,
-            Scenario::IdleConnections => crowds::idle_connections(stage).await,
-            Scenario::Soak => soak::soak(stage).await,
-            Scenario::Everything => everything::everything(stage).await,
         }
     }
 }
@@ -239,15 +184,6 @@ impl fmt::Display for Scenario {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.to_possible_value().as_ref().map_or("", |value| value.get_name()))
     }
-}
-
-/// Runs a scenario. An error means that it could not begin; what was broken is in the report.
-pub(super) async fn run(scenario: Scenario, options: &Live) -> Result<Report, RunError> {
-    let mut stage = Harness::start(scenario, options).await?;
-    if let Err(why) = scenario.play(&mut stage).await {
-        stage.abort(why).await?;
-    }
-    Ok(stage.close().await)
 }
 
 #[cfg(test)]

@@ -6,9 +6,6 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-/// Segments of so many bytes are sealed soon; the least that is allowed.
-pub(super) const SEGMENT_BYTES: &str = "1MiB";
-
 /// One sealed segment in so many rots.
 const CORRUPT_ONE_IN: u64 = 3;
 
@@ -17,7 +14,7 @@ const FLIPS_PER_SEGMENT: u64 = 40;
 
 /// What becomes of a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Corruption {
+pub(crate) enum Corruption {
     /// Single bits of it change.
     BitFlips,
     /// Its end is gone.
@@ -26,13 +23,13 @@ pub(super) enum Corruption {
 
 /// What was changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Corrupted {
-    pub(super) segments: usize,
-    pub(super) bytes: u64,
+pub(crate) struct Corrupted {
+    pub(crate) segments: usize,
+    pub(crate) bytes: u64,
 }
 
 /// Changes some of the sealed segments in a node's data directory.
-pub(super) fn corrupt_segments(data: &Path, decay: Corruption, random: &mut Random) -> io::Result<Corrupted> {
+pub(crate) fn corrupt_segments(data: &Path, decay: Corruption, random: &mut Random) -> io::Result<Corrupted> {
     let mut sealed: Vec<PathBuf> = Vec::new();
     for entry in read_dir(data)? {
         let name = entry?.file_name().to_string_lossy().into_owned();

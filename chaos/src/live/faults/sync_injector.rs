@@ -1,6 +1,5 @@
 //! strace, attached to a node that runs: its syncs take long, or fail.
 
-use super::inject::require_strace;
 use rustix::process::{Pid, Signal, kill_process};
 use std::os::unix::process::CommandExt;
 use std::process::Stdio;
@@ -13,7 +12,7 @@ const ATTACH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What becomes of syncs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum SyncFault {
+pub(crate) enum SyncFault {
     /// Each takes so much longer.
     Delay(Duration),
     /// Each fails with EIO, and does nothing.
@@ -22,13 +21,13 @@ pub(super) enum SyncFault {
 
 /// An attached strace. Dropped, it lets go.
 #[derive(Debug)]
-pub(super) struct SyncInjector {
+pub(crate) struct SyncInjector {
     strace: Child,
 }
 
 impl SyncInjector {
     /// Attaches to a process. An error says why that cannot be done here: there is no strace, or this user may not trace.
-    pub(super) async fn attach(process: Pid, fault: SyncFault) -> Result<SyncInjector, String> {
+    pub(crate) async fn attach(process: Pid, fault: SyncFault) -> Result<SyncInjector, String> {
         require_strace()?;
         let told = |error: std::io::Error| format!("strace: {error}");
         let mut command = std::process::Command::new("strace");
@@ -51,7 +50,7 @@ impl SyncInjector {
     }
 
     /// Lets go, and returns when the process is on its own.
-    pub(super) async fn detach(mut self) -> Result<(), String> {
+    pub(crate) async fn detach(mut self) -> Result<(), String> {
         self.signal();
         self.strace.wait().await.map(drop).map_err(|error| format!("strace: {error}"))
     }
@@ -76,6 +75,15 @@ impl SyncFault {
             SyncFault::Delay(by) => format!("--inject=fdatasync,fsync:delay_exit={}", by.as_micros()),
             SyncFault::Error => "--inject=fdatasync,fsync:error=EIO".into(),
         }
+    }
+}
+
+/// Is there a strace? If not, what to do.
+pub(crate) fn require_strace() -> Result<(), String> {
+    let version = std::process::Command::new("strace").arg("--version").stdin(Stdio::null()).output();
+    match version {
+        Ok(output) if output.status.success() => Ok(()),
+        _ => Err("system calls are injected by strace, which is not there; install it: apt-get install strace".into()),
     }
 }
 

@@ -13,14 +13,14 @@ const RUNNING_TIME: Duration = Duration::from_millis(10);
 
 /// The turns. Dropped, the process goes on as it likes.
 #[derive(Debug)]
-pub(super) struct Throttle {
+pub(crate) struct Throttle {
     shutdown: Option<Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Throttle {
     /// Begins with a process that must not end before this does. On a thread of its own: the harness has much to do.
-    pub(super) fn start(process: Pid) -> Result<Throttle, String> {
+    pub(crate) fn start(process: Pid) -> Result<Throttle, String> {
         let (ends, ended) = channel();
         let turns = move || {
             for (signal, length) in [(Signal::STOP, STOPPED_TIME), (Signal::CONT, RUNNING_TIME)].into_iter().cycle() {
@@ -53,23 +53,22 @@ mod tests {
     use super::*;
     use std::process::{Child, Command};
 
-    fn state(child: &Child) -> String {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", child.id())).unwrap();
-        status.lines().find_map(|line| line.strip_prefix("State:")).unwrap().trim().chars().take(1).collect()
+    fn state(child: &Child) -> char {
+        procfs::process::Process::new(child.id().cast_signed()).unwrap().stat().unwrap().state
     }
 
     #[test]
     fn a_process_is_stopped_again_and_again_and_goes_on_in_the_end() {
         let mut child = Command::new("sleep").arg("600").spawn().unwrap();
         let throttle = Throttle::start(Pid::from_child(&child)).unwrap();
-        for wanted in ["T", "S", "T"] {
+        for wanted in ['T', 'S', 'T'] {
             while state(&child) != wanted {
                 std::thread::yield_now();
             }
         }
         drop(throttle);
         // The signal takes effect when the process is next looked at.
-        while state(&child) != "S" {
+        while state(&child) != 'S' {
             std::thread::yield_now();
         }
         child.kill().unwrap();

@@ -2,19 +2,19 @@
 //!
 //! Whoever operates it breaks what he likes while the load lasts, and mends it afterwards.
 
-use super::convergence::{CONVERGENCE_LIMIT, Converged};
-use super::directory::RunDirectory;
-use super::fleet::NodeTracker;
-use super::history::History;
-use super::load::Load;
-use super::options::{Live, interrupted};
-use super::probe::Probe;
-use super::registers::{Disks, Registers};
-use super::report::Report;
-use super::timeline::Timeline;
-use super::verdict::check_external;
-use super::verify::{self, Agreement, ReadQuorum, read_back};
-use super::watch::HintMonitor;
+use crate::live::checkers::convergence::{CONVERGENCE_LIMIT, Converged};
+use crate::live::checkers::read_back::{Agreement, ReadBack, ReadQuorum, read_back};
+use crate::live::cluster::directory::RunDirectory;
+use crate::live::cluster::probe::Probe;
+use crate::live::config::options::Options;
+use crate::live::report::summary::Report;
+use crate::live::report::timeline::Timeline;
+use crate::live::report::verdict::check_external;
+use crate::live::workload::hint_monitor::HintMonitor;
+use crate::live::workload::history::History;
+use crate::live::workload::load::Load;
+use crate::live::workload::registers::{Disks, Registers};
+use crate::live::workload::tracker::NodeTracker;
 use dunlin::base::Random;
 use dunlin::client::{Cluster, InDoubt, ReadResult, Request, RetryPolicy};
 use std::sync::Arc;
@@ -30,7 +30,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// One run against somebody's cluster.
 struct ExternalRun<'a> {
-    options: &'a Live,
+    options: &'a Options,
     load: Arc<Load>,
     registers: Arc<Registers>,
     probe: Probe,
@@ -43,7 +43,7 @@ struct ExternalRun<'a> {
 }
 
 /// Writes, waits until the cluster is whole, checks, and removes what was written.
-pub(super) async fn run(options: &Live) -> Result<Report, String> {
+pub(crate) async fn run(options: &Options) -> Result<Report, String> {
     let mut visit = ExternalRun::begin(options).await?;
     visit.write().await;
     if let Err(why) = visit.check().await {
@@ -60,7 +60,7 @@ pub(super) async fn run(options: &Live) -> Result<Report, String> {
 }
 
 impl ExternalRun<'_> {
-    async fn begin(options: &Live) -> Result<ExternalRun<'_>, String> {
+    async fn begin(options: &Options) -> Result<ExternalRun<'_>, String> {
         let (probe, nodes) = (Probe::new(options.client()?), options.url.len());
         if let Some(why) = not_ready(&probe, &options.url).await {
             return Err(format!("{why}; every node named must be ready when the load begins"));
@@ -168,7 +168,7 @@ impl ExternalRun<'_> {
         }
     }
 
-    async fn read(&self, required: usize) -> Result<verify::ReadBack, String> {
+    async fn read(&self, required: usize) -> Result<ReadBack, String> {
         let of = ReadQuorum { required, replicas: self.report.replicas, agreement: Agreement::Required };
         let (fleet, records) = (Arc::clone(&self.load.tracker), Arc::clone(&self.load.records));
         let (tried, clients) = (self.load.with_stats(|book| book.attempted()), self.options.connections as usize);
@@ -249,7 +249,7 @@ fn first_key(prefix: &str) -> Vec<u8> {
 
 /// Do two writes stay that did not know of each other, and may a key be deleted by somebody who has not read it? The judge of
 /// the registers counts on both; a namespace may say otherwise.
-async fn keeps_siblings(options: &Live, prefix: &str) -> Result<bool, String> {
+async fn keeps_siblings(options: &Options, prefix: &str) -> Result<bool, String> {
     let (client, key) = (options.client()?, first_key(prefix));
     let send = async |request: Request| client.send(request).await.map_err(|error| error.to_string());
     let seen = send(Request::get(&key)).await?.context().unwrap_or_default().to_owned();
@@ -261,12 +261,28 @@ async fn keeps_siblings(options: &Live, prefix: &str) -> Result<bool, String> {
 }
 
 /// How many replicas a key has, by the answer to a first write. It also shows whether writes are allowed.
-async fn replicas(options: &Live, prefix: &str) -> Result<usize, String> {
+async fn replicas(options: &Options, prefix: &str) -> Result<usize, String> {
     let request = Request::put(&first_key(prefix), "begun");
     let answer = options.client()?.send(request).await.map_err(|error| error.to_string())?;
     let acks = answer.header("dunlin-acks").and_then(|acks| acks.split_once('/'));
     match acks.and_then(|(_, replicas)| replicas.parse().ok()) {
         Some(replicas) if answer.status.is_success() => Ok(replicas),
         _ => Err(format!("the first write: {} {}", answer.status, String::from_utf8_lossy(&answer.body))),
+    }
+}
+
+/// Returns at Ctrl-C, at SIGTERM, and when the terminal is closed.
+pub(crate) async fn interrupted() {
+    use tokio::signal::unix::{SignalKind, signal};
+    match [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()].map(signal) {
+        [Ok(mut interrupt), Ok(mut terminate), Ok(mut hangup)] => {
+            tokio::select! {
+                _ = interrupt.recv() => {}
+                _ = terminate.recv() => {}
+                _ = hangup.recv() => {}
+            }
+        }
+        // Without them a signal ends the process the system's way, and the nodes see their input end.
+        _ => std::future::pending().await,
     }
 }

@@ -1,25 +1,27 @@
 //! A cluster under load, and what scenarios do with it.
 
-use super::book::{Latency, RecordState};
-use super::clock::WrongClock;
-use super::cluster::{Cluster, find_binary};
-use super::convergence::{CONVERGENCE_LIMIT, wait_for_convergence};
-use super::faults::FaultKind;
-use super::fleet::NodeTracker;
-use super::history::History;
-use super::input::Records;
-use super::load::Load;
-use super::meddler::{SyncFault, SyncInjector};
-use super::memory::MemoryReport;
-use super::no_run::RunError;
-use super::options::Live;
-use super::probe::Probe;
-use super::registers::Registers;
-use super::report::{DisturbanceReport, Latencies, Report};
-use super::scenario::Scenario;
-use super::timeline::Timeline;
-use super::verify::{Agreement, ReadQuorum, read_back};
-use super::watch::HintMonitor;
+pub(crate) mod external;
+
+use crate::live::checkers::convergence::{CONVERGENCE_LIMIT, wait_for_convergence};
+use crate::live::checkers::read_back::{Agreement, ReadQuorum, read_back};
+use crate::live::cluster::clock::WrongClock;
+use crate::live::cluster::local::{Cluster, find_binary};
+use crate::live::cluster::memory::MemoryReport;
+use crate::live::cluster::probe::Probe;
+use crate::live::cluster::run_error::RunError;
+use crate::live::config::options::Options;
+use crate::live::config::scenario::Scenario;
+use crate::live::report::faults::FaultKind;
+use crate::live::report::summary::{DisturbanceReport, Latencies, Report};
+use crate::live::report::timeline::Timeline;
+use crate::live::report::verdict;
+use crate::live::workload::hint_monitor::HintMonitor;
+use crate::live::workload::history::History;
+use crate::live::workload::load::Load;
+use crate::live::workload::records::Records;
+use crate::live::workload::registers::Registers;
+use crate::live::workload::stats::{Latency, RecordState};
+use crate::live::workload::tracker::NodeTracker;
 use dunlin::base::Random;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -38,17 +40,17 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const MAX_STARTS: u32 = 3;
 
 /// Everything of one run. The nodes end with it.
-pub(super) struct Harness {
-    pub(super) cluster: Cluster,
-    pub(super) load: Arc<Load>,
-    pub(super) monitor: HintMonitor,
+pub(crate) struct Harness {
+    pub(crate) cluster: Cluster,
+    pub(crate) load: Arc<Load>,
+    pub(crate) monitor: HintMonitor,
     timeline: Timeline,
-    pub(super) random: Random,
-    pub(super) report: Report,
+    pub(crate) random: Random,
+    pub(crate) report: Report,
     /// Every node that was killed so far.
-    pub(super) killed: BTreeSet<String>,
+    pub(crate) killed: BTreeSet<String>,
     scenario: Scenario,
-    options: Live,
+    options: Options,
     probe: Arc<Probe>,
     registers: Arc<Registers>,
     clients: JoinSet<()>,
@@ -64,7 +66,7 @@ pub(super) struct Harness {
 }
 
 /// The node on a small disk, in the scenario that has one.
-pub(super) const SMALL_DISK_NODE: usize = 0;
+pub(crate) const SMALL_DISK_NODE: usize = 0;
 
 /// The time before anything was broken.
 #[derive(Debug, Clone, Copy)]
@@ -77,11 +79,11 @@ struct Baseline {
 
 /// A point of the load: a part of its records, or of its time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Fraction(pub(super) u32, pub(super) u32);
+pub(crate) struct Fraction(pub(crate) u32, pub(crate) u32);
 
 impl Harness {
     /// Makes a cluster, and waits until it can be used.
-    pub(super) async fn start(scenario: Scenario, options: &Live) -> Result<Harness, RunError> {
+    pub(crate) async fn start(scenario: Scenario, options: &Options) -> Result<Harness, RunError> {
         let seed = options.seed.unwrap_or(0);
         let binary = find_binary(options.binary.as_deref())?;
         let records = records(options, seed)?;
@@ -139,12 +141,6 @@ impl Harness {
             stage.cluster.keep();
             return Err(why.into());
         }
-        if scenario.tampers_with_syncs() {
-            // Better now than after a third of the load.
-            let nothing = SyncFault::Delay(Duration::from_micros(1));
-            let trial = SyncInjector::attach(stage.cluster.nodes[0].pid()?, nothing).await;
-            trial.map_err(RunError::Skipped)?.detach().await?;
-        }
         Ok(stage)
     }
 
@@ -163,7 +159,7 @@ impl Harness {
     }
 
     /// Writes until something may happen: a short load must neither be over before, nor end while it lasts.
-    pub(super) async fn run_baseline(&mut self) {
+    pub(crate) async fn run_baseline(&mut self) {
         self.close_gate(Fraction(5, 6));
         self.start_load(Fraction::WHOLE);
         self.wait_for_progress(Fraction(1, 3)).await;
@@ -172,7 +168,7 @@ impl Harness {
     }
 
     /// Everything is mended since then: the load goes to its end, and all must be as promised.
-    pub(super) async fn finish_and_verify(&mut self, mended_ms: u64) -> Result<(), String> {
+    pub(crate) async fn finish_and_verify(&mut self, mended_ms: u64) -> Result<(), String> {
         self.note_disturbance();
         self.open_gate();
         self.wait_until_ready().await?;
@@ -183,7 +179,7 @@ impl Harness {
     }
 
     /// Everything is mended: notes what clients have felt.
-    pub(super) fn note_disturbance(&mut self) {
+    pub(crate) fn note_disturbance(&mut self) {
         self.report.disturbance = self.disturbance();
     }
 
@@ -211,7 +207,7 @@ impl Harness {
     }
 
     /// Writes all records once, by time for this part of it, and from then on again and again.
-    pub(super) async fn begin_rounds(&mut self, part: Fraction) {
+    pub(crate) async fn begin_rounds(&mut self, part: Fraction) {
         self.start_load(part);
         self.join_clients().await;
         self.load.repeat_records();
@@ -221,21 +217,21 @@ impl Harness {
     }
 
     /// Ends that, and all must be as promised.
-    pub(super) async fn end_rounds(&mut self) -> Result<(), String> {
+    pub(crate) async fn end_rounds(&mut self) -> Result<(), String> {
         self.load.halt();
         let ended_ms = self.log_event("the load ends");
         self.finish_and_verify(ended_ms).await
     }
 
     /// Puts during the next while, with nothing else happening.
-    pub(super) async fn measure(&self, length: Duration) -> Latencies {
+    pub(crate) async fn measure(&self, length: Duration) -> Latencies {
         let (begun, first) = (Instant::now(), self.load.with_stats(|book| book.latencies_us.len()));
         sleep(length).await;
         self.load.with_stats(|book| Latencies::of(&book.latencies_us[first..], begun.elapsed()))
     }
 
     /// Starts the clients. By time, they write for this part of the duration.
-    pub(super) fn start_load(&mut self, part: Fraction) {
+    pub(crate) fn start_load(&mut self, part: Fraction) {
         if let Some(duration) = self.options.duration {
             self.load.end_at(Some(Instant::now() + part.of(duration)));
         }
@@ -245,7 +241,7 @@ impl Harness {
     }
 
     /// Returns when the load is so far.
-    pub(super) async fn wait_for_progress(&self, part: Fraction) {
+    pub(crate) async fn wait_for_progress(&self, part: Fraction) {
         match (self.options.duration, self.load_began) {
             (Some(duration), Some(began)) => tokio::time::sleep_until((began + part.of(duration)).into()).await,
             _ => self.load.wait_until_settled(self.record_at(part)).await,
@@ -265,13 +261,13 @@ impl Harness {
     }
 
     /// The load goes to its end.
-    pub(super) async fn finish_load(&mut self) {
+    pub(crate) async fn finish_load(&mut self) {
         self.open_gate();
         self.join_clients().await;
     }
 
     /// Returns when all clients have ended.
-    pub(super) async fn join_clients(&mut self) {
+    pub(crate) async fn join_clients(&mut self) {
         while self.clients.join_next().await.is_some() {}
         self.registers.halt();
         while self.register_clients.join_next().await.is_some() {}
@@ -284,13 +280,13 @@ impl Harness {
     }
 
     /// Writes one record once more, over whatever it has.
-    pub(super) async fn put_again(&mut self, record: usize) {
+    pub(crate) async fn put_again(&mut self, record: usize) {
         self.load.put_again(record).await;
         self.idle_since_ms = self.load.tracker.now_ms();
     }
 
     /// Returns once all nodes are ready and see each other.
-    pub(super) async fn wait_until_ready(&mut self) -> Result<(), String> {
+    pub(crate) async fn wait_until_ready(&mut self) -> Result<(), String> {
         self.cluster_failure = self.poll_until_ready().await.err();
         self.cluster_failure.clone().map_or(Ok(()), Err)
     }
@@ -336,7 +332,7 @@ impl Harness {
     }
 
     /// Waits until no hint is left anywhere; reports how long after `since_ms` that was.
-    pub(super) async fn wait_for_handoff(&mut self, since_ms: u64) {
+    pub(crate) async fn wait_for_handoff(&mut self, since_ms: u64) {
         let found = self.monitor.wait_for(CONVERGENCE_LIMIT, |hints| hints.now == Some(0)).await;
         let none_since_ms = found.and_then(|hints| hints.none_since_ms);
         let took_ms = none_since_ms.map(|at_ms| at_ms.saturating_sub(since_ms));
@@ -347,7 +343,7 @@ impl Harness {
     }
 
     /// Waits until replicas are equal, for a report of how long after `mended_ms` that is.
-    pub(super) async fn wait_for_convergence(&mut self, mended_ms: u64) {
+    pub(crate) async fn wait_for_convergence(&mut self, mended_ms: u64) {
         let now_ms = self.load.tracker.now_ms();
         let names: Vec<String> = self.cluster.nodes.iter().map(|node| node.name.clone()).collect();
         let found = wait_for_convergence(&self.probe, &names).await;
@@ -359,14 +355,14 @@ impl Harness {
     }
 
     /// Reads everything that was tried through every node from all replicas, except these records.
-    pub(super) async fn read_back(&mut self, except: &BTreeSet<usize>) -> Result<(), String> {
+    pub(crate) async fn read_back(&mut self, except: &BTreeSet<usize>) -> Result<(), String> {
         self.registers.read_back(self.options.connections as usize).await;
         let replicas = self.cluster.replicas;
         self.read_from(ReadQuorum { required: replicas, replicas, agreement: Agreement::Required }, except).await
     }
 
     /// A record that so many clients have written at the same time must be there, with no more values than that.
-    pub(super) async fn check_siblings(&mut self, record: usize, writers: usize) -> Result<(), String> {
+    pub(crate) async fn check_siblings(&mut self, record: usize, writers: usize) -> Result<(), String> {
         let key = self.load.records.get(record).map(|record| record.key).unwrap_or_default();
         let siblings = self.probe.siblings(0, &key).await?;
         self.log_event(&format!("{writers} writers of one key have left {siblings} values"));
@@ -377,7 +373,7 @@ impl Harness {
     }
 
     /// Reads everything that was tried through every node from a majority: while a replica fills, there are no more.
-    pub(super) async fn read_from_majority(&mut self) -> Result<(), String> {
+    pub(crate) async fn read_from_majority(&mut self) -> Result<(), String> {
         let replicas = self.cluster.replicas;
         let of = ReadQuorum { required: replicas / 2 + 1, replicas, agreement: Agreement::NotRequired };
         self.read_from(of, &BTreeSet::new()).await
@@ -411,12 +407,12 @@ impl Harness {
     }
 
     /// The error with which a scenario ends when the cluster is at fault, and not the harness.
-    pub(super) fn fail_cluster(&mut self, why: String) -> String {
+    pub(crate) fn fail_cluster(&mut self, why: String) -> String {
         self.cluster_failure.insert(why).clone()
     }
 
     /// A cluster that has collapsed ends the run, and that is a violation. What went wrong otherwise is the harness's own.
-    pub(super) async fn abort(&mut self, why: String) -> Result<(), RunError> {
+    pub(crate) async fn abort(&mut self, why: String) -> Result<(), RunError> {
         if self.cluster_failure.is_none() {
             // Whoever wants to know why needs the logs.
             self.cluster.keep();
@@ -430,7 +426,7 @@ impl Harness {
     }
 
     /// The report, with what the nodes' processes have to say.
-    pub(super) async fn close(mut self) -> Report {
+    pub(crate) async fn close(mut self) -> Report {
         if self.cluster_failure.is_none() {
             self.name_primaries().await;
         }
@@ -443,7 +439,7 @@ impl Harness {
         self.report.registers = registers;
         self.report.violations.extend(wrong);
         if self.cluster_failure.is_none() {
-            let judged = super::verdict::check(&self.report, self.options.strictness(self.scenario));
+            let judged = verdict::check(&self.report, self.options.strictness(self.scenario));
             self.report.violations.extend(judged);
         }
         self.report.conclude();
@@ -461,22 +457,42 @@ impl Harness {
     }
 
     /// How long the whole load is to last; without a duration as long as a fault.
-    pub(super) fn duration(&self) -> Duration {
+    pub(crate) fn duration(&self) -> Duration {
         self.options.duration.unwrap_or_else(|| self.fault_duration())
     }
 
     /// How long links are cut, slow or lossy.
-    pub(super) fn fault_duration(&self) -> Duration {
+    pub(crate) fn fault_duration(&self) -> Duration {
         self.options.fault_duration()
     }
 
+    /// One of all nodes, at random.
+    pub(crate) fn any_node(&mut self) -> usize {
+        self.random.below(self.cluster.nodes.len() as u64) as usize
+    }
+
+    /// Fewer than half of the nodes, at random: one of three, two of five.
+    pub(crate) fn minority(&mut self) -> Vec<usize> {
+        let nodes = self.cluster.nodes.len();
+        let mut side: Vec<usize> = (0..nodes).collect();
+        self.random.shuffle(&mut side);
+        side.truncate((nodes - 1) / 2);
+        side.sort_unstable();
+        side
+    }
+
+    /// What these nodes are called.
+    pub(crate) fn names(&self, nodes: &[usize]) -> Vec<String> {
+        nodes.iter().map(|node| self.cluster.nodes[*node].name.clone()).collect()
+    }
+
     /// For questions to the nodes.
-    pub(super) fn probe(&self) -> &Probe {
+    pub(crate) fn probe(&self) -> &Probe {
         &self.probe
     }
 
     /// Notes what happened, and returns when.
-    pub(super) fn log_event(&mut self, what: &str) -> u64 {
+    pub(crate) fn log_event(&mut self, what: &str) -> u64 {
         let at_ms = self.load.event(what);
         self.report.note(at_ms, what);
         at_ms
@@ -490,14 +506,14 @@ impl Harness {
 
 impl Fraction {
     /// All of it.
-    pub(super) const WHOLE: Fraction = Fraction(1, 1);
+    pub(crate) const WHOLE: Fraction = Fraction(1, 1);
 
     fn of(self, duration: Duration) -> Duration {
         duration * self.0 / self.1
     }
 }
 
-fn records(options: &Live, seed: u64) -> Result<Records, String> {
+fn records(options: &Options, seed: u64) -> Result<Records, String> {
     match &options.input {
         Some(path) => Records::read(path),
         None => Ok(options.generate_records(format!("chaos/{seed:x}/"))),

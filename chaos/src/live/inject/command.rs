@@ -2,11 +2,12 @@
 
 use super::disk_full;
 use super::point::{Outcome, Point};
-use super::rehearsal::{Fault, count_syscalls, require_strace};
+use super::strace::{Fault, count_syscalls};
 use super::table::Table;
-use crate::live::cluster::find_binary;
-use crate::live::directory::{Keep, RunDirectory};
-use crate::live::no_run::RunError;
+use crate::live::cluster::directory::{Keep, RunDirectory};
+use crate::live::cluster::local::find_binary;
+use crate::live::cluster::run_error::RunError;
+use crate::live::faults::sync_injector::require_strace;
 use dunlin::base::Random;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -1,10 +1,10 @@
 //! A node on a small file system that fills up, by its own writes and by another program's, and empties again.
 
-use super::ledger::Model;
 use super::load::{WriteResult, read_back, write_one};
+use super::model::Model;
 use super::node::{Node, Started};
-use crate::live::no_run::RunError;
-use crate::live::small_disk::SmallDisk;
+use crate::live::cluster::run_error::RunError;
+use crate::live::cluster::small_disk::SmallDisk;
 use dunlin::client::Client;
 use std::path::Path;
 use std::time::{Duration, Instant};

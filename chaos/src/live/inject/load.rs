@@ -1,6 +1,6 @@
 //! A few clients that put and delete keys of their own until the node is gone.
 
-use super::ledger::{KeyState, Model};
+use super::model::{KeyState, Model};
 use super::node::Node;
 use dunlin::base::Random;
 use dunlin::client::{Client, Method, Request};

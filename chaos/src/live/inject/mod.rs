@@ -9,14 +9,13 @@
 //! Owns: which call fails when, the load, what must be there afterwards. Must not know: anything that an operator
 //! could not see. Invariant: no process and no mount outlives a run, and a point that was not reached is not counted.
 
+mod command;
 mod disk_full;
-mod ledger;
 mod load;
+mod model;
 mod node;
-mod options;
 mod point;
-mod rehearsal;
+mod strace;
 mod table;
 
-pub use options::Inject;
-pub(super) use rehearsal::require_strace;
+pub use command::Inject;

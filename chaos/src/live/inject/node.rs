@@ -1,6 +1,6 @@
 //! One node of a cluster of its own, perhaps under strace.
 
-use super::super::cluster::{free_tcp, free_udp_pairs, init_cluster};
+use crate::live::cluster::local::{free_tcp, free_udp_pairs, init_cluster};
 use dunlin::client::{Client, Method, Request};
 use std::fs::OpenOptions;
 use std::net::SocketAddr;

@@ -2,7 +2,7 @@
 
 use super::load;
 use super::node::{Node, Started};
-use super::rehearsal::{Fault, tracer};
+use super::strace::{Fault, tracer};
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::ExitStatus;

@@ -5,7 +5,6 @@ use super::node::{Node, Started};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::Path;
-use std::process::{Command, Stdio};
 use std::time::Duration;
 
 /// Calls that change what is on disk. Not all are made by every version.
@@ -27,15 +26,6 @@ impl fmt::Display for Fault {
             Fault::Error => "EIO",
             Fault::Kill => "SIGKILL",
         })
-    }
-}
-
-/// Is there a strace? If not, what to do.
-pub(in crate::live) fn require_strace() -> Result<(), String> {
-    let version = Command::new("strace").arg("--version").stdin(Stdio::null()).output();
-    match version {
-        Ok(output) if output.status.success() => Ok(()),
-        _ => Err("system calls are injected by strace, which is not there; install it: apt-get install strace".into()),
     }
 }
 

@@ -1,7 +1,7 @@
 //! The points by call and fault, and what became of them.
 
 use super::point::{Outcome, Phase, Point};
-use super::rehearsal::Fault;
+use super::strace::Fault;
 use std::collections::BTreeMap;
 use std::fmt;
 

@@ -5,18 +5,18 @@ use std::collections::BTreeSet;
 
 /// A stretch of time in which a node, or its links, were not as they should be.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub(super) struct Fault {
-    pub(super) node: String,
-    pub(super) kind: FaultKind,
-    pub(super) from_ms: u64,
+pub(crate) struct Fault {
+    pub(crate) node: String,
+    pub(crate) kind: FaultKind,
+    pub(crate) from_ms: u64,
     /// None as long as it lasts.
-    pub(super) to_ms: Option<u64>,
+    pub(crate) to_ms: Option<u64>,
 }
 
 /// What was wrong.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum FaultKind {
+pub(crate) enum FaultKind {
     /// SIGKILL.
     Killed,
     /// SIGTERM.
@@ -48,23 +48,23 @@ pub(super) enum FaultKind {
 /// All of a run, in the order in which they began.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[serde(transparent)]
-pub(super) struct FaultLog(pub(super) Vec<Fault>);
+pub(crate) struct FaultLog(pub(crate) Vec<Fault>);
 
 impl FaultLog {
     /// It begins at these nodes.
-    pub(super) fn begin(&mut self, kind: FaultKind, at_ms: u64, nodes: Vec<String>) {
+    pub(crate) fn begin(&mut self, kind: FaultKind, at_ms: u64, nodes: Vec<String>) {
         self.0.extend(nodes.into_iter().map(|node| Fault { node, kind, from_ms: at_ms, to_ms: None }));
     }
 
     /// Who was or is slow.
-    pub(super) fn slow_nodes(&self) -> BTreeSet<&str> {
+    pub(crate) fn slow_nodes(&self) -> BTreeSet<&str> {
         let is_slow =
             |fault: &&Fault| matches!(fault.kind, FaultKind::Slow | FaultKind::Throttled | FaultKind::SlowDisk);
         self.0.iter().filter(is_slow).map(|fault| fault.node.as_str()).collect()
     }
 
     /// Faults of these kinds are over, at the node or everywhere.
-    pub(super) fn end(&mut self, kinds: &[FaultKind], at_ms: u64, node: Option<&str>) {
+    pub(crate) fn end(&mut self, kinds: &[FaultKind], at_ms: u64, node: Option<&str>) {
         let ends = |fault: &&mut Fault| {
             fault.to_ms.is_none() && kinds.contains(&fault.kind) && node.is_none_or(|node| node == fault.node)
         };

@@ -1,7 +1,7 @@
 //! The report as one page that needs nothing else: what was broken when, and what clients felt of it.
 
 use super::faults::{Fault, FaultKind};
-use super::report::{DisturbanceReport, Latencies, Report};
+use super::summary::{DisturbanceReport, Latencies, Report};
 use super::timeline::Interval;
 use std::fmt::Write;
 
@@ -31,7 +31,7 @@ svg .t{font-weight:600}svg .f{fill:#fafafa;stroke:#ddd}svg .e{stroke:#999;stroke
 overflow-wrap:anywhere}li{overflow-wrap:anywhere}";
 
 /// The page.
-pub(super) fn page(report: &Report) -> String {
+pub(crate) fn page(report: &Report) -> String {
     let Report { scenario, verdict, nodes, replicas, connections, seed, .. } = report;
     let violations: String = report.violations.iter().map(|what| format!("<li>{}", escaped(what))).collect();
     let broken = if violations.is_empty() { String::new() } else { format!("<h2>Broken</h2><ul>{violations}</ul>") };
@@ -98,7 +98,7 @@ fn memory(report: &Report) -> String {
 }
 
 fn events(report: &Report) -> String {
-    let row = |event: &super::report::Event| {
+    let row = |event: &super::summary::Event| {
         format!("<tr><td class=\"n\">{:.1} s<td>{}", event.at_ms as f64 / 1e3, escaped(&event.what))
     };
     let rows: String = report.events.iter().map(row).collect();
@@ -279,8 +279,8 @@ fn escaped(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::live::faults::FaultLog;
-    use crate::live::report::Latencies;
+    use crate::live::report::faults::FaultLog;
+    use crate::live::report::summary::Latencies;
 
     fn report() -> Report {
         let mut report = Report { scenario: "kill-one".into(), verdict: "held", ..Report::default() };

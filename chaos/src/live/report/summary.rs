@@ -1,14 +1,15 @@
 //! What a run saw, for people and programs.
 
-use super::book::{Failure, LoadStats, RecordState};
-use super::convergence::Converged;
 use super::faults::FaultLog;
-use super::input::Skipped;
-use super::memory::MemoryReport;
-use super::outcome::FailureClass;
-use super::registers::RegisterReport;
 use super::timeline::Interval;
-use super::verify::ReadBack;
+use crate::live::checkers::convergence::Converged;
+use crate::live::checkers::read_back::ReadBack;
+use crate::live::cluster::memory::MemoryReport;
+use crate::live::cluster::probe::Transferred;
+use crate::live::workload::outcome::FailureClass;
+use crate::live::workload::records::Skipped;
+use crate::live::workload::registers::RegisterReport;
+use crate::live::workload::stats::{Failure, LoadStats, RecordState};
 use serde::Serialize;
 use std::fmt;
 use std::time::Duration;
@@ -20,233 +21,226 @@ const MIN_OPERATIONS: u64 = 1_000;
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct Report {
     /// What was run.
-    pub(super) build: BuildReport,
-    pub(super) scenario: String,
-    pub(super) seed: u64,
-    pub(super) nodes: usize,
-    pub(super) replicas: usize,
-    pub(super) connections: usize,
+    pub(crate) build: BuildReport,
+    pub(crate) scenario: String,
+    pub(crate) seed: u64,
+    pub(crate) nodes: usize,
+    pub(crate) replicas: usize,
+    pub(crate) connections: usize,
     /// Clients of registers.
-    pub(super) register_clients: usize,
-    pub(super) input: InputReport,
-    pub(super) events: Vec<Event>,
+    pub(crate) register_clients: usize,
+    pub(crate) input: InputReport,
+    pub(crate) events: Vec<Event>,
     /// What each node suffered, and when.
-    pub(super) faults: FaultLog,
+    pub(crate) faults: FaultLog,
     /// The load from moment to moment.
-    pub(super) timeline: Vec<Interval>,
-    pub(super) puts: PutReport,
+    pub(crate) timeline: Vec<Interval>,
+    pub(crate) puts: PutReport,
     /// Puts before and while something was broken; none if the load was not stopped for it.
-    pub(super) disturbance: Option<DisturbanceReport>,
-    pub(super) failures: FailureReport,
-    pub(super) hints: HintReport,
+    pub(crate) disturbance: Option<DisturbanceReport>,
+    pub(crate) failures: FailureReport,
+    pub(crate) hints: HintReport,
     /// One for each time replicas were compared.
-    pub(super) convergence: Vec<ConvergenceReport>,
-    pub(super) reads: ReadReport,
+    pub(crate) convergence: Vec<ConvergenceReport>,
+    pub(crate) reads: ReadReport,
     /// Keys that were overwritten and deleted meanwhile.
-    pub(super) registers: RegisterReport,
+    pub(crate) registers: RegisterReport,
     /// What rotted, and what became of it; none if nothing was made to.
-    pub(super) rot: Option<CorruptionReport>,
+    pub(crate) rot: Option<CorruptionReport>,
     /// Changes of the layout; none if there were none.
-    pub(super) layout: Option<LayoutReport>,
+    pub(crate) layout: Option<LayoutReport>,
     /// More clients than the nodes can carry; none if there never were.
-    pub(super) overload: Option<OverloadReport>,
+    pub(crate) overload: Option<OverloadReport>,
     /// What nodes took of it.
-    pub(super) memory: MemoryReport,
+    pub(crate) memory: MemoryReport,
     /// Too few operations to count as a run.
-    pub(super) void: bool,
-    pub(super) violations: Vec<String>,
+    pub(crate) void: bool,
+    pub(crate) violations: Vec<String>,
     /// `held`, `broken` or `void`.
-    pub(super) verdict: &'static str,
+    pub(crate) verdict: &'static str,
     /// The command that does the same again. Timing is the machine's: it may end differently.
-    pub(super) replay: String,
+    pub(crate) replay: String,
 }
 
 /// Which programs took part.
 #[derive(Debug, Clone, Default, Serialize)]
-pub(super) struct BuildReport {
+pub(crate) struct BuildReport {
     /// Hash (XXH3) of the binary under test; none of a cluster that exists.
-    pub(super) binary: Option<String>,
+    pub(crate) binary: Option<String>,
 }
 
 /// Something the scenario did.
 #[derive(Debug, Clone, Serialize)]
-pub(super) struct Event {
-    pub(super) at_ms: u64,
-    pub(super) what: String,
+pub(crate) struct Event {
+    pub(crate) at_ms: u64,
+    pub(crate) what: String,
 }
 
 /// Where the records came from.
 #[derive(Debug, Clone, Default, Serialize)]
-pub(super) struct InputReport {
-    pub(super) from: String,
+pub(crate) struct InputReport {
+    pub(crate) from: String,
     /// Records that were to be written; none if that was a question of time.
-    pub(super) records: Option<usize>,
+    pub(crate) records: Option<usize>,
     /// Left out: the key had come before.
-    pub(super) repeated: usize,
+    pub(crate) repeated: usize,
     /// Left out: no key, or beyond a limit.
-    pub(super) unusable: usize,
+    pub(crate) unusable: usize,
 }
 
 /// The writes.
 #[derive(Debug, Clone, Default, Serialize)]
-pub(super) struct PutReport {
-    pub(super) acknowledged: u64,
-    pub(super) requests: u64,
+pub(crate) struct PutReport {
+    pub(crate) acknowledged: u64,
+    pub(crate) requests: u64,
     /// Records that needed more than one request.
-    pub(super) retried: u64,
+    pub(crate) retried: u64,
     /// Records still in doubt at the end.
-    pub(super) in_doubt: u64,
+    pub(crate) in_doubt: u64,
     /// Records tried and, by the answers, not written.
-    pub(super) not_written: u64,
-    pub(super) given_up: u64,
-    pub(super) seconds: f64,
-    pub(super) per_second: f64,
-    pub(super) p50_ms: f64,
-    pub(super) p99_ms: f64,
-    pub(super) max_ms: f64,
+    pub(crate) not_written: u64,
+    pub(crate) given_up: u64,
+    pub(crate) seconds: f64,
+    pub(crate) per_second: f64,
+    pub(crate) p50_ms: f64,
+    pub(crate) p99_ms: f64,
+    pub(crate) max_ms: f64,
 }
 
 /// Failed requests.
 #[derive(Debug, Clone, Default, Serialize)]
-pub(super) struct FailureReport {
+pub(crate) struct FailureReport {
     /// In flight at a killed node: expected.
-    pub(super) at_killed: u64,
+    pub(crate) at_killed: u64,
     /// In flight at a killed node that another had passed them on to, answered 504 by that other, retried
     /// elsewhere.
-    pub(super) passed_to_killed: u64,
+    pub(crate) passed_to_killed: u64,
     /// At a node that was asked to end, and refused: another took them.
-    pub(super) at_leaving: u64,
-    pub(super) not_written: u64,
-    pub(super) unknown: u64,
+    pub(crate) at_leaving: u64,
+    pub(crate) not_written: u64,
+    pub(crate) unknown: u64,
     /// Answered 504 by a living node that was given little time.
-    pub(super) impatient: u64,
-    pub(super) rejected: u64,
+    pub(crate) impatient: u64,
+    pub(crate) rejected: u64,
     /// Those not written, unknown and rejected.
-    pub(super) other: u64,
+    pub(crate) other: u64,
     /// Of those told: asked of a node that is no primary of the key, while a killed node is one.
-    pub(super) passed_on: u64,
+    pub(crate) passed_on: u64,
     /// Of all requests.
-    pub(super) other_share: f64,
+    pub(crate) other_share: f64,
     /// From a kill to the last other failure after it.
-    pub(super) window_ms: u64,
+    pub(crate) window_ms: u64,
     /// The first of them.
-    pub(super) told: Vec<Failure>,
+    pub(crate) told: Vec<Failure>,
 }
 
 /// What clients felt of what was broken. Requests sent to a node with slow links are left out.
 #[derive(Debug, Clone, Copy, Serialize)]
-pub(super) struct DisturbanceReport {
+pub(crate) struct DisturbanceReport {
     /// Puts acknowledged before.
-    pub(super) before: Latencies,
+    pub(crate) before: Latencies,
     /// Puts acknowledged from then until all was mended.
-    pub(super) during: Latencies,
+    pub(crate) during: Latencies,
     /// The same of gets: those of registers.
-    pub(super) gets_before: Latencies,
-    pub(super) gets_during: Latencies,
+    pub(crate) gets_before: Latencies,
+    pub(crate) gets_during: Latencies,
 }
 
 /// Hints on all nodes.
 #[derive(Debug, Clone, Default, Serialize)]
-pub(super) struct HintReport {
+pub(crate) struct HintReport {
     /// The most that was seen while a node was away; none if that was not looked for.
-    pub(super) max_while_away: Option<u64>,
+    pub(crate) max_while_away: Option<u64>,
     /// From the restart to the time from which on none was seen; none if some remained.
-    pub(super) none_after_ms: Option<u64>,
+    pub(crate) none_after_ms: Option<u64>,
 }
 
 /// Damage to one node's data.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
-pub(super) struct CorruptionReport {
-    pub(super) segments: usize,
-    pub(super) bytes: u64,
+pub(crate) struct CorruptionReport {
+    pub(crate) segments: usize,
+    pub(crate) bytes: u64,
     /// Records that the node found damaged, all counted.
-    pub(super) damaged: u64,
+    pub(crate) damaged: u64,
     /// Those of them that count no more.
-    pub(super) repaired: u64,
+    pub(crate) repaired: u64,
     /// From the last question that met damage to the last repair, at most.
-    pub(super) repaired_after_ms: Option<u64>,
+    pub(crate) repaired_after_ms: Option<u64>,
 }
 
 /// Changes of the layout under load.
 #[derive(Debug, Clone, Default, Serialize)]
-pub(super) struct LayoutReport {
+pub(crate) struct LayoutReport {
     /// Puts while nothing changed: before each change, and after the last.
-    pub(super) quiet: Vec<Latencies>,
-    pub(super) changes: Vec<ChangeReport>,
+    pub(crate) quiet: Vec<Latencies>,
+    pub(crate) changes: Vec<ChangeReport>,
 }
 
 /// One change.
 #[derive(Debug, Clone, Default, Serialize)]
-pub(super) struct ChangeReport {
-    pub(super) what: String,
+pub(crate) struct ChangeReport {
+    pub(crate) what: String,
     /// From the operator's command until every node went by the new version alone.
-    pub(super) ms: u64,
+    pub(crate) ms: u64,
     /// Copies of partitions that moved.
-    pub(super) moves: u64,
+    pub(crate) moves: u64,
     /// Copies there are.
-    pub(super) copies: u64,
+    pub(crate) copies: u64,
     /// What was sent to fill them.
-    pub(super) transferred: Transferred,
+    pub(crate) transferred: Transferred,
     /// Objects sent, by those that the moved copies hold: 1 is ideal.
-    pub(super) objects_to_ideal: f64,
+    pub(crate) objects_to_ideal: f64,
     /// The same of their bytes.
-    pub(super) bytes_to_ideal: f64,
+    pub(crate) bytes_to_ideal: f64,
     /// Puts meanwhile.
-    pub(super) puts: Latencies,
+    pub(crate) puts: Latencies,
 }
 
 /// More clients than the nodes can carry.
 #[derive(Debug, Clone, Serialize)]
-pub(super) struct OverloadReport {
+pub(crate) struct OverloadReport {
     /// How many more there were for a while.
-    pub(super) clients: usize,
+    pub(crate) clients: usize,
     /// Requests refused meanwhile.
-    pub(super) refused: u64,
+    pub(crate) refused: u64,
     /// Puts acknowledged before, meanwhile and right after.
-    pub(super) before: Latencies,
-    pub(super) during: Latencies,
-    pub(super) after: Latencies,
-}
-
-/// What copies are made of.
-#[derive(Debug, Clone, Copy, Default, Serialize)]
-pub(super) struct Transferred {
-    pub(super) objects: u64,
-    pub(super) bytes: u64,
+    pub(crate) before: Latencies,
+    pub(crate) during: Latencies,
+    pub(crate) after: Latencies,
 }
 
 /// How long acknowledged requests of a stretch of time took.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
-pub(super) struct Latencies {
-    pub(super) count: usize,
-    pub(super) per_second: f64,
-    pub(super) p50_ms: f64,
-    pub(super) p99_ms: f64,
-    pub(super) max_ms: f64,
+pub(crate) struct Latencies {
+    pub(crate) count: usize,
+    pub(crate) per_second: f64,
+    pub(crate) p50_ms: f64,
+    pub(crate) p99_ms: f64,
+    pub(crate) max_ms: f64,
 }
 
 /// Replicas compared.
 #[derive(Debug, Clone, Serialize)]
-pub(super) struct ConvergenceReport {
+pub(crate) struct ConvergenceReport {
     /// How long it took from the question on; none if they still differ.
-    pub(super) ms: Option<u64>,
+    pub(crate) ms: Option<u64>,
     /// From the time when all was mended until they were equal; the load may have gone on for a part of it.
-    pub(super) since_mended_ms: Option<u64>,
+    pub(crate) since_mended_ms: Option<u64>,
     /// The same from when clients were silent, too: what promise P4 limits.
-    pub(super) since_rest_ms: Option<u64>,
-    pub(super) partitions: usize,
-    pub(super) keys: u64,
+    pub(crate) since_rest_ms: Option<u64>,
+    pub(crate) partitions: usize,
+    pub(crate) keys: u64,
 }
 
 /// The final reads.
 #[derive(Debug, Clone, Default, Serialize)]
-pub(super) struct ReadReport {
-    pub(super) reads: u64,
-    pub(super) expected: u64,
-    pub(super) retried: u64,
-    pub(super) wrong: u64,
-    pub(super) seconds: f64,
-    pub(super) per_second: f64,
+pub(crate) struct ReadReport {
+    pub(crate) reads: u64,
+    pub(crate) expected: u64,
+    pub(crate) retried: u64,
+    pub(crate) wrong: u64,
+    pub(crate) seconds: f64,
+    pub(crate) per_second: f64,
 }
 
 impl Report {
@@ -282,17 +276,17 @@ impl Report {
     }
 
     /// Notes what happened, and says it.
-    pub(super) fn note(&mut self, at_ms: u64, what: &str) {
+    pub(crate) fn note(&mut self, at_ms: u64, what: &str) {
         self.events.push(Event { at_ms, what: what.into() });
         eprintln!("chaos: {:6.1} s  {what}", at_ms as f64 / 1e3);
     }
 
-    pub(super) fn set_skipped(&mut self, skipped: Skipped) {
+    pub(crate) fn set_skipped(&mut self, skipped: Skipped) {
         (self.input.repeated, self.input.unusable) = (skipped.repeated, skipped.unusable);
     }
 
     /// Replicas were compared, so long after all was mended and after clients had fallen silent.
-    pub(super) fn add_convergence(&mut self, mended_for_ms: u64, silent_for_ms: u64, found: Result<Converged, String>) {
+    pub(crate) fn add_convergence(&mut self, mended_for_ms: u64, silent_for_ms: u64, found: Result<Converged, String>) {
         let converged = found.as_ref().ok();
         self.convergence.push(ConvergenceReport {
             ms: converged.map(|found| found.ms),
@@ -304,7 +298,7 @@ impl Report {
         self.violations.extend(found.err());
     }
 
-    pub(super) fn add_read_back(&mut self, reading: ReadBack, expected: u64) {
+    pub(crate) fn add_read_back(&mut self, reading: ReadBack, expected: u64) {
         let reads = &mut self.reads;
         reads.reads += reading.reads;
         reads.expected += expected;
@@ -319,7 +313,7 @@ impl Report {
         }
     }
 
-    pub(super) fn set_load(&mut self, book: &LoadStats, seconds: f64) {
+    pub(crate) fn set_load(&mut self, book: &LoadStats, seconds: f64) {
         let Latencies { p50_ms, p99_ms, max_ms, .. } =
             Latencies::of(&book.latencies_us, Duration::from_secs_f64(seconds));
         self.puts = PutReport {
@@ -353,7 +347,7 @@ impl Report {
     }
 
     /// To be called last.
-    pub(super) fn conclude(&mut self) {
+    pub(crate) fn conclude(&mut self) {
         let few = [self.puts.acknowledged, self.reads.reads].into_iter().any(|count| count < MIN_OPERATIONS);
         self.void = few || (self.register_clients > 0 && self.registers.fewest() < MIN_OPERATIONS);
         self.verdict = match self.passed() {
@@ -366,7 +360,7 @@ impl Report {
 
 impl Latencies {
     /// Of these, in microseconds, over so long.
-    pub(super) fn of(latencies_us: &[u32], length: Duration) -> Latencies {
+    pub(crate) fn of(latencies_us: &[u32], length: Duration) -> Latencies {
         let mut sorted = latencies_us.to_vec();
         sorted.sort_unstable();
         let quantile = |share: f64| {
@@ -397,8 +391,8 @@ fn rate(count: u64, seconds: f64) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::live::book::Latency;
-    use crate::live::outcome::WriteEffect;
+    use crate::live::workload::outcome::WriteEffect;
+    use crate::live::workload::stats::Latency;
 
     #[test]
     fn a_load_is_summed_up_with_its_failures_by_class() {

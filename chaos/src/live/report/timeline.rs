@@ -1,9 +1,9 @@
 //! How the load went from moment to moment.
 
-use super::book::LoadStats;
-use super::load::Load;
-use super::report::Latencies;
-use super::watch::Hints;
+use super::summary::Latencies;
+use crate::live::workload::hint_monitor::Hints;
+use crate::live::workload::load::Load;
+use crate::live::workload::stats::LoadStats;
 use serde::Serialize;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -18,7 +18,7 @@ const MAX_INTERVALS: usize = 240;
 
 /// Takes samples until it goes.
 #[derive(Debug)]
-pub(super) struct Timeline {
+pub(crate) struct Timeline {
     samples: Arc<Mutex<Vec<Sample>>>,
     _task: JoinSet<()>,
 }
@@ -35,21 +35,21 @@ struct Sample {
 
 /// A short stretch of the run.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
-pub(super) struct Interval {
-    pub(super) from_ms: u64,
-    pub(super) to_ms: u64,
-    pub(super) puts: Latencies,
+pub(crate) struct Interval {
+    pub(crate) from_ms: u64,
+    pub(crate) to_ms: u64,
+    pub(crate) puts: Latencies,
     /// Requests that failed because their node was killed or stopped.
-    pub(super) excused: u64,
+    pub(crate) excused: u64,
     /// Requests that failed otherwise.
-    pub(super) failed: u64,
+    pub(crate) failed: u64,
     /// Hints on all nodes at its end; none if some node did not tell.
-    pub(super) hints: Option<u64>,
+    pub(crate) hints: Option<u64>,
 }
 
 impl Timeline {
     /// Starts to take samples.
-    pub(super) fn start(load: Arc<Load>, hints: watch::Receiver<Hints>) -> Timeline {
+    pub(crate) fn start(load: Arc<Load>, hints: watch::Receiver<Hints>) -> Timeline {
         let (samples, mut task) = (Arc::new(Mutex::new(vec![Sample::default()])), JoinSet::new());
         let taken = Arc::clone(&samples);
         task.spawn(async move {
@@ -64,7 +64,7 @@ impl Timeline {
     }
 
     /// The run so far, in at most [`MAX_MOMENTS`] moments of about the same length.
-    pub(super) fn intervals(&self, book: &LoadStats) -> Vec<Interval> {
+    pub(crate) fn intervals(&self, book: &LoadStats) -> Vec<Interval> {
         let samples = self.samples.lock().unwrap_or_else(PoisonError::into_inner);
         moments(&samples, &book.latencies_us)
     }

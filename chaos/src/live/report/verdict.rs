@@ -1,8 +1,8 @@
 //! What the numbers of a run must be.
 
-use super::convergence::CONVERGENCE_LIMIT;
-use super::memory::Usage;
-use super::report::{ChangeReport, Latencies, Report};
+use super::summary::{ChangeReport, Latencies, Report};
+use crate::live::checkers::convergence::CONVERGENCE_LIMIT;
+use crate::live::cluster::memory::Usage;
 
 /// The share of requests that may fail at living nodes (promise P6).
 const MAX_FAILED_SHARE: f64 = 0.001;
@@ -25,7 +25,7 @@ const MAX_IMPATIENT_SHARE: f64 = 0.01;
 
 /// What is expected of requests to living nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Strictness {
+pub(crate) enum Strictness {
     /// Promise P6: a small share, for a short while.
     ShortWindow,
     /// None fails.
@@ -44,7 +44,7 @@ pub(super) enum Strictness {
 
 impl Strictness {
     /// All that this expects, and that no request fails.
-    pub(super) fn without_failures(self) -> Strictness {
+    pub(crate) fn without_failures(self) -> Strictness {
         if self.limits_slowdown() { Strictness::SteadyLatencyNoFailures } else { Strictness::NoFailures }
     }
 
@@ -54,7 +54,7 @@ impl Strictness {
 }
 
 /// The promises these numbers break.
-pub(super) fn check(report: &Report, strictness: Strictness) -> Vec<String> {
+pub(crate) fn check(report: &Report, strictness: Strictness) -> Vec<String> {
     let mut broken = Vec::new();
     broken.extend(failures(report, strictness));
     if strictness.limits_slowdown() {
@@ -72,7 +72,7 @@ pub(super) fn check(report: &Report, strictness: Strictness) -> Vec<String> {
 }
 
 /// The same for a cluster that somebody else broke as he liked: only what was answered counts, not how often.
-pub(super) fn check_external(report: &Report) -> Vec<String> {
+pub(crate) fn check_external(report: &Report) -> Vec<String> {
     let mut broken: Vec<String> = rejected(report).into_iter().chain(reads(report)).collect();
     if report.puts.acknowledged == 0 {
         broken.push("no write was acknowledged".into());
@@ -243,8 +243,8 @@ fn hints(report: &Report) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::live::memory::MemoryReport;
-    use crate::live::report::{
+    use crate::live::cluster::memory::MemoryReport;
+    use crate::live::report::summary::{
         ConvergenceReport, DisturbanceReport, FailureReport, HintReport, InputReport, LayoutReport, OverloadReport,
         PutReport, ReadReport,
     };

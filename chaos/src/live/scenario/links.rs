@@ -1,7 +1,8 @@
 //! The network between nodes: cut, one-way, on and off, slow, lossy.
 
-use crate::live::link::Link;
-use crate::live::stage::Harness;
+use crate::live::cluster::link::Link;
+use crate::live::faults::network;
+use crate::live::harness::Harness;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
@@ -26,80 +27,80 @@ pub(super) const BAD: Link = Link {
 /// How long a flapping partition is there, or away: shorter and longer than it takes to give up a node.
 const FLAP_MS: (u64, u64) = (500, 5_000);
 
-pub(super) async fn partition(stage: &mut Harness) -> Result<(), String> {
-    let side = stage.minority();
-    stage.run_baseline().await;
-    stage.cut_off(&side)?;
+pub(super) async fn partition(harness: &mut Harness) -> Result<(), String> {
+    let side = harness.minority();
+    harness.run_baseline().await;
+    network::cut_off(harness, &side)?;
     let begun = Instant::now();
-    stage.until_apart(&side).await?;
-    sleep(stage.fault_duration().saturating_sub(begun.elapsed())).await;
-    let healed_ms = stage.heal()?;
-    stage.finish_and_verify(healed_ms).await
+    network::wait_for_detection(harness, &side).await?;
+    sleep(harness.fault_duration().saturating_sub(begun.elapsed())).await;
+    let healed_ms = network::heal(harness)?;
+    harness.finish_and_verify(healed_ms).await
 }
 
-pub(super) async fn one_way(stage: &mut Harness) -> Result<(), String> {
-    let from = stage.any_node();
-    let others = stage.cluster.nodes.len() as u64 - 1;
-    let to = (from + 1 + stage.random.below(others) as usize) % stage.cluster.nodes.len();
-    stage.run_baseline().await;
-    stage.cut_one_way(from, to)?;
-    end_cut(stage).await
+pub(super) async fn one_way(harness: &mut Harness) -> Result<(), String> {
+    let from = harness.any_node();
+    let others = harness.cluster.nodes.len() as u64 - 1;
+    let to = (from + 1 + harness.random.below(others) as usize) % harness.cluster.nodes.len();
+    harness.run_baseline().await;
+    network::cut_one_way(harness, from, to)?;
+    end_cut(harness).await
 }
 
-pub(super) async fn flapping(stage: &mut Harness) -> Result<(), String> {
-    let side = stage.minority();
-    stage.run_baseline().await;
+pub(super) async fn flapping(harness: &mut Harness) -> Result<(), String> {
+    let side = harness.minority();
+    harness.run_baseline().await;
     let begun = Instant::now();
-    while begun.elapsed() < stage.fault_duration() {
-        stage.cut_off(&side)?;
-        sleep(Duration::from_millis(stage.random.between(FLAP_MS.0, FLAP_MS.1))).await;
-        stage.heal()?;
-        sleep(Duration::from_millis(stage.random.between(FLAP_MS.0, FLAP_MS.1))).await;
+    while begun.elapsed() < harness.fault_duration() {
+        network::cut_off(harness, &side)?;
+        sleep(Duration::from_millis(harness.random.between(FLAP_MS.0, FLAP_MS.1))).await;
+        network::heal(harness)?;
+        sleep(Duration::from_millis(harness.random.between(FLAP_MS.0, FLAP_MS.1))).await;
     }
-    let healed_ms = stage.heal()?;
-    stage.finish_and_verify(healed_ms).await
+    let healed_ms = network::heal(harness)?;
+    harness.finish_and_verify(healed_ms).await
 }
 
-pub(super) async fn slow_link(stage: &mut Harness) -> Result<(), String> {
-    let slow = stage.any_node();
-    disturb(stage, &[slow], SLOW).await
+pub(super) async fn slow_link(harness: &mut Harness) -> Result<(), String> {
+    let slow = harness.any_node();
+    disturb(harness, &[slow], SLOW).await
 }
 
-pub(super) async fn clogged(stage: &mut Harness) -> Result<(), String> {
-    let slow = stage.any_node();
-    disturb(stage, &[slow], CLOGGED).await
+pub(super) async fn clogged(harness: &mut Harness) -> Result<(), String> {
+    let slow = harness.any_node();
+    disturb(harness, &[slow], CLOGGED).await
 }
 
-pub(super) async fn bad_network(stage: &mut Harness) -> Result<(), String> {
-    let all: Vec<usize> = (0..stage.cluster.nodes.len()).collect();
-    disturb(stage, &all, BAD).await
+pub(super) async fn bad_network(harness: &mut Harness) -> Result<(), String> {
+    let all: Vec<usize> = (0..harness.cluster.nodes.len()).collect();
+    disturb(harness, &all, BAD).await
 }
 
-pub(super) async fn bridge(stage: &mut Harness) -> Result<(), String> {
-    stage.run_baseline().await;
-    stage.cut_to_bridge()?;
-    end_cut(stage).await
+pub(super) async fn bridge(harness: &mut Harness) -> Result<(), String> {
+    harness.run_baseline().await;
+    network::cut_to_bridge(harness)?;
+    end_cut(harness).await
 }
 
-pub(super) async fn ring(stage: &mut Harness) -> Result<(), String> {
-    stage.run_baseline().await;
-    stage.cut_to_ring()?;
-    end_cut(stage).await
+pub(super) async fn ring(harness: &mut Harness) -> Result<(), String> {
+    harness.run_baseline().await;
+    network::cut_to_ring(harness)?;
+    end_cut(harness).await
 }
 
-pub(super) async fn lossy(stage: &mut Harness) -> Result<(), String> {
-    let all: Vec<usize> = (0..stage.cluster.nodes.len()).collect();
-    disturb(stage, &all, LOSSY).await
+pub(super) async fn lossy(harness: &mut Harness) -> Result<(), String> {
+    let all: Vec<usize> = (0..harness.cluster.nodes.len()).collect();
+    disturb(harness, &all, LOSSY).await
 }
 
-async fn disturb(stage: &mut Harness, nodes: &[usize], link: Link) -> Result<(), String> {
-    stage.run_baseline().await;
-    stage.disturb(nodes, link)?;
-    end_cut(stage).await
+async fn disturb(harness: &mut Harness, nodes: &[usize], link: Link) -> Result<(), String> {
+    harness.run_baseline().await;
+    network::degrade(harness, nodes, link)?;
+    end_cut(harness).await
 }
 
-async fn end_cut(stage: &mut Harness) -> Result<(), String> {
-    sleep(stage.fault_duration()).await;
-    let healed_ms = stage.heal()?;
-    stage.finish_and_verify(healed_ms).await
+async fn end_cut(harness: &mut Harness) -> Result<(), String> {
+    sleep(harness.fault_duration()).await;
+    let healed_ms = network::heal(harness)?;
+    harness.finish_and_verify(healed_ms).await
 }

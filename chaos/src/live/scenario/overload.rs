@@ -1,8 +1,8 @@
 //! More clients than the nodes can carry.
 
-use crate::live::outcome::FailureClass;
-use crate::live::report::OverloadReport;
-use crate::live::stage::{Fraction, Harness};
+use crate::live::harness::{Fraction, Harness};
+use crate::live::report::summary::OverloadReport;
+use crate::live::workload::outcome::FailureClass;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -18,24 +18,24 @@ const CONNECT_BATCH: (usize, Duration) = (128, Duration::from_millis(20));
 /// How long each of the three parts lasts.
 const PHASE_DURATION: Duration = Duration::from_secs(10);
 
-pub(super) async fn overload(stage: &mut Harness) -> Result<(), String> {
-    let clients = CLIENTS_PER_NODE * stage.cluster.nodes.len();
-    stage.begin_rounds(Fraction::WHOLE).await;
-    let before = stage.measure(PHASE_DURATION).await;
-    stage.log_event(&format!("before: {before}"));
-    let refused = |stage: &Harness| stage.load.with_stats(|book| book.failures(FailureClass::NotWritten));
+pub(super) async fn overload(harness: &mut Harness) -> Result<(), String> {
+    let clients = CLIENTS_PER_NODE * harness.cluster.nodes.len();
+    harness.begin_rounds(Fraction::WHOLE).await;
+    let before = harness.measure(PHASE_DURATION).await;
+    harness.log_event(&format!("before: {before}"));
+    let refused = |harness: &Harness| harness.load.with_stats(|book| book.failures(FailureClass::NotWritten));
     let mut crowd = Vec::new();
     while crowd.len() * CONNECT_BATCH.0 < clients {
-        crowd.push(stage.load.start_with_timeout(CONNECT_BATCH.0, Some(REQUEST_TIMEOUT)));
+        crowd.push(harness.load.start_with_timeout(CONNECT_BATCH.0, Some(REQUEST_TIMEOUT)));
         sleep(CONNECT_BATCH.1).await;
     }
-    let refused_before = refused(stage);
-    let during = stage.measure(PHASE_DURATION).await;
-    let refused = refused(stage) - refused_before;
-    stage.log_event(&format!("{clients} more clients: {during}, {refused} requests refused"));
+    let refused_before = refused(harness);
+    let during = harness.measure(PHASE_DURATION).await;
+    let refused = refused(harness) - refused_before;
+    harness.log_event(&format!("{clients} more clients: {during}, {refused} requests refused"));
     drop(crowd);
-    let after = stage.measure(PHASE_DURATION).await;
-    stage.log_event(&format!("after: {after}"));
-    stage.report.overload = Some(OverloadReport { clients, refused, before, during, after });
-    stage.end_rounds().await
+    let after = harness.measure(PHASE_DURATION).await;
+    harness.log_event(&format!("after: {after}"));
+    harness.report.overload = Some(OverloadReport { clients, refused, before, during, after });
+    harness.end_rounds().await
 }

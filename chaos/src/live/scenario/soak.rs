@@ -1,6 +1,7 @@
 //! A long quiet run with a fault now and then.
 
-use crate::live::stage::{Fraction, Harness};
+use crate::live::faults::{network, process};
+use crate::live::harness::{Fraction, Harness};
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
@@ -14,23 +15,23 @@ const FAULT_MS: (u64, u64) = (200, 6_000);
 /// How much longer the cluster is whole after it.
 const RECOVERY_FACTOR: u32 = 4;
 
-pub(super) async fn soak(stage: &mut Harness) -> Result<(), String> {
+pub(super) async fn soak(harness: &mut Harness) -> Result<(), String> {
     let begun = Instant::now();
-    stage.begin_rounds(NEW_RECORDS).await;
-    while begun.elapsed() < stage.duration() {
-        let away = Duration::from_millis(stage.random.between(FAULT_MS.0, FAULT_MS.1));
-        let victim = stage.any_node();
-        match stage.random.below(4) {
-            0 => stage.kill(&[victim])?,
-            1 => stage.pause(victim)?,
-            2 => stage.stop(victim).await?,
-            _ => stage.cut_off(&[victim])?,
+    harness.begin_rounds(NEW_RECORDS).await;
+    while begun.elapsed() < harness.duration() {
+        let away = Duration::from_millis(harness.random.between(FAULT_MS.0, FAULT_MS.1));
+        let victim = harness.any_node();
+        match harness.random.below(4) {
+            0 => process::kill(harness, &[victim])?,
+            1 => process::pause(harness, victim)?,
+            2 => process::stop(harness, victim).await?,
+            _ => network::cut_off(harness, &[victim])?,
         }
         sleep(away).await;
-        stage.bring_back(victim)?;
-        stage.heal()?;
-        stage.wait_until_ready().await?;
+        process::recover(harness, victim)?;
+        network::heal(harness)?;
+        harness.wait_until_ready().await?;
         sleep(away * RECOVERY_FACTOR).await;
     }
-    stage.end_rounds().await
+    harness.end_rounds().await
 }

@@ -1,8 +1,8 @@
 //! Looks at the nodes while the load runs: how many hints they hold, and how far the load is.
 
-use super::book::LoadStats;
 use super::load::Load;
-use super::probe::Probe;
+use super::stats::LoadStats;
+use crate::live::cluster::probe::Probe;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
@@ -16,13 +16,13 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Hints held by all nodes that can be asked.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Hints {
+pub(crate) struct Hints {
     /// At the last look; none if a node did not tell.
-    pub(super) now: Option<u64>,
+    pub(crate) now: Option<u64>,
     /// At most, since that was last forgotten.
-    pub(super) max: u64,
+    pub(crate) max: u64,
     /// Since when there has been none, in the run's time; none if there are some.
-    pub(super) none_since_ms: Option<u64>,
+    pub(crate) none_since_ms: Option<u64>,
 }
 
 impl Hints {
@@ -39,14 +39,14 @@ impl Hints {
 
 /// The watch; it ends with this value.
 #[derive(Debug)]
-pub(super) struct HintMonitor {
+pub(crate) struct HintMonitor {
     hints: Arc<watch::Sender<Hints>>,
     _task: JoinSet<()>,
 }
 
 impl HintMonitor {
     /// Starts looking. Without a probe nobody is asked for hints.
-    pub(super) fn start(load: Arc<Load>, probe: Option<Arc<Probe>>) -> HintMonitor {
+    pub(crate) fn start(load: Arc<Load>, probe: Option<Arc<Probe>>) -> HintMonitor {
         let hints = Arc::new(watch::Sender::new(Hints::default()));
         let mut task = JoinSet::new();
         task.spawn(poll_hints(load, probe, Arc::clone(&hints)));
@@ -54,17 +54,17 @@ impl HintMonitor {
     }
 
     /// What is seen from now on.
-    pub(super) fn subscribe(&self) -> watch::Receiver<Hints> {
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Hints> {
         self.hints.subscribe()
     }
 
     /// Begins to look for the most hints anew.
-    pub(super) fn reset_max(&self) {
+    pub(crate) fn reset_max(&self) {
         self.hints.send_modify(|hints| hints.max = 0);
     }
 
     /// Returns once a look finds hints as wanted, and what it found; none if none does within `limit`.
-    pub(super) async fn wait_for(&self, limit: Duration, wanted: impl Fn(&Hints) -> bool) -> Option<Hints> {
+    pub(crate) async fn wait_for(&self, limit: Duration, wanted: impl Fn(&Hints) -> bool) -> Option<Hints> {
         let mut looks = self.hints.subscribe();
         let seen = async {
             loop {

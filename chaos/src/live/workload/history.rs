@@ -9,21 +9,21 @@ use std::path::Path;
 /// The history of a run: a line of JSON for each request, written before it is sent, and one for what came
 /// of it. It is for people, also after the harness was killed: the verdict is made from what is in memory.
 #[derive(Debug)]
-pub(super) struct History(File);
+pub(crate) struct History(File);
 
 impl History {
     /// A new file.
-    pub(super) fn create(path: &Path) -> Result<History, String> {
+    pub(crate) fn create(path: &Path) -> Result<History, String> {
         File::create(path).map(History).map_err(|error| format!("{}: {error}", path.display()))
     }
 
     /// A request is about to be sent. What it is called needs no escapes.
-    pub(super) fn log_request(&self, at_ms: u64, request: impl Display, node: usize) {
+    pub(crate) fn log_request(&self, at_ms: u64, request: impl Display, node: usize) {
         self.line(at_ms, format_args!(r#""send":"{request}","node":{}"#, node + 1));
     }
 
     /// What came of it.
-    pub(super) fn log_response(&self, at_ms: u64, request: impl Display, node: usize, seen: Observed) {
+    pub(crate) fn log_response(&self, at_ms: u64, request: impl Display, node: usize, seen: Observed) {
         let how = match seen {
             Observed::Status(status) => format!(r#""status":{status}"#),
             Observed::LostAt(coordinator) => format!(r#""status":504,"coordinator":{}"#, coordinator + 1),
@@ -33,7 +33,7 @@ impl History {
     }
 
     /// Something the scenario did.
-    pub(super) fn log_event(&self, at_ms: u64, what: &str) {
+    pub(crate) fn log_event(&self, at_ms: u64, what: &str) {
         self.line(at_ms, format_args!(r#""event":{}"#, serde_json::Value::from(what)));
     }
 

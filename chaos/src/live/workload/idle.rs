@@ -20,14 +20,14 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// So many connections; those that a node closes are made anew. They end with this value.
 #[derive(Debug)]
-pub(super) struct IdleConnections {
+pub(crate) struct IdleConnections {
     open: Arc<AtomicUsize>,
     _tasks: JoinSet<()>,
 }
 
 impl IdleConnections {
     /// Opens them, to each node as many. An error if they are not all there in time.
-    pub(super) async fn open(nodes: &[SocketAddr], count: usize) -> Result<IdleConnections, String> {
+    pub(crate) async fn open(nodes: &[SocketAddr], count: usize) -> Result<IdleConnections, String> {
         let (open, mut tasks) = (Arc::new(AtomicUsize::new(0)), JoinSet::new());
         for (number, node) in (0..count).zip(nodes.iter().copied().cycle()) {
             tasks.spawn(hold_open(node, Arc::clone(&open)));
@@ -46,7 +46,7 @@ impl IdleConnections {
     }
 
     /// How many there are at this moment.
-    pub(super) fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.open.load(Ordering::Relaxed)
     }
 }

@@ -1,10 +1,10 @@
 //! Clients that write every record once, each to a random living node, and again elsewhere if that fails.
 
-use super::book::{Latency, LoadStats, RecordState};
-use super::fleet::{Attempt, NodeTracker};
 use super::history::History;
-use super::input::{Record, Records};
 use super::outcome::{FailureClass, Observed, Outcome, WriteEffect};
+use super::records::{Record, Records};
+use super::stats::{Latency, LoadStats, RecordState};
+use super::tracker::{Attempt, NodeTracker};
 use dunlin::base::Random;
 use dunlin::client::{Client, ClientError, Request, Response};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -31,9 +31,9 @@ const MAX_REPORTED_CHARACTERS: usize = 300;
 
 /// A load and its accounts, shared by its clients.
 #[derive(Debug)]
-pub(super) struct Load {
-    pub(super) tracker: Arc<NodeTracker>,
-    pub(super) records: Arc<Records>,
+pub(crate) struct Load {
+    pub(crate) tracker: Arc<NodeTracker>,
+    pub(crate) records: Arc<Records>,
     client: Client,
     history: Arc<History>,
     inner: Mutex<Inner>,
@@ -69,7 +69,7 @@ enum Rounds {
 
 impl Load {
     /// A load that takes all records as fast as it can.
-    pub(super) fn new(
+    pub(crate) fn new(
         client: Client,
         fleet: Arc<NodeTracker>,
         records: Arc<Records>,
@@ -94,22 +94,22 @@ impl Load {
     }
 
     /// The same, with records tried for so much longer.
-    pub(super) fn with_extra_retry_time(self, by: Duration) -> Load {
+    pub(crate) fn with_extra_retry_time(self, by: Duration) -> Load {
         Load { retry_timeout: self.retry_timeout + by, ..self }
     }
 
     /// The same, with at most so many records begun a second.
-    pub(super) fn with_rate_limit(self, a_second: Option<u64>) -> Load {
+    pub(crate) fn with_rate_limit(self, a_second: Option<u64>) -> Load {
         Load { interval: a_second.map(|count| Duration::from_secs(1) / count as u32), ..self }
     }
 
     /// Starts so many clients; they end when there is nothing left to take, or when the load is halted.
-    pub(super) fn start(self: &Arc<Self>, clients: usize) -> JoinSet<()> {
+    pub(crate) fn start(self: &Arc<Self>, clients: usize) -> JoinSet<()> {
         self.start_with_timeout(clients, None)
     }
 
     /// The same, but nodes are to give requests up after so long, if it says so.
-    pub(super) fn start_with_timeout(self: &Arc<Self>, clients: usize, within: Option<Duration>) -> JoinSet<()> {
+    pub(crate) fn start_with_timeout(self: &Arc<Self>, clients: usize, within: Option<Duration>) -> JoinSet<()> {
         self.halted.send_replace(false);
         let mut running = JoinSet::new();
         for _ in 0..clients {
@@ -125,7 +125,7 @@ impl Load {
     }
 
     /// Starts so many clients that write one record again and again, until they are dropped.
-    pub(super) fn start_hot_key(self: &Arc<Self>, record: usize, clients: usize) -> JoinSet<()> {
+    pub(crate) fn start_hot_key(self: &Arc<Self>, record: usize, clients: usize) -> JoinSet<()> {
         let mut running = JoinSet::new();
         for _ in 0..clients {
             let load = Arc::clone(self);
@@ -141,64 +141,64 @@ impl Load {
     }
 
     /// Writes a record once more.
-    pub(super) async fn put_again(&self, record: usize) {
+    pub(crate) async fn put_again(&self, record: usize) {
         self.put(record, None).await;
     }
 
     /// No record is taken after this instant, if there is one.
-    pub(super) fn end_at(&self, instant: Option<Instant>) {
+    pub(crate) fn end_at(&self, instant: Option<Instant>) {
         *self.ends_at.lock().expect("held for this statement only") = instant;
     }
 
     /// Holds back records from this number on, until the gate is moved.
-    pub(super) fn set_gate(&self, record: usize) {
+    pub(crate) fn set_gate(&self, record: usize) {
         self.gate.send_replace(record);
     }
 
     /// Takes no more records, and tries none again.
-    pub(super) fn halt(&self) {
+    pub(crate) fn halt(&self) {
         self.halted.send_replace(true);
     }
 
     /// Puts what is not acknowledged back, to be tried again by the next clients.
-    pub(super) fn requeue_unacknowledged(&self) {
+    pub(crate) fn requeue_unacknowledged(&self) {
         let mut inner = self.inner();
         let open = inner.stats.attempted().into_iter().filter(|(_, state)| *state != RecordState::Acknowledged);
         inner.retry_queue = open.map(|(record, _)| record).collect();
     }
 
     /// Writes the records again and again from here on, each with the value it has.
-    pub(super) fn repeat_records(&self) {
+    pub(crate) fn repeat_records(&self) {
         let mut inner = self.inner();
         inner.rounds = Rounds::Endless(inner.next);
     }
 
     /// Returns when so many records are done with.
-    pub(super) async fn wait_until_settled(&self, count: usize) {
+    pub(crate) async fn wait_until_settled(&self, count: usize) {
         // The sender is in `self`.
         let _ = self.settled.subscribe().wait_for(|settled| *settled >= count).await;
     }
 
     /// Notes what happens, and returns when that was.
-    pub(super) fn event(&self, what: &str) -> u64 {
+    pub(crate) fn event(&self, what: &str) -> u64 {
         let at_ms = self.tracker.now_ms();
         self.history.log_event(at_ms, what);
         at_ms
     }
 
     /// These nodes are being killed: nobody is sent there any more, and failures are timed from now.
-    pub(super) fn note_kill(&self, nodes: &[usize]) {
+    pub(crate) fn note_kill(&self, nodes: &[usize]) {
         nodes.iter().for_each(|node| self.tracker.mark_killed(*node));
         self.inner().stats.note_fault(self.tracker.now_ms());
     }
 
     /// Something begins or ends that may make requests fail: failures are timed from now.
-    pub(super) fn note_fault(&self) {
+    pub(crate) fn note_fault(&self) {
         self.inner().stats.note_fault(self.tracker.now_ms());
     }
 
     /// Looks into the accounts.
-    pub(super) fn with_stats<T>(&self, look: impl FnOnce(&LoadStats) -> T) -> T {
+    pub(crate) fn with_stats<T>(&self, look: impl FnOnce(&LoadStats) -> T) -> T {
         look(&self.inner().stats)
     }
 

@@ -1,12 +1,12 @@
 //! What came of a request, told apart by what it means for the promises.
 
-use super::fleet::node_of;
+use super::tracker::node_of;
 use dunlin::client::{ClientError, Response};
 use serde::Serialize;
 
 /// What a client saw of one PUT.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Observed {
+pub(crate) enum Observed {
     /// An answer.
     Status(u16),
     /// 504, and whom the node had passed the write on to without hearing of it again.
@@ -20,7 +20,7 @@ pub(super) enum Observed {
 /// Was the node that had the request (the one asked, or the one it was passed on to) killed while the
 /// request was open, or down before?
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum NodeFate {
+pub(crate) enum NodeFate {
     /// It lived all the time.
     Alive,
     /// It did not.
@@ -31,7 +31,7 @@ pub(super) enum NodeFate {
 
 /// What came of a PUT.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Outcome {
+pub(crate) enum Outcome {
     /// It is durable.
     Acknowledged,
     /// It failed.
@@ -41,7 +41,7 @@ pub(super) enum Outcome {
 /// Kinds of failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum FailureClass {
+pub(crate) enum FailureClass {
     /// It was in flight at a node that was killed: expected, and retried elsewhere.
     AtKilled,
     /// A living node answered 504 and named a killed node, which it had passed the request on to: in flight
@@ -61,7 +61,7 @@ pub(super) enum FailureClass {
 
 impl FailureClass {
     /// Is it explained by a kill, a restart or the client alone? Everything else failed at a living node.
-    pub(super) fn is_excused(self) -> bool {
+    pub(crate) fn is_excused(self) -> bool {
         matches!(
             self,
             FailureClass::AtKilled | FailureClass::PassedToKilled | FailureClass::AtLeaving | FailureClass::Impatient
@@ -71,7 +71,7 @@ impl FailureClass {
 
 /// May a write that failed have happened?
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum WriteEffect {
+pub(crate) enum WriteEffect {
     /// It must never appear.
     NothingWritten,
     /// It may or may not have happened.
@@ -80,7 +80,7 @@ pub(super) enum WriteEffect {
 
 impl Observed {
     /// What a client's result means.
-    pub(super) fn of(result: &Result<Response, ClientError>) -> Observed {
+    pub(crate) fn of(result: &Result<Response, ClientError>) -> Observed {
         match result {
             Ok(answer) => lost_at(answer).map_or(Observed::Status(answer.status.as_u16()), Observed::LostAt),
             Err(
@@ -103,7 +103,7 @@ fn lost_at(answer: &Response) -> Option<usize> {
 }
 
 /// Sorts a PUT's result. Whatever a node answered counts as its answer, even if it was killed right after.
-pub(super) fn classify(seen: Observed, fate: NodeFate) -> Outcome {
+pub(crate) fn classify(seen: Observed, fate: NodeFate) -> Outcome {
     match (seen, fate) {
         (Observed::Status(201 | 204), _) => Outcome::Acknowledged,
         (Observed::Status(503) | Observed::Unreachable, NodeFate::Stopped) => {

@@ -21,14 +21,14 @@ const SAMPLE_RECORDS: usize = 10_000;
 
 /// One record: written once, under a key of its own.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Record {
-    pub(super) key: Bytes,
-    pub(super) value: Bytes,
+pub(crate) struct Record {
+    pub(crate) key: Bytes,
+    pub(crate) value: Bytes,
 }
 
 /// All records of a run, by number.
 #[derive(Debug)]
-pub(super) enum Records {
+pub(crate) enum Records {
     /// Read from a file.
     Listed { records: Vec<Record>, skipped: Skipped },
     /// Made when asked for, always the same for the same seed.
@@ -37,16 +37,16 @@ pub(super) enum Records {
 
 /// Records of a file that are not loaded.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Skipped {
+pub(crate) struct Skipped {
     /// A record with the same key came before.
-    pub(super) repeated: usize,
+    pub(crate) repeated: usize,
     /// No key, or a key or value beyond Dunlin's limits.
-    pub(super) unusable: usize,
+    pub(crate) unusable: usize,
 }
 
 impl Records {
     /// Reads a file: stanzas of Debian control files (`apt-cache dumpavail`), or `key TAB value` by line.
-    pub(super) fn read(path: &Path) -> Result<Records, String> {
+    pub(crate) fn read(path: &Path) -> Result<Records, String> {
         let bytes = std::fs::read(path).map_err(|error| format!("{}: {error}", path.display()))?;
         let records = Records::parse(&Bytes::from(bytes));
         if records.count() == 0 {
@@ -74,7 +74,7 @@ impl Records {
     }
 
     /// How many there are.
-    pub(super) fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         match self {
             Records::Listed { records, .. } => records.len(),
             Records::Generated { count, .. } => *count,
@@ -82,7 +82,7 @@ impl Records {
     }
 
     /// The record of a number below [`Records::count`].
-    pub(super) fn get(&self, number: usize) -> Option<Record> {
+    pub(crate) fn get(&self, number: usize) -> Option<Record> {
         match self {
             Records::Listed { records, .. } => records.get(number).cloned(),
             Records::Generated { prefix, seed, count } => (number < *count).then(|| generated(prefix, *seed, number)),
@@ -90,7 +90,7 @@ impl Records {
     }
 
     /// How long a record is on average, as transfers count it: key, value and the type that a node gives it.
-    pub(super) fn mean_bytes(&self) -> f64 {
+    pub(crate) fn mean_bytes(&self) -> f64 {
         let bytes = |record: Record| record.key.len() + record.value.len() + CONTENT_TYPE.len();
         let sample = (0..self.count()).step_by(self.count().div_ceil(SAMPLE_RECORDS).max(1));
         let lengths: Vec<usize> = sample.filter_map(|number| self.get(number)).map(bytes).collect();
@@ -98,7 +98,7 @@ impl Records {
     }
 
     /// What was left out of the file.
-    pub(super) fn skipped(&self) -> Skipped {
+    pub(crate) fn skipped(&self) -> Skipped {
         match self {
             Records::Listed { skipped, .. } => *skipped,
             Records::Generated { .. } => Skipped::default(),
@@ -114,17 +114,17 @@ fn generated(prefix: &str, seed: u64, number: usize) -> Record {
 }
 
 /// A value that carries its own hash.
-pub(super) fn with_hash(body: &[u8]) -> Bytes {
+pub(crate) fn with_hash(body: &[u8]) -> Bytes {
     [format!("{:016x}", xxh3_64(body)).as_bytes(), body].concat().into()
 }
 
 /// What stands behind the hash.
-pub(super) fn strip_hash(value: &[u8]) -> &[u8] {
+pub(crate) fn strip_hash(value: &[u8]) -> &[u8] {
     value.get(HASH_DIGITS..).unwrap_or_default()
 }
 
 /// Is this a whole generated value, whichever? Tells a mixed-up value from a torn one.
-pub(super) fn has_valid_hash(value: &[u8]) -> bool {
+pub(crate) fn has_valid_hash(value: &[u8]) -> bool {
     value.split_at_checked(HASH_DIGITS).is_some_and(|(hash, body)| format!("{:016x}", xxh3_64(body)).as_bytes() == hash)
 }
 

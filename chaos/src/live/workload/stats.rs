@@ -10,7 +10,7 @@ const MAX_REPORTED_FAILURES: usize = 200;
 
 /// What is known of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum RecordState {
+pub(crate) enum RecordState {
     /// No request was sent that could have written it: it must not be there.
     NotWritten,
     /// It may or may not be there.
@@ -21,42 +21,42 @@ pub(super) enum RecordState {
 
 /// An acknowledged request.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Latency {
-    pub(super) latency_us: u32,
+pub(crate) struct Latency {
+    pub(crate) latency_us: u32,
     /// The node asked.
-    pub(super) node: usize,
+    pub(crate) node: usize,
 }
 
 /// A failed request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub(super) struct Failure {
-    pub(super) class: FailureClass,
+pub(crate) struct Failure {
+    pub(crate) class: FailureClass,
     /// When it was sent, since the run began: until it fails as much time may pass as it has.
-    pub(super) at_ms: u64,
+    pub(crate) at_ms: u64,
     /// Since the last kill before it; none if there was none.
-    pub(super) after_kill_ms: Option<u64>,
-    pub(super) node: String,
+    pub(crate) after_kill_ms: Option<u64>,
+    pub(crate) node: String,
     /// The status or the error, and its detail.
-    pub(super) what: String,
-    pub(super) record: usize,
+    pub(crate) what: String,
+    pub(crate) record: usize,
     /// The primaries of its key. A node that is none of them passes the request on to one.
-    pub(super) primaries: Vec<String>,
+    pub(crate) primaries: Vec<String>,
 }
 
 /// The accounts.
 #[derive(Debug, Default)]
-pub(super) struct LoadStats {
+pub(crate) struct LoadStats {
     states: Vec<Option<RecordState>>,
     /// Requests sent.
-    pub(super) attempts: u64,
+    pub(crate) attempts: u64,
     /// Records acknowledged.
-    pub(super) acknowledged: u64,
+    pub(crate) acknowledged: u64,
     /// Records that needed more than one request.
-    pub(super) retried: u64,
+    pub(crate) retried: u64,
     /// Records whose request was never acknowledged though nothing stood against it.
-    pub(super) given_up: u64,
+    pub(crate) given_up: u64,
     /// How long acknowledged requests took, in microseconds.
-    pub(super) latencies_us: Vec<u32>,
+    pub(crate) latencies_us: Vec<u32>,
     /// The node that each of them was sent to.
     latency_nodes: Vec<usize>,
     counts: BTreeMap<FailureClass, u64>,
@@ -69,12 +69,12 @@ pub(super) struct LoadStats {
 
 impl LoadStats {
     /// Nodes are being killed: failures may come from it, for a while. No restart excuses any.
-    pub(super) fn note_fault(&mut self, at_ms: u64) {
+    pub(crate) fn note_fault(&mut self, at_ms: u64) {
         self.last_fault_ms = Some(at_ms);
     }
 
     /// A request failed that was sent at this time.
-    pub(super) fn record_failure(
+    pub(crate) fn record_failure(
         &mut self,
         class: FailureClass,
         at_ms: u64,
@@ -94,7 +94,7 @@ impl LoadStats {
     }
 
     /// What became of a record. Doubt remains until it is acknowledged.
-    pub(super) fn record_outcome(&mut self, record: usize, outcome: Result<Latency, WriteEffect>) {
+    pub(crate) fn record_outcome(&mut self, record: usize, outcome: Result<Latency, WriteEffect>) {
         if self.states.len() <= record {
             self.states.resize(record + 1, None);
         }
@@ -113,43 +113,43 @@ impl LoadStats {
     }
 
     /// How long these acknowledged requests took, those left out that were sent to such a node.
-    pub(super) fn latencies_us_without(&self, which: Range<usize>, left_out: impl Fn(usize) -> bool) -> Vec<u32> {
+    pub(crate) fn latencies_us_without(&self, which: Range<usize>, left_out: impl Fn(usize) -> bool) -> Vec<u32> {
         let asked = self.latencies_us[which.clone()].iter().zip(&self.latency_nodes[which]);
         asked.filter(|(_, node)| !left_out(**node)).map(|(latency_us, _)| *latency_us).collect()
     }
 
     /// Records that were tried.
-    pub(super) fn attempted(&self) -> Vec<(usize, RecordState)> {
+    pub(crate) fn attempted(&self) -> Vec<(usize, RecordState)> {
         self.states.iter().enumerate().filter_map(|(record, state)| Some((record, (*state)?))).collect()
     }
 
     /// How many records are in this state.
-    pub(super) fn count(&self, state: RecordState) -> u64 {
+    pub(crate) fn count(&self, state: RecordState) -> u64 {
         self.states.iter().filter(|found| **found == Some(state)).count() as u64
     }
 
     /// How many requests failed in this way.
-    pub(super) fn failures(&self, class: FailureClass) -> u64 {
+    pub(crate) fn failures(&self, class: FailureClass) -> u64 {
         self.counts.get(&class).copied().unwrap_or(0)
     }
 
     /// How many requests failed in any way.
-    pub(super) fn all_failures(&self) -> u64 {
+    pub(crate) fn all_failures(&self) -> u64 {
         self.counts.values().sum()
     }
 
     /// How many requests failed that neither a kill, a restart nor the client alone explains.
-    pub(super) fn unexcused_failures(&self) -> u64 {
+    pub(crate) fn unexcused_failures(&self) -> u64 {
         self.counts.iter().filter(|(class, _)| !class.is_excused()).map(|(_, count)| count).sum()
     }
 
     /// From a kill to the last failure after it that is not excused, in milliseconds.
-    pub(super) fn window_ms(&self) -> u64 {
+    pub(crate) fn window_ms(&self) -> u64 {
         self.window_ms
     }
 
     /// The first failures of a class.
-    pub(super) fn told(&self) -> &[Failure] {
+    pub(crate) fn told(&self) -> &[Failure] {
         &self.told
     }
 }

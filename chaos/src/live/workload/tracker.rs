@@ -7,7 +7,7 @@ use std::time::Instant;
 
 /// What clients and the scenario share about the nodes.
 #[derive(Debug)]
-pub(super) struct NodeTracker {
+pub(crate) struct NodeTracker {
     started: Instant,
     names: Vec<String>,
     nodes: Mutex<Vec<NodeRecord>>,
@@ -36,10 +36,10 @@ struct NodeRecord {
 
 /// A node's standing when a request was sent to it.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Attempt {
-    pub(super) node: usize,
+pub(crate) struct Attempt {
+    pub(crate) node: usize,
     /// When it was made, in the run's time.
-    pub(super) at_ms: u64,
+    pub(crate) at_ms: u64,
     kills: u32,
 }
 
@@ -48,18 +48,18 @@ pub(super) struct Attempt {
 const DETECTION_WINDOW_MS: u64 = 2_000;
 
 /// The number of the node of this name.
-pub(super) fn node_of(name: &str) -> Option<usize> {
+pub(crate) fn node_of(name: &str) -> Option<usize> {
     name.strip_prefix("node")?.parse::<usize>().ok()?.checked_sub(1)
 }
 
 impl NodeTracker {
     /// So many up, and so many more that are not there yet, at the beginning of the run's time.
-    pub(super) fn new(nodes: usize, more: usize) -> NodeTracker {
+    pub(crate) fn new(nodes: usize, more: usize) -> NodeTracker {
         NodeTracker::named((1..=nodes + more).map(|number| format!("node{number}")).collect(), nodes)
     }
 
     /// Those of these names, of which the first so many are up.
-    pub(super) fn named(names: Vec<String>, up: usize) -> NodeTracker {
+    pub(crate) fn named(names: Vec<String>, up: usize) -> NodeTracker {
         let standing = NodeRecord { up: true, kills: 0, killed_ms: None, restarted_ms: None, stopping: false };
         let mut standings = vec![standing; up];
         standings.resize(names.len(), NodeRecord { up: false, ..standing });
@@ -67,22 +67,22 @@ impl NodeTracker {
     }
 
     /// Milliseconds since the run began.
-    pub(super) fn now_ms(&self) -> u64 {
+    pub(crate) fn now_ms(&self) -> u64 {
         self.started.elapsed().as_millis() as u64
     }
 
     /// What people call it.
-    pub(super) fn name(&self, node: usize) -> &str {
+    pub(crate) fn name(&self, node: usize) -> &str {
         self.names.get(node).map_or("nobody", String::as_str)
     }
 
     /// How many nodes there are, up or not.
-    pub(super) fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.nodes().len()
     }
 
     /// One of those that are up; none if none is.
-    pub(super) fn choose(&self, random: &mut Random) -> Option<Attempt> {
+    pub(crate) fn choose(&self, random: &mut Random) -> Option<Attempt> {
         let at_ms = self.now_ms();
         let nodes = self.nodes();
         let up: Vec<usize> = (0..nodes.len()).filter(|node| nodes[*node].up).collect();
@@ -90,7 +90,7 @@ impl NodeTracker {
     }
 
     /// What came of a write that was sent at the mark.
-    pub(super) fn outcome(&self, mark: Attempt, seen: Observed) -> Outcome {
+    pub(crate) fn outcome(&self, mark: Attempt, seen: Observed) -> Outcome {
         let fate = match seen {
             Observed::LostAt(node) => self.forwarded_fate(mark, node),
             Observed::Status(_) | Observed::Unreachable | Observed::NoResponse => self.fate(mark),
@@ -129,19 +129,19 @@ impl NodeTracker {
     }
 
     /// These are being cut off from all others.
-    pub(super) fn mark_cut_off(&self, side: &[usize]) {
+    pub(crate) fn mark_cut_off(&self, side: &[usize]) {
         let cut = Cut { at_ms: self.now_ms(), side: side.into() };
         *self.cut.lock().unwrap_or_else(PoisonError::into_inner) = Some(cut);
     }
 
     /// Those that are up.
-    pub(super) fn up(&self) -> Vec<usize> {
+    pub(crate) fn up(&self) -> Vec<usize> {
         let nodes = self.nodes();
         (0..nodes.len()).filter(|node| nodes[*node].up).collect()
     }
 
     /// It is being killed: nobody is sent there any more.
-    pub(super) fn mark_killed(&self, node: usize) {
+    pub(crate) fn mark_killed(&self, node: usize) {
         let now_ms = self.now_ms();
         let standing = &mut self.nodes()[node];
         let kills = standing.kills + 1;
@@ -149,18 +149,18 @@ impl NodeTracker {
     }
 
     /// It is being asked to end. Clients are not told: they find out.
-    pub(super) fn mark_stopping(&self, node: usize) {
+    pub(crate) fn mark_stopping(&self, node: usize) {
         self.nodes()[node].stopping = true;
     }
 
     /// Its process is being started again.
-    pub(super) fn mark_restarted(&self, node: usize) {
+    pub(crate) fn mark_restarted(&self, node: usize) {
         let now_ms = self.now_ms();
         self.nodes()[node].restarted_ms = Some(now_ms);
     }
 
     /// It is ready again.
-    pub(super) fn mark_ready(&self, node: usize) {
+    pub(crate) fn mark_ready(&self, node: usize) {
         let standing = &mut self.nodes()[node];
         (standing.up, standing.stopping) = (true, false);
     }

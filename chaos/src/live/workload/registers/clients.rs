@@ -1,21 +1,21 @@
 //! The clients of the registers.
 
-use super::exact;
-use super::judge::{Disks, check};
+use super::counts::RegisterReport;
+use super::dot_checker;
 use super::register::{Kind, Quorum, Read, Register, Supersedes, Write, WriteStatus};
-use super::set::Set;
-use super::tally::RegisterReport;
+use super::set::{self, Set};
 use super::value::{value_of, write_of};
+use super::value_checker::{Disks, check};
 use super::view::{ENVELOPE, ReadError, View};
-use crate::live::book::Latency;
-use crate::live::fleet::{Attempt, NodeTracker};
-use crate::live::history::History;
-use crate::live::outcome::{FailureClass, Observed, Outcome};
+use crate::live::workload::history::History;
+use crate::live::workload::outcome::{FailureClass, Observed, Outcome};
+use crate::live::workload::stats::Latency;
+use crate::live::workload::tracker::{Attempt, NodeTracker};
 use dunlin::base::{Key, Random};
 use dunlin::causal::{Token, TokenSecret};
 use dunlin::client::{Client, ClientError, Request, Response};
 use dunlin_sim::WriteId;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -31,6 +31,12 @@ const REQUESTS_PER_GENERATION: u64 = ACTIVE_REGISTERS * 500;
 
 /// The share of a client's turns in which it adds to a set: about as many as deletes.
 const SHARE_OF_ADDITIONS: f64 = 0.15;
+
+/// Of the sets in use at the same time one is only asked strictly, the other never.
+const QUORUMS: [Quorum; 2] = [Quorum::Strict, Quorum::Sloppy];
+
+/// Additions tried until the next sets take their place: each carries all elements before it.
+const ADDITIONS_PER_GENERATION: usize = 600;
 
 /// How long a client waits for an answer; above [`ALL_TIMEOUT`].
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -52,12 +58,12 @@ const MAX_REPORTED: usize = 20;
 
 /// All registers of a run and what their clients were told.
 #[derive(Debug)]
-pub(in crate::live) struct Registers {
+pub(crate) struct Registers {
     client: Client,
-    pub(super) tracker: Arc<NodeTracker>,
+    tracker: Arc<NodeTracker>,
     history: Arc<History>,
     /// What all keys begin with.
-    pub(super) prefix: String,
+    prefix: String,
     /// What opens the cluster's tokens, if that is known.
     secret: Option<TokenSecret>,
     halted: AtomicBool,
@@ -65,19 +71,19 @@ pub(in crate::live) struct Registers {
 }
 
 #[derive(Debug)]
-pub(super) struct Inner {
-    pub(super) random: Random,
+struct Inner {
+    random: Random,
     /// Counts all that is sent and answered.
     moment: u64,
     drawn: u64,
     registers: Vec<Register>,
-    pub(super) additions_drawn: usize,
-    pub(super) sets: Vec<Set>,
+    additions_drawn: usize,
+    sets: Vec<Set>,
     /// The reads that were answered while the load ran.
     gets: Vec<Latency>,
-    pub(super) report: RegisterReport,
+    report: RegisterReport,
     /// What was wrong at first sight.
-    pub(super) violations: Vec<String>,
+    violations: Vec<String>,
 }
 
 /// What an answer has shown of a register, and the context that says so.
@@ -89,8 +95,8 @@ struct Context {
 
 /// What came of a request.
 #[derive(Debug)]
-pub(super) struct Sent {
-    pub(super) result: Result<Response, ClientError>,
+struct Sent {
+    result: Result<Response, ClientError>,
     latency_us: u32,
 }
 
@@ -111,7 +117,7 @@ enum Action {
 
 impl Registers {
     /// No register has a value yet.
-    pub(in crate::live) fn new(
+    pub(crate) fn new(
         client: Client,
         fleet: Arc<NodeTracker>,
         history: Arc<History>,
@@ -135,12 +141,12 @@ impl Registers {
     }
 
     /// The same, judged in dots as well.
-    pub(in crate::live) fn with_token_secret(self, secret: TokenSecret) -> Registers {
+    pub(crate) fn with_token_secret(self, secret: TokenSecret) -> Registers {
         Registers { secret: Some(secret), ..self }
     }
 
     /// Starts so many clients; they end when they are told to.
-    pub(in crate::live) fn start(self: &Arc<Self>, clients: usize) -> JoinSet<()> {
+    pub(crate) fn start(self: &Arc<Self>, clients: usize) -> JoinSet<()> {
         self.halted.store(false, Ordering::Relaxed);
         let mut running = JoinSet::new();
         for _ in 0..clients {
@@ -151,7 +157,7 @@ impl Registers {
     }
 
     /// No further request is made.
-    pub(in crate::live) fn halt(&self) {
+    pub(crate) fn halt(&self) {
         self.halted.store(true, Ordering::Relaxed);
     }
 
@@ -257,7 +263,7 @@ impl Registers {
     }
 
     /// Sends a request, between its two lines of the history.
-    pub(super) async fn send(&self, name: &str, request: Request, node: usize) -> Sent {
+    async fn send(&self, name: &str, request: Request, node: usize) -> Sent {
         self.history.log_request(self.tracker.now_ms(), name, node);
         let begun = Instant::now();
         let result = self.client.send(request.at(node)).await;
@@ -267,7 +273,7 @@ impl Registers {
     }
 
     /// A read of the load has ended so.
-    pub(super) fn count_read(&self, mark: Attempt, quorum: Quorum, result: &Result<Response, ClientError>) {
+    fn count_read(&self, mark: Attempt, quorum: Quorum, result: &Result<Response, ClientError>) {
         let answered = matches!(result, Ok(answer) if matches!(answer.status.as_u16(), 200 | 404 | 409));
         let outcome = if answered { Outcome::Acknowledged } else { self.tracker.outcome(mark, Observed::of(result)) };
         self.inner().count(quorum, outcome);
@@ -312,7 +318,7 @@ impl Registers {
     }
 
     /// Looks at the reads that were answered while the load ran.
-    pub(in crate::live) fn with_gets<T>(&self, look: impl FnOnce(&[Latency]) -> T) -> T {
+    pub(crate) fn with_gets<T>(&self, look: impl FnOnce(&[Latency]) -> T) -> T {
         look(&self.inner().gets)
     }
 
@@ -366,7 +372,7 @@ impl Registers {
     }
 
     /// Reads every register and set through every node from all replicas, once they should be equal.
-    pub(in crate::live) async fn read_back(self: &Arc<Self>, clients: usize) {
+    pub(crate) async fn read_back(self: &Arc<Self>, clients: usize) {
         let (next, count) = (Arc::new(AtomicUsize::new(0)), self.inner().registers.len());
         let mut running = JoinSet::new();
         for _ in 0..clients {
@@ -393,12 +399,12 @@ impl Registers {
 
     /// What became of all registers, and the promises broken. The histories of those that broke any go into new files that
     /// begin with this path.
-    pub(in crate::live) fn check(&self, disks: Disks, histories: &Path) -> (RegisterReport, Vec<String>) {
+    pub(crate) fn check(&self, disks: Disks, histories: &Path) -> (RegisterReport, Vec<String>) {
         let inner = &mut *self.inner();
         let mut wrong = std::mem::take(&mut inner.violations);
         for (number, register) in inner.registers.iter().enumerate() {
             let mut broken: Vec<String> = check(register, disks).iter().map(ToString::to_string).collect();
-            broken.extend(exact::check(register).iter().map(ToString::to_string));
+            broken.extend(dot_checker::check(register).iter().map(ToString::to_string));
             if !broken.is_empty() {
                 // For people: a full disk costs the history, not the verdict.
                 let _ = std::fs::write(histories.with_extension(number.to_string()), format!("{register:#?}\n"));
@@ -420,8 +426,79 @@ impl Registers {
         (report, wrong)
     }
 
+    /// Adds an element to a set; none if a request fails, or no node is up.
+    async fn add(&self) -> Option<()> {
+        let (mark, number, quorum) = self.draw_set()?;
+        let read = self.get_set(number, mark.node, quorum).await;
+        self.count_read(mark, quorum, &read.result);
+        let (mut elements, token) = self.take_set(number, &read).ok()?;
+        let element = {
+            let additions = &mut self.inner().sets[number].additions;
+            additions.push(WriteStatus::Unknown);
+            additions.len() - 1
+        };
+        elements.insert(element);
+        // Any node will do for the write, and the first may be gone by now.
+        let mark = self.tracker.choose(&mut self.inner().random).unwrap_or(mark);
+        let request = Request::put(&self.set_key(number), set::value_of(number, &elements)).context(&token);
+        let name = format!("Add {element} to set {number}, {quorum:?}");
+        let seen = Observed::of(&self.send(&name, with_quorum(request, "w", quorum), mark.node).await.result);
+        let outcome = self.tracker.outcome(mark, seen);
+        let inner = &mut *self.inner();
+        inner.sets[number].additions[element] = WriteStatus::of(outcome, inner.tick());
+        inner.count(quorum, outcome);
+        inner.report.additions += u64::from(outcome == Outcome::Acknowledged);
+        if let Outcome::Failed(FailureClass::Rejected, _) = outcome {
+            inner.violations.push(format!("{name}: answered {seen:?}"));
+        }
+        (outcome == Outcome::Acknowledged).then_some(())
+    }
+
+    fn draw_set(&self) -> Option<(Attempt, usize, Quorum)> {
+        let inner = &mut *self.inner();
+        let mark = self.tracker.choose(&mut inner.random)?;
+        let first = inner.additions_drawn / ADDITIONS_PER_GENERATION * QUORUMS.len();
+        inner.additions_drawn += 1;
+        inner.sets.resize_with(first + QUORUMS.len(), Set::default);
+        let which = inner.random.below(QUORUMS.len() as u64) as usize;
+        Some((mark, first + which, QUORUMS[which]))
+    }
+
+    async fn get_set(&self, number: usize, node: usize, quorum: Quorum) -> Sent {
+        let name = format!("Get {} of set {number}, {quorum:?}", self.inner().tick());
+        self.send(&name, with_quorum(Request::get(&self.set_key(number)), "r", quorum), node).await
+    }
+
+    /// The elements of all siblings that a read has shown, and the token that covers these; else why there are none.
+    fn take_set(&self, number: usize, sent: &Sent) -> Result<(BTreeSet<usize>, String), String> {
+        let read = View::of(&sent.result).and_then(|View { values, token }| {
+            let elements = set::merged(number, values.iter().map(|(value, _)| value)).map_err(ReadError::Invalid)?;
+            Ok((elements, token))
+        });
+        read.map_err(|unseen| self.inner().record_read_error(&format!("set {number}"), unseen))
+    }
+
+    /// Reads every set through every node from all replicas, once they should be equal, and judges it.
+    async fn read_sets_back(&self) {
+        let sets = self.inner().sets.len();
+        for (number, node) in (0..sets).flat_map(|number| (0..self.tracker.count()).map(move |node| (number, node))) {
+            let read =
+                with_retries(|| async { self.take_set(number, &self.get_set(number, node, Quorum::All).await) }).await;
+            let inner = &mut *self.inner();
+            let set = &mut inner.sets[number];
+            set.has_value = read.as_ref().is_ok_and(|(elements, _)| !elements.is_empty());
+            let wrong = read.map_or_else(|why| vec![format!("cannot be read: {why}")], |(read, _)| set.check(&read));
+            let name = self.tracker.name(node);
+            inner.violations.extend(wrong.iter().map(|wrong| format!("set {number} through {name}: {wrong}")));
+        }
+    }
+
+    fn set_key(&self, number: usize) -> Vec<u8> {
+        format!("{}set/{number}", self.prefix).into_bytes()
+    }
+
     /// Every key that was written to.
-    pub(in crate::live) fn keys(&self) -> Vec<Vec<u8>> {
+    pub(crate) fn keys(&self) -> Vec<Vec<u8>> {
         let inner = self.inner();
         let registers = (0..inner.registers.len()).map(|register| self.key(register));
         registers.chain((0..inner.sets.len()).map(|set| self.set_key(set))).collect()
@@ -431,14 +508,14 @@ impl Registers {
         format!("{}register/{register}", self.prefix).into_bytes()
     }
 
-    pub(super) fn inner(&self) -> MutexGuard<'_, Inner> {
+    fn inner(&self) -> MutexGuard<'_, Inner> {
         self.inner.lock().expect("held only within this module, where nothing panics while it is")
     }
 }
 
 impl Inner {
     /// A request of the load has ended so.
-    pub(super) fn count(&mut self, quorum: Quorum, outcome: Outcome) {
+    fn count(&mut self, quorum: Quorum, outcome: Outcome) {
         let failed = matches!(outcome, Outcome::Failed(class, _) if !class.is_excused());
         if quorum == Quorum::Sloppy {
             self.report.sloppy += 1;
@@ -447,7 +524,7 @@ impl Inner {
     }
 
     /// A read of this key has shown nothing; returns why.
-    pub(super) fn record_read_error(&mut self, key: &str, unseen: ReadError) -> String {
+    fn record_read_error(&mut self, key: &str, unseen: ReadError) -> String {
         self.report.unread += 1;
         match unseen {
             ReadError::Failed(why) => why,
@@ -458,7 +535,7 @@ impl Inner {
         }
     }
 
-    pub(super) fn tick(&mut self) -> u64 {
+    fn tick(&mut self) -> u64 {
         self.moment += 1;
         self.moment
     }
@@ -472,7 +549,7 @@ impl Inner {
 }
 
 /// `count` is the parameter that says how many replicas must take part: their own defaults may be lower.
-pub(super) fn with_quorum(request: Request, count: &str, quorum: Quorum) -> Request {
+fn with_quorum(request: Request, count: &str, quorum: Quorum) -> Request {
     match quorum {
         Quorum::Sloppy => request,
         Quorum::Strict => request.query("sloppy", "false").query(count, "quorum"),
@@ -481,7 +558,7 @@ pub(super) fn with_quorum(request: Request, count: &str, quorum: Quorum) -> Requ
 }
 
 /// The first of [`MAX_TRIES`] reads that succeeds, or why the last has not.
-pub(super) async fn with_retries<T, F: Future<Output = Result<T, String>>>(read: impl Fn() -> F) -> Result<T, String> {
+async fn with_retries<T, F: Future<Output = Result<T, String>>>(read: impl Fn() -> F) -> Result<T, String> {
     for _ in 1..MAX_ATTEMPTS {
         match read().await {
             Ok(found) => return Ok(found),

@@ -2,8 +2,8 @@
 //!
 //! The one of values must let pass whatever such a write may have seen. A register is sound only if both say so.
 
-use super::judge::visible_writes;
 use super::register::{Read, Register, WriteStatus};
+use super::value_checker::visible_writes;
 use dunlin_sim::WriteId;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -65,7 +65,7 @@ fn first_replaced(register: &Register, id: WriteId) -> u64 {
 mod tests {
     use super::super::lineage::Lineage;
     use super::super::register::{Kind, Quorum, Supersedes, Write};
-    use super::super::{Disks, judge::check as judge_values};
+    use super::super::{Disks, value_checker::check as judge_values};
     use super::*;
     use dunlin::causal::{Actor, Dot};
 

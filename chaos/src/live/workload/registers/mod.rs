@@ -9,19 +9,18 @@
 //!    begin, end of each ----------------------^
 //! ```
 
-mod adders;
-mod exact;
-mod judge;
+mod clients;
+mod counts;
+mod dot_checker;
 mod lineage;
 mod register;
 mod set;
-mod tally;
 #[cfg(test)]
-mod toy;
+mod tests;
 mod value;
+mod value_checker;
 mod view;
-mod writers;
 
-pub(super) use judge::Disks;
-pub(super) use tally::RegisterReport;
-pub(super) use writers::Registers;
+pub(crate) use clients::Registers;
+pub(crate) use counts::RegisterReport;
+pub(crate) use value_checker::Disks;

@@ -1,7 +1,7 @@
 //! What the clients of one register asked for, and what they were told.
 
 use super::lineage::Lineage;
-use crate::live::outcome::{Outcome, WriteEffect};
+use crate::live::workload::outcome::{Outcome, WriteEffect};
 use dunlin_sim::{WriteId, WriteSet};
 
 /// One key's history. Moments are places in the order of everything that was sent and answered.

@@ -1,7 +1,7 @@
 //! A key that holds a set, to which clients add: they read it, merge its siblings, and write it back with one element more.
 
 use super::register::WriteStatus;
-use crate::live::input::{has_valid_hash, strip_hash, with_hash};
+use crate::live::workload::records::{has_valid_hash, strip_hash, with_hash};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 

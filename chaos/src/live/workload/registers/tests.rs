@@ -1,8 +1,8 @@
 //! A register on three replicas in one thread: the judge must accept whatever it does, and notice when it is broken.
 
-use super::exact;
-use super::judge::{Disks, check};
+use super::dot_checker;
 use super::register::{Kind, Quorum, Read, Register, Supersedes, Write, WriteStatus};
+use super::value_checker::{Disks, check};
 use dunlin::base::Random;
 use dunlin::causal::{Actor, Dot};
 use dunlin_sim::WriteId;
@@ -56,7 +56,7 @@ struct ModelRegister {
 
 impl ModelRegister {
     /// What the judge of values and the exact one find.
-    fn run(seed: u64, fault: Fault) -> (Vec<super::judge::Violation>, Vec<exact::Violation>) {
+    fn run(seed: u64, fault: Fault) -> (Vec<super::value_checker::Violation>, Vec<dot_checker::Violation>) {
         let (random, replicas) = (Random::from_seed(seed), Default::default());
         let (contexts, late, register, moment) = (Vec::new(), Vec::new(), Register::default(), 0);
         let strict = (seed % 3) as f64 / 2.0;
@@ -65,7 +65,7 @@ impl ModelRegister {
             toy.step();
         }
         toy.end();
-        (check(&toy.register, Disks::Intact), exact::check(&toy.register))
+        (check(&toy.register, Disks::Intact), dot_checker::check(&toy.register))
     }
 
     fn step(&mut self) {

@@ -1,6 +1,6 @@
 //! A register's values: each names its write, and carries its own hash.
 
-use crate::live::input::{has_valid_hash, strip_hash, with_hash};
+use crate::live::workload::records::{has_valid_hash, strip_hash, with_hash};
 use bytes::Bytes;
 use dunlin_sim::WriteId;
 

@@ -20,7 +20,7 @@ pub(super) enum Violation {
 
 /// Was any node's data lost or damaged? Then a value may have survived without the knowledge of what it superseded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::live) enum Disks {
+pub(crate) enum Disks {
     /// No.
     Intact,
     /// Yes, or nobody can say.

@@ -1,0 +1,75 @@
+//! The steps of each scenario: which faults it injects, and when.
+//!
+//! Every scenario heals its faults and ends by reading back all data. The names and descriptions are in [`Scenario`].
+
+mod clients;
+mod clocks;
+mod disks;
+mod everything;
+mod layouts;
+mod links;
+mod overload;
+mod processes;
+mod soak;
+
+use crate::live::cluster::run_error::RunError;
+use crate::live::config::options::Options;
+use crate::live::config::scenario::Scenario;
+use crate::live::faults::sync_injector::{SyncFault, SyncInjector};
+use crate::live::harness::Harness;
+use crate::live::report::summary::Report;
+use std::time::Duration;
+
+/// Runs a scenario. Violated guarantees are listed in the report; an error means that the harness itself failed.
+pub(crate) async fn run(scenario: Scenario, options: &Options) -> Result<Report, RunError> {
+    let mut harness = Harness::start(scenario, options).await?;
+    if scenario.tampers_with_syncs() {
+        // Check that strace can attach before the load starts.
+        let harmless = SyncFault::Delay(Duration::from_micros(1));
+        let trial = SyncInjector::attach(harness.cluster.nodes[0].pid()?, harmless).await;
+        trial.map_err(RunError::Skipped)?.detach().await?;
+    }
+    if let Err(why) = play(scenario, &mut harness).await {
+        harness.abort(why).await?;
+    }
+    Ok(harness.close().await)
+}
+
+async fn play(scenario: Scenario, harness: &mut Harness) -> Result<(), String> {
+    match scenario {
+        Scenario::KillOne => processes::kill_one(harness).await,
+        Scenario::KillMinority => processes::kill_minority(harness).await,
+        Scenario::KillMajority => processes::kill_majority(harness).await,
+        Scenario::KillAll => processes::kill_all(harness).await,
+        Scenario::Pause => processes::pause(harness).await,
+        Scenario::SlowCpu => processes::slow_cpu(harness).await,
+        Scenario::LongAbsence => processes::long_absence(harness).await,
+        Scenario::Clocks => clocks::clocks(harness).await,
+        Scenario::RollingRestart => processes::rolling_restart(harness).await,
+        Scenario::Certificates => processes::certificates(harness).await,
+        Scenario::Hints => processes::hints(harness).await,
+        Scenario::Partition => links::partition(harness).await,
+        Scenario::OneWay => links::one_way(harness).await,
+        Scenario::Flapping => links::flapping(harness).await,
+        Scenario::Bridge => links::bridge(harness).await,
+        Scenario::Ring => links::ring(harness).await,
+        Scenario::SlowLink => links::slow_link(harness).await,
+        Scenario::Clogged => links::clogged(harness).await,
+        Scenario::Lossy => links::lossy(harness).await,
+        Scenario::BadNetwork => links::bad_network(harness).await,
+        Scenario::Rot => disks::rot(harness).await,
+        Scenario::Truncation => disks::truncation(harness).await,
+        Scenario::SlowDisk => disks::slow_disk(harness).await,
+        Scenario::SyncError => disks::sync_error(harness).await,
+        Scenario::Wipe => disks::wipe(harness).await,
+        Scenario::DiskFull => disks::disk_full(harness).await,
+        Scenario::LayoutChanges => layouts::layout_changes(harness).await,
+        Scenario::LayoutFaults => layouts::layout_faults(harness).await,
+        Scenario::TwoOperators => layouts::two_operators(harness).await,
+        Scenario::Overload => overload::overload(harness).await,
+        Scenario::HotKey => clients::hot_key(harness).await,
+        Scenario::IdleConnections => clients::idle_connections(harness).await,
+        Scenario::Soak => soak::soak(harness).await,
+        Scenario::Everything => everything::everything(harness).await,
+    }
+}
