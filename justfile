@@ -54,11 +54,11 @@ live scenario duration="60s" seed="1":
 
 # The standard set against a fresh local cluster: peak, latency at rising shares of it, a page with plots
 bench *args:
-    cargo run --release -- bench --local --knee --json target/bench.json --html target/bench.html {{args}}
+    cargo run --profile dist -- bench --local --knee --json target/bench.json --html target/bench.html {{args}}
 
 # target/profiled/dunlin, built by a profile of its own work: up to a fifth less CPU (needs `rustup component add llvm-tools`)
 profiled:
-    tests/micro/profiled.sh
+    tests/micro/pgo.sh
 
 # Failing syncs and SIGKILL in the midst of a real node's system calls (needs strace)
 inject points="200" seed="1":
@@ -70,15 +70,15 @@ disk-full:
 
 # The store beside fjall, redb, a bare Bitcask and the raw disk (docs/benchmarks.md)
 peers *args="compare":
-    cargo run --release --manifest-path tests/peers/Cargo.toml --target-dir target/peers -- {{args}}
+    cargo run --profile dist --manifest-path tests/peers/Cargo.toml --target-dir target/peers -- {{args}}
 
 # How long one operation of each hot part takes
 micro *args:
-    cargo bench -p micro --bench time -- {{args}}
+    cargo bench --profile dist -p micro --bench time -- {{args}}
 
 # How many instructions it takes, beside those last accepted (needs valgrind)
 instructions *args:
-    cargo bench -p micro --bench instructions -- {{args}}
+    cargo bench --profile dist -p micro --bench instructions -- {{args}}
 
 # docs/operations.md, "A first cluster", command by command (as root, or where users may make network namespaces)
 walkthrough:

@@ -44,7 +44,7 @@ impl Toolchain {
         let rustc = rustc.map_err(|error| format!("rustc does not say its version: {error}"))?;
         Ok(Self {
             rustc: String::from_utf8_lossy(&rustc.stdout).trim().to_owned(),
-            profile: release_profile(MANIFEST),
+            profile: dist_profile(MANIFEST),
             architecture: std::env::consts::ARCH.to_owned(),
             valgrind: valgrind::version()?,
         })
@@ -108,8 +108,8 @@ fn moved_percent(now: u64, accepted: Option<u64>) -> Option<f64> {
 }
 
 /// The settings of `[profile.release]`, which benchmarks inherit, in one line. Of `panic` cargo takes no notice in them.
-fn release_profile(manifest: &str) -> String {
-    let section = manifest.lines().skip_while(|line| line.trim() != "[profile.release]").skip(1);
+fn dist_profile(manifest: &str) -> String {
+    let section = manifest.lines().skip_while(|line| line.trim() != "[profile.dist]").skip(1);
     let settings = section.take_while(|line| !line.starts_with('['));
     let settings = settings.map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
     settings.collect::<Vec<_>>().join(", ")

@@ -11,11 +11,11 @@ if ! command -v "$profdata" >/dev/null; then
     exit 2
 fi
 out=$PWD/target/profiled
-built=$out/$host/release/dunlin
+built=$out/$host/dist/dunlin
 
 # With --target the flags reach neither build scripts nor macros.
 build() {
-    RUSTFLAGS="${RUSTFLAGS:-} $1" cargo build --release -p dunlin --target "$host" --target-dir "$out"
+    RUSTFLAGS="${RUSTFLAGS:-} $1" cargo build --profile dist -p dunlin --target "$host" --target-dir "$out"
 }
 
 rm -f "$out/dunlin"
