@@ -10,17 +10,17 @@ use dunlin::runtime::process::open_files::OpenFiles;
 use std::process::ExitCode;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Exit status after Ctrl-C: the shells' number for "interrupted".
+/// Exit status after Ctrl-C, following the shell convention of 128 + SIGINT.
 const INTERRUPTED: u8 = 130;
 
-/// Break a cluster of real processes and look whether it keeps its promises
+/// Inject faults into a cluster of real processes and check its guarantees
 ///
-/// Prints a report as JSON on standard output, all else on standard error. Exit status 0: every promise held; 77: too little
-/// was done to say so, or this machine cannot do it. After a failure the directory with the nodes' logs, their data and the
-/// history of requests is kept.
+/// Prints a JSON report on standard output and progress on standard error. The exit status is 0 if all guarantees held,
+/// 1 if one was violated or the run failed, and 77 if the run had too few operations or the machine lacks a
+/// prerequisite. After a failure, the directory with the nodes' logs and data and the request history is kept.
 ///
-/// With --url nothing is started and nothing broken: a cluster that exists gets the load and the checks, and whoever
-/// operates it breaks what he likes while the load lasts. Ctrl-C ends the load, and the checks follow.
+/// With --url, the load and the checks run against an existing cluster, and you inject the faults yourself. Ctrl-C then
+/// ends the load and starts the checks.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Live {
     #[command(flatten)]
@@ -28,11 +28,11 @@ pub struct Live {
 }
 
 impl Live {
-    /// Runs the scenario.
+    /// Runs the scenario or the check of an external cluster, writes the report and returns the exit status.
     pub fn run(mut self) -> ExitCode {
-        // Thousands of clients and connections to nodes, in the scenario that overloads them.
+        // The overload and idle-connections scenarios open thousands of connections.
         OpenFiles::raise();
-        // Chosen here, so that the replay command can name it.
+        // Fix the seed now so that the replay command includes it.
         self.options.seed.get_or_insert_with(seed_from_clock);
         let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
             Ok(runtime) => runtime,
@@ -44,10 +44,10 @@ impl Live {
                 () = self.cancelled() => None,
             }
         });
-        // Dropping the run's future has ended the nodes and removed their directory.
+        // Dropping the run's future has already killed the nodes and removed their directory.
         match ended {
             None => ExitCode::from(INTERRUPTED),
-            Some(Err(no_run)) => no_run.report(),
+            Some(Err(error)) => error.report(),
             Some(Ok(report)) => self.write_report(&report),
         }
     }
@@ -59,10 +59,10 @@ impl Live {
         }
     }
 
-    /// Returns when nobody wants to hear of this run any more.
+    /// Completes when the user cancels the run with a signal.
     async fn cancelled(&self) {
         if self.options.scenario.is_none() {
-            // The first time only the load ends.
+            // With `--url`, the first signal only ends the load.
             interrupted().await;
         }
         interrupted().await;
@@ -89,7 +89,7 @@ impl Live {
         eprintln!("chaos: {}", report.summary());
         if report.passed() && report.void {
             return RunError::Skipped(
-                "too few operations of a kind: this run proves nothing; more records, time or register clients".into(),
+                "too few operations for a meaningful result; raise --records, --duration or --register-clients".into(),
             )
             .report();
         }
@@ -97,9 +97,9 @@ impl Live {
             return ExitCode::SUCCESS;
         }
         for violation in &report.violations {
-            eprintln!("chaos: broken: {violation}");
+            eprintln!("chaos: violation: {violation}");
         }
-        eprintln!("chaos: seed {}; again: {}", report.seed, report.replay);
+        eprintln!("chaos: seed {}; to reproduce: {}", report.seed, report.replay);
         ExitCode::FAILURE
     }
 }

@@ -1,37 +1,36 @@
-//! Are the replicas of every partition equal?
+//! Convergence checker: compares the clocks and data hashes of all replicas of each partition.
 
 use crate::live::cluster::probe::{Probe, ReplicaSummary};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// How long replicas may take to become equal after faults end (promise P4).
+/// Time within which replicas must be equal after the last fault (convergence guarantee).
 pub(crate) const CONVERGENCE_LIMIT: Duration = Duration::from_secs(60);
 
-/// Between two looks; more than the age of what a node shows (200 ms), so that the second of two equal
-/// looks is about the time after the first.
+/// Longer than the 200 ms for which a node caches its status, so the second of two polls sees fresh data.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Differences that are told in full.
+/// Number of differing partitions that are reported in detail.
 const MAX_REPORTED_DIFFERENCES: usize = 5;
 
-/// All replicas are equal.
+/// The result of a successful convergence check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Converged {
-    /// From the question to the first look that found them so.
+    /// Milliseconds from the start of the check to the first poll that found all replicas equal.
     pub(crate) ms: u64,
     pub(crate) partitions: usize,
-    /// Keys of the cluster, each counted once.
+    /// Number of distinct keys in the cluster.
     pub(crate) keys: u64,
 }
 
-/// Waits for equality: two looks in a row must find it. An error names what differs.
+/// Waits until two consecutive polls find all replicas equal. On timeout, the error lists the differences.
 pub(crate) async fn wait_for_convergence(probe: &Probe, names: &[String]) -> Result<Converged, String> {
     let begun = Instant::now();
     let mut first: Option<Converged> = None;
     loop {
         let found = poll_replicas(probe, names).await;
         match (found, first) {
-            // The first look may have been about the time before the last writes.
+            // The first poll may have seen a cached status from before the last writes.
             (Ok((partitions, keys)), Some(first)) => return Ok(Converged { partitions, keys, ..first }),
             (Ok((partitions, keys)), None) => {
                 first = Some(Converged { ms: begun.elapsed().as_millis() as u64, partitions, keys });
@@ -47,41 +46,41 @@ pub(crate) async fn wait_for_convergence(probe: &Probe, names: &[String]) -> Res
 
 async fn poll_replicas(probe: &Probe, names: &[String]) -> Result<(usize, u64), String> {
     let rows = probe.ring(0).await?;
-    let mut holdings = BTreeMap::new();
+    let mut replicas_by_node = BTreeMap::new();
     for (node, name) in names.iter().enumerate() {
         let held = probe.partitions(node).await.map_err(|error| format!("{name}: {error}"))?;
-        holdings.insert(name.clone(), held.into_iter().map(|holding| (holding.partition, holding)).collect());
+        replicas_by_node.insert(name.clone(), held.into_iter().map(|replica| (replica.partition, replica)).collect());
     }
-    compare(&rows, &holdings)
+    compare(&rows, &replicas_by_node)
 }
 
-/// Partitions and keys if all replicas of each row hold the same, completely.
+/// Returns the number of partitions and keys if all replicas of each partition are equal and complete.
 fn compare(
     rows: &BTreeMap<u32, Vec<String>>,
-    holdings: &BTreeMap<String, BTreeMap<u32, ReplicaSummary>>,
+    replicas_by_node: &BTreeMap<String, BTreeMap<u32, ReplicaSummary>>,
 ) -> Result<(usize, u64), String> {
     let (mut differences, mut keys) = (Vec::new(), 0);
     for (partition, primaries) in rows {
         let held: Vec<Option<&ReplicaSummary>> =
-            primaries.iter().map(|name| holdings.get(name)?.get(partition)).collect();
+            primaries.iter().map(|name| replicas_by_node.get(name)?.get(partition)).collect();
         match held.first().copied().flatten() {
             Some(one) if held.iter().all(|other| *other == Some(one)) && one.complete => keys += one.keys,
             _ => differences.push(difference(*partition, primaries, &held)),
         }
     }
     if rows.is_empty() {
-        return Err("the ring has no partition".into());
+        return Err("the ring has no partitions".into());
     }
     if differences.is_empty() {
         return Ok((rows.len(), keys));
     }
-    let told = differences.iter().take(MAX_REPORTED_DIFFERENCES).cloned().collect::<Vec<_>>().join("; ");
-    Err(format!("{} of {} partitions: {told}", differences.len(), rows.len()))
+    let message = differences.iter().take(MAX_REPORTED_DIFFERENCES).cloned().collect::<Vec<_>>().join("; ");
+    Err(format!("{} of {} partitions: {message}", differences.len(), rows.len()))
 }
 
 fn difference(partition: u32, primaries: &[String], held: &[Option<&ReplicaSummary>]) -> String {
     let one = |(name, held): (&String, &Option<&ReplicaSummary>)| match held {
-        None => format!("{name} does not tell"),
+        None => format!("{name} does not report it"),
         Some(held) => {
             let ReplicaSummary { clock, data, keys, complete, .. } = held;
             format!("{name} clock {clock} data {data} keys {keys}{}", if *complete { "" } else { " incomplete" })
@@ -94,29 +93,29 @@ fn difference(partition: u32, primaries: &[String], held: &[Option<&ReplicaSumma
 mod tests {
     use super::*;
 
-    fn holding(clock: &str, data: &str) -> ReplicaSummary {
+    fn replica(clock: &str, data: &str) -> ReplicaSummary {
         ReplicaSummary { partition: 4, clock: clock.into(), data: data.into(), complete: true, keys: 2 }
     }
 
     fn compared(one: Option<ReplicaSummary>, other: Option<ReplicaSummary>) -> Result<(usize, u64), String> {
         let rows = BTreeMap::from([(4, vec!["a".to_string(), "b".to_string()])]);
-        let held = |holding: Option<ReplicaSummary>| holding.into_iter().map(|holding| (4, holding)).collect();
+        let held = |replica: Option<ReplicaSummary>| replica.into_iter().map(|replica| (4, replica)).collect();
         compare(&rows, &BTreeMap::from([("a".into(), held(one)), ("b".into(), held(other))]))
     }
 
     #[test]
-    fn equal_replicas_are_counted_once() {
-        assert_eq!(compared(Some(holding("c", "d")), Some(holding("c", "d"))), Ok((1, 2)));
+    fn keys_of_equal_replicas_are_counted_once() {
+        assert_eq!(compared(Some(replica("c", "d")), Some(replica("c", "d"))), Ok((1, 2)));
     }
 
     #[test]
-    fn any_difference_is_noticed() {
-        let good = || Some(holding("c", "d"));
-        assert!(compared(good(), Some(holding("x", "d"))).unwrap_err().contains("partition 4"));
-        assert!(compared(good(), Some(holding("c", "x"))).is_err());
+    fn any_difference_between_replicas_is_detected() {
+        let good = || Some(replica("c", "d"));
+        assert!(compared(good(), Some(replica("x", "d"))).unwrap_err().contains("partition 4"));
+        assert!(compared(good(), Some(replica("c", "x"))).is_err());
         assert!(compared(good(), None).is_err());
         assert!(compared(None, None).is_err());
-        let incomplete = || Some(ReplicaSummary { complete: false, ..holding("c", "d") });
+        let incomplete = || Some(ReplicaSummary { complete: false, ..replica("c", "d") });
         assert!(compared(incomplete(), incomplete()).is_err());
         assert!(compare(&BTreeMap::new(), &BTreeMap::new()).is_err());
     }

@@ -1,4 +1,4 @@
-//! Reads every record back through every node, from as many of its replicas as is asked.
+//! Read-back checker: reads every attempted record through every node and compares it with the write results.
 
 use crate::live::workload::records::{Record, Records, has_valid_hash};
 use crate::live::workload::stats::RecordState;
@@ -9,49 +9,49 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
-/// Sent with every read: the replicas asked must answer, and nobody may stand in for one.
+/// Request timeout of each read. It is long because the reads use strict quorums.
 const TIMEOUT: &str = "10s";
 
-/// How long the client waits: longer than the node may take.
+/// Client-side timeout, longer than the request timeout.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Tries of one read: a replica may be late once, not for ever.
+/// Attempts per read, so that one slow replica response does not fail the run.
 const MAX_ATTEMPTS: u32 = 3;
 
-/// Before a read is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
-/// Violations told in full; beyond, they are only counted.
+/// Number of violations that are reported in detail. Further violations are only counted.
 const MAX_REPORTED_VIOLATIONS: usize = 20;
 
-/// Between two lines of progress.
+/// Time between progress lines.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
-/// What a read found.
+/// The result of reading a record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Found {
-    /// 200, with these bytes, from so many of so many replicas.
+    /// Status 200. `equal` compares the value with the record, `whole` checks its hash, and `acks` is the `Dunlin-Acks`
+    /// header.
     Value { equal: bool, length: usize, whole: bool, acks: String },
-    /// 404
+    /// Status 404.
     Nothing,
-    /// 409
+    /// Status 409.
     Siblings,
-    /// No answer to be judged.
+    /// Any other status, or no response.
     Failed(String),
 }
 
-/// What all reads found.
+/// The results of all reads.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct ReadBack {
     pub(crate) reads: u64,
-    /// Reads that were tried more than once.
+    /// Number of reads that needed more than one attempt.
     pub(crate) retried: u64,
     pub(crate) seconds: f64,
     pub(crate) violations: u64,
     pub(crate) first_violations: Vec<String>,
 }
 
-/// From how many replicas each record is read.
+/// How many replicas each read must reach, and whether nodes must agree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ReadQuorum {
     pub(crate) required: usize,
@@ -59,16 +59,16 @@ pub(crate) struct ReadQuorum {
     pub(crate) agreement: Agreement,
 }
 
-/// Must all nodes say the same of a record in doubt?
+/// Whether all nodes must return the same result for a record in doubt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Agreement {
-    /// Replicas are, or should be, equal.
+    /// Replicas have converged, so the results must agree.
     Required,
-    /// They need not be yet.
+    /// Replicas may still differ.
     NotRequired,
 }
 
-/// The work of all readers.
+/// State shared by the reading clients.
 struct Readers {
     client: Client,
     tracker: Arc<NodeTracker>,
@@ -82,24 +82,23 @@ struct Readers {
 struct Inner {
     next: usize,
     reading: ReadBack,
-    /// Records in doubt: are they there? The first node's answer.
+    /// For each record in doubt, whether the first read found it.
     in_doubt: BTreeMap<usize, bool>,
     logged_at: Option<Instant>,
 }
 
-/// Reads all of these records through all nodes, so many at a time.
+/// Reads the given records through every node, with `clients` concurrent readers.
 pub(crate) async fn read_back(
     client: Client,
-    fleet: Arc<NodeTracker>,
+    tracker: Arc<NodeTracker>,
     records: Arc<Records>,
-    tried: Vec<(usize, RecordState)>,
+    attempted: Vec<(usize, RecordState)>,
     of: ReadQuorum,
     clients: usize,
 ) -> ReadBack {
     let client = client.with_timeout(RESPONSE_TIMEOUT);
     let begun = Instant::now();
-    let readers =
-        Arc::new(Readers { client, tracker: fleet, records, attempted: tried, quorum: of, inner: Mutex::default() });
+    let readers = Arc::new(Readers { client, tracker, records, attempted, quorum: of, inner: Mutex::default() });
     let mut running = JoinSet::new();
     for _ in 0..clients {
         let readers = Arc::clone(&readers);
@@ -116,7 +115,8 @@ pub(crate) async fn read_back(
 }
 
 impl Readers {
-    /// The next read: all records at one node, then at the next.
+    /// Returns the node, record and expected state of the next read. All records are read through one node before the
+    /// next.
     fn next_read(&self) -> Option<(usize, usize, RecordState)> {
         let mut inner = self.inner();
         let (node, at) = (inner.next.checked_div(self.attempted.len())?, inner.next % self.attempted.len());
@@ -168,52 +168,54 @@ impl Readers {
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().expect("held only within this file, where nothing panics while it is")
+        self.inner.lock().expect("no code panics while holding this lock")
     }
 }
 
 impl Inner {
-    /// Two nodes that ask the same replicas see the same, also of a record in doubt.
+    /// Reports a record in doubt that exists through one node but not through another.
     fn disagreement(&mut self, record: usize, state: RecordState, found: &Found) -> Option<String> {
         let there = matches!(found, Found::Value { .. });
         if state != RecordState::InDoubt {
             return None;
         }
         let first = *self.in_doubt.entry(record).or_insert(there);
-        let is = |there| if there { "there" } else { "not there" };
-        (first != there).then(|| format!("{}, and through another node {}", is(there), is(first)))
+        let is = |there| if there { "present" } else { "absent" };
+        (first != there).then(|| format!("convergence: {}, but {} through another node", is(there), is(first)))
     }
 }
 
 fn found(result: &Result<Response, ClientError>, record: &Record) -> Found {
     match result {
         Err(error) => Found::Failed(error.to_string()),
-        Ok(answer) => match answer.status.as_u16() {
+        Ok(response) => match response.status.as_u16() {
             200 => Found::Value {
-                equal: answer.body == record.value,
-                length: answer.body.len(),
-                whole: has_valid_hash(&answer.body),
-                acks: answer.header("dunlin-acks").unwrap_or("none told").to_owned(),
+                equal: response.body == record.value,
+                length: response.body.len(),
+                whole: has_valid_hash(&response.body),
+                acks: response.header("dunlin-acks").unwrap_or("an unknown number of").to_owned(),
             },
             404 => Found::Nothing,
             409 => Found::Siblings,
-            status => Found::Failed(format!("{status} {}", answer.code().unwrap_or_default())),
+            status => Found::Failed(format!("{status} {}", response.code().unwrap_or_default())),
         },
     }
 }
 
-/// Is what was found what is promised?
+/// Checks the result of a read against the state of the record.
 fn check_read(state: RecordState, found: &Found, of: ReadQuorum) -> Result<(), String> {
     match (state, found) {
         (_, Found::Failed(why)) => Err(format!("cannot be read: {why}")),
-        (_, Found::Siblings) => Err("has siblings, though all its writes were the same".into()),
-        (RecordState::Acknowledged, Found::Nothing) => Err("was acknowledged and is lost".into()),
+        (_, Found::Siblings) => Err("has siblings although all writes had the same value".into()),
+        (RecordState::Acknowledged, Found::Nothing) => Err("durability: the acknowledged write is lost".into()),
         (RecordState::NotWritten | RecordState::InDoubt, Found::Nothing) => Ok(()),
         (_, Found::Value { equal: false, length, whole, .. }) => {
-            let of = if *whole { "another record's value" } else { "no value of this run" };
-            Err(format!("has other bytes than were written: {length} of them, {of}"))
+            let of = if *whole { "another record's value" } else { "a value that this run never wrote" };
+            Err(format!("integrity: wrong value of {length} bytes, {of}"))
         }
-        (RecordState::NotWritten, Found::Value { .. }) => Err("was answered as not written, and is there".into()),
+        (RecordState::NotWritten, Found::Value { .. }) => {
+            Err("accurate errors: reported as not written, but exists".into())
+        }
         (RecordState::Acknowledged | RecordState::InDoubt, Found::Value { acks, .. }) => {
             let ReadQuorum { required, replicas, .. } = of;
             let enough = (required..=replicas).any(|number| *acks == format!("{number}/{replicas}"));
@@ -237,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_promised_is_accepted() {
+    fn correct_reads_are_accepted() {
         assert_eq!(check_read(RecordState::Acknowledged, &value(), ALL), Ok(()));
         assert_eq!(check_read(RecordState::InDoubt, &value(), ALL), Ok(()));
         assert_eq!(check_read(RecordState::InDoubt, &Found::Nothing, ALL), Ok(()));
@@ -245,25 +247,25 @@ mod tests {
     }
 
     #[test]
-    fn every_broken_promise_is_noticed() {
-        let notices = |state, found: &Found, word: &str| {
+    fn each_violation_is_detected() {
+        let detects = |state, found: &Found, word: &str| {
             let wrong = check_read(state, found, ALL).unwrap_err();
             assert!(wrong.contains(word), "{wrong}");
         };
-        notices(RecordState::Acknowledged, &Found::Nothing, "lost");
-        notices(RecordState::NotWritten, &value(), "not written");
+        detects(RecordState::Acknowledged, &Found::Nothing, "lost");
+        detects(RecordState::NotWritten, &value(), "not written");
         for state in [RecordState::Acknowledged, RecordState::InDoubt, RecordState::NotWritten] {
-            notices(state, &other_value(), "other bytes");
-            notices(state, &Found::Siblings, "siblings");
-            notices(state, &Found::Failed("504".into()), "504");
+            detects(state, &other_value(), "wrong value");
+            detects(state, &Found::Siblings, "siblings");
+            detects(state, &Found::Failed("504".into()), "504");
         }
         let two = Found::Value { equal: true, length: 5, whole: false, acks: "2/3".into() };
-        notices(RecordState::Acknowledged, &two, "2/3");
+        detects(RecordState::Acknowledged, &two, "2/3");
         assert_eq!(check_read(RecordState::Acknowledged, &two, ReadQuorum { required: 2, ..ALL }), Ok(()));
     }
 
     #[test]
-    fn nodes_that_disagree_about_a_record_in_doubt_are_noticed() {
+    fn disagreement_about_record_in_doubt_is_detected() {
         let mut inner = Inner::default();
         assert_eq!(inner.disagreement(1, RecordState::InDoubt, &Found::Nothing), None);
         assert_eq!(inner.disagreement(1, RecordState::InDoubt, &Found::Nothing), None);

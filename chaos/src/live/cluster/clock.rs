@@ -1,5 +1,6 @@
-//! Wall clocks that are wrong. The harness starts itself again as a node that goes by one: the shipped program knows only the
-//! machine's.
+//! Nodes with faulty wall clocks.
+//!
+//! The `dunlin` binary always uses the system clock, so the harness runs its own executable as the node instead.
 
 use clap::ValueEnum;
 use dunlin::base::WallTime;
@@ -8,46 +9,44 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 use std::sync::OnceLock;
 
-/// Greatest skew that a node must live with beside being ahead by any time: 1.5^31 ms (promise P10).
+/// Largest clock skew tested, apart from [`WrongClock::Ahead`]: 1.5^31 ms.
 const SKEW_MS: u64 = 287_626;
 
-/// A hundred years.
 const CENTURY_MS: u64 = 100 * 365 * 24 * 3_600_000;
 
-/// Between two jumps: some in each run, and longer than a request takes.
+/// Time between clock jumps: longer than a request, but short enough for many jumps in a run.
 const JUMP_INTERVAL_MS: u64 = 700;
 
-/// Between two changes of a strobe: shorter than a request may take.
+/// Time between switches of a strobing clock: shorter than the request timeout.
 const STROBE_INTERVAL_MS: u64 = 50;
 
-/// What a node takes for the time.
+/// A wall clock fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum WrongClock {
-    /// A hundred years ahead
+    /// 100 years ahead
     Ahead,
     /// 288 s behind
     Behind,
-    /// Wrong by another time every 0.7 s, from 11 ms to 288 s in either direction
+    /// Jumps every 0.7 s to a new offset between 11 ms and 288 s, ahead or behind
     Jumping,
-    /// Right and 288 s ahead, 50 ms each
+    /// Alternates every 50 ms between the correct time and 288 s ahead
     Strobing,
-    /// Always the time of its start
+    /// Stuck at the time the process started
     Stuck,
 }
 
 impl WrongClock {
-    /// All of them.
     pub(crate) const ALL: [WrongClock; 5] =
         [WrongClock::Ahead, WrongClock::Behind, WrongClock::Jumping, WrongClock::Strobing, WrongClock::Stuck];
 
-    /// What it shows at this time, if it was started at that one.
+    /// Returns the reading of this clock at the real time `now`, for a process started at `started`.
     fn time_at(self, now: WallTime, started: WallTime) -> WallTime {
         WallTime(match self {
             WrongClock::Ahead => now.0 + CENTURY_MS,
             WrongClock::Behind => now.0.saturating_sub(SKEW_MS),
             WrongClock::Jumping => {
                 let jump = now.0 / JUMP_INTERVAL_MS;
-                // Small and large ones by turns: 7 and 26 have no common divisor.
+                // 7 and 26 are coprime, so this cycles through all 26 exponents, mixing small and large jumps.
                 let by_ms = 1.5f64.powi(6 + (jump * 7 % 26) as i32) as u64;
                 if jump.is_multiple_of(2) { now.0 + by_ms } else { now.0.saturating_sub(by_ms) }
             }
@@ -58,22 +57,22 @@ impl WrongClock {
     }
 }
 
-/// Run as a node whose wall clock is wrong; `chaos live --scenario clocks` does
+/// Run a node with a faulty wall clock (used by `chaos live --scenario clocks`)
 #[derive(Debug, Clone, clap::Args)]
 pub struct ClockedNode {
-    /// In which way
+    /// The clock fault
     #[arg(long)]
     clock: WrongClock,
-    /// What `dunlin` is to be told: serve and its flags
+    /// Arguments for `dunlin`: `serve` and its flags
     #[arg(trailing_var_arg = true, allow_hyphen_values = true, required = true)]
     words: Vec<OsString>,
 }
 
-/// This process's clock, and when it was started.
+/// The clock fault and the start time of this process.
 static CLOCK: OnceLock<(WrongClock, WallTime)> = OnceLock::new();
 
 impl ClockedNode {
-    /// Returns when the node ends.
+    /// Runs the node until it exits.
     pub fn run(self) -> ExitCode {
         CLOCK.get_or_init(|| (self.clock, system_wall_clock()));
         dunlin::cli::run(std::iter::once("dunlin".into()).chain(self.words), skewed_time)
@@ -97,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn every_clock_is_wrong_in_its_own_way() {
+    fn each_clock_fault_has_the_documented_offsets() {
         let range = |clock| (*shown(clock).iter().min().unwrap(), *shown(clock).iter().max().unwrap());
         assert_eq!(range(WrongClock::Ahead), (CENTURY_MS as i64, CENTURY_MS as i64));
         assert_eq!(range(WrongClock::Behind), (-(SKEW_MS as i64), -(SKEW_MS as i64)));

@@ -1,28 +1,28 @@
-//! Where a run keeps what it makes: data, logs, the history of requests.
+//! The temporary directory of a run, which holds node data, logs and the request history.
 
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// A new directory; unless kept, it goes with this value.
+/// A temporary directory that is removed on drop, unless it is kept.
 #[derive(Debug)]
 pub(crate) struct RunDirectory {
     path: PathBuf,
     keep: Keep,
 }
 
-/// What becomes of the directory at the end.
+/// Whether the directory is kept after the run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Keep {
-    /// It is removed.
+    /// Remove the directory.
     Nothing,
-    /// It stays: somebody wants to look.
+    /// Keep the directory for inspection.
     Everything,
 }
 
 impl RunDirectory {
-    /// Makes one that only this user can read.
+    /// Creates a directory that only the current user can access.
     pub(crate) fn create(keep: Keep) -> Result<RunDirectory, String> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
         let path = std::env::temp_dir().join(format!("dunlin-chaos-{}-{now:x}", std::process::id()));
@@ -31,12 +31,11 @@ impl RunDirectory {
         Ok(RunDirectory { path, keep })
     }
 
-    /// Where it is.
     pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Leaves it behind.
+    /// Keeps the directory after the run.
     pub(crate) fn keep(&mut self) {
         self.keep = Keep::Everything;
     }

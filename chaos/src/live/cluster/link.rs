@@ -1,72 +1,73 @@
-//! One direction between two nodes: what becomes of the datagrams on it.
+//! A model of a one-way link between two nodes, with loss, duplication, delay, jitter and limited bandwidth.
 
 use dunlin::base::Random;
 use std::fmt;
 use std::time::{Duration, Instant};
 
-/// How much a link with a limit holds back before it drops what comes, in time: a router's usual buffer.
+/// Longest queueing delay on a link with limited bandwidth, like a typical router buffer. Beyond it datagrams are
+/// dropped.
 const MAX_QUEUE_DELAY: Duration = Duration::from_millis(200);
 
-/// What Ethernet carries of UDP. Nodes probe for more, and find it on loopback in the scenarios without links.
+/// Largest UDP payload on Ethernet. Larger datagrams, such as the nodes' MTU probes, are dropped.
 const MAX_DATAGRAM_BYTES: usize = 1_472;
 
-/// What a link does to datagrams.
+/// The faults of a link.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Link {
-    /// The share that does not arrive.
+    /// Probability that a datagram is dropped.
     pub(crate) loss: f64,
-    /// The share that arrives twice.
+    /// Probability that a datagram is delivered twice.
     pub(crate) duplication: f64,
-    /// How much later all arrive.
+    /// Delay added to every datagram.
     pub(crate) delay: Duration,
-    /// How much later still one may arrive, by chance: they overtake one another.
+    /// Upper bound of an additional random delay, which reorders datagrams.
     pub(crate) jitter: Duration,
-    /// Bytes carried in a second. None: as many as are sent.
+    /// Bandwidth limit, or `None` for no limit.
     pub(crate) bytes_per_second: Option<u64>,
 }
 
 impl Link {
-    /// Everything arrives.
+    /// A link without faults.
     pub(crate) const HEALTHY: Link =
         Link { loss: 0.0, duplication: 0.0, delay: Duration::ZERO, jitter: Duration::ZERO, bytes_per_second: None };
 
-    /// Nothing arrives.
+    /// A link that drops every datagram.
     pub(crate) const CUT: Link = Link { loss: 1.0, ..Link::HEALTHY };
 }
 
 impl fmt::Display for Link {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Link { loss: lost, duplication: doubled, delay: late, jitter: scattered, bytes_per_second } = self;
-        let told = [
+        let parts = [
             (*lost > 0.0).then(|| format!("{:.0} % lost", lost * 100.0)),
-            (*doubled > 0.0).then(|| format!("{:.0} % twice", doubled * 100.0)),
-            (!late.is_zero()).then(|| format!("{} ms late", late.as_millis())),
-            (!scattered.is_zero()).then(|| format!("in any order within {} ms", scattered.as_millis())),
-            bytes_per_second.map(|bytes| format!("{} KiB a second", bytes >> 10)),
+            (*doubled > 0.0).then(|| format!("{:.0} % duplicated", doubled * 100.0)),
+            (!late.is_zero()).then(|| format!("{} ms delay", late.as_millis())),
+            (!scattered.is_zero()).then(|| format!("{} ms jitter", scattered.as_millis())),
+            bytes_per_second.map(|bytes| format!("{} KiB/s", bytes >> 10)),
         ];
-        let told: Vec<String> = told.into_iter().flatten().collect();
-        f.write_str(&if told.is_empty() { "sound".into() } else { told.join(", ") })
+        let parts: Vec<String> = parts.into_iter().flatten().collect();
+        f.write_str(&if parts.is_empty() { "healthy".into() } else { parts.join(", ") })
     }
 }
 
-/// A link in use.
+/// A link and the state of its queue.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LinkState {
     link: Link,
-    /// When all that was sent so far is through.
+    /// When the last queued datagram will have been transmitted.
     free_at: Instant,
 }
 
-/// After how long a datagram arrives, and, if it comes twice, arrives again.
+/// The delivery delays of a datagram and of its duplicate. `None` means no delivery.
 pub(crate) type Arrivals = [Option<Duration>; 2];
 
 impl LinkState {
-    /// Nothing is under way on it.
+    /// Creates a link with an empty queue.
     pub(crate) fn new(link: Link) -> LinkState {
         LinkState { link, free_at: Instant::now() }
     }
 
-    /// What becomes of a datagram of so many bytes that is sent now.
+    /// Decides whether and when a datagram of length `bytes`, sent at `now`, is delivered.
     pub(crate) fn send(&mut self, bytes: usize, now: Instant, random: &mut Random) -> Arrivals {
         let Link { loss: lost, duplication: doubled, delay: late, jitter: scattered, bytes_per_second } = self.link;
         if bytes > MAX_DATAGRAM_BYTES || random.chance(lost) {
@@ -94,25 +95,25 @@ impl LinkState {
 mod tests {
     use super::*;
 
-    /// What becomes of datagrams of 1,000 bytes, one every millisecond.
+    /// Sends `count` datagrams of 1,000 bytes, one per millisecond.
     fn sent(link: Link, count: u64) -> Vec<Arrivals> {
-        let (mut road, mut random, begun) = (LinkState::new(link), Random::from_seed(1), Instant::now());
-        (0..count).map(|at| road.send(1_000, begun + Duration::from_millis(at), &mut random)).collect()
+        let (mut link_state, mut random, begun) = (LinkState::new(link), Random::from_seed(1), Instant::now());
+        (0..count).map(|at| link_state.send(1_000, begun + Duration::from_millis(at), &mut random)).collect()
     }
 
     #[test]
-    fn each_fault_strikes_its_share() {
+    fn loss_and_duplication_match_their_probabilities() {
         let lost =
             sent(Link { loss: 0.1, ..Link::HEALTHY }, 1_000).iter().filter(|arrivals| arrivals[0].is_none()).count();
         let twice =
             sent(Link { duplication: 0.1, ..Link::HEALTHY }, 1_000).iter().filter(|all| all[1].is_some()).count();
-        assert!((50..200).contains(&lost) && (50..200).contains(&twice), "{lost} lost, {twice} twice");
+        assert!((50..200).contains(&lost) && (50..200).contains(&twice), "{lost} lost, {twice} duplicated");
         assert!(sent(Link::HEALTHY, 100).iter().all(|arrivals| *arrivals == [Some(Duration::ZERO), None]));
         assert!(sent(Link::CUT, 100).iter().all(|arrivals| *arrivals == [None; 2]));
     }
 
     #[test]
-    fn scattered_datagrams_overtake_one_another_and_late_ones_do_not() {
+    fn jitter_reorders_datagrams_but_delay_does_not() {
         let overtaken = |link| {
             let arrives =
                 |(at, arrivals): (usize, &Arrivals)| arrivals[0].map(|after| after.as_micros() + at as u128 * 1_000);
@@ -125,8 +126,8 @@ mod tests {
     }
 
     #[test]
-    fn a_limited_link_carries_so_much_holds_some_back_and_drops_the_rest() {
-        // 1,000,000 bytes come in a second, and half of them go through.
+    fn bandwidth_limit_queues_then_drops() {
+        // The load is 1,000,000 bytes per second, twice the limit.
         let all = sent(Link { bytes_per_second: Some(500_000), ..Link::HEALTHY }, 1_000);
         let arrived: Vec<Duration> = all.iter().filter_map(|arrivals| arrivals[0]).collect();
         assert!((500..=605).contains(&arrived.len()), "{}", arrived.len());
@@ -134,14 +135,14 @@ mod tests {
     }
 
     #[test]
-    fn a_link_is_told_in_words() {
-        assert_eq!((Link::HEALTHY.to_string(), Link::CUT.to_string()), ("sound".into(), "100 % lost".into()));
+    fn link_display_lists_its_faults() {
+        assert_eq!((Link::HEALTHY.to_string(), Link::CUT.to_string()), ("healthy".into(), "100 % lost".into()));
         let bad = Link { duplication: 0.02, bytes_per_second: Some(1 << 20), ..Link::HEALTHY };
-        assert_eq!(bad.to_string(), "2 % twice, 1024 KiB a second");
+        assert_eq!(bad.to_string(), "2 % duplicated, 1024 KiB/s");
     }
 
     #[test]
-    fn a_link_carries_no_more_at_once_than_ethernet() {
+    fn datagram_above_ethernet_mtu_is_dropped() {
         let sent = |bytes| LinkState::new(Link::HEALTHY).send(bytes, Instant::now(), &mut Random::from_seed(1))[0];
         assert_eq!((sent(1_472), sent(1_473)), (Some(Duration::ZERO), None));
     }

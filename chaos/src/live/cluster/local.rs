@@ -1,4 +1,4 @@
-//! A real cluster: processes of the shipped binary, in a directory of their own.
+//! A local cluster of `dunlin serve` processes in a temporary directory.
 
 use super::directory::{Keep, RunDirectory};
 use super::operator::Operator;
@@ -16,46 +16,48 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// N of every cluster with so many nodes; smaller ones hold everything on all.
+/// Replication factor. A cluster with fewer nodes stores every key on all of them.
 const REPLICAS: usize = 3;
 
-/// What a node on a small disk has: room for some hundred thousand records of the load.
+/// Size of the small disk: enough for a few hundred thousand generated records.
 const SMALL_DISK_MEBIBYTES: u32 = 256;
 
-/// Below this such a node refuses puts.
+/// A node on the small disk refuses puts when less than this is free.
 pub(crate) const SMALL_DISK_RESERVE_BYTES: u64 = 16 << 20;
 
-/// Tries at finding two UDP ports side by side. One in two succeeds on a busy machine.
+/// Attempts to find two adjacent free UDP ports. On a busy machine about half of them succeed.
 const PORT_ATTEMPTS: usize = 100;
 
-/// The cluster; its processes and, unless kept, its directory go with this value.
+/// A local cluster. Dropping it kills the nodes and removes the directory, unless that is kept.
 #[derive(Debug)]
 pub(crate) struct Cluster {
     pub(crate) nodes: Vec<NodeProcess>,
     pub(crate) replicas: usize,
-    /// What their datagrams go through, if the scenario disturbs links.
+    /// The proxy for traffic between nodes, if the scenario injects network faults.
     pub(crate) network: Option<Network>,
-    /// Where all nodes serve, those included that are still to join.
+    /// HTTP addresses of all nodes, including those that join later.
     http: Vec<SocketAddr>,
     binary: PathBuf,
-    /// A node's disk that can be filled up. It goes after the processes, which write.
+    /// The small file system of one node. Declared after `nodes` so that it is unmounted after they exit.
     pub(crate) small_disk: Option<SmallDisk>,
-    /// The last to go.
+    /// Declared last so that it is removed last.
     directory: RunDirectory,
 }
 
 impl Cluster {
-    /// Makes a cluster's files with `dunlin cluster init`, and room for so many more nodes; starts nothing. With
-    /// randomness for them its links can be disturbed.
+    /// Creates the files of a cluster with `dunlin cluster init`, without starting any node.
+    ///
+    /// Reserves HTTP ports for `more` nodes that join later. If `link_random` is set, traffic between nodes goes through
+    /// a [`Network`] that draws its faults from that generator.
     pub(crate) fn create(
         binary: &Path,
         (nodes, more): (usize, usize),
         keep: Keep,
-        disturbed: Option<Random>,
+        link_random: Option<Random>,
     ) -> Result<Cluster, String> {
         let replicas = REPLICAS.min(nodes);
         let directory = RunDirectory::create(keep)?;
-        // From here on the directory goes with the value, also if what follows fails.
+        // From here on, an early return drops `directory` and removes it.
         let http = free_tcp(nodes + more)?;
         let (nodes_to_be, binary) = (Vec::new(), binary.to_path_buf());
         let mut cluster =
@@ -63,8 +65,8 @@ impl Cluster {
         let home = cluster.home();
         let names: Vec<String> = (1..=nodes).map(|number| format!("node{number}")).collect();
         let peers = free_udp_pairs(nodes)?;
-        cluster.network = disturbed.map(|random| Network::start(&peers, random)).transpose()?;
-        let known = cluster.network.as_ref().map_or(&peers[..], Network::fronts);
+        cluster.network = link_random.map(|random| Network::start(&peers, random)).transpose()?;
+        let known = cluster.network.as_ref().map_or(&peers[..], Network::proxy_addresses);
         init_cluster(&cluster.binary, &home, &names, known, replicas)?;
         for ((name, http), peer) in names.iter().zip(&cluster.http).zip(&peers) {
             let mut node = NodeProcess::new(name, *http, &cluster.binary, home.join(name));
@@ -82,9 +84,9 @@ impl Cluster {
         self.nodes.iter_mut().try_for_each(NodeProcess::start)
     }
 
-    /// Starts one more node, with a ticket.
+    /// Starts an additional node that joins with `ticket`.
     pub(crate) fn add(&mut self, name: &str, ticket: String) -> Result<(), String> {
-        let http = self.http.get(self.nodes.len()).copied().ok_or("no room was made for one more node")?;
+        let http = self.http.get(self.nodes.len()).copied().ok_or("no HTTP port is reserved for another node")?;
         let peer = free_udp_pairs(1)?.pop().ok_or("no free UDP port")?;
         let directory = self.home().join(name);
         DirBuilder::new()
@@ -97,7 +99,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Gives a node that was never started a small disk of its own.
+    /// Moves the data directory of a node that has not started yet to a small file system.
     pub(crate) fn use_small_disk(&mut self, node: usize) -> Result<(), RunError> {
         let disk = SmallDisk::mount(&self.directory.path().join("disk"), SMALL_DISK_MEBIBYTES)?;
         let node = &mut self.nodes[node];
@@ -108,14 +110,17 @@ impl Cluster {
         Ok(())
     }
 
-    /// What its tokens are made with, as its operator can read it.
+    /// Reads the secret that signs the cluster's context tokens.
     pub(crate) fn secret(&self) -> Result<TokenSecret, String> {
         let path = self.home().join("node1/secret");
         let bytes = std::fs::read(&path).map_err(|error| format!("{}: {error}", path.display()))?;
-        bytes.try_into().map(TokenSecret::new).map_err(|_| format!("{}: no secret of 32 bytes", path.display()))
+        bytes
+            .try_into()
+            .map(TokenSecret::new)
+            .map_err(|_| format!("{}: the secret is not 32 bytes long", path.display()))
     }
 
-    /// Who may change the cluster.
+    /// Returns a runner for the admin commands of this cluster.
     pub(crate) fn operator(&self) -> Operator {
         Operator::new(&self.binary, self.home())
     }
@@ -124,43 +129,43 @@ impl Cluster {
         self.directory.path().join("cluster")
     }
 
-    /// SIGKILL to these, at once; returns when they are gone.
+    /// Sends SIGKILL to all of `nodes`, then waits for them to exit.
     pub(crate) fn kill(&mut self, nodes: &[usize]) -> Result<(), String> {
         nodes.iter().try_for_each(|node| self.nodes[*node].kill())?;
         nodes.iter().try_for_each(|node| self.nodes[*node].reap())
     }
 
-    /// Nodes that ended by themselves since the last look, and how.
+    /// Returns a message for each node that has exited unexpectedly since the last call.
     pub(crate) fn unexpected_exits(&mut self) -> Vec<String> {
         self.nodes.iter_mut().filter_map(NodeProcess::unexpected_exit).collect()
     }
 
-    /// A client of all nodes, those included that are still to join.
+    /// Returns a client for all nodes, including those that join later.
     pub(crate) fn client(&self) -> Result<Client, String> {
         Client::new(self.http.iter().map(|http| format!("http://{http}"))).map_err(|error| error.to_string())
     }
 
-    /// Everything of the run: the nodes' directories, their logs, the history.
+    /// Returns the directory with the nodes' data and logs and the request history.
     pub(crate) fn directory(&self) -> &Path {
         self.directory.path()
     }
 
-    /// Leaves the directory behind.
+    /// Keeps the directory after the run.
     pub(crate) fn keep(&mut self) {
         self.directory.keep();
     }
 }
 
-/// The binary to test: the one named, or the one built into the same directory as this program.
+/// Returns the binary to test: `named` if given, otherwise the `dunlin` next to this executable.
 pub(crate) fn find_binary(named: Option<&Path>) -> Result<PathBuf, String> {
-    let own = std::env::current_exe().map_err(|error| format!("where is this program? {error}"))?;
+    let own = std::env::current_exe().map_err(|error| format!("cannot locate this executable: {error}"))?;
     let beside = own.parent().unwrap_or(Path::new(".")).join("dunlin");
     let binary = named.map_or(beside, Path::to_path_buf);
     if binary.is_file() {
         return binary.canonicalize().map_err(|error| format!("{}: {error}", binary.display()));
     }
     let release = if cfg!(debug_assertions) { "" } else { " --release" };
-    Err(format!("there is no {}; build it with: cargo build{release} --bin dunlin", binary.display()))
+    Err(format!("{} does not exist; build it with: cargo build{release} --bin dunlin", binary.display()))
 }
 
 pub(crate) fn init_cluster(
@@ -177,16 +182,20 @@ pub(crate) fn init_cluster(
         .stdin(Stdio::null())
         .output()
         .map_err(|error| format!("{}: {error}", binary.display()))?;
-    let said = String::from_utf8_lossy(&output.stderr);
-    if output.status.success() { Ok(()) } else { Err(format!("dunlin cluster init ({}): {said}", output.status)) }
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    if output.status.success() {
+        Ok(())
+    } else {
+        Err(format!("dunlin cluster init failed ({}): {stderr}", output.status))
+    }
 }
 
-/// For the next minute the kernel picks them for nobody else.
+/// Returns free TCP addresses. The kernel does not assign them to another socket for the next minute.
 pub(crate) fn free_tcp(count: usize) -> Result<Vec<SocketAddr>, String> {
     (0..count).map(|_| ReservedPort::at(0).map(|port| port.address()).map_err(|error| no_port(&error))).collect()
 }
 
-/// Ports whose successor is free as well: membership takes it.
+/// Returns free UDP addresses whose next port, used for membership, is also free.
 pub(crate) fn free_udp_pairs(count: usize) -> Result<Vec<SocketAddr>, String> {
     let mut held = Vec::new();
     let mut chosen = Vec::new();
@@ -202,7 +211,7 @@ pub(crate) fn free_udp_pairs(count: usize) -> Result<Vec<SocketAddr>, String> {
             chosen.push(address);
         }
     }
-    if chosen.len() == count { Ok(chosen) } else { Err("no two free UDP ports side by side on 127.0.0.1".into()) }
+    if chosen.len() == count { Ok(chosen) } else { Err("cannot find two adjacent free UDP ports on 127.0.0.1".into()) }
 }
 
 fn no_port(error: &std::io::Error) -> String {
@@ -215,7 +224,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn every_node_gets_ports_of_its_own() {
+    fn allocated_ports_are_distinct() {
         let peers: Vec<u16> = free_udp_pairs(5).unwrap().iter().map(SocketAddr::port).collect();
         let taken: BTreeSet<u16> = peers.iter().flat_map(|port| [*port, port + 1]).collect();
         assert_eq!(taken.len(), 10);
@@ -223,13 +232,13 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_binary_is_told_with_the_command_that_builds_it() {
+    fn missing_binary_error_includes_build_command() {
         let error = find_binary(Some(Path::new("/nowhere/dunlin"))).unwrap_err();
         assert!(error.contains("cargo build") && error.contains("--bin dunlin"), "{error}");
     }
 
     #[test]
-    fn a_cluster_that_cannot_be_made_leaves_nothing_behind() {
+    fn failed_creation_removes_directory() {
         let before = ours();
         assert!(Cluster::create(Path::new("/bin/false"), (3, 0), Keep::Nothing, None).is_err());
         assert_eq!(ours(), before);

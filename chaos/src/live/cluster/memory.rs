@@ -1,4 +1,4 @@
-//! How much memory nodes have, by what the system says of their processes.
+//! Tracks the resident memory of node processes and computes its documented upper bound.
 
 use procfs::process::Process;
 use serde::Serialize;
@@ -7,58 +7,57 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// Between two looks. The system keeps the most there ever was, so that nothing between them is missed but what a process has
-/// taken just before its end.
+/// The kernel records the peak, so polling misses only growth just before a process exits.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// What a node may have that holds nothing: the figure that issue 4 sets.
+/// Memory allowed for a node without data.
 const BASELINE_BYTES: u64 = 64 << 20;
 
-/// `storage.cache_bytes`, which no scenario changes.
+/// The default of `storage.cache_bytes`. No scenario changes it.
 const CACHE_BYTES: u64 = 24 << 20;
 
-/// What a key may take after a load (docs/operations.md).
+/// Memory allowed per key (see docs/guide/operations.md).
 const KEY_BYTES: u64 = 90;
 
-/// `limits.max_held_body_bytes`: values on their way, of all clients together.
+/// The default of `limits.max_held_body_bytes`, which bounds the bodies of all requests in flight.
 const MAX_BODY_BYTES: u64 = 256 << 20;
 
-/// Are there so many clients that their values count?
+/// How much memory the request bodies of a scenario may take.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum BodyMemory {
-    /// A few hundred clients with values of some hundred bytes: no.
+    /// A few hundred clients with small values.
     Negligible,
-    /// Thousands.
+    /// Thousands of clients, which may reach `limits.max_held_body_bytes`.
     AtLimit,
 }
 
 impl BodyMemory {
-    /// What docs/operations.md says a node with so many keys has at most.
+    /// Returns the documented upper bound on the memory of a node that stores `keys` keys.
     pub(crate) fn allowed_bytes(self, keys: u64) -> u64 {
         let bodies = if self == BodyMemory::AtLimit { MAX_BODY_BYTES } else { 0 };
         BASELINE_BYTES + CACHE_BYTES + KEY_BYTES * keys + bodies
     }
 }
 
-/// All nodes' memory.
+/// The memory usage of all nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct MemoryReport {
-    /// By what is documented.
+    /// The documented upper bound for one node.
     pub(crate) allowed_bytes: u64,
-    /// By name; none of a cluster that exists.
+    /// Usage by node name. Empty for an external cluster.
     pub(crate) nodes: BTreeMap<String, Usage>,
 }
 
-/// Resident memory of a node, over all its processes.
+/// Resident memory of a node, across restarts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Usage {
-    /// At any time.
+    /// The peak.
     pub(crate) most_bytes: u64,
-    /// At the last look.
+    /// The value at the last poll.
     pub(crate) last_bytes: u64,
 }
 
-/// Looks at a node's process as long as there is one.
+/// Polls the memory usage of a node's current process.
 #[derive(Debug, Default)]
 pub(crate) struct MemoryMonitor {
     usage: Arc<Mutex<Usage>>,
@@ -66,7 +65,7 @@ pub(crate) struct MemoryMonitor {
 }
 
 impl MemoryMonitor {
-    /// The node has a new process.
+    /// Switches to a new process of the node.
     pub(crate) fn follow(&mut self, process: u32) {
         self.task = JoinSet::new();
         let usage = Arc::clone(&self.usage);
@@ -81,14 +80,14 @@ impl MemoryMonitor {
         });
     }
 
-    /// What was seen so far; nothing but zeros if the system does not tell.
+    /// Returns the usage observed so far, or zeros if `/proc` is unavailable.
     pub(crate) fn usage(&self) -> Usage {
         *self.usage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Usage {
-    /// By the system's account of a process; none if it has ended and has no memory any more.
+    /// Reads the usage of a process from `/proc`. Returns `None` if the process has exited.
     fn of(process: u32) -> Option<Usage> {
         let status = Process::new(process.cast_signed()).and_then(|process| process.status()).ok()?;
         Some(Usage { most_bytes: status.vmhwm? << 10, last_bytes: status.vmrss? << 10 })
@@ -113,7 +112,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_process_is_followed_and_the_most_is_remembered() {
+    async fn monitor_polls_process_and_keeps_peak() {
         let mut watch = MemoryMonitor::default();
         watch.usage.lock().unwrap().most_bytes = u64::MAX;
         watch.follow(std::process::id());

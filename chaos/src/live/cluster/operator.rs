@@ -1,36 +1,36 @@
-//! An operator: the program's own commands, each a process that ends.
+//! Runs the admin commands of the `dunlin` binary as child processes.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use tokio::process::Command;
 
-/// Runs `dunlin cluster ...` against a node.
+/// Runs `dunlin cluster` and `dunlin certs` commands for one cluster.
 #[derive(Debug, Clone)]
 pub(crate) struct Operator {
     binary: PathBuf,
-    /// What `cluster init` made.
+    /// The directory created by `dunlin cluster init`.
     home: PathBuf,
 }
 
 impl Operator {
-    /// With this program and this directory of the cluster's authority.
+    /// Creates a runner for `binary`. `home` contains the cluster's certificate authority.
     pub(crate) fn new(binary: &Path, home: PathBuf) -> Operator {
         Operator { binary: binary.into(), home }
     }
 
-    /// `dunlin cluster <words> --url <url>`
+    /// Runs `dunlin cluster <words> --url <url>`.
     pub(crate) async fn cluster_command(&self, url: &str, words: &[&str]) -> Result<(), String> {
         self.run(Command::new(&self.binary).arg("cluster").args(words).args(["--url", url])).await.map(|_| ())
     }
 
-    /// A new certificate for a node of this name, in place of the one it has.
+    /// Replaces the certificate of the node `name` with a new one.
     pub(crate) async fn renew_certificate(&self, name: &str) -> Result<(), String> {
         let mut command = Command::new(&self.binary);
         command.args(["certs", "issue", "--node", name, "--dir"]).arg(&self.home);
         self.run(&mut command).await.map(|_| ())
     }
 
-    /// A ticket for a node of this name.
+    /// Returns a join ticket for a new node called `name`.
     pub(crate) async fn invite(&self, name: &str) -> Result<String, String> {
         let mut command = Command::new(&self.binary);
         command.args(["cluster", "invite", "--name", name, "--dir"]).arg(&self.home);
@@ -44,7 +44,7 @@ impl Operator {
             return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
         }
         let words = command.as_std().get_args().map(|word| word.to_string_lossy().into_owned()).collect::<Vec<_>>();
-        let said = String::from_utf8_lossy(&output.stderr);
-        Err(format!("dunlin {} ({}): {}", words.join(" "), output.status, said.trim()))
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        Err(format!("dunlin {} ({}): {}", words.join(" "), output.status, stderr.trim()))
     }
 }

@@ -1,4 +1,4 @@
-//! What nodes tell of themselves over HTTP.
+//! Queries the status endpoints of nodes over HTTP.
 
 use dunlin::client::{Client, Method, ReadResult, Request, key_path};
 use serde::de::DeserializeOwned;
@@ -6,14 +6,14 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long a node may take to tell: it looks at memory only.
+/// Status endpoints read only memory, so a short timeout is enough.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Asks nodes about themselves, on connections apart from the load's.
+/// A client for status queries, with connections separate from those of the load.
 #[derive(Debug)]
 pub(crate) struct Probe(Client);
 
-/// What matters here of `GET /cluster`.
+/// The fields of `GET /cluster` that the harness uses.
 #[derive(Debug, Deserialize)]
 pub(crate) struct ClusterView {
     members: Vec<MemberView>,
@@ -37,14 +37,14 @@ struct TransferView {
     bytes: u64,
 }
 
-/// What copies are made of.
+/// Amount of data sent in partition transfers.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
 pub(crate) struct Transferred {
     pub(crate) objects: u64,
     pub(crate) bytes: u64,
 }
 
-/// One partition at one replica, of `GET /cluster/partitions`.
+/// The state of one partition on one replica, from `GET /cluster/partitions`.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub(crate) struct ReplicaSummary {
     pub(crate) partition: u32,
@@ -64,7 +64,7 @@ struct RingView {
     partitions: Vec<RowView>,
 }
 
-/// What matters here of `GET /cluster/ring/<key>`.
+/// The fields of `GET /cluster/ring/<key>` that the harness uses.
 #[derive(Debug, Deserialize)]
 struct KeyView {
     primaries: Vec<NameView>,
@@ -75,22 +75,22 @@ struct NameView {
     name: String,
 }
 
-/// What matters here of `GET /admin/layout`.
+/// The fields of `GET /admin/layout` that the harness uses.
 #[derive(Debug, Deserialize)]
 pub(crate) struct LayoutsView {
-    /// Versions written to.
+    /// The layout versions that receive writes.
     pub(crate) live: Vec<u64>,
-    /// The version read by.
+    /// The layout version that serves reads.
     pub(crate) reading: u64,
 }
 
-/// What matters here of `GET /admin/layout/plan`.
+/// The fields of `GET /admin/layout/plan` that the harness uses.
 #[derive(Debug, Deserialize)]
 pub(crate) struct PlanView {
     version: StepView,
     pub(crate) partitions: u64,
     copies: StepView,
-    /// Copies that move.
+    /// Number of partition replicas that move.
     pub(crate) moves: u64,
 }
 
@@ -100,12 +100,12 @@ struct StepView {
 }
 
 impl PlanView {
-    /// The version that is to come.
+    /// Returns the version of the planned layout.
     pub(crate) fn version(&self) -> u64 {
         self.version.after
     }
 
-    /// All copies there will be.
+    /// Returns the total number of partition replicas in the planned layout.
     pub(crate) fn copies(&self) -> u64 {
         self.partitions * self.copies.after
     }
@@ -118,17 +118,17 @@ struct RowView {
 }
 
 impl ClusterView {
-    /// Members this node believes to be alive.
+    /// Returns the number of members that the node reports as alive.
     pub(crate) fn alive(&self) -> usize {
         self.members.iter().filter(|member| member.state == "alive").count()
     }
 
-    /// Hints it holds, for whomever.
+    /// Returns the number of hints that the node holds for all targets.
     pub(crate) fn hints(&self) -> u64 {
         self.hints.iter().map(|hints| hints.count).sum()
     }
 
-    /// Objects and bytes that came for partitions that are copied to it, since it was started.
+    /// Returns the objects and bytes that the node has received in partition transfers since it started.
     pub(crate) fn transferred(&self) -> Transferred {
         let sum = |of: fn(&TransferView) -> u64| self.transfers.iter().map(of).sum();
         Transferred { objects: sum(|of| of.objects), bytes: sum(|of| of.bytes) }
@@ -136,78 +136,78 @@ impl ClusterView {
 }
 
 impl Probe {
-    /// Asks the nodes of this client.
+    /// Creates a probe for the nodes of `client`.
     pub(crate) fn new(client: Client) -> Probe {
         Probe(client.with_timeout(PROBE_TIMEOUT))
     }
 
-    /// Does the node want clients? If not, why.
+    /// Queries `/readyz`. The error contains the reasons why the node is not ready.
     pub(crate) async fn ready(&self, node: usize) -> Result<(), String> {
-        let answer = self.0.send(Request::raw(Method::GET, "/readyz").at(node)).await;
-        let answer = answer.map_err(|error| error.to_string())?;
-        let reasons = String::from_utf8_lossy(&answer.body).trim().to_owned();
-        if answer.status == 200 { Ok(()) } else { Err(format!("{} {reasons}", answer.status)) }
+        let response = self.0.send(Request::raw(Method::GET, "/readyz").at(node)).await;
+        let response = response.map_err(|error| error.to_string())?;
+        let reasons = String::from_utf8_lossy(&response.body).trim().to_owned();
+        if response.status == 200 { Ok(()) } else { Err(format!("{} {reasons}", response.status)) }
     }
 
-    /// The cluster in the eyes of the node.
+    /// Returns the node's view of the cluster.
     pub(crate) async fn cluster(&self, node: usize) -> Result<ClusterView, String> {
         self.json(node, "/cluster").await
     }
 
-    /// What the node holds.
+    /// Returns the state of each partition on the node.
     pub(crate) async fn partitions(&self, node: usize) -> Result<Vec<ReplicaSummary>, String> {
         Ok(self.json::<PartitionsView>(node, "/cluster/partitions").await?.partitions)
     }
 
-    /// The primaries of each partition, by name.
+    /// Returns the names of each partition's primaries.
     pub(crate) async fn ring(&self, node: usize) -> Result<BTreeMap<u32, Vec<String>>, String> {
         let ring: RingView = self.json(node, "/cluster/ring").await?;
         Ok(ring.partitions.into_iter().map(|row| (row.partition, row.primaries)).collect())
     }
 
-    /// The primaries of a key, by name.
+    /// Returns the names of a key's primaries.
     pub(crate) async fn primaries(&self, key: &[u8]) -> Result<Vec<String>, String> {
         let path = key_path(key).replacen("/kv/", "/cluster/ring/", 1);
         let view: KeyView = self.json(0, &path).await?;
         Ok(view.primaries.into_iter().map(|primary| primary.name).collect())
     }
 
-    /// The layouts that the node goes by.
+    /// Returns the layout versions that the node uses.
     pub(crate) async fn layouts(&self, node: usize) -> Result<LayoutsView, String> {
         self.json(node, "/admin/layout").await
     }
 
-    /// What would become of what is staged at the node.
+    /// Returns the plan for the layout changes staged on the node.
     pub(crate) async fn plan(&self, node: usize) -> Result<PlanView, String> {
         self.json(node, "/admin/layout/plan").await
     }
 
-    /// What the node counts under a name without labels; 0 if it does not.
+    /// Returns the value of the metric `name`, which includes any labels, or 0 if the node does not report it.
     pub(crate) async fn metric(&self, node: usize, name: &str) -> Result<u64, String> {
-        let answer = self.0.send(Request::raw(Method::GET, "/metrics").at(node)).await;
-        let answer = answer.map_err(|error| error.to_string())?;
-        let text = String::from_utf8_lossy(&answer.body);
+        let response = self.0.send(Request::raw(Method::GET, "/metrics").at(node)).await;
+        let response = response.map_err(|error| error.to_string())?;
+        let text = String::from_utf8_lossy(&response.body);
         let value = text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok());
         Ok(value.unwrap_or(0))
     }
 
-    /// How many values the node shows of a key, by what all replicas say.
+    /// Reads a key from all replicas through `node` and returns the number of siblings.
     pub(crate) async fn siblings(&self, node: usize, key: &[u8]) -> Result<usize, String> {
         let request = Request::get(key).query("r", "all").query("sloppy", "false").at(node);
-        let answer = self.0.send(request).await.map_err(|error| error.to_string())?;
-        if !matches!(answer.status.as_u16(), 200 | 404 | 409) {
-            return Err(format!("a read of all replicas: {}", answer.status));
+        let response = self.0.send(request).await.map_err(|error| error.to_string())?;
+        if !matches!(response.status.as_u16(), 200 | 404 | 409) {
+            return Err(format!("a read with r=all failed: {}", response.status));
         }
-        let reading = ReadResult::parse(&answer)?;
+        let reading = ReadResult::parse(&response)?;
         Ok(reading.siblings.len() + reading.omitted)
     }
 
     async fn json<T: DeserializeOwned>(&self, node: usize, path: &str) -> Result<T, String> {
-        let answer = self.0.send(Request::raw(Method::GET, path).at(node)).await;
-        let answer = answer.map_err(|error| error.to_string())?;
-        if answer.status != 200 {
-            return Err(format!("{path}: {}", answer.status));
+        let response = self.0.send(Request::raw(Method::GET, path).at(node)).await;
+        let response = response.map_err(|error| error.to_string())?;
+        if response.status != 200 {
+            return Err(format!("{path}: {}", response.status));
         }
-        serde_json::from_slice(&answer.body).map_err(|error| format!("{path}: {error}"))
+        serde_json::from_slice(&response.body).map_err(|error| format!("{path}: {error}"))
     }
 }

@@ -1,4 +1,4 @@
-//! One node's process.
+//! Starts, signals and observes the process of one node.
 
 use super::clock::WrongClock;
 use super::memory::{MemoryMonitor, Usage};
@@ -13,19 +13,18 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-/// Lines of a node's log that are shown when it ends by itself.
+/// Number of log lines shown when a node exits unexpectedly.
 const LOG_TAIL_LINES: usize = 10;
 
-/// SIGKILL's number: a process that ended by it while we meant to kill it was killed by us.
+/// The signal number of SIGKILL.
 const SIGKILL: i32 = 9;
 
-/// How long a node may take to end when it is asked to: it says two to three seconds.
+/// Time allowed for a node to exit. A graceful shutdown normally takes two to three seconds.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Between two looks whether it has.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// A node: its files, and its process while there is one.
+/// A node's files and its current process, if any. Dropping it kills the process.
 #[derive(Debug)]
 pub(crate) struct NodeProcess {
     pub(crate) name: String,
@@ -33,25 +32,25 @@ pub(crate) struct NodeProcess {
     binary: PathBuf,
     directory: PathBuf,
     join_mode: JoinMode,
-    /// Settings of this run, as variables.
+    /// Settings passed to the node as environment variables.
     environment: Vec<(&'static str, String)>,
-    /// What it takes for the time; none: the machine's.
+    /// The node's clock fault. `None` means the system clock.
     clock: Option<WrongClock>,
     child: Option<Child>,
     memory: MemoryMonitor,
 }
 
-/// How it comes to be one of the cluster.
+/// How the node becomes a member of the cluster.
 #[derive(Debug)]
 enum JoinMode {
-    /// `cluster init` made its files.
+    /// `dunlin cluster init` created its configuration.
     Configured,
-    /// With a ticket, at this peer address.
+    /// It joins with a ticket and listens on the address `peer`.
     Invited { ticket: String, peer: SocketAddr },
 }
 
 impl NodeProcess {
-    /// A node whose files are in `directory`; not started yet.
+    /// Describes a node whose files are in `directory`, without starting it.
     pub(crate) fn new(name: &str, http: SocketAddr, binary: &Path, directory: PathBuf) -> NodeProcess {
         NodeProcess {
             name: name.into(),
@@ -66,62 +65,61 @@ impl NodeProcess {
         }
     }
 
-    /// A node with an empty directory that joins with this ticket.
+    /// Makes the node join with `ticket` on its first start.
     pub(crate) fn invited(mut self, ticket: String, peer: SocketAddr) -> NodeProcess {
         self.join_mode = JoinMode::Invited { ticket, peer };
         self
     }
 
-    /// Sets a setting by its variable, from the next start on.
+    /// Sets an environment variable, effective from the next start.
     pub(crate) fn set(&mut self, variable: &'static str, value: &str) {
         self.environment.push((variable, value.into()));
     }
 
-    /// Has it go by a wrong clock from the next start on.
+    /// Gives the node a faulty wall clock, effective from the next start.
     pub(crate) fn set_clock(&mut self, clock: WrongClock) {
         self.clock = Some(clock);
     }
 
-    /// Its memory so far.
+    /// Returns the memory usage observed so far.
     pub(crate) fn memory(&self) -> Usage {
         self.memory.usage()
     }
 
-    /// Its process, if there is one.
+    /// Returns the process id. Fails if the node is not running.
     pub(crate) fn pid(&self) -> Result<Pid, String> {
         let pid = self.child.as_ref().and_then(|child| Pid::from_raw(child.id().cast_signed()));
         pid.ok_or_else(|| format!("{} is not running", self.name))
     }
 
-    /// Where its data are.
     pub(crate) fn data_dir(&self) -> PathBuf {
         self.directory.join("data")
     }
 
-    /// Starts it. It ends when this process does, however that comes about: it watches its standard input.
+    /// Starts the node. It exits when its standard input closes, so it never outlives the harness.
     pub(crate) fn start(&mut self) -> Result<(), String> {
         let log = self.log();
-        let told = |error: std::io::Error| format!("cannot start {}: {error}", self.name);
-        let log = OpenOptions::new().create(true).append(true).open(log).map_err(told)?;
+        let to_message = |error: std::io::Error| format!("cannot start {}: {error}", self.name);
+        let log = OpenOptions::new().create(true).append(true).open(log).map_err(to_message)?;
         let child = self
             .program()
-            .map_err(told)?
+            .map_err(to_message)?
             .args(["serve", "--exit-with-parent", "--node-http-address", &self.http.to_string()])
             .args(self.join_arguments())
             .envs(self.environment.iter().map(|(variable, value)| (variable, value)))
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
             .stderr(log)
-            // Ctrl-C in a terminal is for the harness alone.
+            // A separate process group keeps Ctrl-C in the terminal from reaching the node.
             .process_group(0)
             .spawn()
-            .map_err(told)?;
+            .map_err(to_message)?;
         self.memory.follow(child.id());
         self.child = Some(child);
         Ok(())
     }
 
-    /// The program under test, or this one in its place if the clock is to be wrong.
+    /// Returns the command for the binary under test, or for this executable if the node has a clock fault.
     fn program(&self) -> std::io::Result<Command> {
         let Some(clock) = self.clock.as_ref().and_then(ValueEnum::to_possible_value) else {
             return Ok(Command::new(&self.binary));
@@ -131,46 +129,46 @@ impl NodeProcess {
         Ok(command)
     }
 
-    /// Starts it again if it is not running.
+    /// Starts the node unless it is running.
     pub(crate) fn start_if_stopped(&mut self) -> Result<(), String> {
         if self.child.is_some() { Ok(()) } else { self.start() }
     }
 
-    /// Sends SIGKILL, without waiting for the end: several can be killed at once.
+    /// Sends SIGKILL without waiting, so that several nodes can be killed at the same moment.
     pub(crate) fn kill(&mut self) -> Result<(), String> {
         let Some(child) = &mut self.child else { return Ok(()) };
         child.kill().map_err(|error| format!("cannot kill {}: {error}", self.name))
     }
 
-    /// Waits for the end of a process that was killed. An error if it had ended otherwise before.
+    /// Waits for a killed process to exit. Fails if it had already exited for another reason.
     pub(crate) fn reap(&mut self) -> Result<(), String> {
         let Some(mut child) = self.child.take() else { return Ok(()) };
         let status = child.wait().map_err(|error| format!("{}: {error}", self.name))?;
         if status.signal() == Some(SIGKILL) { Ok(()) } else { Err(self.exit_message(&status.to_string())) }
     }
 
-    /// Is there a process, paused or not?
+    /// Returns whether the node has a process, running or paused.
     pub(crate) fn is_running(&self) -> bool {
         self.child.is_some()
     }
 
-    /// Stops the process in its tracks (SIGSTOP).
+    /// Pauses the process with SIGSTOP.
     pub(crate) fn pause(&self) -> Result<(), String> {
         self.signal(Signal::STOP)
     }
 
-    /// Lets it go on (SIGCONT).
+    /// Resumes the process with SIGCONT.
     pub(crate) fn resume(&self) -> Result<(), String> {
         self.signal(Signal::CONT)
     }
 
-    /// Asks it to end (SIGTERM), and waits until it has. An error if it does not end well.
+    /// Sends SIGTERM and waits for the process to exit. Fails unless the exit status is 0.
     pub(crate) async fn stop(&mut self) -> Result<(), String> {
         self.signal(Signal::TERM)?;
         self.wait_for_exit(0).await
     }
 
-    /// Waits until it has ended, which it is about to do by itself. An error if it does not, or ends with another status.
+    /// Waits for the process to exit. Fails on timeout or if the exit status is not `expected`.
     pub(crate) async fn wait_for_exit(&mut self, expected: i32) -> Result<(), String> {
         let begun = Instant::now();
         while begun.elapsed() < STOP_TIMEOUT {
@@ -182,7 +180,7 @@ impl NodeProcess {
             }
             sleep(POLL_INTERVAL).await;
         }
-        Err(format!("{} did not end within {} s", self.name, STOP_TIMEOUT.as_secs()))
+        Err(format!("{} did not exit within {} s", self.name, STOP_TIMEOUT.as_secs()))
     }
 
     fn signal(&self, signal: Signal) -> Result<(), String> {
@@ -190,21 +188,21 @@ impl NodeProcess {
         kill_process(pid, signal).map_err(|error| format!("cannot signal {}: {error}", self.name))
     }
 
-    /// Says how the process ended, if it did although nobody killed it.
+    /// Returns the exit status and the end of the log if the process has exited unexpectedly.
     pub(crate) fn unexpected_exit(&mut self) -> Option<String> {
         let status = self.child.as_mut()?.try_wait().ok().flatten()?;
         self.child = None;
         Some(self.exit_message(&status.to_string()))
     }
 
-    /// What its log says of panics.
+    /// Returns the panic messages in the node's log.
     pub(crate) fn panics(&self) -> Vec<String> {
         let log = std::fs::read_to_string(self.log()).unwrap_or_default();
         let panics = log.lines().filter(|line| line.contains("panicked at"));
         panics.map(|line| format!("{}: {line}", self.name)).collect()
     }
 
-    /// Where clients reach it.
+    /// Returns the base URL of the node's HTTP API.
     pub(crate) fn url(&self) -> String {
         format!("http://{}", self.http)
     }
@@ -231,14 +229,14 @@ impl NodeProcess {
         let log = std::fs::read_to_string(self.log()).unwrap_or_default();
         let lines: Vec<&str> = log.lines().collect();
         let last = lines[lines.len().saturating_sub(LOG_TAIL_LINES)..].join("\n");
-        format!("{} ended by itself ({status}); its last words:\n{last}", self.name)
+        format!("{} exited unexpectedly ({status}); its log ends with:\n{last}", self.name)
     }
 }
 
 impl Drop for NodeProcess {
     fn drop(&mut self) {
         if let Some(mut child) = self.child.take() {
-            // It may have ended this instant, and nobody is left to hear of a failure.
+            // Errors are ignored because the process may have exited already.
             let _ = child.kill();
             let _ = child.wait();
         }

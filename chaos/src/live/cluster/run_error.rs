@@ -1,16 +1,16 @@
-//! Why there is no verdict.
+//! The error of a run that ends without a verdict.
 
 use std::process::ExitCode;
 
-/// Exit status of a run that could not be made here: it proves nothing, and must not pass for one that held.
+/// Exit status of a skipped run, as in Automake. It is nonzero so that a skipped run is not mistaken for a pass.
 const SKIPPED: u8 = 77;
 
-/// Why a run gives no answer.
+/// The reason why a run produced no verdict.
 #[derive(Debug)]
 pub(crate) enum RunError {
-    /// It cannot be done on this machine.
+    /// The machine lacks a prerequisite, or the run was too short to be meaningful.
     Skipped(String),
-    /// It went wrong.
+    /// The run failed with this error.
     Failed(String),
 }
 
@@ -21,7 +21,7 @@ impl From<String> for RunError {
 }
 
 impl RunError {
-    /// Says why, and how the program ends.
+    /// Prints the error and returns the exit status for it.
     pub(crate) fn report(&self) -> ExitCode {
         match self {
             RunError::Failed(error) => {

@@ -1,4 +1,4 @@
-//! A small file system in memory that another program can fill up. For root only.
+//! A small tmpfs file system that can be filled with a ballast file. Mounting it requires root.
 
 use super::run_error::RunError;
 use std::io::{ErrorKind, Write};
@@ -6,15 +6,15 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// Written at once by the other program.
+/// Size of each write to the ballast file.
 const BLOCK_BYTES: usize = 64 << 10;
 
-/// The file system; it goes with this value.
+/// A mounted file system. Dropping it unmounts it.
 #[derive(Debug)]
 pub(crate) struct SmallDisk(PathBuf);
 
 impl SmallDisk {
-    /// Mounts so many MiB at a new directory.
+    /// Creates the directory `at` and mounts a file system of the given size on it.
     pub(crate) fn mount(at: &Path, mebibytes: u32) -> Result<SmallDisk, RunError> {
         std::fs::create_dir(at).map_err(|error| format!("{}: {error}", at.display()))?;
         let mounted = Command::new("mount")
@@ -32,28 +32,28 @@ impl SmallDisk {
         }
     }
 
-    /// Where it is mounted.
+    /// Returns the mount point.
     pub(crate) fn path(&self) -> &Path {
         &self.0
     }
 
-    /// The other program takes so many bytes more, or as many as there are; how many.
+    /// Appends about `most` bytes to the ballast file, or fewer if the disk fills up. Returns the number written.
     pub(crate) fn fill(&self, most: usize) -> Result<usize, String> {
-        let told = |error: std::io::Error| format!("{}: {error}", self.ballast().display());
-        let mut file = std::fs::File::options().create(true).append(true).open(self.ballast()).map_err(told)?;
+        let to_message = |error: std::io::Error| format!("{}: {error}", self.ballast().display());
+        let mut file = std::fs::File::options().create(true).append(true).open(self.ballast()).map_err(to_message)?;
         let (block, mut written) = (vec![b'b'; BLOCK_BYTES], 0);
         while written < most {
             match file.write(&block) {
                 Ok(0) => break,
                 Ok(bytes) => written += bytes,
                 Err(error) if error.kind() == ErrorKind::StorageFull => break,
-                Err(error) => return Err(told(error)),
+                Err(error) => return Err(to_message(error)),
             }
         }
         Ok(written)
     }
 
-    /// It gives everything back.
+    /// Deletes the ballast file.
     pub(crate) fn free(&self) -> Result<(), String> {
         std::fs::remove_file(self.ballast()).map_err(|error| format!("{}: {error}", self.ballast().display()))
     }
@@ -65,7 +65,7 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // In a group of its own: a second Ctrl-C must not reach it.
+        // A separate process group keeps a second Ctrl-C from interrupting `umount`.
         if !Command::new("umount").arg(&self.0).process_group(0).status().is_ok_and(|status| status.success()) {
             eprintln!("chaos: cannot unmount {}", self.0.display());
         }

@@ -1,4 +1,4 @@
-//! `chaos live`: the command line.
+//! The flags of `chaos options`.
 
 use super::scenario::Scenario;
 use crate::live::cluster::directory::Keep;
@@ -11,79 +11,80 @@ use dunlin::client::Client;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Records that are made unless told otherwise. Beside so many, registers are deleted twice as often as a run needs to count.
+/// Default number of generated records. A load of this size lasts about twice as long as the register clients need to
+/// reach the minimum number of deletes.
 const DEFAULT_RECORDS: usize = 40_000;
 
-/// Records of a run that ends by time: more than any machine writes in its longest run.
+/// Number of records in a run with `--duration`: more than any run can write.
 const ENDLESS_RECORDS: usize = 100_000_000;
 
-/// Longer than any suspicion lasts, so that each side gives up the other.
+/// Longer than the longest suspicion timeout, so that the two sides of a partition declare each other dead.
 const DEFAULT_CUT: Duration = Duration::from_secs(30);
 
 /// The parameters of a run.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Options {
-    /// What happens to a cluster of its own; `chaos list` tells of each
+    /// Scenario to run on a new local cluster (see `chaos list`)
     #[arg(long, required_unless_present = "url")]
     pub(crate) scenario: Option<Scenario>,
-    /// Nodes of a cluster that exists, instead of a scenario: those that clients are to ask
+    /// Test an existing cluster through these nodes instead of running a scenario
     #[arg(long, value_name = "URL,URL...", value_delimiter = ',', conflicts_with_all = SCENARIO_FLAGS)]
     pub(crate) url: Vec<String>,
-    /// A bearer token for that cluster [default: DUNLIN_TOKEN, which others on this machine do not see]
+    /// Bearer token for --url; prefer the variable, which other local users cannot see [default: DUNLIN_TOKEN]
     #[arg(long, conflicts_with = "scenario")]
     token: Option<Secret>,
-    /// The authority of its HTTPS certificates (PEM) [default: DUNLIN_CA, or those this machine trusts]
+    /// CA certificate (PEM) for HTTPS with --url [default: DUNLIN_CA, or the system's trusted roots]
     #[arg(long, conflicts_with = "scenario", value_name = "FILE")]
     ca: Option<PathBuf>,
-    /// How long to write, instead of a number of records: 60s, 5m
+    /// Write for this long instead of a fixed number of records, e.g. 60s or 5m
     #[arg(long, value_parser = parse_duration, conflicts_with_all = ["input", "records"])]
     pub(crate) duration: Option<Duration>,
-    /// Which nodes are asked and killed, and what is made to be written [default: the clock]
+    /// Seed for node choices, faults and generated records [default: the current time]
     #[arg(long)]
     pub(crate) seed: Option<u64>,
-    /// How many nodes; each record is kept by three of them
+    /// Number of nodes; each record has three replicas
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(3..=32))]
     pub(crate) nodes: u64,
-    /// Records to write: Debian control stanzas (apt-cache dumpavail), or lines of key TAB value
+    /// File of records to write: Debian control stanzas (apt-cache dumpavail) or `key TAB value` lines
     #[arg(long, value_name = "FILE")]
     pub(crate) input: Option<PathBuf>,
-    /// How many records to make up if there is no file [default: 40000]
+    /// Number of records to generate when there is no --input [default: 40000]
     #[arg(long, conflicts_with = "input", value_parser = clap::value_parser!(u64).range(1..=10_000_000))]
     pub(crate) records: Option<u64>,
-    /// How long something is broken, where a scenario says so [default: a third of the duration, or 30s]
+    /// Duration of the fault, in scenarios that use it [default: a third of --duration, or 30s]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     pub(crate) cut: Option<Duration>,
-    /// Clients that write at the same time
+    /// Number of concurrent clients that write records
     #[arg(long, default_value_t = 32, value_parser = clap::value_parser!(u64).range(1..=1024))]
     pub(crate) connections: u64,
-    /// Records to begin a second, at most [default: as many as the clients can]
+    /// Maximum number of records started per second [default: unlimited]
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     pub(crate) rate: Option<u64>,
-    /// Clients that overwrite, delete and read some registers meanwhile, and add to some sets; 0: none
+    /// Number of additional clients that overwrite, delete and read registers and add to sets; 0 disables them
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u64).range(0..=64))]
     pub(crate) register_clients: u64,
-    /// The program under test; nodes with wrong clocks are this program's own [default: dunlin beside this program]
+    /// The binary to test; not used for nodes with faulty clocks [default: dunlin next to this executable]
     #[arg(long, value_name = "PATH")]
     pub(crate) binary: Option<PathBuf>,
-    /// Where the report goes [default: standard output]
+    /// Write the JSON report to this file [default: standard output]
     #[arg(long, value_name = "FILE")]
     pub(crate) report: Option<PathBuf>,
-    /// Besides, the report as a page for people, with what was broken when and what clients felt of it
+    /// Also write an HTML report with plots of faults, throughput and latency
     #[arg(long, value_name = "FILE")]
     pub(crate) html: Option<PathBuf>,
-    /// No request may fail but those in flight at a killed node (sent or passed on to it), not even within the budget of promise P6
+    /// Allow no failed requests except those in flight at a killed node, directly or forwarded
     #[arg(long)]
     pub(crate) strict: bool,
-    /// Leave the run's directory behind, and in a cluster that exists the run's keys
+    /// Keep the run's directory and, with --url, the keys that the run wrote
     #[arg(long)]
     pub(crate) keep: bool,
 }
 
-/// What says how a cluster is made or broken, or what it promises meanwhile: senseless for one that somebody else operates.
-/// A file's keys might be his.
+/// Flags that conflict with `--url`. They configure a local cluster or its faults, except for `--input`, whose keys
+/// could overwrite existing data.
 const SCENARIO_FLAGS: [&str; 6] = ["scenario", "nodes", "input", "cut", "binary", "strict"];
 
-/// What other commands take from the environment.
+/// The credentials that `dunlin` commands read from the environment.
 #[derive(Debug, Parser)]
 struct Environment {
     #[command(flatten)]
@@ -91,14 +92,14 @@ struct Environment {
 }
 
 impl Options {
-    /// Records made up under this prefix: as many as are wanted, or as time allows.
+    /// Returns generated records under `prefix`: `--records` of them, or practically unlimited with `--duration`.
     pub(crate) fn generate_records(&self, prefix: String) -> Records {
         let number = self.records.map_or(DEFAULT_RECORDS, |records| records as usize);
         let count = if self.duration.is_some() { ENDLESS_RECORDS } else { number };
         Records::Generated { prefix, seed: self.seed.unwrap_or(0), count }
     }
 
-    /// A client of the cluster that exists.
+    /// Returns a client for the external cluster at `--url`.
     pub(crate) fn client(&self) -> Result<Client, String> {
         let Environment { mut login } = Environment::try_parse_from(["chaos"]).map_err(|error| error.to_string())?;
         login.credentials.token = self.token.clone().or(login.credentials.token);
@@ -106,7 +107,7 @@ impl Options {
         login.client(&self.url).map_err(|error| error.to_string())
     }
 
-    /// The report of a run that begins.
+    /// Returns the initial report of a run.
     pub(crate) fn report(&self, nodes: usize, replicas: usize, records: &Records) -> Report {
         let from = self.input.as_ref().map_or("generated".into(), |path| path.display().to_string());
         let counted = self.duration.is_none().then(|| records.count());
@@ -134,13 +135,13 @@ impl Options {
         if self.keep { Keep::Everything } else { Keep::Nothing }
     }
 
-    /// What the scenario promises, or more.
+    /// Returns the scenario's availability requirements, tightened by `--strict`.
     pub(crate) fn strictness(&self, scenario: Scenario) -> Strictness {
-        let promised = scenario.strictness(self.nodes);
-        if self.strict { promised.without_failures() } else { promised }
+        let required = scenario.strictness(self.nodes);
+        if self.strict { required.without_failures() } else { required }
     }
 
-    /// The command that does the same again.
+    /// Returns the command line that repeats this run.
     pub(crate) fn replay(&self) -> String {
         let mut words = vec!["cargo run --release -p chaos -- live".to_string()];
         match self.scenario {
@@ -172,38 +173,38 @@ mod tests {
     #[derive(Debug, Parser)]
     struct Line {
         #[command(flatten)]
-        live: Options,
+        options: Options,
     }
 
     fn parse(line: &str) -> Options {
-        Line::try_parse_from(line.split_whitespace()).unwrap().live
+        Line::try_parse_from(line.split_whitespace()).unwrap().options
     }
 
     #[test]
-    fn what_makes_no_sense_together_is_refused_by_name() {
+    fn conflicting_flags_are_rejected_by_name() {
         let refused = |line: &str| Line::try_parse_from(line.split_whitespace()).unwrap_err().to_string();
         assert!(refused("live").contains("--scenario"));
         for more in ["--scenario kill-one", "--nodes 3", "--input f", "--cut 5s", "--binary b", "--strict"] {
-            let said = refused(&format!("live --url http://a:1 {more}"));
-            assert!(said.contains("--url") && said.contains(&more[..5]), "{said}");
+            let message = refused(&format!("live --url http://a:1 {more}"));
+            assert!(message.contains("--url") && message.contains(&more[..5]), "{message}");
         }
-        let said = refused("live --scenario kill-one --token t");
+        let message = refused("live --scenario kill-one --token t");
         assert!(
-            said.contains("--token") && said.contains("--scenario") && said.contains("cannot be used with"),
-            "{said}"
+            message.contains("--token") && message.contains("--scenario") && message.contains("cannot be used with"),
+            "{message}"
         );
     }
 
     #[test]
-    fn a_cluster_that_exists_is_asked_again_without_its_token() {
-        let live = parse("live --url http://a:1,http://b:2 --token secret --duration 5s");
-        assert_eq!((live.url.len(), live.scenario), (2, None));
-        assert!(live.replay().contains("--url http://a:1,http://b:2") && !live.replay().contains("secret"));
-        assert!(!format!("{live:?}").contains("secret"));
+    fn replay_command_and_debug_output_omit_token() {
+        let options = parse("live --url http://a:1,http://b:2 --token secret --duration 5s");
+        assert_eq!((options.url.len(), options.scenario), (2, None));
+        assert!(options.replay().contains("--url http://a:1,http://b:2") && !options.replay().contains("secret"));
+        assert!(!format!("{options:?}").contains("secret"));
     }
 
     #[test]
-    fn the_replay_command_says_the_same_again() {
+    fn replay_command_round_trips() {
         let line = "live --scenario kill-one --seed 7 --nodes 3 --connections 8 --rate 900 --duration 90s --cut 5m --binary b \
              --strict";
         let replay = parse(line).replay();
@@ -214,13 +215,13 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_lasts_as_long_as_told_or_a_third_of_the_run() {
+    fn fault_duration_defaults_to_a_third_of_the_run() {
         let length = |more: &str| parse(&format!("live --scenario partition {more}")).fault_duration().as_secs();
         assert_eq!((length(""), length("--duration 90s"), length("--duration 90s --cut 5m")), (30, 30, 300));
     }
 
     #[test]
-    fn durations_have_units() {
+    fn duration_accepts_units_and_bare_seconds() {
         assert_eq!(parse_duration("2m"), Ok(Duration::from_secs(120)));
         assert_eq!(parse_duration("250ms"), Ok(Duration::from_millis(250)));
         assert_eq!(parse_duration("90"), Ok(Duration::from_secs(90)));

@@ -6,99 +6,106 @@ use crate::live::workload::registers::Disks;
 use clap::ValueEnum;
 use std::fmt;
 
-/// Segments of so many bytes are sealed soon; the least that is allowed.
+/// The smallest allowed segment size, so that segments are sealed early in a run.
 const SEGMENT_BYTES: &str = "1MiB";
 
-/// What a node may hold for others where hints must not be enough: some hundred records.
+/// A hint limit of a few hundred records at most, so that a returning node depends on anti-entropy.
 const FEW_HINT_BYTES: &str = "64KiB";
 
-/// How fast replicas fill where the layout changes every few seconds: so fast that clients feel it.
+/// A bootstrap rate high enough for a layout change every few seconds, at the cost of client latency.
 const FAST_BOOTSTRAP_RATE: &str = "512MiB";
 
-/// Of no more nodes than these a minority is one.
+/// Largest cluster size in which a minority is a single node.
 const MINORITY_IS_ONE: u64 = 4;
 
-/// What happens to the cluster, and what it promises all the same.
+/// A fault scenario. Every scenario also checks convergence and that no acknowledged write is lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Scenario {
-    /// SIGKILL of one node a third of the way, restart at two thirds: nothing else fails, hints drain, all is read back
+    /// Kill one node after a third of the load and restart it after two thirds: requests to other nodes succeed, hints
+    /// are delivered
     KillOne,
-    /// SIGKILL of fewer than half of the nodes at once, restart at two thirds: the others take writes, nothing is lost
+    /// Kill a minority of the nodes after a third of the load and restart them after two thirds: the other nodes accept
+    /// writes
     KillMinority,
-    /// SIGKILL of more than half of the nodes at once, restart after --cut: what cannot be written is refused, nothing is lost
+    /// Kill a majority of the nodes and restart them after --cut: requests may fail, acknowledged writes survive
     KillMajority,
-    /// SIGKILL of all nodes at once half-way, restart: every acknowledged write is there, then the rest is written
+    /// Kill all nodes halfway through the load, then restart them and finish the load: acknowledged writes survive
     KillAll,
-    /// SIGSTOP of one node for --cut, then it goes on with what it believed: requests to the others go on, nothing is lost
+    /// Pause one node with SIGSTOP for --cut: requests to other nodes succeed
     Pause,
-    /// One node gets a fifth of the processor's time, for --cut: requests to the others take at most three times as long as before, nothing is lost
+    /// Limit one node to a fifth of the CPU time for --cut: p99 latency at other nodes at most triples
     SlowCpu,
-    /// One node killed while more is written than hints may hold, and back at two thirds: it gets the rest by exchange, nothing is lost
+    /// Kill one node until the hint limit is exceeded, then restart it: anti-entropy repairs the missing writes
     LongAbsence,
-    /// All wall clocks wrong (100 years ahead, 288 s behind, jumping, strobing, stuck), one node killed and back with another one: requests go on, nothing is lost
+    /// Give all nodes faulty wall clocks (ahead, behind, jumping, strobing, stuck) and restart one with another fault:
+    /// requests succeed
     Clocks,
-    /// SIGTERM and restart of one node after the other under load: no request fails
+    /// Stop each node in turn with SIGTERM and restart it: no request fails
     RollingRestart,
-    /// New certificates for one node after the other under load, then a restart of each: no request fails
+    /// Renew each node's certificate, then restart each node in turn: no request fails
     Certificates,
-    /// One node killed and back, and the holder of its hints killed while it hands them over: none is lost
+    /// Kill and restart one node, then kill the node that is delivering hints to it: no write is lost
     Hints,
-    /// A minority of the nodes cut off a third of the way, for --cut: both sides give each other up and take writes, heal by themselves, nothing is lost
+    /// Partition a minority from the other nodes for --cut: both sides detect it, and replicas converge after it heals
     Partition,
-    /// Nothing that one node sends reaches another, for --cut, while it hears it: requests go on, nothing is lost
+    /// Drop all datagrams from one node to another for --cut: requests succeed
     OneWay,
-    /// A minority of the nodes cut off and joined again every few seconds, for --cut: requests go on, nothing is lost
+    /// Partition and reconnect a minority every few seconds for --cut: requests succeed
     Flapping,
-    /// Two halves cut off from each other, and one node that both reach, for --cut: requests may fail, nothing is lost
+    /// Partition two halves that both reach one bridge node for --cut: requests may fail, acknowledged writes survive
     Bridge,
-    /// Every node reaches a majority, and no two the same, for --cut (4 nodes or more): requests may fail, nothing is lost
+    /// Let each node reach a different majority for --cut (needs 4 or more nodes): requests may fail, acknowledged
+    /// writes survive
     Ring,
-    /// All datagrams of one node 100 ms late each way, for --cut: requests to the others take at most three times as long as before, nothing is lost
+    /// Delay one node's datagrams by 100 ms each way for --cut: p99 latency at other nodes at most triples
     SlowLink,
-    /// Each link of one node carries 64 KiB a second, for --cut: requests to the others take at most three times as long as before, nothing is lost
+    /// Limit each link of one node to 64 KiB/s for --cut: p99 latency at other nodes at most triples
     Clogged,
-    /// 5 % of all datagrams between nodes lost, for --cut: requests go on, nothing is lost
+    /// Drop 5 % of the datagrams between nodes for --cut: requests succeed
     Lossy,
-    /// Datagrams between nodes are lost (2 %), doubled (5 %), late, out of order, and limited to 4 MiB a second and link, for --cut: requests go on, nothing is lost
+    /// Drop 2 % and duplicate 5 % of datagrams, delay and reorder them, and limit links to 4 MiB/s for --cut: requests
+    /// succeed
     BadNetwork,
-    /// Bytes of a running node's sealed segments change half-way: nothing wrong is read, nothing is lost, all is repaired
+    /// Flip bits in the sealed segments of a running node: no corrupt value is returned, all records are repaired
     Rot,
-    /// Sealed segments of a running node lose their ends half-way: nothing wrong is read, nothing is lost, all is repaired
+    /// Truncate sealed segments of a running node: no corrupt value is returned, all records are repaired
     Truncation,
-    /// Each sync of one node 50 ms late, for --cut (needs strace): requests to the others take at most three times as long as before, nothing is lost
+    /// Delay each fsync of one node by 50 ms for --cut (needs strace): p99 latency at other nodes at most triples
     SlowDisk,
-    /// A sync of one node fails (needs strace): it ends with status 10, comes back after --cut, nothing else fails, nothing is lost
+    /// Fail an fsync of one node (needs strace) and restart it after --cut: it exits with status 10, requests to other
+    /// nodes succeed
     SyncError,
-    /// One node is killed and loses its disk, and comes back with its own files alone: it fills again, nothing is lost
+    /// Kill one node, delete its data directory and restart it: the node bootstraps from the other replicas
     Wipe,
-    /// Another program takes all space of one node's disk, for --cut (root only): the others take its writes, it recovers by itself
+    /// Fill one node's disk for --cut (needs root): other nodes accept its writes, and it recovers when space is freed
     DiskFull,
-    /// With all records written again and again: two nodes join, one leaves, another leaves, one is replaced; nothing is lost
+    /// Add two nodes, remove two and replace one while records are rewritten: p99 put latency grows by at most half
     LayoutChanges,
-    /// A node leaves the layout and comes back, again and again, while a minority is killed or cut off: every change ends, nothing is lost
+    /// Remove and re-add a node repeatedly while a minority is killed or partitioned: every layout change finishes
     LayoutFaults,
-    /// Two operators change the layout at the same time, again and again: one wins, the other is told, nothing is lost
+    /// Apply two conflicting layout changes concurrently, repeatedly: exactly one succeeds each time
     TwoOperators,
-    /// Many more clients than the nodes can carry: they refuse some (503), answer as many as before, and recover
+    /// Add far more clients than the nodes can serve: excess requests get 503, throughput stays above 80 %
     Overload,
-    /// 32 more clients write one key, for --cut: it has no more siblings than writers, requests go on, nothing is lost
+    /// Add 32 clients that write one key for --cut: the key has at most one sibling per writer, requests succeed
     HotKey,
-    /// 10,000 connections that say nothing, for --cut: requests take at most three times as long as before, nothing is lost
+    /// Open 10,000 idle connections for --cut: p99 latency at most triples
     IdleConnections,
-    /// The same records written again and again for --duration, with a short fault of one node now and then: memory stays bounded, nothing is lost
+    /// Rewrite the same records for --duration, with occasional short faults of one node: memory stays bounded
     Soak,
-    /// Links and processes broken at the same time in ever new ways, with some wrong clocks, while the layout changes, for --cut: requests may fail, nothing is lost
+    /// Combine random network, process and clock faults with layout changes for --cut: requests may fail, acknowledged
+    /// writes survive
     Everything,
 }
 
 impl Scenario {
-    /// All of them, by name, with what each does and promises.
+    /// Returns the name and description of every scenario.
     pub fn listed() -> Vec<(String, String)> {
-        let told = |scenario: &Scenario| Some(scenario.to_possible_value()?.get_help()?.to_string());
-        Self::value_variants().iter().filter_map(|scenario| Some((scenario.to_string(), told(scenario)?))).collect()
+        let describe = |scenario: &Scenario| Some(scenario.to_possible_value()?.get_help()?.to_string());
+        Self::value_variants().iter().filter_map(|scenario| Some((scenario.to_string(), describe(scenario)?))).collect()
     }
 
-    /// Does it do anything to the network between nodes?
+    /// Returns whether the scenario needs the network proxy.
     pub(crate) fn disturbs_links(self) -> bool {
         use Scenario::{BadNetwork, Bridge, Clogged, Flapping, Lossy, OneWay, Partition, Ring, SlowLink};
         let by_links =
@@ -106,7 +113,7 @@ impl Scenario {
         by_links || matches!(self, Scenario::Hints | Scenario::LayoutFaults | Scenario::Soak | Scenario::Everything)
     }
 
-    /// How many of so many nodes have a wrong clock. These are the harness's own program, not the one under test.
+    /// Returns how many of the nodes have a faulty clock. These run the harness executable, not the binary under test.
     pub(crate) fn wrong_clocks(self, nodes: usize) -> usize {
         match self {
             Scenario::Clocks => nodes,
@@ -115,12 +122,12 @@ impl Scenario {
         }
     }
 
-    /// Does it take strace, attached to a node?
+    /// Returns whether the scenario attaches strace to a node.
     pub(crate) fn tampers_with_syncs(self) -> bool {
         matches!(self, Scenario::SlowDisk | Scenario::SyncError)
     }
 
-    /// A setting that all nodes have for it, as a variable.
+    /// Returns an environment variable and its value that the scenario sets on all nodes.
     pub(crate) fn setting(self) -> Option<(&'static str, &'static str)> {
         match self {
             Scenario::Rot | Scenario::Truncation => Some(("DUNLIN_STORAGE_SEGMENT_BYTES", SEGMENT_BYTES)),
@@ -132,7 +139,7 @@ impl Scenario {
         }
     }
 
-    /// Do values of clients count in the nodes' memory?
+    /// Returns how much memory request bodies may take on a node.
     pub(crate) fn body_memory(self) -> BodyMemory {
         match self {
             Scenario::Overload => BodyMemory::AtLimit,
@@ -140,10 +147,10 @@ impl Scenario {
         }
     }
 
-    /// What is expected of requests to living nodes meanwhile.
+    /// Returns the availability that the scenario requires in a cluster of `nodes` nodes.
     pub(crate) fn strictness(self, nodes: u64) -> Strictness {
         match self {
-            // P6 is about one node away, not about two of five that go on by themselves.
+            // The time limit of the availability guarantee covers one isolated node, not a larger minority.
             Scenario::Partition if nodes <= MINORITY_IS_ONE => Strictness::ShortWindow,
             Scenario::KillOne | Scenario::KillMinority | Scenario::KillAll | Scenario::Pause => Strictness::ShortWindow,
             Scenario::Hints | Scenario::Rot | Scenario::Truncation | Scenario::Wipe => Strictness::ShortWindow,
@@ -156,13 +163,13 @@ impl Scenario {
             Scenario::SlowLink | Scenario::Clogged => Strictness::SteadyLatency,
             Scenario::SlowCpu | Scenario::SlowDisk | Scenario::IdleConnections => Strictness::SteadyLatency,
             Scenario::Overload => Strictness::Refusals,
-            // Nor about two that both see a third.
+            // The availability guarantee does not cover partial partitions.
             Scenario::Bridge | Scenario::Ring => Strictness::AnyFailures,
             Scenario::KillMajority | Scenario::Everything => Strictness::AnyFailures,
         }
     }
 
-    /// Does any node lose data in it?
+    /// Returns whether the scenario corrupts or deletes a node's data.
     pub(crate) fn disks(self) -> Disks {
         if matches!(self, Scenario::Rot | Scenario::Truncation | Scenario::Wipe) {
             Disks::Corrupted
@@ -171,7 +178,7 @@ impl Scenario {
         }
     }
 
-    /// Nodes that join in the course of it.
+    /// Returns the number of nodes that join during the scenario.
     pub(crate) fn joining_nodes(self) -> usize {
         match self {
             Scenario::LayoutChanges => 3,
@@ -191,7 +198,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_scenario_is_listed_with_what_it_promises() {
+    fn every_scenario_is_listed_with_its_expectation() {
         let listed = Scenario::listed();
         assert_eq!(listed.len(), Scenario::value_variants().len());
         assert!(listed.iter().all(|(name, what)| !name.is_empty() && what.contains(':')), "{listed:?}");

@@ -1,4 +1,4 @@
-//! A running node's sealed segments change behind its back: bytes in them, or their length.
+//! Corrupts the sealed segments of a running node by flipping bits or truncating files.
 
 use dunlin::base::Random;
 use std::fs::{File, read_dir};
@@ -6,30 +6,29 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-/// One sealed segment in so many rots.
+/// One in this many sealed segments is corrupted, and always the first.
 const CORRUPT_ONE_IN: u64 = 3;
 
-/// Bytes changed in each.
 const FLIPS_PER_SEGMENT: u64 = 40;
 
-/// What becomes of a segment.
+/// A way to corrupt a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Corruption {
-    /// Single bits of it change.
+    /// Flip bits at random offsets.
     BitFlips,
-    /// Its end is gone.
+    /// Truncate the file at a random offset.
     Truncation,
 }
 
-/// What was changed.
+/// The number of segments corrupted and of bytes changed or removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Corrupted {
     pub(crate) segments: usize,
     pub(crate) bytes: u64,
 }
 
-/// Changes some of the sealed segments in a node's data directory.
-pub(crate) fn corrupt_segments(data: &Path, decay: Corruption, random: &mut Random) -> io::Result<Corrupted> {
+/// Corrupts some of the sealed segments in the data directory `data`.
+pub(crate) fn corrupt_segments(data: &Path, corruption: Corruption, random: &mut Random) -> io::Result<Corrupted> {
     let mut sealed: Vec<PathBuf> = Vec::new();
     for entry in read_dir(data)? {
         let name = entry?.file_name().to_string_lossy().into_owned();
@@ -42,9 +41,9 @@ pub(crate) fn corrupt_segments(data: &Path, decay: Corruption, random: &mut Rand
         if random.below(CORRUPT_ONE_IN) > 0 && rot.segments > 0 {
             continue;
         }
-        // Compaction may have taken it away this instant.
+        // Compaction may have just deleted the file.
         if let Ok(file) = File::options().read(true).write(true).open(path) {
-            rot.bytes += match decay {
+            rot.bytes += match corruption {
                 Corruption::BitFlips => flip_bits(&file, random)?,
                 Corruption::Truncation => truncate(&file, random)?,
             };
@@ -76,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_sealed_segments_rot() {
+    fn only_sealed_segments_are_corrupted() {
         let directory = std::env::temp_dir().join(format!("dunlin-rot-{}", std::process::id()));
         std::fs::create_dir(&directory).unwrap();
         for name in ["segment-00000001.log", "keys-00000001.idx", "segment-00000002.log", "identity"] {

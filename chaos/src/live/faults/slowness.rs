@@ -1,4 +1,4 @@
-//! What scenarios do to make a node slow, and to have its disk fail.
+//! Faults that slow a node's CPU or disk, and fsync errors.
 
 use super::sync_injector::{SyncFault, SyncInjector};
 use super::throttle::Throttle;
@@ -6,24 +6,24 @@ use crate::live::harness::Harness;
 use crate::live::report::faults::FaultKind;
 use std::time::Duration;
 
-/// How much longer each sync of a slow disk takes: a turning disk with much to do.
+/// Delay added to each fsync, similar to a busy hard disk.
 const SYNC_DELAY: Duration = Duration::from_millis(50);
 
-/// Exit status of a node that could not make a write durable.
+/// Exit status of a node that failed to make a write durable.
 const STORE_POISONED: i32 = 10;
 
-/// Gives a node a fifth of the processor's time, for as long as the value is kept.
+/// Limits a node to a fifth of the CPU time until the returned value is dropped.
 pub(crate) fn throttle(harness: &mut Harness, node: usize) -> Result<Throttle, String> {
     let throttle = Throttle::start(harness.cluster.nodes[node].pid()?)?;
-    begin(harness, FaultKind::Throttled, node, "has a fifth of the time");
+    begin(harness, FaultKind::Throttled, node, "is throttled to a fifth of the CPU time");
     Ok(throttle)
 }
 
-/// Makes each sync of a node late, until the value lets go of it.
+/// Delays each fsync of a node until the returned injector is detached.
 pub(crate) async fn slow_disk(harness: &mut Harness, node: usize) -> Result<SyncInjector, String> {
-    let meddler = SyncInjector::attach(harness.cluster.nodes[node].pid()?, SyncFault::Delay(SYNC_DELAY)).await?;
-    begin(harness, FaultKind::SlowDisk, node, &format!("syncs {} ms late", SYNC_DELAY.as_millis()));
-    Ok(meddler)
+    let injector = SyncInjector::attach(harness.cluster.nodes[node].pid()?, SyncFault::Delay(SYNC_DELAY)).await?;
+    begin(harness, FaultKind::SlowDisk, node, &format!("has each fsync delayed by {} ms", SYNC_DELAY.as_millis()));
+    Ok(injector)
 }
 
 fn begin(harness: &mut Harness, kind: FaultKind, node: usize, how: &str) {
@@ -33,24 +33,24 @@ fn begin(harness: &mut Harness, kind: FaultKind, node: usize, how: &str) {
     harness.report.faults.begin(kind, at_ms, names);
 }
 
-/// No node is slow any more. Returns when that was, in the run's time.
+/// Records the end of all CPU and disk slowdowns. Returns the run time in milliseconds.
 pub(crate) fn end(harness: &mut Harness) -> u64 {
     harness.load.note_fault();
-    let at_ms = harness.log_event("no node is slow any more");
+    let at_ms = harness.log_event("slowdown ended");
     harness.report.faults.end(&[FaultKind::Throttled, FaultKind::SlowDisk], at_ms, None);
     at_ms
 }
 
-/// The next sync of a node fails. Returns when it has ended, as it must.
+/// Fails the next fsync of a node and waits for the node to exit, as the fsync rule requires.
 pub(crate) async fn fail_sync(harness: &mut Harness, node: usize) -> Result<(), String> {
     harness.load.note_kill(&[node]);
     let names = harness.names(&[node]);
     harness.killed.extend(names.iter().cloned());
-    let meddler = SyncInjector::attach(harness.cluster.nodes[node].pid()?, SyncFault::Error).await?;
-    let at_ms = harness.log_event(&format!("syncs of {} fail", names.join("")));
+    let injector = SyncInjector::attach(harness.cluster.nodes[node].pid()?, SyncFault::Error).await?;
+    let at_ms = harness.log_event(&format!("injecting fsync errors into {}", names.join("")));
     harness.report.faults.begin(FaultKind::SyncFailed, at_ms, names);
     harness.cluster.nodes[node].wait_for_exit(STORE_POISONED).await?;
-    meddler.detach().await?;
-    harness.log_event(&format!("it has ended with {STORE_POISONED}"));
+    injector.detach().await?;
+    harness.log_event(&format!("the node exited with status {STORE_POISONED}"));
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! strace, attached to a node that runs: its syncs take long, or fail.
+//! Delays or fails the fsync calls of a running node by attaching strace to it.
 
 use rustix::process::{Pid, Signal, kill_process};
 use std::os::unix::process::CommandExt;
@@ -7,29 +7,29 @@ use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 
-/// How long strace may take to have all threads of a process.
+/// Time allowed for strace to attach to all threads of a process.
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What becomes of syncs.
+/// A fault injected into every `fsync` and `fdatasync` call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SyncFault {
-    /// Each takes so much longer.
+    /// The call returns this much later.
     Delay(Duration),
-    /// Each fails with EIO, and does nothing.
+    /// The call fails with EIO without syncing.
     Error,
 }
 
-/// An attached strace. Dropped, it lets go.
+/// An attached strace process. Dropping it detaches strace.
 #[derive(Debug)]
 pub(crate) struct SyncInjector {
     strace: Child,
 }
 
 impl SyncInjector {
-    /// Attaches to a process. An error says why that cannot be done here: there is no strace, or this user may not trace.
+    /// Attaches strace to a process. Fails if strace is not installed or the user lacks ptrace permission.
     pub(crate) async fn attach(process: Pid, fault: SyncFault) -> Result<SyncInjector, String> {
         require_strace()?;
-        let told = |error: std::io::Error| format!("strace: {error}");
+        let to_message = |error: std::io::Error| format!("strace: {error}");
         let mut command = std::process::Command::new("strace");
         command
             .args(["-f", "-o", "/dev/null", "--trace=fdatasync,fsync"])
@@ -37,19 +37,26 @@ impl SyncInjector {
             .args(["-p", &process.as_raw_nonzero().to_string()])
             .stdin(Stdio::null())
             .stderr(Stdio::piped())
-            // Ctrl-C in a terminal is for the harness alone.
+            // A separate process group keeps Ctrl-C in the terminal from reaching strace.
             .process_group(0);
-        let mut meddler = SyncInjector { strace: Command::from(command).spawn().map_err(told)? };
-        let said = meddler.strace.stderr.take().ok_or("strace has no standard error")?;
-        let mut said = BufReader::new(said).lines();
-        let first = tokio::time::timeout(ATTACH_TIMEOUT, said.next_line()).await;
-        let first = first.map_err(|_| "strace does not attach".to_owned())?.map_err(told)?.unwrap_or_default();
-        // Read on, or it would wait for a reader.
-        tokio::spawn(async move { while let Ok(Some(_)) = said.next_line().await {} });
-        if first.contains("attached") { Ok(meddler) } else { Err(format!("may this user trace? {first}")) }
+        let mut injector = SyncInjector { strace: Command::from(command).spawn().map_err(to_message)? };
+        let stderr = injector.strace.stderr.take().ok_or("cannot read the standard error of strace")?;
+        let mut stderr = BufReader::new(stderr).lines();
+        let first = tokio::time::timeout(ATTACH_TIMEOUT, stderr.next_line()).await;
+        let first = first
+            .map_err(|_| "timed out waiting for strace to attach".to_owned())?
+            .map_err(to_message)?
+            .unwrap_or_default();
+        // Drain the pipe so that strace does not block on it.
+        tokio::spawn(async move { while let Ok(Some(_)) = stderr.next_line().await {} });
+        if first.contains("attached") {
+            Ok(injector)
+        } else {
+            Err(format!("strace cannot attach (check the ptrace permission): {first}"))
+        }
     }
 
-    /// Lets go, and returns when the process is on its own.
+    /// Detaches strace and waits for it to exit.
     pub(crate) async fn detach(mut self) -> Result<(), String> {
         self.signal();
         self.strace.wait().await.map(drop).map_err(|error| format!("strace: {error}"))
@@ -57,7 +64,7 @@ impl SyncInjector {
 
     fn signal(&self) {
         if let Some(pid) = self.strace.id().and_then(|id| Pid::from_raw(id.cast_signed())) {
-            // It may have ended with the process.
+            // strace may already have exited together with the traced process.
             let _ = kill_process(pid, Signal::TERM);
         }
     }
@@ -78,12 +85,12 @@ impl SyncFault {
     }
 }
 
-/// Is there a strace? If not, what to do.
+/// Checks that strace is installed.
 pub(crate) fn require_strace() -> Result<(), String> {
     let version = std::process::Command::new("strace").arg("--version").stdin(Stdio::null()).output();
     match version {
         Ok(output) if output.status.success() => Ok(()),
-        _ => Err("system calls are injected by strace, which is not there; install it: apt-get install strace".into()),
+        _ => Err("fault injection needs strace; install it with: apt-get install strace".into()),
     }
 }
 
@@ -92,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn strace_is_told_what_to_do_to_syncs() {
+    fn sync_faults_map_to_strace_arguments() {
         assert!(SyncFault::Delay(Duration::from_millis(50)).injection().ends_with(":delay_exit=50000"));
         assert!(SyncFault::Error.injection().ends_with(":error=EIO"));
     }

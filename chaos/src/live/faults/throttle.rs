@@ -1,17 +1,17 @@
-//! A process that gets little of the processor: stopped and let go on in short turns.
+//! Limits the CPU time of a process by alternating SIGSTOP and SIGCONT.
 
 use rustix::process::{Pid, Signal, kill_process};
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-/// How long it stands still each time: shorter than whatever takes a node for dead.
+/// Length of each stop: too short for the failure detector to suspect the node.
 const STOPPED_TIME: Duration = Duration::from_millis(40);
 
-/// How long it then runs: a fifth of the time.
+/// Running time between stops: a fifth of the cycle.
 const RUNNING_TIME: Duration = Duration::from_millis(10);
 
-/// The turns. Dropped, the process goes on as it likes.
+/// A running throttle. Dropping it resumes the process.
 #[derive(Debug)]
 pub(crate) struct Throttle {
     shutdown: Option<Sender<()>>,
@@ -19,7 +19,8 @@ pub(crate) struct Throttle {
 }
 
 impl Throttle {
-    /// Begins with a process that must not end before this does. On a thread of its own: the harness has much to do.
+    /// Starts throttling a process, which must outlive the throttle. A separate thread keeps the timing independent of
+    /// the load.
     pub(crate) fn start(process: Pid) -> Result<Throttle, String> {
         let (ends, ended) = channel();
         let turns = move || {
@@ -29,7 +30,7 @@ impl Throttle {
                     break;
                 }
             }
-            // Whether it still runs shows elsewhere.
+            // The harness detects an exited process elsewhere.
             let _ = kill_process(process, Signal::CONT);
         };
         let thread = std::thread::Builder::new().name("throttle".into()).spawn(turns);
@@ -42,7 +43,7 @@ impl Drop for Throttle {
     fn drop(&mut self) {
         self.shutdown = None;
         if let Some(thread) = self.thread.take() {
-            // It ends with the sender, and has nothing to say.
+            // Dropping the sender ends the thread, which returns nothing.
             let _ = thread.join();
         }
     }
@@ -58,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_is_stopped_again_and_again_and_goes_on_in_the_end() {
+    fn throttle_stops_process_repeatedly_and_resumes_it_on_drop() {
         let mut child = Command::new("sleep").arg("600").spawn().unwrap();
         let throttle = Throttle::start(Pid::from_child(&child)).unwrap();
         for wanted in ['T', 'S', 'T'] {
@@ -67,7 +68,7 @@ mod tests {
             }
         }
         drop(throttle);
-        // The signal takes effect when the process is next looked at.
+        // Signal delivery is asynchronous.
         while state(&child) != 'S' {
             std::thread::yield_now();
         }

@@ -1,6 +1,6 @@
-//! A cluster that exists: load and checks alone, judged by what a client can see.
+//! `chaos live --url`: runs the load and the checks against an existing cluster, using only the client API.
 //!
-//! Whoever operates it breaks what he likes while the load lasts, and mends it afterwards.
+//! The user injects faults while the load runs and repairs the cluster afterwards.
 
 use crate::live::checkers::convergence::{CONVERGENCE_LIMIT, Converged};
 use crate::live::checkers::read_back::{Agreement, ReadBack, ReadQuorum, read_back};
@@ -22,79 +22,81 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-/// How long the operator has to mend the cluster once the load is over.
+/// Time allowed for the user to repair the cluster after the load ends.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Between two looks whether he has.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// One run against somebody's cluster.
+/// The state of one run against an external cluster.
 struct ExternalRun<'a> {
     options: &'a Options,
     load: Arc<Load>,
     registers: Arc<Registers>,
     probe: Probe,
     report: Report,
-    /// What all keys of this run begin with.
+    /// The prefix of all keys that this run writes.
     prefix: String,
     directory: RunDirectory,
     timeline: Timeline,
-    _watch: HintMonitor,
+    _monitor: HintMonitor,
 }
 
-/// Writes, waits until the cluster is whole, checks, and removes what was written.
+/// Runs the load, waits for the cluster to recover and checks the data. Deletes the run's keys if all checks pass.
 pub(crate) async fn run(options: &Options) -> Result<Report, String> {
-    let mut visit = ExternalRun::begin(options).await?;
-    visit.write().await;
-    if let Err(why) = visit.check().await {
-        visit.log_event(&why);
-        visit.report.violations.push(format!("the run did not come to its end: {why}"));
+    let mut run = ExternalRun::begin(options).await?;
+    run.write().await;
+    if let Err(why) = run.check().await {
+        run.log_event(&why);
+        run.report.violations.push(format!("the run was aborted: {why}"));
     }
-    visit.finish_report();
-    if visit.report.passed() {
-        visit.remove().await;
+    run.finish_report();
+    if run.report.passed() {
+        run.remove().await;
     } else {
-        visit.log_event(&format!("all keys are left, to be looked at: they begin with {}", visit.prefix));
+        run.log_event(&format!("keeping the keys under {} for inspection", run.prefix));
     }
-    Ok(visit.report)
+    Ok(run.report)
 }
 
 impl ExternalRun<'_> {
     async fn begin(options: &Options) -> Result<ExternalRun<'_>, String> {
         let (probe, nodes) = (Probe::new(options.client()?), options.url.len());
         if let Some(why) = not_ready(&probe, &options.url).await {
-            return Err(format!("{why}; every node named must be ready when the load begins"));
+            return Err(format!("{why}; all nodes in --url must be ready before the load starts"));
         }
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_micros();
-        // New each time: what an earlier run has left must not be taken for this one's.
+        // A unique prefix keeps the keys of earlier runs from affecting this one.
         let prefix = format!("chaos/{now:x}/");
         let replicas = replicas(options, &prefix).await?;
         let directory = RunDirectory::create(options.keep_policy())?;
         let history = Arc::new(History::create(&directory.path().join("history.ndjson"))?);
-        let fleet = Arc::new(NodeTracker::named(options.url.clone(), nodes));
+        let tracker = Arc::new(NodeTracker::named(options.url.clone(), nodes));
         let records = Arc::new(options.generate_records(prefix.clone()));
         let report = options.report(nodes, replicas, &records);
         let mut random = Random::from_seed(options.seed.unwrap_or(0));
-        let registers =
-            Registers::new(options.client()?, Arc::clone(&fleet), Arc::clone(&history), prefix.clone(), random.fork());
+        let registers = Registers::new(
+            options.client()?,
+            Arc::clone(&tracker),
+            Arc::clone(&history),
+            prefix.clone(),
+            random.fork(),
+        );
         let registers = Arc::new(registers);
-        let load = Load::new(options.client()?, fleet, records, random, history).with_rate_limit(options.rate);
+        let load = Load::new(options.client()?, tracker, records, random, history).with_rate_limit(options.rate);
         let load = Arc::new(load);
-        let _watch = HintMonitor::start(Arc::clone(&load), None);
-        let timeline = Timeline::start(Arc::clone(&load), _watch.subscribe());
-        let mut visit = ExternalRun { options, load, registers, probe, report, prefix, directory, timeline, _watch };
-        if !keeps_siblings(options, &visit.prefix).await? {
-            visit.report.register_clients = 0;
-            visit.log_event(
-                "a namespace has other rules for conflicts or plain writes: nothing is overwritten or deleted",
-            );
+        let _monitor = HintMonitor::start(Arc::clone(&load), None);
+        let timeline = Timeline::start(Arc::clone(&load), _monitor.subscribe());
+        let mut run = ExternalRun { options, load, registers, probe, report, prefix, directory, timeline, _monitor };
+        if !keeps_siblings(options, &run.prefix).await? {
+            run.report.register_clients = 0;
+            run.log_event("skipping registers and sets: a namespace changes the rules for conflicts or plain writes");
         }
-        Ok(visit)
+        Ok(run)
     }
 
-    /// Until all is written, the time is up, or somebody has seen enough.
+    /// Runs the load until all records are written, the duration has passed or the user interrupts it.
     async fn write(&mut self) {
-        self.log_event(&format!("writing under {}: break what you like", self.prefix));
+        self.log_event(&format!("writing under {}; inject faults now", self.prefix));
         let begun = Instant::now();
         if let Some(duration) = self.options.duration {
             self.load.end_at(Some(begun + duration));
@@ -105,16 +107,16 @@ impl ExternalRun<'_> {
             () = join_clients(&mut clients) => {}
             () = interrupted() => {
                 self.load.halt();
-                self.log_event("the load ends here, checks follow; interrupted again, keys remain");
+                self.log_event("stopping the load and starting the checks; interrupt again to exit without deleting the keys");
                 join_clients(&mut clients).await;
             }
         }
         self.registers.halt();
         join_clients(&mut register_clients).await;
-        self.load.with_stats(|book| self.report.set_load(book, begun.elapsed().as_secs_f64()));
+        self.load.with_stats(|stats| self.report.set_load(stats, begun.elapsed().as_secs_f64()));
     }
 
-    /// Waits until the cluster is whole and its nodes say the same, and reads everything from all replicas.
+    /// Waits until all nodes are ready and agree, then reads everything from all replicas.
     async fn check(&mut self) -> Result<(), String> {
         self.wait_until_ready().await?;
         self.wait_for_convergence().await?;
@@ -122,17 +124,17 @@ impl ExternalRun<'_> {
         let replicas = self.report.replicas;
         let reading = self.read(replicas).await?;
         self.log_event(&format!("{} reads in {:.1} s, {} wrong", reading.reads, reading.seconds, reading.violations));
-        let expected = self.load.with_stats(|book| book.attempted().len() * self.options.url.len());
+        let expected = self.load.with_stats(|stats| stats.attempted().len() * self.options.url.len());
         self.report.add_read_back(reading, expected as u64);
         Ok(())
     }
 
     async fn wait_until_ready(&mut self) -> Result<(), String> {
-        self.log_event("the load is over; waiting until the cluster is mended");
+        self.log_event("load finished; waiting for all nodes to be ready");
         let begun = Instant::now();
         while let Some(why) = not_ready(&self.probe, &self.options.url).await {
             if begun.elapsed() >= RECOVERY_TIMEOUT {
-                return Err(format!("{why}, {} s after the load", RECOVERY_TIMEOUT.as_secs()));
+                return Err(format!("{why} ({} s after the load ended)", RECOVERY_TIMEOUT.as_secs()));
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -140,7 +142,7 @@ impl ExternalRun<'_> {
         Ok(())
     }
 
-    /// Reads everything through every node from one replica, its own if it has one, until all say the same.
+    /// Repeats reading all records through every node with `r=1`, which prefers the local replica, until all agree.
     async fn wait_for_convergence(&mut self) -> Result<(), String> {
         let begun = Instant::now();
         loop {
@@ -154,13 +156,11 @@ impl ExternalRun<'_> {
                 let keys = reading.reads / self.options.url.len() as u64;
                 Ok(Converged { ms: after.as_millis() as u64, partitions: 0, keys })
             } else {
-                let told = reading.first_violations.join("; ");
-                Err(format!("nodes still differ after {} s: {told}", after.as_secs()))
+                let message = reading.first_violations.join("; ");
+                Err(format!("nodes still differ after {} s: {message}", after.as_secs()))
             };
             match &found {
-                Ok(found) => {
-                    self.log_event(&format!("all nodes say the same after {} ms, {} keys", found.ms, found.keys))
-                }
+                Ok(found) => self.log_event(&format!("all nodes agree after {} ms, {} keys", found.ms, found.keys)),
                 Err(difference) => self.log_event(difference),
             }
             self.report.add_convergence(0, 0, found);
@@ -170,23 +170,23 @@ impl ExternalRun<'_> {
 
     async fn read(&self, required: usize) -> Result<ReadBack, String> {
         let of = ReadQuorum { required, replicas: self.report.replicas, agreement: Agreement::Required };
-        let (fleet, records) = (Arc::clone(&self.load.tracker), Arc::clone(&self.load.records));
-        let (tried, clients) = (self.load.with_stats(|book| book.attempted()), self.options.connections as usize);
-        Ok(read_back(self.options.client()?, fleet, records, tried, of, clients).await)
+        let (tracker, records) = (Arc::clone(&self.load.tracker), Arc::clone(&self.load.records));
+        let (attempted, clients) = (self.load.with_stats(|stats| stats.attempted()), self.options.connections as usize);
+        Ok(read_back(self.options.client()?, tracker, records, attempted, of, clients).await)
     }
 
-    /// Deletes every key of this run, unless they are to be kept.
+    /// Deletes all keys of this run, unless `--keep` is set.
     async fn remove(&mut self) {
-        let told = match self.options.keep {
-            true => format!("all keys are left under {}", self.prefix),
+        let message = match self.options.keep {
+            true => format!("keeping the keys under {}", self.prefix),
             false => self.delete().await.unwrap_or_else(|why| format!("keys remain under {}: {why}", self.prefix)),
         };
-        self.log_event(&told);
+        self.log_event(&message);
     }
 
     async fn delete(&self) -> Result<String, String> {
-        let tried = self.load.with_stats(|book| book.attempted());
-        let keys = tried.iter().filter_map(|(number, _)| Some(self.load.records.get(*number)?.key.to_vec()));
+        let attempted = self.load.with_stats(|stats| stats.attempted());
+        let keys = attempted.iter().filter_map(|(number, _)| Some(self.load.records.get(*number)?.key.to_vec()));
         let keys: Arc<Vec<Vec<u8>>> =
             Arc::new(keys.chain(self.registers.keys()).chain([first_key(&self.prefix)]).collect());
         let client = self.options.client()?;
@@ -210,13 +210,13 @@ impl ExternalRun<'_> {
     }
 
     fn finish_report(&mut self) {
-        // Who knows what happened to its disks.
+        // The user may have corrupted or wiped disks.
         let (registers, wrong) = self.registers.check(Disks::Corrupted, &self.directory.path().join("registers"));
         self.report.registers = registers;
-        self.report.timeline = self.load.with_stats(|book| self.timeline.intervals(book));
+        self.report.timeline = self.load.with_stats(|stats| self.timeline.intervals(stats));
         self.report.violations.extend(wrong);
-        let judged = check_external(&self.report);
-        self.report.violations.extend(judged);
+        let checked = check_external(&self.report);
+        self.report.violations.extend(checked);
         self.report.conclude();
         if !self.report.passed() {
             self.directory.keep();
@@ -233,7 +233,7 @@ async fn join_clients(clients: &mut JoinSet<()>) {
     while clients.join_next().await.is_some() {}
 }
 
-/// The first node that does not want clients, and why.
+/// Returns an error message for the first node that is not ready.
 async fn not_ready(probe: &Probe, urls: &[String]) -> Option<String> {
     for (node, url) in urls.iter().enumerate() {
         if let Err(why) = probe.ready(node).await {
@@ -247,8 +247,8 @@ fn first_key(prefix: &str) -> Vec<u8> {
     format!("{prefix}begun").into_bytes()
 }
 
-/// Do two writes stay that did not know of each other, and may a key be deleted by somebody who has not read it? The judge of
-/// the registers counts on both; a namespace may say otherwise.
+/// Returns whether concurrent writes create siblings and a delete without a context is allowed. The register checkers
+/// assume both, but a namespace can change them.
 async fn keeps_siblings(options: &Options, prefix: &str) -> Result<bool, String> {
     let (client, key) = (options.client()?, first_key(prefix));
     let send = async |request: Request| client.send(request).await.map_err(|error| error.to_string());
@@ -260,18 +260,18 @@ async fn keeps_siblings(options: &Options, prefix: &str) -> Result<bool, String>
     Ok(read.siblings.len() == 2 && send(Request::delete(&key)).await?.status.is_success())
 }
 
-/// How many replicas a key has, by the answer to a first write. It also shows whether writes are allowed.
+/// Writes a first key and returns the replication factor from the response. Fails if writes are not allowed.
 async fn replicas(options: &Options, prefix: &str) -> Result<usize, String> {
     let request = Request::put(&first_key(prefix), "begun");
-    let answer = options.client()?.send(request).await.map_err(|error| error.to_string())?;
-    let acks = answer.header("dunlin-acks").and_then(|acks| acks.split_once('/'));
+    let response = options.client()?.send(request).await.map_err(|error| error.to_string())?;
+    let acks = response.header("dunlin-acks").and_then(|acks| acks.split_once('/'));
     match acks.and_then(|(_, replicas)| replicas.parse().ok()) {
-        Some(replicas) if answer.status.is_success() => Ok(replicas),
-        _ => Err(format!("the first write: {} {}", answer.status, String::from_utf8_lossy(&answer.body))),
+        Some(replicas) if response.status.is_success() => Ok(replicas),
+        _ => Err(format!("the first write failed: {} {}", response.status, String::from_utf8_lossy(&response.body))),
     }
 }
 
-/// Returns at Ctrl-C, at SIGTERM, and when the terminal is closed.
+/// Completes on SIGINT, SIGTERM or SIGHUP.
 pub(crate) async fn interrupted() {
     use tokio::signal::unix::{SignalKind, signal};
     match [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()].map(signal) {
@@ -282,7 +282,7 @@ pub(crate) async fn interrupted() {
                 _ = hangup.recv() => {}
             }
         }
-        // Without them a signal ends the process the system's way, and the nodes see their input end.
+        // Without handlers a signal terminates this process, and the nodes exit when their standard input closes.
         _ => std::future::pending().await,
     }
 }

@@ -1,4 +1,4 @@
-//! A cluster under load, and what scenarios do with it.
+//! [`Harness`]: a local cluster, its clients, and the phases and checks that all scenarios share.
 
 pub(crate) mod external;
 
@@ -30,16 +30,15 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// How long nodes may take to be ready and to see each other, recovery included.
+/// Time allowed for all nodes to recover, become ready and report each other alive.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Between two looks whether they are.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Starts of one node before it is given up. Another process may take its port while it is away.
+/// Limit on start attempts. A start can fail because another process took a port while the node was down.
 const MAX_STARTS: u32 = 3;
 
-/// Everything of one run. The nodes end with it.
+/// The state of one scenario run. Dropping it kills the nodes.
 pub(crate) struct Harness {
     pub(crate) cluster: Cluster,
     pub(crate) load: Arc<Load>,
@@ -47,7 +46,7 @@ pub(crate) struct Harness {
     timeline: Timeline,
     pub(crate) random: Random,
     pub(crate) report: Report,
-    /// Every node that was killed so far.
+    /// Names of all nodes that have been killed or paused so far.
     pub(crate) killed: BTreeSet<String>,
     scenario: Scenario,
     options: Options,
@@ -57,62 +56,62 @@ pub(crate) struct Harness {
     register_clients: JoinSet<()>,
     load_began: Option<Instant>,
     load_seconds: f64,
-    /// When clients last ended, in the run's time. Beside them nodes repair at a pace that no promise is about.
+    /// Run time at which the clients last stopped. The convergence guarantee applies only without client load.
     idle_since_ms: u64,
-    /// Once something was broken.
+    /// Set when the baseline phase ends.
     baseline: Option<Baseline>,
-    /// Why the cluster lets the run go no further: a node has ended by itself, does not come back, or a change never ends.
+    /// Set if the cluster prevents the run from continuing: a node crashed or did not recover, or a change stalled.
     cluster_failure: Option<String>,
 }
 
-/// The node on a small disk, in the scenario that has one.
+/// Index of the node on the small disk in the disk-full scenario.
 pub(crate) const SMALL_DISK_NODE: usize = 0;
 
-/// The time before anything was broken.
+/// The end of the fault-free phase at the start of a run.
 #[derive(Debug, Clone, Copy)]
 struct Baseline {
     until: Instant,
-    /// Acknowledged by then.
+    /// Numbers of puts and gets that succeeded in the phase.
     puts: usize,
     gets: usize,
 }
 
-/// A point of the load: a part of its records, or of its time.
+/// A fraction of the load's records or duration, as numerator and denominator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Fraction(pub(crate) u32, pub(crate) u32);
 
 impl Harness {
-    /// Makes a cluster, and waits until it can be used.
+    /// Creates and starts a cluster, and waits until it is ready.
     pub(crate) async fn start(scenario: Scenario, options: &Options) -> Result<Harness, RunError> {
         let seed = options.seed.unwrap_or(0);
         let binary = find_binary(options.binary.as_deref())?;
         let records = records(options, seed)?;
         let mut random = Random::from_seed(seed);
         let (nodes, more) = (options.nodes as usize, scenario.joining_nodes());
-        let disturbed = scenario.disturbs_links().then(|| random.fork());
-        let cluster = Cluster::create(&binary, (nodes, more), options.keep_policy(), disturbed)?;
+        let link_random = scenario.disturbs_links().then(|| random.fork());
+        let cluster = Cluster::create(&binary, (nodes, more), options.keep_policy(), link_random)?;
         let history = Arc::new(History::create(&cluster.directory().join("history.ndjson"))?);
-        let fleet = Arc::new(NodeTracker::new(nodes, more));
+        let tracker = Arc::new(NodeTracker::new(nodes, more));
         let registers = Registers::new(
             cluster.client()?,
-            Arc::clone(&fleet),
+            Arc::clone(&tracker),
             Arc::clone(&history),
             format!("chaos/{seed:x}/"),
             random.fork(),
         );
         let registers = Arc::new(registers.with_token_secret(cluster.secret()?));
-        let load = Load::new(cluster.client()?, fleet, Arc::new(records), random.fork(), history);
+        let load = Load::new(cluster.client()?, tracker, Arc::new(records), random.fork(), history);
         let load = Arc::new(load.with_extra_retry_time(options.fault_duration()).with_rate_limit(options.rate));
         let probe = Arc::new(Probe::new(cluster.client()?));
         let mut report = options.report(nodes, cluster.replicas, &load.records);
         let program = std::fs::read(&binary).map_err(|error| format!("{}: {error}", binary.display()))?;
         report.build.binary = Some(format!("{:016x}", xxh3_64(&program)));
-        let watch = HintMonitor::start(Arc::clone(&load), Some(Arc::clone(&probe)));
-        let timeline = Timeline::start(Arc::clone(&load), watch.subscribe());
-        let mut stage = Harness {
+        let monitor = HintMonitor::start(Arc::clone(&load), Some(Arc::clone(&probe)));
+        let timeline = Timeline::start(Arc::clone(&load), monitor.subscribe());
+        let mut harness = Harness {
             cluster,
             load,
-            monitor: watch,
+            monitor,
             timeline,
             random,
             report,
@@ -130,21 +129,21 @@ impl Harness {
             cluster_failure: None,
         };
         if let Some((variable, value)) = scenario.setting() {
-            stage.cluster.nodes.iter_mut().for_each(|node| node.set(variable, value));
+            harness.cluster.nodes.iter_mut().for_each(|node| node.set(variable, value));
         }
-        stage.set_wrong_clocks(scenario.wrong_clocks(nodes));
+        harness.set_wrong_clocks(scenario.wrong_clocks(nodes));
         if scenario == Scenario::DiskFull {
-            stage.cluster.use_small_disk(SMALL_DISK_NODE)?;
+            harness.cluster.use_small_disk(SMALL_DISK_NODE)?;
         }
-        stage.cluster.start_all()?;
-        if let Err(why) = stage.wait_until_ready().await {
-            stage.cluster.keep();
+        harness.cluster.start_all()?;
+        if let Err(why) = harness.wait_until_ready().await {
+            harness.cluster.keep();
             return Err(why.into());
         }
-        Ok(stage)
+        Ok(harness)
     }
 
-    /// So many nodes, which have not started yet, get clocks that are wrong, each in another way.
+    /// Gives each of the first `count` nodes a different clock fault. Call it before they start.
     fn set_wrong_clocks(&mut self, count: usize) {
         if count == 0 {
             return;
@@ -154,83 +153,85 @@ impl Harness {
         let nodes = self.cluster.nodes.iter_mut().take(count);
         nodes.zip(clocks.iter().cycle()).for_each(|(node, clock)| node.set_clock(*clock));
         let names = self.names(&(0..count).collect::<Vec<_>>());
-        let at_ms = self.log_event(&format!("the clocks of {} are wrong", names.join(", ")));
+        let at_ms = self.log_event(&format!("faulty wall clocks on {}", names.join(", ")));
         self.report.faults.begin(FaultKind::WrongClock, at_ms, names);
     }
 
-    /// Writes until something may happen: a short load must neither be over before, nor end while it lasts.
+    /// Starts the load and waits for the first third of it, which serves as the baseline. The last sixth is held back
+    /// so that a short load cannot finish during the fault.
     pub(crate) async fn run_baseline(&mut self) {
         self.close_gate(Fraction(5, 6));
         self.start_load(Fraction::WHOLE);
         self.wait_for_progress(Fraction(1, 3)).await;
-        let (puts, gets) = (self.load.with_stats(|book| book.latencies_us.len()), self.registers.with_gets(<[_]>::len));
+        let (puts, gets) =
+            (self.load.with_stats(|stats| stats.latencies_us.len()), self.registers.with_gets(<[_]>::len));
         self.baseline = Some(Baseline { until: Instant::now(), puts, gets });
     }
 
-    /// Everything is mended since then: the load goes to its end, and all must be as promised.
-    pub(crate) async fn finish_and_verify(&mut self, mended_ms: u64) -> Result<(), String> {
+    /// Finishes the load after the fault has ended at `healed_ms`, then checks hints, convergence and all data.
+    pub(crate) async fn finish_and_verify(&mut self, healed_ms: u64) -> Result<(), String> {
         self.note_disturbance();
         self.open_gate();
         self.wait_until_ready().await?;
         self.join_clients().await;
-        self.wait_for_handoff(mended_ms).await;
-        self.wait_for_convergence(mended_ms).await;
+        self.wait_for_handoff(healed_ms).await;
+        self.wait_for_convergence(healed_ms).await;
         self.read_back(&BTreeSet::new()).await
     }
 
-    /// Everything is mended: notes what clients have felt.
+    /// Adds the latencies before and during the fault to the report. Call it when the fault ends.
     pub(crate) fn note_disturbance(&mut self) {
         self.report.disturbance = self.disturbance();
     }
 
-    /// How requests went before something was broken, and since.
+    /// Returns the latencies of the baseline phase and of the time since.
     fn disturbance(&self) -> Option<DisturbanceReport> {
-        let (began, quiet) = (self.load_began?, self.baseline?);
+        let (began, baseline) = (self.load_began?, self.baseline?);
         let slow = self.report.faults.slow_nodes();
         let is_slow = |node: usize| slow.contains(self.load.tracker.name(node));
-        let (before, during) = (quiet.until - began, quiet.until.elapsed());
+        let (before, during) = (baseline.until - began, baseline.until.elapsed());
         let puts = |which, length| {
-            let latencies_us = self.load.with_stats(|book| book.latencies_us_without(which, is_slow));
+            let latencies_us = self.load.with_stats(|stats| stats.latencies_us_without(which, is_slow));
             Latencies::of(&latencies_us, length)
         };
         let gets = |which: &[Latency], length| {
             let others = which.iter().filter(|get| !is_slow(get.node));
             Latencies::of(&others.map(|get| get.latency_us).collect::<Vec<_>>(), length)
         };
-        let now = self.load.with_stats(|book| book.latencies_us.len());
+        let now = self.load.with_stats(|stats| stats.latencies_us.len());
         Some(DisturbanceReport {
-            before: puts(0..quiet.puts, before),
-            during: puts(quiet.puts..now, during),
-            gets_before: self.registers.with_gets(|all| gets(&all[..quiet.gets], before)),
-            gets_during: self.registers.with_gets(|all| gets(&all[quiet.gets..], during)),
+            before: puts(0..baseline.puts, before),
+            during: puts(baseline.puts..now, during),
+            gets_before: self.registers.with_gets(|all| gets(&all[..baseline.gets], before)),
+            gets_during: self.registers.with_gets(|all| gets(&all[baseline.gets..], during)),
         })
     }
 
-    /// Writes all records once, by time for this part of it, and from then on again and again.
+    /// Writes all records once (with `--duration`, for this fraction of it), then starts rewriting them in a loop.
     pub(crate) async fn begin_rounds(&mut self, part: Fraction) {
         self.start_load(part);
         self.join_clients().await;
         self.load.repeat_records();
         self.start_load(Fraction::WHOLE);
-        // The scenario says when.
+        // The loop runs until the scenario calls `end_rounds`.
         self.load.end_at(None);
     }
 
-    /// Ends that, and all must be as promised.
+    /// Stops the loop started by [`Harness::begin_rounds`] and runs the final checks.
     pub(crate) async fn end_rounds(&mut self) -> Result<(), String> {
         self.load.halt();
-        let ended_ms = self.log_event("the load ends");
+        let ended_ms = self.log_event("load stopped");
         self.finish_and_verify(ended_ms).await
     }
 
-    /// Puts during the next while, with nothing else happening.
+    /// Measures put throughput and latency for `length`.
     pub(crate) async fn measure(&self, length: Duration) -> Latencies {
-        let (begun, first) = (Instant::now(), self.load.with_stats(|book| book.latencies_us.len()));
+        let (begun, first) = (Instant::now(), self.load.with_stats(|stats| stats.latencies_us.len()));
         sleep(length).await;
-        self.load.with_stats(|book| Latencies::of(&book.latencies_us[first..], begun.elapsed()))
+        self.load.with_stats(|stats| Latencies::of(&stats.latencies_us[first..], begun.elapsed()))
     }
 
-    /// Starts the clients. By time, they write for this part of the duration.
+    /// Starts the clients. With `--duration`, they write for this fraction of it.
     pub(crate) fn start_load(&mut self, part: Fraction) {
         if let Some(duration) = self.options.duration {
             self.load.end_at(Some(Instant::now() + part.of(duration)));
@@ -240,7 +241,7 @@ impl Harness {
         self.register_clients = self.registers.start(self.options.register_clients as usize);
     }
 
-    /// Returns when the load is so far.
+    /// Waits until this fraction of the load is complete.
     pub(crate) async fn wait_for_progress(&self, part: Fraction) {
         match (self.options.duration, self.load_began) {
             (Some(duration), Some(began)) => tokio::time::sleep_until((began + part.of(duration)).into()).await,
@@ -248,25 +249,24 @@ impl Harness {
         }
     }
 
-    /// Lets the load go no further than this, until the gate is opened. Not if it ends by time.
+    /// Holds the load at this fraction until the gate is opened. Has no effect with `--duration`.
     fn close_gate(&self, part: Fraction) {
         if self.options.duration.is_none() {
             self.load.set_gate(self.record_at(part));
         }
     }
 
-    /// Lets the load go on to its end.
     fn open_gate(&self) {
         self.load.set_gate(usize::MAX);
     }
 
-    /// The load goes to its end.
+    /// Opens the gate and waits for the load to finish.
     pub(crate) async fn finish_load(&mut self) {
         self.open_gate();
         self.join_clients().await;
     }
 
-    /// Returns when all clients have ended.
+    /// Waits for the record clients to finish, then stops the register clients.
     pub(crate) async fn join_clients(&mut self) {
         while self.clients.join_next().await.is_some() {}
         self.registers.halt();
@@ -276,16 +276,16 @@ impl Harness {
             self.idle_since_ms = self.load.tracker.now_ms();
         }
         let seconds = self.load_seconds;
-        self.load.with_stats(|book| self.report.set_load(book, seconds));
+        self.load.with_stats(|stats| self.report.set_load(stats, seconds));
     }
 
-    /// Writes one record once more, over whatever it has.
+    /// Writes a record again, superseding all its siblings.
     pub(crate) async fn put_again(&mut self, record: usize) {
         self.load.put_again(record).await;
         self.idle_since_ms = self.load.tracker.now_ms();
     }
 
-    /// Returns once all nodes are ready and see each other.
+    /// Waits until all nodes are ready and report each other alive.
     pub(crate) async fn wait_until_ready(&mut self) -> Result<(), String> {
         self.cluster_failure = self.poll_until_ready().await.err();
         self.cluster_failure.clone().map_or(Ok(()), Err)
@@ -294,10 +294,10 @@ impl Harness {
     async fn poll_until_ready(&mut self) -> Result<(), String> {
         let (begun, mut starts) = (Instant::now(), 1);
         loop {
-            if let Some(words) = self.cluster.unexpected_exits().into_iter().next() {
+            if let Some(message) = self.cluster.unexpected_exits().into_iter().next() {
                 starts += 1;
-                if starts > MAX_STARTS || !words.contains("cannot listen") {
-                    return Err(words);
+                if starts > MAX_STARTS || !message.contains("cannot listen") {
+                    return Err(message);
                 }
                 self.cluster.nodes.iter_mut().try_for_each(|node| node.start_if_stopped())?;
             }
@@ -322,7 +322,7 @@ impl Harness {
             let seen = async {
                 self.probe.ready(node).await?;
                 let alive = self.probe.cluster(node).await?.alive();
-                if alive == nodes { Ok(()) } else { Err(format!("sees {alive} of {nodes} nodes alive")) }
+                if alive == nodes { Ok(()) } else { Err(format!("reports {alive} of {nodes} nodes alive")) }
             };
             if let Err(why) = seen.await {
                 return Some(format!("{}: {why}", process.name));
@@ -331,70 +331,73 @@ impl Harness {
         None
     }
 
-    /// Waits until no hint is left anywhere; reports how long after `since_ms` that was.
+    /// Waits until no node holds a hint, and reports how long after `since_ms` that happened.
     pub(crate) async fn wait_for_handoff(&mut self, since_ms: u64) {
         let found = self.monitor.wait_for(CONVERGENCE_LIMIT, |hints| hints.now == Some(0)).await;
         let none_since_ms = found.and_then(|hints| hints.none_since_ms);
         let took_ms = none_since_ms.map(|at_ms| at_ms.saturating_sub(since_ms));
         self.report.hints.none_after_ms = took_ms;
         self.log_event(
-            &took_ms.map_or("hints remain".into(), |ms| format!("no hint from {ms} ms after the restart on")),
+            &took_ms.map_or("hints remain".into(), |ms| format!("all hints delivered {ms} ms after the fault ended")),
         );
     }
 
-    /// Waits until replicas are equal, for a report of how long after `mended_ms` that is.
-    pub(crate) async fn wait_for_convergence(&mut self, mended_ms: u64) {
+    /// Waits until replicas are equal, and reports how long after `healed_ms` that happened.
+    pub(crate) async fn wait_for_convergence(&mut self, healed_ms: u64) {
         let now_ms = self.load.tracker.now_ms();
         let names: Vec<String> = self.cluster.nodes.iter().map(|node| node.name.clone()).collect();
         let found = wait_for_convergence(&self.probe, &names).await;
         match &found {
-            Ok(found) => self.log_event(&format!("replicas equal after {} ms, {} keys", found.ms, found.keys)),
+            Ok(found) => self.log_event(&format!("replicas converged after {} ms, {} keys", found.ms, found.keys)),
             Err(difference) => self.log_event(difference),
         };
-        self.report.add_convergence(now_ms.saturating_sub(mended_ms), now_ms - self.idle_since_ms, found);
+        self.report.add_convergence(now_ms.saturating_sub(healed_ms), now_ms - self.idle_since_ms, found);
     }
 
-    /// Reads everything that was tried through every node from all replicas, except these records.
+    /// Reads all registers, sets and attempted records, other than `except`, through every node from all replicas.
     pub(crate) async fn read_back(&mut self, except: &BTreeSet<usize>) -> Result<(), String> {
         self.registers.read_back(self.options.connections as usize).await;
         let replicas = self.cluster.replicas;
         self.read_from(ReadQuorum { required: replicas, replicas, agreement: Agreement::Required }, except).await
     }
 
-    /// A record that so many clients have written at the same time must be there, with no more values than that.
+    /// Checks that a record written by `writers` concurrent clients has between one and `writers` siblings.
     pub(crate) async fn check_siblings(&mut self, record: usize, writers: usize) -> Result<(), String> {
         let key = self.load.records.get(record).map(|record| record.key).unwrap_or_default();
         let siblings = self.probe.siblings(0, &key).await?;
-        self.log_event(&format!("{writers} writers of one key have left {siblings} values"));
+        self.log_event(&format!("{writers} concurrent writers of one key left {siblings} siblings"));
         if !(1..=writers).contains(&siblings) {
-            self.report.violations.push(format!("{writers} writers of one key have left {siblings} values"));
+            self.report.violations.push(format!(
+                "{writers} concurrent writers of one key left {siblings} siblings; expected at least 1 and at most \
+             one each"
+            ));
         }
         Ok(())
     }
 
-    /// Reads everything that was tried through every node from a majority: while a replica fills, there are no more.
+    /// Reads all attempted records through every node from a majority, which works while one replica is bootstrapping.
     pub(crate) async fn read_from_majority(&mut self) -> Result<(), String> {
         let replicas = self.cluster.replicas;
-        let of = ReadQuorum { required: replicas / 2 + 1, replicas, agreement: Agreement::NotRequired };
-        self.read_from(of, &BTreeSet::new()).await
+        let quorum = ReadQuorum { required: replicas / 2 + 1, replicas, agreement: Agreement::NotRequired };
+        self.read_from(quorum, &BTreeSet::new()).await
     }
 
-    async fn read_from(&mut self, of: ReadQuorum, except: &BTreeSet<usize>) -> Result<(), String> {
-        let tried = self.load.with_stats(|book| book.attempted());
-        let tried: Vec<(usize, RecordState)> =
-            tried.into_iter().filter(|(record, _)| !except.contains(record)).collect();
-        let expected = (tried.len() * self.cluster.nodes.len()) as u64;
-        let (fleet, records) = (Arc::clone(&self.load.tracker), Arc::clone(&self.load.records));
+    async fn read_from(&mut self, quorum: ReadQuorum, except: &BTreeSet<usize>) -> Result<(), String> {
+        let attempted = self.load.with_stats(|stats| stats.attempted());
+        let attempted: Vec<(usize, RecordState)> =
+            attempted.into_iter().filter(|(record, _)| !except.contains(record)).collect();
+        let expected = (attempted.len() * self.cluster.nodes.len()) as u64;
+        let (tracker, records) = (Arc::clone(&self.load.tracker), Arc::clone(&self.load.records));
         let clients = self.options.connections as usize;
-        let reading = read_back(self.cluster.client()?, fleet, records, tried, of, clients).await;
+        let reading = read_back(self.cluster.client()?, tracker, records, attempted, quorum, clients).await;
         self.idle_since_ms = self
             .log_event(&format!("{} reads in {:.1} s, {} wrong", reading.reads, reading.seconds, reading.violations));
         self.report.add_read_back(reading, expected);
         Ok(())
     }
 
-    /// Tells of each failure at a living node who the primaries were, and counts those that the node asked
-    /// had to pass on, and may have passed on to a killed one.
+    /// Adds the key's primaries to each unexcused failure, and counts the failures that may have been forwarded to a
+    /// killed primary.
     async fn name_primaries(&mut self) {
         let failures = &mut self.report.failures;
         for failure in failures.told.iter_mut().filter(|failure| !failure.class.is_excused()) {
@@ -406,31 +409,31 @@ impl Harness {
         }
     }
 
-    /// The error with which a scenario ends when the cluster is at fault, and not the harness.
+    /// Records that the cluster, not the harness, caused the error `why`, and returns that error.
     pub(crate) fn fail_cluster(&mut self, why: String) -> String {
         self.cluster_failure.insert(why).clone()
     }
 
-    /// A cluster that has collapsed ends the run, and that is a violation. What went wrong otherwise is the harness's own.
+    /// Ends a scenario that failed. A failure of the cluster becomes a violation; any other error is returned.
     pub(crate) async fn abort(&mut self, why: String) -> Result<(), RunError> {
         if self.cluster_failure.is_none() {
-            // Whoever wants to know why needs the logs.
+            // Keep the logs for debugging.
             self.cluster.keep();
             return Err(why.into());
         }
         self.log_event(&why);
         self.load.halt();
         self.join_clients().await;
-        self.report.violations.push(format!("the run did not come to its end: {why}"));
+        self.report.violations.push(format!("the run was aborted: {why}"));
         Ok(())
     }
 
-    /// The report, with what the nodes' processes have to say.
+    /// Collects crashes, panics and memory usage, runs the remaining checks and returns the report.
     pub(crate) async fn close(mut self) -> Report {
         if self.cluster_failure.is_none() {
             self.name_primaries().await;
         }
-        self.report.timeline = self.load.with_stats(|book| self.timeline.intervals(book));
+        self.report.timeline = self.load.with_stats(|stats| self.timeline.intervals(stats));
         self.report.memory = self.memory();
         self.report.violations.extend(self.cluster.unexpected_exits());
         self.report.violations.extend(self.cluster.nodes.iter().flat_map(|node| node.panics()));
@@ -439,8 +442,8 @@ impl Harness {
         self.report.registers = registers;
         self.report.violations.extend(wrong);
         if self.cluster_failure.is_none() {
-            let judged = verdict::check(&self.report, self.options.strictness(self.scenario));
-            self.report.violations.extend(judged);
+            let checked = verdict::check(&self.report, self.options.strictness(self.scenario));
+            self.report.violations.extend(checked);
         }
         self.report.conclude();
         if !self.report.passed() {
@@ -449,29 +452,29 @@ impl Harness {
         self.report
     }
 
-    /// What nodes had, and might have had.
+    /// Returns each node's memory usage and the allowed maximum.
     fn memory(&self) -> MemoryReport {
         let keys = self.report.convergence.iter().map(|found| found.keys).max().unwrap_or(0);
         let nodes = self.cluster.nodes.iter().map(|node| (node.name.clone(), node.memory())).collect();
         MemoryReport { allowed_bytes: self.scenario.body_memory().allowed_bytes(keys), nodes }
     }
 
-    /// How long the whole load is to last; without a duration as long as a fault.
+    /// Returns `--duration`, or the fault duration if that flag is not set.
     pub(crate) fn duration(&self) -> Duration {
         self.options.duration.unwrap_or_else(|| self.fault_duration())
     }
 
-    /// How long links are cut, slow or lossy.
+    /// Returns how long a fault lasts (`--cut`).
     pub(crate) fn fault_duration(&self) -> Duration {
         self.options.fault_duration()
     }
 
-    /// One of all nodes, at random.
+    /// Returns a random node.
     pub(crate) fn any_node(&mut self) -> usize {
         self.random.below(self.cluster.nodes.len() as u64) as usize
     }
 
-    /// Fewer than half of the nodes, at random: one of three, two of five.
+    /// Returns a random largest minority of the nodes, such as one of three or two of five.
     pub(crate) fn minority(&mut self) -> Vec<usize> {
         let nodes = self.cluster.nodes.len();
         let mut side: Vec<usize> = (0..nodes).collect();
@@ -481,17 +484,17 @@ impl Harness {
         side
     }
 
-    /// What these nodes are called.
+    /// Returns the names of `nodes`.
     pub(crate) fn names(&self, nodes: &[usize]) -> Vec<String> {
         nodes.iter().map(|node| self.cluster.nodes[*node].name.clone()).collect()
     }
 
-    /// For questions to the nodes.
+    /// Returns the client for status queries.
     pub(crate) fn probe(&self) -> &Probe {
         &self.probe
     }
 
-    /// Notes what happened, and returns when.
+    /// Logs an event in the history and the report. Returns the run time in milliseconds.
     pub(crate) fn log_event(&mut self, what: &str) -> u64 {
         let at_ms = self.load.event(what);
         self.report.note(at_ms, what);
@@ -505,7 +508,7 @@ impl Harness {
 }
 
 impl Fraction {
-    /// All of it.
+    /// The entire load.
     pub(crate) const WHOLE: Fraction = Fraction(1, 1);
 
     fn of(self, duration: Duration) -> Duration {

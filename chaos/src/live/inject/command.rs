@@ -1,4 +1,4 @@
-//! `chaos inject`: the command line, and all its points.
+//! The `chaos inject` command: draws the injection points and runs them.
 
 use super::disk_full;
 use super::point::{Outcome, Point};
@@ -15,16 +15,16 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Load of most points.
+/// Load duration for most points.
 const SHORT: Duration = Duration::from_secs(2);
 
-/// Load of one in `LONG_EVERY`: the first compaction begins ten seconds after the start.
+/// Load duration for points that should reach compaction, which first runs ten seconds after the start.
 const LONG: Duration = Duration::from_secs(14);
 
-/// How often a load is long.
+/// About one in this many points uses the long load.
 const LONG_EVERY: u64 = 6;
 
-/// What is done how often; a call that the rehearsal has not seen is left out.
+/// Faults, system calls and their relative weights. Calls that the dry run did not make are skipped.
 const MIX: &[(Fault, &str, u64)] = &[
     (Fault::Error, "fdatasync", 5),
     (Fault::Error, "fsync", 3),
@@ -40,34 +40,34 @@ const MIX: &[(Fault, &str, u64)] = &[
     (Fault::Kill, "write", 2),
 ];
 
-/// Tamper with the system calls of a real node, and read everything back
+/// Inject faults into the system calls of a real node, then restart it and verify its data
 ///
-/// Prints a table of points by fault and call. Exit status: 0 everything held, 1 something was broken, 77 it could not
-/// be done here (no strace, no mount).
+/// Prints a table of results by fault and system call. The exit status is 0 if all checks passed, 1 if one failed, and
+/// 77 if strace is missing or mounting is not permitted.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Inject {
-    /// How many points
+    /// Number of injection points
     #[arg(long, default_value_t = 200)]
     points: u64,
-    /// Which points
+    /// Seed for choosing the points
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Points at the same time
+    /// Number of points to run in parallel
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u64).range(1..=64))]
     jobs: u64,
-    /// Fill a small file system under the node instead, and make space again (root only)
+    /// Instead, fill the node's disk and free it again (requires root)
     #[arg(long)]
     disk_full: bool,
-    /// The program under test [default: dunlin beside this program]
+    /// The binary to test [default: dunlin next to this executable]
     #[arg(long, value_name = "PATH")]
     binary: Option<PathBuf>,
-    /// Leave the directory behind
+    /// Keep the run's directory
     #[arg(long)]
     keep: bool,
 }
 
 impl Inject {
-    /// Runs all points.
+    /// Runs all points, prints the results and returns the exit status.
     pub fn run(&self) -> ExitCode {
         let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
             Ok(runtime) => runtime,
@@ -83,7 +83,7 @@ impl Inject {
         drop(directory);
         match ended {
             Ok(()) => ExitCode::SUCCESS,
-            Err(no_run) => no_run.report(),
+            Err(error) => error.report(),
         }
     }
 
@@ -96,17 +96,17 @@ impl Inject {
         let begun = Instant::now();
         let short = count_syscalls(&binary, &directory.join("short"), FLAGS, SHORT).await?;
         let long = count_syscalls(&binary, &directory.join("long"), FLAGS, LONG).await?;
-        eprintln!("chaos: calls of the busiest thread: {short:?}; with compaction {long:?}");
+        eprintln!("chaos: system calls of the busiest thread: {short:?}; with compaction: {long:?}");
         let points = draw(self.seed, self.points, &short, &long);
         let table = self.run_points(&binary, directory, points).await?;
         print!("{table}");
-        let (reached, broken) = (table.reached(), table.violations.len());
+        let (reached, violations) = (table.reached(), table.violations.len());
         println!(
-            "{reached} points reached, {broken} broken, {:.0} s, seed {}",
+            "{reached} points reached, {violations} violations, {:.0} s, seed {}",
             begun.elapsed().as_secs_f64(),
             self.seed
         );
-        if broken == 0 { Ok(()) } else { Err(RunError::Failed(table.violations.join("\n"))) }
+        if violations == 0 { Ok(()) } else { Err(RunError::Failed(table.violations.join("\n"))) }
     }
 
     async fn run_points(&self, binary: &Path, directory: &Path, points: Vec<Point>) -> Result<Table, String> {
@@ -120,14 +120,14 @@ impl Inject {
                 let _turn = at_once.acquire_owned().await;
                 let mut point = point;
                 let mut outcome = point.run(&binary, &home, FLAGS).await;
-                // The machine was too slow for it: an earlier call will do.
+                // The node made fewer calls than in the dry run, so retry with an earlier call.
                 while point.nth > 1 && outcome.as_ref().is_ok_and(Outcome::is_miss) {
                     point.nth = (point.nth / 4).max(1);
                     let _ = std::fs::remove_dir_all(&home);
                     outcome = point.run(&binary, &home, FLAGS).await;
                 }
                 if !keep && outcome.as_ref().is_ok_and(|outcome| outcome.violations.is_empty()) {
-                    // What was held is of no interest; what is left goes with the whole directory.
+                    // Free the space of points that passed. Anything left is removed with the run's directory.
                     let _ = std::fs::remove_dir_all(&home);
                 }
                 (point, outcome)
@@ -135,17 +135,17 @@ impl Inject {
         }
         let mut table = Table::default();
         while let Some(ended) = running.join_next().await {
-            let (point, outcome) = ended.map_err(|error| format!("a point: {error}"))?;
+            let (point, outcome) = ended.map_err(|error| format!("an injection task failed: {error}"))?;
             table.note(&point, outcome.map_err(|error| format!("{point:?}: {error}"))?);
         }
         Ok(table)
     }
 }
 
-/// A disk shared with others must not look full.
+/// Disables the disk reserve, so that a nearly full shared disk does not make the node refuse writes.
 const FLAGS: &[&str] = &["--storage-reserve-bytes", "0"];
 
-/// Points of this seed. Long loads aim behind what short ones reach.
+/// Draws injection points from `seed`. Points with a long load target calls that a short load does not reach.
 fn draw(seed: u64, points: u64, short: &BTreeMap<&'static str, u64>, long: &BTreeMap<&'static str, u64>) -> Vec<Point> {
     let mut random = Random::from_seed(seed);
     let mix: Vec<(Fault, &'static str)> = MIX
@@ -155,7 +155,7 @@ fn draw(seed: u64, points: u64, short: &BTreeMap<&'static str, u64>, long: &BTre
         .collect();
     let mut drawn = Vec::new();
     while let Some((fault, call)) = random.pick(&mix).copied().filter(|_| (drawn.len() as u64) < points) {
-        // Rehearsals have the machine for themselves; points share it.
+        // Halve the counts, because points run in parallel and are slower than the dry runs.
         let seen = |calls: &BTreeMap<&'static str, u64>| calls.get(call).map_or(1, |count| count.div_ceil(2));
         let (few, many) = (seen(short), seen(long));
         let is_long = random.below(LONG_EVERY) == 0 && many > few;
@@ -175,7 +175,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn points_name_calls_that_were_seen() {
+    fn points_target_only_calls_made_in_the_dry_run() {
         let short = BTreeMap::from([("fsync", 10), ("rename", 4)]);
         let long = BTreeMap::from([("fsync", 40), ("rename", 20), ("unlink", 9)]);
         let points = draw(1, 100, &short, &long);

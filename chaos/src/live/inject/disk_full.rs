@@ -1,4 +1,5 @@
-//! A node on a small file system that fills up, by its own writes and by another program's, and empties again.
+//! `chaos inject --disk-full`: fills a node's disk, first with its own writes and then with a ballast file, and checks
+//! that the node recovers when space is freed.
 
 use super::load::{WriteResult, read_back, write_one};
 use super::model::Model;
@@ -9,105 +10,104 @@ use dunlin::client::Client;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// The whole file system.
+/// Size of the file system.
 const DISK_MEBIBYTES: u32 = 48;
 
-/// Another program's file: space that comes back.
+/// Size of the ballast file that is deleted to free space.
 const BALLAST_BYTES: usize = 16 << 20;
 
-/// Bytes of a value.
 const VALUE_BYTES: usize = 50_000;
 
-/// More writes than fit: the disk must be full before.
+/// More writes than fit on the disk.
 const MAX_WRITES: u64 = 2_000;
 
-/// How long the node may take to notice that there is space again.
+/// Time allowed for the node to accept puts again after space is freed.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Puts below this much free space are refused: the small disk's reserve.
+/// The node refuses puts when less than this reserve is free.
 const FLAGS: &[&str] = &["--storage-reserve-bytes", "6MiB"];
 
-/// No space left for this.
+/// The HTTP status for a full disk.
 const INSUFFICIENT_STORAGE: u16 = 507;
 
-/// Fills the disk and empties it; an error if anything is lost or refused that should not be.
+/// Runs the test. Fails if data is lost, the node exits, or a request is wrongly refused.
 pub(super) async fn run(binary: &Path, directory: &Path, seed: u64) -> Result<(), RunError> {
     let disk = SmallDisk::mount(&directory.join("disk"), DISK_MEBIBYTES)?;
     let mut node = Node::create(binary, &disk.path().join("cluster"), FLAGS)?;
-    let mut ledger = Model::default();
+    let mut model = Model::default();
     if let Started::Exited(status) = node.start(&[]).await? {
-        return Err(RunError::Failed(format!("the node ended ({status}): {}", node.log_text())));
+        return Err(RunError::Failed(format!("the node exited ({status}): {}", node.log_text())));
     }
     let client = node.client()?;
     disk.fill(BALLAST_BYTES)?;
 
-    let written = write_until_full(&client, &mut ledger, seed).await?;
-    println!("its own reserve: 507 after {written} puts");
-    delete_some(&client, &mut ledger).await?;
+    let written = write_until_full(&client, &mut model, seed).await?;
+    println!("disk reserve reached: 507 after {written} puts");
+    delete_some(&client, &mut model).await?;
     disk.free()?;
-    println!("recovered by itself after {:.1} s", wait_until_writable(&client, &mut ledger, 1).await?.as_secs_f64());
+    println!("puts accepted again after {:.1} s", wait_until_writable(&client, &mut model, 1).await?.as_secs_f64());
 
-    // Now the other program takes everything, the reserve as well.
+    // Now fill the disk completely, including the node's reserve.
     let taken = disk.fill(usize::MAX)?;
-    let refused = write_until_full(&client, &mut ledger, seed + 1).await?;
-    println!("no space at all ({taken} bytes of another's): 507 after {refused} puts");
+    let refused = write_until_full(&client, &mut model, seed + 1).await?;
+    println!("disk completely full ({taken} bytes of ballast): 507 after {refused} puts");
     if let Some(status) = node.exit_status()? {
-        return Err(RunError::Failed(format!("the full disk ended the node ({status}): {}", node.log_text())));
+        return Err(RunError::Failed(format!("the node exited on the full disk ({status}): {}", node.log_text())));
     }
     disk.free()?;
-    println!("recovered by itself after {:.1} s", wait_until_writable(&client, &mut ledger, 2).await?.as_secs_f64());
-    delete_some(&client, &mut ledger).await?;
+    println!("puts accepted again after {:.1} s", wait_until_writable(&client, &mut model, 2).await?.as_secs_f64());
+    delete_some(&client, &mut model).await?;
 
-    let read = read_back(&client, &ledger).await?;
+    let read = read_back(&client, &model).await?;
     node.kill().await?;
     if let Started::Exited(status) = node.start(&[]).await? {
-        return Err(RunError::Failed(format!("does not start again ({status}): {}", node.log_text())));
+        return Err(RunError::Failed(format!("the node failed to restart ({status}): {}", node.log_text())));
     }
-    let again = read_back(&node.client()?, &ledger).await?;
+    let again = read_back(&node.client()?, &model).await?;
     println!(
-        "{} writes answered, {read} keys read back, {again} after SIGKILL and a restart: all as answered",
-        ledger.acknowledged
+        "passed: {} writes acknowledged, {read} keys verified, {again} verified again after SIGKILL and a restart",
+        model.acknowledged
     );
     Ok(())
 }
 
-/// Puts new keys until one is refused for want of space; how many were not.
-async fn write_until_full(client: &Client, ledger: &mut Model, seed: u64) -> Result<u64, String> {
+/// Puts new keys until the node responds 507. Returns the number of successful puts.
+async fn write_until_full(client: &Client, model: &mut Model, seed: u64) -> Result<u64, String> {
     for number in 0..MAX_WRITES {
-        match put(client, ledger, &format!("key-{seed}-{number}")).await {
+        match put(client, model, &format!("key-{seed}-{number}")).await {
             WriteResult::Done => {}
             WriteResult::Refused(INSUFFICIENT_STORAGE) => return Ok(number),
-            other => return Err(format!("a put on a filling disk: {other:?}")),
+            other => return Err(format!("unexpected result of a put while filling the disk: {other:?}")),
         }
     }
     Err("the disk did not fill up".into())
 }
 
-/// Deletes go on while puts are refused.
-async fn delete_some(client: &Client, ledger: &mut Model) -> Result<(), String> {
-    for key in ledger.live_keys().into_iter().step_by(3) {
-        match write_one(client, ledger, &key, None).await {
+/// Deletes every third key. Deletes must succeed even while puts are refused.
+async fn delete_some(client: &Client, model: &mut Model) -> Result<(), String> {
+    for key in model.live_keys().into_iter().step_by(3) {
+        match write_one(client, model, &key, None).await {
             WriteResult::Done => {}
-            other => return Err(format!("a delete on a full disk: {other:?}")),
+            other => return Err(format!("a delete failed on the full disk: {other:?}")),
         }
     }
     Ok(())
 }
 
-/// How long it took until a put was taken again.
-async fn wait_until_writable(client: &Client, ledger: &mut Model, round: u32) -> Result<Duration, String> {
+/// Retries a put until it succeeds, and returns how long that took.
+async fn wait_until_writable(client: &Client, model: &mut Model, round: u32) -> Result<Duration, String> {
     let begun = Instant::now();
     while begun.elapsed() < RECOVERY_TIMEOUT {
-        if put(client, ledger, &format!("after-{round}")).await == WriteResult::Done {
+        if put(client, model, &format!("after-{round}")).await == WriteResult::Done {
             return Ok(begun.elapsed());
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    Err(format!("puts were still refused {RECOVERY_TIMEOUT:?} after there was space again"))
+    Err(format!("puts were still refused {RECOVERY_TIMEOUT:?} after space was freed"))
 }
 
-async fn put(client: &Client, ledger: &mut Model, key: &str) -> WriteResult {
-    let mut value = format!("{key} {} ", ledger.acknowledged).into_bytes();
+async fn put(client: &Client, model: &mut Model, key: &str) -> WriteResult {
+    let mut value = format!("{key} {} ", model.acknowledged).into_bytes();
     value.resize(VALUE_BYTES, b'.');
-    write_one(client, ledger, key, Some(value)).await
+    write_one(client, model, key, Some(value)).await
 }

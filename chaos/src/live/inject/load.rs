@@ -1,4 +1,4 @@
-//! A few clients that put and delete keys of their own until the node is gone.
+//! Clients that put and delete disjoint sets of keys until the node exits.
 
 use super::model::{KeyState, Model};
 use super::node::Node;
@@ -6,16 +6,16 @@ use dunlin::base::Random;
 use dunlin::client::{Client, Method, Request};
 use std::time::{Duration, Instant};
 
-/// Clients at the same time.
+/// Number of concurrent clients.
 const CLIENTS: u64 = 8;
 
-/// Keys of each: few, so that segments are soon worth compacting.
+/// Keys per client. With few keys, segments soon qualify for compaction.
 const KEYS: u64 = 5;
 
-/// Longest value: a segment of 1 MiB is full after some two hundred writes.
+/// Maximum value length. A 1 MiB segment fills after about 200 writes.
 const VALUE_BYTES: u64 = 10_000;
 
-/// Writes until the node is gone or the time is up; what was answered.
+/// Writes until the node exits or the time limit passes. Returns the model of the written keys.
 pub(super) async fn run(node: &mut Node, seed: u64, longest: Duration) -> Result<Model, String> {
     let until = Instant::now() + longest;
     let mut writers = tokio::task::JoinSet::new();
@@ -23,15 +23,15 @@ pub(super) async fn run(node: &mut Node, seed: u64, longest: Duration) -> Result
         let random = Random::from_seed(seed.rotate_left(8) ^ number);
         writers.spawn(write(node.client()?, number, random, until));
     }
-    let mut ledger = Model::default();
+    let mut model = Model::default();
     while let Some(written) = writers.join_next().await {
-        ledger.merge(written.map_err(|error| format!("a client of the load: {error}"))?);
+        model.merge(written.map_err(|error| format!("a client task failed: {error}"))?);
     }
-    Ok(ledger)
+    Ok(model)
 }
 
 async fn write(client: Client, number: u64, mut random: Random, until: Instant) -> Model {
-    let mut ledger = Model::default();
+    let mut model = Model::default();
     for sequence in 0u64.. {
         if Instant::now() > until {
             break;
@@ -42,57 +42,57 @@ async fn write(client: Client, number: u64, mut random: Random, until: Instant) 
             value.resize(random.between(value.len() as u64, VALUE_BYTES) as usize, b'.');
             value
         });
-        if write_one(&client, &mut ledger, &key, state).await == WriteResult::Unknown {
+        if write_one(&client, &mut model, &key, state).await == WriteResult::Unknown {
             break;
         }
     }
-    ledger
+    model
 }
 
-/// What one write came to.
+/// The result of one write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum WriteResult {
-    /// Done.
+    /// The write was acknowledged.
     Done,
-    /// Refused: nothing was written, and why.
+    /// The write was refused with this status and had no effect.
     Refused(u16),
-    /// No answer, or one that leaves it open.
+    /// There was no response, or the response leaves the outcome unknown.
     Unknown,
 }
 
-/// Puts or deletes, and notes the answer.
-pub(super) async fn write_one(client: &Client, ledger: &mut Model, key: &str, state: KeyState) -> WriteResult {
-    ledger.begin(key, state.clone());
+/// Puts `state`, or deletes the key if it is `None`, and records the result in the model.
+pub(super) async fn write_one(client: &Client, model: &mut Model, key: &str, state: KeyState) -> WriteResult {
+    model.begin(key, state.clone());
     let request = match state {
         Some(value) => Request::put(key.as_bytes(), value),
         None => Request::delete(key.as_bytes()),
     };
-    match client.send(request.query("w", "1")).await.map(|answer| answer.status.as_u16()) {
-        // A delete of nothing leaves nothing.
+    match client.send(request.query("w", "1")).await.map(|response| response.status.as_u16()) {
+        // A 404 for a delete also means that the key is absent.
         Ok(200..=299 | 404) => {
-            ledger.done(key);
+            model.done(key);
             WriteResult::Done
         }
         Ok(status @ (429 | 503 | 507)) => {
-            ledger.refused(key);
+            model.refused(key);
             WriteResult::Refused(status)
         }
         _ => WriteResult::Unknown,
     }
 }
 
-/// Reads every key and compares; how many were read.
-pub(super) async fn read_back(client: &Client, ledger: &Model) -> Result<u64, String> {
+/// Reads every key and checks it against the model. Returns the number of keys read.
+pub(super) async fn read_back(client: &Client, model: &Model) -> Result<u64, String> {
     let mut read = 0;
-    for key in ledger.keys() {
-        let answer = client.send(Request::raw(Method::GET, dunlin::client::key_path(key.as_bytes()))).await;
-        let answer = answer.map_err(|error| format!("reading {key}: {error}"))?;
-        let found = match answer.status.as_u16() {
-            200 => Some(answer.body.to_vec()),
+    for key in model.keys() {
+        let response = client.send(Request::raw(Method::GET, dunlin::client::key_path(key.as_bytes()))).await;
+        let response = response.map_err(|error| format!("reading {key}: {error}"))?;
+        let found = match response.status.as_u16() {
+            200 => Some(response.body.to_vec()),
             404 => None,
             status => return Err(format!("reading {key}: {status}")),
         };
-        ledger.check(key, &found)?;
+        model.check(key, &found)?;
         read += 1;
     }
     Ok(read)

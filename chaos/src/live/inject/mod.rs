@@ -1,13 +1,15 @@
-//! One real node with its system calls tampered with: fsync fails, SIGKILL in the midst of a call, a full disk.
+//! `chaos inject`: system call fault injection into a single real node.
+//!
+//! Each injection point fails the nth call of one system call with EIO, or kills the node during it. The node is then
+//! restarted, and every key is compared with a model of the acknowledged writes.
 //!
 //! ```text
-//! rehearsal (strace counts calls) --> points --> Node under strace <--PUT, DELETE-- load --> Ledger
-//!                                                 | dies                                       |
-//!                                                Node as it is  --GET every key----------------+--> Table
+//! dry run (strace counts calls) --> points --> node under strace <--PUT, DELETE-- load --> model
+//!                                                 | exits                                   |
+//!                                              restarted node --GET every key---------------+--> table
 //! ```
 //!
-//! Owns: which call fails when, the load, what must be there afterwards. Must not know: anything that an operator
-//! could not see. Invariant: no process and no mount outlives a run, and a point that was not reached is not counted.
+//! The checks use only HTTP responses, exit statuses and logs. No process or mount outlives a run.
 
 mod command;
 mod disk_full;

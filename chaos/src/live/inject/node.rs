@@ -1,4 +1,4 @@
-//! One node of a cluster of its own, perhaps under strace.
+//! A single-node cluster whose process may run under strace.
 
 use crate::live::cluster::local::{free_tcp, free_udp_pairs, init_cluster};
 use dunlin::client::{Client, Method, Request};
@@ -9,16 +9,14 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-/// How long a node may take to be ready or to end; it has a loaded machine and strace against it.
+/// Time allowed for the node to start or exit. It is generous because strace and parallel jobs slow the node down.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Between two looks.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The only node's name.
 const NAME: &str = "node1";
 
-/// A node, its files, and its process while there is one.
+/// A node's files and its current process, if any.
 #[derive(Debug)]
 pub(super) struct Node {
     binary: PathBuf,
@@ -29,17 +27,17 @@ pub(super) struct Node {
     starts: u32,
 }
 
-/// How a start came out.
+/// The result of starting the node.
 #[derive(Debug)]
 pub(super) enum Started {
-    /// It serves.
+    /// The node is ready.
     Ready,
-    /// It has ended before it did.
+    /// The node exited before it became ready.
     Exited(ExitStatus),
 }
 
 impl Node {
-    /// Makes the files of a cluster of one in `home`, which must not exist yet. Segments are as small as they may be.
+    /// Creates a single-node cluster in `home`, which must not exist yet. It uses the smallest allowed segment size.
     pub(super) fn create(binary: &Path, home: &Path, flags: &[&str]) -> Result<Node, String> {
         init_cluster(binary, home, &[NAME.to_owned()], &free_udp_pairs(1)?, 1)?;
         let http = free_tcp(1)?.pop().ok_or("no free port")?;
@@ -47,13 +45,13 @@ impl Node {
         Ok(Node { binary: binary.into(), home: home.into(), http, flags, child: None, starts: 0 })
     }
 
-    /// Starts it, behind a command if there is one, and waits until it serves or has ended.
+    /// Starts the node under the command `tracer`, which may be empty, and waits until it is ready or has exited.
     pub(super) async fn start(&mut self, tracer: &[String]) -> Result<Started, String> {
         self.starts += 1;
-        let told = |error: std::io::Error| format!("cannot start the node: {error}");
-        let log = OpenOptions::new().create(true).append(true).open(self.log()).map_err(told)?;
+        let to_message = |error: std::io::Error| format!("cannot start the node: {error}");
+        let log = OpenOptions::new().create(true).append(true).open(self.log()).map_err(to_message)?;
         let words: Vec<String> = tracer.iter().cloned().chain([self.binary.display().to_string()]).collect();
-        let (program, before) = words.split_first().ok_or("no program")?;
+        let (program, before) = words.split_first().ok_or("the command is empty")?;
         let child = Command::new(program)
             .args(before)
             .args(["serve", "--exit-with-parent", "--node-http-address", &self.http.to_string()])
@@ -67,7 +65,7 @@ impl Node {
             .stderr(log)
             .process_group(0)
             .spawn()
-            .map_err(told)?;
+            .map_err(to_message)?;
         self.child = Some(child);
         let client = self.client()?;
         let begun = Instant::now();
@@ -76,30 +74,30 @@ impl Node {
                 return Ok(Started::Exited(status));
             }
             let ready = client.send(Request::raw(Method::GET, "/readyz")).await;
-            if ready.is_ok_and(|answer| answer.status == 200) {
+            if ready.is_ok_and(|response| response.status == 200) {
                 return Ok(Started::Ready);
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        Err(format!("not ready within {TIMEOUT:?}; its last words:\n{}", self.log_tail()))
+        Err(format!("the node was not ready within {TIMEOUT:?}; its log ends with:\n{}", self.log_tail()))
     }
 
-    /// How it ended, if it has.
+    /// Returns the exit status if the process has exited since the last call.
     pub(super) fn exit_status(&mut self) -> Result<Option<ExitStatus>, String> {
         let Some(child) = &mut self.child else { return Ok(None) };
-        let status = child.try_wait().map_err(|error| format!("the node: {error}"))?;
+        let status = child.try_wait().map_err(|error| format!("cannot wait for the node: {error}"))?;
         if status.is_some() {
             self.child = None;
         }
         Ok(status)
     }
 
-    /// SIGKILL to the node itself, not to strace; waits for the end.
+    /// Sends SIGKILL to the node itself, not to strace, and waits for it to exit.
     pub(super) async fn kill(&mut self) -> Result<(), String> {
         let begun = Instant::now();
         while self.child.is_some() && self.exit_status()?.is_none() {
             if begun.elapsed() > TIMEOUT {
-                return Err("the node does not end".into());
+                return Err("the node did not exit after SIGKILL".into());
             }
             self.signal();
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -109,19 +107,19 @@ impl Node {
 
     fn signal(&self) {
         let pid = std::fs::read_to_string(self.pid_file()).unwrap_or_default();
-        // Without a pid file it is not far yet; it ends with its standard input in any case.
+        // A node without a pid file is still starting. It exits anyway when its standard input closes.
         if pid.trim().parse::<u32>().is_ok() {
             let _ = Command::new("kill").args(["-KILL", pid.trim()]).stderr(Stdio::null()).status();
         }
     }
 
-    /// A client of it.
+    /// Returns a client for the node.
     pub(super) fn client(&self) -> Result<Client, String> {
         let client = Client::new([format!("http://{}", self.http)]).map_err(|error| error.to_string())?;
         Ok(client.with_timeout(Duration::from_secs(10)))
     }
 
-    /// What its process has told since it was started last.
+    /// Returns the node's log since its last start.
     pub(super) fn log_text(&self) -> String {
         std::fs::read_to_string(self.log()).unwrap_or_default()
     }
@@ -145,7 +143,7 @@ impl Drop for Node {
     fn drop(&mut self) {
         if let Some(mut child) = self.child.take() {
             self.signal();
-            // It ends with its input; strace ends with it.
+            // The node exits when its standard input closes, and strace exits with it.
             drop(child.stdin.take());
             let _ = child.wait();
         }

@@ -1,4 +1,4 @@
-//! strace: how often a node makes each call, and the command that makes one fail.
+//! Builds strace commands that inject faults, and counts a node's system calls in a dry run.
 
 use super::load;
 use super::node::{Node, Started};
@@ -7,16 +7,16 @@ use std::fmt;
 use std::path::Path;
 use std::time::Duration;
 
-/// Calls that change what is on disk. Not all are made by every version.
+/// System calls that modify files. A given build may not use all of them.
 pub(super) const CALLS: &[&str] =
     &["write", "pwrite64", "pwritev2", "fdatasync", "fsync", "rename", "renameat2", "unlink", "ftruncate", "fallocate"];
 
-/// What is done to a call.
+/// A fault injected into a system call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Fault {
-    /// It fails with EIO, and does nothing.
+    /// The call fails with EIO and has no effect.
     Error,
-    /// The process is killed in it.
+    /// The process receives SIGKILL during the call.
     Kill,
 }
 
@@ -29,9 +29,9 @@ impl fmt::Display for Fault {
     }
 }
 
-/// The command in front of a node's that does this to the `nth` such call of a thread. The trace goes to a file.
+/// Returns the strace command that traces `call` to the file `trace` and injects `fault` into its nth call in a thread.
 pub(super) fn tracer(call: &str, fault: Option<(Fault, u64)>, trace: &Path) -> Vec<String> {
-    // Not with --seccomp-bpf: strace 6.1 then never sends the signal but at the first call.
+    // Do not add --seccomp-bpf: with it, strace 6.1 can send the signal only at the first call.
     let mut words: Vec<String> = ["strace", "-f", "-qq", "-o"].map(str::to_owned).to_vec();
     words.push(trace.display().to_string());
     words.push(format!("--trace={call}"));
@@ -43,7 +43,7 @@ pub(super) fn tracer(call: &str, fault: Option<(Fault, u64)>, trace: &Path) -> V
     words
 }
 
-/// How often the busiest thread makes each call in `longest` of load and the opening before it.
+/// Starts a node, runs a load without faults and returns how often the busiest thread made each system call.
 pub(super) async fn count_syscalls(
     binary: &Path,
     home: &Path,
@@ -55,7 +55,10 @@ pub(super) async fn count_syscalls(
     match node.start(&tracer(&CALLS.join(","), None, &trace)).await? {
         Started::Ready => {}
         Started::Exited(status) => {
-            return Err(format!("the node ended under strace ({status}); may this user trace?\n{}", node.log_text()));
+            return Err(format!(
+                "the node exited under strace ({status}); check the ptrace permission\n{}",
+                node.log_text()
+            ));
         }
     }
     load::run(&mut node, 0, longest).await?;
@@ -64,7 +67,7 @@ pub(super) async fn count_syscalls(
     Ok(count(&text))
 }
 
-/// By call, the most that any one thread made: strace counts for each thread apart.
+/// Returns the highest per-thread count of each call, because strace counts injection points per thread.
 fn count(trace: &str) -> BTreeMap<&'static str, u64> {
     let mut by_thread: BTreeMap<(&str, &'static str), u64> = BTreeMap::new();
     for line in trace.lines() {
@@ -87,14 +90,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_busiest_thread_counts() {
+    fn count_is_taken_from_busiest_thread() {
         let trace = "7 fdatasync(3) = 0\n8 fdatasync(3 <unfinished ...>\n8 <... fdatasync resumed>) = 0\n8  fdatasync(3) = 0\n\
                      7 rename(\"a\", \"b\") = 0\n7 +++ killed by SIGKILL +++\n";
         assert_eq!(count(trace), BTreeMap::from([("fdatasync", 2), ("rename", 1)]));
     }
 
     #[test]
-    fn the_command_names_call_fault_and_number() {
+    fn strace_command_names_call_fault_and_index() {
         let words = tracer("fsync", Some((Fault::Error, 7)), Path::new("t")).join(" ");
         assert!(words.ends_with("-o t --trace=fsync --inject=fsync:error=EIO:when=7"), "{words}");
     }

@@ -1,11 +1,11 @@
-//! The points by call and fault, and what became of them.
+//! The table of results that `chaos inject` prints.
 
 use super::point::{Outcome, Phase, Point};
 use super::strace::Fault;
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// A line of the table.
+/// Totals for one combination of fault and system call.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Line {
     points: u64,
@@ -16,11 +16,11 @@ struct Line {
     failed: u64,
 }
 
-/// Outcomes, counted.
+/// The results of all points.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Table {
     lines: BTreeMap<(Fault, &'static str), Line>,
-    /// What is wrong, point by point.
+    /// All violations, each prefixed with its point.
     pub(super) violations: Vec<String>,
 }
 
@@ -37,7 +37,7 @@ impl Table {
         self.violations.extend(outcome.violations.into_iter().map(|what| format!("{place}: {what}")));
     }
 
-    /// Points whose call was reached.
+    /// Returns the number of points whose fault was triggered.
     pub(super) fn reached(&self) -> u64 {
         let missed = |line: &Line| line.phases.get(&Phase::NotReached).copied().unwrap_or(0);
         self.lines.values().map(|line| line.points - missed(line)).sum()
@@ -59,9 +59,9 @@ impl fmt::Display for Table {
             "torn",
             "reset",
             "new",
-            "answered",
+            "acked",
             "read",
-            "broken"
+            "failed"
         )?;
         for ((fault, call), line) in &self.lines {
             let phase = |phase| line.phases.get(&phase).copied().unwrap_or(0);

@@ -1,69 +1,69 @@
-//! Which node suffered what, from when to when.
+//! The log of injected faults: the node, kind, start and end of each.
 
 use serde::Serialize;
 use std::collections::BTreeSet;
 
-/// A stretch of time in which a node, or its links, were not as they should be.
+/// A period during which a node or its links were faulty.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct Fault {
     pub(crate) node: String,
     pub(crate) kind: FaultKind,
     pub(crate) from_ms: u64,
-    /// None as long as it lasts.
+    /// `None` while the fault lasts.
     pub(crate) to_ms: Option<u64>,
 }
 
-/// What was wrong.
+/// The kind of an injected fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum FaultKind {
-    /// SIGKILL.
+    /// Killed with SIGKILL.
     Killed,
-    /// SIGTERM.
+    /// Stopped with SIGTERM.
     Stopped,
-    /// Started again, and not everybody is ready and sees everybody.
+    /// Restarted or resumed, until all nodes are ready and report each other alive.
     Returning,
-    /// SIGSTOP.
+    /// Paused with SIGSTOP.
     Paused,
-    /// No link to the other side, or a link that carries nothing one way.
+    /// A network partition, or a link that drops everything in one direction.
     Cut,
-    /// Links that delay, or carry little.
+    /// Links with added delay or limited bandwidth.
     Slow,
-    /// Links that lose or double.
+    /// Links that drop or duplicate datagrams.
     Lossy,
-    /// SIGSTOP and SIGCONT in turn: little processor time.
+    /// CPU time limited by alternating SIGSTOP and SIGCONT.
     Throttled,
-    /// Syncs that take long.
+    /// Delayed fsync calls.
     SlowDisk,
-    /// A sync that failed.
+    /// A failed fsync call.
     SyncFailed,
-    /// A wall clock that is wrong.
+    /// A faulty wall clock.
     WrongClock,
-    /// No space on its disk.
+    /// No free disk space.
     DiskFull,
-    /// Bytes on its disk have changed, and are not repaired.
+    /// Corruption on disk that is not repaired yet.
     Rotten,
 }
 
-/// All of a run, in the order in which they began.
+/// All faults of a run, ordered by start time.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[serde(transparent)]
 pub(crate) struct FaultLog(pub(crate) Vec<Fault>);
 
 impl FaultLog {
-    /// It begins at these nodes.
+    /// Records that a fault starts on each of `nodes`.
     pub(crate) fn begin(&mut self, kind: FaultKind, at_ms: u64, nodes: Vec<String>) {
         self.0.extend(nodes.into_iter().map(|node| Fault { node, kind, from_ms: at_ms, to_ms: None }));
     }
 
-    /// Who was or is slow.
+    /// Returns the nodes that had slow links, a throttled CPU or a slow disk at any time.
     pub(crate) fn slow_nodes(&self) -> BTreeSet<&str> {
         let is_slow =
             |fault: &&Fault| matches!(fault.kind, FaultKind::Slow | FaultKind::Throttled | FaultKind::SlowDisk);
         self.0.iter().filter(is_slow).map(|fault| fault.node.as_str()).collect()
     }
 
-    /// Faults of these kinds are over, at the node or everywhere.
+    /// Ends the open faults of `kinds` on `node`, or on all nodes if it is `None`.
     pub(crate) fn end(&mut self, kinds: &[FaultKind], at_ms: u64, node: Option<&str>) {
         let ends = |fault: &&mut Fault| {
             fault.to_ms.is_none() && kinds.contains(&fault.kind) && node.is_none_or(|node| node == fault.node)
@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_fault_ends_once_and_where_it_is_mended() {
+    fn fault_ends_once_and_only_for_matching_kind_and_node() {
         let mut faults = FaultLog::default();
         faults.begin(FaultKind::Killed, 10, vec!["a".into(), "b".into()]);
         faults.end(&[FaultKind::Killed], 20, Some("a"));

@@ -1,4 +1,4 @@
-//! What a run saw, for people and programs.
+//! The report of a run, which is serialized as JSON.
 
 use super::faults::FaultLog;
 use super::timeline::Interval;
@@ -14,90 +14,89 @@ use serde::Serialize;
 use std::fmt;
 use std::time::Duration;
 
-/// A run with fewer acknowledged operations of a kind proves nothing (RELIABILITY section 5).
+/// A run with fewer successful operations of any kind is too short to be meaningful, and is reported as void.
 const MIN_OPERATIONS: u64 = 1_000;
 
 /// The report of one run.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct Report {
-    /// What was run.
     pub(crate) build: BuildReport,
     pub(crate) scenario: String,
     pub(crate) seed: u64,
     pub(crate) nodes: usize,
     pub(crate) replicas: usize,
     pub(crate) connections: usize,
-    /// Clients of registers.
+    /// Number of register clients.
     pub(crate) register_clients: usize,
     pub(crate) input: InputReport,
     pub(crate) events: Vec<Event>,
-    /// What each node suffered, and when.
+    /// The injected faults.
     pub(crate) faults: FaultLog,
-    /// The load from moment to moment.
+    /// Throughput, latency, failures and hints over time.
     pub(crate) timeline: Vec<Interval>,
     pub(crate) puts: PutReport,
-    /// Puts before and while something was broken; none if the load was not stopped for it.
+    /// Latencies before and during the fault. `None` if the scenario measures no baseline.
     pub(crate) disturbance: Option<DisturbanceReport>,
     pub(crate) failures: FailureReport,
     pub(crate) hints: HintReport,
-    /// One for each time replicas were compared.
+    /// One entry per convergence check.
     pub(crate) convergence: Vec<ConvergenceReport>,
     pub(crate) reads: ReadReport,
-    /// Keys that were overwritten and deleted meanwhile.
+    /// Results of the register and set workload.
     pub(crate) registers: RegisterReport,
-    /// What rotted, and what became of it; none if nothing was made to.
+    /// Injected corruption and its repair. `None` if the scenario corrupts nothing.
     pub(crate) rot: Option<CorruptionReport>,
-    /// Changes of the layout; none if there were none.
+    /// Layout changes. `None` if the scenario measures none.
     pub(crate) layout: Option<LayoutReport>,
-    /// More clients than the nodes can carry; none if there never were.
+    /// Results of the overload scenario. `None` in other scenarios.
     pub(crate) overload: Option<OverloadReport>,
-    /// What nodes took of it.
+    /// Memory usage of the nodes.
     pub(crate) memory: MemoryReport,
-    /// Too few operations to count as a run.
+    /// Whether the run had too few operations to be meaningful.
     pub(crate) void: bool,
     pub(crate) violations: Vec<String>,
-    /// `held`, `broken` or `void`.
+    /// `held` if all checks passed, `broken` if one failed, or `void` if the run was too short to be meaningful.
     pub(crate) verdict: &'static str,
-    /// The command that does the same again. Timing is the machine's: it may end differently.
+    /// The command that repeats the run. The result may differ, because timing is not deterministic.
     pub(crate) replay: String,
 }
 
-/// Which programs took part.
+/// Identifies the build under test.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(crate) struct BuildReport {
-    /// Hash (XXH3) of the binary under test; none of a cluster that exists.
+    /// XXH3 hash of the binary under test. `None` for an external cluster.
     pub(crate) binary: Option<String>,
 }
 
-/// Something the scenario did.
+/// An action of the scenario.
 #[derive(Debug, Clone, Serialize)]
 pub(crate) struct Event {
     pub(crate) at_ms: u64,
     pub(crate) what: String,
 }
 
-/// Where the records came from.
+/// The source of the records.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(crate) struct InputReport {
     pub(crate) from: String,
-    /// Records that were to be written; none if that was a question of time.
+    /// Number of records to write. `None` if the run is limited by time.
     pub(crate) records: Option<usize>,
-    /// Left out: the key had come before.
+    /// Input records skipped because of a duplicate key.
     pub(crate) repeated: usize,
-    /// Left out: no key, or beyond a limit.
+    /// Input records skipped because they have no key or exceed a size limit.
     pub(crate) unusable: usize,
 }
 
-/// The writes.
+/// Statistics of the record writes.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(crate) struct PutReport {
     pub(crate) acknowledged: u64,
     pub(crate) requests: u64,
     /// Records that needed more than one request.
     pub(crate) retried: u64,
-    /// Records still in doubt at the end.
+    /// Records whose write still had an unknown outcome at the end.
     pub(crate) in_doubt: u64,
-    /// Records tried and, by the answers, not written.
+    /// Records for which every response stated that nothing was written.
     pub(crate) not_written: u64,
     pub(crate) given_up: u64,
     pub(crate) seconds: f64,
@@ -107,109 +106,108 @@ pub(crate) struct PutReport {
     pub(crate) max_ms: f64,
 }
 
-/// Failed requests.
+/// Counts of failed requests by [`FailureClass`].
 #[derive(Debug, Clone, Default, Serialize)]
 pub(crate) struct FailureReport {
-    /// In flight at a killed node: expected.
+    /// Requests in flight at a killed node.
     pub(crate) at_killed: u64,
-    /// In flight at a killed node that another had passed them on to, answered 504 by that other, retried
-    /// elsewhere.
+    /// Requests that were forwarded to a killed node and ended with 504.
     pub(crate) passed_to_killed: u64,
-    /// At a node that was asked to end, and refused: another took them.
+    /// Requests refused by a node that was shutting down.
     pub(crate) at_leaving: u64,
     pub(crate) not_written: u64,
     pub(crate) unknown: u64,
-    /// Answered 504 by a living node that was given little time.
+    /// Requests with a deliberately short timeout that ended with 504.
     pub(crate) impatient: u64,
     pub(crate) rejected: u64,
-    /// Those not written, unknown and rejected.
+    /// Unexcused failures: the sum of `not_written`, `unknown` and `rejected`.
     pub(crate) other: u64,
-    /// Of those told: asked of a node that is no primary of the key, while a killed node is one.
+    /// Unexcused failures in `told` that had to be forwarded and whose key has a killed primary.
     pub(crate) passed_on: u64,
-    /// Of all requests.
+    /// `other` as a fraction of all requests.
     pub(crate) other_share: f64,
-    /// From a kill to the last other failure after it.
+    /// The longest time between a fault and an unexcused failure after it.
     pub(crate) window_ms: u64,
-    /// The first of them.
+    /// Details of the first failures.
     pub(crate) told: Vec<Failure>,
 }
 
-/// What clients felt of what was broken. Requests sent to a node with slow links are left out.
+/// Latencies before and during a fault, excluding requests sent directly to a slow node.
 #[derive(Debug, Clone, Copy, Serialize)]
 pub(crate) struct DisturbanceReport {
-    /// Puts acknowledged before.
+    /// Puts acknowledged before the fault.
     pub(crate) before: Latencies,
-    /// Puts acknowledged from then until all was mended.
+    /// Puts acknowledged between the start of the fault and its end.
     pub(crate) during: Latencies,
-    /// The same of gets: those of registers.
+    /// Register reads in the same two periods.
     pub(crate) gets_before: Latencies,
     pub(crate) gets_during: Latencies,
 }
 
-/// Hints on all nodes.
+/// Hint counts, summed over all nodes.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(crate) struct HintReport {
-    /// The most that was seen while a node was away; none if that was not looked for.
+    /// The most hints observed while a node was down. `None` if the scenario does not check this.
     pub(crate) max_while_away: Option<u64>,
-    /// From the restart to the time from which on none was seen; none if some remained.
+    /// Milliseconds from the end of the fault until no hints remained. `None` if hints remained.
     pub(crate) none_after_ms: Option<u64>,
 }
 
-/// Damage to one node's data.
+/// Corruption injected into one node's data.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
 pub(crate) struct CorruptionReport {
     pub(crate) segments: usize,
     pub(crate) bytes: u64,
-    /// Records that the node found damaged, all counted.
+    /// Number of corrupt records that the node detected.
     pub(crate) damaged: u64,
-    /// Those of them that count no more.
+    /// Number of those records that the node repaired.
     pub(crate) repaired: u64,
-    /// From the last question that met damage to the last repair, at most.
+    /// Upper bound on the time from the last read of a corrupt record to the last repair.
     pub(crate) repaired_after_ms: Option<u64>,
 }
 
-/// Changes of the layout under load.
+/// Layout changes under load.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(crate) struct LayoutReport {
-    /// Puts while nothing changed: before each change, and after the last.
+    /// Baseline put latencies, measured before each change and after the last one.
     pub(crate) quiet: Vec<Latencies>,
     pub(crate) changes: Vec<ChangeReport>,
 }
 
-/// One change.
+/// One layout change.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(crate) struct ChangeReport {
     pub(crate) what: String,
-    /// From the operator's command until every node went by the new version alone.
+    /// Milliseconds from `cluster apply` until every node used only the new layout.
     pub(crate) ms: u64,
-    /// Copies of partitions that moved.
+    /// Number of partition replicas that moved.
     pub(crate) moves: u64,
-    /// Copies there are.
+    /// Total number of partition replicas.
     pub(crate) copies: u64,
-    /// What was sent to fill them.
+    /// The data sent to bootstrap the moved replicas.
     pub(crate) transferred: Transferred,
-    /// Objects sent, by those that the moved copies hold: 1 is ideal.
+    /// Objects sent, divided by the objects that the moved replicas hold. The ideal is 1.
     pub(crate) objects_to_ideal: f64,
-    /// The same of their bytes.
+    /// Bytes sent, divided by the bytes that the moved replicas hold.
     pub(crate) bytes_to_ideal: f64,
-    /// Puts meanwhile.
+    /// Put latencies during the change.
     pub(crate) puts: Latencies,
 }
 
-/// More clients than the nodes can carry.
+/// Results of the overload scenario.
 #[derive(Debug, Clone, Serialize)]
 pub(crate) struct OverloadReport {
-    /// How many more there were for a while.
+    /// Number of additional clients during the overload.
     pub(crate) clients: usize,
-    /// Requests refused meanwhile.
+    /// Number of requests refused during the overload.
     pub(crate) refused: u64,
-    /// Puts acknowledged before, meanwhile and right after.
+    /// Acknowledged puts before, during and right after the overload.
     pub(crate) before: Latencies,
     pub(crate) during: Latencies,
     pub(crate) after: Latencies,
 }
 
-/// How long acknowledged requests of a stretch of time took.
+/// Throughput and latency of the successful requests in a period.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
 pub(crate) struct Latencies {
     pub(crate) count: usize,
@@ -219,20 +217,20 @@ pub(crate) struct Latencies {
     pub(crate) max_ms: f64,
 }
 
-/// Replicas compared.
+/// The result of one convergence check.
 #[derive(Debug, Clone, Serialize)]
 pub(crate) struct ConvergenceReport {
-    /// How long it took from the question on; none if they still differ.
+    /// Milliseconds from the start of the check until replicas were equal. `None` if they never were.
     pub(crate) ms: Option<u64>,
-    /// From the time when all was mended until they were equal; the load may have gone on for a part of it.
+    /// Milliseconds from the end of the fault until replicas were equal. The load may have continued meanwhile.
     pub(crate) since_mended_ms: Option<u64>,
-    /// The same from when clients were silent, too: what promise P4 limits.
+    /// Milliseconds from the end of both the fault and the load. The convergence guarantee limits this time.
     pub(crate) since_rest_ms: Option<u64>,
     pub(crate) partitions: usize,
     pub(crate) keys: u64,
 }
 
-/// The final reads.
+/// Statistics of reading all records back.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(crate) struct ReadReport {
     pub(crate) reads: u64,
@@ -244,19 +242,18 @@ pub(crate) struct ReadReport {
 }
 
 impl Report {
-    /// Did every promise hold?
+    /// Returns whether no guarantee was violated.
     pub fn passed(&self) -> bool {
         self.violations.is_empty()
     }
 
-    /// One line for people.
+    /// Returns a one-line summary.
     pub fn summary(&self) -> String {
         let Report { puts, reads, failures, registers, verdict, .. } = self;
         format!(
-            "{}: {verdict}; {} writes acknowledged ({:.0}/s), {} reads ({:.0}/s, {} wrong), {} registers written {} times and \
-             deleted {} times, {} elements added to sets ({} wrong), {} requests failed at \
-             killed nodes, {} in flight at the killed node, answered 504, retried elsewhere, {} failed at living nodes, \
-             {} violations",
+            "{}: {verdict}; {} writes acknowledged ({:.0}/s), {} reads ({:.0}/s, {} wrong); {} registers with \
+             {} puts and {} deletes, {} set additions ({} wrong); failed requests: {} at killed nodes, {} \
+             forwarded to killed nodes, {} at running nodes; {} violations",
             self.scenario,
             puts.acknowledged,
             puts.per_second,
@@ -275,7 +272,7 @@ impl Report {
         )
     }
 
-    /// Notes what happened, and says it.
+    /// Adds an event to the report and prints it on standard error.
     pub(crate) fn note(&mut self, at_ms: u64, what: &str) {
         self.events.push(Event { at_ms, what: what.into() });
         eprintln!("chaos: {:6.1} s  {what}", at_ms as f64 / 1e3);
@@ -285,13 +282,14 @@ impl Report {
         (self.input.repeated, self.input.unusable) = (skipped.repeated, skipped.unusable);
     }
 
-    /// Replicas were compared, so long after all was mended and after clients had fallen silent.
-    pub(crate) fn add_convergence(&mut self, mended_for_ms: u64, silent_for_ms: u64, found: Result<Converged, String>) {
+    /// Adds the result of a convergence check. The two durations are the times from the end of the fault and from the
+    /// end of the load to the start of the check.
+    pub(crate) fn add_convergence(&mut self, healed_for_ms: u64, idle_for_ms: u64, found: Result<Converged, String>) {
         let converged = found.as_ref().ok();
         self.convergence.push(ConvergenceReport {
             ms: converged.map(|found| found.ms),
-            since_mended_ms: converged.map(|found| mended_for_ms + found.ms),
-            since_rest_ms: converged.map(|found| mended_for_ms.min(silent_for_ms) + found.ms),
+            since_mended_ms: converged.map(|found| healed_for_ms + found.ms),
+            since_rest_ms: converged.map(|found| healed_for_ms.min(idle_for_ms) + found.ms),
             partitions: converged.map_or(0, |found| found.partitions),
             keys: converged.map_or(0, |found| found.keys),
         });
@@ -306,47 +304,47 @@ impl Report {
         reads.wrong += reading.violations;
         reads.seconds += reading.seconds;
         reads.per_second = rate(reads.reads, reads.seconds);
-        let untold = reading.violations.saturating_sub(reading.first_violations.len() as u64);
+        let omitted = reading.violations.saturating_sub(reading.first_violations.len() as u64);
         self.violations.extend(reading.first_violations);
-        if untold > 0 {
-            self.violations.push(format!("and {untold} more reads found something wrong"));
+        if omitted > 0 {
+            self.violations.push(format!("and {omitted} more reads returned a wrong result"));
         }
     }
 
-    pub(crate) fn set_load(&mut self, book: &LoadStats, seconds: f64) {
+    pub(crate) fn set_load(&mut self, stats: &LoadStats, seconds: f64) {
         let Latencies { p50_ms, p99_ms, max_ms, .. } =
-            Latencies::of(&book.latencies_us, Duration::from_secs_f64(seconds));
+            Latencies::of(&stats.latencies_us, Duration::from_secs_f64(seconds));
         self.puts = PutReport {
-            acknowledged: book.acknowledged,
-            requests: book.attempts,
-            retried: book.retried,
-            in_doubt: book.count(RecordState::InDoubt),
-            not_written: book.count(RecordState::NotWritten),
-            given_up: book.given_up,
+            acknowledged: stats.acknowledged,
+            requests: stats.attempts,
+            retried: stats.retried,
+            in_doubt: stats.count(RecordState::InDoubt),
+            not_written: stats.count(RecordState::NotWritten),
+            given_up: stats.given_up,
             seconds,
-            per_second: rate(book.acknowledged, seconds),
+            per_second: rate(stats.acknowledged, seconds),
             p50_ms,
             p99_ms,
             max_ms,
         };
-        let other = book.unexcused_failures();
+        let other = stats.unexcused_failures();
         self.failures = FailureReport {
-            at_killed: book.failures(FailureClass::AtKilled),
-            passed_to_killed: book.failures(FailureClass::PassedToKilled),
-            at_leaving: book.failures(FailureClass::AtLeaving),
-            not_written: book.failures(FailureClass::NotWritten),
-            unknown: book.failures(FailureClass::Unknown),
-            impatient: book.failures(FailureClass::Impatient),
-            rejected: book.failures(FailureClass::Rejected),
+            at_killed: stats.failures(FailureClass::AtKilled),
+            passed_to_killed: stats.failures(FailureClass::PassedToKilled),
+            at_leaving: stats.failures(FailureClass::AtLeaving),
+            not_written: stats.failures(FailureClass::NotWritten),
+            unknown: stats.failures(FailureClass::Unknown),
+            impatient: stats.failures(FailureClass::Impatient),
+            rejected: stats.failures(FailureClass::Rejected),
             other,
-            other_share: if book.attempts == 0 { 0.0 } else { other as f64 / book.attempts as f64 },
-            window_ms: book.window_ms(),
+            other_share: if stats.attempts == 0 { 0.0 } else { other as f64 / stats.attempts as f64 },
+            window_ms: stats.window_ms(),
             passed_on: 0,
-            told: book.told().to_vec(),
+            told: stats.first_failures().to_vec(),
         };
     }
 
-    /// To be called last.
+    /// Sets the verdict. Call it after all results and violations have been added.
     pub(crate) fn conclude(&mut self) {
         let few = [self.puts.acknowledged, self.reads.reads].into_iter().any(|count| count < MIN_OPERATIONS);
         self.void = few || (self.register_clients > 0 && self.registers.fewest() < MIN_OPERATIONS);
@@ -359,7 +357,7 @@ impl Report {
 }
 
 impl Latencies {
-    /// Of these, in microseconds, over so long.
+    /// Summarizes latencies, given in microseconds, that were measured over a period of `length`.
     pub(crate) fn of(latencies_us: &[u32], length: Duration) -> Latencies {
         let mut sorted = latencies_us.to_vec();
         sorted.sort_unstable();
@@ -380,7 +378,7 @@ impl Latencies {
 impl fmt::Display for Latencies {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Latencies { per_second, p50_ms, p99_ms, max_ms, .. } = self;
-        write!(f, "{per_second:.0} puts/s, p50 {p50_ms:.1} ms, p99 {p99_ms:.1} ms, at most {max_ms:.0} ms")
+        write!(f, "{per_second:.0} puts/s, p50 {p50_ms:.1} ms, p99 {p99_ms:.1} ms, max {max_ms:.0} ms")
     }
 }
 
@@ -395,41 +393,41 @@ mod tests {
     use crate::live::workload::stats::Latency;
 
     #[test]
-    fn a_load_is_summed_up_with_its_failures_by_class() {
-        let mut book = LoadStats::default();
-        book.attempts = 10;
+    fn load_summary_counts_failures_by_class() {
+        let mut stats = LoadStats::default();
+        stats.attempts = 10;
         for latency_us in 1..=100u32 {
-            book.record_outcome(latency_us as usize, Ok(Latency { latency_us: latency_us * 1_000, node: 0 }));
+            stats.record_outcome(latency_us as usize, Ok(Latency { latency_us: latency_us * 1_000, node: 0 }));
         }
-        book.record_outcome(0, Err(WriteEffect::InDoubt));
-        book.note_fault(100);
-        book.record_failure(FailureClass::AtKilled, 150, "node1".into(), "reset".into(), 3);
-        book.record_failure(FailureClass::PassedToKilled, 160, "node2".into(), "504".into(), 5);
-        book.record_failure(FailureClass::Unknown, 900, "node2".into(), "504".into(), 4);
+        stats.record_outcome(0, Err(WriteEffect::InDoubt));
+        stats.note_fault(100);
+        stats.record_failure(FailureClass::AtKilled, 150, "node1".into(), "reset".into(), 3);
+        stats.record_failure(FailureClass::PassedToKilled, 160, "node2".into(), "504".into(), 5);
+        stats.record_failure(FailureClass::Unknown, 900, "node2".into(), "504".into(), 4);
         let mut report = Report::default();
-        report.set_load(&book, 4.0);
+        report.set_load(&stats, 4.0);
         assert_eq!((report.puts.acknowledged, report.puts.in_doubt, report.puts.per_second), (100, 1, 25.0));
         assert_eq!((report.puts.p50_ms, report.puts.p99_ms, report.puts.max_ms), (51.0, 100.0, 100.0));
         let failures = &report.failures;
         assert_eq!((failures.at_killed, failures.passed_to_killed), (1, 1));
         assert_eq!((failures.unknown, failures.other), (1, 1));
-        assert!(report.summary().contains("1 in flight at the killed node, answered 504, retried elsewhere"));
+        assert!(report.summary().contains("1 forwarded to killed nodes"));
         assert_eq!((failures.other_share, failures.window_ms), (0.1, 800));
         let json = serde_json::to_value(&report).unwrap();
         assert_eq!(json["failures"]["told"][0]["class"], "at_killed");
     }
 
     #[test]
-    fn rest_begins_when_all_is_mended_and_clients_are_silent() {
+    fn convergence_is_timed_from_later_of_fault_end_and_load_end() {
         let mut report = Report::default();
-        for (mended_for_ms, silent_for_ms) in [(900, 50), (50, 900)] {
-            report.add_convergence(mended_for_ms, silent_for_ms, Ok(Converged { ms: 7, partitions: 1, keys: 1 }));
+        for (healed_for_ms, idle_for_ms) in [(900, 50), (50, 900)] {
+            report.add_convergence(healed_for_ms, idle_for_ms, Ok(Converged { ms: 7, partitions: 1, keys: 1 }));
         }
         assert!(report.convergence.iter().all(|found| found.since_rest_ms == Some(57)));
     }
 
     #[test]
-    fn a_run_of_few_operations_is_void_and_one_violation_breaks_it() {
+    fn verdict_is_void_with_few_operations_and_broken_with_a_violation() {
         let mut report = Report::default();
         report.conclude();
         assert_eq!((report.passed(), report.verdict), (true, "void"));
@@ -437,7 +435,7 @@ mod tests {
         report.registers =
             RegisterReport { puts: 1_000, deletes: 999, reads: 1_000, additions: 1_000, ..RegisterReport::default() };
         report.conclude();
-        assert_eq!(report.verdict, "held", "nobody was to write registers");
+        assert_eq!(report.verdict, "held", "the run has no register clients");
         report.register_clients = 1;
         report.conclude();
         assert_eq!(report.verdict, "void");

@@ -1,49 +1,50 @@
-//! What the numbers of a run must be.
+//! Checks the numbers in a report against the limits that the guarantees set.
 
 use super::summary::{ChangeReport, Latencies, Report};
 use crate::live::checkers::convergence::CONVERGENCE_LIMIT;
 use crate::live::cluster::memory::Usage;
 
-/// The share of requests that may fail at living nodes (promise P6).
+/// Fraction of requests that may fail at running nodes (availability guarantee).
 const MAX_FAILED_SHARE: f64 = 0.001;
 
-/// How long after a kill they may fail (promise P6).
+/// Time after a kill during which requests may fail (availability guarantee).
 const MAX_WINDOW_MS: u64 = 2_000;
 
-/// How many times as long as before puts may take, at the 99th percentile, while one node is slow (promise P6).
+/// Factor by which p99 latency may grow while one node is slow (availability guarantee).
 const MAX_SLOWDOWN: f64 = 3.0;
 
-/// The same while the layout changes, against the mean of the quiet times before and after (issue 5).
+/// Factor by which p99 put latency may grow during a layout change, relative to the mean of the baselines before and
+/// after it.
 const MAX_SLOWDOWN_BY_CHANGE: f64 = 1.5;
 
-/// The share of the writes of quiet times that must go on under overload, and after it (promise P12).
+/// Fraction of the baseline write rate required during and after overload (bounded-resources guarantee).
 const MIN_GOODPUT: f64 = 0.8;
 
-/// The share of all requests that may end in doubt where clients give a node less time than others, while there is too much to
-/// do: a node refuses what it will not be done with in time, as far as it can tell.
+/// Fraction of all requests that may time out with an unknown outcome under overload. A node should instead refuse
+/// requests that it cannot finish in time.
 const MAX_IMPATIENT_SHARE: f64 = 0.01;
 
-/// What is expected of requests to living nodes.
+/// The availability that a scenario requires of running nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Strictness {
-    /// Promise P6: a small share, for a short while.
+    /// Up to [`MAX_FAILED_SHARE`] of requests may fail, within [`MAX_WINDOW_MS`] of a fault.
     ShortWindow,
-    /// None fails.
+    /// No request may fail.
     NoFailures,
-    /// A small share, at any time: whatever happens lasts, and nothing is killed.
+    /// Up to [`MAX_FAILED_SHARE`] of requests may fail at any time.
     SmallShare,
-    /// The same, and those at the nodes that are not slow take little longer than before.
+    /// Like `SmallShare`, and p99 latency at the healthy nodes may grow by at most [`MAX_SLOWDOWN`].
     SteadyLatency,
-    /// None fails, and those at the nodes that are not slow take little longer than before.
+    /// Like `NoFailures`, and p99 latency at the healthy nodes may grow by at most [`MAX_SLOWDOWN`].
     SteadyLatencyNoFailures,
-    /// A small share, and any may be refused (503, 429, 507): there is more to do than can be done.
+    /// Like `SmallShare`, but refusals (429, 503 or 507) do not count, because the cluster is overloaded.
     Refusals,
-    /// Any may fail: there are not always enough replicas.
+    /// Any request may fail, because a quorum is not always available.
     AnyFailures,
 }
 
 impl Strictness {
-    /// All that this expects, and that no request fails.
+    /// Returns the same requirements, but with no failed requests allowed.
     pub(crate) fn without_failures(self) -> Strictness {
         if self.limits_slowdown() { Strictness::SteadyLatencyNoFailures } else { Strictness::NoFailures }
     }
@@ -53,88 +54,94 @@ impl Strictness {
     }
 }
 
-/// The promises these numbers break.
+/// Returns a message for each limit that the report violates.
 pub(crate) fn check(report: &Report, strictness: Strictness) -> Vec<String> {
-    let mut broken = Vec::new();
-    broken.extend(failures(report, strictness));
+    let mut violations = Vec::new();
+    violations.extend(failures(report, strictness));
     if strictness.limits_slowdown() {
-        broken.extend(slowdown(report));
+        violations.extend(slowdown(report));
     }
-    broken.extend(records(report));
-    broken.extend(hints(report));
-    broken.extend(convergence(report));
-    broken.extend(corruption(report));
-    broken.extend(overload(report));
-    broken.extend(changes(report));
-    broken.extend(memory(report));
-    broken.extend(reads(report));
-    broken
+    violations.extend(records(report));
+    violations.extend(hints(report));
+    violations.extend(convergence(report));
+    violations.extend(corruption(report));
+    violations.extend(overload(report));
+    violations.extend(changes(report));
+    violations.extend(memory(report));
+    violations.extend(reads(report));
+    violations
 }
 
-/// The same for a cluster that somebody else broke as he liked: only what was answered counts, not how often.
+/// Checks the report of an external cluster. Its faults are unknown, so availability is not checked.
 pub(crate) fn check_external(report: &Report) -> Vec<String> {
-    let mut broken: Vec<String> = rejected(report).into_iter().chain(reads(report)).collect();
+    let mut violations: Vec<String> = rejected(report).into_iter().chain(reads(report)).collect();
     if report.puts.acknowledged == 0 {
-        broken.push("no write was acknowledged".into());
+        violations.push("no write was acknowledged".into());
     }
-    broken
+    violations
 }
 
 fn reads(report: &Report) -> Vec<String> {
-    let (reads, mut broken) = (&report.reads, Vec::new());
+    let (reads, mut violations) = (&report.reads, Vec::new());
     if reads.reads != reads.expected || reads.expected == 0 {
-        broken.push(format!("{} of {} final reads were made", reads.reads, reads.expected));
+        violations.push(format!("only {} of {} final reads were made", reads.reads, reads.expected));
     }
     if report.convergence.is_empty() {
-        broken.push("replicas were never compared".into());
+        violations.push("convergence was never checked".into());
     }
-    broken
+    violations
 }
 
 fn rejected(report: &Report) -> Option<String> {
     let rejected = report.failures.rejected;
-    (rejected > 0).then(|| format!("{rejected} requests got an answer no write may get"))
+    (rejected > 0).then(|| format!("accurate errors: {rejected} writes got an unexpected status"))
 }
 
 fn overload(report: &Report) -> Vec<String> {
     let Some(overload) = &report.overload else { return Vec::new() };
-    let mut broken = Vec::new();
+    let mut violations = Vec::new();
     if overload.refused == 0 {
-        broken.push("nobody was refused: that was no overload".into());
+        violations.push("no request was refused, so the cluster was not overloaded".into());
     }
     let in_doubt = report.failures.impatient;
     if in_doubt as f64 > MAX_IMPATIENT_SHARE * report.puts.requests as f64 {
-        broken.push(format!("{in_doubt} of {} requests were in doubt instead of refused", report.puts.requests));
+        violations.push(format!(
+            "bounded resources: {in_doubt} of {} requests timed out instead of being refused",
+            report.puts.requests
+        ));
     }
-    for (when, puts) in [("under", overload.during), ("after", overload.after)] {
+    for (when, puts) in [("during", overload.during), ("after", overload.after)] {
         if puts.per_second < MIN_GOODPUT * overload.before.per_second {
             let (now, before) = (puts.per_second, overload.before.per_second);
-            broken.push(format!("{now:.0} writes a second {when} overload, {before:.0} before"));
+            violations.push(format!("bounded resources: {now:.0} writes/s {when} overload, {before:.0} before"));
         }
     }
-    broken
+    violations
 }
 
 fn changes(report: &Report) -> Vec<String> {
     let Some(layout) = &report.layout else { return Vec::new() };
-    let felt = |(number, ChangeReport { what, puts, .. }): (usize, &ChangeReport)| {
+    let measured = |(number, ChangeReport { what, puts, .. }): (usize, &ChangeReport)| {
         let quiet = match layout.quiet.get(number..number + 2) {
             Some([before, after]) if puts.count > 0 => before.p99_ms.midpoint(after.p99_ms),
-            _ => return Some(format!("{what}: nobody measured the puts before, during and after it")),
+            _ => return Some(format!("{what}: put latency was not measured before, during and after the change")),
         };
-        (puts.p99_ms > MAX_SLOWDOWN_BY_CHANGE * quiet)
-            .then(|| format!("{what}: 99 % of the puts took up to {:.1} ms, {quiet:.1} ms around it", puts.p99_ms))
+        (puts.p99_ms > MAX_SLOWDOWN_BY_CHANGE * quiet).then(|| {
+            format!("{what}: p99 put latency was {:.1} ms during the change and {quiet:.1} ms around it", puts.p99_ms)
+        })
     };
-    layout.changes.iter().enumerate().filter_map(felt).collect()
+    layout.changes.iter().enumerate().filter_map(measured).collect()
 }
 
 fn memory(report: &Report) -> Vec<String> {
     let allowed = report.memory.allowed_bytes;
     let excess = |(name, usage): (&String, &Usage)| match usage.most_bytes {
-        0 => Some(format!("nobody knows how much memory {name} had")),
-        most if most > allowed => {
-            Some(format!("{name} had {} MiB of memory, {} are allowed", most >> 20, allowed >> 20))
-        }
+        0 => Some(format!("the memory usage of {name} was not measured")),
+        most if most > allowed => Some(format!(
+            "bounded resources: {name} used {} MiB of memory; the limit is {} MiB",
+            most >> 20,
+            allowed >> 20
+        )),
         _ => None,
     };
     report.memory.nodes.iter().filter_map(excess).collect()
@@ -142,17 +149,17 @@ fn memory(report: &Report) -> Vec<String> {
 
 fn corruption(report: &Report) -> Option<String> {
     let rot = report.rot?;
-    let sound = rot.damaged > 0 && rot.repaired == rot.damaged;
-    (!sound).then(|| format!("{} of {} damaged records were repaired", rot.repaired, rot.damaged))
+    let repaired = rot.damaged > 0 && rot.repaired == rot.damaged;
+    (!repaired).then(|| format!("integrity: {} of {} corrupt records were repaired", rot.repaired, rot.damaged))
 }
 
 fn failures(report: &Report, strictness: Strictness) -> Vec<String> {
     let failures = &report.failures;
-    let mut broken: Vec<String> = rejected(report).into_iter().collect();
+    let mut violations: Vec<String> = rejected(report).into_iter().collect();
     let (puts, registers) = (report.puts.requests, &report.registers);
     let (counted, requests) = match strictness {
         Strictness::AnyFailures => (0, puts),
-        // Of registers nobody notes which failures were refusals.
+        // Register clients do not count refusals separately, so only record writes are considered.
         Strictness::Refusals => (failures.other.saturating_sub(failures.not_written), puts),
         Strictness::ShortWindow
         | Strictness::NoFailures
@@ -165,79 +172,85 @@ fn failures(report: &Report, strictness: Strictness) -> Vec<String> {
     let none_may = matches!(strictness, Strictness::NoFailures | Strictness::SteadyLatencyNoFailures);
     if counted > 0 && (none_may || share > MAX_FAILED_SHARE || !in_time) {
         let allowed = match strictness {
-            Strictness::NoFailures | Strictness::SteadyLatencyNoFailures => "none may".into(),
+            Strictness::NoFailures | Strictness::SteadyLatencyNoFailures => "the limit is 0".into(),
             Strictness::SmallShare | Strictness::SteadyLatency | Strictness::Refusals | Strictness::AnyFailures => {
-                format!("{:.1} % may", MAX_FAILED_SHARE * 100.0)
+                format!("the limit is {:.1} %", MAX_FAILED_SHARE * 100.0)
             }
-            Strictness::ShortWindow => format!("{:.1} % may, for {MAX_WINDOW_MS} ms", MAX_FAILED_SHARE * 100.0),
+            Strictness::ShortWindow => {
+                format!("the limit is {:.1} % within {MAX_WINDOW_MS} ms", MAX_FAILED_SHARE * 100.0)
+            }
         };
-        broken.push(format!(
-            "{counted} requests ({:.3} %) failed at living nodes, the last {} ms after a kill; {allowed}",
+        violations.push(format!(
+            "availability: {counted} requests ({:.3} %) failed at running nodes, up to {} ms after a fault; \
+             {allowed}",
             share * 100.0,
             failures.window_ms
         ));
     }
-    broken
+    violations
 }
 
 fn slowdown(report: &Report) -> Vec<String> {
-    let Some(felt) = report.disturbance else {
-        return vec!["nobody measured how slow one node makes the others".into()];
+    let Some(measured) = report.disturbance else {
+        return vec!["latency was not measured during the fault".into()];
     };
     let slower = |(what, before, during): (&str, Latencies, Latencies)| {
         if before.count == 0 || during.count == 0 {
-            return Some(format!("nobody measured the {what} at the other nodes"));
+            return Some(format!("no {what} were measured at the healthy nodes"));
         }
         let (before, during) = (before.p99_ms, during.p99_ms);
-        (during > MAX_SLOWDOWN * before)
-            .then(|| format!("99 % of the {what} at the other nodes took up to {during:.1} ms, {before:.1} ms before"))
+        (during > MAX_SLOWDOWN * before).then(|| {
+            format!(
+                "availability: p99 latency of {what} at the healthy nodes rose from {before:.1} ms to {during:.1} ms"
+            )
+        })
     };
-    let gets = (report.register_clients > 0).then_some(("gets", felt.gets_before, felt.gets_during));
-    [("puts", felt.before, felt.during)].into_iter().chain(gets).filter_map(slower).collect()
+    let gets = (report.register_clients > 0).then_some(("gets", measured.gets_before, measured.gets_during));
+    [("puts", measured.before, measured.during)].into_iter().chain(gets).filter_map(slower).collect()
 }
 
 fn records(report: &Report) -> Vec<String> {
     let puts = &report.puts;
-    let mut broken = Vec::new();
+    let mut violations = Vec::new();
     let open = puts.in_doubt + puts.not_written;
     if open > 0 || puts.given_up > 0 {
-        broken.push(format!("{open} records were never acknowledged, {} of them given up", puts.given_up));
+        violations.push(format!("{open} records were never acknowledged; clients gave up on {}", puts.given_up));
     }
     if puts.acknowledged == 0 {
-        broken.push("no write was acknowledged".into());
+        violations.push("no write was acknowledged".into());
     }
     if let Some(records) = report.input.records.filter(|records| *records as u64 != puts.acknowledged + open) {
-        broken.push(format!("{} of {records} records were tried", puts.acknowledged + open));
+        violations.push(format!("only {} of {records} records were attempted", puts.acknowledged + open));
     }
-    // The last comparison was made when all was written.
+    // The last convergence check ran after all writes, so it must count every key.
     let last = report.convergence.last().filter(|last| last.ms.is_some());
     let least = puts.acknowledged + report.registers.held;
     if let Some(last) = last
         && !(least..=least + puts.in_doubt).contains(&last.keys)
     {
-        broken.push(format!("nodes hold {} keys, and should hold {least}", last.keys));
+        violations.push(format!("the cluster holds {} keys; expected {least}", last.keys));
     }
-    broken
+    violations
 }
 
-/// Hints are awaited first, so this one limit is for both.
+/// The time includes the wait for hinted handoff, so one limit covers both.
 fn convergence(report: &Report) -> Option<String> {
     let longest_ms = report.convergence.iter().filter_map(|found| found.since_rest_ms).max()?;
     let limit_ms = CONVERGENCE_LIMIT.as_millis() as u64;
     (longest_ms > limit_ms)
-        .then(|| format!("replicas were equal after {longest_ms} ms of rest, {limit_ms} are allowed"))
+        .then(|| format!("convergence: replicas became equal after {longest_ms} ms; the limit is {limit_ms} ms"))
 }
 
 fn hints(report: &Report) -> Vec<String> {
-    let mut broken = Vec::new();
+    let mut violations = Vec::new();
     if report.hints.max_while_away == Some(0) {
-        broken.push("no hint was seen while a node was away".into());
+        violations.push("no hint was stored while a node was down".into());
     }
     let limit_ms = CONVERGENCE_LIMIT.as_millis() as u64;
     if report.hints.none_after_ms.is_none() {
-        broken.push(format!("hints remain {limit_ms} ms after the load and the restart"));
+        violations.push(format!("convergence: hints remain {limit_ms} ms after the fault and the load ended"));
     }
-    broken
+    violations
 }
 
 #[cfg(test)]
@@ -268,20 +281,20 @@ mod tests {
         }
     }
 
-    fn broken(spoil: impl Fn(&mut Report)) -> usize {
+    fn violations(modify: impl Fn(&mut Report)) -> usize {
         let mut report = good();
-        spoil(&mut report);
+        modify(&mut report);
         check(&report, Strictness::ShortWindow).len()
     }
 
     #[test]
-    fn a_good_run_breaks_nothing() {
+    fn healthy_report_has_no_violations() {
         assert_eq!(check(&good(), Strictness::NoFailures), Vec::<String>::new());
     }
 
     #[test]
-    fn every_bad_number_is_noticed() {
-        let spoilers: [fn(&mut Report); 14] = [
+    fn each_exceeded_limit_is_a_violation() {
+        let cases: [fn(&mut Report); 14] = [
             |report| report.failures.rejected = 1,
             |report| report.registers.failed = 4,
             |report| report.failures.other = 4,
@@ -297,32 +310,32 @@ mod tests {
             |report| report.reads.reads -= 1,
             |report| report.convergence.clear(),
         ];
-        for (number, spoil) in spoilers.iter().enumerate() {
-            assert!(broken(spoil) > 0, "spoiler {number}");
+        for (number, modify) in cases.iter().enumerate() {
+            assert!(violations(modify) > 0, "case {number}");
         }
         assert!(!check(&Report::default(), Strictness::ShortWindow).is_empty());
     }
 
     #[test]
-    fn a_cluster_that_others_break_may_refuse_and_must_not_lie() {
+    fn external_cluster_is_checked_for_correctness_but_not_availability() {
         let mut report = good();
         (report.failures.other, report.puts.not_written) = (900, 7);
         assert_eq!(check_external(&report), Vec::<String>::new());
-        let spoilers: [fn(&mut Report); 4] = [
+        let cases: [fn(&mut Report); 4] = [
             |report| report.failures.rejected = 1,
             |report| report.puts.acknowledged = 0,
             |report| report.reads.reads -= 1,
             |report| report.convergence.clear(),
         ];
-        for (number, spoil) in spoilers.iter().enumerate() {
+        for (number, modify) in cases.iter().enumerate() {
             let mut report = good();
-            spoil(&mut report);
-            assert_eq!(check_external(&report).len(), 1, "spoiler {number}");
+            modify(&mut report);
+            assert_eq!(check_external(&report).len(), 1, "case {number}");
         }
     }
 
     #[test]
-    fn the_budget_excuses_little_and_strictness_nothing() {
+    fn short_window_allows_few_failures_and_strict_allows_none() {
         let mut report = good();
         (report.failures.other, report.failures.window_ms) = (3, 2_000);
         assert!(check(&report, Strictness::ShortWindow).is_empty());
@@ -330,70 +343,72 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_is_excused_only_where_it_is_expected() {
+    fn refusals_are_allowed_only_where_expected() {
         let mut report = good();
         (report.failures.other, report.failures.not_written, report.failures.window_ms) = (900, 900, 9_000);
-        let broken = |report: &Report, strictness| check(report, strictness).len();
-        assert_eq!((broken(&report, Strictness::Refusals), broken(&report, Strictness::AnyFailures)), (0, 0));
-        assert_eq!((broken(&report, Strictness::SmallShare), broken(&report, Strictness::ShortWindow)), (1, 1));
+        let violations = |report: &Report, strictness| check(report, strictness).len();
+        assert_eq!((violations(&report, Strictness::Refusals), violations(&report, Strictness::AnyFailures)), (0, 0));
+        assert_eq!((violations(&report, Strictness::SmallShare), violations(&report, Strictness::ShortWindow)), (1, 1));
         report.failures.not_written = 800;
-        assert_eq!((broken(&report, Strictness::Refusals), broken(&report, Strictness::AnyFailures)), (1, 0));
+        assert_eq!((violations(&report, Strictness::Refusals), violations(&report, Strictness::AnyFailures)), (1, 0));
     }
 
     #[test]
-    fn a_slow_node_that_slows_the_others_is_noticed() {
+    fn slowdown_at_healthy_nodes_is_a_violation() {
         let puts = |p99_ms| Latencies { count: 9, p99_ms, ..Latencies::default() };
-        let judged = |during, gets_during| {
+        let checked = |during, gets_during| {
             let (before, gets_before) = (puts(10.0), puts(1.0));
-            let felt = DisturbanceReport { before, during: puts(during), gets_before, gets_during: puts(gets_during) };
-            check(&Report { disturbance: Some(felt), register_clients: 1, ..good() }, Strictness::SteadyLatency).len()
+            let measured =
+                DisturbanceReport { before, during: puts(during), gets_before, gets_during: puts(gets_during) };
+            check(&Report { disturbance: Some(measured), register_clients: 1, ..good() }, Strictness::SteadyLatency)
+                .len()
         };
-        assert_eq!((judged(30.0, 3.0), judged(30.1, 3.0), judged(30.0, 3.1)), (0, 1, 1));
+        assert_eq!((checked(30.0, 3.0), checked(30.1, 3.0), checked(30.0, 3.1)), (0, 1, 1));
         assert_eq!(check(&good(), Strictness::SteadyLatency).len(), 1, "not measured");
     }
 
     #[test]
-    fn who_allows_no_failure_still_allows_no_slowdown() {
+    fn strict_mode_keeps_the_latency_limit() {
         let mut report = good();
         report.failures.other = 1;
-        let broken = |strictness: Strictness| check(&report, strictness.without_failures()).len();
-        assert_eq!((broken(Strictness::SmallShare), broken(Strictness::SteadyLatency)), (1, 2));
+        let violations = |strictness: Strictness| check(&report, strictness.without_failures()).len();
+        assert_eq!((violations(Strictness::SmallShare), violations(Strictness::SteadyLatency)), (1, 2));
     }
 
     #[test]
-    fn a_node_with_too_much_memory_or_an_unknown_amount_is_noticed() {
-        let judged = |most_bytes| {
+    fn excessive_or_unmeasured_memory_is_a_violation() {
+        let checked = |most_bytes| {
             let nodes = [("node1".into(), Usage { most_bytes, last_bytes: 1 })].into();
             check(&Report { memory: MemoryReport { allowed_bytes: 100, nodes }, ..good() }, Strictness::ShortWindow)
                 .len()
         };
-        assert_eq!((judged(100), judged(101), judged(0)), (0, 1, 1));
+        assert_eq!((checked(100), checked(101), checked(0)), (0, 1, 1));
     }
 
     #[test]
-    fn an_overload_that_costs_goodput_or_refuses_nobody_is_noticed() {
+    fn overload_must_refuse_requests_and_keep_goodput() {
         let puts = |per_second| Latencies { per_second, ..Latencies::default() };
-        let judged = |refused, impatient, during, after| {
+        let checked = |refused, impatient, during, after| {
             let overload =
                 OverloadReport { clients: 9, refused, before: puts(100.0), during: puts(during), after: puts(after) };
             let failures = FailureReport { impatient, ..FailureReport::default() };
             check(&Report { overload: Some(overload), failures, ..good() }, Strictness::Refusals).len()
         };
-        assert_eq!(judged(1, 30, 80.0, 80.0), 0);
-        assert_eq!((judged(0, 0, 80.0, 80.0), judged(1, 0, 79.0, 80.0), judged(1, 0, 80.0, 79.0)), (1, 1, 1));
-        assert_eq!(judged(1, 31, 80.0, 80.0), 1, "of 3,030 requests");
+        assert_eq!(checked(1, 30, 80.0, 80.0), 0);
+        assert_eq!((checked(0, 0, 80.0, 80.0), checked(1, 0, 79.0, 80.0), checked(1, 0, 80.0, 79.0)), (1, 1, 1));
+        assert_eq!(checked(1, 31, 80.0, 80.0), 1, "of 3,030 requests");
     }
 
     #[test]
-    fn a_change_of_the_layout_that_clients_feel_is_noticed() {
+    fn slowdown_during_layout_change_is_a_violation() {
         let puts = |p99_ms| Latencies { count: 9, p99_ms, ..Latencies::default() };
-        let judged = |quiet: &[f64], during: [f64; 2]| {
+        let checked = |quiet: &[f64], during: [f64; 2]| {
             let changes = during.map(|p99_ms| ChangeReport { puts: puts(p99_ms), ..ChangeReport::default() }).into();
             let layout = LayoutReport { quiet: quiet.iter().copied().map(puts).collect(), changes };
             check(&Report { layout: Some(layout), ..good() }, Strictness::SmallShare).len()
         };
         let quiet = [10.0, 30.0, 50.0];
-        assert_eq!([[30.0, 60.0], [30.1, 60.0], [30.0, 60.1]].map(|during| judged(&quiet, during)), [0, 1, 1]);
-        assert_eq!(judged(&quiet[..2], [1.0, 1.0]), 1, "not measured");
+        assert_eq!([[30.0, 60.0], [30.1, 60.0], [30.0, 60.1]].map(|during| checked(&quiet, during)), [0, 1, 1]);
+        assert_eq!(checked(&quiet[..2], [1.0, 1.0]), 1, "not measured");
     }
 }

@@ -1,4 +1,4 @@
-//! Disks that rot, are lost, or are full.
+//! Scenarios with corrupt, wiped, full, slow or failing disks.
 
 use crate::live::faults::corruption::Corruption;
 use crate::live::faults::{disk, process, slowness};
@@ -14,17 +14,17 @@ pub(super) async fn truncation(harness: &mut Harness) -> Result<(), String> {
     corrupt(harness, Corruption::Truncation).await
 }
 
-async fn corrupt(harness: &mut Harness, decay: Corruption) -> Result<(), String> {
+async fn corrupt(harness: &mut Harness, corruption: Corruption) -> Result<(), String> {
     let victim = harness.any_node();
     harness.start_load(Fraction::WHOLE);
     harness.wait_for_progress(Fraction(1, 2)).await;
-    let rotted_ms = disk::corrupt(harness, victim, decay)?;
+    let corrupted_ms = disk::corrupt(harness, victim, corruption)?;
     harness.join_clients().await;
-    // Each record is asked of each node, which reads its own copy, so all damage that counts is met.
+    // Every node reads its own copy of every record, so the victim detects all corruption in live records.
     harness.read_from_majority().await?;
     disk::wait_for_repair(harness, victim).await?;
-    harness.wait_for_handoff(rotted_ms).await;
-    harness.wait_for_convergence(rotted_ms).await;
+    harness.wait_for_handoff(corrupted_ms).await;
+    harness.wait_for_convergence(corrupted_ms).await;
     harness.read_back(&BTreeSet::new()).await
 }
 
@@ -35,7 +35,7 @@ pub(super) async fn wipe(harness: &mut Harness) -> Result<(), String> {
     harness.wait_for_progress(Fraction(2, 3)).await;
     disk::wipe(harness, victim)?;
     let restarted_ms = process::restart(harness, &[victim])?;
-    // Clients come first: beside them a node fills at a pace that no promise is about.
+    // Finish the load first: bootstrap yields to client requests, so its duration under load is not guaranteed.
     harness.finish_load().await;
     harness.finish_and_verify(restarted_ms).await
 }
@@ -53,9 +53,9 @@ pub(super) async fn disk_full(harness: &mut Harness) -> Result<(), String> {
 pub(super) async fn slow_disk(harness: &mut Harness) -> Result<(), String> {
     let victim = harness.any_node();
     harness.run_baseline().await;
-    let meddler = slowness::slow_disk(harness, victim).await?;
+    let injector = slowness::slow_disk(harness, victim).await?;
     sleep(harness.fault_duration()).await;
-    meddler.detach().await?;
+    injector.detach().await?;
     let ended_ms = slowness::end(harness);
     harness.finish_and_verify(ended_ms).await
 }
@@ -66,7 +66,7 @@ pub(super) async fn sync_error(harness: &mut Harness) -> Result<(), String> {
     slowness::fail_sync(harness, victim).await?;
     sleep(harness.fault_duration()).await;
     let restarted_ms = process::restart(harness, &[victim])?;
-    // It distrusts its disk and fills anew; clients come first, as after a wipe.
+    // After an fsync error the node bootstraps again, so finish the load first, as after a wipe.
     harness.finish_load().await;
     harness.finish_and_verify(restarted_ms).await
 }

@@ -1,4 +1,4 @@
-//! Links and processes broken at the same time, under wrong clocks, while the layout changes.
+//! The scenario that combines network faults, process faults, clock faults and layout changes.
 
 use super::links::{BAD, LOSSY, SLOW};
 use crate::live::faults::{admin, network, process};
@@ -6,30 +6,30 @@ use crate::live::harness::Harness;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-/// How long a node is away in each round: shorter and longer than it takes to give it up.
+/// Range of a node's downtime in each round, which spans the failure detection time.
 const AWAY_MS: (u64, u64) = (200, 6_000);
 
-/// In every round the last node leaves the layout or comes back, if the others can do without it. Amid that one thing happens to
-/// links and another to a node; between rounds the cluster is whole.
+/// Each round injects one network fault and one process fault, and ends with a healthy cluster. If there are more nodes
+/// than replicas, the last node also leaves or rejoins the layout in each round.
 pub(super) async fn everything(harness: &mut Harness) -> Result<(), String> {
     let all: Vec<usize> = (0..harness.cluster.nodes.len()).collect();
     let spare = (all.len() > harness.cluster.replicas).then(|| harness.names(&[all.len() - 1]).join(""));
     harness.run_baseline().await;
-    let (begun, mut mended_ms, mut is_gone) = (Instant::now(), 0, false);
+    let (begun, mut healed_ms, mut is_gone) = (Instant::now(), 0, false);
     while begun.elapsed() < harness.fault_duration() || is_gone {
         let Some(name) = &spare else {
-            mended_ms = inject_and_heal(harness, &all).await?;
+            healed_ms = inject_and_heal(harness, &all).await?;
             continue;
         };
         let version = admin::apply(harness, 0, &[if is_gone { "join" } else { "leave" }, name]).await?;
-        mended_ms = inject_and_heal(harness, &all).await?;
+        healed_ms = inject_and_heal(harness, &all).await?;
         admin::wait_for_layout(harness, version).await?;
         is_gone = !is_gone;
     }
-    harness.finish_and_verify(mended_ms).await
+    harness.finish_and_verify(healed_ms).await
 }
 
-/// Returns once all are ready again, with the time when all was mended.
+/// Injects and heals both faults and waits until all nodes are ready. Returns the run time at which the faults ended.
 async fn inject_and_heal(harness: &mut Harness, all: &[usize]) -> Result<u64, String> {
     let (side, victim) = (harness.minority(), harness.any_node());
     match harness.random.below(5) {
@@ -47,7 +47,7 @@ async fn inject_and_heal(harness: &mut Harness, all: &[usize]) -> Result<u64, St
     }
     sleep(away).await;
     process::recover(harness, victim)?;
-    let mended_ms = network::heal(harness)?;
+    let healed_ms = network::heal(harness)?;
     harness.wait_until_ready().await?;
-    Ok(mended_ms)
+    Ok(healed_ms)
 }

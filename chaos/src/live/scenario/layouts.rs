@@ -1,21 +1,21 @@
-//! The layout changes again and again, alone, under faults, and by the hands of two operators.
+//! Scenarios with layout changes: without faults, with faults, and concurrent.
 
 use crate::live::faults::{admin, network, process};
 use crate::live::harness::{Fraction, Harness};
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-/// How long something is broken while the layout changes: shorter and longer than the change takes by itself.
+/// Range of a fault's duration, which spans the duration of an undisturbed layout change.
 const FAULT_MS: (u64, u64) = (500, 6_000);
 
-/// How long the load runs undisturbed, to compare with. Slow puts come in waves some 25 s apart, which a shorter time hits or misses.
+/// Length of each baseline measurement. Latency spikes recur about every 25 s, so a shorter one would be unreliable.
 const BASELINE: Duration = Duration::from_secs(40);
 
 pub(super) async fn layout_changes(harness: &mut Harness) -> Result<(), String> {
     harness.begin_rounds(Fraction::WHOLE).await;
     let joining: Vec<String> = (1..=3).map(|more| format!("node{}", harness.cluster.nodes.len() + more)).collect();
     let [fourth, fifth, sixth] = [0, 1, 2].map(|at| joining[at].as_str());
-    // Clients ask a node as soon as it is there, which costs a hop whether or not anything moves.
+    // Start the new nodes before the baseline: clients use them at once, and the extra hop is not a cost of the change.
     admin::join(harness, &[fourth, fifth]).await?;
     admin::measure_baseline(harness, BASELINE).await;
     admin::measure_change(harness, &[&["join", fourth], &["join", fifth]]).await?;
@@ -23,7 +23,7 @@ pub(super) async fn layout_changes(harness: &mut Harness) -> Result<(), String> 
     admin::measure_change(harness, &[&["leave", "node2"]]).await?;
     admin::measure_baseline(harness, BASELINE).await;
     admin::measure_change(harness, &[&["leave", fourth]]).await?;
-    // The quiet time after that change is not to be slowed by a further process; the next change is charged with it.
+    // Start the sixth node after this baseline, so that its cost counts toward the next change.
     admin::measure_baseline(harness, BASELINE).await;
     admin::join(harness, &[sixth]).await?;
     admin::measure_change(harness, &[&["replace", "node1", sixth]]).await?;
@@ -31,18 +31,20 @@ pub(super) async fn layout_changes(harness: &mut Harness) -> Result<(), String> 
     harness.end_rounds().await
 }
 
-/// A node leaves, comes back, and so on. By turns a minority is killed, cut off, and let be, right before the change or right after.
+/// Makes one node leave and rejoin repeatedly. In successive rounds a minority is killed, partitioned or left alone,
+/// just before or just after the change is applied.
 pub(super) async fn layout_faults(harness: &mut Harness) -> Result<(), String> {
     harness.run_baseline().await;
-    let (begun, mut round, mut mended_ms, mut gone) = (Instant::now(), 0, 0, None::<String>);
+    let (begun, mut round, mut healed_ms, mut gone) = (Instant::now(), 0, 0, None::<String>);
     while begun.elapsed() < harness.fault_duration() || gone.is_some() {
         let mut side = harness.minority();
         if gone.is_some() {
-            // Fewer own partitions now, and more would be no minority of them.
+            // The layout has one node fewer now, so a larger group might not be a minority of its nodes.
             side.truncate(1);
         }
-        let at =
-            (0..harness.cluster.nodes.len()).find(|node| !side.contains(node)).ok_or("everybody is in a minority")?;
+        let at = (0..harness.cluster.nodes.len())
+            .find(|node| !side.contains(node))
+            .ok_or("no node is outside the minority")?;
         let name = gone.clone().unwrap_or_else(|| harness.names(&[harness.cluster.nodes.len() - 1]).join(""));
         let word = if gone.is_some() { "join" } else { "leave" };
         let is_first = harness.random.chance(0.5);
@@ -54,13 +56,13 @@ pub(super) async fn layout_faults(harness: &mut Harness) -> Result<(), String> {
             inject_fault(harness, round, &side)?;
         }
         sleep(Duration::from_millis(harness.random.between(FAULT_MS.0, FAULT_MS.1))).await;
-        mended_ms = recover(harness, &side)?;
+        healed_ms = recover(harness, &side)?;
         harness.wait_until_ready().await?;
         admin::wait_for_layout(harness, version).await?;
         gone = gone.is_none().then_some(name);
         round += 1;
     }
-    harness.finish_and_verify(mended_ms).await
+    harness.finish_and_verify(healed_ms).await
 }
 
 fn inject_fault(harness: &mut Harness, round: u32, side: &[usize]) -> Result<(), String> {
@@ -87,6 +89,6 @@ pub(super) async fn two_operators(harness: &mut Harness) -> Result<(), String> {
         let version = admin::apply(harness, 0, &["join", &gone]).await?;
         admin::wait_for_layout(harness, version).await?;
     }
-    let ended_ms = harness.log_event("no operator changes anything any more");
+    let ended_ms = harness.log_event("layout changes finished");
     harness.finish_and_verify(ended_ms).await
 }

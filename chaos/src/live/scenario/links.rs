@@ -1,4 +1,4 @@
-//! The network between nodes: cut, one-way, on and off, slow, lossy.
+//! Scenarios with network faults: partitions and slow or lossy links.
 
 use crate::live::cluster::link::Link;
 use crate::live::faults::network;
@@ -6,16 +6,16 @@ use crate::live::harness::Harness;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-/// How late a slow link is, each way: another continent.
+/// The one-way delay of an intercontinental link.
 pub(super) const SLOW: Link = Link { delay: Duration::from_millis(100), ..Link::HEALTHY };
 
-/// A lossy link that still carries traffic.
+/// A link that drops 5 % of datagrams.
 pub(super) const LOSSY: Link = Link { loss: 0.05, ..Link::HEALTHY };
 
-/// Less than what a node is sent at some thousand puts a second.
+/// A link with less bandwidth than a node needs at a few thousand puts per second.
 const CLOGGED: Link = Link { bytes_per_second: Some(64 << 10), ..Link::HEALTHY };
 
-/// All that a bad network does, none of it so much that nothing goes through.
+/// A link with a moderate amount of every fault.
 pub(super) const BAD: Link = Link {
     loss: 0.02,
     duplication: 0.05,
@@ -24,7 +24,7 @@ pub(super) const BAD: Link = Link {
     bytes_per_second: Some(4 << 20),
 };
 
-/// How long a flapping partition is there, or away: shorter and longer than it takes to give up a node.
+/// Range of the time between changes of a flapping partition, which spans the failure detection time.
 const FLAP_MS: (u64, u64) = (500, 5_000);
 
 pub(super) async fn partition(harness: &mut Harness) -> Result<(), String> {

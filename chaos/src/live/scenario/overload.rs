@@ -1,4 +1,4 @@
-//! More clients than the nodes can carry.
+//! The scenario with more clients than the nodes can serve.
 
 use crate::live::harness::{Fraction, Harness};
 use crate::live::report::summary::OverloadReport;
@@ -6,24 +6,24 @@ use crate::live::workload::outcome::FailureClass;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Further clients for each node: four times as many as a shard works for at once (docs/http-api.md).
+/// Additional clients per node: four times the number of requests that a shard processes concurrently.
 const CLIENTS_PER_NODE: usize = 1_024;
 
-/// How long a node may take for their requests: so little that it has to refuse some, up to 18,000 puts a second.
+/// Request timeout of the additional clients. It is short enough to force refusals at up to 18,000 puts per second.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Clients that come at once, and how long until the next do: a system lets only so many connections wait.
+/// Clients started per batch, and the pause between batches, to stay within the listen backlog.
 const CONNECT_BATCH: (usize, Duration) = (128, Duration::from_millis(20));
 
-/// How long each of the three parts lasts.
+/// Length of each measurement: before, during and after the overload.
 const PHASE_DURATION: Duration = Duration::from_secs(10);
 
 pub(super) async fn overload(harness: &mut Harness) -> Result<(), String> {
     let clients = CLIENTS_PER_NODE * harness.cluster.nodes.len();
     harness.begin_rounds(Fraction::WHOLE).await;
     let before = harness.measure(PHASE_DURATION).await;
-    harness.log_event(&format!("before: {before}"));
-    let refused = |harness: &Harness| harness.load.with_stats(|book| book.failures(FailureClass::NotWritten));
+    harness.log_event(&format!("before overload: {before}"));
+    let refused = |harness: &Harness| harness.load.with_stats(|stats| stats.failures(FailureClass::NotWritten));
     let mut crowd = Vec::new();
     while crowd.len() * CONNECT_BATCH.0 < clients {
         crowd.push(harness.load.start_with_timeout(CONNECT_BATCH.0, Some(REQUEST_TIMEOUT)));
@@ -32,10 +32,10 @@ pub(super) async fn overload(harness: &mut Harness) -> Result<(), String> {
     let refused_before = refused(harness);
     let during = harness.measure(PHASE_DURATION).await;
     let refused = refused(harness) - refused_before;
-    harness.log_event(&format!("{clients} more clients: {during}, {refused} requests refused"));
+    harness.log_event(&format!("with {clients} more clients: {during}, {refused} requests refused"));
     drop(crowd);
     let after = harness.measure(PHASE_DURATION).await;
-    harness.log_event(&format!("after: {after}"));
+    harness.log_event(&format!("after overload: {after}"));
     harness.report.overload = Some(OverloadReport { clients, refused, before, during, after });
     harness.end_rounds().await
 }

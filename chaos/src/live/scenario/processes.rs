@@ -1,4 +1,4 @@
-//! Nodes that are killed, stopped in their tracks, or restarted.
+//! Scenarios that kill, pause, throttle or restart nodes.
 
 use crate::live::cluster::link::Link;
 use crate::live::faults::{admin, hints, network, process, slowness};
@@ -8,11 +8,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// How long hints may take to show after a node was killed. Above the wait before one is asked for
-/// (300 ms) and the age of what nodes show.
+/// Time allowed for hints to appear after a kill. It exceeds the delay before a write goes to a fallback plus the
+/// status refresh interval.
 const HINTS_SEEN_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// How late all datagrams of the holder of hints are, so that handing them over takes long enough to be broken.
+/// Delay on the links of the hint holder, which makes hinted handoff slow enough to interrupt.
 const HANDOFF_DELAY: Duration = Duration::from_millis(100);
 
 pub(super) async fn kill_one(harness: &mut Harness) -> Result<(), String> {
@@ -55,11 +55,11 @@ pub(super) async fn kill_all(harness: &mut Harness) -> Result<(), String> {
     harness.join_clients().await;
     let restarted_ms = process::restart(harness, &all)?;
     harness.wait_until_ready().await?;
-    // What only hints hold is not read from replicas yet.
+    // Writes that exist only as hints are not visible on the primaries until they are delivered.
     harness.wait_for_handoff(restarted_ms).await;
     harness.wait_for_convergence(restarted_ms).await;
     harness.read_back(&BTreeSet::new()).await?;
-    let read = harness.load.with_stats(|book| book.attempted());
+    let read = harness.load.with_stats(|stats| stats.attempted());
     let acknowledged = read.into_iter().filter(|(_, state)| *state == RecordState::Acknowledged);
     let read: BTreeSet<usize> = acknowledged.map(|(record, _)| record).collect();
     harness.load.requeue_unacknowledged();
@@ -110,7 +110,7 @@ pub(super) async fn certificates(harness: &mut Harness) -> Result<(), String> {
     for node in 0..harness.cluster.nodes.len() {
         admin::renew_certificate(harness, node).await?;
     }
-    // Connections that stand go on with the old ones.
+    // Existing connections keep the old certificates, so restart the nodes to test the new ones.
     restart_in_turn(harness).await?;
     harness.end_rounds().await
 }

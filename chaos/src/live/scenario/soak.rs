@@ -1,18 +1,18 @@
-//! A long quiet run with a fault now and then.
+//! A long-running scenario with occasional faults.
 
 use crate::live::faults::{network, process};
 use crate::live::harness::{Fraction, Harness};
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-/// The part of the duration in which new records are written. From then on they are written again and again, so that nothing has a
-/// reason to grow.
+/// Fraction of the duration in which new records are written. Afterwards they are only rewritten, so memory should not
+/// grow.
 const NEW_RECORDS: Fraction = Fraction(1, 10);
 
-/// How long a fault lasts: shorter and longer than it takes to give a node up.
+/// Range of a fault's duration, which spans the failure detection time.
 const FAULT_MS: (u64, u64) = (200, 6_000);
 
-/// How much longer the cluster is whole after it.
+/// The healthy period after a fault lasts this many times as long as the fault.
 const RECOVERY_FACTOR: u32 = 4;
 
 pub(super) async fn soak(harness: &mut Harness) -> Result<(), String> {

@@ -1,4 +1,4 @@
-//! Looks at the nodes while the load runs: how many hints they hold, and how far the load is.
+//! Polls the nodes' hint counts while the load runs, and prints progress.
 
 use super::load::Load;
 use super::stats::LoadStats;
@@ -8,25 +8,25 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// Between two looks: as often as a node renews what it shows.
+/// Matches the interval at which a node refreshes its status.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Between two lines of progress.
+/// Time between progress lines.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Hints held by all nodes that can be asked.
+/// Hint counts, summed over all nodes that are up.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Hints {
-    /// At the last look; none if a node did not tell.
+    /// The count at the last poll. `None` if a node did not respond.
     pub(crate) now: Option<u64>,
-    /// At most, since that was last forgotten.
+    /// The highest count since the last reset.
     pub(crate) max: u64,
-    /// Since when there has been none, in the run's time; none if there are some.
+    /// Run time since which the count has been zero. `None` if there are hints.
     pub(crate) none_since_ms: Option<u64>,
 }
 
 impl Hints {
-    /// With one more look. One at which a node did not tell says nothing new.
+    /// Adds the result of a poll. A failed poll changes neither the maximum nor `none_since_ms`.
     fn after(self, now: Option<u64>, at_ms: u64) -> Hints {
         let none_since_ms = match now {
             None => self.none_since_ms,
@@ -37,7 +37,7 @@ impl Hints {
     }
 }
 
-/// The watch; it ends with this value.
+/// Polls in the background until it is dropped.
 #[derive(Debug)]
 pub(crate) struct HintMonitor {
     hints: Arc<watch::Sender<Hints>>,
@@ -45,7 +45,7 @@ pub(crate) struct HintMonitor {
 }
 
 impl HintMonitor {
-    /// Starts looking. Without a probe nobody is asked for hints.
+    /// Starts polling. Without a probe, the monitor only prints progress.
     pub(crate) fn start(load: Arc<Load>, probe: Option<Arc<Probe>>) -> HintMonitor {
         let hints = Arc::new(watch::Sender::new(Hints::default()));
         let mut task = JoinSet::new();
@@ -53,24 +53,24 @@ impl HintMonitor {
         HintMonitor { hints, _task: task }
     }
 
-    /// What is seen from now on.
+    /// Returns a receiver for the results of future polls.
     pub(crate) fn subscribe(&self) -> watch::Receiver<Hints> {
         self.hints.subscribe()
     }
 
-    /// Begins to look for the most hints anew.
+    /// Resets the highest count to zero.
     pub(crate) fn reset_max(&self) {
         self.hints.send_modify(|hints| hints.max = 0);
     }
 
-    /// Returns once a look finds hints as wanted, and what it found; none if none does within `limit`.
+    /// Returns the first future poll result that satisfies `wanted`, or `None` after `limit`.
     pub(crate) async fn wait_for(&self, limit: Duration, wanted: impl Fn(&Hints) -> bool) -> Option<Hints> {
-        let mut looks = self.hints.subscribe();
+        let mut polls = self.hints.subscribe();
         let seen = async {
             loop {
-                // What was seen before the question may be about another time. The sender is in `self`.
-                let _ = looks.changed().await;
-                let hints = *looks.borrow_and_update();
+                // Skip the current value, which may be stale. This cannot fail, because `self` owns the sender.
+                let _ = polls.changed().await;
+                let hints = *polls.borrow_and_update();
                 if wanted(&hints) {
                     return hints;
                 }
@@ -89,13 +89,14 @@ async fn poll_hints(load: Arc<Load>, probe: Option<Arc<Probe>>, hints: Arc<watch
         };
         hints.send_modify(|hints| *hints = hints.after(now, load.tracker.now_ms()));
         if progress.logged_at.is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL) {
-            load.with_stats(|book| progress.log(book, load.tracker.now_ms(), now));
+            load.with_stats(|stats| progress.log(stats, load.tracker.now_ms(), now));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// None unless the same nodes, and any, were there from the first question to the last answer.
+/// Returns the total number of hints. Returns `None` if no node is up, a query fails or the set of nodes changes
+/// meanwhile.
 async fn total_hints(load: &Load, probe: &Probe) -> Option<u64> {
     let (up, mut total) = (load.tracker.up(), 0);
     for node in &up {
@@ -104,7 +105,7 @@ async fn total_hints(load: &Load, probe: &Probe) -> Option<u64> {
     (!up.is_empty() && load.tracker.up() == up).then_some(total)
 }
 
-/// What the last line said.
+/// The state at the last progress line.
 #[derive(Debug, Default)]
 struct Progress {
     logged_at: Option<Instant>,
@@ -113,23 +114,24 @@ struct Progress {
 }
 
 impl Progress {
-    fn log(&mut self, book: &LoadStats, at_ms: u64, hints: Option<u64>) {
+    fn log(&mut self, stats: &LoadStats, at_ms: u64, hints: Option<u64>) {
         let seconds = self.logged_at.map_or(0.0, |at| at.elapsed().as_secs_f64());
-        let done = book.acknowledged - self.acknowledged;
+        let done = stats.acknowledged - self.acknowledged;
         let rate = if seconds > 0.0 { done as f64 / seconds } else { 0.0 };
-        // Phases without writes have lines of their own.
+        // Stay silent during phases without writes, which print their own progress.
         self.quiet = if done == 0 { self.quiet + 1 } else { 0 };
         if self.quiet <= 1 {
             let hints = hints.map_or_else(|| "?".into(), |hints| hints.to_string());
             eprintln!(
-                "chaos: {:6.1} s  {} acknowledged, {rate:.0}/s, {} retried, {} failed elsewhere, {hints} hints",
+                "chaos: {:6.1} s  {} acknowledged, {rate:.0}/s, {} retried, {} failed at running nodes, {hints} \
+                 hints",
                 at_ms as f64 / 1e3,
-                book.acknowledged,
-                book.retried,
-                book.unexcused_failures(),
+                stats.acknowledged,
+                stats.retried,
+                stats.unexcused_failures(),
             );
         }
-        (self.logged_at, self.acknowledged) = (Some(Instant::now()), book.acknowledged);
+        (self.logged_at, self.acknowledged) = (Some(Instant::now()), stats.acknowledged);
     }
 }
 
@@ -138,10 +140,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hints_that_come_back_were_not_gone() {
-        let looks = [(Some(0), 10), (Some(4), 20), (Some(0), 30), (None, 40), (Some(0), 50)];
+    fn new_hints_reset_the_time_without_hints() {
+        let polls = [(Some(0), 10), (Some(4), 20), (Some(0), 30), (None, 40), (Some(0), 50)];
         let seen =
-            |count| looks[..count].iter().fold(Hints::default(), |hints, (now, at_ms)| hints.after(*now, *at_ms));
+            |count| polls[..count].iter().fold(Hints::default(), |hints, (now, at_ms)| hints.after(*now, *at_ms));
         assert_eq!(seen(1), Hints { now: Some(0), max: 0, none_since_ms: Some(10) });
         assert_eq!(seen(2), Hints { now: Some(4), max: 4, none_since_ms: None });
         assert_eq!(seen(5), Hints { now: Some(0), max: 4, none_since_ms: Some(30) });

@@ -1,4 +1,4 @@
-//! What was asked and answered, on disk, in order.
+//! The on-disk history of requests, responses and scenario events.
 
 use super::outcome::Observed;
 use std::fmt::{Arguments, Display};
@@ -6,23 +6,24 @@ use std::fs::File;
 use std::io::Write;
 use std::path::Path;
 
-/// The history of a run: a line of JSON for each request, written before it is sent, and one for what came
-/// of it. It is for people, also after the harness was killed: the verdict is made from what is in memory.
+/// A file with one JSON line before each request and one after its response.
+///
+/// The file is for debugging and stays usable if the harness is killed. The checkers use in-memory state instead.
 #[derive(Debug)]
 pub(crate) struct History(File);
 
 impl History {
-    /// A new file.
+    /// Creates the file, replacing any existing one.
     pub(crate) fn create(path: &Path) -> Result<History, String> {
         File::create(path).map(History).map_err(|error| format!("{}: {error}", path.display()))
     }
 
-    /// A request is about to be sent. What it is called needs no escapes.
+    /// Logs a request before it is sent. `request` must not need JSON escaping.
     pub(crate) fn log_request(&self, at_ms: u64, request: impl Display, node: usize) {
         self.line(at_ms, format_args!(r#""send":"{request}","node":{}"#, node + 1));
     }
 
-    /// What came of it.
+    /// Logs the response to a request, or the error.
     pub(crate) fn log_response(&self, at_ms: u64, request: impl Display, node: usize, seen: Observed) {
         let how = match seen {
             Observed::Status(status) => format!(r#""status":{status}"#),
@@ -32,13 +33,13 @@ impl History {
         self.line(at_ms, format_args!(r#""of":"{request}","node":{},{how}"#, node + 1));
     }
 
-    /// Something the scenario did.
+    /// Logs an action of the scenario.
     pub(crate) fn log_event(&self, at_ms: u64, what: &str) {
         self.line(at_ms, format_args!(r#""event":{}"#, serde_json::Value::from(what)));
     }
 
     fn line(&self, at_ms: u64, members: Arguments<'_>) {
-        // A full disk costs the history, not the run.
+        // A full disk should not fail the run, because the checkers do not read this file.
         let _ = (&self.0).write_all(format!("{{\"at_ms\":{at_ms},{members}}}\n").as_bytes());
     }
 }
@@ -49,7 +50,7 @@ mod tests {
     use serde_json::{Value, json};
 
     #[test]
-    fn each_line_is_in_the_file_at_once() {
+    fn lines_are_written_without_buffering() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("history");
         let last = || serde_json::from_str::<Value>(std::fs::read_to_string(&path).unwrap().lines().last().unwrap());

@@ -1,4 +1,4 @@
-//! Connections that say nothing.
+//! Idle TCP connections to the nodes' HTTP ports.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -9,16 +9,16 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-/// Connections made at once, and how long until the next are: a system lets only so many wait.
+/// Connections opened per batch, and the pause between batches, to stay within the listen backlog.
 const CONNECT_BATCH: (usize, Duration) = (128, Duration::from_millis(10));
 
-/// Before a connection that was refused is tried again.
+/// Pause before reconnecting.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// How long it may take until all are there.
+/// Time allowed for opening all connections.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// So many connections; those that a node closes are made anew. They end with this value.
+/// A set of idle connections that reconnect when a node closes them. Dropping it closes all of them.
 #[derive(Debug)]
 pub(crate) struct IdleConnections {
     open: Arc<AtomicUsize>,
@@ -26,7 +26,7 @@ pub(crate) struct IdleConnections {
 }
 
 impl IdleConnections {
-    /// Opens them, to each node as many. An error if they are not all there in time.
+    /// Opens `count` connections, spread evenly over `nodes`. Fails if they are not all open within [`OPEN_TIMEOUT`].
     pub(crate) async fn open(nodes: &[SocketAddr], count: usize) -> Result<IdleConnections, String> {
         let (open, mut tasks) = (Arc::new(AtomicUsize::new(0)), JoinSet::new());
         for (number, node) in (0..count).zip(nodes.iter().copied().cycle()) {
@@ -38,14 +38,14 @@ impl IdleConnections {
         let (begun, connections) = (Instant::now(), IdleConnections { open, _tasks: tasks });
         while connections.count() < count {
             if begun.elapsed() >= OPEN_TIMEOUT {
-                return Err(format!("only {} of {count} idle connections could be made", connections.count()));
+                return Err(format!("opened only {} of {count} idle connections", connections.count()));
             }
             sleep(RETRY_PAUSE).await;
         }
         Ok(connections)
     }
 
-    /// How many there are at this moment.
+    /// Returns the number of connections that are open now.
     pub(crate) fn count(&self) -> usize {
         self.open.load(Ordering::Relaxed)
     }
@@ -55,7 +55,7 @@ async fn hold_open(node: SocketAddr, open: Arc<AtomicUsize>) {
     loop {
         if let Ok(mut stream) = TcpStream::connect(node).await {
             open.fetch_add(1, Ordering::Relaxed);
-            // Until the node closes it: it may say why before.
+            // Read until the node closes the connection. It may send an error response first.
             let mut byte = [0];
             while stream.read(&mut byte).await.is_ok_and(|length| length > 0) {}
             open.fetch_sub(1, Ordering::Relaxed);
@@ -70,7 +70,7 @@ mod tests {
     use tokio::net::TcpListener;
 
     #[tokio::test]
-    async fn a_connection_that_is_closed_is_made_anew() {
+    async fn closed_connection_is_reopened() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let nodes = [listener.local_addr().unwrap()];
         let (connections, first) = tokio::join!(IdleConnections::open(&nodes, 1), listener.accept());

@@ -1,4 +1,4 @@
-//! Clients that write every record once, each to a random living node, and again elsewhere if that fails.
+//! Clients that write each record to a random running node and retry on failure.
 
 use super::history::History;
 use super::outcome::{FailureClass, Observed, Outcome, WriteEffect};
@@ -12,24 +12,21 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// How long a client waits for an answer: well above the time-out of a request (2 s), so that what
-/// ends here is a node that does not keep it.
+/// Client-side timeout. It is well above the nodes' request timeout of 2 s, so only a stuck node reaches it.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long one record is tried, besides the time for which a scenario may keep it from being written: as long as a cluster may
-/// take to converge.
+/// How long a record is retried, in addition to the duration of the fault. Equal to the convergence limit.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(60);
 
-/// Before a request that failed at a living node goes elsewhere. It doubles each time, so that they do not become a storm.
+/// Pause before retrying a request that failed at a running node. It doubles with each retry.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
 
-/// Where it stops to double.
 const MAX_BACKOFF: Duration = Duration::from_secs(2);
 
-/// Characters of an error's body that are kept.
+/// Length at which an error response is truncated in the report.
 const MAX_REPORTED_CHARACTERS: usize = 300;
 
-/// A load and its accounts, shared by its clients.
+/// A write load and its statistics, shared by its clients.
 #[derive(Debug)]
 pub(crate) struct Load {
     pub(crate) tracker: Arc<NodeTracker>,
@@ -37,13 +34,13 @@ pub(crate) struct Load {
     client: Client,
     history: Arc<History>,
     inner: Mutex<Inner>,
-    /// Records below this number may be taken.
+    /// Clients may take only records with a number below this.
     gate: watch::Sender<usize>,
-    /// Records that are done with, one way or the other.
+    /// Number of records that were acknowledged or abandoned.
     settled: watch::Sender<usize>,
     halted: watch::Sender<bool>,
     retry_timeout: Duration,
-    /// Between two records taken, by whichever clients; none if they go as fast as they can.
+    /// Minimum time between the starts of two records, across all clients. `None` means no rate limit.
     interval: Option<Duration>,
     ends_at: Mutex<Option<Instant>>,
 }
@@ -51,7 +48,7 @@ pub(crate) struct Load {
 #[derive(Debug)]
 struct Inner {
     next: usize,
-    /// When the next record may be written, if that is a question of time.
+    /// Earliest start of the next record under the rate limit.
     due: Instant,
     rounds: Rounds,
     retry_queue: Vec<usize>,
@@ -59,27 +56,27 @@ struct Inner {
     stats: LoadStats,
 }
 
-/// How often every record is written.
+/// Whether each record is written once or repeatedly.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Rounds {
     One,
-    /// Those up to this number again and again, until the load is halted.
+    /// Cycle through the records below this number until the load is halted.
     Endless(usize),
 }
 
 impl Load {
-    /// A load that takes all records as fast as it can.
+    /// Creates a load that writes each record once, without a rate limit.
     pub(crate) fn new(
         client: Client,
-        fleet: Arc<NodeTracker>,
+        tracker: Arc<NodeTracker>,
         records: Arc<Records>,
         random: Random,
         history: Arc<History>,
     ) -> Load {
-        let (rounds, again, book) = (Rounds::One, Vec::new(), LoadStats::default());
-        let inner = Inner { next: 0, due: Instant::now(), rounds, retry_queue: again, random, stats: book };
+        let (rounds, again, stats) = (Rounds::One, Vec::new(), LoadStats::default());
+        let inner = Inner { next: 0, due: Instant::now(), rounds, retry_queue: again, random, stats };
         Load {
-            tracker: fleet,
+            tracker,
             records,
             client: client.with_timeout(RESPONSE_TIMEOUT),
             history,
@@ -93,22 +90,22 @@ impl Load {
         }
     }
 
-    /// The same, with records tried for so much longer.
+    /// Extends the time for which a record is retried.
     pub(crate) fn with_extra_retry_time(self, by: Duration) -> Load {
         Load { retry_timeout: self.retry_timeout + by, ..self }
     }
 
-    /// The same, with at most so many records begun a second.
-    pub(crate) fn with_rate_limit(self, a_second: Option<u64>) -> Load {
-        Load { interval: a_second.map(|count| Duration::from_secs(1) / count as u32), ..self }
+    /// Limits the number of records started per second.
+    pub(crate) fn with_rate_limit(self, per_second: Option<u64>) -> Load {
+        Load { interval: per_second.map(|count| Duration::from_secs(1) / count as u32), ..self }
     }
 
-    /// Starts so many clients; they end when there is nothing left to take, or when the load is halted.
+    /// Starts clients that run until no record is left or the load is halted.
     pub(crate) fn start(self: &Arc<Self>, clients: usize) -> JoinSet<()> {
         self.start_with_timeout(clients, None)
     }
 
-    /// The same, but nodes are to give requests up after so long, if it says so.
+    /// Like [`Load::start`], but sets the `timeout` parameter of each request to `within`, if given.
     pub(crate) fn start_with_timeout(self: &Arc<Self>, clients: usize, within: Option<Duration>) -> JoinSet<()> {
         self.halted.send_replace(false);
         let mut running = JoinSet::new();
@@ -124,7 +121,7 @@ impl Load {
         running
     }
 
-    /// Starts so many clients that write one record again and again, until they are dropped.
+    /// Starts clients that write one record repeatedly until the returned set is dropped.
     pub(crate) fn start_hot_key(self: &Arc<Self>, record: usize, clients: usize) -> JoinSet<()> {
         let mut running = JoinSet::new();
         for _ in 0..clients {
@@ -132,7 +129,7 @@ impl Load {
             running.spawn(async move {
                 loop {
                     load.put(record, None).await;
-                    // With no node up it returns at once, and others must have a turn.
+                    // If no node is up, `put` returns without yielding, which would starve other tasks.
                     tokio::task::yield_now().await;
                 }
             });
@@ -140,73 +137,76 @@ impl Load {
         running
     }
 
-    /// Writes a record once more.
+    /// Writes a record again.
     pub(crate) async fn put_again(&self, record: usize) {
         self.put(record, None).await;
     }
 
-    /// No record is taken after this instant, if there is one.
+    /// Sets or clears the deadline after which clients take no more records.
     pub(crate) fn end_at(&self, instant: Option<Instant>) {
-        *self.ends_at.lock().expect("held for this statement only") = instant;
+        *self.ends_at.lock().expect("no code panics while holding this lock") = instant;
     }
 
-    /// Holds back records from this number on, until the gate is moved.
+    /// Blocks clients from taking `record` or any later record until the gate is moved.
     pub(crate) fn set_gate(&self, record: usize) {
         self.gate.send_replace(record);
     }
 
-    /// Takes no more records, and tries none again.
+    /// Stops clients from taking or retrying records.
     pub(crate) fn halt(&self) {
         self.halted.send_replace(true);
     }
 
-    /// Puts what is not acknowledged back, to be tried again by the next clients.
+    /// Queues all attempted but unacknowledged records for the next clients.
     pub(crate) fn requeue_unacknowledged(&self) {
         let mut inner = self.inner();
         let open = inner.stats.attempted().into_iter().filter(|(_, state)| *state != RecordState::Acknowledged);
         inner.retry_queue = open.map(|(record, _)| record).collect();
     }
 
-    /// Writes the records again and again from here on, each with the value it has.
+    /// Makes clients rewrite the records taken so far, with the same values, until the load is halted.
     pub(crate) fn repeat_records(&self) {
         let mut inner = self.inner();
         inner.rounds = Rounds::Endless(inner.next);
     }
 
-    /// Returns when so many records are done with.
+    /// Waits until `count` records are acknowledged or abandoned.
     pub(crate) async fn wait_until_settled(&self, count: usize) {
-        // The sender is in `self`.
+        // This cannot fail, because `self` owns the sender.
         let _ = self.settled.subscribe().wait_for(|settled| *settled >= count).await;
     }
 
-    /// Notes what happens, and returns when that was.
+    /// Logs an event in the history and returns the run time in milliseconds.
     pub(crate) fn event(&self, what: &str) -> u64 {
         let at_ms = self.tracker.now_ms();
         self.history.log_event(at_ms, what);
         at_ms
     }
 
-    /// These nodes are being killed: nobody is sent there any more, and failures are timed from now.
+    /// Records that `nodes` are being killed. Clients stop choosing them, and failures are timed from now.
     pub(crate) fn note_kill(&self, nodes: &[usize]) {
         nodes.iter().for_each(|node| self.tracker.mark_killed(*node));
         self.inner().stats.note_fault(self.tracker.now_ms());
     }
 
-    /// Something begins or ends that may make requests fail: failures are timed from now.
+    /// Records that a fault starts or ends. Failures are timed from now.
     pub(crate) fn note_fault(&self) {
         self.inner().stats.note_fault(self.tracker.now_ms());
     }
 
-    /// Looks into the accounts.
-    pub(crate) fn with_stats<T>(&self, look: impl FnOnce(&LoadStats) -> T) -> T {
-        look(&self.inner().stats)
+    /// Calls a function with the current statistics.
+    pub(crate) fn with_stats<T>(&self, inspect: impl FnOnce(&LoadStats) -> T) -> T {
+        inspect(&self.inner().stats)
     }
 
     async fn next_record(&self) -> Option<usize> {
         let (mut gate, mut halted) = (self.gate.subscribe(), self.halted.subscribe());
         loop {
-            let over =
-                self.ends_at.lock().expect("held for this statement only").is_some_and(|end| Instant::now() >= end);
+            let over = self
+                .ends_at
+                .lock()
+                .expect("no code panics while holding this lock")
+                .is_some_and(|end| Instant::now() >= end);
             if *halted.borrow_and_update() || over {
                 return None;
             }
@@ -239,7 +239,7 @@ impl Load {
         let Some(interval) = self.interval else { return };
         let due = {
             let mut inner = self.inner();
-            // What a stall has left out is not made up for.
+            // Do not catch up after a stall, which would cause a burst.
             let due = inner.due.max(Instant::now());
             inner.due = due + interval;
             due
@@ -252,10 +252,10 @@ impl Load {
         let (begun, mut attempts, mut doubt) = (Instant::now(), 0u64, WriteEffect::NothingWritten);
         let mut pause = INITIAL_BACKOFF;
         let outcome = loop {
-            let Some(mark) = self.choose() else { break Err(doubt) };
+            let Some(attempt) = self.choose() else { break Err(doubt) };
             attempts += 1;
-            match self.attempt(number, &record, mark, within).await {
-                Ok(latency_us) => break Ok(Latency { latency_us, node: mark.node }),
+            match self.attempt(number, &record, attempt, within).await {
+                Ok(latency_us) => break Ok(Latency { latency_us, node: attempt.node }),
                 Err((class, this)) => {
                     doubt = doubt.max(this);
                     if *self.halted.borrow() {
@@ -265,7 +265,8 @@ impl Load {
                         self.inner().stats.given_up += 1;
                         break Err(doubt);
                     }
-                    // Also one without a connection: this process may have too many, and others need the thread to close some.
+                    // Also back off after a failed connect: this process may be out of file descriptors, and other
+                    // tasks must run to close some.
                     if matches!(class, FailureClass::NotWritten | FailureClass::Unknown | FailureClass::Impatient) {
                         tokio::time::sleep(pause).await;
                         pause = (2 * pause).min(MAX_BACKOFF);
@@ -289,13 +290,13 @@ impl Load {
         &self,
         number: usize,
         record: &Record,
-        mark: Attempt,
+        attempt: Attempt,
         within: Option<Duration>,
     ) -> Result<u32, (FailureClass, WriteEffect)> {
         self.inner().stats.attempts += 1;
         let name = format!("put record {number}");
-        self.history.log_request(self.tracker.now_ms(), &name, mark.node);
-        let mut request = Request::put(&record.key, record.value.clone()).at(mark.node);
+        self.history.log_request(self.tracker.now_ms(), &name, attempt.node);
+        let mut request = Request::put(&record.key, record.value.clone()).at(attempt.node);
         if let Some(within) = within {
             request = request.query("timeout", &format!("{}ms", within.as_millis()));
         }
@@ -303,29 +304,29 @@ impl Load {
         let result = self.client.send(request).await;
         let latency_us = begun.elapsed().as_micros() as u32;
         let (seen, at_ms) = (Observed::of(&result), self.tracker.now_ms());
-        self.history.log_response(at_ms, &name, mark.node, seen);
-        match self.tracker.outcome(mark, seen) {
+        self.history.log_response(at_ms, &name, attempt.node, seen);
+        match self.tracker.outcome(attempt, seen) {
             Outcome::Acknowledged => Ok(latency_us),
             Outcome::Failed(class, doubt) => {
                 let given_up = within.is_some() && matches!(seen, Observed::Status(504) | Observed::LostAt(_));
                 let class = if class == FailureClass::Unknown && given_up { FailureClass::Impatient } else { class };
-                let node = self.tracker.name(mark.node).to_owned();
-                self.inner().stats.record_failure(class, mark.at_ms, node, describe(&result), number);
+                let node = self.tracker.name(attempt.node).to_owned();
+                self.inner().stats.record_failure(class, attempt.at_ms, node, describe(&result), number);
                 Err((class, doubt))
             }
         }
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().expect("held only within this file, where nothing panics while it is")
+        self.inner.lock().expect("no code panics while holding this lock")
     }
 }
 
 fn describe(result: &Result<Response, ClientError>) -> String {
     match result {
-        Ok(answer) => {
-            let body = String::from_utf8_lossy(&answer.body);
-            format!("{} {}", answer.status.as_u16(), body.chars().take(MAX_REPORTED_CHARACTERS).collect::<String>())
+        Ok(response) => {
+            let body = String::from_utf8_lossy(&response.body);
+            format!("{} {}", response.status.as_u16(), body.chars().take(MAX_REPORTED_CHARACTERS).collect::<String>())
         }
         Err(error) => error.to_string(),
     }

@@ -1,66 +1,64 @@
-//! What came of a request, told apart by what it means for the promises.
+//! Classifies the result of a request: whether a failure is expected, and whether the write may have happened.
 
 use super::tracker::node_of;
 use dunlin::client::{ClientError, Response};
 use serde::Serialize;
 
-/// What a client saw of one PUT.
+/// The result of a request as the client observed it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Observed {
-    /// An answer.
+    /// A response with this HTTP status.
     Status(u16),
-    /// 504, and whom the node had passed the write on to without hearing of it again.
+    /// A 504 response that names the coordinator, by node index, that did not respond to the forwarded write.
     LostAt(usize),
-    /// No connection: nothing was sent.
+    /// The connection could not be opened, so nothing was sent.
     Unreachable,
-    /// The connection broke, or nothing came in time.
+    /// The connection broke or the client timed out.
     NoResponse,
 }
 
-/// Was the node that had the request (the one asked, or the one it was passed on to) killed while the
-/// request was open, or down before?
+/// What happened to the node that handled a request, which for a forwarded request is its coordinator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NodeFate {
-    /// It lived all the time.
+    /// The node ran throughout the request.
     Alive,
-    /// It did not.
+    /// The node was killed during the request or was already down.
     Killed,
-    /// It was asked to end, and lived as long as it had requests.
+    /// The node received SIGTERM and must finish the requests it has accepted.
     Stopped,
 }
 
-/// What came of a PUT.
+/// The classified result of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    /// It is durable.
+    /// The write is durable.
     Acknowledged,
-    /// It failed.
+    /// The write failed.
     Failed(FailureClass, WriteEffect),
 }
 
-/// Kinds of failure.
+/// The cause of a failed request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum FailureClass {
-    /// It was in flight at a node that was killed: expected, and retried elsewhere.
+    /// The request was in flight at a node that was killed.
     AtKilled,
-    /// A living node answered 504 and named a killed node, which it had passed the request on to: in flight
-    /// at the killed node too, and retried elsewhere.
+    /// A running node responded 504 because it had forwarded the request to a node that was killed.
     PassedToKilled,
-    /// A node that was asked to end said so, or took no connection: nothing was written, and another node takes it.
+    /// A node that was shutting down responded 503 or refused the connection. Nothing was written.
     AtLeaving,
-    /// A living node answered that nothing was written (503, 429, 507).
+    /// A running node responded that nothing was written (429, 503 or 507).
     NotWritten,
-    /// A living node answered that the outcome is unknown (504), or did not answer.
+    /// A running node responded that the outcome is unknown (504), or did not respond.
     Unknown,
-    /// A living node answered 504 to a client that had given it less time than others do.
+    /// A running node responded 504 to a request with a deliberately short timeout.
     Impatient,
-    /// A living node answered anything else: wrong whatever happens to the cluster.
+    /// A running node responded with any other status, which no fault justifies.
     Rejected,
 }
 
 impl FailureClass {
-    /// Is it explained by a kill, a restart or the client alone? Everything else failed at a living node.
+    /// Returns whether the failure is explained by a killed node, a stopping node or a short client timeout.
     pub(crate) fn is_excused(self) -> bool {
         matches!(
             self,
@@ -69,20 +67,20 @@ impl FailureClass {
     }
 }
 
-/// May a write that failed have happened?
+/// Whether a failed write may have taken effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum WriteEffect {
-    /// It must never appear.
+    /// The value must never become visible.
     NothingWritten,
-    /// It may or may not have happened.
+    /// The write may or may not have taken effect.
     InDoubt,
 }
 
 impl Observed {
-    /// What a client's result means.
+    /// Converts the result of a client call.
     pub(crate) fn of(result: &Result<Response, ClientError>) -> Observed {
         match result {
-            Ok(answer) => lost_at(answer).map_or(Observed::Status(answer.status.as_u16()), Observed::LostAt),
+            Ok(response) => lost_at(response).map_or(Observed::Status(response.status.as_u16()), Observed::LostAt),
             Err(
                 ClientError::Unreachable { .. }
                 | ClientError::Url(_)
@@ -94,15 +92,15 @@ impl Observed {
     }
 }
 
-/// The node that a 504 names as the one that kept silent.
-fn lost_at(answer: &Response) -> Option<usize> {
-    if answer.status.as_u16() != 504 || answer.code().as_deref() != Some("outcome_unknown") {
+/// Returns the unresponsive coordinator named in a 504 `outcome_unknown` response.
+fn lost_at(response: &Response) -> Option<usize> {
+    if response.status.as_u16() != 504 || response.code().as_deref() != Some("outcome_unknown") {
         return None;
     }
-    node_of(answer.json()?.get("coordinator")?.as_str()?)
+    node_of(response.json()?.get("coordinator")?.as_str()?)
 }
 
-/// Sorts a PUT's result. Whatever a node answered counts as its answer, even if it was killed right after.
+/// Classifies the result of a write. A response counts even if the node was killed right after sending it.
 pub(crate) fn classify(seen: Observed, fate: NodeFate) -> Outcome {
     match (seen, fate) {
         (Observed::Status(201 | 204), _) => Outcome::Acknowledged,
@@ -117,7 +115,7 @@ pub(crate) fn classify(seen: Observed, fate: NodeFate) -> Outcome {
         (Observed::LostAt(_), NodeFate::Alive | NodeFate::Stopped) => {
             Outcome::Failed(FailureClass::Unknown, WriteEffect::InDoubt)
         }
-        // 4xx says "not done", a bare 500 says nothing.
+        // A 4xx status implies that nothing was written. Other statuses, such as 500, do not.
         (Observed::Status(400..=499), _) => Outcome::Failed(FailureClass::Rejected, WriteEffect::NothingWritten),
         (Observed::Status(_), _) => Outcome::Failed(FailureClass::Rejected, WriteEffect::InDoubt),
         (Observed::Unreachable, NodeFate::Killed) => {
@@ -125,7 +123,7 @@ pub(crate) fn classify(seen: Observed, fate: NodeFate) -> Outcome {
         }
         (Observed::NoResponse, NodeFate::Killed) => Outcome::Failed(FailureClass::AtKilled, WriteEffect::InDoubt),
         (Observed::Unreachable, NodeFate::Alive) => Outcome::Failed(FailureClass::Unknown, WriteEffect::NothingWritten),
-        // Who is asked to end finishes what it has.
+        // A stopping node must finish the requests it has accepted, so this failure is not excused.
         (Observed::NoResponse, NodeFate::Alive | NodeFate::Stopped) => {
             Outcome::Failed(FailureClass::Unknown, WriteEffect::InDoubt)
         }
@@ -138,7 +136,7 @@ mod tests {
     use dunlin::client::StatusCode;
 
     #[test]
-    fn only_what_broke_at_a_killed_node_is_excused() {
+    fn only_failures_at_killed_or_stopping_nodes_are_excused() {
         let class = |seen, fate| match classify(seen, fate) {
             Outcome::Failed(class, _) => Some(class),
             Outcome::Acknowledged => None,
@@ -164,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_is_in_doubt_unless_it_cannot_have_happened() {
+    fn failed_write_is_in_doubt_unless_it_cannot_have_happened() {
         let doubt = |seen, fate| match classify(seen, fate) {
             Outcome::Failed(_, doubt) => Some(doubt),
             Outcome::Acknowledged => None,
@@ -181,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_504_of_unknown_outcome_names_who_kept_silent() {
+    fn coordinator_is_read_only_from_504_outcome_unknown() {
         let seen = |status: u16, body: &'static str| {
             let status = StatusCode::from_u16(status).unwrap();
             Observed::of(&Ok(Response { status, headers: Default::default(), body: body.into() }))

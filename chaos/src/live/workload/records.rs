@@ -1,4 +1,4 @@
-//! What is loaded: a file's records, or records made from the seed.
+//! The records that a load writes, read from a file or generated from the seed.
 
 use bytes::Bytes;
 use dunlin::base::Random;
@@ -7,50 +7,50 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Bytes of a generated value behind its hash: most real records are small.
+/// Minimum and maximum length of a generated value, without its hash.
 const GENERATED_BYTES: (u64, u64) = (32, 2048);
 
-/// Hex digits of the hash that a generated value begins with.
+/// Length of the hexadecimal hash at the start of a generated value.
 const HASH_DIGITS: usize = 16;
 
-/// What a node stores with a value that comes without a type, as these do.
+/// The content type that a node stores for a value sent without one.
 const CONTENT_TYPE: &str = "application/octet-stream";
 
-/// Most records that a mean is taken of: right within a hundredth, and the clients of this thread hardly wait for it.
+/// Sample size for the mean record length: accurate to about 1 %, and too small to stall the clients on this thread.
 const SAMPLE_RECORDS: usize = 10_000;
 
-/// One record: written once, under a key of its own.
+/// A key and its value. Each record of a run has a distinct key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Record {
     pub(crate) key: Bytes,
     pub(crate) value: Bytes,
 }
 
-/// All records of a run, by number.
+/// All records of a run, indexed by number.
 #[derive(Debug)]
 pub(crate) enum Records {
-    /// Read from a file.
+    /// Records read from a file.
     Listed { records: Vec<Record>, skipped: Skipped },
-    /// Made when asked for, always the same for the same seed.
+    /// Records generated on demand. The same seed gives the same records.
     Generated { prefix: String, seed: u64, count: usize },
 }
 
-/// Records of a file that are not loaded.
+/// Counts of the records in an input file that are not loaded.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Skipped {
-    /// A record with the same key came before.
+    /// Records whose key occurred earlier in the file.
     pub(crate) repeated: usize,
-    /// No key, or a key or value beyond Dunlin's limits.
+    /// Records without a key, or whose key or value exceeds Dunlin's limits.
     pub(crate) unusable: usize,
 }
 
 impl Records {
-    /// Reads a file: stanzas of Debian control files (`apt-cache dumpavail`), or `key TAB value` by line.
+    /// Reads a file of Debian control stanzas (`apt-cache dumpavail`) or of `key TAB value` lines.
     pub(crate) fn read(path: &Path) -> Result<Records, String> {
         let bytes = std::fs::read(path).map_err(|error| format!("{}: {error}", path.display()))?;
         let records = Records::parse(&Bytes::from(bytes));
         if records.count() == 0 {
-            return Err(format!("{}: neither control stanzas nor lines of key TAB value", path.display()));
+            return Err(format!("{}: found neither Debian control stanzas nor `key TAB value` lines", path.display()));
         }
         Ok(records)
     }
@@ -73,7 +73,7 @@ impl Records {
         Records::Listed { records, skipped }
     }
 
-    /// How many there are.
+    /// Returns the number of records.
     pub(crate) fn count(&self) -> usize {
         match self {
             Records::Listed { records, .. } => records.len(),
@@ -81,7 +81,7 @@ impl Records {
         }
     }
 
-    /// The record of a number below [`Records::count`].
+    /// Returns a record, or `None` if `number` is not below [`Records::count`].
     pub(crate) fn get(&self, number: usize) -> Option<Record> {
         match self {
             Records::Listed { records, .. } => records.get(number).cloned(),
@@ -89,7 +89,7 @@ impl Records {
         }
     }
 
-    /// How long a record is on average, as transfers count it: key, value and the type that a node gives it.
+    /// Returns the mean record length as transfer statistics count it: key, value and content type.
     pub(crate) fn mean_bytes(&self) -> f64 {
         let bytes = |record: Record| record.key.len() + record.value.len() + CONTENT_TYPE.len();
         let sample = (0..self.count()).step_by(self.count().div_ceil(SAMPLE_RECORDS).max(1));
@@ -97,7 +97,7 @@ impl Records {
         lengths.iter().sum::<usize>() as f64 / lengths.len().max(1) as f64
     }
 
-    /// What was left out of the file.
+    /// Returns the counts of skipped input records.
     pub(crate) fn skipped(&self) -> Skipped {
         match self {
             Records::Listed { skipped, .. } => *skipped,
@@ -113,22 +113,22 @@ fn generated(prefix: &str, seed: u64, number: usize) -> Record {
     Record { key: Bytes::from(format!("{prefix}record/{number}")), value: with_hash(&body) }
 }
 
-/// A value that carries its own hash.
+/// Returns `body` prefixed with its hash.
 pub(crate) fn with_hash(body: &[u8]) -> Bytes {
     [format!("{:016x}", xxh3_64(body)).as_bytes(), body].concat().into()
 }
 
-/// What stands behind the hash.
+/// Returns a value without its hash prefix.
 pub(crate) fn strip_hash(value: &[u8]) -> &[u8] {
     value.get(HASH_DIGITS..).unwrap_or_default()
 }
 
-/// Is this a whole generated value, whichever? Tells a mixed-up value from a torn one.
+/// Returns whether the value matches its hash prefix. This distinguishes another record's value from a corrupt one.
 pub(crate) fn has_valid_hash(value: &[u8]) -> bool {
     value.split_at_checked(HASH_DIGITS).is_some_and(|(hash, body)| format!("{:016x}", xxh3_64(body)).as_bytes() == hash)
 }
 
-/// Paragraphs between blank lines, each with its last newline.
+/// Splits text at blank lines. Each stanza keeps its final newline.
 fn stanzas(text: &Bytes) -> Vec<Bytes> {
     let (mut stanzas, mut begun, mut at) = (Vec::new(), None, 0);
     for line in text.split_inclusive(|byte| *byte == b'\n') {
@@ -151,7 +151,7 @@ fn stanza_record(stanza: &Bytes) -> Option<Record> {
     Some(Record { key: stanza_key(stanza)?.into(), value: stanza.clone() })
 }
 
-/// `name/version`.
+/// Returns the key of a stanza: `<package>/<version>`.
 fn stanza_key(stanza: &Bytes) -> Option<Vec<u8>> {
     let field = |name: &[u8]| {
         let mut lines = stanza.split(|byte| *byte == b'\n');
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stanza_is_a_record_under_name_and_version() {
+    fn stanza_is_keyed_by_package_and_version() {
         let (records, skipped) =
             parse("\nPackage: a\nVersion: 1:2-3\nTag: x,\n y\n\n \nPackage: b\nDepends: a\nVersion: 4");
         let expected =
@@ -193,21 +193,21 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_loaded_is_counted() {
+    fn skipped_records_are_counted() {
         let (records, skipped) = parse("Package: a\nVersion: 1\n\nPackage: a\nVersion: 1\nMore: x\n\nPackage: c\n");
         assert_eq!(records.len(), 1);
         assert_eq!(skipped, Skipped { repeated: 1, unusable: 1 });
     }
 
     #[test]
-    fn other_files_have_a_record_by_line() {
+    fn tab_separated_file_has_one_record_per_line() {
         let (records, skipped) = parse("a\tone\n\nb\ttwo\twords\nnothing\na\tone\n");
         assert_eq!(records, [("a", "one"), ("b", "two\twords")].map(|(key, value)| (key.into(), value.into())));
         assert_eq!(skipped, Skipped { repeated: 1, unusable: 1 });
     }
 
     #[test]
-    fn a_generated_record_is_the_same_again_and_carries_its_hash() {
+    fn generated_records_are_deterministic_and_hashed() {
         let records = Records::Generated { prefix: "chaos/".into(), seed: 7, count: 50 };
         for number in 0..50 {
             let record = records.get(number).unwrap();

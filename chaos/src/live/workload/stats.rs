@@ -1,29 +1,29 @@
-//! The accounts of a load: what became of every record, and every failure.
+//! Statistics of a load: the state of each record, request latencies and failures.
 
 use super::outcome::{FailureClass, WriteEffect};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// Failures kept in full; beyond, they are only counted. Enough to see a pattern, little enough to read.
+/// Number of failures that are reported in detail. Further failures are only counted.
 const MAX_REPORTED_FAILURES: usize = 200;
 
-/// What is known of a record.
+/// The state of a record, derived from the responses to its writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RecordState {
-    /// No request was sent that could have written it: it must not be there.
+    /// No request can have written the record, so it must not exist.
     NotWritten,
-    /// It may or may not be there.
+    /// A write of the record has an unknown outcome, so the record may or may not exist.
     InDoubt,
-    /// It must be there.
+    /// A write of the record was acknowledged, so it must exist.
     Acknowledged,
 }
 
-/// An acknowledged request.
+/// The latency of a successful request.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Latency {
     pub(crate) latency_us: u32,
-    /// The node asked.
+    /// Index of the node that received the request.
     pub(crate) node: usize,
 }
 
@@ -31,49 +31,49 @@ pub(crate) struct Latency {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct Failure {
     pub(crate) class: FailureClass,
-    /// When it was sent, since the run began: until it fails as much time may pass as it has.
+    /// When the request was sent, in milliseconds since the start of the run.
     pub(crate) at_ms: u64,
-    /// Since the last kill before it; none if there was none.
+    /// Milliseconds between the last fault and the request. `None` if no fault came before it.
     pub(crate) after_kill_ms: Option<u64>,
     pub(crate) node: String,
-    /// The status or the error, and its detail.
+    /// The HTTP status and response body, or the transport error.
     pub(crate) what: String,
     pub(crate) record: usize,
-    /// The primaries of its key. A node that is none of them passes the request on to one.
+    /// The primaries of the key. Any other node forwards the request to one of them.
     pub(crate) primaries: Vec<String>,
 }
 
-/// The accounts.
+/// Statistics of one load, shared by its clients.
 #[derive(Debug, Default)]
 pub(crate) struct LoadStats {
     states: Vec<Option<RecordState>>,
-    /// Requests sent.
+    /// Number of requests sent, including retries.
     pub(crate) attempts: u64,
-    /// Records acknowledged.
+    /// Number of records with an acknowledged write.
     pub(crate) acknowledged: u64,
-    /// Records that needed more than one request.
+    /// Number of records that needed more than one request.
     pub(crate) retried: u64,
-    /// Records whose request was never acknowledged though nothing stood against it.
+    /// Number of records abandoned because a write was rejected or the retry timeout passed.
     pub(crate) given_up: u64,
-    /// How long acknowledged requests took, in microseconds.
+    /// Latency of each acknowledged request in microseconds, in order of completion.
     pub(crate) latencies_us: Vec<u32>,
-    /// The node that each of them was sent to.
+    /// The node that received each request in `latencies_us`.
     latency_nodes: Vec<usize>,
     counts: BTreeMap<FailureClass, u64>,
-    told: Vec<Failure>,
-    /// When the scenario last killed something.
+    first_failures: Vec<Failure>,
+    /// When the scenario last started or ended a fault.
     last_fault_ms: Option<u64>,
-    /// From a kill to the last request after it that failed without an excuse.
+    /// The longest time between a fault and an unexcused failure after it.
     window_ms: u64,
 }
 
 impl LoadStats {
-    /// Nodes are being killed: failures may come from it, for a while. No restart excuses any.
+    /// Records that a fault starts or ends. Later failures are timed from this moment.
     pub(crate) fn note_fault(&mut self, at_ms: u64) {
         self.last_fault_ms = Some(at_ms);
     }
 
-    /// A request failed that was sent at this time.
+    /// Records the failure of a request that was sent at `at_ms`.
     pub(crate) fn record_failure(
         &mut self,
         class: FailureClass,
@@ -85,15 +85,23 @@ impl LoadStats {
         let after_kill_ms = self.last_fault_ms.map(|kill_ms| at_ms.saturating_sub(kill_ms));
         *self.counts.entry(class).or_default() += 1;
         if !class.is_excused() {
-            // Without any kill there is nothing to excuse it: the window is open from the beginning.
+            // A failure before the first fault is timed from the start of the run.
             self.window_ms = self.window_ms.max(after_kill_ms.unwrap_or(at_ms));
         }
-        if self.told.len() < MAX_REPORTED_FAILURES {
-            self.told.push(Failure { class, at_ms, after_kill_ms, node, what, record, primaries: Vec::new() });
+        if self.first_failures.len() < MAX_REPORTED_FAILURES {
+            self.first_failures.push(Failure {
+                class,
+                at_ms,
+                after_kill_ms,
+                node,
+                what,
+                record,
+                primaries: Vec::new(),
+            });
         }
     }
 
-    /// What became of a record. Doubt remains until it is acknowledged.
+    /// Records the result of writing a record. A record in doubt stays in doubt until a write is acknowledged.
     pub(crate) fn record_outcome(&mut self, record: usize, outcome: Result<Latency, WriteEffect>) {
         if self.states.len() <= record {
             self.states.resize(record + 1, None);
@@ -112,45 +120,45 @@ impl LoadStats {
         };
     }
 
-    /// How long these acknowledged requests took, those left out that were sent to such a node.
+    /// Returns the latencies in the index range `which`, except those of nodes for which `left_out` is true.
     pub(crate) fn latencies_us_without(&self, which: Range<usize>, left_out: impl Fn(usize) -> bool) -> Vec<u32> {
-        let asked = self.latencies_us[which.clone()].iter().zip(&self.latency_nodes[which]);
-        asked.filter(|(_, node)| !left_out(**node)).map(|(latency_us, _)| *latency_us).collect()
+        let samples = self.latencies_us[which.clone()].iter().zip(&self.latency_nodes[which]);
+        samples.filter(|(_, node)| !left_out(**node)).map(|(latency_us, _)| *latency_us).collect()
     }
 
-    /// Records that were tried.
+    /// Returns the number and state of every record that a client tried to write.
     pub(crate) fn attempted(&self) -> Vec<(usize, RecordState)> {
         self.states.iter().enumerate().filter_map(|(record, state)| Some((record, (*state)?))).collect()
     }
 
-    /// How many records are in this state.
+    /// Returns the number of records in `state`.
     pub(crate) fn count(&self, state: RecordState) -> u64 {
         self.states.iter().filter(|found| **found == Some(state)).count() as u64
     }
 
-    /// How many requests failed in this way.
+    /// Returns the number of failed requests of one class.
     pub(crate) fn failures(&self, class: FailureClass) -> u64 {
         self.counts.get(&class).copied().unwrap_or(0)
     }
 
-    /// How many requests failed in any way.
+    /// Returns the total number of failed requests.
     pub(crate) fn all_failures(&self) -> u64 {
         self.counts.values().sum()
     }
 
-    /// How many requests failed that neither a kill, a restart nor the client alone explains.
+    /// Returns the number of failures not explained by a killed node, a stopping node or a short client timeout.
     pub(crate) fn unexcused_failures(&self) -> u64 {
         self.counts.iter().filter(|(class, _)| !class.is_excused()).map(|(_, count)| count).sum()
     }
 
-    /// From a kill to the last failure after it that is not excused, in milliseconds.
+    /// Returns the longest time between a fault and an unexcused failure after it, in milliseconds.
     pub(crate) fn window_ms(&self) -> u64 {
         self.window_ms
     }
 
-    /// The first failures of a class.
-    pub(crate) fn told(&self) -> &[Failure] {
-        &self.told
+    /// Returns the first [`MAX_REPORTED_FAILURES`] failures.
+    pub(crate) fn first_failures(&self) -> &[Failure] {
+        &self.first_failures
     }
 }
 
@@ -158,51 +166,52 @@ impl LoadStats {
 mod tests {
     use super::*;
 
-    const ANSWERED: Latency = Latency { latency_us: 5, node: 0 };
+    const LATENCY: Latency = Latency { latency_us: 5, node: 0 };
 
     #[test]
-    fn latencies_at_some_nodes_can_be_left_out() {
-        let mut book = LoadStats::default();
+    fn latencies_can_exclude_nodes() {
+        let mut stats = LoadStats::default();
         for node in 0..6 {
-            book.record_outcome(node, Ok(Latency { latency_us: node as u32, node: node % 3 }));
+            stats.record_outcome(node, Ok(Latency { latency_us: node as u32, node: node % 3 }));
         }
-        assert_eq!(book.latencies_us_without(1..6, |node| node == 1), [2, 3, 5]);
+        assert_eq!(stats.latencies_us_without(1..6, |node| node == 1), [2, 3, 5]);
     }
 
     #[test]
-    fn doubt_remains_until_the_record_is_acknowledged() {
-        let mut book = LoadStats::default();
-        book.record_outcome(1, Err(WriteEffect::NothingWritten));
-        assert_eq!(book.attempted(), [(1, RecordState::NotWritten)]);
-        book.record_outcome(1, Err(WriteEffect::InDoubt));
-        book.record_outcome(1, Err(WriteEffect::NothingWritten));
-        assert_eq!((book.attempted(), book.count(RecordState::InDoubt)), (vec![(1, RecordState::InDoubt)], 1));
-        book.record_outcome(1, Ok(ANSWERED));
-        book.record_outcome(1, Err(WriteEffect::InDoubt));
-        book.record_outcome(1, Ok(ANSWERED));
-        assert_eq!((book.attempted(), book.acknowledged), (vec![(1, RecordState::Acknowledged)], 1));
+    fn record_stays_in_doubt_until_acknowledged() {
+        let mut stats = LoadStats::default();
+        stats.record_outcome(1, Err(WriteEffect::NothingWritten));
+        assert_eq!(stats.attempted(), [(1, RecordState::NotWritten)]);
+        stats.record_outcome(1, Err(WriteEffect::InDoubt));
+        stats.record_outcome(1, Err(WriteEffect::NothingWritten));
+        assert_eq!((stats.attempted(), stats.count(RecordState::InDoubt)), (vec![(1, RecordState::InDoubt)], 1));
+        stats.record_outcome(1, Ok(LATENCY));
+        stats.record_outcome(1, Err(WriteEffect::InDoubt));
+        stats.record_outcome(1, Ok(LATENCY));
+        assert_eq!((stats.attempted(), stats.acknowledged), (vec![(1, RecordState::Acknowledged)], 1));
     }
 
     #[test]
-    fn failures_are_timed_from_the_last_kill_and_those_at_killed_nodes_apart() {
-        let mut book = LoadStats::default();
-        let fail = |book: &mut LoadStats, class, at_ms| book.record_failure(class, at_ms, "n".into(), String::new(), 0);
-        book.note_fault(1_000);
-        fail(&mut book, FailureClass::AtKilled, 9_000);
-        fail(&mut book, FailureClass::PassedToKilled, 9_000);
-        assert_eq!((book.unexcused_failures(), book.window_ms()), (0, 0));
-        fail(&mut book, FailureClass::Unknown, 1_700);
-        book.note_fault(5_000);
-        fail(&mut book, FailureClass::NotWritten, 5_100);
-        assert_eq!((book.unexcused_failures(), book.window_ms()), (2, 700));
-        assert_eq!((book.failures(FailureClass::AtKilled), book.failures(FailureClass::Rejected)), (1, 0));
-        assert_eq!(book.told().last().and_then(|failure| failure.after_kill_ms), Some(100));
+    fn unexcused_failures_are_timed_from_last_fault() {
+        let mut stats = LoadStats::default();
+        let fail =
+            |stats: &mut LoadStats, class, at_ms| stats.record_failure(class, at_ms, "n".into(), String::new(), 0);
+        stats.note_fault(1_000);
+        fail(&mut stats, FailureClass::AtKilled, 9_000);
+        fail(&mut stats, FailureClass::PassedToKilled, 9_000);
+        assert_eq!((stats.unexcused_failures(), stats.window_ms()), (0, 0));
+        fail(&mut stats, FailureClass::Unknown, 1_700);
+        stats.note_fault(5_000);
+        fail(&mut stats, FailureClass::NotWritten, 5_100);
+        assert_eq!((stats.unexcused_failures(), stats.window_ms()), (2, 700));
+        assert_eq!((stats.failures(FailureClass::AtKilled), stats.failures(FailureClass::Rejected)), (1, 0));
+        assert_eq!(stats.first_failures().last().and_then(|failure| failure.after_kill_ms), Some(100));
     }
 
     #[test]
-    fn a_failure_before_any_kill_has_no_excuse() {
-        let mut book = LoadStats::default();
-        book.record_failure(FailureClass::Unknown, 30_000, "n".into(), String::new(), 0);
-        assert_eq!(book.window_ms(), 30_000);
+    fn failure_before_first_fault_is_timed_from_start() {
+        let mut stats = LoadStats::default();
+        stats.record_failure(FailureClass::Unknown, 30_000, "n".into(), String::new(), 0);
+        assert_eq!(stats.window_ms(), 30_000);
     }
 }

@@ -1,11 +1,11 @@
-//! Which nodes are worth asking, and which were killed when.
+//! Tracks which nodes are up and when they were killed, so that clients can pick a node and classify failures.
 
 use super::outcome::{NodeFate, Observed, Outcome, classify};
 use dunlin::base::Random;
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
-/// What clients and the scenario share about the nodes.
+/// The state of all nodes, shared by the scenario and the clients.
 #[derive(Debug)]
 pub(crate) struct NodeTracker {
     started: Instant,
@@ -14,11 +14,11 @@ pub(crate) struct NodeTracker {
     cut: Mutex<Option<Cut>>,
 }
 
-/// The last cut through the network.
+/// The most recent network partition.
 #[derive(Debug)]
 struct Cut {
     at_ms: u64,
-    /// The nodes on one side of it.
+    /// The nodes on one side of the partition.
     side: Vec<usize>,
 }
 
@@ -26,62 +26,62 @@ struct Cut {
 struct NodeRecord {
     up: bool,
     kills: u32,
-    /// The last kill.
+    /// Time of the last kill.
     killed_ms: Option<u64>,
-    /// The start after it.
+    /// Time of the restart after the last kill.
     restarted_ms: Option<u64>,
-    /// It was asked to end, and is not back yet.
+    /// The node received SIGTERM and is not ready again yet.
     stopping: bool,
 }
 
-/// A node's standing when a request was sent to it.
+/// The node chosen for a request, and that node's kill count at the time.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Attempt {
     pub(crate) node: usize,
-    /// When it was made, in the run's time.
+    /// When the node was chosen, in milliseconds since the start of the run.
     pub(crate) at_ms: u64,
     kills: u32,
 }
 
-/// A request begun later than this after a kill had no reason to go to the killed node: promise P6 gives the
-/// others so long to notice.
+/// Time that the availability guarantee allows for detecting a failed node. A request that starts later should not be
+/// forwarded to that node.
 const DETECTION_WINDOW_MS: u64 = 2_000;
 
-/// The number of the node of this name.
+/// Returns the zero-based index of the node named `node<n>`.
 pub(crate) fn node_of(name: &str) -> Option<usize> {
     name.strip_prefix("node")?.parse::<usize>().ok()?.checked_sub(1)
 }
 
 impl NodeTracker {
-    /// So many up, and so many more that are not there yet, at the beginning of the run's time.
+    /// Creates a tracker for `nodes` running nodes and `more` nodes that join later. The run time starts now.
     pub(crate) fn new(nodes: usize, more: usize) -> NodeTracker {
         NodeTracker::named((1..=nodes + more).map(|number| format!("node{number}")).collect(), nodes)
     }
 
-    /// Those of these names, of which the first so many are up.
+    /// Creates a tracker for the nodes in `names`, of which the first `up` are running.
     pub(crate) fn named(names: Vec<String>, up: usize) -> NodeTracker {
-        let standing = NodeRecord { up: true, kills: 0, killed_ms: None, restarted_ms: None, stopping: false };
-        let mut standings = vec![standing; up];
-        standings.resize(names.len(), NodeRecord { up: false, ..standing });
-        NodeTracker { started: Instant::now(), names, nodes: Mutex::new(standings), cut: Mutex::new(None) }
+        let record = NodeRecord { up: true, kills: 0, killed_ms: None, restarted_ms: None, stopping: false };
+        let mut records = vec![record; up];
+        records.resize(names.len(), NodeRecord { up: false, ..record });
+        NodeTracker { started: Instant::now(), names, nodes: Mutex::new(records), cut: Mutex::new(None) }
     }
 
-    /// Milliseconds since the run began.
+    /// Returns the run time: milliseconds since the start of the run.
     pub(crate) fn now_ms(&self) -> u64 {
         self.started.elapsed().as_millis() as u64
     }
 
-    /// What people call it.
+    /// Returns the name of a node.
     pub(crate) fn name(&self, node: usize) -> &str {
-        self.names.get(node).map_or("nobody", String::as_str)
+        self.names.get(node).map_or("unknown", String::as_str)
     }
 
-    /// How many nodes there are, up or not.
+    /// Returns the number of nodes, including those that are down.
     pub(crate) fn count(&self) -> usize {
         self.nodes().len()
     }
 
-    /// One of those that are up; none if none is.
+    /// Picks a random node that is up. Returns `None` if all are down.
     pub(crate) fn choose(&self, random: &mut Random) -> Option<Attempt> {
         let at_ms = self.now_ms();
         let nodes = self.nodes();
@@ -89,84 +89,86 @@ impl NodeTracker {
         random.pick(&up).map(|node| Attempt { node: *node, at_ms, kills: nodes[*node].kills })
     }
 
-    /// What came of a write that was sent at the mark.
-    pub(crate) fn outcome(&self, mark: Attempt, seen: Observed) -> Outcome {
+    /// Classifies the result of a request by the response and by the fate of the node that handled it.
+    pub(crate) fn outcome(&self, attempt: Attempt, seen: Observed) -> Outcome {
         let fate = match seen {
-            Observed::LostAt(node) => self.forwarded_fate(mark, node),
-            Observed::Status(_) | Observed::Unreachable | Observed::NoResponse => self.fate(mark),
+            Observed::LostAt(node) => self.forwarded_fate(attempt, node),
+            Observed::Status(_) | Observed::Unreachable | Observed::NoResponse => self.fate(attempt),
         };
         classify(seen, fate)
     }
 
-    /// What has become of the node since the mark was made.
-    fn fate(&self, mark: Attempt) -> NodeFate {
-        let standing = self.nodes()[mark.node];
-        match standing.up && standing.kills == mark.kills {
-            true if standing.stopping => NodeFate::Stopped,
+    /// Returns what happened to the chosen node since the request was sent.
+    fn fate(&self, attempt: Attempt) -> NodeFate {
+        let record = self.nodes()[attempt.node];
+        match record.up && record.kills == attempt.kills {
+            true if record.stopping => NodeFate::Stopped,
             true => NodeFate::Alive,
             false => NodeFate::Killed,
         }
     }
 
-    /// What became of a request, begun at the mark, that another node passed on to this one and that an
-    /// answer calls lost there. A node that was started again before the request began has no excuse. One behind a cut
-    /// is as good as killed for those on the other side.
-    fn forwarded_fate(&self, mark: Attempt, node: usize) -> NodeFate {
-        if self.crosses_cut(mark, node) {
+    /// Returns the fate of `node`, to which the request was forwarded and which did not respond.
+    ///
+    /// The node counts as alive if it was restarted before the request began. It counts as killed if a recent partition
+    /// separates it from the forwarding node.
+    fn forwarded_fate(&self, attempt: Attempt, node: usize) -> NodeFate {
+        if self.crosses_cut(attempt, node) {
             return NodeFate::Killed;
         }
-        let Some(standing) = self.nodes().get(node).copied() else { return NodeFate::Alive };
-        let lately = standing.killed_ms.is_some_and(|killed_ms| mark.at_ms <= killed_ms + DETECTION_WINDOW_MS);
-        let was_back = standing.restarted_ms.is_some_and(|restarted_ms| restarted_ms <= mark.at_ms);
+        let Some(record) = self.nodes().get(node).copied() else { return NodeFate::Alive };
+        let lately = record.killed_ms.is_some_and(|killed_ms| attempt.at_ms <= killed_ms + DETECTION_WINDOW_MS);
+        let was_back = record.restarted_ms.is_some_and(|restarted_ms| restarted_ms <= attempt.at_ms);
         if lately && !was_back { NodeFate::Killed } else { NodeFate::Alive }
     }
 
-    fn crosses_cut(&self, mark: Attempt, node: usize) -> bool {
+    fn crosses_cut(&self, attempt: Attempt, node: usize) -> bool {
         let cut = self.cut.lock().unwrap_or_else(PoisonError::into_inner);
         cut.as_ref().is_some_and(|cut| {
-            cut.side.contains(&mark.node) != cut.side.contains(&node) && mark.at_ms <= cut.at_ms + DETECTION_WINDOW_MS
+            cut.side.contains(&attempt.node) != cut.side.contains(&node)
+                && attempt.at_ms <= cut.at_ms + DETECTION_WINDOW_MS
         })
     }
 
-    /// These are being cut off from all others.
+    /// Records that `side` is being partitioned from the other nodes.
     pub(crate) fn mark_cut_off(&self, side: &[usize]) {
         let cut = Cut { at_ms: self.now_ms(), side: side.into() };
         *self.cut.lock().unwrap_or_else(PoisonError::into_inner) = Some(cut);
     }
 
-    /// Those that are up.
+    /// Returns the nodes that are up.
     pub(crate) fn up(&self) -> Vec<usize> {
         let nodes = self.nodes();
         (0..nodes.len()).filter(|node| nodes[*node].up).collect()
     }
 
-    /// It is being killed: nobody is sent there any more.
+    /// Records that a node is being killed. Clients stop choosing it.
     pub(crate) fn mark_killed(&self, node: usize) {
         let now_ms = self.now_ms();
-        let standing = &mut self.nodes()[node];
-        let kills = standing.kills + 1;
-        *standing = NodeRecord { up: false, kills, killed_ms: Some(now_ms), restarted_ms: None, stopping: false };
+        let record = &mut self.nodes()[node];
+        let kills = record.kills + 1;
+        *record = NodeRecord { up: false, kills, killed_ms: Some(now_ms), restarted_ms: None, stopping: false };
     }
 
-    /// It is being asked to end. Clients are not told: they find out.
+    /// Records that a node is receiving SIGTERM. Clients keep choosing it, as real clients would.
     pub(crate) fn mark_stopping(&self, node: usize) {
         self.nodes()[node].stopping = true;
     }
 
-    /// Its process is being started again.
+    /// Records that a node is being restarted.
     pub(crate) fn mark_restarted(&self, node: usize) {
         let now_ms = self.now_ms();
         self.nodes()[node].restarted_ms = Some(now_ms);
     }
 
-    /// It is ready again.
+    /// Records that a node is ready again.
     pub(crate) fn mark_ready(&self, node: usize) {
-        let standing = &mut self.nodes()[node];
-        (standing.up, standing.stopping) = (true, false);
+        let record = &mut self.nodes()[node];
+        (record.up, record.stopping) = (true, false);
     }
 
     fn nodes(&self) -> std::sync::MutexGuard<'_, Vec<NodeRecord>> {
-        self.nodes.lock().expect("held only within this file, where nothing panics")
+        self.nodes.lock().expect("no code panics while holding this lock")
     }
 }
 
@@ -175,60 +177,63 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_open_across_a_kill_is_at_a_killed_node_even_after_the_restart() {
-        let (fleet, mut random) = (NodeTracker::new(1, 0), Random::from_seed(1));
-        let before = fleet.choose(&mut random).unwrap();
-        assert_eq!(fleet.fate(before), NodeFate::Alive);
-        fleet.mark_killed(0);
-        assert_eq!(fleet.fate(before), NodeFate::Killed);
-        assert!(fleet.choose(&mut random).is_none());
-        fleet.mark_ready(0);
-        assert_eq!(fleet.fate(before), NodeFate::Killed);
-        let after = fleet.choose(&mut random).unwrap();
-        assert_eq!(fleet.fate(after), NodeFate::Alive);
+    fn request_spanning_a_kill_counts_as_killed_after_restart() {
+        let (tracker, mut random) = (NodeTracker::new(1, 0), Random::from_seed(1));
+        let before = tracker.choose(&mut random).unwrap();
+        assert_eq!(tracker.fate(before), NodeFate::Alive);
+        tracker.mark_killed(0);
+        assert_eq!(tracker.fate(before), NodeFate::Killed);
+        assert!(tracker.choose(&mut random).is_none());
+        tracker.mark_ready(0);
+        assert_eq!(tracker.fate(before), NodeFate::Killed);
+        let after = tracker.choose(&mut random).unwrap();
+        assert_eq!(tracker.fate(after), NodeFate::Alive);
     }
 
     #[test]
-    fn a_node_asked_to_end_has_left_until_it_is_back() {
-        let (fleet, mut random) = (NodeTracker::new(1, 0), Random::from_seed(1));
-        fleet.mark_stopping(0);
-        let mark = fleet.choose(&mut random).unwrap();
-        assert_eq!(fleet.fate(mark), NodeFate::Stopped);
-        fleet.mark_ready(0);
-        assert_eq!(fleet.fate(mark), NodeFate::Alive);
+    fn stopping_node_counts_as_stopped_until_ready() {
+        let (tracker, mut random) = (NodeTracker::new(1, 0), Random::from_seed(1));
+        tracker.mark_stopping(0);
+        let attempt = tracker.choose(&mut random).unwrap();
+        assert_eq!(tracker.fate(attempt), NodeFate::Stopped);
+        tracker.mark_ready(0);
+        assert_eq!(tracker.fate(attempt), NodeFate::Alive);
     }
 
     #[test]
-    fn a_request_passed_on_is_lost_with_a_node_only_around_its_kill() {
-        let (fleet, mut random) = (NodeTracker::new(2, 0), Random::from_seed(1));
-        let mark = fleet.choose(&mut random).unwrap();
-        assert_eq!(fleet.forwarded_fate(mark, 1), NodeFate::Alive, "nothing was killed");
-        fleet.mark_killed(1);
-        let killed_ms = fleet.nodes()[1].killed_ms.unwrap();
-        let fate = |at_ms| fleet.forwarded_fate(Attempt { at_ms, ..mark }, 1);
-        assert_eq!(fate(0), NodeFate::Killed, "begun before the kill");
-        assert_eq!(fate(killed_ms + 2_000), NodeFate::Killed, "not yet noticed");
-        assert_eq!(fate(killed_ms + 2_001), NodeFate::Alive, "long noticed");
-        assert_eq!(fleet.forwarded_fate(mark, 0), NodeFate::Alive, "another node");
-        assert_eq!(fleet.forwarded_fate(mark, 7), NodeFate::Alive, "no such node");
-        fleet.nodes()[1].restarted_ms = Some(50);
+    fn forwarded_request_is_excused_only_near_the_kill() {
+        let (tracker, mut random) = (NodeTracker::new(2, 0), Random::from_seed(1));
+        let attempt = tracker.choose(&mut random).unwrap();
+        assert_eq!(tracker.forwarded_fate(attempt, 1), NodeFate::Alive, "no node was killed");
+        tracker.mark_killed(1);
+        let killed_ms = tracker.nodes()[1].killed_ms.unwrap();
+        let fate = |at_ms| tracker.forwarded_fate(Attempt { at_ms, ..attempt }, 1);
+        assert_eq!(fate(0), NodeFate::Killed, "sent before the kill");
+        assert_eq!(fate(killed_ms + 2_000), NodeFate::Killed, "within the detection window");
+        assert_eq!(fate(killed_ms + 2_001), NodeFate::Alive, "after the detection window");
+        assert_eq!(tracker.forwarded_fate(attempt, 0), NodeFate::Alive, "a node that was not killed");
+        assert_eq!(tracker.forwarded_fate(attempt, 7), NodeFate::Alive, "an unknown node");
+        tracker.nodes()[1].restarted_ms = Some(50);
         assert_eq!(fate(49), NodeFate::Killed);
-        assert_eq!(fate(50), NodeFate::Alive, "it was back");
+        assert_eq!(fate(50), NodeFate::Alive, "sent after the restart");
     }
 
     #[test]
-    fn a_request_passed_on_across_a_fresh_cut_is_lost_and_one_that_stays_on_its_side_is_not() {
-        let (fleet, mut random) = (NodeTracker::new(3, 0), Random::from_seed(1));
-        let mark = Attempt { node: 0, ..fleet.choose(&mut random).unwrap() };
-        assert_eq!(fleet.forwarded_fate(mark, 2), NodeFate::Alive);
-        fleet.mark_cut_off(&[0, 1]);
-        assert_eq!((fleet.forwarded_fate(mark, 2), fleet.forwarded_fate(mark, 1)), (NodeFate::Killed, NodeFate::Alive));
-        let late = Attempt { at_ms: fleet.now_ms() + DETECTION_WINDOW_MS + 1_000, ..mark };
-        assert_eq!(fleet.forwarded_fate(late, 2), NodeFate::Alive, "long noticed");
+    fn forwarded_request_is_excused_only_across_a_recent_partition() {
+        let (tracker, mut random) = (NodeTracker::new(3, 0), Random::from_seed(1));
+        let attempt = Attempt { node: 0, ..tracker.choose(&mut random).unwrap() };
+        assert_eq!(tracker.forwarded_fate(attempt, 2), NodeFate::Alive);
+        tracker.mark_cut_off(&[0, 1]);
+        assert_eq!(
+            (tracker.forwarded_fate(attempt, 2), tracker.forwarded_fate(attempt, 1)),
+            (NodeFate::Killed, NodeFate::Alive)
+        );
+        let late = Attempt { at_ms: tracker.now_ms() + DETECTION_WINDOW_MS + 1_000, ..attempt };
+        assert_eq!(tracker.forwarded_fate(late, 2), NodeFate::Alive, "after the detection window");
     }
 
     #[test]
-    fn nodes_are_numbered_from_one() {
+    fn node_names_are_numbered_from_one() {
         assert_eq!((node_of("node1"), node_of("node12")), (Some(0), Some(11)));
         assert_eq!((node_of("node0"), node_of("n1"), node_of("")), (None, None, None));
     }

@@ -1,4 +1,4 @@
-//! The clients of the registers.
+//! The clients that operate on registers and sets and record their histories.
 
 use super::counts::RegisterReport;
 use super::dot_checker;
@@ -23,48 +23,50 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-/// Registers in use at the same time: few, so that clients meet.
+/// Number of registers in use at a time. It is small so that clients often conflict.
 const ACTIVE_REGISTERS: u64 = 45;
 
-/// Requests until the next ones take their place: a judge compares every read of a register with all its writes.
+/// Requests before switching to new registers. This bounds the cost of checking, which is quadratic in a history's
+/// length.
 const REQUESTS_PER_GENERATION: u64 = ACTIVE_REGISTERS * 500;
 
-/// The share of a client's turns in which it adds to a set: about as many as deletes.
+/// Fraction of operations that add to a set: about the same as for deletes.
 const SHARE_OF_ADDITIONS: f64 = 0.15;
 
-/// Of the sets in use at the same time one is only asked strictly, the other never.
+/// Two sets are active at a time: one uses strict quorums and the other sloppy quorums.
 const QUORUMS: [Quorum; 2] = [Quorum::Strict, Quorum::Sloppy];
 
-/// Additions tried until the next sets take their place: each carries all elements before it.
+/// Additions attempted before switching to new sets. This bounds the value size, since each write contains all
+/// elements.
 const ADDITIONS_PER_GENERATION: usize = 600;
 
-/// How long a client waits for an answer; above [`ALL_TIMEOUT`].
+/// Client-side timeout, longer than [`ALL_TIMEOUT`].
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// How long all replicas may take to answer at the end.
+/// Request timeout of the final reads from all replicas.
 const ALL_TIMEOUT: &str = "10s";
 
-/// After a failed request, and while no node is up.
+/// Pause after a failed request and while no node is up.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Longest filling of a value.
+/// Maximum number of padding bytes in a value.
 const MAX_PADDING: u64 = 500;
 
-/// Tries of one read at the end: a replica may be late once, not for ever.
+/// Attempts per final read, so that one slow replica response does not fail the run.
 const MAX_ATTEMPTS: u32 = 3;
 
-/// Broken promises told in full.
+/// Number of violations that are reported in detail.
 const MAX_REPORTED: usize = 20;
 
-/// All registers of a run and what their clients were told.
+/// The registers and sets of a run, with their histories.
 #[derive(Debug)]
 pub(crate) struct Registers {
     client: Client,
     tracker: Arc<NodeTracker>,
     history: Arc<History>,
-    /// What all keys begin with.
+    /// The prefix of all keys.
     prefix: String,
-    /// What opens the cluster's tokens, if that is known.
+    /// The secret for decoding context tokens, if the harness has access to it.
     secret: Option<TokenSecret>,
     halted: AtomicBool,
     inner: Mutex<Inner>,
@@ -73,34 +75,34 @@ pub(crate) struct Registers {
 #[derive(Debug)]
 struct Inner {
     random: Random,
-    /// Counts all that is sent and answered.
-    moment: u64,
+    /// Logical clock, incremented for each request and response.
+    now: u64,
     drawn: u64,
     registers: Vec<Register>,
     additions_drawn: usize,
     sets: Vec<Set>,
-    /// The reads that were answered while the load ran.
+    /// Latencies of the successful reads during the load.
     gets: Vec<Latency>,
     report: RegisterReport,
-    /// What was wrong at first sight.
+    /// Violations detected from a single response, without the checkers.
     violations: Vec<String>,
 }
 
-/// What an answer has shown of a register, and the context that says so.
+/// A context token and the writes that the same response returned.
 #[derive(Debug)]
 struct Context {
     token: String,
     shown: Vec<WriteId>,
 }
 
-/// What came of a request.
+/// The result and latency of a request.
 #[derive(Debug)]
 struct Sent {
     result: Result<Response, ClientError>,
     latency_us: u32,
 }
 
-/// One request that is to be made.
+/// The next request of a client.
 #[derive(Debug)]
 struct Task {
     attempt: Attempt,
@@ -116,10 +118,10 @@ enum Action {
 }
 
 impl Registers {
-    /// No register has a value yet.
+    /// Creates the workload. No key under `prefix` may be a register or set of an earlier run.
     pub(crate) fn new(
         client: Client,
-        fleet: Arc<NodeTracker>,
+        tracker: Arc<NodeTracker>,
         history: Arc<History>,
         prefix: String,
         random: Random,
@@ -127,7 +129,7 @@ impl Registers {
         let (registers, additions_drawn, sets, gets, report, wrong) = Default::default();
         let inner = Mutex::new(Inner {
             random,
-            moment: 0,
+            now: 0,
             drawn: 0,
             registers,
             additions_drawn,
@@ -137,15 +139,15 @@ impl Registers {
             violations: wrong,
         });
         let client = client.with_timeout(RESPONSE_TIMEOUT);
-        Registers { client, tracker: fleet, history, prefix, secret: None, halted: AtomicBool::new(false), inner }
+        Registers { client, tracker, history, prefix, secret: None, halted: AtomicBool::new(false), inner }
     }
 
-    /// The same, judged in dots as well.
+    /// Enables decoding of context tokens, which the dot checker needs.
     pub(crate) fn with_token_secret(self, secret: TokenSecret) -> Registers {
         Registers { secret: Some(secret), ..self }
     }
 
-    /// Starts so many clients; they end when they are told to.
+    /// Starts clients that run until [`Registers::halt`] is called.
     pub(crate) fn start(self: &Arc<Self>, clients: usize) -> JoinSet<()> {
         self.halted.store(false, Ordering::Relaxed);
         let mut running = JoinSet::new();
@@ -156,7 +158,7 @@ impl Registers {
         running
     }
 
-    /// No further request is made.
+    /// Makes the clients stop after their current request.
     pub(crate) fn halt(&self) {
         self.halted.store(true, Ordering::Relaxed);
     }
@@ -182,19 +184,21 @@ impl Registers {
         }
     }
 
-    /// The next request of a client that has these contexts; none if no node is up. Of three registers one is only written with
-    /// context, one never, one either way; of each of these three sorts one is only asked strictly, one never, one either way. The
-    /// judge can say most of those that know no mixture.
+    /// Draws the next request for a client that holds `contexts`. Returns `None` if no node is up.
+    ///
+    /// A third of the registers is always written with a context, a third never, and a third at random. Independently,
+    /// a third always uses strict quorums, a third never, and a third at random. The checkers can prove the most about
+    /// the registers that do not mix modes.
     fn draw(&self, contexts: &mut BTreeMap<usize, Context>) -> Option<Task> {
         let inner = &mut *self.inner();
-        let mark = self.tracker.choose(&mut inner.random)?;
+        let attempt = self.tracker.choose(&mut inner.random)?;
         let first = inner.drawn / REQUESTS_PER_GENERATION * ACTIVE_REGISTERS;
         inner.drawn += 1;
         let register = (first + inner.random.below(ACTIVE_REGISTERS)) as usize;
-        // What was seen of those no longer in use is forgotten.
+        // Drop the contexts of registers that are no longer in use.
         *contexts = contexts.split_off(&(first as usize));
         let context = contexts.remove(&register);
-        let is_seen = match register % 3 {
+        let uses_context = match register % 3 {
             0 => true,
             1 => false,
             _ => inner.random.chance(0.5),
@@ -205,28 +209,28 @@ impl Registers {
             _ => inner.random.chance(0.5),
         };
         let quorum = if is_strict { Quorum::Strict } else { Quorum::Sloppy };
-        let deed = match inner.random.below(10) {
-            _ if is_seen && context.is_none() => Action::Read,
+        let action = match inner.random.below(10) {
+            _ if uses_context && context.is_none() => Action::Read,
             0..3 => Action::Read,
-            3..5 => Action::Write(Kind::Delete, context.filter(|_| is_seen)),
-            _ => Action::Write(Kind::Put, context.filter(|_| is_seen)),
+            3..5 => Action::Write(Kind::Delete, context.filter(|_| uses_context)),
+            _ => Action::Write(Kind::Put, context.filter(|_| uses_context)),
         };
-        Some(Task { attempt: mark, register, quorum, action: deed })
+        Some(Task { attempt, register, quorum, action })
     }
 
-    /// What the answer has shown; none if there was no good one.
+    /// Sends the request and returns the context from the response, or `None` if the request failed.
     async fn execute(&self, task: Task) -> Option<Context> {
-        let Task { attempt: mark, register, quorum, action: deed } = task;
-        match deed {
-            Action::Read => self.read_timed(register, mark, quorum).await,
-            Action::Write(kind, context) => self.write(register, mark, quorum, kind, context).await,
+        let Task { attempt, register, quorum, action } = task;
+        match action {
+            Action::Read => self.read_timed(register, attempt, quorum).await,
+            Action::Write(kind, context) => self.write(register, attempt, quorum, kind, context).await,
         }
     }
 
     async fn write(
         &self,
         register: usize,
-        mark: Attempt,
+        attempt: Attempt,
         quorum: Quorum,
         kind: Kind,
         context: Option<Context>,
@@ -242,8 +246,8 @@ impl Registers {
             request = request.context(&context.token);
         }
         let name = format!("{kind:?} {id:?} of register {register}, {quorum:?}");
-        let result = self.send(&name, with_quorum(request, "w", quorum), mark.node).await.result;
-        let outcome = self.tracker.outcome(mark, Observed::of(&result));
+        let result = self.send(&name, with_quorum(request, "w", quorum), attempt.node).await.result;
+        let outcome = self.tracker.outcome(attempt, Observed::of(&result));
         self.end(register, id, outcome, &result);
         self.inner().count(quorum, outcome);
         let answered = result.as_ref().ok().filter(|_| outcome == Outcome::Acknowledged).and_then(Response::context);
@@ -253,16 +257,17 @@ impl Registers {
         Some(Context { token: answered?.to_owned(), shown: vec![id] })
     }
 
-    /// What a token of this register says; none without the secret. One that the secret does not open is wrong.
+    /// Decodes a register's context token. Returns `None` without the secret, and records a violation if the token is
+    /// invalid.
     fn open(&self, register: usize, token: &str) -> Option<Token> {
-        let key = Key::new(self.key(register)).expect("it is short, and not empty");
+        let key = Key::new(self.key(register)).expect("register keys are short and not empty");
         let opened = Token::verify(std::slice::from_ref(self.secret.as_ref()?), &key, token);
         opened
-            .map_err(|why| self.inner().violations.push(format!("register {register}: the token {token}: {why}")))
+            .map_err(|why| self.inner().violations.push(format!("register {register}: invalid token {token}: {why}")))
             .ok()
     }
 
-    /// Sends a request, between its two lines of the history.
+    /// Sends a request and logs it and its response in the history file.
     async fn send(&self, name: &str, request: Request, node: usize) -> Sent {
         self.history.log_request(self.tracker.now_ms(), name, node);
         let begun = Instant::now();
@@ -272,10 +277,11 @@ impl Registers {
         Sent { result, latency_us }
     }
 
-    /// A read of the load has ended so.
-    fn count_read(&self, mark: Attempt, quorum: Quorum, result: &Result<Response, ClientError>) {
-        let answered = matches!(result, Ok(answer) if matches!(answer.status.as_u16(), 200 | 404 | 409));
-        let outcome = if answered { Outcome::Acknowledged } else { self.tracker.outcome(mark, Observed::of(result)) };
+    /// Counts the result of a read during the load.
+    fn count_read(&self, attempt: Attempt, quorum: Quorum, result: &Result<Response, ClientError>) {
+        let answered = matches!(result, Ok(response) if matches!(response.status.as_u16(), 200 | 404 | 409));
+        let outcome =
+            if answered { Outcome::Acknowledged } else { self.tracker.outcome(attempt, Observed::of(result)) };
         self.inner().count(quorum, outcome);
     }
 
@@ -300,29 +306,30 @@ impl Registers {
             (WriteStatus::NotWritten, _) => &mut inner.report.refused,
             (WriteStatus::Unknown, _) => &mut inner.report.in_doubt,
         } += 1;
-        if let (Outcome::Failed(FailureClass::Rejected, _), Ok(answer)) = (outcome, result) {
-            let body = String::from_utf8_lossy(&answer.body);
-            inner
-                .violations
-                .push(format!("register {register}: {kind:?} {id:?} was answered {}: {body}", answer.status));
+        if let (Outcome::Failed(FailureClass::Rejected, _), Ok(response)) = (outcome, result) {
+            let body = String::from_utf8_lossy(&response.body);
+            inner.violations.push(format!(
+                "register {register}: {kind:?} {id:?} got the unexpected response {}: {body}",
+                response.status
+            ));
         }
     }
 
-    /// What a client reads while the load runs.
-    async fn read_timed(&self, register: usize, mark: Attempt, quorum: Quorum) -> Option<Context> {
-        let (began, Sent { result, latency_us }) = self.get(register, mark.node, quorum).await;
-        let read = self.record_read(register, mark.node, quorum, began, &result);
-        self.count_read(mark, quorum, &result);
-        self.inner().gets.extend(read.is_ok().then_some(Latency { latency_us, node: mark.node }));
+    /// Reads a register during the load and records the latency.
+    async fn read_timed(&self, register: usize, attempt: Attempt, quorum: Quorum) -> Option<Context> {
+        let (began, Sent { result, latency_us }) = self.get(register, attempt.node, quorum).await;
+        let read = self.record_read(register, attempt.node, quorum, began, &result);
+        self.count_read(attempt, quorum, &result);
+        self.inner().gets.extend(read.is_ok().then_some(Latency { latency_us, node: attempt.node }));
         read.ok()
     }
 
-    /// Looks at the reads that were answered while the load ran.
-    pub(crate) fn with_gets<T>(&self, look: impl FnOnce(&[Latency]) -> T) -> T {
-        look(&self.inner().gets)
+    /// Calls a function with the latencies of the successful reads during the load.
+    pub(crate) fn with_gets<T>(&self, inspect: impl FnOnce(&[Latency]) -> T) -> T {
+        inspect(&self.inner().gets)
     }
 
-    /// Reads a register; an error says why there is nothing to be judged.
+    /// Reads a register and adds the result to its history.
     async fn read(&self, register: usize, node: usize, quorum: Quorum) -> Result<Context, String> {
         let (began, sent) = self.get(register, node, quorum).await;
         self.record_read(register, node, quorum, began, &sent.result)
@@ -332,14 +339,14 @@ impl Registers {
         let began = self.inner().tick();
         let name = format!("Get {began} of register {register}, {quorum:?}");
         let mut request = with_quorum(Request::get(&self.key(register)), "r", quorum);
-        // The envelope names dots; the other form is what most clients get.
+        // Test both response formats: the envelope includes dots, but most clients use the plain format.
         if self.secret.is_some() && self.inner().random.chance(0.5) {
-            request = request.header("accept".parse().expect("the name of a header"), ENVELOPE);
+            request = request.header("accept".parse().expect("the header name is valid"), ENVELOPE);
         }
         (began, self.send(&name, request, node).await)
     }
 
-    /// Enters what a read that began then was answered.
+    /// Adds a read that was sent at the logical time `began` to the register's history.
     fn record_read(
         &self,
         register: usize,
@@ -350,11 +357,10 @@ impl Registers {
     ) -> Result<Context, String> {
         let inner = &mut *self.inner();
         let ended = inner.tick();
-        let view =
-            View::of(result).map_err(|unseen| inner.record_read_error(&format!("register {register}"), unseen))?;
+        let view = View::of(result).map_err(|error| inner.record_read_error(&format!("register {register}"), error))?;
         let sent = inner.register(register).writes.len();
         let write = |value: &[u8]| match write_of(register, value)? {
-            WriteId(write) if write as usize >= sent => Err("the value of a write that never was".to_owned()),
+            WriteId(write) if write as usize >= sent => Err("the value of a write that was never sent".to_owned()),
             write => Ok(write),
         };
         let shown: Result<Vec<WriteId>, String> = view.values.iter().map(|(value, _)| write(value)).collect();
@@ -371,14 +377,14 @@ impl Registers {
         Ok(Context { token: view.token, shown })
     }
 
-    /// Reads every register and set through every node from all replicas, once they should be equal.
+    /// Reads every register and set through every node from all replicas. Call it after convergence.
     pub(crate) async fn read_back(self: &Arc<Self>, clients: usize) {
         let (next, count) = (Arc::new(AtomicUsize::new(0)), self.inner().registers.len());
         let mut running = JoinSet::new();
         for _ in 0..clients {
             let (registers, next) = (Arc::clone(self), Arc::clone(&next));
             running.spawn(async move {
-                // One after the other through all nodes: then they must say the same.
+                // Read through the nodes sequentially, so that the checker can require equal results.
                 while let Some(register) = Some(next.fetch_add(1, Ordering::Relaxed)).filter(|next| *next < count) {
                     for node in 0..registers.tracker.count() {
                         registers.read_all(register, node).await;
@@ -397,8 +403,8 @@ impl Registers {
         }
     }
 
-    /// What became of all registers, and the promises broken. The histories of those that broke any go into new files that
-    /// begin with this path.
+    /// Runs both checkers and returns the counts and the violations. The history of each failing register is written to
+    /// `<histories>.<register number>`.
     pub(crate) fn check(&self, disks: Disks, histories: &Path) -> (RegisterReport, Vec<String>) {
         let inner = &mut *self.inner();
         let mut wrong = std::mem::take(&mut inner.violations);
@@ -406,7 +412,7 @@ impl Registers {
             let mut broken: Vec<String> = check(register, disks).iter().map(ToString::to_string).collect();
             broken.extend(dot_checker::check(register).iter().map(ToString::to_string));
             if !broken.is_empty() {
-                // For people: a full disk costs the history, not the verdict.
+                // The file is only for debugging, so a write error does not affect the verdict.
                 let _ = std::fs::write(histories.with_extension(number.to_string()), format!("{register:#?}\n"));
             }
             wrong.extend(broken.into_iter().map(|broken| format!("{}register/{number}: {broken}", self.prefix)));
@@ -415,22 +421,22 @@ impl Registers {
         let held = inner.registers.iter().filter(has_value).count() as u64;
         let dots = inner.registers.iter().map(|register| register.lineage.dots.len()).sum();
         if self.secret.is_some() && held > 0 && dots == 0 {
-            wrong.push("no answer named a dot: the exact judge had nothing to go by".into());
+            wrong.push("no response contained a dot, so the dot checker checked nothing".into());
         }
         let held = held + inner.sets.iter().filter(|set| set.has_value).count() as u64;
         let report =
             RegisterReport { registers: inner.registers.len(), held, dots, wrong: wrong.len(), ..inner.report.clone() };
-        let untold = wrong.len().saturating_sub(MAX_REPORTED);
+        let omitted = wrong.len().saturating_sub(MAX_REPORTED);
         wrong.truncate(MAX_REPORTED);
-        wrong.extend((untold > 0).then(|| format!("and {untold} more promises about registers")));
+        wrong.extend((omitted > 0).then(|| format!("and {omitted} more register violations")));
         (report, wrong)
     }
 
-    /// Adds an element to a set; none if a request fails, or no node is up.
+    /// Adds an element to a set by read-modify-write. Returns `None` if a request fails or no node is up.
     async fn add(&self) -> Option<()> {
-        let (mark, number, quorum) = self.draw_set()?;
-        let read = self.get_set(number, mark.node, quorum).await;
-        self.count_read(mark, quorum, &read.result);
+        let (attempt, number, quorum) = self.draw_set()?;
+        let read = self.get_set(number, attempt.node, quorum).await;
+        self.count_read(attempt, quorum, &read.result);
         let (mut elements, token) = self.take_set(number, &read).ok()?;
         let element = {
             let additions = &mut self.inner().sets[number].additions;
@@ -438,30 +444,30 @@ impl Registers {
             additions.len() - 1
         };
         elements.insert(element);
-        // Any node will do for the write, and the first may be gone by now.
-        let mark = self.tracker.choose(&mut self.inner().random).unwrap_or(mark);
+        // Choose a node again, because the first one may have been killed since the read.
+        let attempt = self.tracker.choose(&mut self.inner().random).unwrap_or(attempt);
         let request = Request::put(&self.set_key(number), set::value_of(number, &elements)).context(&token);
         let name = format!("Add {element} to set {number}, {quorum:?}");
-        let seen = Observed::of(&self.send(&name, with_quorum(request, "w", quorum), mark.node).await.result);
-        let outcome = self.tracker.outcome(mark, seen);
+        let seen = Observed::of(&self.send(&name, with_quorum(request, "w", quorum), attempt.node).await.result);
+        let outcome = self.tracker.outcome(attempt, seen);
         let inner = &mut *self.inner();
         inner.sets[number].additions[element] = WriteStatus::of(outcome, inner.tick());
         inner.count(quorum, outcome);
         inner.report.additions += u64::from(outcome == Outcome::Acknowledged);
         if let Outcome::Failed(FailureClass::Rejected, _) = outcome {
-            inner.violations.push(format!("{name}: answered {seen:?}"));
+            inner.violations.push(format!("{name}: unexpected response {seen:?}"));
         }
         (outcome == Outcome::Acknowledged).then_some(())
     }
 
     fn draw_set(&self) -> Option<(Attempt, usize, Quorum)> {
         let inner = &mut *self.inner();
-        let mark = self.tracker.choose(&mut inner.random)?;
+        let attempt = self.tracker.choose(&mut inner.random)?;
         let first = inner.additions_drawn / ADDITIONS_PER_GENERATION * QUORUMS.len();
         inner.additions_drawn += 1;
         inner.sets.resize_with(first + QUORUMS.len(), Set::default);
         let which = inner.random.below(QUORUMS.len() as u64) as usize;
-        Some((mark, first + which, QUORUMS[which]))
+        Some((attempt, first + which, QUORUMS[which]))
     }
 
     async fn get_set(&self, number: usize, node: usize, quorum: Quorum) -> Sent {
@@ -469,16 +475,16 @@ impl Registers {
         self.send(&name, with_quorum(Request::get(&self.set_key(number)), "r", quorum), node).await
     }
 
-    /// The elements of all siblings that a read has shown, and the token that covers these; else why there are none.
+    /// Returns the union of the elements of all siblings in a read response, and the context token that covers them.
     fn take_set(&self, number: usize, sent: &Sent) -> Result<(BTreeSet<usize>, String), String> {
         let read = View::of(&sent.result).and_then(|View { values, token }| {
             let elements = set::merged(number, values.iter().map(|(value, _)| value)).map_err(ReadError::Invalid)?;
             Ok((elements, token))
         });
-        read.map_err(|unseen| self.inner().record_read_error(&format!("set {number}"), unseen))
+        read.map_err(|error| self.inner().record_read_error(&format!("set {number}"), error))
     }
 
-    /// Reads every set through every node from all replicas, once they should be equal, and judges it.
+    /// Reads every set through every node from all replicas and checks it. Call it after convergence.
     async fn read_sets_back(&self) {
         let sets = self.inner().sets.len();
         for (number, node) in (0..sets).flat_map(|number| (0..self.tracker.count()).map(move |node| (number, node))) {
@@ -497,7 +503,7 @@ impl Registers {
         format!("{}set/{number}", self.prefix).into_bytes()
     }
 
-    /// Every key that was written to.
+    /// Returns the keys of all registers and sets used so far.
     pub(crate) fn keys(&self) -> Vec<Vec<u8>> {
         let inner = self.inner();
         let registers = (0..inner.registers.len()).map(|register| self.key(register));
@@ -509,12 +515,12 @@ impl Registers {
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().expect("held only within this module, where nothing panics while it is")
+        self.inner.lock().expect("no code panics while holding this lock")
     }
 }
 
 impl Inner {
-    /// A request of the load has ended so.
+    /// Counts the outcome of a request during the load. Only sloppy requests count toward availability.
     fn count(&mut self, quorum: Quorum, outcome: Outcome) {
         let failed = matches!(outcome, Outcome::Failed(class, _) if !class.is_excused());
         if quorum == Quorum::Sloppy {
@@ -523,10 +529,10 @@ impl Inner {
         }
     }
 
-    /// A read of this key has shown nothing; returns why.
-    fn record_read_error(&mut self, key: &str, unseen: ReadError) -> String {
+    /// Counts a failed read of `key`, records a violation if the response was invalid, and returns the error message.
+    fn record_read_error(&mut self, key: &str, error: ReadError) -> String {
         self.report.unread += 1;
-        match unseen {
+        match error {
             ReadError::Failed(why) => why,
             ReadError::Invalid(why) => {
                 self.violations.push(format!("{key}: {why}"));
@@ -536,8 +542,8 @@ impl Inner {
     }
 
     fn tick(&mut self) -> u64 {
-        self.moment += 1;
-        self.moment
+        self.now += 1;
+        self.now
     }
 
     fn register(&mut self, number: usize) -> &mut Register {
@@ -548,7 +554,8 @@ impl Inner {
     }
 }
 
-/// `count` is the parameter that says how many replicas must take part: their own defaults may be lower.
+/// Adds the query parameters for `quorum`. `count` is `r` or `w`, which is set explicitly because the cluster's default
+/// may be lower.
 fn with_quorum(request: Request, count: &str, quorum: Quorum) -> Request {
     match quorum {
         Quorum::Sloppy => request,
@@ -557,7 +564,7 @@ fn with_quorum(request: Request, count: &str, quorum: Quorum) -> Request {
     }
 }
 
-/// The first of [`MAX_TRIES`] reads that succeeds, or why the last has not.
+/// Calls `read` up to [`MAX_ATTEMPTS`] times. Returns the first success or the last error.
 async fn with_retries<T, F: Future<Output = Result<T, String>>>(read: impl Fn() -> F) -> Result<T, String> {
     for _ in 1..MAX_ATTEMPTS {
         match read().await {

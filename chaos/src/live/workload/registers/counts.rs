@@ -1,40 +1,40 @@
-//! Requests to registers, counted.
+//! Request counts of the register and set workload.
 
 use serde::Serialize;
 
-/// What became of the registers.
+/// The results of the register and set workload.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct RegisterReport {
     pub(crate) registers: usize,
-    /// Acknowledged.
+    /// Acknowledged puts.
     pub(crate) puts: u64,
     pub(crate) deletes: u64,
-    /// Elements added to sets.
+    /// Acknowledged additions to sets.
     pub(crate) additions: u64,
-    /// Answered, while the load ran.
+    /// Successful register reads during the load.
     pub(crate) reads: u64,
-    /// Writes answered as not written.
+    /// Writes reported as not written.
     pub(crate) refused: u64,
-    /// Writes that may have happened.
+    /// Writes with an unknown outcome.
     pub(crate) in_doubt: u64,
-    /// Reads without an answer to be judged.
+    /// Reads that failed.
     pub(crate) unread: u64,
-    /// Requests that went to whatever nodes there were, while the load ran.
+    /// Requests with a sloppy quorum during the load.
     pub(crate) sloppy: u64,
-    /// Of those: failed at a living node, with nothing to excuse it.
+    /// Sloppy requests that failed at a running node without an excuse.
     pub(crate) failed: u64,
-    /// Values whose dots the exact judge has followed; none without the cluster's secret.
+    /// Values whose dots the dot checker examined. Zero without the cluster's secret.
     pub(crate) dots: usize,
-    /// The most values that one read showed.
+    /// The largest number of siblings in one read.
     pub(crate) most_siblings: usize,
     /// Registers and sets that had a value at the end.
     pub(crate) held: u64,
-    /// Promises broken.
+    /// Number of violations.
     pub(crate) wrong: usize,
 }
 
 impl RegisterReport {
-    /// Of the rarest kind of request, how many were answered as asked for while the load ran.
+    /// Returns the smallest of the counts of successful puts, deletes, reads and additions.
     pub(crate) fn fewest(&self) -> u64 {
         self.puts.min(self.deletes).min(self.reads).min(self.additions)
     }

@@ -1,6 +1,7 @@
-//! The second judge of a register: by dots and contexts, which say what a write without token has superseded.
+//! Register checker that uses dots and causal contexts.
 //!
-//! The one of values must let pass whatever such a write may have seen. A register is sound only if both say so.
+//! The value checker must assume that a plain write superseded every value it could have seen. The context in the
+//! write's response shows exactly which values it superseded. A register must pass both checkers.
 
 use super::register::{Read, Register, WriteStatus};
 use super::value_checker::visible_writes;
@@ -8,14 +9,14 @@ use dunlin_sim::WriteId;
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// A broken promise.
+/// A violated guarantee.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Violation {
-    /// A value has two dots (PROTOCOL R18).
+    /// One value has two dots (forward-once rule).
     TwoDots(WriteId),
-    /// A read shows the first, and had to know of the second, whose context covers it (P5).
+    /// A read returned the first write, although it must see the second, whose context covers the first.
     Resurrected(WriteId, WriteId),
-    /// A read had to know of this value, which it does not show and no context covers (P2).
+    /// A read did not return this write, although it must see it and no context covers it.
     Lost(WriteId),
 }
 
@@ -24,14 +25,16 @@ impl fmt::Display for Violation {
         match self {
             Violation::TwoDots(write) => write!(f, "{write:?} has two dots"),
             Violation::Resurrected(write, by) => {
-                write!(f, "{write:?} is there, although the context of {by:?} covers it")
+                write!(f, "no resurrection: {write:?} was returned although the context of {by:?} covers it")
             }
-            Violation::Lost(write) => write!(f, "{write:?} was acknowledged and is gone, and no context covers it"),
+            Violation::Lost(write) => {
+                write!(f, "no lost updates: {write:?} was acknowledged and is missing, and no context covers it")
+            }
         }
     }
 }
 
-/// All that is wrong with one register, as far as its dots are known.
+/// Returns all violations in a register's history that involve writes with known dots.
 pub(super) fn check(register: &Register) -> Vec<Violation> {
     let dots = &register.lineage.dots;
     let twice = dots.iter().filter(|(_, dots)| dots.len() > 1).map(|(id, _)| Violation::TwoDots(*id));
@@ -52,7 +55,7 @@ fn resurrected(register: &Register, read: &Read, id: WriteId) -> Option<Violatio
     others.find(|by| register.lineage.supersedes(*by, id) == Some(true)).map(|by| Violation::Resurrected(id, by))
 }
 
-/// When the first write was sent that may have superseded this one; never, if there is none.
+/// Returns when the first write that may have superseded `id` was sent, or `u64::MAX` if there is none.
 fn first_replaced(register: &Register, id: WriteId) -> u64 {
     let may_have = |by: &WriteId| {
         register.write(*by).status != WriteStatus::NotWritten && register.lineage.supersedes(*by, id).unwrap_or(true)
@@ -65,7 +68,7 @@ fn first_replaced(register: &Register, id: WriteId) -> u64 {
 mod tests {
     use super::super::lineage::Lineage;
     use super::super::register::{Kind, Quorum, Supersedes, Write};
-    use super::super::{Disks, value_checker::check as judge_values};
+    use super::super::{Disks, value_checker::check as check_values};
     use super::*;
     use dunlin::causal::{Actor, Dot};
 
@@ -73,7 +76,8 @@ mod tests {
         Dot { actor: Actor(1), counter }
     }
 
-    /// Two plain puts under the dots 1 and 2, of which the second ends so and covers these; then a read.
+    /// Builds a history of two plain puts with dots 1 and 2 and then a read. `end` and `covered` describe the second
+    /// put.
     fn two(end: WriteStatus, covered: Option<&[u64]>, shown: &[u32]) -> Register {
         let put = |began, end| Write {
             kind: Kind::Put,
@@ -95,24 +99,24 @@ mod tests {
     }
 
     #[test]
-    fn what_a_plain_write_has_not_covered_may_not_vanish() {
+    fn value_not_covered_by_plain_write_must_not_be_lost() {
         assert_eq!(check(&two(WriteStatus::Acknowledged(25), Some(&[1, 2]), &[1])), []);
-        assert_eq!(check(&two(WriteStatus::Unknown, None, &[1])), [], "it may have covered anything");
+        assert_eq!(check(&two(WriteStatus::Unknown, None, &[1])), [], "a write in doubt may have covered any value");
         assert_eq!(check(&two(WriteStatus::NotWritten, None, &[])), [Violation::Lost(WriteId(0))]);
         let lost = two(WriteStatus::Acknowledged(25), Some(&[2]), &[1]);
-        assert_eq!((check(&lost), judge_values(&lost, Disks::Intact)), (vec![Violation::Lost(WriteId(0))], vec![]));
+        assert_eq!((check(&lost), check_values(&lost, Disks::Intact)), (vec![Violation::Lost(WriteId(0))], vec![]));
     }
 
     #[test]
-    fn what_a_plain_write_has_covered_may_not_be_there() {
+    fn value_covered_by_plain_write_must_not_be_returned() {
         assert_eq!(check(&two(WriteStatus::Acknowledged(25), Some(&[2]), &[0, 1])), []);
         let back = two(WriteStatus::Acknowledged(25), Some(&[1, 2]), &[0, 1]);
         assert_eq!(check(&back), [Violation::Resurrected(WriteId(0), WriteId(1))]);
-        assert_eq!(judge_values(&back, Disks::Intact), []);
+        assert_eq!(check_values(&back, Disks::Intact), []);
     }
 
     #[test]
-    fn a_value_has_one_dot() {
+    fn value_with_two_dots_is_a_violation() {
         let mut register = two(WriteStatus::Acknowledged(25), Some(&[1, 2]), &[1]);
         register.lineage.dots.entry(WriteId(1)).or_default().insert(dot(3));
         assert_eq!(check(&register), [Violation::TwoDots(WriteId(1))]);

@@ -1,13 +1,10 @@
-//! Registers: a few keys that several clients overwrite, delete and write again, with and without context, while the load runs.
-//! The same clients add to a few sets.
+//! The register and set workload, with its checkers.
 //!
-//! Owns: the clients, what each was told, a judge that knows values alone and shares nothing with what it judges, and one
-//! that goes by dots, where the cluster's secret lets it open tokens. Must not know: the scenario. Invariant: a request is in the history before it is sent.
+//! A register is a key that several clients concurrently overwrite, delete and read, with and without a context. A set
+//! is a key to which they add elements by read-modify-write. Each request is recorded before it is sent.
 //!
-//! ```text
-//! writers --PUT, DELETE, GET--> nodes        Register: writes and reads, in order --judge, exact--> Wrong
-//!    begin, end of each ----------------------^
-//! ```
+//! Two checkers examine each register's history. `value_checker` uses only values and the order of requests.
+//! `dot_checker` also uses dots and contexts, and needs the cluster's secret to decode context tokens.
 
 mod clients;
 mod counts;

@@ -1,17 +1,17 @@
-//! What the clients of one register asked for, and what they were told.
+//! The history of writes and reads of one register.
 
 use super::lineage::Lineage;
 use crate::live::workload::outcome::{Outcome, WriteEffect};
 use dunlin_sim::{WriteId, WriteSet};
 
-/// One key's history. Moments are places in the order of everything that was sent and answered.
+/// The history of one key. Times are logical: positions in the order of all requests and responses.
 #[derive(Debug, Default)]
 pub(super) struct Register {
-    /// By number; in the order in which they were sent.
+    /// All writes in the order they were sent, indexed by `WriteId`.
     pub(super) writes: Vec<Write>,
-    /// Answered ones, in the order of their answers.
+    /// Successful reads in the order they completed.
     pub(super) reads: Vec<Read>,
-    /// For the exact judge alone.
+    /// Used only by the dot checker.
     pub(super) lineage: Lineage,
 }
 
@@ -25,47 +25,48 @@ pub(super) struct Write {
     pub(super) status: WriteStatus,
 }
 
-/// What it leaves.
+/// The kind of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// A value, which names the write.
+    /// Stores a value that identifies the write.
     Put,
-    /// Nothing.
+    /// Deletes the key.
     Delete,
 }
 
-/// What it is to supersede.
+/// The values that a write is meant to supersede.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Supersedes {
-    /// Whatever its coordinator sees.
+    /// A plain write, which supersedes the values that its coordinator sees.
     Anything,
-    /// These, which an answer showed to the client, and what they had superseded: it handed back that answer's context.
+    /// A write with the context of an earlier response. It supersedes the values in that response and their
+    /// predecessors.
     Exactly(Vec<WriteId>),
 }
 
-/// Whose copies count.
+/// The replicas that count toward a request's quorum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Quorum {
-    /// Anybody's: `sloppy=true`.
+    /// Any node, including fallbacks (`sloppy=true`).
     Sloppy,
-    /// A majority of the replicas: `sloppy=false`.
+    /// A majority of the primaries (`sloppy=false`).
     Strict,
-    /// Those of all replicas, once they should be equal. Reads only.
+    /// All primaries. Used only for reads after convergence.
     All,
 }
 
-/// How a write ended.
+/// The outcome of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum WriteStatus {
-    /// It was acknowledged then.
+    /// Acknowledged at this logical time.
     Acknowledged(u64),
-    /// It was answered that nothing was written.
+    /// The response stated that nothing was written.
     NotWritten,
-    /// Nobody knows; it may still happen.
+    /// The outcome is unknown, and the write may still take effect.
     Unknown,
 }
 
-/// One answered GET.
+/// One successful GET.
 #[derive(Debug, Clone)]
 pub(super) struct Read {
     pub(super) quorum: Quorum,
@@ -75,7 +76,7 @@ pub(super) struct Read {
 }
 
 impl WriteStatus {
-    /// Of a write whose request has ended so, at this moment.
+    /// Converts the outcome of a request that completed at the logical time `now`.
     pub(super) fn of(outcome: Outcome, now: u64) -> WriteStatus {
         match outcome {
             Outcome::Acknowledged => WriteStatus::Acknowledged(now),
@@ -86,7 +87,7 @@ impl WriteStatus {
 }
 
 impl Register {
-    /// Of each write, all that is surely superseded where it is known: what its client had seen, and what that had seen.
+    /// Returns, for each write, the writes it certainly supersedes: those its client had read, transitively.
     pub(super) fn pasts(&self) -> Vec<WriteSet> {
         let mut pasts: Vec<WriteSet> = Vec::with_capacity(self.writes.len());
         for write in &self.writes {
@@ -94,7 +95,7 @@ impl Register {
             if let Supersedes::Exactly(seen) = &write.supersedes {
                 for id in seen {
                     past.insert(*id);
-                    // Whatever was seen is older than who had seen it.
+                    // A client can only have read earlier writes, so their pasts are already computed.
                     past.union(&pasts[id.0 as usize]);
                 }
             }
@@ -103,13 +104,12 @@ impl Register {
         pasts
     }
 
-    /// Writes sent in this span of time.
+    /// Returns the writes sent in the time range `from..before`.
     pub(super) fn sent(&self, from: u64, before: u64) -> impl Iterator<Item = WriteId> + use<> {
-        let place = |moment| self.writes.partition_point(|write| write.began < moment) as u32;
+        let place = |time| self.writes.partition_point(|write| write.began < time) as u32;
         (place(from)..place(before)).map(WriteId)
     }
 
-    /// A write of this register.
     pub(super) fn write(&self, id: WriteId) -> &Write {
         &self.writes[id.0 as usize]
     }

@@ -1,4 +1,5 @@
-//! A register on three replicas in one thread: the judge must accept whatever it does, and notice when it is broken.
+//! Tests the checkers against a single-threaded model of a register with three replicas. They must accept every history
+//! of the correct model and detect each injected bug.
 
 use super::dot_checker;
 use super::register::{Kind, Quorum, Read, Register, Supersedes, Write, WriteStatus};
@@ -8,17 +9,17 @@ use dunlin::causal::{Actor, Dot};
 use dunlin_sim::WriteId;
 use std::collections::BTreeSet;
 
-/// What is wrong with the toy.
+/// A bug injected into the model.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fault {
     None,
-    /// Replicas hand on values without what they had superseded.
+    /// Anti-entropy copies values without the set of writes they superseded.
     ForgetsSuperseded,
-    /// What is answered as not written is written all the same.
+    /// Writes that are reported as not written take effect anyway.
     WritesRefused,
-    /// One replica takes no writes of others.
+    /// One replica drops the writes sent to it.
     DropsWrites,
-    /// At the end a value is gone everywhere.
+    /// One value disappears from all replicas before the final reads.
     LosesValue,
 }
 
@@ -38,39 +39,39 @@ impl Replica {
     }
 }
 
-/// What a client was shown, and what it thereby knows.
+/// The values that a read returned, and all writes that its context covers.
 type Context = (Vec<WriteId>, BTreeSet<WriteId>);
 
 struct ModelRegister {
     random: Random,
     fault: Fault,
-    /// The share of strict requests.
+    /// Fraction of requests that use a strict quorum.
     strict: f64,
     replicas: [Replica; 3],
     contexts: Vec<Context>,
-    /// Writes that nobody waits for any more, and that are still to happen: a paused node has them.
+    /// Writes in doubt that may still take effect, as if a paused node held them.
     late: Vec<(WriteId, Option<Context>)>,
     register: Register,
-    moment: u64,
+    now: u64,
 }
 
 impl ModelRegister {
-    /// What the judge of values and the exact one find.
+    /// Runs a random history and returns the violations found by the value checker and by the dot checker.
     fn run(seed: u64, fault: Fault) -> (Vec<super::value_checker::Violation>, Vec<dot_checker::Violation>) {
         let (random, replicas) = (Random::from_seed(seed), Default::default());
-        let (contexts, late, register, moment) = (Vec::new(), Vec::new(), Register::default(), 0);
+        let (contexts, late, register, now) = (Vec::new(), Vec::new(), Register::default(), 0);
         let strict = (seed % 3) as f64 / 2.0;
-        let mut toy = ModelRegister { random, fault, strict, replicas, contexts, late, register, moment };
+        let mut model = ModelRegister { random, fault, strict, replicas, contexts, late, register, now };
         for _ in 0..60 {
-            toy.step();
+            model.step();
         }
-        toy.end();
-        (check(&toy.register, Disks::Intact), dot_checker::check(&toy.register))
+        model.end();
+        (check(&model.register, Disks::Intact), dot_checker::check(&model.register))
     }
 
     fn step(&mut self) {
         let quorum = if self.random.chance(self.strict) { Quorum::Strict } else { Quorum::Sloppy };
-        self.moment += 2;
+        self.now += 2;
         match self.random.below(6) {
             0 => self.anti_entropy(),
             1 => self.catch_up(),
@@ -79,7 +80,7 @@ impl ModelRegister {
         }
     }
 
-    /// A strict quorum, or anybody; they are asked, or written to.
+    /// Picks two random replicas for a strict quorum, and one otherwise.
     fn pick_replicas(&mut self, quorum: Quorum) -> Vec<usize> {
         let mut some = vec![0, 1, 2];
         self.random.shuffle(&mut some);
@@ -105,17 +106,17 @@ impl ModelRegister {
         let view = self.view(quorum);
         let shown: Vec<WriteId> = view.live.iter().copied().collect();
         self.register.lineage.dots.extend(shown.iter().map(|id| (*id, [dot_of(id)].into())));
-        self.register.reads.push(Read { quorum, began: self.moment, ended: self.moment + 1, shown: shown.clone() });
+        self.register.reads.push(Read { quorum, began: self.now, ended: self.now + 1, shown: shown.clone() });
         self.contexts.push((shown, view.live.union(&view.superseded).copied().collect()));
     }
 
     fn write(&mut self, quorum: Quorum) {
         let (id, kind) = (WriteId(self.register.writes.len() as u32), self.random.below(3));
         let kind = if kind == 0 { Kind::Delete } else { Kind::Put };
-        // An old context as well as a fresh one.
+        // The context may come from any earlier read, not only the latest.
         let context = self.random.pick(&self.contexts).cloned().filter(|_| id.0 % 2 == 0);
         let over = context.as_ref().map_or(Supersedes::Anything, |(shown, _)| Supersedes::Exactly(shown.clone()));
-        // Few in doubt, as in truth: a plain delete that may still happen excuses much.
+        // Keep writes in doubt rare, as in real runs: a plain delete in doubt excuses almost any missing value.
         let (end, holders) = match self.random.below(50) {
             0..5 if self.fault == Fault::WritesRefused => (WriteStatus::NotWritten, self.pick_replicas(quorum)),
             0..5 => (WriteStatus::NotWritten, Vec::new()),
@@ -123,27 +124,28 @@ impl ModelRegister {
                 self.late.push((id, context.clone()));
                 (WriteStatus::Unknown, Vec::new())
             }
-            _ => (WriteStatus::Acknowledged(self.moment + 1), self.pick_replicas(quorum)),
+            _ => (WriteStatus::Acknowledged(self.now + 1), self.pick_replicas(quorum)),
         };
-        self.register.writes.push(Write { kind, supersedes: over, quorum, began: self.moment, status: end });
+        self.register.writes.push(Write { kind, supersedes: over, quorum, began: self.now, status: end });
         self.apply_write(id, context, quorum, holders);
     }
 
-    /// A write in doubt happens, if there is one, long after whoever asked for it has given up.
+    /// Applies one write in doubt, if there is any, long after its client gave up.
     fn catch_up(&mut self) {
         let Some((id, context)) = self.late.pop() else { return };
         let holders = self.pick_replicas(Quorum::Sloppy);
         self.apply_write(id, context, Quorum::Sloppy, holders);
     }
 
-    /// These replicas get a write, over what its context covers, or else over what is seen now.
+    /// Applies a write to `holders`. It supersedes its context or, without one, the values visible now.
     fn apply_write(&mut self, id: WriteId, context: Option<Context>, quorum: Quorum, mut holders: Vec<usize>) {
-        let is_told = context.is_some() || matches!(self.register.write(id).status, WriteStatus::Acknowledged(_));
+        let context_is_known =
+            context.is_some() || matches!(self.register.write(id).status, WriteStatus::Acknowledged(_));
         let superseded: BTreeSet<WriteId> = context.map(|(_, known)| known).unwrap_or_else(|| {
             let view = self.view(quorum);
             view.live.union(&view.superseded).copied().collect()
         });
-        if is_told {
+        if context_is_known {
             self.register.lineage.contexts.insert(id, superseded.iter().map(dot_of).collect());
         }
         let is_put = self.register.write(id).kind == Kind::Put;
@@ -152,7 +154,7 @@ impl ModelRegister {
         holders.into_iter().for_each(|holder| self.replicas[holder].merge(&written, Fault::None));
     }
 
-    /// Replicas become equal, and are read.
+    /// Converges the replicas and performs the final reads.
     fn end(&mut self) {
         let mut all = Replica::default();
         self.replicas.iter().for_each(|replica| all.merge(replica, self.fault));
@@ -161,7 +163,7 @@ impl ModelRegister {
         }
         self.replicas = [(); 3].map(|()| all.clone());
         for _ in 0..3 {
-            self.moment += 2;
+            self.now += 2;
             self.read(Quorum::All);
         }
     }
@@ -172,18 +174,21 @@ fn dot_of(id: &WriteId) -> Dot {
 }
 
 #[test]
-fn a_register_that_keeps_its_promises_is_never_blamed() {
+fn checkers_accept_correct_model() {
     for seed in 0..500 {
         assert_eq!(ModelRegister::run(seed, Fault::None), (vec![], vec![]), "seed {seed}");
     }
 }
 
 #[test]
-fn a_register_that_breaks_one_is_noticed() {
+fn checkers_detect_each_injected_bug() {
     for fault in [Fault::ForgetsSuperseded, Fault::WritesRefused, Fault::DropsWrites, Fault::LosesValue] {
-        assert!((0..100).any(|seed| !ModelRegister::run(seed, fault).0.is_empty()), "{fault:?} went unnoticed");
+        assert!(
+            (0..100).any(|seed| !ModelRegister::run(seed, fault).0.is_empty()),
+            "the value checker missed {fault:?}"
+        );
     }
     for fault in [Fault::ForgetsSuperseded, Fault::DropsWrites, Fault::LosesValue] {
-        assert!((0..100).any(|seed| !ModelRegister::run(seed, fault).1.is_empty()), "{fault:?} went unnoticed in dots");
+        assert!((0..100).any(|seed| !ModelRegister::run(seed, fault).1.is_empty()), "the dot checker missed {fault:?}");
     }
 }

@@ -1,29 +1,30 @@
-//! Were the promises kept to the clients of a register? Decided by values and the order of requests alone.
+//! Register checker that uses only values and the order of requests, independent of Dunlin's causality code.
 
 use super::register::{Kind, Quorum, Read, Register, Supersedes, Write, WriteStatus};
 use dunlin_sim::{WriteId, WriteSet};
 use std::fmt;
 
-/// A broken promise.
+/// A violated guarantee.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Violation {
-    /// An acknowledged value is gone, although nobody who had seen it wrote or deleted since (P1, P2, P3).
+    /// An acknowledged value is missing, although no later write or delete can have superseded it. This violates
+    /// durability, no lost updates or read-your-writes.
     Lost(WriteId, Vec<WriteId>),
-    /// A value is there that was overwritten or deleted by somebody who had seen it (P5); beside who did, these are more siblings
-    /// than there were writers at the same time (P2).
+    /// A read returned a value that had been overwritten or deleted by a client that had read it.
     Resurrected(WriteId, Vec<WriteId>),
-    /// A value is there whose write was answered as not written (P11).
+    /// A read returned a value whose write was reported as not written.
     NotWritten(WriteId),
-    /// Two nodes asked all replicas one after the other, and show different values (P4).
+    /// Two consecutive reads from all replicas returned different values.
     Differs(Vec<WriteId>, Vec<WriteId>),
 }
 
-/// Was any node's data lost or damaged? Then a value may have survived without the knowledge of what it superseded.
+/// Whether any node's data was lost or corrupted. If so, a value may survive without the context of the values it
+/// superseded, and the checker allows those to appear as its siblings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Disks {
-    /// No.
+    /// No data was lost or corrupted.
     Intact,
-    /// Yes, or nobody can say.
+    /// Data was lost or corrupted, or may have been.
     Corrupted,
 }
 
@@ -33,19 +34,22 @@ impl fmt::Display for Violation {
             Violation::Lost(write, shown) => {
                 write!(
                     f,
-                    "{write:?} was acknowledged and is lost: nothing that had seen it is there; shown is {shown:?}"
+                    "no lost updates: {write:?} was acknowledged and is missing, and no write superseded it; \
+                     the read returned {shown:?}"
                 )
             }
             Violation::Resurrected(write, shown) => {
-                write!(f, "{write:?} is back, although somebody who had seen it replaced it; shown is {shown:?}")
+                write!(f, "no resurrection: {write:?} reappeared after it was superseded; the read returned {shown:?}")
             }
-            Violation::NotWritten(write) => write!(f, "{write:?} was answered as not written, and is there"),
-            Violation::Differs(one, other) => write!(f, "one node shows {one:?} and another {other:?}"),
+            Violation::NotWritten(write) => {
+                write!(f, "accurate errors: {write:?} was reported as not written, but exists")
+            }
+            Violation::Differs(one, other) => write!(f, "convergence: one node returned {one:?} and another {other:?}"),
         }
     }
 }
 
-/// All that is wrong with one register.
+/// Returns all violations in a register's history.
 pub(super) fn check(register: &Register, disks: Disks) -> Vec<Violation> {
     let (pasts, gone) = (register.pasts(), gone(register));
     let mut wrong = Vec::new();
@@ -64,12 +68,12 @@ pub(super) fn check(register: &Register, disks: Disks) -> Vec<Violation> {
     wrong
 }
 
-/// Acknowledged writes that a read must know of.
+/// Returns the acknowledged writes that `read` must see.
 pub(super) fn visible_writes<'a>(register: &'a Register, read: &'a Read) -> impl Iterator<Item = WriteId> + 'a {
     register.sent(0, read.began).filter(move |id| must_see(read, register.write(*id)))
 }
 
-/// Was the write acknowledged before the read, and have the replicas of both one in common?
+/// Returns whether the write was acknowledged before the read began and their quorums must overlap.
 fn must_see(read: &Read, write: &Write) -> bool {
     let met = match read.quorum {
         Quorum::Sloppy => false,
@@ -79,7 +83,7 @@ fn must_see(read: &Read, write: &Write) -> bool {
     met && matches!(write.status, WriteStatus::Acknowledged(at) if at < read.began)
 }
 
-/// Of each write, when a read that had to know of it had first found it superseded.
+/// Returns, for each write, the earliest end of a read that had to see the write and did not return it.
 fn gone(register: &Register) -> Vec<Option<u64>> {
     let mut gone: Vec<Option<u64>> = vec![None; register.writes.len()];
     for read in &register.reads {
@@ -91,7 +95,8 @@ fn gone(register: &Register) -> Vec<Option<u64>> {
     gone
 }
 
-/// Was it superseded for good, if it was found so at that time? Yes, if the read knows of every write that can have done it.
+/// Returns whether write `id`, found superseded at time `at`, must also be superseded for `read`. That is the case if
+/// `read` must see every write that could have superseded it.
 fn is_superseded(register: &Register, id: WriteId, at: u64, read: &Read) -> bool {
     let began = register.write(id).began;
     let may_have = |other: &WriteId| {
@@ -106,7 +111,7 @@ fn is_superseded(register: &Register, id: WriteId, at: u64, read: &Read) -> bool
     at < read.began && register.sent(0, at).filter(may_have).all(|other| must_see(read, register.write(other)))
 }
 
-/// Values shown that something known, or shown beside them, had superseded.
+/// Returns the values in `read` that were superseded by a write it must see or by one of their siblings.
 fn resurrected(register: &Register, pasts: &[WriteSet], read: &Read, disks: Disks) -> Vec<Violation> {
     let mut dead = WriteSet::default();
     let beside = read.shown.iter().copied().filter(|_| disks == Disks::Intact);
@@ -117,7 +122,7 @@ fn resurrected(register: &Register, pasts: &[WriteSet], read: &Read, disks: Disk
     back.map(|id| Violation::Resurrected(*id, read.shown.clone())).collect()
 }
 
-/// Values that a read must know of, and that neither are shown nor can have been superseded.
+/// Returns the values that `read` must see but did not return, and that no write can have superseded.
 fn lost(register: &Register, pasts: &[WriteSet], read: &Read) -> Vec<Violation> {
     let mut missing = visible_writes(register, read)
         .filter(|id| register.write(*id).kind == Kind::Put && !read.shown.contains(id))
@@ -129,8 +134,9 @@ fn lost(register: &Register, pasts: &[WriteSet], read: &Read) -> Vec<Violation> 
     missing.filter(|id| !accounted.contains(*id)).map(|id| Violation::Lost(id, read.shown.clone())).collect()
 }
 
-/// What is shown, or may rightly be gone: deletes, and whatever was superseded by a chain of writes that ends in a delete or in a
-/// value shown. A plain write may have superseded all that was sent before its answer.
+/// Returns the writes that are visible in `read` or may legitimately be missing: deletes, and writes superseded by a
+/// chain that ends in a delete or a returned value. A plain write may have superseded any write sent before its
+/// response.
 fn accounted(register: &Register, pasts: &[WriteSet], read: &Read) -> WriteSet {
     let may_have_happened = |id: &WriteId| register.write(*id).status != WriteStatus::NotWritten;
     let deletes = register.sent(0, read.ended).filter(|id| register.write(*id).kind == Kind::Delete);
@@ -154,7 +160,7 @@ fn accounted(register: &Register, pasts: &[WriteSet], read: &Read) -> WriteSet {
     accounted
 }
 
-/// Reads of all replicas with no write sent between them, that do not show the same.
+/// Returns the consecutive reads from all replicas that differ although no write was sent between them.
 fn differences(register: &Register) -> Vec<Violation> {
     let all: Vec<&Read> = register.reads.iter().filter(|read| read.quorum == Quorum::All).collect();
     let pairs = all.windows(2).filter(|pair| register.sent(pair[0].began, pair[1].ended).next().is_none());
@@ -171,7 +177,7 @@ fn differences(register: &Register) -> Vec<Violation> {
 mod tests {
     use super::*;
 
-    /// Writes at moments 10, 20, ..., each answered 5 later unless it says otherwise.
+    /// Builds writes sent at times 10, 20 and so on. A write marked `DONE` is acknowledged 5 later.
     fn register(writes: &[(Kind, Supersedes, WriteStatus)]) -> Register {
         let write = |(number, (kind, over, end)): (usize, &(Kind, Supersedes, WriteStatus))| {
             let began = 10 * (number as u64 + 1);
@@ -191,8 +197,8 @@ mod tests {
         (Kind::Put, over, DONE)
     }
 
-    /// What a read of this kind that shows this at this moment breaks.
-    fn judged(writes: &[(Kind, Supersedes, WriteStatus)], quorum: Quorum, at: u64, shown: &[u32]) -> Vec<Violation> {
+    /// Returns the violations after adding a read at time `at` that returned `shown`.
+    fn checked(writes: &[(Kind, Supersedes, WriteStatus)], quorum: Quorum, at: u64, shown: &[u32]) -> Vec<Violation> {
         let mut register = register(writes);
         let shown = shown.iter().copied().map(WriteId).collect();
         register.reads.push(Read { quorum, began: at, ended: at + 1, shown });
@@ -200,11 +206,11 @@ mod tests {
     }
 
     fn end(writes: &[(Kind, Supersedes, WriteStatus)], shown: &[u32]) -> Vec<Violation> {
-        judged(writes, Quorum::All, 1_000, shown)
+        checked(writes, Quorum::All, 1_000, shown)
     }
 
     #[test]
-    fn an_acknowledged_value_that_nobody_had_seen_may_not_vanish() {
+    fn acknowledged_value_must_not_be_lost_unless_superseded() {
         let two = [put(over(&[])), put(over(&[]))];
         assert_eq!(end(&two, &[0, 1]), []);
         assert!(matches!(end(&two, &[1])[..], [Violation::Lost(WriteId(0), _)]));
@@ -213,25 +219,25 @@ mod tests {
     }
 
     #[test]
-    fn a_value_may_not_vanish_together_with_what_replaced_it() {
+    fn value_and_its_replacement_must_not_both_be_lost() {
         let replaced = [put(over(&[])), (Kind::Put, over(&[0]), WriteStatus::Unknown)];
         assert_eq!((end(&replaced, &[0]), end(&replaced, &[1])), (vec![], vec![]));
         assert!(matches!(end(&replaced, &[])[..], [Violation::Lost(WriteId(0), _)]));
     }
 
     #[test]
-    fn a_plain_write_excuses_what_was_sent_before_its_answer_and_nothing_else() {
+    fn plain_write_may_supersede_only_writes_sent_before_its_response() {
         let plain = [put(Supersedes::Anything), put(Supersedes::Anything), put(over(&[]))];
         assert_eq!(end(&plain, &[1, 2]), []);
         assert!(matches!(end(&plain, &[1])[..], [Violation::Lost(WriteId(2), _)]));
         let refused = [put(Supersedes::Anything), (Kind::Delete, Supersedes::Anything, WriteStatus::NotWritten)];
         assert!(matches!(end(&refused, &[])[..], [Violation::Lost(WriteId(0), _)]));
         let in_doubt = [(Kind::Delete, Supersedes::Anything, WriteStatus::Unknown), put(Supersedes::Anything)];
-        assert_eq!(end(&in_doubt, &[]), [], "it may have happened late");
+        assert_eq!(end(&in_doubt, &[]), [], "a delete in doubt may take effect late");
     }
 
     #[test]
-    fn what_was_overwritten_or_deleted_may_not_be_back() {
+    fn overwritten_or_deleted_value_must_not_reappear() {
         let overwritten = [put(over(&[])), put(over(&[0])), put(over(&[1]))];
         assert_eq!(end(&overwritten, &[2]), []);
         for shown in [&[0, 2][..], &[1, 2], &[0]] {
@@ -244,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_seen_to_be_gone_may_not_be_back() {
+    fn value_observed_as_deleted_must_not_reappear() {
         let deleted = |end| {
             let mut register = register(&[put(Supersedes::Anything), (Kind::Delete, Supersedes::Anything, end)]);
             let read = |at, shown| Read { quorum: Quorum::Strict, began: at, ended: at + 1, shown };
@@ -252,19 +258,19 @@ mod tests {
             check(&register, Disks::Intact)
         };
         assert!(matches!(deleted(DONE)[..], [Violation::Resurrected(WriteId(0), _)]));
-        assert_eq!(deleted(WriteStatus::Unknown), [], "a delete on one replica may be seen, and not be seen");
+        assert_eq!(deleted(WriteStatus::Unknown), [], "a delete on one replica may be visible to some reads only");
         assert_eq!(
             end(&[put(Supersedes::Anything), (Kind::Delete, Supersedes::Anything, DONE)], &[0]),
             [],
-            "it had not seen it"
+            "a plain delete may have missed the value"
         );
     }
 
     #[test]
-    fn siblings_are_as_many_as_had_not_seen_one_another() {
+    fn only_concurrent_writes_may_be_siblings() {
         let writes = [put(over(&[])), put(over(&[0])), put(over(&[0]))];
-        let sloppy = |shown: &[u32]| judged(&writes, Quorum::Sloppy, 1_000, shown);
-        assert_eq!((sloppy(&[1, 2]), sloppy(&[0])), (vec![], vec![]), "a sloppy read may be late");
+        let sloppy = |shown: &[u32]| checked(&writes, Quorum::Sloppy, 1_000, shown);
+        assert_eq!((sloppy(&[1, 2]), sloppy(&[0])), (vec![], vec![]), "a sloppy read may be stale");
         assert!(matches!(sloppy(&[0, 1])[..], [Violation::Resurrected(WriteId(0), _)]));
         let mut register = register(&writes);
         register.reads.push(Read {
@@ -277,23 +283,23 @@ mod tests {
     }
 
     #[test]
-    fn a_strict_read_knows_what_was_acknowledged_before_it() {
+    fn strict_read_must_see_earlier_acknowledged_writes() {
         let writes = [put(over(&[])), put(over(&[0]))];
-        assert!(!judged(&writes, Quorum::Strict, 30, &[0]).is_empty());
-        assert_eq!(judged(&writes, Quorum::Strict, 30, &[1]), []);
-        assert_eq!(judged(&writes, Quorum::Strict, 24, &[0]), [], "the second was under way");
-        assert_eq!(judged(&writes, Quorum::Sloppy, 30, &[]), []);
+        assert!(!checked(&writes, Quorum::Strict, 30, &[0]).is_empty());
+        assert_eq!(checked(&writes, Quorum::Strict, 30, &[1]), []);
+        assert_eq!(checked(&writes, Quorum::Strict, 24, &[0]), [], "the second write was still in flight");
+        assert_eq!(checked(&writes, Quorum::Sloppy, 30, &[]), []);
     }
 
     #[test]
-    fn a_value_that_was_refused_may_not_appear() {
+    fn refused_value_must_not_appear() {
         let refused = [(Kind::Put, Supersedes::Anything, WriteStatus::NotWritten)];
-        assert_eq!(judged(&refused, Quorum::Sloppy, 30, &[0]), [Violation::NotWritten(WriteId(0))]);
+        assert_eq!(checked(&refused, Quorum::Sloppy, 30, &[0]), [Violation::NotWritten(WriteId(0))]);
         assert_eq!(end(&refused, &[]), []);
     }
 
     #[test]
-    fn replicas_that_differ_at_the_end_are_noticed() {
+    fn differing_final_reads_are_detected() {
         let mut register = register(&[(Kind::Put, Supersedes::Anything, WriteStatus::Unknown)]);
         let read = |at, shown: &[u32]| {
             let shown = shown.iter().copied().map(WriteId).collect();

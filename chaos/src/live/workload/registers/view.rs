@@ -1,17 +1,17 @@
-//! What the answer to a GET shows of a key.
+//! Parses GET responses into values, dots and a context token.
 
 use bytes::Bytes;
 use dunlin::causal::{Actor, Dot};
 use dunlin::client::{ClientError, ReadResult, Response};
 use serde::Deserialize;
 
-/// The form of an answer that names the dot of each value (docs/http-api.md).
+/// Media type of the siblings envelope, which includes the dot of each value (see docs/reference/http-api.md).
 pub(super) const ENVELOPE: &str = "application/vnd.dunlin.siblings+json";
 
-/// All values of a key, and the token that says so.
+/// The values of a key and the context token that covers them.
 #[derive(Debug)]
 pub(super) struct View {
-    /// Each with its dot, if they came in an envelope.
+    /// Each value, with its dot if the response was a siblings envelope.
     pub(super) values: Vec<(Bytes, Option<Dot>)>,
     pub(super) token: String,
 }
@@ -22,54 +22,56 @@ struct Envelope {
     siblings: Vec<EnvelopeSibling>,
 }
 
-/// The harness writes nothing but text.
+/// One sibling in an envelope. The harness writes only text, so values are never base64-encoded.
 #[derive(Deserialize)]
 struct EnvelopeSibling {
     id: String,
     value: String,
 }
 
-/// Why an answer shows nothing.
+/// The reason why a read returned no result.
 #[derive(Debug)]
 pub(super) enum ReadError {
-    /// There was none, or one that a node in trouble may give.
+    /// There was no response, or an error response that a fault can cause.
     Failed(String),
-    /// No node may answer so.
+    /// The response violates the HTTP API.
     Invalid(String),
 }
 
 impl View {
-    /// Understands what came of a GET, in either form.
+    /// Parses the result of a GET, with or without the siblings envelope.
     pub(super) fn of(result: &Result<Response, ClientError>) -> Result<View, ReadError> {
-        let answer = result.as_ref().map_err(|error| ReadError::Failed(error.to_string()))?;
-        let told = || format!("{} {}", answer.status, answer.code().unwrap_or_default());
-        match answer.status.as_u16() {
-            200 if answer.header("content-type") == Some(ENVELOPE) => {
-                View::from_envelope(answer).map_err(ReadError::Invalid)
+        let response = result.as_ref().map_err(|error| ReadError::Failed(error.to_string()))?;
+        let describe = || format!("{} {}", response.status, response.code().unwrap_or_default());
+        match response.status.as_u16() {
+            200 if response.header("content-type") == Some(ENVELOPE) => {
+                View::from_envelope(response).map_err(ReadError::Invalid)
             }
-            200 | 404 | 409 => View::from_plain(answer).map_err(ReadError::Invalid),
-            429 | 503 | 504 => Err(ReadError::Failed(told())),
-            _ => Err(ReadError::Invalid(format!("a GET was answered {}", told()))),
+            200 | 404 | 409 => View::from_plain(response).map_err(ReadError::Invalid),
+            429 | 503 | 504 => Err(ReadError::Failed(describe())),
+            _ => Err(ReadError::Invalid(format!("unexpected response to a GET: {}", describe()))),
         }
     }
 
-    fn from_plain(answer: &Response) -> Result<View, String> {
-        let ReadResult { siblings, omitted: left_out, context } = ReadResult::parse(answer)?;
+    fn from_plain(response: &Response) -> Result<View, String> {
+        let ReadResult { siblings, omitted: left_out, context } = ReadResult::parse(response)?;
         if left_out > 0 {
-            return Err(format!("{left_out} values did not fit into the answer, short as they are"));
+            return Err(format!("the response omitted {left_out} siblings although the values are small"));
         }
         Ok(View { values: siblings.into_iter().map(|sibling| (sibling.value, None)).collect(), token: context })
     }
 
-    fn from_envelope(answer: &Response) -> Result<View, String> {
-        let Envelope { context, siblings } = serde_json::from_slice(&answer.body).map_err(|error| error.to_string())?;
-        let value =
-            |EnvelopeSibling { id, value }| Ok((value.into(), Some(dot_of(&id).ok_or(format!("{id} is no dot"))?)));
+    fn from_envelope(response: &Response) -> Result<View, String> {
+        let Envelope { context, siblings } =
+            serde_json::from_slice(&response.body).map_err(|error| error.to_string())?;
+        let value = |EnvelopeSibling { id, value }| {
+            Ok((value.into(), Some(dot_of(&id).ok_or(format!("{id} is not a valid dot"))?)))
+        };
         Ok(View { values: siblings.into_iter().map(value).collect::<Result<_, String>>()?, token: context })
     }
 }
 
-/// The dot that a sibling's `id` spells.
+/// Parses the `id` of a sibling as a dot.
 fn dot_of(id: &str) -> Option<Dot> {
     let (actor, counter) = id.split_once('-')?;
     Some(Dot { actor: Actor(u64::from_str_radix(actor, 16).ok()?), counter: counter.parse().ok()? })
@@ -80,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_dot_is_read_as_nodes_spell_it() {
+    fn dot_parses_from_its_display_form() {
         let long = Dot { actor: Actor(0xab << 40), counter: 17 };
         assert_eq!((dot_of(&long.to_string()), dot_of("ab")), (Some(long), None));
     }
