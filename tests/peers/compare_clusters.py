@@ -1,11 +1,11 @@
 #!/usr/bin/env python3
-"""Builds of Dunlin and Dynomite under the standard load, in short turns, one after the other (docs/benchmarks.md).
+"""Compare the throughput and CPU cost of Dunlin builds and Dynomite (see docs/guide/benchmarking.md).
 
-    tests/peers/in_turn.py --dynomite PROGRAM DUNLIN...
+    compare_clusters.py --dynomite PROGRAM DUNLIN...
 
-A shared machine changes its speed within seconds, so each figure is divided by the first cluster's of the same turn.
-With --idle nothing is asked of them: what they take then is measured side by side.
-The first DUNLIN is the generator for all builds. Dynomite needs redis-server and redis-benchmark.
+The speed of a shared machine varies within seconds, so the clusters run in short alternating turns and each result is
+divided by the first cluster's result in the same turn. The first DUNLIN binary generates the load for all builds.
+Dynomite needs redis-server and redis-benchmark.
 """
 
 import argparse
@@ -24,20 +24,20 @@ from statistics import median, quantiles
 
 NODES = 3
 KEYS = 100_000
-PATIENCE_S = 30
-# By then a node has slowed down what it slows down at rest.
+STARTUP_TIMEOUT_S = 30
+# Time for the background tasks of an idle node to reach their slowest interval.
 SETTLE_S = 40
 QUIET = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
 
 
 class Dunlin:
-    """`dunlin dev`, with all keys written."""
+    """A `dunlin dev` cluster with all keys preloaded."""
 
     def __init__(self, stack, scratch, program, generator):
         self.name, self.generator, self.report = program, generator, scratch / "report.json"
         cluster = start(stack, [program, "dev", "--http-port", "0"], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True)
         ready = next((line for line in cluster.stdout if line.startswith("ready")), None)
-        assert ready, f"`{program} dev` does not start"
+        assert ready, f"`{program} dev` failed to start"
         self.urls = ",".join(ready.split()[1:])
         children = Path(f"/proc/{cluster.pid}").glob("task/*/children")
         self.pids = [int(pid) for path in children for pid in path.read_text().split()]
@@ -45,12 +45,12 @@ class Dunlin:
         self.bench("--workload", "get", "--duration", "10")
 
     def turn(self, workload, connections):
-        """Requests a second, and microseconds of the servers' CPU for one."""
+        """Run one turn and return requests per second and server CPU microseconds per request."""
         stage = self.bench("--no-prepare", "--workload", workload, "--connections", connections, "--duration", "1")
         return stage["per_second"], stage["server_cpu_us_per_request"]
 
     def bench(self, *options):
-        # With one seed every turn would ask for the same keys, and find them in the caches.
+        # With a fixed seed, every turn would read the same keys from the caches.
         load = ["--keys", KEYS, "--warm-up", "0", "--seed", random.getrandbits(32), *options]
         subprocess.run(map(str, [self.generator, "bench", "--url", self.urls, "--json", self.report, *load]), check=True, **QUIET)
         stage = json.loads(self.report.read_text())["stages"][-1]
@@ -59,7 +59,7 @@ class Dunlin:
 
 
 class Dynomite:
-    """Three racks of one node over a Redis that syncs each write; quorums for reads and writes; no TLS."""
+    """Three single-node racks, each on a Redis that fsyncs every write, with quorum reads and writes and no TLS."""
 
     name = "Dynomite"
 
@@ -80,23 +80,23 @@ class Dynomite:
             self.servers.append(start(stack, [program, "--conf-file", settings], **QUIET))
         self.pids = [server.pid for server in self.servers]
         wait_until(lambda: all(self.replicates(node, stores) for node in range(NODES)))
-        # Keys are drawn at random: after so many one in 150 is still missing.
+        # Keys are drawn at random, so after 5 * KEYS puts about one in 150 is still missing.
         self.load("put", 100, 5 * KEYS // 100)
 
     def replicates(self, node, stores):
-        """Does a write at this node reach every store?"""
+        """Return whether a write through this node reaches every Redis."""
         redis_cli(host(node), self.ports[node], "set", f"from{node}", "here")
         return all(redis_cli(host(other), store, "get", f"from{node}") == "here" for other, store in enumerate(stores))
 
     def turn(self, workload, connections):
-        """As many requests as took a second the last time."""
+        """Run one turn, sized to last about a second at the rate of the previous turn."""
         each, cpu_us = self.requests.get((workload, connections), 100), self.cpu_us()
         per_second = self.load(workload, connections, each)
         self.requests[workload, connections] = max(1, int(per_second / connections))
         return per_second, (self.cpu_us() - cpu_us) / (each * connections)
 
     def load(self, workload, connections, each):
-        """So many requests for each connection. Their rate, by the generators' own clocks: starting them does not count."""
+        """Send `each` requests per connection and return the rate, excluding the generators' startup time."""
         generators = []
         for node in range(min(NODES, connections)):
             share = len(range(node, connections, NODES))
@@ -106,7 +106,7 @@ class Dynomite:
         return each * connections / max(requests / rate_of(generator) for requests, generator in generators)
 
     def cpu_us(self):
-        """With the children that Redis rewrites its log by."""
+        """Return the CPU time of all servers, including the child processes that rewrite the Redis logs."""
         own_ns, _ = scheduled(self.pids)
         children_ticks = sum(int(ticks) for pid in self.pids for ticks in Path(f"/proc/{pid}/stat").read_text().split()[15:17])
         return own_ns / 1000 + children_ticks * 1e6 / os.sysconf("SC_CLK_TCK")
@@ -114,22 +114,22 @@ class Dynomite:
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("dunlin", nargs="+")
-    parser.add_argument("--dynomite")
+    parser.add_argument("dunlin", nargs="+", help="Dunlin binaries to compare")
+    parser.add_argument("--dynomite", help="the Dynomite binary")
     parser.add_argument("--connections", type=int, nargs="+", default=[64])
     parser.add_argument("--turns", type=int, default=30)
-    parser.add_argument("--idle", type=int, metavar="SECONDS")
-    asked = parser.parse_args()
+    parser.add_argument("--idle", type=int, metavar="SECONDS", help="measure the CPU use of idle clusters instead")
+    args = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
     with ExitStack() as stack:
         scratch = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        clusters = [Dynomite(stack, scratch, asked.dynomite)] if asked.dynomite else []
-        clusters += [Dunlin(stack, scratch, program, asked.dunlin[0]) for program in asked.dunlin]
-        if asked.idle:
-            return compare_idle(clusters, asked.idle)
+        clusters = [Dynomite(stack, scratch, args.dynomite)] if args.dynomite else []
+        clusters += [Dunlin(stack, scratch, program, args.dunlin[0]) for program in args.dunlin]
+        if args.idle:
+            return compare_idle(clusters, args.idle)
         for workload in ("get", "put"):
-            for connections in asked.connections:
-                compare(clusters, workload, connections, asked.turns)
+            for connections in args.connections:
+                compare(clusters, workload, connections, args.turns)
 
 
 def compare(clusters, workload, connections, turns):
@@ -137,7 +137,7 @@ def compare(clusters, workload, connections, turns):
     for turn in range(turns):
         for cluster in clusters if turn % 2 else reversed(clusters):
             results[cluster].append(cluster.turn(workload, connections))
-    print(f"{workload}, {connections} connections: medians; by the first: median (quartiles)")
+    print(f"{workload}, {connections} connections: median, then ratio to the first cluster as median (quartiles)")
     first_rates, first_cpu = zip(*results[clusters[0]])
     for cluster in clusters:
         rates, cpu = zip(*results[cluster])
@@ -148,14 +148,14 @@ def compare_idle(clusters, seconds):
     time.sleep(SETTLE_S)
     before = [scheduled(cluster.pids) for cluster in clusters]
     time.sleep(seconds)
-    print(f"idle for {seconds} s: share of a core; wake-ups a second and node")
+    print(f"idle for {seconds} s: percent of a core, wake-ups per second per node")
     for cluster, (cpu_ns_before, runs_before) in zip(clusters, before):
         cpu_ns, runs = scheduled(cluster.pids)
         print(f"  {(cpu_ns - cpu_ns_before) / seconds / 1e7:.2f} %  {(runs - runs_before) / seconds / NODES:5.1f}  {cluster.name}")
 
 
 def scheduled(pids):
-    """For how many nanoseconds, and how many times, the living threads of these processes have had a core."""
+    """Return the CPU nanoseconds and the number of time slices of all current threads of these processes."""
     threads = [path.read_text().split() for pid in pids for path in Path(f"/proc/{pid}").glob("task/*/schedstat")]
     return sum(int(thread[0]) for thread in threads), sum(int(thread[2]) for thread in threads)
 
@@ -172,12 +172,12 @@ def start(stack, command, **options):
 
 
 def host(node):
-    """Dynomite tells its peers apart by their addresses."""
+    """Return a distinct address per node, because Dynomite identifies peers by IP address."""
     return f"127.0.0.{node + 1}"
 
 
 def free_ports(rows):
-    """So many rows with one for each node, all different."""
+    """Return `rows` lists with one free port per node."""
     with ExitStack() as stack:
         port = lambda node: stack.enter_context(socket.create_server((host(node), 0))).getsockname()[1]
         return [[port(node) for node in range(NODES)] for _ in range(rows)]
@@ -185,7 +185,7 @@ def free_ports(rows):
 
 def rate_of(generator):
     output, _ = generator.communicate()
-    assert generator.returncode == 0, "redis-benchmark has met an error"
+    assert generator.returncode == 0, "redis-benchmark failed"
     return float(output.splitlines()[-1].split(",")[1].strip('"'))
 
 
@@ -194,9 +194,9 @@ def redis_cli(address, port, *command):
 
 
 def wait_until(holds):
-    deadline = time.monotonic() + PATIENCE_S
+    deadline = time.monotonic() + STARTUP_TIMEOUT_S
     while not holds():
-        assert time.monotonic() < deadline, "Dynomite's racks do not find one another"
+        assert time.monotonic() < deadline, "timed out waiting for Dynomite's racks to connect"
         time.sleep(0.2)
 
 

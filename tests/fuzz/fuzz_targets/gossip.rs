@@ -1,3 +1,3 @@
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| (hostile::GOSSIP.judge)(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| (hostile::GOSSIP.check)(bytes));

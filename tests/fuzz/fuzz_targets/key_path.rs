@@ -1,3 +1,3 @@
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| (hostile::KEY_PATH.judge)(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| (hostile::KEY_PATH.check)(bytes));

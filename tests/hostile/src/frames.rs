@@ -1,4 +1,4 @@
-//! The stream of a peer: frames of messages.
+//! Fuzz target for the framed message stream from a peer.
 
 use super::Target;
 use super::memory::within;
@@ -8,36 +8,41 @@ use dunlin::replication::Message;
 use dunlin::runtime::transport::limits::READ_BYTES;
 use dunlin::runtime::transport::{Decoder, Encoder, FrameError};
 
-/// Longest frame that the reader takes.
+/// Largest frame that the decoder accepts.
 const MAX_FRAME_BYTES: usize = 1 << 20;
 
-/// What a message in memory may take for each byte of its frame: an empty list is one byte there and three words here, and a
-/// list that grows is there twice for a moment.
+/// Memory allowed per input byte. An empty list takes one byte on the wire and three words in memory, and a growing
+/// list is briefly allocated twice.
 const MEMORY_PER_BYTE: usize = 80;
 
-/// What it may take besides: the reader's buffer, and the room that serde makes for what a list announces.
+/// Fixed memory allowance for the read buffer and for the capacity that serde reserves from a length prefix.
 const MEMORY_BYTES: usize = 8 << 20;
 
-/// Whole messages come out, the same however the stream was cut; each has a frame of its own; what is announced costs nothing.
-pub const FRAMES: Target = Target { name: "frames", check: judge, seeds };
+/// Checks that decoding does not depend on how the stream is split, that decoded messages round-trip, and that a false
+/// length prefix cannot exhaust memory.
+pub const FRAMES: Target = Target { name: "frames", check, seeds };
 
-fn judge(bytes: &[u8]) {
-    judge_stream(bytes);
-    // Seldom does a fuzzer find the length that belongs in front of a body.
-    judge_stream(&framed(bytes));
+fn check(bytes: &[u8]) {
+    check_stream(bytes);
+    // A fuzzer rarely finds the correct length prefix, so also try the input as a frame body.
+    check_stream(&framed(bytes));
 }
 
-fn judge_stream(stream: &[u8]) {
+fn check_stream(stream: &[u8]) {
     let most = MEMORY_BYTES + MEMORY_PER_BYTE * stream.len();
     let (messages, error) = within(most, || read(stream.chunks(READ_BYTES)));
-    assert_eq!(read(stream.chunks(stream.len() / 3 + 1)), (messages.clone(), error), "it depends on how it was cut");
+    assert_eq!(
+        read(stream.chunks(stream.len() / 3 + 1)),
+        (messages.clone(), error),
+        "decoding depends on how the stream is split"
+    );
     for message in messages {
-        let frame = Encoder::default().encode(&message, usize::MAX).expect("what was read can be written");
+        let frame = Encoder::default().encode(&message, usize::MAX).expect("a decoded message must be encodable");
         assert_eq!(read(frame.chunks(READ_BYTES)), (vec![message], None));
     }
 }
 
-/// Every message up to the first that is none, and what is wrong with that.
+/// Returns the messages before the first invalid frame, and the error for that frame.
 fn read<'a>(pieces: impl Iterator<Item = &'a [u8]>) -> (Vec<Message>, Option<FrameError>) {
     let (mut decoder, mut messages) = (Decoder::new(MAX_FRAME_BYTES), Vec::new());
     for piece in pieces {
@@ -53,7 +58,7 @@ fn read<'a>(pieces: impl Iterator<Item = &'a [u8]>) -> (Vec<Message>, Option<Fra
     (messages, None)
 }
 
-/// The message of one body, if it is one: read as the transport reads it.
+/// Decodes a frame body as the transport does. Returns `None` if it is not a valid message.
 pub(crate) fn message(body: &[u8]) -> Option<Message> {
     read(framed(body).chunks(READ_BYTES)).0.pop()
 }
@@ -62,7 +67,7 @@ fn framed(body: &[u8]) -> Vec<u8> {
     [&(body.len() as u32).to_le_bytes(), body].concat()
 }
 
-/// The bodies of all kinds, and one stream.
+/// Returns the body of every kind of message, and one stream of several frames.
 fn seeds() -> Vec<(String, Vec<u8>)> {
     let bodies: Vec<Vec<u8>> = messages().iter().map(|message| rmp_serde::to_vec(message).unwrap()).collect();
     let stream = bodies.iter().take(5).flat_map(|body| framed(body)).collect();

@@ -1,4 +1,4 @@
-//! Datagrams and full syncs of other failure detectors.
+//! Fuzz target for the datagrams and full syncs that the failure detector receives.
 
 use super::Target;
 use super::memory::within;
@@ -14,20 +14,20 @@ use dunlin_sim::identity_of;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Messages of one input that are heard.
+/// Maximum number of messages taken from one input.
 const MAX_MESSAGES: usize = 8;
 
-/// What hearing them may cost: a full sync at its longest, as members, in news and in the answer.
+/// Memory allowed for one input: a full sync of maximum size, held as members, as gossip updates and as a response.
 const MEMORY_BYTES: usize = 16 << 20;
 
-/// Above this bit of a message's first byte it came over a stream; below it stands who sent it.
+/// This bit of a message's first byte marks a full sync. The lower bits are the sender's node id.
 const STREAM: u8 = 0x80;
 
-/// Whatever a detector hears, what it says is well-formed and no longer than allowed, and who heard it hears nothing new the
-/// second time.
-pub const GOSSIP: Target = Target { name: "gossip", check: judge, seeds };
+/// Checks that the detector sends only well-formed messages within the size limits, and that receiving a message twice
+/// does not change its member table.
+pub const GOSSIP: Target = Target { name: "gossip", check, seeds };
 
-fn judge(bytes: &[u8]) {
+fn check(bytes: &[u8]) {
     within(MEMORY_BYTES, || {
         let (mut me, mut other) = (Host::new(1), Host::new(2));
         for piece in pieces(bytes).into_iter().take(MAX_MESSAGES) {
@@ -38,7 +38,7 @@ fn judge(bytes: &[u8]) {
             me.handle_and_relay(input.clone(), &mut other);
             let members = me.others();
             me.handle_and_relay(input, &mut other);
-            assert_eq!(me.others(), members, "heard twice");
+            assert_eq!(me.others(), members, "a duplicate message changed the member table");
             me.time = me.time + Duration::from_millis(300);
             me.handle_and_relay(DetectorInput::Tick, &mut other);
         }
@@ -46,7 +46,7 @@ fn judge(bytes: &[u8]) {
     });
 }
 
-/// One detector and its time.
+/// A failure detector and its clock.
 struct Host {
     node: u64,
     detector: Detector,
@@ -67,27 +67,31 @@ impl Host {
         effects
     }
 
-    /// Takes an input; another node hears all that is said of it.
+    /// Handles an input and delivers all resulting messages to `listener`, which must accept them.
     fn handle_and_relay(&mut self, input: DetectorInput, listener: &mut Host) {
         for effect in self.handle(input) {
-            let (said, limit) = match effect {
+            let (sent, limit) = match effect {
                 DetectorEffect::SendDatagram { bytes, .. } => (datagram(NodeId(self.node), bytes), MAX_DATAGRAM_BYTES),
                 DetectorEffect::SendFullSync { bytes, .. } => {
                     (full_sync(NodeId(self.node), bytes), MAX_FULL_SYNC_BYTES)
                 }
                 DetectorEffect::Changed(_) | DetectorEffect::UpdateRefused(_) => continue,
             };
-            let (DetectorInput::Datagram { bytes, .. } | DetectorInput::FullSync { bytes, .. }) = &said else {
+            let (DetectorInput::Datagram { bytes, .. } | DetectorInput::FullSync { bytes, .. }) = &sent else {
                 continue;
             };
             assert!(bytes.len() <= limit, "{} bytes", bytes.len());
-            listener.handle(said);
+            listener.handle(sent);
             let refused = listener.detector.counters();
-            assert_eq!((refused.malformed, refused.foreign_cluster, refused.false_sender), (0, 0, 0), "what it says");
+            assert_eq!(
+                (refused.malformed, refused.foreign_cluster, refused.false_sender),
+                (0, 0, 0),
+                "the detector sent an invalid message"
+            );
         }
     }
 
-    /// What it holds of everybody else.
+    /// Returns the member table without this node.
     fn others(&self) -> MemberTable {
         self.detector.members().values().filter(|member| member.node() != NodeId(self.node)).cloned().collect()
     }
@@ -101,7 +105,7 @@ fn full_sync(sender: NodeId, bytes: Bytes) -> DetectorInput {
     DetectorInput::FullSync { sender, from: address(sender.0), bytes }
 }
 
-/// As the layouts have it.
+/// Returns the membership address that the sample layouts give to `node`.
 fn address(node: u64) -> String {
     format!("n{node}:2")
 }
@@ -110,16 +114,16 @@ fn identity(node: u64) -> Identity {
     identity_of(&layouts()[1], node as usize - 1)
 }
 
-/// What four detectors say to the first while they find one another, and while one of them is silent.
+/// Records the messages that node 1 receives while four detectors discover each other and node 4 then fails.
 fn seeds() -> Vec<(String, Vec<u8>)> {
     let mut hosts: Vec<Host> = (1..=4).map(Host::new).collect();
-    let mut heard: Vec<Vec<u8>> = Vec::new();
+    let mut received: Vec<Vec<u8>> = Vec::new();
     for round in 0..60 {
         let mut flying = VecDeque::new();
         for host in &mut hosts {
             host.time = host.time + Duration::from_millis(250);
-            let said = host.handle(DetectorInput::Tick);
-            flying.extend(said.into_iter().map(|effect| (host.node, effect)));
+            let sent = host.handle(DetectorInput::Tick);
+            flying.extend(sent.into_iter().map(|effect| (host.node, effect)));
         }
         while let Some((sender, effect)) = flying.pop_front() {
             let (to, input, stream) = match effect {
@@ -132,12 +136,12 @@ fn seeds() -> Vec<(String, Vec<u8>)> {
             if let (1, DetectorInput::Datagram { bytes, .. } | DetectorInput::FullSync { bytes, .. }) =
                 (host.node, &input)
             {
-                heard.push([&[stream | sender as u8], &bytes[..]].concat());
+                received.push([&[stream | sender as u8], &bytes[..]].concat());
             }
             let node = host.node;
             flying.extend(host.handle(input).into_iter().map(|effect| (node, effect)));
         }
     }
-    let stories = heard.chunks(MAX_MESSAGES).step_by(heard.len() / MAX_MESSAGES / 12 + 1);
-    stories.enumerate().map(|(number, story)| (format!("story-{number:02}"), joined(story))).collect()
+    let sequences = received.chunks(MAX_MESSAGES).step_by(received.len() / MAX_MESSAGES / 12 + 1);
+    sequences.enumerate().map(|(number, sequence)| (format!("sequence-{number:02}"), joined(sequence))).collect()
 }

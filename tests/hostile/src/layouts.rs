@@ -1,8 +1,8 @@
-//! What peers say of the layouts.
+//! Fuzz target for layout messages from peers.
 
 use super::Target;
 use super::frames::message;
-use super::messages::{about_layouts, layouts};
+use super::messages::{layout_messages, layouts};
 use super::pieces::{joined, pieces};
 use dunlin::base::{NodeId, Now, Random, Time, WallTime};
 use dunlin::node::{LayoutEffect, LayoutInput, LayoutReplicator, LayoutState, LayoutTimings, MAX_LIVE_LAYOUTS};
@@ -10,27 +10,28 @@ use dunlin::replication::{LayoutMessage, LayoutTracker, LayoutUpdate, Message};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Messages of one input that are heard.
+/// Maximum number of messages taken from one input.
 const MAX_MESSAGES: usize = 8;
 
 const ME: NodeId = NodeId(1);
 
-/// Whatever a node hears, it goes by layouts that follow one another, and can read again what it has written down. How far the
-/// others have come is the same in whatever order it was heard, and however often.
-pub const LAYOUTS: Target = Target { name: "layouts", check: judge, seeds };
+/// Checks that a node's live layout versions stay consecutive, that its persisted state can be read back, and that
+/// merging progress trackers is commutative and idempotent.
+pub const LAYOUTS: Target = Target { name: "layouts", check, seeds };
 
-fn judge(bytes: &[u8]) {
-    let about_layouts = |piece| match message(piece)? {
+fn check(bytes: &[u8]) {
+    let layout_messages = |piece| match message(piece)? {
         Message::Layout(message) => Some(message),
         _ => None,
     };
-    let messages: Vec<LayoutMessage> = pieces(bytes).into_iter().take(MAX_MESSAGES).filter_map(about_layouts).collect();
+    let messages: Vec<LayoutMessage> =
+        pieces(bytes).into_iter().take(MAX_MESSAGES).filter_map(layout_messages).collect();
     let mut node = Node::new();
     messages.iter().for_each(|message| node.receive(message));
     check_trackers(&messages);
 }
 
-/// News that bring no layout, of nodes that know the same ones as this.
+/// Delivers only the trackers from `messages`, as if from peers with the same layouts, in different orders.
 fn check_trackers(messages: &[LayoutMessage]) {
     let digest = news_of(&Node::new());
     let news = |message: &LayoutMessage| match message {
@@ -40,17 +41,17 @@ fn check_trackers(messages: &[LayoutMessage]) {
         _ => None,
     };
     let news: Vec<LayoutMessage> = messages.iter().filter_map(news).collect();
-    let heard = |order: &mut dyn Iterator<Item = &LayoutMessage>| {
+    let received = |order: &mut dyn Iterator<Item = &LayoutMessage>| {
         let mut node = Node::new();
         order.for_each(|message| node.receive(message));
         node.known()
     };
-    let once = heard(&mut news.iter());
-    assert_eq!(heard(&mut news.iter().rev()), once, "in the other order");
-    assert_eq!(heard(&mut news.iter().chain(&news)), once, "once more");
+    let once = received(&mut news.iter());
+    assert_eq!(received(&mut news.iter().rev()), once, "the result depends on the message order");
+    assert_eq!(received(&mut news.iter().chain(&news)), once, "duplicate messages changed the result");
 }
 
-/// One node's keeper of layouts, on a disk that is never late.
+/// The layout state machine of one node. Its disk writes complete immediately.
 struct Node {
     controller: LayoutReplicator,
     time: Time,
@@ -80,7 +81,11 @@ impl Node {
                 if let LayoutEffect::Persist(state) = effect {
                     let text = serde_json::to_string(&state).unwrap();
                     let read = serde_json::from_str::<LayoutState>(&text);
-                    assert_eq!(read.map_err(|error| error.to_string()), Ok(state), "what was written down");
+                    assert_eq!(
+                        read.map_err(|error| error.to_string()),
+                        Ok(state),
+                        "the persisted state does not round-trip"
+                    );
                     next = Some(LayoutInput::Persisted);
                 }
             }
@@ -93,16 +98,16 @@ impl Node {
         let versions: Vec<u64> = live.versions.iter().map(|layout| layout.version).collect();
         assert!((1..=MAX_LIVE_LAYOUTS).contains(&versions.len()), "{versions:?}");
         assert!(versions.windows(2).all(|pair| pair[0] + 1 == pair[1]), "{versions:?}");
-        assert!(versions.contains(&live.reading), "reads by {} of {versions:?}", live.reading);
+        assert!(versions.contains(&live.reading), "the read layout {} is not among {versions:?}", live.reading);
     }
 
-    /// The version that is read by, and how far everybody has come.
+    /// Returns the layout version that serves reads, and the progress trackers of all nodes.
     fn known(&self) -> (u64, BTreeMap<NodeId, LayoutTracker>) {
         (self.controller.live().reading, self.controller.trackers())
     }
 }
 
-/// What a node in this state would say.
+/// Returns the layout gossip that `node` would send, without the layouts themselves.
 fn news_of(node: &Node) -> LayoutUpdate {
     let mut news = super::messages::news(&node.controller.live().versions, 1);
     news.digest.transfer_stamp = 0;
@@ -110,9 +115,9 @@ fn news_of(node: &Node) -> LayoutUpdate {
     news
 }
 
-/// Each kind by itself, and a story: two changes, one after the other.
+/// Returns each kind of message alone, and one sequence with consecutive layout changes.
 fn seeds() -> Vec<(String, Vec<u8>)> {
-    let messages = about_layouts().into_iter().map(Message::Layout);
+    let messages = layout_messages().into_iter().map(Message::Layout);
     let encoded: Vec<Vec<u8>> = messages.map(|message| rmp_serde::to_vec(&message).unwrap()).collect();
     let all = ("all".to_owned(), joined(&encoded[5..]));
     let numbered = encoded.iter().cloned().enumerate().map(|(number, bytes)| (format!("message-{number}"), bytes));

@@ -1,7 +1,9 @@
-//! What comes from outside Dunlin, and what must hold whatever it is. Each kind of input is a module with one function,
-//! called by the fuzzers of `tests/fuzz` and by the tests of this crate alike (docs/testing.md).
+//! Fuzz targets for every kind of external input that Dunlin parses.
+//!
+//! Each module defines one [`Target`], which checks invariants that must hold for arbitrary bytes. Both the libFuzzer
+//! binaries and this crate's tests call these targets (see docs/internals/testing.md).
 
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a broken promise is told by a panic")]
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "targets report violations by panicking")]
 
 mod conversation;
 mod frames;
@@ -31,17 +33,17 @@ pub use recovery::RECOVERY;
 pub use settings::SETTINGS;
 pub use token::TOKEN;
 
-/// One kind of input.
+/// A fuzz target for one kind of input.
 #[derive(Debug)]
 pub struct Target {
-    /// As `cargo fuzz` and the folders of inputs call it.
+    /// The name used by `cargo fuzz` and for the directories in `seeds/` and `regressions/`.
     pub name: &'static str,
-    /// Panics if these bytes make Dunlin break a promise.
+    /// Feeds the bytes to Dunlin and panics if an invariant is violated.
     pub check: fn(&[u8]),
-    /// Inputs to begin from, by name: sound ones, of every kind there is.
+    /// Returns named valid inputs that cover every variant of the format.
     pub seeds: fn() -> Vec<(String, Vec<u8>)>,
 }
 
-/// All of them.
+/// All fuzz targets.
 pub const TARGETS: &[&Target] =
     &[&FRAMES, &GOSSIP, &HTTP, &KEY_PATH, &LAYOUTS, &PEER, &POLICIES, &RECORDS, &RECOVERY, &SETTINGS, &TOKEN];

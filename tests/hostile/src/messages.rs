@@ -1,4 +1,4 @@
-//! One message of every kind that nodes send one another about data, layouts and policies.
+//! Samples of every kind of peer message about data, layouts and policies.
 
 use dunlin::base::{ClusterId, HybridTime, Key, NodeId, WallTime};
 use dunlin::causal::{Actor, Content, Dot, DotSet, Filled, Version};
@@ -15,7 +15,6 @@ use std::sync::Arc;
 
 const CLUSTER: ClusterId = ClusterId(7);
 
-/// A dot of one of a few actors.
 pub(crate) fn dot(actor: u64, counter: u64) -> Dot {
     Dot { actor: Actor(actor), counter }
 }
@@ -50,7 +49,7 @@ fn node(id: u64) -> LayoutNode {
     }
 }
 
-/// The first layouts of a cluster: it begins with the nodes 1 to 3, then 4 joins, then 1 leaves, then it seals.
+/// Returns four consecutive layouts: nodes 1 to 3, node 4 joins, node 1 leaves, and an actor GC round.
 pub(crate) fn layouts() -> Vec<Arc<Layout>> {
     let nodes = |ids: std::ops::RangeInclusive<u64>| ids.map(node).collect();
     let first = Layout::first(CLUSTER, Partitioning::new(4).unwrap(), 2, nodes(1..=3)).unwrap();
@@ -60,7 +59,7 @@ pub(crate) fn layouts() -> Vec<Arc<Layout>> {
     [first, second, third, fourth].map(Arc::new).into()
 }
 
-/// What a node says that knows these versions, and that everybody has come to this one.
+/// Returns the layout gossip of a node that has `versions`, with every node's progress at version `reached`.
 pub(crate) fn news(versions: &[Arc<Layout>], reached: u64) -> LayoutUpdate {
     let (oldest, newest) = (versions.first().unwrap(), versions.last().unwrap());
     let tracker = LayoutTracker { acknowledged: reached, synced: reached, sync_acknowledged: reached, closed: 1 };
@@ -75,8 +74,8 @@ pub(crate) fn news(versions: &[Arc<Layout>], reached: u64) -> LayoutUpdate {
     LayoutUpdate { digest, versions: versions.to_vec(), reading: oldest.version, trackers }
 }
 
-/// One of each kind about layouts.
-pub(crate) fn about_layouts() -> Vec<LayoutMessage> {
+/// Returns one layout message of each kind.
+pub(crate) fn layout_messages() -> Vec<LayoutMessage> {
     let layouts = layouts();
     let (version, ballot) = (2, Ballot { round: 3, proposer: NodeId(2) });
     vec![
@@ -93,7 +92,7 @@ pub(crate) fn about_layouts() -> Vec<LayoutMessage> {
     ]
 }
 
-/// A document with an entry, one that was removed, and one that comes later.
+/// Returns two successive policy documents. The second removes one entry and adds another.
 pub(crate) fn documents() -> [Policies; 2] {
     let mut first = Policies::default();
     first.write(WallTime(5), NodeId(1), "user/a", Some("{}".into())).unwrap();
@@ -104,11 +103,11 @@ pub(crate) fn documents() -> [Policies; 2] {
     [first, second]
 }
 
-/// One of each kind between shards and coordinators.
+/// Returns one peer message of each kind.
 pub(crate) fn messages() -> Vec<Message> {
     let [first, second] = documents();
-    let mut messages = [about_requests(), about_replicas(), about_exchanges()].concat();
-    messages.extend(about_layouts().into_iter().map(Message::Layout));
+    let mut messages = [request_messages(), replica_messages(), anti_entropy_messages()].concat();
+    messages.extend(layout_messages().into_iter().map(Message::Layout));
     messages.extend(
         [
             PolicyMessage::Digest(first.hash()),
@@ -122,7 +121,7 @@ pub(crate) fn messages() -> Vec<Message> {
     messages
 }
 
-fn about_requests() -> Vec<Message> {
+fn request_messages() -> Vec<Message> {
     let content =
         NewContent { value: b"new"[..].into(), content_type: "a/b".into(), metadata: Vec::new(), ttl_ms: Some(9) };
     let write = |content, seen, condition| Operation::Write { content, seen, condition };
@@ -160,7 +159,7 @@ fn about_requests() -> Vec<Message> {
     messages
 }
 
-fn about_replicas() -> Vec<Message> {
+fn replica_messages() -> Vec<Message> {
     let known = Some(KnownState { live_hash: 1, context_hash: 2 });
     let replies = [
         ReadReply::Same,
@@ -192,7 +191,7 @@ fn about_replicas() -> Vec<Message> {
     messages
 }
 
-fn about_exchanges() -> Vec<Message> {
+fn anti_entropy_messages() -> Vec<Message> {
     let (session, partition, source) = (3, PartitionId(1), (Actor(3), 9));
     let entry = ClockEntry { partition, clock_hash: 1, data_hash: Some(2), need: ClockNeed::IfDifferent };
     let report = ClockReport { partition, clock: dots(), complete: true, has_residuals: false, resets: 0 };

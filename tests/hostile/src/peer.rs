@@ -1,4 +1,4 @@
-//! What an authenticated peer says to a node that has data and clients.
+//! Fuzz target for messages from an authenticated peer to a node that has data and client requests.
 
 use super::Target;
 use super::frames::message;
@@ -16,36 +16,37 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Messages of one input that are heard.
+/// Maximum number of messages taken from one input.
 const MAX_MESSAGES: usize = 8;
 
-/// What a node may hold for a handful of messages.
+/// Memory allowed for processing one input.
 const MEMORY_BYTES: usize = 32 << 20;
 
-/// Within that every client is answered, whoever is silent.
+/// Time within which every client request must get a response, even if no peer responds.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 const ME: NodeId = NodeId(1);
 
-/// Whatever peers say, a node goes on, with little memory, and answers every client once.
-pub const PEER: Target = Target { name: "peer", check: judge, seeds };
+/// Checks that no peer message makes the node panic or exceed its memory limit, and that every client request gets
+/// exactly one response.
+pub const PEER: Target = Target { name: "peer", check, seeds };
 
-fn judge(bytes: &[u8]) {
-    let heard: Vec<Message> = pieces(bytes).into_iter().take(MAX_MESSAGES).filter_map(message).collect();
+fn check(bytes: &[u8]) {
+    let received: Vec<Message> = pieces(bytes).into_iter().take(MAX_MESSAGES).filter_map(message).collect();
     within(MEMORY_BYTES, || {
-        let mut station = TestNode::new();
-        station.request(write("before"));
-        for (number, message) in heard.into_iter().enumerate() {
-            station.handle(Input::Message { from: NodeId(2 + number as u64 % 2), message });
-            station.wait(Duration::from_millis(100));
+        let mut node = TestNode::new();
+        node.request(write("before"));
+        for (number, message) in received.into_iter().enumerate() {
+            node.handle(Input::Message { from: NodeId(2 + number as u64 % 2), message });
+            node.wait(Duration::from_millis(100));
         }
-        station.request(write("after"));
-        station.request(Operation::Get);
-        station.wait(RESPONSE_TIMEOUT);
+        node.request(write("after"));
+        node.request(Operation::Get);
+        node.wait(RESPONSE_TIMEOUT);
         assert_eq!(
-            station.responses,
-            (1..=station.requests).map(|request| (request, 1)).collect(),
-            "answers by request"
+            node.responses,
+            (1..=node.requests).map(|request| (request, 1)).collect(),
+            "each request must get exactly one response"
         );
     });
 }
@@ -56,7 +57,7 @@ fn write(value: &str) -> Operation {
     Operation::Write { content: Some(content), seen: None, condition: Condition::Always }
 }
 
-/// A node on a log that is never late. Its peers are up, and say nothing but what the input has them say.
+/// A node whose log operations complete immediately. Its peers are up but send only the messages in the input.
 struct TestNode {
     node: Node,
     now: Now,
@@ -92,11 +93,11 @@ impl TestNode {
         self.handle(Input::Command { request: self.requests, command: Command { key: key("k"), operation, options } });
     }
 
-    /// Time passes, and the node is called when it wants to be.
+    /// Advances the clock and fires the node's timers.
     fn wait(&mut self, duration: Duration) {
         let end = self.now.time + duration;
         while self.node.deadline() <= end {
-            // A deadline of now is one of a moment later: time goes on.
+            // Advance by at least 1 ms, so that a deadline in the past cannot cause an endless loop.
             self.now.time = self.node.deadline().max(self.now.time + Duration::from_millis(1));
             self.handle(Input::Tick);
         }
@@ -112,7 +113,7 @@ impl TestNode {
         }
     }
 
-    /// What follows at once, if anything does.
+    /// Executes an effect and returns the input that completes it, if any.
     fn execute(&mut self, effect: Effect) -> Option<Input> {
         match effect {
             Effect::Append { shard, id, record } => {
@@ -140,7 +141,7 @@ impl TestNode {
     }
 }
 
-/// Each kind by itself, and some in a row.
+/// Returns each kind of message alone, and sequences of several messages.
 fn seeds() -> Vec<(String, Vec<u8>)> {
     let encoded: Vec<Vec<u8>> = messages().iter().map(|message| rmp_serde::to_vec(message).unwrap()).collect();
     let rows = encoded.chunks(MAX_MESSAGES).map(joined).collect::<Vec<_>>();

@@ -1,9 +1,9 @@
-//! Several messages in one input.
+//! Packs several messages into one fuzz input.
 
-/// Stands between them. MessagePack has no use for this byte, so that hardly any message holds two.
+/// Separates messages. MessagePack never uses 0xc1 as a type marker, so the pair rarely occurs in a message.
 const SEPARATOR: [u8; 2] = [0xc1, 0xc1];
 
-/// The messages of an input.
+/// Splits an input into messages.
 pub(crate) fn pieces(mut bytes: &[u8]) -> Vec<&[u8]> {
     let mut pieces = Vec::new();
     while let Some(end) = bytes.windows(SEPARATOR.len()).position(|window| window == SEPARATOR) {
@@ -14,7 +14,7 @@ pub(crate) fn pieces(mut bytes: &[u8]) -> Vec<&[u8]> {
     pieces
 }
 
-/// The input of these messages.
+/// Joins messages into one input.
 pub(crate) fn joined(pieces: &[Vec<u8>]) -> Vec<u8> {
     pieces.join(&SEPARATOR[..])
 }

@@ -1,25 +1,29 @@
-//! The cluster's policies as others have them.
+//! Fuzz target for policy documents received from peers.
 
 use super::Target;
 use super::messages::documents;
 use super::pieces::{joined, pieces};
 use dunlin::policy::Policies;
 
-/// Two documents merge to the same in either order, and merging again changes nothing; the result can be sent on.
-pub const POLICIES: Target = Target { name: "policies", check: judge, seeds };
+/// Checks that merging documents is commutative and idempotent, and that the result round-trips through serialization.
+pub const POLICIES: Target = Target { name: "policies", check, seeds };
 
-fn judge(bytes: &[u8]) {
-    // A node's own document is one that was merged: marks of removed entries that are too old are gone from it.
+fn check(bytes: &[u8]) {
+    // Merge into an empty document first, as a node would. This drops expired tombstones.
     let taken = |bytes: &[u8]| rmp_serde::from_slice(bytes).ok().map(|theirs| merged(&Policies::default(), &theirs));
     let documents: Vec<Policies> = pieces(bytes).into_iter().take(4).filter_map(taken).collect();
     for one in &documents {
-        assert_eq!(merged(one, one), *one, "merged with itself");
+        assert_eq!(merged(one, one), *one, "merging a document with itself changed it");
         for other in &documents {
             let both = merged(one, other);
-            assert_eq!(both, merged(other, one), "in the other order");
-            assert_eq!(both, merged(&both, other), "once more");
+            assert_eq!(both, merged(other, one), "the merge is not commutative");
+            assert_eq!(both, merged(&both, other), "the merge is not idempotent");
             let sent = rmp_serde::to_vec(&both).unwrap();
-            assert_eq!(rmp_serde::from_slice::<Policies>(&sent).ok(), Some(both), "sent on");
+            assert_eq!(
+                rmp_serde::from_slice::<Policies>(&sent).ok(),
+                Some(both),
+                "the merged document does not round-trip"
+            );
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Records that a scan finds in a segment: whatever is in them, their checksums fit.
+//! Fuzz target for log records with arbitrary contents but valid checksums.
 
 use super::Target;
 use super::memory::within;
@@ -11,27 +11,27 @@ const SEGMENT: u32 = 1;
 const GENERATION: u64 = 9;
 const HEADER_BYTES: usize = 64;
 
-/// Bytes of a frame before its payload, and what frames begin at multiples of (docs/storage-format.md).
+/// Size of a frame header. Frames start at multiples of `ALIGNMENT` (see docs/internals/storage.md).
 const FRAME_HEADER_BYTES: usize = 28;
 const ALIGNMENT: usize = 8;
 
-/// Longest frame: a compressed payload may announce as much.
+/// Maximum frame size, which is also the largest size that a compressed payload may declare.
 const MAX_FRAME_BYTES: usize = 256 << 20;
 
-/// What scanning and recovery may take besides one such payload.
+/// Memory allowed for scanning and recovery, in addition to one payload of maximum size.
 const MEMORY_BYTES: usize = 32 << 20;
 
-/// The plain model that recovery is compared with names every dot: of more it would take the memory that is to be measured.
+/// The reference model stores every dot separately, so larger clocks would exceed the memory limit by themselves.
 const MAX_DOTS: u64 = 10_000;
 
-/// Whoever has written the records, looking at them and opening the directory end with an answer; the second opening gives
-/// what the first gave; and a payload that lies about its length costs no more than the longest frame.
-pub const RECORDS: Target = Target { name: "records", check: judge, seeds };
+/// Checks that inspecting and opening the store never panic, that a second open recovers the same state as the first,
+/// and that a false payload length allocates at most one maximum frame.
+pub const RECORDS: Target = Target { name: "records", check, seeds };
 
-fn judge(bytes: &[u8]) {
+fn check(bytes: &[u8]) {
     let disk = directory(bytes);
     within(MAX_FRAME_BYTES + MEMORY_BYTES, || {
-        // Whatever it says: that it says something is what counts.
+        // Any result is acceptable, as long as the call returns.
         let _ = inspect(&Arc::new(disk.snapshot()), InspectDepth::Records);
         let Ok(first) = open(disk.clone(), model::options(7)) else { return };
         if first.recovered.tables.values().any(|table| table.clock.len() > MAX_DOTS) {
@@ -40,13 +40,15 @@ fn judge(bytes: &[u8]) {
         let found = Model::read(&first);
         let Opened { recovered, .. } = first;
         disk.end_process();
-        let second = open(disk.clone(), model::options(8)).map_err(|error| error.to_string()).expect("it was opened");
-        model::assert_same(&recovered, &second.recovered, "opened twice");
+        let second = open(disk.clone(), model::options(8))
+            .map_err(|error| error.to_string())
+            .expect("the second open failed after the first succeeded");
+        model::assert_same(&recovered, &second.recovered, "second open");
         assert_eq!(Model::read(&second), found);
     });
 }
 
-/// A directory of one segment, its frames made sound.
+/// Returns a disk with one segment that contains `frames`, with corrected checksums.
 fn directory(frames: &[u8]) -> Arc<SimDisk> {
     let disk = SimDisk::new(1);
     let file = disk.create(&FileName(format!("segment-{SEGMENT:08x}.log"))).unwrap();
@@ -60,13 +62,13 @@ fn header() -> Vec<u8> {
     bytes.extend(SEGMENT.to_le_bytes());
     bytes.extend(GENERATION.to_le_bytes());
     bytes.extend(1u64.to_le_bytes());
-    // Durable before, predecessor, its end, cut after, flags: the first segment of all.
+    // The remaining header fields are zero, as in the first segment of a new log.
     bytes.resize(HEADER_BYTES - 4, 0);
     bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
     bytes
 }
 
-/// The same bytes with the checksum of each frame that they can be taken for.
+/// Returns the input with a correct checksum in every frame that can be parsed from it.
 fn with_checksums(frames: &[u8]) -> Vec<u8> {
     let mut bytes = frames.to_vec();
     let mut at = 0;
@@ -89,7 +91,7 @@ fn checksum(offset: usize, frame: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c_append(crc32c::crc32c(&place), &frame[..4]), &frame[8..])
 }
 
-/// Segments as a store writes them: every kind of record, plain and compressed.
+/// Returns the segments of a real store, with every kind of record, compressed and uncompressed.
 fn seeds() -> Vec<(String, Vec<u8>)> {
     let disk = Arc::new(SimDisk::new(1));
     let mut log = open(disk.clone(), model::options(model::ACTOR)).map_err(|error| error.to_string()).unwrap().log;

@@ -1,4 +1,4 @@
-//! Data directories that were damaged behind the store's back.
+//! Fuzz target for recovery from a corrupted data directory.
 
 use super::Target;
 use dunlin::base::Random;
@@ -8,29 +8,29 @@ use dunlin_sim::crash::{CorruptRange, EncryptionMode, ShutdownKind, WrittenStore
 use dunlin_sim::disk::SECTOR_BYTES;
 use std::cell::LazyCell;
 
-/// One piece of damage: its kind, the file, where in it in parts of 65,536, how much.
+/// Input bytes per corruption: kind (1), file (1), offset in 65,536ths of the file (2) and length (2).
 const CORRUPTION_BYTES: usize = 6;
 
-/// Kinds of damage.
+/// Number of kinds of corruption.
 const KINDS: u8 = 6;
 
-/// The kind that leaves a sector the disk cannot read.
+/// The kind that makes a sector unreadable.
 const UNREADABLE: u8 = 3;
 
-/// Pieces of damage that are inflicted: with more of them nothing need be left.
+/// Maximum number of corruptions per input. More could destroy the entire store.
 const MAX_CORRUPTIONS: usize = 4;
 
-/// Longest stretch that is zeroed, or overwritten with what lies elsewhere: a block of a disk.
+/// Longest range that is zeroed or overwritten: one disk block.
 const BLOCK_BYTES: usize = 4096;
 
 thread_local! {
-    /// One that crashed and one that was closed, plain and encrypted.
+    /// Sample stores: crashed and cleanly closed, each with and without encryption.
     static WRITTEN: LazyCell<Vec<WrittenStore>> = const { LazyCell::new(written) };
 }
 
-/// What is read is what was written last, for each key whose record was not hit; for the others it is an older state of theirs,
-/// or nothing. So it is in the second opening, too.
-pub const RECOVERY: Target = Target { name: "recovery", check: judge, seeds };
+/// Checks that every key with an intact record has its latest state after recovery, and that any other key has an older
+/// state or none. The same must hold after a second open.
+pub const RECOVERY: Target = Target { name: "recovery", check, seeds };
 
 fn written() -> Vec<WrittenStore> {
     let ways = EncryptionMode::ALL
@@ -42,17 +42,18 @@ fn written() -> Vec<WrittenStore> {
         .collect()
 }
 
-fn judge(bytes: &[u8]) {
-    let Some((which, damage)) = bytes.split_first() else { return };
+fn check(bytes: &[u8]) {
+    let Some((which, corruption)) = bytes.split_first() else { return };
     WRITTEN.with(|written| {
         let written = &written[usize::from(*which) % written.len()];
         let disk = written.disk();
-        let (damage, _) = damage.as_chunks::<CORRUPTION_BYTES>();
+        let (corruption, _) = corruption.as_chunks::<CORRUPTION_BYTES>();
         let hits: Vec<CorruptRange> =
-            damage.iter().take(MAX_CORRUPTIONS).filter_map(|damage| corrupt(&disk, *damage)).collect();
-        let is_unreadable = damage.iter().take(MAX_CORRUPTIONS).any(|damage| damage[0] % KINDS == UNREADABLE);
+            corruption.iter().take(MAX_CORRUPTIONS).filter_map(|corruption| corrupt(&disk, *corruption)).collect();
+        let is_unreadable =
+            corruption.iter().take(MAX_CORRUPTIONS).any(|corruption| corruption[0] % KINDS == UNREADABLE);
         match written.check(disk, &hits) {
-            // A node does not guess what it cannot read: its operator has a disk to replace, or keys to put back.
+            // Refusing to open is correct here: the operator must replace the disk or restore the key file.
             Err(what) if is_unreadable && what.contains("input/output error") => {}
             Err(what) if hits.iter().any(|hit| hit.file == "keys") && what.contains("the file `keys`") => {}
             Err(what) => panic!("after {hits:?}: {what}"),
@@ -61,7 +62,7 @@ fn judge(bytes: &[u8]) {
     });
 }
 
-/// Damages a file; what of it is hit, if there is anything.
+/// Corrupts one file and returns the affected range, or `None` if nothing was changed.
 fn corrupt(disk: &SimDisk, [kind, file, low, high, much, more]: [u8; CORRUPTION_BYTES]) -> Option<CorruptRange> {
     let names = disk.file_names();
     let name = names.get(usize::from(file) % names.len().max(1))?.clone();
@@ -73,7 +74,7 @@ fn corrupt(disk: &SimDisk, [kind, file, low, high, much, more]: [u8; CORRUPTION_
         0 => disk.flip_bit(&name, at, much % 8).then_some(at..at + 1),
         1 => disk.overwrite(&name, at, &vec![0; end - at]).then_some(at..end),
         2 => {
-            // A misdirected block.
+            // A misdirected write: a block from another file.
             let other = disk.contents(&names[usize::from(much) % names.len()])?;
             let block = other.get(..BLOCK_BYTES.min(other.len()).min(bytes.len() - at))?;
             disk.overwrite(&name, at, block).then_some(at..at + block.len())
@@ -97,7 +98,7 @@ fn corrupt(disk: &SimDisk, [kind, file, low, high, much, more]: [u8; CORRUPTION_
     hit.filter(|hit| !hit.is_empty()).map(|bytes| CorruptRange { file: name, bytes })
 }
 
-/// Each kind of damage to each store, and none.
+/// Returns one input for each kind of corruption, one without corruption and one with two.
 fn seeds() -> Vec<(String, Vec<u8>)> {
     let kinds = ["flip", "zeros", "misdirected", "unreadable", "cut", "lost"];
     let one = |(kind, name): (usize, &&str)| (name.to_string(), vec![kind as u8, kind as u8, 3, 0, 100, 5, 0]);

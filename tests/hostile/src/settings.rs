@@ -1,26 +1,27 @@
-//! The configuration of a node.
+//! Fuzz target for a node's configuration file and flags.
 
 use super::Target;
 use dunlin::runtime::settings::{SETTING_SPECS, SettingsError, Sources, example_file, file_with};
 use std::path::PathBuf;
 
-/// A file is taken or refused with places in it. A value that is taken from a flag is the same when it is written into a file.
-pub const SETTINGS: Target = Target { name: "settings", check: judge, seeds };
+/// Checks that a file is either accepted or rejected with valid line numbers, and that a value accepted as a flag gives
+/// the same settings when written to a file.
+pub const SETTINGS: Target = Target { name: "settings", check, seeds };
 
-fn judge(bytes: &[u8]) {
+fn check(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     match from_file(text).load() {
         Ok(settings) => assert!(settings.membership_address().is_some()),
         Err(SettingsError::Refused(problems)) => {
             assert!(!problems.is_empty());
-            problems.iter().for_each(|problem| judge_place(text, &problem.to_string()));
+            problems.iter().for_each(|problem| check_line_number(text, &problem.to_string()));
         }
-        Err(error) => panic!("no file was read: {error}"),
+        Err(error) => panic!("unexpected kind of error: {error}"),
     }
-    // The first character says of which setting the rest is a value.
+    // The first character selects a setting, and the rest is its value.
     let mut rest = text.chars();
     if let Some(first) = rest.next() {
-        judge_value(first as usize % SETTING_SPECS.len(), rest.as_str());
+        check_value(first as usize % SETTING_SPECS.len(), rest.as_str());
     }
 }
 
@@ -28,14 +29,14 @@ fn from_file(text: &str) -> Sources {
     Sources { file: PathBuf::from("node.toml"), text: text.into(), ..Sources::default() }
 }
 
-/// A problem of the file names a line that it has.
-fn judge_place(text: &str, problem: &str) {
+/// Checks that the line number in an error message exists in the file.
+fn check_line_number(text: &str, problem: &str) {
     let Some(place) = problem.strip_prefix("node.toml:") else { return };
     let line: usize = place.split(':').next().unwrap().parse().unwrap();
     assert!((1..=text.matches('\n').count() + 1).contains(&line), "{problem}");
 }
 
-fn judge_value(knob: usize, value: &str) {
+fn check_value(knob: usize, value: &str) {
     let knob = &SETTING_SPECS[knob];
     let flags = vec![(knob.flag(), value.to_owned())];
     let Ok(by_flag) = (Sources { flags, ..from_file("") }).read() else { return };

@@ -1,4 +1,4 @@
-//! Context tokens: what clients hand back.
+//! Fuzz target for the context tokens that clients send.
 
 use super::Target;
 use super::messages::key;
@@ -6,22 +6,23 @@ use dunlin::base::Key;
 use dunlin::base::limits::MAX_SIBLINGS;
 use dunlin::causal::{Actor, Dot, DotSet, MAX_TOKEN_BYTES, Token, TokenSecret};
 
-/// A token that is accepted was made by us, for this key; one that we make is accepted, and claims nothing that was not seen.
-pub const TOKEN: Target = Target { name: "token", check: judge, seeds };
+/// Checks that only tokens signed with the cluster's secret for the same key are accepted, and that a generated token
+/// is accepted and covers no dots beyond its context.
+pub const TOKEN: Target = Target { name: "token", check, seeds };
 
-fn judge(bytes: &[u8]) {
+fn check(bytes: &[u8]) {
     let secrets = [1, 2].map(|byte| TokenSecret::new([byte; 32]));
     if let Ok(text) = std::str::from_utf8(bytes)
         && let Ok(token) = Token::verify(&secrets, &key("k"), text)
     {
         let made = secrets.iter().any(|secret| token.sign(secret, &key("k"), &DotSet::EMPTY) == text);
-        assert!(made, "accepted, and not as we write it: {text}");
+        assert!(made, "accepted a token that is not in canonical form: {text}");
     }
-    judge_made(bytes, &secrets);
+    check_generated(bytes, &secrets);
 }
 
-/// The bytes as what a client has seen: three bytes a dot, two of them its actor.
-fn judge_made(bytes: &[u8], secrets: &[TokenSecret]) {
+/// Builds a token from the input and checks it. Each dot takes three bytes, two of them for the actor.
+fn check_generated(bytes: &[u8], secrets: &[TokenSecret]) {
     let dot = |three: &[u8; 3]| Dot {
         actor: Actor::from_random((three[0] % 4).into(), u64::from(three[0]) << 40 | u64::from(three[1])),
         counter: u64::from(three[2]) << (three[1] % 57),
@@ -32,8 +33,8 @@ fn judge_made(bytes: &[u8], secrets: &[TokenSecret]) {
     let token = Token { context: seen.clone(), live_hash: 5 };
     let text = token.sign(&secrets[0], &key("k"), &shown);
     assert!(text.len() <= MAX_TOKEN_BYTES, "{} bytes", text.len());
-    let opened = Token::verify(secrets, &key("k"), &text).expect("we made it");
-    assert!(opened.context.is_subset(&seen), "{:?} claims more than {seen:?}", opened.context);
+    let opened = Token::verify(secrets, &key("k"), &text).expect("a freshly signed token must be accepted");
+    assert!(opened.context.is_subset(&seen), "{:?} is not a subset of {seen:?}", opened.context);
     assert_eq!(opened.live_hash, token.live_hash);
     refused(secrets, &key("l"), &text);
     let at = bytes.iter().map(|byte| usize::from(*byte)).sum::<usize>() % text.len();
@@ -43,7 +44,7 @@ fn judge_made(bytes: &[u8], secrets: &[TokenSecret]) {
 }
 
 fn refused(secrets: &[TokenSecret], key: &Key, text: &str) {
-    assert!(Token::verify(secrets, key, text).is_err(), "{text} is accepted for {key}");
+    assert!(Token::verify(secrets, key, text).is_err(), "{text} was wrongly accepted for {key}");
 }
 
 fn seeds() -> Vec<(String, Vec<u8>)> {
@@ -51,11 +52,11 @@ fn seeds() -> Vec<(String, Vec<u8>)> {
         context: [(1, 1), (1, 2), (2, 7)].map(|(a, c)| super::messages::dot(a, c)).into_iter().collect(),
         live_hash: 5,
     };
-    let sealed = |byte| token.sign(&TokenSecret::new([byte; 32]), &key("k"), &DotSet::EMPTY).into_bytes();
+    let signed = |byte| token.sign(&TokenSecret::new([byte; 32]), &key("k"), &DotSet::EMPTY).into_bytes();
     vec![
-        ("ours".into(), sealed(1)),
-        ("ours-before".into(), sealed(2)),
-        ("foreign".into(), sealed(3)),
+        ("ours".into(), signed(1)),
+        ("ours-before".into(), signed(2)),
+        ("foreign".into(), signed(3)),
         ("few-dots".into(), vec![1, 1, 1, 1, 1, 2, 2, 9, 7]),
         ("many-actors".into(), (0..=255).flat_map(|actor| [actor, 3, 9]).collect()),
     ]

@@ -1,5 +1,6 @@
-//! Every input that is kept, and random changes of each, on stable Rust and without a fuzzer.
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test may fail by panicking")]
+//! Runs every fuzz target on its stored inputs and on random mutations of its seeds. Needs neither nightly Rust nor a
+//! fuzzer.
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests may panic")]
 
 use hostile::{TARGETS, Target};
 use proptest::prelude::*;
@@ -9,10 +10,10 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// What writes the seeds.
-const BLESS: &str = "DUNLIN_BLESS=1 cargo test --workspace --test inputs the_seeds";
+/// The command that regenerates the seed files.
+const BLESS: &str = "DUNLIN_BLESS=1 cargo test -p hostile --test inputs seed_files";
 
-/// Seeds are in `seeds/`, what once broke a promise in `regressions/`: a folder for each target.
+/// Returns a target's directory under `seeds/` or `regressions/`. The latter holds inputs that once exposed a bug.
 fn folder(kind: &str, target: &Target) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(kind).join(target.name)
 }
@@ -22,7 +23,7 @@ fn files(folder: &Path) -> BTreeMap<String, Vec<u8>> {
     entries.map(|path| (path.file_name().unwrap().to_str().unwrap().to_owned(), fs::read(&path).unwrap())).collect()
 }
 
-/// One change of an input.
+/// A mutation of an input.
 #[derive(Debug, Clone)]
 enum Change {
     Byte(Index, u8),
@@ -66,7 +67,7 @@ fn change() -> impl Strategy<Value = Change> {
     ]
 }
 
-/// Judges all that is kept, and then changes of it.
+/// Runs a target on all its stored inputs, then on `cases` mutated seeds.
 fn holds(target: &Target, cases: u32) {
     let name = target.name;
     let (seeds, regressions) = (files(&folder("seeds", target)), files(&folder("regressions", target)));
@@ -90,63 +91,63 @@ fn holds(target: &Target, cases: u32) {
 }
 
 #[test]
-fn frames_hold() {
+fn frames_target_passes() {
     holds(&hostile::FRAMES, 1000);
 }
 
 #[test]
-fn gossip_holds() {
+fn gossip_target_passes() {
     holds(&hostile::GOSSIP, 300);
 }
 
 #[test]
-fn http_holds() {
+fn http_target_passes() {
     holds(&hostile::HTTP, 500);
 }
 
 #[test]
-fn key_paths_hold() {
+fn key_path_target_passes() {
     holds(&hostile::KEY_PATH, 500);
 }
 
 #[test]
-fn layouts_hold() {
+fn layouts_target_passes() {
     holds(&hostile::LAYOUTS, 500);
 }
 
 #[test]
-fn peers_hold() {
+fn peer_target_passes() {
     holds(&hostile::PEER, 500);
 }
 
 #[test]
-fn policies_hold() {
+fn policies_target_passes() {
     holds(&hostile::POLICIES, 1000);
 }
 
 #[test]
-fn records_hold() {
+fn records_target_passes() {
     holds(&hostile::RECORDS, 200);
 }
 
 #[test]
-fn recovery_holds() {
+fn recovery_target_passes() {
     holds(&hostile::RECOVERY, 200);
 }
 
 #[test]
-fn settings_hold() {
+fn settings_target_passes() {
     holds(&hostile::SETTINGS, 500);
 }
 
 #[test]
-fn tokens_hold() {
+fn token_target_passes() {
     holds(&hostile::TOKEN, 1000);
 }
 
-/// [`BLESS`] writes them anew, after a format has changed.
+/// After a format change, regenerate the files with [`BLESS`].
 #[test]
-fn the_seeds_are_as_this_program_makes_them() {
+fn seed_files_are_up_to_date() {
     for target in TARGETS {
         let (folder, made) = (folder("seeds", target), (target.seeds)());
         if std::env::var_os("DUNLIN_BLESS").is_some() {
@@ -158,6 +159,10 @@ fn the_seeds_are_as_this_program_makes_them() {
         }
         let kept = files(&folder);
         let differs = made.iter().find(|(name, bytes)| kept.get(name) != Some(bytes)).map(|(name, _)| name);
-        assert!(differs.is_none() && kept.len() == made.len(), "{}: {differs:?}; anew: {BLESS}", target.name);
+        assert!(
+            differs.is_none() && kept.len() == made.len(),
+            "{}: stale seed {differs:?}; regenerate with: {BLESS}",
+            target.name
+        );
     }
 }

@@ -1,9 +1,9 @@
-//! How long one operation takes: `cargo bench -p micro --bench time`. docs/benchmarks.md says what the figures are good for.
+//! Measures the time per operation of each case. Run it with `just micro`.
 
 use divan::Bencher;
 use micro::{Case, causal, codec, node, placement, store, transport};
 
-/// Operations before the first that counts.
+/// Number of operations run before measuring.
 const WARM_UP: u32 = 100;
 
 fn main() {
@@ -42,7 +42,7 @@ fn of_node(bencher: Bencher<'_, '_>, case: &Case) {
 
 fn measure(bencher: Bencher<'_, '_>, case: &Case) {
     let mut operation = case.prepare();
-    // Divan takes as many operations for a sample as the first ones, slow as they are, make it think it needs.
+    // Divan sizes its samples from the first iterations, so warm up first.
     (0..case.rounds.min(WARM_UP)).for_each(|_| operation());
     bencher.bench_local(operation);
 }

@@ -1,11 +1,11 @@
-//! Clocks, objects, tokens.
+//! Benchmarks of clocks, objects and context tokens.
 
 use super::samples::{clock, clock_with_gaps, dot, filled, key, object};
 use super::{Case, Operation, operation};
 use dunlin::causal::{DotSet, Token, TokenSecret, entry_hash};
 use std::hint::black_box;
 
-/// The cases.
+/// The cases of this group.
 pub const CASES: &[Case] = &[
     case("clock: contains", contains),
     case("clock: insert the next dot", insert),
@@ -19,8 +19,8 @@ pub const CASES: &[Case] = &[
     case("object: clone, merge with the same", || merge(1)),
     case("object: clone, merge with a sibling", || merge(2)),
     case("object: hash of an entry", hash_of_entry),
-    case("token: seal", seal),
-    case("token: open", open),
+    case("token: sign", seal),
+    case("token: verify", open),
 ];
 
 const fn case(name: &'static str, prepare: fn() -> Operation) -> Case {
@@ -66,7 +66,7 @@ fn strip() -> Operation {
     operation(move || black_box(&state).clone().strip(black_box(&clock)))
 }
 
-/// With what another replica holds: the same if its version's counter is 1.
+/// Merges an object with another replica's copy. A `counter` of 1 gives the same version, and 2 gives a sibling.
 fn merge(counter: u64) -> Operation {
     let (ours, theirs) = (filled(dot(0, 1001)), filled(dot(0, 1000 + counter)));
     operation(move || black_box(&ours).clone().merge(black_box(&theirs)))
@@ -91,5 +91,7 @@ fn open() -> Operation {
     let ((token, secret), key) = (token(), key(1));
     let text = token.sign(&secret, &key, &DotSet::EMPTY);
     let secrets = [secret];
-    operation(move || Token::verify(&secrets, black_box(&key), black_box(&text)).expect("it was sealed for this key"))
+    operation(move || {
+        Token::verify(&secrets, black_box(&key), black_box(&text)).expect("the token was signed for this key")
+    })
 }

@@ -1,4 +1,4 @@
-//! Nodes in one thread: what they ask for happens at once.
+//! A single-threaded cluster that executes all effects immediately, without disk or network.
 
 use super::placement::layout;
 use dunlin::base::{NodeId, Now, Time, WallTime};
@@ -11,27 +11,26 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Records that a node's log holds before the oldest makes room: far more than there are keys, each of which is written
-/// again long before.
+/// Capacity of a node's in-memory ring log. Every key is rewritten long before its record is overwritten.
 const LOG_RECORDS: u64 = 1 << 14;
 
-/// Between two commands: 50,000 a second.
+/// Simulated time between commands: 50,000 commands per second.
 const COMMAND_INTERVAL: Duration = Duration::from_micros(20);
 
-/// Exchanges are not what is measured, and would hit some commands and not others.
+/// Effectively disables anti-entropy, which would add its cost to some commands and not to others.
 const ANTI_ENTROPY_INTERVAL: Duration = Duration::from_secs(1 << 30);
 
-/// Nodes that are up, complete, and idle between two commands.
+/// A cluster of healthy nodes with complete replicas, idle between commands.
 pub(crate) struct Cluster {
     nodes: BTreeMap<NodeId, BenchNode>,
-    /// What has happened and no node has been told yet.
+    /// Inputs that have not been delivered to their nodes yet.
     pending: VecDeque<(NodeId, Input)>,
     effects: Vec<Effect>,
     now: Now,
     commands: u64,
 }
 
-/// A node and its log.
+/// A node and its in-memory log.
 struct BenchNode {
     node: Node,
     records: Vec<Option<Arc<Record>>>,
@@ -39,10 +38,10 @@ struct BenchNode {
 }
 
 impl Cluster {
-    /// 1024 partitions, N = 3 or fewer.
+    /// Creates a cluster with 1,024 partitions and up to three replicas of each.
     pub(crate) fn of(nodes: u64) -> Self {
         let layout = Arc::new(layout(nodes));
-        let station = |id: NodeId| {
+        let create = |id: NodeId| {
             let peers = layout.nodes.iter().map(|node| node.id).filter(|peer| *peer != id);
             let peers = peers.map(|peer| (peer, PeerState::Up { boot_id: peer.0 })).collect();
             (
@@ -56,34 +55,34 @@ impl Cluster {
                 })),
             )
         };
-        let stations = layout.nodes.iter().map(|node| station(node.id)).collect();
+        let nodes = layout.nodes.iter().map(|node| create(node.id)).collect();
         let now = Now { time: Time(1), wall: WallTime(1 << 40) };
-        Self { nodes: stations, pending: VecDeque::new(), effects: Vec::new(), now, commands: 0 }
+        Self { nodes, pending: VecDeque::new(), effects: Vec::new(), now, commands: 0 }
     }
 
-    /// Asks the first node, and lets everything happen that wants to.
+    /// Sends a command to the first node, runs the cluster until it is idle and returns the outcome.
     pub(crate) fn execute(&mut self, command: Command) -> Option<Outcome> {
         self.pass_time();
         self.commands += 1;
-        let mut answer = None;
+        let mut result = None;
         self.pending.push_back((NodeId(1), Input::Command { request: self.commands, command }));
         while let Some((at, input)) = self.pending.pop_front() {
-            self.handle(at, input, &mut answer);
+            self.handle(at, input, &mut result);
         }
-        answer
+        result
     }
 
     fn pass_time(&mut self) {
         let Now { time, wall } = &mut self.now;
         *time = *time + COMMAND_INTERVAL;
         wall.0 = (1 << 40) + time.0 / 1000;
-        let due = self.nodes.iter().filter(|(_, station)| station.node.deadline() <= *time);
+        let due = self.nodes.iter().filter(|(_, node)| node.node.deadline() <= *time);
         self.pending.extend(due.map(|(id, _)| (*id, Input::Tick)));
     }
 
-    fn handle(&mut self, at: NodeId, input: Input, answer: &mut Option<Outcome>) {
-        let Some(station) = self.nodes.get_mut(&at) else { return };
-        station.node.handle(self.now, input, &mut self.effects);
+    fn handle(&mut self, at: NodeId, input: Input, result: &mut Option<Outcome>) {
+        let Some(node) = self.nodes.get_mut(&at) else { return };
+        node.node.handle(self.now, input, &mut self.effects);
         for effect in self.effects.drain(..) {
             match effect {
                 Effect::Send { to, message } => {
@@ -91,14 +90,14 @@ impl Cluster {
                     self.pending.extend(to.into_iter().map(|to| (to, input())));
                 }
                 Effect::Append { shard, id, record } => {
-                    let answer = station.append(record);
-                    self.pending.push_back((at, Input::Store { shard, id, response: answer }));
+                    let response = node.append(record);
+                    self.pending.push_back((at, Input::Store { shard, id, response }));
                 }
                 Effect::Read { shard, id, place, .. } => {
-                    let answer = station.read(place);
-                    self.pending.push_back((at, Input::Store { shard, id, response: answer }));
+                    let response = node.read(place);
+                    self.pending.push_back((at, Input::Store { shard, id, response }));
                 }
-                Effect::Respond { outcome, .. } => *answer = Some(outcome),
+                Effect::Respond { outcome, .. } => *result = Some(outcome),
                 Effect::List { .. }
                 | Effect::Resume { .. }
                 | Effect::RotateActor { .. }

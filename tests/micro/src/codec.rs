@@ -1,24 +1,25 @@
-//! The messages of a PUT and a GET as bytes, as the transport encodes them, without its frame.
+//! Benchmarks of encoding and decoding the peer messages of a PUT and a GET, without framing.
 
 use super::samples::{actor, dot, filled, key, new_content};
 use super::{Case, Operation, operation};
 use dunlin::causal::DotSet;
 use dunlin::replication::{
-    Command, Condition, Eligibility, KnownState, Message, Operation as Asked, Options, ReadReply, StoreReply, Want,
+    Command, Condition, Eligibility, KnownState, Message, Operation as KeyOperation, Options, ReadReply, StoreReply,
+    Want,
 };
 use serde::{Deserialize, Serialize};
 use std::hint::black_box;
 
-/// The cases.
+/// The cases of this group.
 pub const CASES: &[Case] = &[
     case("forward a put: encode", || encode(forward())),
     case("forward a put: decode", || decode(&forward())),
     case("read: encode", || encode(read())),
     case("read: decode", || decode(&read())),
-    case("read answer, same: encode", || encode(answer(ReadReply::Same))),
-    case("read answer, same: decode", || decode(&answer(ReadReply::Same))),
-    case("read answer, state: encode", || encode(answer(state()))),
-    case("read answer, state: decode", || decode(&answer(state()))),
+    case("read response, same: encode", || encode(response(ReadReply::Same))),
+    case("read response, same: decode", || decode(&response(ReadReply::Same))),
+    case("read response, state: encode", || encode(response(state()))),
+    case("read response, state: decode", || decode(&response(state()))),
     case("replicate: encode", || encode(replicate())),
     case("replicate: decode", || decode(&replicate())),
     case("replicated: encode", || encode(replicated())),
@@ -29,27 +30,27 @@ const fn case(name: &'static str, prepare: fn() -> Operation) -> Case {
     Case { group: "codec", name, rounds: 1000, prepare }
 }
 
-/// Into a buffer that is kept, as the transport does.
+/// Encodes into a reused buffer, as the transport does.
 fn encode(message: Message) -> Operation {
     let mut buffer = Vec::new();
     operation(move || {
         buffer.clear();
         let mut serializer = rmp_serde::Serializer::new(&mut buffer);
-        black_box(&message).serialize(&mut serializer).expect("a message can be encoded");
+        black_box(&message).serialize(&mut serializer).expect("encoding cannot fail");
         buffer.len()
     })
 }
 
 fn decode(message: &Message) -> Operation {
-    let bytes = rmp_serde::to_vec(message).expect("a message can be encoded");
+    let bytes = rmp_serde::to_vec(message).expect("encoding cannot fail");
     operation(move || {
         let mut deserializer = rmp_serde::Deserializer::from_read_ref(black_box(&bytes));
-        Message::deserialize(&mut deserializer).expect("it was encoded so")
+        Message::deserialize(&mut deserializer).expect("the bytes are an encoded message")
     })
 }
 
 fn forward() -> Message {
-    let operation = Asked::Write { content: Some(new_content()), seen: None, condition: Condition::Always };
+    let operation = KeyOperation::Write { content: Some(new_content()), seen: None, condition: Condition::Always };
     let command = Command { key: key(1), operation, options: Options::default() };
     Message::Forward { request: 1 << 20, command, eligibility: Eligibility::Complete }
 }
@@ -59,7 +60,7 @@ fn read() -> Message {
     Message::Read { request: 1 << 20, key: key(1), known: Some(known), want: Want::Values, layout: 1 }
 }
 
-fn answer(reply: ReadReply) -> Message {
+fn response(reply: ReadReply) -> Message {
     Message::ReadResponse { request: 1 << 20, reply }
 }
 
@@ -67,7 +68,7 @@ fn state() -> ReadReply {
     ReadReply::State(filled(dot(0, 1000)))
 }
 
-/// The whole state of a key.
+/// Returns a message that replicates the full state of a key.
 pub(crate) fn replicate() -> Message {
     let dot = dot(0, 1000);
     let (state, dots) = (filled(dot), DotSet::from(dot));

@@ -1,5 +1,7 @@
-//! One operation of each hot part of Dunlin, to be repeated: `benches/time.rs` says how long it takes,
-//! `benches/instructions/` how many instructions (docs/benchmarks.md).
+//! Microbenchmarks of Dunlin's hot paths.
+//!
+//! Each [`Case`] is one repeatable operation. `benches/time.rs` measures its time and `benches/instructions/` counts
+//! its instructions (see docs/guide/benchmarking.md).
 
 pub mod causal;
 mod cluster;
@@ -13,30 +15,29 @@ pub mod transport;
 use std::fmt;
 use std::hint::black_box;
 
-/// An operation, its surroundings within. It leaves them as it found them, or the same to its own next call, so
-/// that the thousandth costs what the first did.
+/// An operation together with its state. Every call must cost about the same as the first.
 pub type Operation = Box<dyn FnMut()>;
 
-/// What is measured.
+/// A benchmark case.
 #[derive(Debug)]
 pub struct Case {
-    /// Whose cost it is: a module of this crate.
+    /// The module of this crate that defines the case.
     pub group: &'static str,
-    /// What one operation does.
+    /// A description of one operation.
     pub name: &'static str,
-    /// Operations that one count of instructions is the mean of: enough that what happens now and then, the growth
-    /// of a table, has its share.
+    /// Number of operations over which instruction counts are averaged. It is large enough to include amortized costs
+    /// such as table growth.
     pub rounds: u32,
     prepare: fn() -> Operation,
 }
 
 impl Case {
-    /// Makes the surroundings; nothing of that belongs to the operation.
+    /// Runs the setup, which is not measured, and returns the operation.
     pub fn prepare(&self) -> Operation {
         (self.prepare)()
     }
 
-    /// Its name among those of all groups.
+    /// Returns `<group>, <name>`, which is unique among all cases.
     pub fn label(&self) -> String {
         format!("{}, {}", self.group, self.name)
     }
@@ -48,12 +49,12 @@ impl fmt::Display for Case {
     }
 }
 
-/// All cases.
+/// Returns the cases of all groups.
 pub fn cases() -> impl Iterator<Item = &'static Case> {
     [causal::CASES, store::CASES, codec::CASES, placement::CASES, transport::CASES, node::CASES].into_iter().flatten()
 }
 
-/// An operation of a closure. What it returns counts as used, and dropping it is part of the operation.
+/// Wraps a closure as an operation. Its result is hidden from the optimizer, and dropping it is measured too.
 fn operation<T>(mut once: impl FnMut() -> T + 'static) -> Operation {
     Box::new(move || drop(black_box(once())))
 }
@@ -64,7 +65,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn every_case_can_be_repeated() {
+    fn every_case_runs_repeatedly() {
         for case in cases() {
             let mut operation = case.prepare();
             (0..3).for_each(|_| operation());
@@ -72,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn every_case_has_a_name_of_its_own() {
+    fn case_labels_are_unique() {
         let names: BTreeSet<_> = cases().map(Case::label).collect();
         assert_eq!(names.len(), cases().count());
     }

@@ -1,4 +1,4 @@
-//! Who owns a key, and the planning of a table.
+//! Benchmarks of key placement and layout planning.
 
 use super::samples::{key, partition_of};
 use super::{Case, Operation, operation};
@@ -6,7 +6,7 @@ use dunlin::base::{ClusterId, NodeId};
 use dunlin::ring::{Layout, LayoutNode, Partitioning, preference};
 use std::hint::black_box;
 
-/// The cases.
+/// The cases of this group.
 pub const CASES: &[Case] = &[
     case("partition of a key", 1000, partition),
     case("primaries of a partition", 1000, primaries),
@@ -21,10 +21,10 @@ const fn case(name: &'static str, rounds: u32, prepare: fn() -> Operation) -> Ca
     Case { group: "placement", name, rounds, prepare }
 }
 
-/// A layout of 1024 partitions, N = 3, over as many zones.
+/// Returns a layout with 1,024 partitions, three replicas and three zones.
 pub(crate) fn layout(nodes: u64) -> Layout {
     Layout::first(ClusterId(1), Partitioning::default(), 3, (1..=nodes).map(layout_node).collect())
-        .expect("the nodes differ")
+        .expect("the nodes are distinct")
 }
 
 fn layout_node(number: u64) -> LayoutNode {
@@ -48,12 +48,16 @@ fn primaries() -> Operation {
     operation(move || black_box(&layout).primaries(black_box(partition)).len())
 }
 
-/// Of the partition whose second primary may be down: with three nodes beside it everyone is a primary or a fallback.
+/// Computes the preference list in a five-node cluster for a partition whose second primary is node 3, which may be
+/// down.
 fn prefer(down: Option<NodeId>) -> Operation {
     let layout = layout(5);
     let second = |partition| layout.primaries(partition).get(1) == Some(&NodeId(3));
-    let partition =
-        layout.partitioning.all().find(|partition| second(*partition)).expect("each node is second somewhere");
+    let partition = layout
+        .partitioning
+        .all()
+        .find(|partition| second(*partition))
+        .expect("every node is the second primary of some partition");
     operation(move || preference(black_box(&layout), black_box(partition), |node| Some(node) != down))
 }
 

@@ -1,5 +1,5 @@
-//! The log, the index and the table of a partition. Over real files in a temporary directory, never synced: the
-//! device has no part in it.
+//! Benchmarks of the log, the index and the partition table. They use real files but never fsync, so the speed of the
+//! disk does not matter.
 
 use super::samples::{actor, key, object, record};
 use super::{Case, Operation, operation};
@@ -15,30 +15,30 @@ use std::hint::black_box;
 use std::sync::Arc;
 use tempfile::TempDir;
 
-/// The cases.
+/// The cases of this group.
 pub const CASES: &[Case] = &[
     case("append 1 record", 200, || append(1)),
     case("append 64 records", 50, || append(64)),
     case("read a cached record", 1000, read),
     case("index of 10,000: candidates of a key", 1000, candidates),
     case("index of 10,000: candidates of an absent key", 1000, candidates_of_absent),
-    case("index of 10,000: replace a place", 1000, replace),
+    case("index of 10,000: replace a location", 1000, replace),
     case("table: publish an overwrite", 2000, publish),
 ];
 
-/// Keys of an index.
+/// Number of keys in the index.
 const KEYS: u64 = 10_000;
 
-/// Keys of a partition under load, each written again in turn.
+/// Number of keys that the partition table benchmark overwrites in turn.
 const BUSY_KEYS: u64 = 64;
 
 const fn case(name: &'static str, rounds: u32, prepare: fn() -> Operation) -> Case {
     Case { group: "store", name, rounds, prepare }
 }
 
-/// A store, as `dunlin serve` opens it but for its durability.
+/// Opens a store with the settings of `dunlin serve`, but without fsync.
 fn store() -> (TempDir, Opened<RealDisk>) {
-    let directory = tempfile::tempdir().expect("a temporary directory can be made");
+    let directory = tempfile::tempdir().expect("cannot create a temporary directory");
     let options = OpenOptions {
         fresh_actor: actor(0),
         segment_bytes: DEFAULT_SEGMENT_BYTES,
@@ -47,34 +47,34 @@ fn store() -> (TempDir, Opened<RealDisk>) {
         initial_state: InitialState::Complete,
         codec: CodecOptions::default(),
     };
-    let disk = RealDisk::open(directory.path()).expect("the directory opens");
-    (directory, open(Arc::new(disk), options).expect("the store opens"))
+    let disk = RealDisk::open(directory.path()).expect("cannot open the directory");
+    (directory, open(Arc::new(disk), options).expect("cannot open the store"))
 }
 
 fn append(records: u64) -> Operation {
     let (directory, mut store) = store();
     let batch: Vec<Record> = (0..records).map(|number| record(number, 1 + number)).collect();
-    store.log.append(&batch).expect("the log takes a batch");
+    store.log.append(&batch).expect("cannot append to the log");
     operation(move || {
-        // The directory goes with the operation.
+        // Capture the directory so that it lives as long as the operation.
         black_box(&directory);
-        store.log.append(black_box(&batch)).expect("the log takes a batch")
+        store.log.append(black_box(&batch)).expect("cannot append to the log")
     })
 }
 
 fn read() -> Operation {
     let (directory, mut store) = store();
     let batch: Vec<Record> = (0..64).map(|number| record(number, 1 + number)).collect();
-    let places = store.log.append(&batch).expect("the log takes a batch");
-    let (place, _) = places.last().copied().expect("as many places as records");
+    let places = store.log.append(&batch).expect("cannot append to the log");
+    let (place, _) = places.last().copied().expect("the log returns one location per record");
     operation(move || {
         black_box((&directory, &store.log));
-        let cached = store.reader.read_cached(black_box(place)).expect("a record is readable");
-        cached.expect("it was written just now, so it is in the page cache")
+        let cached = store.reader.read_cached(black_box(place)).expect("cannot read the record");
+        cached.expect("a record that was just written is in the page cache")
     })
 }
 
-/// The place with this number. There are far more of them than keys.
+/// Returns a record location for `number`. There are 16 times as many distinct locations as keys.
 fn place(number: u64) -> RecordLocation {
     RecordLocation { segment: 1, offset: (number % (16 * KEYS)) as u32 * 256, length: 256 }
 }
@@ -93,7 +93,7 @@ fn candidates_of_absent() -> Operation {
     look_up((KEYS..2 * KEYS).map(|number| key(number).hash64()).collect())
 }
 
-/// Of one hash after the other, for runs of slots differ in length.
+/// Cycles through all hashes, because probe sequences differ in length.
 fn look_up(hashes: Vec<u64>) -> Operation {
     let index = index();
     let mut hashes = hashes.into_iter().cycle();
@@ -112,7 +112,7 @@ fn replace() -> Operation {
     })
 }
 
-/// One partition's keys in turn. The record is made ahead but for its dot, which takes next to nothing.
+/// Publishes overwrites of one partition's keys in turn. Records are prebuilt, and only their dots are updated.
 fn publish() -> Operation {
     let mut table = PartitionTable::default();
     let keys: Vec<Key> = (0..BUSY_KEYS).map(key).collect();
@@ -127,7 +127,7 @@ fn publish() -> Operation {
             *slot = table.apply(black_box(record), place(counter), slot);
         }
     };
-    // Until the map of recent dots is full.
+    // Warm up until the map of recent dots is full.
     (0..2048).for_each(|_| once());
     operation(once)
 }

@@ -1,18 +1,19 @@
-//! Keys, values and who is asked for: the same for every engine.
+//! Keys, values and key distributions, identical for every engine.
 
-/// Bytes of a key.
+/// Length of a key.
 pub const KEY_BYTES: usize = 16;
 
-/// Bytes of random values are cut from: larger than what compression looks back over would gain anything on.
+/// Size of the random pool that values are sliced from. It exceeds typical compression windows, so values do not
+/// compress.
 const POOL_BYTES: usize = 1 << 20;
 
-/// Skew of the zipf load, as in YCSB.
+/// Skew of the Zipfian distribution, as in YCSB.
 const ZIPF_THETA: f64 = 0.99;
 
-/// A key of 16 bytes, of no order.
+/// A 16-byte key.
 pub type Key = [u8; KEY_BYTES];
 
-/// The key of this number: different numbers, different keys.
+/// Returns the key for `number`. Keys are distinct, and their order is unrelated to their numbers.
 pub fn key_of(number: u64) -> Key {
     let mut key = [0; KEY_BYTES];
     let (first, second) = key.split_at_mut(8);
@@ -21,7 +22,7 @@ pub fn key_of(number: u64) -> Key {
     key
 }
 
-/// Turns neighbours into strangers; a bijection (splitmix64).
+/// The SplitMix64 mixing function, which is a bijection.
 pub fn mix(number: u64) -> u64 {
     let mut mixed = number.wrapping_add(0x9e37_79b9_7f4a_7c15);
     mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -29,7 +30,7 @@ pub fn mix(number: u64) -> u64 {
     mixed ^ (mixed >> 31)
 }
 
-/// Values: eight bytes say whose, the rest is random.
+/// A generator of values. Each value starts with its key's number in eight bytes, followed by random bytes.
 #[derive(Debug, Clone)]
 pub struct Values {
     pool: Vec<u8>,
@@ -37,13 +38,13 @@ pub struct Values {
 }
 
 impl Values {
-    /// Values of this length, eight at least.
+    /// Creates a generator of values that are `bytes` long, but at least eight.
     pub fn new(bytes: usize) -> Values {
         let pool = (0..(POOL_BYTES + bytes) as u64 / 8 + 1).flat_map(|at| mix(at).to_le_bytes()).collect();
         Values { pool, bytes: bytes.max(8) }
     }
 
-    /// The value of the key of this number.
+    /// Returns the value for key `number`.
     pub fn of(&self, number: u64) -> Vec<u8> {
         let at = mix(number) as usize % POOL_BYTES;
         let mut value = self.pool[at..at + self.bytes].to_vec();
@@ -51,25 +52,25 @@ impl Values {
         value
     }
 
-    /// Is this the value of that key, as far as one look tells?
+    /// Returns whether `value` has the length and the first eight bytes expected for key `number`.
     pub fn fits(&self, number: u64, value: &[u8]) -> bool {
         value.len() == self.bytes && value[..8] == number.to_le_bytes()
     }
 }
 
-/// Numbers below a bound, drawn evenly.
+/// A generator of uniformly distributed numbers.
 #[derive(Debug, Clone)]
 pub struct Draw {
     state: u64,
 }
 
 impl Draw {
-    /// Another seed, other numbers.
+    /// Creates a generator from a seed.
     pub fn new(seed: u64) -> Draw {
         Draw { state: mix(seed) }
     }
 
-    /// The next number below `bound`.
+    /// Returns the next number below `bound`.
     pub fn below(&mut self, bound: u64) -> u64 {
         (u128::from(self.next()) * u128::from(bound) >> 64) as u64
     }
@@ -84,7 +85,7 @@ impl Draw {
     }
 }
 
-/// Numbers below a bound, few of them often: Gray et al., as YCSB draws them, spread over all keys.
+/// A generator of Zipfian numbers by the method of Gray et al., scattered over the key space as in YCSB.
 #[derive(Debug, Clone)]
 pub struct Zipf {
     draw: Draw,
@@ -94,7 +95,7 @@ pub struct Zipf {
 }
 
 impl Zipf {
-    /// Over the numbers below `count`.
+    /// Creates a generator of numbers below `count`.
     pub fn new(count: u64, seed: u64) -> Zipf {
         let zeta = |count: u64| (1..=count).map(|rank| (rank as f64).powf(-ZIPF_THETA)).sum::<f64>();
         let all = zeta(count);
@@ -102,7 +103,7 @@ impl Zipf {
         Zipf { draw: Draw::new(seed), count, zeta: all, eta }
     }
 
-    /// The next number.
+    /// Returns the next number.
     pub fn next(&mut self) -> u64 {
         let share = self.draw.share();
         let scaled = share * self.zeta;

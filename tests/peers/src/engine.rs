@@ -1,63 +1,62 @@
-//! What every engine is asked to do.
+//! The interface that every storage engine implements for the benchmark.
 //!
-//! As in Dunlin's runtime, one thread drives the clients and another one commits: it takes what is queued,
-//! writes it as one batch with one sync, answers, and repeats.
+//! As in Dunlin's runtime, a driver thread serves the clients and a committer thread performs group commit: it writes
+//! all queued puts as one batch with one fsync.
 
 use crate::data::Values;
 use std::path::Path;
 
-/// When a commit is over.
+/// When committed data becomes durable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Durable {
-    /// When the disk has it.
+    /// Every commit is synced to disk.
     EachCommit,
-    /// When the system has it; the disk has it once the committer is closed.
+    /// Commits reach only the page cache, and are synced when the committer is closed.
     AtClose,
 }
 
-/// A store: the driver's end of it.
+/// The part of a storage engine that runs on the driver thread.
 pub trait Engine: Sized + Sync {
-    /// Its other end.
+    /// The part that runs on the committer thread.
     type Committer: Committer;
 
-    /// Opens the directory, which exists.
+    /// Opens or creates a store in an existing directory.
     fn open(directory: &Path, durable: Durable, values: &Values) -> (Self, Self::Committer);
 
-    /// Makes a put of the value of this number.
+    /// Prepares a put of key `number`.
     fn prepare(&mut self, number: u64, values: &Values) -> Put<Self>;
 
-    /// A put is durable: readers may see it.
+    /// Makes a committed put visible to readers.
     fn publish(&mut self, done: Done<Self>);
 
-    /// Reads values by number, on one thread; false if one is not there or not what it should be.
+    /// Returns a function for one thread that reads a key by number and returns whether its value is correct.
     fn reader<'a>(&'a self, values: &'a Values) -> impl FnMut(u64) -> bool + 'a;
 
-    /// Lets go of what is bounded and not per key, before memory is measured.
+    /// Frees bounded caches, so that a memory measurement reflects only the cost per key.
     fn trim(&mut self) {}
 
-    /// Puts one value durably, from any of many threads, the way the engine itself shares syncs. False if it
-    /// has no such way.
+    /// Puts one value durably from any thread, using the engine's own group commit. Returns false if it has none.
     fn put_shared(&self, _number: u64, _values: &Values) -> bool {
         false
     }
 }
 
-/// The committing thread's end.
+/// The part of a storage engine that runs on the committer thread.
 pub trait Committer: Send {
-    /// A put, ready to be committed.
+    /// A prepared put.
     type Put: Send;
-    /// A put, committed.
+    /// A committed put.
     type Done: Send;
 
-    /// Commits all of a batch; an answer for each put, in order.
+    /// Commits a batch and returns one result per put, in order.
     fn commit(&mut self, batch: Vec<Self::Put>) -> Vec<Self::Done>;
 
-    /// Ends cleanly, everything durable.
+    /// Makes everything durable and closes the store.
     fn close(self);
 }
 
-/// A put of an engine.
+/// The prepared put type of engine `E`.
 pub type Put<E> = <<E as Engine>::Committer as Committer>::Put;
 
-/// A committed put of an engine.
+/// The committed put type of engine `E`.
 pub type Done<E> = <<E as Engine>::Committer as Committer>::Done;

@@ -1,10 +1,7 @@
-//! Dunlin's store beside other engines: same machine, same run, a process for each piece of work.
+//! Compares Dunlin's storage engine with other engines on the same machine.
 //!
-//! ```text
-//!  compare --+-- child: load    --+                 children print one line of JSON each;
-//!  memory    +-- child: reads   --+-- one directory the parent prints them, then a table
-//!  restart   +-- child: killed ---+
-//! ```
+//! Each workload runs in its own child process, which prints its result as one line of JSON. The parent prints these
+//! lines and then a table.
 
 mod data;
 mod engine;
@@ -22,7 +19,7 @@ use std::time::Duration;
 use workload::{Task, Workload};
 
 #[derive(Debug, Parser)]
-#[command(about = "Dunlin's store beside fjall, redb, rocksdb, a bare Bitcask and the raw disk")]
+#[command(about = "Compare Dunlin's storage engine with fjall, redb, RocksDB, a minimal Bitcask and raw file I/O")]
 struct Program {
     #[command(subcommand)]
     command: Command,
@@ -30,29 +27,29 @@ struct Program {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// All engines, all workloads.
+    /// Run all workloads on all engines.
     Compare(Compare),
-    /// Dunlin's memory per key at many counts.
+    /// Measure Dunlin's memory per key at several key counts.
     Memory(Scene),
-    /// Opening ten million keys: clean and killed, in the page cache and not.
+    /// Measure the time to open ten million keys, after a clean close or a kill, with a warm or cold page cache.
     Restart(Scene),
-    /// The log's size under zipf overwrites of 20 times the data, compaction running.
+    /// Measure the log size while Zipfian overwrites of 20 times the data set run with compaction.
     Space(Scene),
-    /// One piece of work; what the others start.
+    /// Run one workload. The other commands start this as a child process.
     #[command(hide = true)]
     Child(Child),
 }
 
-/// Where, how long.
+/// Options shared by all commands.
 #[derive(Debug, Clone, Args)]
 pub struct Scene {
-    /// Directory for the stores; a new one in it is used and removed.
+    /// Parent of the temporary directory for the stores.
     #[arg(long, default_value = "/tmp")]
     pub directory: PathBuf,
-    /// Smaller and shorter: two minutes instead of ten.
+    /// Use fewer keys and shorter runs: about two minutes instead of ten.
     #[arg(long)]
     pub quick: bool,
-    /// Lines of JSON go here, too.
+    /// Also append the JSON results to this file.
     #[arg(long)]
     pub json: Option<PathBuf>,
 }
@@ -61,10 +58,10 @@ pub struct Scene {
 struct Compare {
     #[command(flatten)]
     scene: Scene,
-    /// Only these engines.
+    /// Run only these engines.
     #[arg(long, value_enum, value_delimiter = ',')]
     engines: Vec<EngineName>,
-    /// Keys and bytes of a value, as `1000000x100`; several by commas.
+    /// Comma-separated data sets as KEYSxVALUE_BYTES, e.g. `1000000x100`.
     #[arg(long, value_delimiter = ',')]
     shapes: Vec<String>,
 }
@@ -82,7 +79,7 @@ struct Child {
     threads: usize,
 }
 
-/// An engine.
+/// A storage engine under test.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum EngineName {
     Dunlin,
@@ -117,10 +114,10 @@ fn work(child: Child) {
         EngineName::Raw => workload::run::<engines::raw::Raw>(workload, &task),
     };
     let line = Line { engine: name_of(engine), workload: name_of(workload), keys, value_bytes, figures };
-    println!("{}", serde_json::to_string(&line).expect("figures are JSON"));
+    println!("{}", serde_json::to_string(&line).expect("cannot serialize the result"));
 }
 
-/// The name of a value as the command line has it.
+/// Returns the command-line name of an enum value.
 fn name_of(value: impl ValueEnum) -> String {
     value.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
 }

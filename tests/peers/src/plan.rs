@@ -1,4 +1,4 @@
-//! Which work is done in which order.
+//! Runs the workloads of each command in order, as child processes.
 
 use crate::measure::{Line, drop_from_cache};
 use crate::report;
@@ -12,23 +12,23 @@ use std::process::{Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
-/// How long puts go on before the process is killed.
+/// How long puts run before the process is killed.
 const UNTIL_KILLED: Duration = Duration::from_secs(2);
 
-/// Keys at which memory is measured, in thousands.
+/// Key counts at which memory is measured, in thousands.
 const MEMORY_THOUSANDS: [u64; 6] = [1_000, 5_000, 7_500, 10_000, 15_000, 20_000];
 
-/// Bytes of a value where only keys count.
+/// Value length for measurements that depend only on the number of keys.
 const SMALL_VALUE_BYTES: usize = 8;
 
-/// A directory of stores, removed in the end, and what has been measured.
+/// A temporary directory for stores, removed on drop, and the results so far.
 pub struct Bench<'a> {
     scene: &'a Scene,
     directory: PathBuf,
     lines: Vec<Line>,
 }
 
-/// Some keys of one engine.
+/// An engine and the size of its data set.
 #[derive(Debug, Clone, Copy)]
 pub struct Store {
     engine: EngineName,
@@ -36,7 +36,7 @@ pub struct Store {
     value_bytes: usize,
 }
 
-/// All engines, all workloads.
+/// Runs all workloads on each engine and data set, and prints a table per data set.
 pub fn compare(scene: &Scene, engines: &[EngineName], shapes: &[String]) {
     let mut bench = Bench::begin(scene);
     let usual: &[&str] = if scene.quick { &["200000x100"] } else { &["1000000x100", "1000000x1024", "10000000x100"] };
@@ -44,8 +44,9 @@ pub fn compare(scene: &Scene, engines: &[EngineName], shapes: &[String]) {
         if shapes.is_empty() { usual.iter().map(|shape| (*shape).to_owned()).collect() } else { shapes.to_vec() };
     let engines = if engines.is_empty() { EngineName::value_variants() } else { engines };
     for shape in &shapes {
-        let (keys, value_bytes) = shape.split_once('x').expect("a shape is keys x bytes");
-        let (keys, value_bytes) = (keys.parse().expect("a number of keys"), value_bytes.parse().expect("a length"));
+        let (keys, value_bytes) = shape.split_once('x').expect("a shape must have the form KEYSxVALUE_BYTES");
+        let (keys, value_bytes) =
+            (keys.parse().expect("invalid key count"), value_bytes.parse().expect("invalid value length"));
         for engine in engines {
             bench.compare_one(Store { engine: *engine, keys, value_bytes });
         }
@@ -53,7 +54,7 @@ pub fn compare(scene: &Scene, engines: &[EngineName], shapes: &[String]) {
     }
 }
 
-/// Memory per key at many counts: grown key by key, and opened anew.
+/// Measures memory per key at several key counts, after loading and after reopening.
 pub fn memory(scene: &Scene) {
     let mut bench = Bench::begin(scene);
     let counts = if scene.quick { &MEMORY_THOUSANDS[..2] } else { &MEMORY_THOUSANDS[..] };
@@ -73,13 +74,13 @@ pub fn memory(scene: &Scene) {
     }
 }
 
-/// Opening many keys, four ways.
+/// Measures the time to open a large store after a clean close or a kill, with a warm or cold page cache.
 pub fn restart(scene: &Scene) {
     let mut bench = Bench::begin(scene);
     let keys = if scene.quick { 1_000_000 } else { 10_000_000 };
     let store = Store { engine: EngineName::Dunlin, keys, value_bytes: 100 };
     bench.run(store, Workload::Load, 1);
-    println!("end | page cache | seconds | CPU seconds | MiB read | MiB from the device");
+    println!("shutdown | page cache | seconds | CPU seconds | MiB read | MiB from the device");
     for end in ["clean", "killed"] {
         for cache in ["warm", "dropped"] {
             if end == "killed" {
@@ -100,11 +101,11 @@ pub fn restart(scene: &Scene) {
 impl<'a> Bench<'a> {
     pub fn begin(scene: &'a Scene) -> Self {
         let directory = scene.directory.join(format!("dunlin-peers-{}", std::process::id()));
-        fs::create_dir(&directory).expect("a new directory");
+        fs::create_dir(&directory).expect("cannot create the benchmark directory");
         Bench { scene, directory, lines: Vec::new() }
     }
 
-    /// The directory of a store.
+    /// Returns the directory of a store.
     pub fn place_of(&self, store: Store) -> PathBuf {
         self.directory.join(format!("{}-{}-{}", name_of(store.engine), store.keys, store.value_bytes))
     }
@@ -135,37 +136,37 @@ impl<'a> Bench<'a> {
         self.run_as(store, workload, threads, &name)
     }
 
-    /// Runs a child to its end and takes its line.
+    /// Runs a workload in a child process and records its result under `name`.
     fn run_as(&mut self, store: Store, workload: Workload, threads: usize, name: &str) -> Line {
-        let output = self.child(store, workload, threads).output().expect("a child runs");
+        let output = self.child(store, workload, threads).output().expect("cannot run the child process");
         let text = String::from_utf8_lossy(&output.stdout);
         assert!(output.status.success(), "{name} of {:?} failed", store.engine);
-        let mut line: Line = serde_json::from_str(text.trim()).expect("a child prints a line");
+        let mut line: Line = serde_json::from_str(text.trim()).expect("cannot parse the child's result");
         name.clone_into(&mut line.workload);
-        let json = serde_json::to_string(&line).expect("figures are JSON");
+        let json = serde_json::to_string(&line).expect("cannot serialize the result");
         eprintln!("{json}");
         if let Some(path) = &self.scene.json {
             let file = fs::OpenOptions::new().create(true).append(true).open(path);
-            writeln!(file.expect("the file of results opens"), "{json}").expect("the file of results is written");
+            writeln!(file.expect("cannot open the results file"), "{json}").expect("cannot write the results file");
         }
         self.lines.push(line.clone());
         line
     }
 
-    /// Begins durable puts and kills them, some time after the store is open.
+    /// Starts durable puts in a child process and kills it [`UNTIL_KILLED`] after it has opened the store.
     fn kill(&self, store: Store) {
-        let mut child = self.child(store, Workload::Killed, 1).spawn().expect("a child runs");
-        let said = BufReader::new(child.stdout.take().expect("its output is ours")).lines().next();
-        said.expect("the child opens the store").expect("its output is read");
+        let mut child = self.child(store, Workload::Killed, 1).spawn().expect("cannot start the child process");
+        let said = BufReader::new(child.stdout.take().expect("standard output is piped")).lines().next();
+        said.expect("the child exited before opening the store").expect("cannot read the child's output");
         thread::sleep(UNTIL_KILLED);
-        child.kill().expect("the child is killed");
-        child.wait().expect("the child is gone");
+        child.kill().expect("cannot kill the child process");
+        child.wait().expect("cannot wait for the child process");
     }
 
     fn child(&self, store: Store, workload: Workload, threads: usize) -> Command {
         let directory = self.place_of(store);
-        fs::create_dir_all(&directory).expect("a directory for the store");
-        let mut command = Command::new(std::env::current_exe().expect("this program"));
+        fs::create_dir_all(&directory).expect("cannot create the store directory");
+        let mut command = Command::new(std::env::current_exe().expect("cannot locate this executable"));
         let milliseconds = if self.scene.quick { 1000 } else { 4000 };
         command.arg("child").arg(name_of(store.engine)).arg(name_of(workload)).arg(&directory);
         command.args([store.keys, store.value_bytes as u64, milliseconds, threads as u64].map(|n| n.to_string()));
@@ -177,7 +178,7 @@ impl<'a> Bench<'a> {
         let _ = fs::remove_dir_all(self.place_of(store));
     }
 
-    /// Where the stores are.
+    /// Returns the directory that contains the stores.
     pub fn directory(&self) -> &Path {
         &self.directory
     }

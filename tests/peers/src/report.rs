@@ -1,19 +1,19 @@
-//! Results as a table: Dunlin's figures, and how many times those of the others are.
+//! Prints results as a Markdown table, with each engine's ratio to Dunlin.
 
 use crate::measure::Line;
 
-/// A row of the table: a workload, a figure of it, and whether more is better.
+/// The rows of the table: title, workload, measurement, and whether more or less is better.
 const ROWS: [(&str, &str, &str, Better); 15] = [
     ("bulk load, keys/s", "load", "per_second", Better::More),
     ("durable puts, 64 writers, /s", "puts", "per_second", Better::More),
-    ("  puts in one commit", "puts", "puts_per_commit", Better::More),
-    ("  CPU us for a put", "puts", "cpu_us", Better::Less),
-    ("durable puts, own sharing, /s", "shared", "per_second", Better::More),
+    ("  puts per commit", "puts", "puts_per_commit", Better::More),
+    ("  CPU us per put", "puts", "cpu_us", Better::Less),
+    ("durable puts, native group commit, /s", "shared", "per_second", Better::More),
     ("reads, 1 thread, /s", "reads", "per_second", Better::More),
-    ("  CPU us for a read", "reads", "cpu_us", Better::Less),
+    ("  CPU us per read", "reads", "cpu_us", Better::Less),
     ("reads, 2 threads, /s", "reads-2", "per_second", Better::More),
     ("mixed zipf, 64 clients, /s", "mixed", "per_second", Better::More),
-    ("  CPU us for one", "mixed", "cpu_us", Better::Less),
+    ("  CPU us per operation", "mixed", "cpu_us", Better::Less),
     ("memory, loaded, B/key", "load", "memory_bytes_per_key", Better::Less),
     ("memory, opened, B/key", "open", "memory_bytes_per_key", Better::Less),
     ("disk, B/key", "load", "disk_bytes_per_key", Better::Less),
@@ -27,7 +27,7 @@ enum Better {
     Less,
 }
 
-/// Prints the table of one shape. A ratio above 1 is always better than Dunlin, one below 1 worse.
+/// Prints the table for one data set. A ratio above 1 always means better than Dunlin.
 pub fn table(lines: &[Line], keys: u64, value_bytes: usize) {
     let lines: Vec<&Line> = lines.iter().filter(|l| (l.keys, l.value_bytes) == (keys, value_bytes)).collect();
     let mut engines: Vec<&str> = Vec::new();

@@ -1,7 +1,7 @@
-//! How large the log becomes under overwrites while compaction runs.
+//! Measures the space amplification of the log under overwrites with compaction.
 //!
-//! The steps are the runtime's (`compactor.rs`), taken in turn with puts on one thread: for each mebibyte that is
-//! put one is copied, if there is something to copy.
+//! One thread alternates between puts and the compaction steps that the runtime would run. It copies up to 1 MiB for
+//! each MiB written.
 
 use crate::Scene;
 use crate::data::{Values, Zipf};
@@ -15,22 +15,22 @@ use dunlin::store::{
 };
 use std::path::Path;
 
-/// Bytes of a value.
+/// Length of each value.
 const VALUE_BYTES: usize = 1024;
 
-/// So many times the data set is written again.
+/// Total size of the overwrites, as a multiple of the data set.
 const TIMES: u64 = 20;
 
-/// Puts in one batch.
+/// Puts per batch.
 const BATCH: u64 = 64;
 
-/// Put, and copied, in turn.
+/// Bytes written between compaction steps, and bytes copied per step.
 const STEP_BYTES: usize = 1 << 20;
 
-/// Looks whether compaction is worth it, and at the disk, each time so much has been put.
+/// Bytes written between two samples of the disk usage. Each sample also tries to start a compaction.
 const LOOK_BYTES: u64 = DEFAULT_SEGMENT_BYTES as u64;
 
-/// A store under load.
+/// A store and its running compaction.
 struct Load {
     engine: Dunlin,
     committer: LogCommitter,
@@ -39,7 +39,7 @@ struct Load {
     compactions: u64,
 }
 
-/// Loads, overwrites, compacts; prints how the log grows.
+/// Loads the data set, overwrites it with compaction running, and prints the space amplification.
 pub fn run(scene: &Scene) {
     let bench = Bench::begin(scene);
     let keys: u64 = if scene.quick { 250_000 } else { 1_000_000 };
@@ -51,14 +51,14 @@ pub fn run(scene: &Scene) {
     }
     let data = load.live_bytes(bench.directory(), keys);
     let mut sizes = load.overwrite(bench.directory(), keys);
-    println!("data set: {keys} keys, {} MiB of current records", data >> 20);
-    println!("put again: {TIMES} times as many, by zipf; {} compactions", load.compactions);
+    println!("data set: {keys} keys, {} MiB of live records", data >> 20);
+    println!("overwrites: {TIMES} times the data set, Zipfian; {} compactions", load.compactions);
     sizes.sort_unstable();
     let times = |bytes: u64| bytes as f64 / data as f64;
     let (highest, middle) = (sizes.last().copied().unwrap_or(0), sizes.get(sizes.len() / 2).copied().unwrap_or(0));
-    println!("files / current records: at most {:.2}, median {:.2}", times(highest), times(middle));
+    println!("disk usage / live data: max {:.2}, median {:.2}", times(highest), times(middle));
     load.finish_compactions();
-    println!("at rest: {:.2}", times(disk_bytes(bench.directory())));
+    println!("after compaction finished: {:.2}", times(disk_bytes(bench.directory())));
 }
 
 impl Load {
@@ -67,13 +67,13 @@ impl Load {
         self.committer.commit(batch).into_iter().for_each(|done| self.engine.publish(done));
     }
 
-    /// Bytes of the loaded data: what is written of it is all current. The last segment is reserved whole.
+    /// Estimates the live bytes right after loading: the disk usage minus the preallocated last segment.
     fn live_bytes(&self, directory: &Path, keys: u64) -> u64 {
         let whole = disk_bytes(directory);
         whole.saturating_sub(u64::from(DEFAULT_SEGMENT_BYTES)).max(keys * VALUE_BYTES as u64)
     }
 
-    /// The sizes of the log over time.
+    /// Overwrites Zipfian keys and returns the sampled disk usage.
     fn overwrite(&mut self, directory: &Path, keys: u64) -> Vec<u64> {
         let (mut zipf, mut sizes) = (Zipf::new(keys, 11), Vec::new());
         let (mut put, mut stepped, mut looked) = (0, 0, 0);
@@ -100,14 +100,14 @@ impl Load {
         }
     }
 
-    /// One step. After a compaction the next one begins at once; if nothing is worth it, the next look does.
+    /// Runs one compaction step. A finished compaction starts the next at once; an idle one waits for the next sample.
     fn step(&mut self) -> Option<Progress> {
         let mut compaction = self.compaction.take()?;
         let engine = &self.engine;
         let mut ask = |questions: &[Question]| questions.iter().map(|question| is_current(engine, question)).collect();
-        let progress = compaction.step(STEP_BYTES, &mut ask).expect("a step is made");
+        let progress = compaction.step(STEP_BYTES, &mut ask).expect("the compaction step failed");
         match progress {
-            // Looks are cheap beside copies: all of them in one turn.
+            // Steps that only check liveness are cheap, so run them all at once.
             Progress::More if !compaction.is_copying() => {
                 self.compaction = Some(compaction);
                 return self.step();
@@ -123,15 +123,15 @@ impl Load {
     }
 
     fn install(&mut self, mut compaction: Compaction<RealDisk>) {
-        self.committer.log().install(&compaction).expect("the output counts");
-        while let Some(moved) = compaction.relocations().expect("the key files are readable") {
+        self.committer.log().install(&compaction).expect("cannot install the compaction output");
+        while let Some(moved) = compaction.relocations().expect("cannot read the key files") {
             for moved in moved {
                 if let Holder::Key(key) = &moved.holder {
                     self.engine.relocate(moved.partition, key, moved.from, moved.to);
                 }
             }
         }
-        self.committer.log().retire(&compaction).expect("the inputs go");
+        self.committer.log().retire(&compaction).expect("cannot delete the compacted segments");
         self.compactions += 1;
     }
 

@@ -1,4 +1,4 @@
-//! What is done with an engine. Each runs in a process of its own.
+//! The workloads. Each runs in its own process.
 
 use crate::data::{Draw, Values, Zipf};
 use crate::engine::{Committer, Done, Durable, Engine, Put};
@@ -10,56 +10,56 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Clients that put at the same time.
+/// Number of concurrent writers.
 pub const WRITERS: usize = 64;
 
-/// Most puts in one batch, as in the runtime's flusher.
+/// Maximum puts per batch, as in Dunlin's runtime.
 const MAX_BATCH_PUTS: usize = 4096;
 
-/// Puts in one batch of a bulk load.
+/// Puts per batch during a bulk load.
 const LOAD_BATCH: u64 = 1000;
 
-/// Reads between two looks at the clock.
+/// Reads between two checks of the clock.
 const READS_AT_ONCE: u64 = 64;
 
-/// Reads that show that an opened store serves.
+/// Number of reads that verify a store after opening it.
 const READS_AFTER_OPENING: u64 = 1000;
 
-/// One engine, one directory, so many keys.
+/// The parameters of one workload run.
 #[derive(Debug, Clone)]
 pub struct Task {
     pub directory: PathBuf,
     pub keys: u64,
     pub value_bytes: usize,
-    /// How long workloads go on that have no end.
+    /// How long time-limited workloads run.
     pub duration: Duration,
     pub threads: usize,
 }
 
-/// What to do.
+/// A workload to run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Workload {
-    /// Puts all keys, closes.
+    /// Put all keys, then close the store.
     Load,
-    /// The same, without ever holding what is bounded and not per key.
+    /// Like `load`, but free bounded caches after every batch.
     Grow,
-    /// Opens; reads a few.
+    /// Open the store and read a few keys.
     Open,
-    /// Reads keys drawn evenly.
+    /// Read uniformly random keys.
     Reads,
-    /// Durable puts of new keys by 64 clients, one driver, one committer.
+    /// Put new keys durably from 64 clients, with one driver thread and one committer thread.
     Puts,
-    /// The same by 64 threads, the way the engine itself shares syncs.
+    /// Put new keys durably from 64 threads, using the engine's own group commit.
     Shared,
-    /// Reads and durable overwrites, half each, keys by zipf, 64 clients.
+    /// Run half reads and half durable overwrites of Zipfian keys from 64 clients.
     Mixed,
-    /// Durable puts until killed.
+    /// Put keys durably until the process is killed.
     Killed,
 }
 
 type Figures = BTreeMap<String, f64>;
 
-/// Runs a workload.
+/// Runs a workload and returns its measurements.
 pub fn run<E: Engine>(workload: Workload, task: &Task) -> Figures {
     match workload {
         Workload::Load => load::<E>(task, |_| ()),
@@ -67,7 +67,7 @@ pub fn run<E: Engine>(workload: Workload, task: &Task) -> Figures {
         Workload::Open => reopen::<E>(task),
         Workload::Reads => reads::<E>(task),
         Workload::Puts => puts::<E>(task, task.duration, || ()),
-        // Whoever kills waits for this line.
+        // The parent waits for this line before it starts the kill timer.
         Workload::Killed => puts::<E>(task, Duration::MAX, || println!("opened")),
         Workload::Shared => shared::<E>(task),
         Workload::Mixed => mixed::<E>(task),
@@ -117,14 +117,14 @@ fn read_some<E: Engine>(engine: &E, task: &Task, values: &Values) {
     let (mut get, mut draw) = (engine.reader(values), Draw::new(7));
     for _ in 0..READS_AFTER_OPENING {
         let number = draw.below(task.keys);
-        assert!(get(number), "key {number} is lost");
+        assert!(get(number), "key {number} is missing or has a wrong value");
     }
 }
 
 fn reads<E: Engine>(task: &Task) -> Figures {
     let values = Values::new(task.value_bytes);
     let (engine, committer) = E::open(&task.directory, Durable::EachCommit, &values);
-    // Once through a part of it, so that what an engine caches by itself is cached.
+    // Warm up the engine's own caches before measuring.
     read_for(&engine, task, &values, 1, task.duration / 4);
     let watch = Watch::start();
     let count = AtomicU64::new(0);
@@ -148,7 +148,7 @@ fn read_for<E: Engine>(engine: &E, task: &Task, values: &Values, seed: u64, dura
     while began.elapsed() < duration {
         for _ in 0..READS_AT_ONCE {
             let number = draw.below(task.keys);
-            assert!(get(number), "key {number} is lost");
+            assert!(get(number), "key {number} is missing or has a wrong value");
         }
         count += READS_AT_ONCE;
     }
@@ -176,7 +176,7 @@ fn mixed<E: Engine>(task: &Task) -> Figures {
     let mut driven = drive(&mut engine, &mut committer, task.duration, |engine| {
         while coin.below(2) == 0 {
             let number = zipf.next();
-            assert!(engine.reader(&values)(number), "key {number} is lost");
+            assert!(engine.reader(&values)(number), "key {number} is missing or has a wrong value");
             gets += 1;
         }
         engine.prepare(zipf.next(), &values)
@@ -190,8 +190,8 @@ fn mixed<E: Engine>(task: &Task) -> Figures {
     driven
 }
 
-/// [`WRITERS`] clients, each with one put on its way. The driver makes them and takes the answers; the
-/// committer commits what is queued, and repeats.
+/// Simulates [`WRITERS`] clients with one put in flight each. This thread prepares and publishes the puts, and a second
+/// thread commits them in batches.
 fn drive<E: Engine>(
     engine: &mut E,
     committer: &mut E::Committer,
@@ -205,17 +205,17 @@ fn drive<E: Engine>(
         let (puts, queued) = channel::<Put<E>>();
         let (answers, answered) = channel();
         scope.spawn(move || commit_all::<E>(committer, &queued, &answers));
-        (0..WRITERS).for_each(|_| puts.send(next(engine)).expect("the committer runs"));
+        (0..WRITERS).for_each(|_| puts.send(next(engine)).expect("the committer thread exited"));
         let mut waiting = WRITERS;
         while waiting > 0 {
-            let done: Vec<Done<E>> = answered.recv().expect("the committer answers");
+            let done: Vec<Done<E>> = answered.recv().expect("the committer thread exited");
             commits += 1;
             count += done.len() as u64;
             let goes_on = began.elapsed() < duration;
             for done in done {
                 engine.publish(done);
                 if goes_on {
-                    puts.send(next(engine)).expect("the committer runs");
+                    puts.send(next(engine)).expect("the committer thread exited");
                 } else {
                     waiting -= 1;
                 }

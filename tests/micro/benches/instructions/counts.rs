@@ -1,4 +1,4 @@
-//! Counts beside those last accepted.
+//! Compares instruction counts with the accepted baseline.
 
 use super::valgrind;
 use serde::{Deserialize, Serialize};
@@ -7,28 +7,28 @@ use std::fs;
 use std::io::ErrorKind;
 use std::process::Command;
 
-/// The counts last accepted. Kept with the code, so that a change of them is seen in its diff.
+/// The baseline. It is checked in so that a change in the counts appears in the diff.
 const ACCEPTED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/counts.json");
 
-/// The workspace's manifest, for its profile.
+/// The workspace manifest, from which the build profile is read.
 const MANIFEST: &str = include_str!("../../../../Cargo.toml");
 
-/// Moves above this are said, in percent: what unrelated changes do to inlining is mostly below it.
+/// Smallest relative change that is reported. Inlining differences from unrelated changes usually stay below it.
 const THRESHOLD_PERCENT: f64 = 2.0;
 
-/// And above this: from run to run a count moves by an instruction or two.
+/// Smallest absolute change that is reported. Counts vary by one or two instructions between runs.
 const THRESHOLD_INSTRUCTIONS: u64 = 2;
 
-/// What is counted, and under what.
+/// Instruction counts and the toolchain that produced them.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Counts {
-    /// Counts are comparable only where this is equal.
+    /// Counts are comparable only if their toolchains are equal.
     pub(crate) toolchain: Toolchain,
-    /// By case.
+    /// Instructions per operation, by case label.
     pub(crate) instructions: BTreeMap<String, u64>,
 }
 
-/// What the counts depend on besides the code.
+/// Everything other than the source code that affects the counts.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Toolchain {
     rustc: String,
@@ -38,10 +38,10 @@ pub(crate) struct Toolchain {
 }
 
 impl Toolchain {
-    /// The one at hand.
+    /// Returns the installed toolchain.
     pub(crate) fn current() -> Result<Self, String> {
         let rustc = Command::new("rustc").arg("--version").output();
-        let rustc = rustc.map_err(|error| format!("rustc does not say its version: {error}"))?;
+        let rustc = rustc.map_err(|error| format!("cannot run rustc --version: {error}"))?;
         Ok(Self {
             rustc: String::from_utf8_lossy(&rustc.stdout).trim().to_owned(),
             profile: dist_profile(MANIFEST),
@@ -50,7 +50,7 @@ impl Toolchain {
         })
     }
 
-    /// A line for everything that was another when `accepted` was counted.
+    /// Returns a warning for each component that differs from `accepted`.
     pub(crate) fn differences(&self, accepted: &Self) -> impl Iterator<Item = String> {
         let pairs = [
             ("rustc", &self.rustc, &accepted.rustc),
@@ -59,12 +59,13 @@ impl Toolchain {
             ("valgrind", &self.valgrind, &accepted.valgrind),
         ];
         let differing = pairs.into_iter().filter(|(_, now, accepted)| now != accepted && !accepted.is_empty());
-        differing.map(|(what, now, accepted)| format!("not comparable: {what} is {now}, accepted was {accepted}"))
+        differing
+            .map(|(what, now, accepted)| format!("not comparable: {what} is {now}, but the baseline used {accepted}"))
     }
 }
 
 impl Counts {
-    /// Those last accepted; none if there are none yet.
+    /// Reads the baseline. Returns empty counts if there is none.
     pub(crate) fn accepted() -> Result<Self, String> {
         match fs::read_to_string(ACCEPTED) {
             Ok(text) => serde_json::from_str(&text).map_err(|error| format!("{ACCEPTED}: {error}")),
@@ -73,7 +74,7 @@ impl Counts {
         }
     }
 
-    /// Makes these the accepted ones.
+    /// Saves these counts as the new baseline.
     pub(crate) fn accept(&self) -> Result<(), String> {
         fs::write(ACCEPTED, self.json()? + "\n").map_err(|error| format!("{ACCEPTED}: {error}"))
     }
@@ -82,18 +83,20 @@ impl Counts {
         serde_json::to_string_pretty(self).map_err(|error| error.to_string())
     }
 
-    /// What has moved, in a sentence.
+    /// Returns a one-line summary of the changes from the baseline.
     pub(crate) fn verdict(&self, accepted: &Self) -> String {
         let before = |label: &String| accepted.instructions.get(label).copied();
         let moved = self.instructions.iter().filter(|(label, now)| moved_percent(**now, before(label)).is_some());
         match moved.count() {
-            0 => format!("nothing has moved by more than {THRESHOLD_PERCENT} %"),
-            moved => format!("moved by more than {THRESHOLD_PERCENT} %: {moved} of {}", self.instructions.len()),
+            0 => format!("no count changed by more than {THRESHOLD_PERCENT} %"),
+            moved => {
+                format!("{moved} of {} counts changed by more than {THRESHOLD_PERCENT} %", self.instructions.len())
+            }
         }
     }
 }
 
-/// A line of the table. How much a count has moved is said only if that is worth it.
+/// Formats one table row. The change is shown only if it exceeds both thresholds.
 pub(crate) fn row(label: &str, now: u64, accepted: Option<u64>) -> String {
     let moved = moved_percent(now, accepted).map_or_else(String::new, |percent| format!(" {percent:>+8.1} %"));
     let accepted = accepted.map_or_else(|| "new".to_owned(), |accepted| accepted.to_string());
@@ -107,7 +110,7 @@ fn moved_percent(now: u64, accepted: Option<u64>) -> Option<f64> {
     moved.then_some(percent)
 }
 
-/// The settings of `[profile.release]`, which benchmarks inherit, in one line. Of `panic` cargo takes no notice in them.
+/// Returns the settings of `[profile.dist]`, which `just instructions` builds with, on one line.
 fn dist_profile(manifest: &str) -> String {
     let section = manifest.lines().skip_while(|line| line.trim() != "[profile.dist]").skip(1);
     let settings = section.take_while(|line| !line.starts_with('['));

@@ -1,12 +1,9 @@
-//! How many instructions one operation takes: `cargo bench -p micro --bench instructions`.
+//! Counts the instructions per operation of each case. Run it with `just instructions`.
 //!
-//! ```text
-//!  this program --+-- valgrind: this program, a case, few operations   --+
-//!                 +-- valgrind: the same, so many more                 --+-- difference / so many --> table, counts.json
-//! ```
+//! The program runs itself twice under valgrind for each case, with different numbers of operations, and divides the
+//! difference by the number of additional operations. This cancels out the cost of setup.
 //!
-//! What the surroundings of a case cost is in both runs and cancels out. A count says nothing of misses of caches and
-//! of the kernel's work, but a busy machine does not change it.
+//! Instruction counts exclude cache misses and kernel work, but they do not depend on the load of the machine.
 
 mod counts;
 mod valgrind;
@@ -18,20 +15,20 @@ use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 #[derive(Debug, Parser)]
-#[command(about = "Instructions of one operation, beside those last accepted")]
+#[command(about = "Count instructions per operation and compare them with the accepted baseline")]
 struct Arguments {
-    /// Only cases with this in their name.
+    /// Run only the cases whose label contains this text.
     filter: Option<String>,
-    /// One document of JSON instead of the table.
+    /// Print JSON instead of a table.
     #[arg(long)]
     json: bool,
-    /// From now on compare with what is counted now: writes tests/micro/counts.json.
+    /// Save the counts as the new baseline in counts.json.
     #[arg(long, conflicts_with = "filter")]
     accept: bool,
-    /// Do so many operations of the case with exactly this name, and nothing else: for a profiler.
+    /// Only run this many operations of the case whose label equals the filter, for use with a profiler.
     #[arg(long, requires = "filter")]
     operations: Option<u32>,
-    /// What cargo says to every benchmark.
+    /// Cargo passes this flag to every benchmark.
     #[arg(long, hide = true)]
     bench: bool,
 }
@@ -52,7 +49,7 @@ fn main() -> ExitCode {
 }
 
 fn operate(wanted: &str, operations: u32) -> Result<(), String> {
-    let case = cases().find(|case| case.label() == wanted).ok_or_else(|| format!("no case is called {wanted}"))?;
+    let case = cases().find(|case| case.label() == wanted).ok_or_else(|| format!("no case is labeled {wanted}"))?;
     let mut operation = case.prepare();
     (0..operations).for_each(|_| operation());
     Ok(())
@@ -64,7 +61,7 @@ fn count(arguments: &Arguments) -> Result<(), String> {
     let wanted = |case: &&Case| arguments.filter.as_ref().is_none_or(|filter| case.label().contains(filter));
     if !arguments.json {
         toolchain.differences(&accepted.toolchain).for_each(|difference| println!("{difference}"));
-        println!("{:<52} {:>13} {:>13}", "instructions of", "now", "accepted");
+        println!("{:<52} {:>13} {:>13}", "case", "now", "accepted");
     }
     let mut instructions = BTreeMap::new();
     for case in cases().filter(wanted) {
@@ -75,7 +72,7 @@ fn count(arguments: &Arguments) -> Result<(), String> {
         instructions.insert(label, now);
     }
     if instructions.is_empty() {
-        return Err("no case has that in its name".to_owned());
+        return Err("no case matches the filter".to_owned());
     }
     let counts = Counts { toolchain, instructions };
     if arguments.json {

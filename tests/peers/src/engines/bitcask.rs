@@ -1,4 +1,4 @@
-//! A bare Bitcask: an appended file and a hash map of whole keys. No checksum, no hint file, no versions.
+//! A minimal Bitcask: an append-only file and a hash map of full keys, without checksums, hint files or versions.
 
 use crate::data::{KEY_BYTES, Key, Values, key_of};
 use crate::engine::{Committer, Durable, Engine};
@@ -9,20 +9,20 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Bytes before a record's value: key and length of the value.
+/// Size of a record header: the key and the value length.
 const HEADER_BYTES: usize = KEY_BYTES + 4;
 
-/// Read at once when the file is opened.
+/// Size of each read while scanning the file on open.
 const SCAN_BYTES: usize = 1 << 20;
 
-/// The driver's end: the map.
+/// The driver side, which owns the hash map.
 pub struct Bitcask {
     file: Arc<File>,
     places: HashMap<Key, (u64, u32)>,
     appends: VecDeque<(Key, u32)>,
 }
 
-/// The committing end.
+/// The committer side.
 pub struct BitcaskCommitter {
     appender: Appender,
     directory: PathBuf,
@@ -50,7 +50,7 @@ impl Engine for Bitcask {
     }
 
     fn publish(&mut self, at: u64) {
-        let (key, length) = self.appends.pop_front().expect("answers come in the order of the appends");
+        let (key, length) = self.appends.pop_front().expect("commits complete in append order");
         self.places.insert(key, (at + HEADER_BYTES as u64, length));
     }
 
@@ -63,7 +63,7 @@ impl Engine for Bitcask {
     }
 }
 
-/// Reads the whole file; a record of no length ends it.
+/// Scans the file up to the first record of length zero. Returns the hash map and the end offset.
 fn scan(file: &File) -> (HashMap<Key, (u64, u32)>, u64) {
     let mut places = HashMap::new();
     let (mut buffer, mut begin, mut at) = (Vec::new(), 0u64, 0u64);
@@ -82,7 +82,7 @@ fn scan(file: &File) -> (HashMap<Key, (u64, u32)>, u64) {
             _ => {
                 begin = at;
                 buffer.resize(SCAN_BYTES, 0);
-                let read = file.read_at(&mut buffer, at).expect("the file is read");
+                let read = file.read_at(&mut buffer, at).expect("cannot read the file");
                 buffer.truncate(read);
                 if read < HEADER_BYTES {
                     return (places, at);

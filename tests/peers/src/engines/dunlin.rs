@@ -1,4 +1,4 @@
-//! Dunlin's store, used as a shard and the flusher use it.
+//! Dunlin's storage engine, driven as a shard and the storage thread drive it.
 
 use crate::data::{Values, key_of};
 use crate::engine::{Committer, Durable, Engine};
@@ -15,27 +15,27 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::path::Path;
 use std::sync::Arc;
 
-/// The driver's end: what a shard owns.
+/// The driver side, which holds the state that a shard owns.
 pub struct Dunlin {
     partitioning: Partitioning,
     tables: BTreeMap<PartitionId, PartitionTable>,
     reader: Reader<RealDisk>,
     actor: Actor,
-    /// Highest counter handed out, by partition.
+    /// The highest dot counter allocated in each partition.
     minted: HashMap<PartitionId, u64>,
-    /// Appends not yet answered, oldest first.
+    /// Appends in flight, oldest first.
     appends: VecDeque<Record>,
-    /// Keys with appends not yet answered: what their slot holds, the newest dot, how many.
+    /// For each key with appends in flight: its current index entry, its newest dot and the number of appends.
     pending: HashMap<Key, (Published, Dot, usize)>,
 }
 
 impl Dunlin {
-    /// The record of a key, found as a shard finds it.
+    /// Looks up the current record of a key through the index, as a shard does.
     fn find(&self, key: &Key) -> Option<(Place, Record)> {
         let table = self.tables.get(&self.partitioning.of(key))?;
         for place in table.index.candidates(key.hash64()) {
-            let cached = self.reader.read_cached(place).expect("a record is readable");
-            let record = cached.unwrap_or_else(|| self.reader.read(place).expect("a record is readable"));
+            let cached = self.reader.read_cached(place).expect("cannot read the record");
+            let record = cached.unwrap_or_else(|| self.reader.read(place).expect("cannot read the record"));
             if record.body.slot_key() == Some(key) {
                 return Some((place, record));
             }
@@ -43,7 +43,7 @@ impl Dunlin {
         None
     }
 
-    /// What the key's slot holds.
+    /// Returns the current index entry of a key.
     fn slot_of(&self, key: &Key) -> Published {
         match self.find(key) {
             Some((place, Record { body: Body::Object { object, .. }, .. })) => {
@@ -53,12 +53,12 @@ impl Dunlin {
         }
     }
 
-    /// Which of these records are current, as a node says it.
+    /// Returns whether the index entry of `key` points to the given location.
     pub fn is_current(&self, partition: PartitionId, key: &Key, place: Place) -> bool {
         self.tables.get(&partition).is_some_and(|table| table.index.holds(key.hash64(), place))
     }
 
-    /// Compaction has copied a record, as a replica takes it.
+    /// Updates the index after compaction has moved a record.
     pub fn relocate(&mut self, partition: PartitionId, key: &Key, from: Place, to: Place) {
         if let Some(table) = self.tables.get_mut(&partition) {
             table.relocate(key, from, to);
@@ -70,7 +70,7 @@ impl Dunlin {
     }
 }
 
-/// How the store is opened; everything but durability as `dunlin serve` opens it.
+/// Returns the options that `dunlin serve` uses, with the given durability.
 pub fn options(durable: Durable) -> OpenOptions {
     OpenOptions {
         fresh_actor: Actor(u64::from(std::process::id()) << 32 | 0xd0_7a11),
@@ -86,8 +86,8 @@ impl Engine for Dunlin {
     type Committer = LogCommitter;
 
     fn open(directory: &Path, durable: Durable, _values: &Values) -> (Self, LogCommitter) {
-        let disk = Arc::new(RealDisk::open(directory).expect("the directory opens"));
-        let store = open(disk, options(durable)).expect("the store opens");
+        let disk = Arc::new(RealDisk::open(directory).expect("cannot open the directory"));
+        let store = open(disk, options(durable)).expect("cannot open the store");
         let minted = store.recovered.tables.iter().map(|(partition, table)| (*partition, table.minted)).collect();
         let engine = Dunlin {
             partitioning: Partitioning::default(),
@@ -98,12 +98,12 @@ impl Engine for Dunlin {
             appends: VecDeque::new(),
             pending: HashMap::new(),
         };
-        let jobs = LogJobs::start().expect("a thread starts");
+        let jobs = LogJobs::start().expect("cannot start the log's background thread");
         (engine, LogCommitter { log: store.log, jobs })
     }
 
     fn prepare(&mut self, number: u64, values: &Values) -> Record {
-        let key = Key::new(key_of(number).to_vec()).expect("16 bytes are a key");
+        let key = Key::new(key_of(number).to_vec()).expect("a 16-byte key is valid");
         let partition = self.partitioning.of(&key);
         let minted = self.minted.entry(partition).or_default();
         *minted += 1;
@@ -130,11 +130,11 @@ impl Engine for Dunlin {
     }
 
     fn publish(&mut self, (place, _): (Place, Sequence)) {
-        let record = self.appends.pop_front().expect("answers come in the order of the appends");
-        let key = record.body.slot_key().expect("every append is of a key");
+        let record = self.appends.pop_front().expect("commits complete in append order");
+        let key = record.body.slot_key().expect("every appended record has a key");
         let before = self.pending.get(key).map(|(slot, ..)| slot.clone()).unwrap_or_default();
         let now = self.tables.entry(record.partition).or_default().publish(&record, place, &before);
-        let pending = self.pending.get_mut(key).expect("the key is pending until its last append is answered");
+        let pending = self.pending.get_mut(key).expect("a key stays pending until its last append completes");
         (pending.0, pending.2) = (now, pending.2 - 1);
         if pending.2 == 0 {
             self.pending.remove(key);
@@ -143,7 +143,7 @@ impl Engine for Dunlin {
 
     fn reader<'a>(&'a self, values: &'a Values) -> impl FnMut(u64) -> bool + 'a {
         |number| {
-            let key = Key::new(key_of(number).to_vec()).expect("16 bytes are a key");
+            let key = Key::new(key_of(number).to_vec()).expect("a 16-byte key is valid");
             match self.find(&key) {
                 Some((_, Record { body: Body::Object { object, .. }, .. })) => {
                     object.versions.first().is_some_and(|version| values.fits(number, &version.content.value))
@@ -158,15 +158,15 @@ impl Engine for Dunlin {
     }
 }
 
-/// The flusher's end.
+/// The committer side, which corresponds to the storage thread.
 pub struct LogCommitter {
     log: Log<RealDisk>,
-    /// Makes and seals segments beside the batches.
+    /// Creates and seals segments in the background.
     jobs: LogJobs,
 }
 
 impl LogCommitter {
-    /// The log itself, for what a flusher does between two batches.
+    /// Returns the log, for maintenance between batches.
     pub fn log(&mut self) -> &mut Log<RealDisk> {
         &mut self.log
     }
@@ -178,16 +178,16 @@ impl Committer for LogCommitter {
 
     fn commit(&mut self, batch: Vec<Record>) -> Vec<(Place, Sequence)> {
         while self.jobs.under_way() && self.log.is_behind() {
-            self.jobs.wait(&mut self.log).expect("a segment is sealed");
-            self.jobs.tend(&mut self.log).expect("a segment is sealed");
+            self.jobs.wait(&mut self.log).expect("cannot seal a segment");
+            self.jobs.tend(&mut self.log).expect("cannot seal a segment");
         }
-        let places = self.log.append(&batch).expect("the log takes a batch");
-        self.jobs.tend(&mut self.log).expect("a segment is made or sealed");
+        let places = self.log.append(&batch).expect("cannot append to the log");
+        self.jobs.tend(&mut self.log).expect("cannot create or seal a segment");
         places
     }
 
     fn close(mut self) {
-        self.jobs.wait(&mut self.log).expect("a segment is made or sealed");
-        self.log.close().expect("the log closes");
+        self.jobs.wait(&mut self.log).expect("cannot create or seal a segment");
+        self.log.close().expect("cannot close the log");
     }
 }

@@ -1,4 +1,4 @@
-//! The engines that are compared.
+//! Adapters for the engines under test.
 
 pub mod bitcask;
 pub mod dunlin;

@@ -1,4 +1,4 @@
-//! No store at all: what the disk and the page cache give, and the least that a put or a get costs.
+//! Raw file I/O without an index, as a lower bound on the cost of a put or a get.
 
 use crate::data::Values;
 use crate::engine::{Committer, Durable, Engine};
@@ -8,16 +8,16 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Space is reserved in pieces of a segment, so that a sync need not write a new length each time.
+/// Space is preallocated in steps of this size, so that most syncs need not update the file length.
 pub const RESERVED_BYTES: u64 = 64 << 20;
 
-/// Reads by position: a record's place is its number.
+/// The driver side, which computes a record's offset from its key number.
 pub struct Raw {
     file: Arc<File>,
     record_bytes: usize,
 }
 
-/// Writes where the file ends, syncs.
+/// An append-only file with preallocation.
 pub struct Appender {
     pub file: Arc<File>,
     pub at: u64,
@@ -26,38 +26,38 @@ pub struct Appender {
 }
 
 impl Appender {
-    /// Opens the file `name` and begins behind `at`.
+    /// Opens the file `name` and continues at the end offset saved by the last close.
     pub fn open(directory: &Path, name: &str, durable: Durable) -> Appender {
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(directory.join(name));
-        let file = Arc::new(file.expect("the file opens"));
+        let file = Arc::new(file.expect("cannot open the file"));
         let at = std::fs::read_to_string(directory.join("end")).ok().and_then(|end| end.parse().ok()).unwrap_or(0);
         Appender { file, at, reserved: at, durable }
     }
 
-    /// Appends bytes as one piece, durable if each commit is to be.
+    /// Appends `bytes` in one write, and syncs if every commit must be durable.
     pub fn append(&mut self, bytes: &[u8]) {
         let end = self.at + bytes.len() as u64;
         if end > self.reserved {
             let more = RESERVED_BYTES.max(bytes.len() as u64);
-            fallocate(&self.file, FallocateFlags::empty(), self.reserved, more).expect("there is space");
+            fallocate(&self.file, FallocateFlags::empty(), self.reserved, more).expect("cannot preallocate space");
             self.reserved += more;
         }
-        self.file.write_all_at(bytes, self.at).expect("the file is written");
+        self.file.write_all_at(bytes, self.at).expect("cannot write the file");
         self.at = end;
         if self.durable == Durable::EachCommit {
-            self.file.sync_data().expect("the file is synced");
+            self.file.sync_data().expect("cannot sync the file");
         }
     }
 
-    /// Everything durable; where the file's contents end is noted.
+    /// Truncates the preallocated space, syncs the file and saves its end offset.
     pub fn close(self, directory: &Path) {
-        self.file.set_len(self.at).expect("the file is cut");
-        self.file.sync_all().expect("the file is synced");
-        std::fs::write(directory.join("end"), self.at.to_string()).expect("the end is noted");
+        self.file.set_len(self.at).expect("cannot truncate the file");
+        self.file.sync_all().expect("cannot sync the file");
+        std::fs::write(directory.join("end"), self.at.to_string()).expect("cannot save the end offset");
     }
 }
 
-/// The committing end.
+/// The committer side.
 pub struct RawCommitter {
     appender: Appender,
     directory: std::path::PathBuf,

@@ -1,4 +1,4 @@
-//! redb: a B-tree, one transaction for each batch. Its cache is cut from 1 GiB to what the others have.
+//! redb, a B-tree store, with one transaction per batch. Its cache is reduced from 1 GiB to match the other engines.
 
 use crate::data::{Key, Values, key_of};
 use crate::engine::{Committer, Durable, Engine};
@@ -8,15 +8,15 @@ use std::sync::Arc;
 
 const TABLE: TableDefinition<'static, &'static [u8], &'static [u8]> = TableDefinition::new("keys");
 
-/// What fjall keeps in memory by default, and RocksDB about the same.
+/// fjall's default cache size. RocksDB's is similar.
 const CACHE_BYTES: usize = 32 << 20;
 
-/// The driver's end.
+/// The driver side.
 pub struct Redb {
     database: Arc<Database>,
 }
 
-/// The committing end.
+/// The committer side.
 pub struct RedbCommitter {
     database: Arc<Database>,
     durable: Durable,
@@ -24,15 +24,15 @@ pub struct RedbCommitter {
 
 impl RedbCommitter {
     fn write(&self, batch: &[(Key, Vec<u8>)], durability: Durability) {
-        let mut transaction = self.database.begin_write().expect("a transaction begins");
-        transaction.set_durability(durability).expect("the durability is possible");
+        let mut transaction = self.database.begin_write().expect("cannot begin a transaction");
+        transaction.set_durability(durability).expect("cannot set the durability");
         {
-            let mut table = transaction.open_table(TABLE).expect("the table opens");
+            let mut table = transaction.open_table(TABLE).expect("cannot open the table");
             for (key, value) in batch {
-                table.insert(key.as_slice(), value.as_slice()).expect("the key is put");
+                table.insert(key.as_slice(), value.as_slice()).expect("cannot put the key");
             }
         }
-        transaction.commit().expect("the batch is committed");
+        transaction.commit().expect("cannot commit the batch");
     }
 }
 
@@ -41,7 +41,7 @@ impl Engine for Redb {
 
     fn open(directory: &Path, durable: Durable, _values: &Values) -> (Self, RedbCommitter) {
         let database = Database::builder().set_cache_size(CACHE_BYTES).create(directory.join("redb"));
-        let database = Arc::new(database.expect("the database opens"));
+        let database = Arc::new(database.expect("cannot open the database"));
         let committer = RedbCommitter { database: Arc::clone(&database), durable };
         committer.write(&[], Durability::Immediate);
         (Redb { database }, committer)
@@ -54,10 +54,10 @@ impl Engine for Redb {
     fn publish(&mut self, (): ()) {}
 
     fn reader<'a>(&'a self, values: &'a Values) -> impl FnMut(u64) -> bool + 'a {
-        let transaction = self.database.begin_read().expect("a transaction begins");
-        let table = transaction.open_table(TABLE).expect("the table opens");
+        let transaction = self.database.begin_read().expect("cannot begin a transaction");
+        let table = transaction.open_table(TABLE).expect("cannot open the table");
         move |number| {
-            let value = table.get(key_of(number).as_slice()).expect("the key is looked up");
+            let value = table.get(key_of(number).as_slice()).expect("cannot read the key");
             value.is_some_and(|value| values.fits(number, value.value()))
         }
     }

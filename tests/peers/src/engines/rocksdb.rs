@@ -1,4 +1,4 @@
-//! RocksDB: filters on, compression off, otherwise its defaults.
+//! RocksDB with Bloom filters, without compression, and otherwise with default options.
 
 use crate::data::{Key, Values, key_of};
 use crate::engine::{Committer, Durable, Engine};
@@ -6,15 +6,15 @@ use rocksdb::{BlockBasedOptions, DB, DBCompressionType, Options, WriteBatch, Wri
 use std::path::Path;
 use std::sync::Arc;
 
-/// Bits per key: one absent key in a hundred passes.
+/// Bloom filter bits per key, for a false-positive rate of about 1 %.
 const FILTER_BITS: f64 = 10.0;
 
-/// The driver's end.
+/// The driver side.
 pub struct Rocks {
     database: Arc<DB>,
 }
 
-/// The committing end.
+/// The committer side.
 pub struct RocksCommitter {
     database: Arc<DB>,
     durable: Durable,
@@ -31,7 +31,7 @@ impl Engine for Rocks {
         options.set_compression_type(DBCompressionType::None);
         options.set_max_background_jobs(2);
         options.set_block_based_table_factory(&blocks);
-        let database = Arc::new(DB::open(&options, directory).expect("the database opens"));
+        let database = Arc::new(DB::open(&options, directory).expect("cannot open the database"));
         (Rocks { database: Arc::clone(&database) }, RocksCommitter { database, durable })
     }
 
@@ -43,13 +43,13 @@ impl Engine for Rocks {
 
     fn reader<'a>(&'a self, values: &'a Values) -> impl FnMut(u64) -> bool + 'a {
         move |number| {
-            let value = self.database.get_pinned(key_of(number)).expect("the key is looked up");
+            let value = self.database.get_pinned(key_of(number)).expect("cannot read the key");
             value.is_some_and(|value| values.fits(number, &value))
         }
     }
 
     fn put_shared(&self, number: u64, values: &Values) -> bool {
-        self.database.put_opt(key_of(number), values.of(number), &synced()).expect("the key is put");
+        self.database.put_opt(key_of(number), values.of(number), &synced()).expect("cannot put the key");
         true
     }
 }
@@ -68,11 +68,11 @@ impl Committer for RocksCommitter {
         let mut writes = WriteBatch::default();
         batch.iter().for_each(|(key, value)| writes.put(key, value));
         let options = if self.durable == Durable::EachCommit { synced() } else { WriteOptions::default() };
-        self.database.write_opt(writes, &options).expect("the batch is committed");
+        self.database.write_opt(writes, &options).expect("cannot commit the batch");
         vec![(); batch.len()]
     }
 
     fn close(self) {
-        self.database.write_opt(WriteBatch::default(), &synced()).expect("the log is synced");
+        self.database.write_opt(WriteBatch::default(), &synced()).expect("cannot sync the write-ahead log");
     }
 }
