@@ -207,7 +207,11 @@ fn half_a_backup_is_opened_by_nobody_and_a_target_in_use_is_left_alone() {
     let (whole, half) = (home.path().join("whole"), home.path().join("half"));
     assert!(back_up(&data, &whole).status.success());
     let again = back_up(&data, &whole);
-    assert!(again.status.code() == Some(1) && told(&again).contains("the target is not empty"), "{}", told(&again));
+    assert!(
+        again.status.code() == Some(1) && told(&again).contains("the target directory is not empty"),
+        "{}",
+        told(&again)
+    );
     for inside in ["backup", "backup/of/today"] {
         let inside = back_up(&data, &data.join(inside));
         assert!(inside.status.code() == Some(1) && told(&inside).contains("lies in the data"), "{}", told(&inside));
@@ -221,17 +225,9 @@ fn half_a_backup_is_opened_by_nobody_and_a_target_in_use_is_left_alone() {
     restore(&whole, &data);
     std::fs::write(data.join("backup-unfinished"), "").unwrap();
     let served = serve(home.path());
-    assert!(
-        served.status.code() == Some(2) && told(&served).contains("a backup that was not finished"),
-        "{}",
-        told(&served)
-    );
+    assert!(served.status.code() == Some(2) && told(&served).contains("an incomplete backup"), "{}", told(&served));
     let copied = back_up(&data, &half);
-    assert!(
-        copied.status.code() == Some(1) && told(&copied).contains("a backup that was not finished"),
-        "{}",
-        told(&copied)
-    );
+    assert!(copied.status.code() == Some(1) && told(&copied).contains("an incomplete backup"), "{}", told(&copied));
 }
 
 /// Says in the first node's configuration where its keys are.
@@ -281,7 +277,7 @@ fn an_encrypted_node_is_restored_with_its_key_and_with_no_other() {
     restore(&backup, &data(home.path(), 1));
     encrypt_with(home.path(), "[]");
     let served = serve(home.path());
-    let no_key = "the directory is encrypted, and no key is given (storage.encryption_key_file)";
+    let no_key = "the data directory is encrypted; set storage.encryption_key_file";
     assert!(served.status.code() == Some(2) && told(&served).contains(no_key), "{}", told(&served));
     encrypt_with(home.path(), "[\"node.key\"]");
     std::fs::write(&key_file, "1e".repeat(32)).unwrap();

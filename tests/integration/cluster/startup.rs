@@ -184,7 +184,7 @@ fn an_encrypted_directory_without_its_key_is_refused_in_clear_words_and_not_touc
     fs::write(&short, digits(0xa1).get(..60).unwrap()).unwrap();
     let (wrong, right) = (digits(0xb2), digits(0xa1));
     let refusals: [(Option<&str>, Option<&Path>, &str); 6] = [
-        (None, None, "the directory is encrypted, and no key is given (storage.encryption_key_file)"),
+        (None, None, "the data directory is encrypted; set storage.encryption_key_file"),
         (Some(&wrong), None, "none of the keys given (storage.encryption_key_file) opens data key 1 of the directory"),
         (Some("0xa1"), None, "one or two keys of 64 hexadecimal digits are expected"),
         (None, Some(&short), "holds no key; 32 random bytes (not text) or 64 hexadecimal digits are expected"),
@@ -215,7 +215,7 @@ fn a_key_that_others_can_read_is_warned_of_with_its_mode_and_used() {
         let output = command.stdin(Stdio::null()).output().unwrap();
         let words = String::from_utf8(output.stderr).unwrap();
         // It got as far as to use the key, which is another directory's.
-        assert!(output.status.code() == Some(2) && words.contains("none of the keys given"), "{words}");
+        assert!(output.status.code() == Some(2) && words.contains("can decrypt data key"), "{words}");
         let advice = format!("chmod 600 {}", key.display());
         let told = words.lines().find(|line| line.contains("WARN") && line.contains(&advice));
         assert_eq!(told.is_some(), warned.is_some(), "{mode:o}: {words}");
@@ -246,7 +246,7 @@ fn an_inspection_shows_the_structure_without_the_key_and_the_records_with_it() {
     assert!(status == Some(0) && sighted.contains("join: 1") && !sighted.contains("not decrypted"), "{sighted}");
     fs::write(&key, [0xb2; 32]).unwrap();
     let (status, wrong) = inspected(&["--verify", "--encryption-key-file", key.to_str().unwrap()]);
-    assert!(status == Some(1) && wrong.contains("none of the keys given"), "{status:?} {wrong}");
+    assert!(status == Some(1) && wrong.contains("can decrypt data key"), "{status:?} {wrong}");
     assert_eq!(store_files(&node), before);
 }
 

@@ -30,13 +30,13 @@ pub enum OpenError {
         number: u8,
     },
     /// Some segments are encrypted with a data key that is not in the `keys` file.
-    #[error("segments are encrypted with data key {number}, which is missing from the `keys` file; restore that file")]
+    #[error("segments are encrypted with data key {number}, which is missing from the file `keys`; restore that file")]
     MissingKey {
         /// The number of the missing data key.
         number: u8,
     },
-    /// Both copies of the data keys in the `keys` file are corrupt.
-    #[error("both copies of the data keys in the `keys` file are corrupt; restore that file")]
+    /// Both copies of the data keys in the file `keys` are corrupt.
+    #[error("both copies of the data keys in the file `keys` are corrupt; restore that file")]
     CorruptKeys,
     /// All 255 data key numbers are in use.
     #[error(
