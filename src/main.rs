@@ -1,9 +1,9 @@
-//! The one binary: everything is in `dunlin::cli`.
+//! The `dunlin` binary. All commands are implemented in `dunlin::cli`.
 
 use mimalloc::MiMalloc;
 use std::process::ExitCode;
 
-/// A tenth less CPU for a get than with the C library's (docs/decisions/0036).
+/// mimalloc saves about 10% of the CPU time of a GET compared with the system allocator.
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 

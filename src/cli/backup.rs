@@ -1,4 +1,4 @@
-//! `dunlin backup`: a copy of a node's data, taken while the node runs or while it does not.
+//! `dunlin backup`: copies the data directory of a running or stopped node.
 
 use super::exit::Failure;
 use super::stdout::OutputFormat;
@@ -8,40 +8,43 @@ use crate::store::{BackupError, BackupSummary, DiskErrorKind};
 use serde_json::json;
 use std::path::PathBuf;
 
-/// Copy a node's data into a new directory, whether the node runs or not
+/// Back up the data directory of a running or stopped node
 ///
-/// Every write that was acknowledged before the command began is in the copy. To restore a node, stop it, put the copy in the
-/// place of its data directory, and start it: docs/backup.md says what holds then. Exit status: 0 done, 1 no backup.
+/// The backup contains every write that the node acknowledged before the command started. To restore it, stop the node,
+/// replace its data directory with the backup, and start the node. See docs/guide/backup.md.
+///
+/// Exit status: 0 success, 1 failure.
 #[derive(clap::Args)]
 pub(super) struct Backup {
-    /// The node's data directory
+    /// Data directory of the node
     dir: PathBuf,
-    /// Where the copy goes: made if it is not there, with the directories above it, and empty. On the same file system nearly all of it is hard links
+    /// Target directory, which must be empty or absent. On the same file system, most files are hard-linked
     #[arg(long, value_name = "DIR")]
     to: PathBuf,
     #[command(flatten)]
-    form: OutputFormat,
+    format: OutputFormat,
 }
 
 impl Backup {
     pub(super) fn run(&self) -> Result<(), Failure> {
-        // Where nothing can be linked every file is held open until it is copied.
+        // Without hard links, every source file stays open until it has been copied.
         OpenFiles::raise();
         let done = back_up(&self.dir, &self.to).map_err(|error| self.failed(&error))?;
         let BackupSummary { linked, copied, copied_bytes, through } = done;
         let to = self.to.display();
-        let told = format!(
-            "records up to {} in {to}: {linked} files linked, {copied} copied ({copied_bytes} bytes)\n",
+        let summary = format!(
+            "backed up records through {} to {to}: {linked} files linked, {copied} copied ({copied_bytes} \
+             bytes)\n",
             through.0
         );
         let done = json!({
             "directory": to.to_string(), "through": through, "linked": linked, "copied": copied, "copied_bytes": copied_bytes,
         });
         if linked > 0 {
-            eprintln!("linked files are the node's own, on its disk: copy {to} elsewhere");
+            eprintln!("hard-linked files share the node's disk; copy {to} elsewhere to protect against disk failure");
         }
-        // The copy is complete, whether or not anybody can read of it.
-        let _ = self.form.print(&done, &told);
+        // The backup is complete, so a failure to print must not change the exit status.
+        let _ = self.format.print(&done, &summary);
         Ok(())
     }
 
@@ -49,11 +52,11 @@ impl Backup {
         let advice = match error {
             BackupError::NotEmpty => "",
             BackupError::Disk(error) if error.kind == DiskErrorKind::TooManyOpenFiles => {
-                "; raise the limit on open files (ulimit -Hn), or back up to the data's own file system"
+                "; raise the open file limit (ulimit -Hn), or back up to the file system that holds the data"
             }
-            _ if self.to.exists() => "; what is there now is no backup, and no node opens it",
+            _ if self.to.exists() => "; the target is not a valid backup and cannot be restored",
             _ => "",
         };
-        Failure::new(format!("no backup of {} in {}: {error}{advice}", self.dir.display(), self.to.display()))
+        Failure::new(format!("cannot back up {} to {}: {error}{advice}", self.dir.display(), self.to.display()))
     }
 }

@@ -1,12 +1,11 @@
-//! Running what waits.
+//! Runs async commands on a single-threaded Tokio runtime.
 
 use super::exit::Failure;
 use crate::runtime::process::SHUTDOWN_TIMEOUT;
 use std::future::Future;
 use std::io;
 
-/// Runs `future` to its end on this thread. What is left behind on other threads does not hold it up for
-/// longer than [`EXIT_PATIENCE`].
+/// Runs `future` to completion on this thread, then waits a bounded time for leftover blocking tasks.
 pub(super) fn block_on<F: Future>(future: F) -> io::Result<F::Output> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let output = runtime.block_on(future);
@@ -14,9 +13,9 @@ pub(super) fn block_on<F: Future>(future: F) -> io::Result<F::Output> {
     Ok(output)
 }
 
-/// No runtime, no command.
+/// Converts a failure to create the runtime into a command failure.
 pub(super) fn cannot_start(error: &io::Error) -> Failure {
-    Failure::new(format!("cannot start the runtime: {error}"))
+    Failure::new(format!("cannot start the async runtime: {error}"))
 }
 
 #[cfg(test)]
@@ -25,11 +24,11 @@ mod tests {
     use std::sync::mpsc::channel;
 
     #[test]
-    fn a_thread_that_hangs_does_not_hold_up_the_end() {
+    fn hung_blocking_task_does_not_prevent_exit() {
         let (hold, held) = channel::<()>();
         let done = block_on(async move {
             let (started, begun) = tokio::sync::oneshot::channel();
-            // Stands for a name server that never answers.
+            // Simulates a DNS lookup that never returns.
             tokio::task::spawn_blocking(move || {
                 let _ = started.send(());
                 held.recv()

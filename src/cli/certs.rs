@@ -1,4 +1,4 @@
-//! `dunlin certs`: certificates of nodes, for one another and for clients, and of clients.
+//! `dunlin certs`: issues node, HTTPS and client certificates from the cluster CA.
 
 use super::cluster::{
     AUTHORITY_FILE, AUTHORITY_KEY_FILE, CERTIFICATE_FILE, HTTP_CERTIFICATE_FILE, HTTP_KEY_FILE, KEY_FILE, LAYOUT_FILE,
@@ -17,10 +17,10 @@ use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-/// In the cluster's directory.
+/// Subdirectory of the cluster directory that holds client certificates.
 const CLIENTS_DIRECTORY: &str = "clients";
 
-/// Issue certificates to nodes and clients
+/// Issue node, HTTPS and client certificates
 #[derive(Subcommand)]
 pub(super) enum CertsCommand {
     Issue(Issue),
@@ -28,80 +28,81 @@ pub(super) enum CertsCommand {
     Client(ClientCertificate),
 }
 
-/// Issue a certificate and key to a node for HTTPS
+/// Issue an HTTPS server certificate for a node
 ///
-/// Writes DIR/NODE/http.pem and http-key.pem anew, for tls.http_certificate and tls.http_key. Clients believe it that know
-/// DIR/ca.pem. A node that serves takes new files without a restart.
+/// Writes DIR/NODE/http.pem and http-key.pem, for the settings tls.http_certificate and tls.http_key. Clients must
+/// trust DIR/ca.pem. A running node reloads the files without a restart.
 #[derive(clap::Args)]
 pub(super) struct Http {
-    /// The cluster's directory, with ca.pem and ca-key.pem
+    /// Cluster directory, containing ca.pem and ca-key.pem
     #[arg(long, value_name = "DIR")]
     dir: PathBuf,
-    /// The node's name
+    /// Node name
     #[arg(long, value_name = "NAME")]
     node: String,
-    /// What clients call it: names and addresses
+    /// Host names and IP addresses that clients use to reach the node
     #[arg(long, value_name = "HOST,...", required = true, value_delimiter = ',')]
     hosts: Vec<String>,
     #[command(flatten)]
-    form: OutputFormat,
+    format: OutputFormat,
 }
 
-/// Issue a certificate and key to a user, in place of a password
+/// Issue a client certificate for a user
 ///
-/// Writes DIR/clients/USER/certificate.pem and key.pem, good for 20 years. Nodes take it where tls.http_client_ca is the cluster's ca.pem; what the user
-/// may do, `dunlin user add --no-password` says.
+/// Writes DIR/clients/USER/certificate.pem and key.pem, valid for 20 years. Nodes accept the certificate if
+/// tls.http_client_ca is set to the cluster's ca.pem. Grant roles with `dunlin user add --no-password`.
 #[derive(clap::Args)]
 pub(super) struct ClientCertificate {
-    /// The cluster's directory, with ca.pem and ca-key.pem
+    /// Cluster directory, containing ca.pem and ca-key.pem
     #[arg(long, value_name = "DIR")]
     dir: PathBuf,
-    /// The user's name
+    /// User name
     #[arg(long, value_name = "USER")]
     user: String,
     #[command(flatten)]
-    form: OutputFormat,
+    format: OutputFormat,
 }
 
-/// Issue a new certificate and key to a node
+/// Issue a new certificate for a node's connections to its peers
 ///
-/// Writes DIR/NODE/certificate.pem and key.pem anew. Copy both to the node, beside its node.toml, or into its data
-/// directory if it joined with a ticket: it takes them without a restart. The old certificate stays valid until it expires.
+/// Writes DIR/NODE/certificate.pem and key.pem. Copy both next to the node's node.toml, or into its data directory if
+/// it joined with a ticket. The node reloads them without a restart. The old certificate stays valid until it expires.
 #[derive(clap::Args)]
 pub(super) struct Issue {
-    /// The cluster's directory, with ca.pem and ca-key.pem
+    /// Cluster directory, containing ca.pem and ca-key.pem
     #[arg(long, value_name = "DIR")]
     dir: PathBuf,
-    /// The node's name
+    /// Node name
     #[arg(long, value_name = "NAME")]
     node: String,
-    /// Ask this node which id the name has: DIR knows only the nodes that `cluster init` made
+    /// Look up the node's id at this running node; required for nodes that joined after `cluster init`
     #[arg(long, value_name = "URL")]
     url: Option<String>,
     #[command(flatten)]
     login: LoginArgs,
     #[command(flatten)]
-    form: OutputFormat,
+    format: OutputFormat,
 }
 
 impl CertsCommand {
     pub(super) fn run(self) -> Result<(), Failure> {
         match self {
             Self::Issue(issue) => issue.run(),
-            Self::Http(Http { dir, node, hosts, form }) => {
+            Self::Http(Http { dir, node, hosts, format }) => {
                 let issued = authority(&dir).and_then(|authority| stringify(authority.issue_http(&hosts)));
                 let home = dir.join(&node);
-                let keep = |issued| save(&issued, &node, &home.join(HTTP_CERTIFICATE_FILE), &home.join(HTTP_KEY_FILE));
-                form.print(&issued.and_then(keep).map_err(Failure::new)?, "")
+                let save_files =
+                    |issued| save(&issued, &node, &home.join(HTTP_CERTIFICATE_FILE), &home.join(HTTP_KEY_FILE));
+                format.print(&issued.and_then(save_files).map_err(Failure::new)?, "")
             }
-            Self::Client(ClientCertificate { dir, user, form }) => {
+            Self::Client(ClientCertificate { dir, user, format }) => {
                 if !is_name(&user) {
-                    return Err(Failure::usage(format!("{user:?} is no name for a file; {NAME_RULE} are allowed")));
+                    return Err(Failure::usage(format!("invalid user name {user:?}: {NAME_RULE} are allowed")));
                 }
                 let issued = authority(&dir).and_then(|authority| stringify(authority.issue_client(&user)));
                 let home = dir.join(CLIENTS_DIRECTORY).join(&user);
-                let keep = |issued| save(&issued, &user, &home.join(CERTIFICATE_FILE), &home.join(KEY_FILE));
-                form.print(&issued.and_then(keep).map_err(Failure::new)?, "")
+                let save_files = |issued| save(&issued, &user, &home.join(CERTIFICATE_FILE), &home.join(KEY_FILE));
+                format.print(&issued.and_then(save_files).map_err(Failure::new)?, "")
             }
         }
     }
@@ -118,16 +119,19 @@ impl Issue {
         let node = node.ok_or_else(|| {
             let name = &self.node;
             Failure::new(match &self.url {
-                Some(url) => format!("{url} knows no living node {name:?}"),
+                Some(url) => format!("{url} reports no live node named {name:?}"),
                 None => {
-                    format!("no node {name:?} was made with this cluster; if it joined later: --url http://a-node:8101")
+                    format!(
+                        "node {name:?} is not in the initial layout; if it joined later, pass --url with the \
+                     address of a running node"
+                    )
                 }
             })
         })?;
-        self.form.print(&self.issue(&home, layout.cluster, node).map_err(Failure::new)?, "")
+        self.format.print(&self.issue(&home, layout.cluster, node).map_err(Failure::new)?, "")
     }
 
-    /// Older directories have it only beside each node's files.
+    /// Reads the initial layout from the cluster directory or, failing that, from the node's directory.
     fn layout(&self, home: &Path) -> Result<Layout, String> {
         let text = read(&self.dir.join(LAYOUT_FILE)).or_else(|_| read(&home.join(LAYOUT_FILE)))?;
         serde_json::from_str(&text).map_err(|error| format!("{LAYOUT_FILE}: {error}"))
@@ -139,7 +143,7 @@ impl Issue {
     }
 }
 
-/// The authority of the cluster with this directory.
+/// Loads the CA from a cluster directory.
 fn authority(directory: &Path) -> Result<Authority, String> {
     let layout = read(&directory.join(LAYOUT_FILE))?;
     let layout: Layout = serde_json::from_str(&layout).map_err(|error| format!("{LAYOUT_FILE}: {error}"))?;
@@ -151,15 +155,15 @@ fn authority_of(directory: &Path, cluster: ClusterId) -> Result<Authority, Strin
     stringify(Authority::from_pem(cluster, &certificate, &key))
 }
 
-/// Writes both files in place of what was there, and says for programs where they are.
-fn save(issued: &IssuedCertificate, whose: &str, certificate: &Path, key: &Path) -> Result<Value, String> {
+/// Writes the certificate and key, replacing existing files. Returns their paths for `--json`.
+fn save(issued: &IssuedCertificate, name: &str, certificate: &Path, key: &Path) -> Result<Value, String> {
     let home = certificate.parent().unwrap_or(Path::new("."));
     let mut builder = DirBuilder::new();
     builder.recursive(true).mode(0o700).create(home).map_err(|error| format!("{}: {error}", home.display()))?;
     replace_file(certificate, &issued.certificate_pem)?;
     replace_file(key, &issued.key_pem)?;
-    eprintln!("{whose}: new certificate and key: {}, {}", certificate.display(), key.display());
-    Ok(json!({"name": whose, "certificate": certificate.display().to_string(), "key": key.display().to_string()}))
+    eprintln!("issued a certificate for {name}: {}, {}", certificate.display(), key.display());
+    Ok(json!({"name": name, "certificate": certificate.display().to_string(), "key": key.display().to_string()}))
 }
 
 fn stringify<T>(result: Result<T, CertificateError>) -> Result<T, String> {

@@ -1,4 +1,6 @@
-//! Runs the commands that talk to a cluster as a client.
+//! The commands that read and write keys: `put`, `get`, `delete`, `list`, `export` and `import`.
+//!
+//! They have their own exit statuses, defined by [`Exit`]. This file connects them to the standard streams.
 
 use super::block_on::block_on;
 use super::exit::ExitStatus;
@@ -9,38 +11,38 @@ use std::fs::File;
 use std::io::{self, BufReader, Write};
 use std::process::ExitCode;
 
-/// `dunlin put`
+/// Runs `dunlin put`.
 pub(super) fn put(args: &PutArgs) -> ExitCode {
     let (mut stdout, mut stderr) = (io::stdout(), io::stderr());
     let output = Output { stdout: &mut stdout, stderr: &mut stderr };
     run(async { kv::put(args, &mut io::stdin(), output).await })
 }
 
-/// `dunlin get`
+/// Runs `dunlin get`.
 pub(super) fn get(args: &GetArgs) -> ExitCode {
     let (mut stdout, mut stderr) = (io::stdout(), io::stderr());
     run(kv::get(args, Output { stdout: &mut stdout, stderr: &mut stderr }))
 }
 
-/// `dunlin delete`
+/// Runs `dunlin delete`.
 pub(super) fn delete(args: &DeleteArgs) -> ExitCode {
     let (mut stdout, mut stderr) = (io::stdout(), io::stderr());
     run(kv::delete(args, Output { stdout: &mut stdout, stderr: &mut stderr }))
 }
 
-/// `dunlin list`
+/// Runs `dunlin list`.
 pub(super) fn list(args: &ListArgs) -> ExitCode {
     let (mut stdout, mut stderr) = (io::stdout(), io::stderr());
     run(async { ignore_broken_pipe(export::list(args, Output { stdout: &mut stdout, stderr: &mut stderr }).await) })
 }
 
-/// `dunlin export`
+/// Runs `dunlin export`.
 pub(super) fn export(args: &ExportArgs) -> ExitCode {
     let (mut stdout, mut stderr) = (io::stdout(), io::stderr());
     run(async { ignore_broken_pipe(export::export(args, Output { stdout: &mut stdout, stderr: &mut stderr }).await) })
 }
 
-/// `dunlin import`
+/// Runs `dunlin import`.
 pub(super) fn import(args: &ImportArgs) -> ExitCode {
     let (mut stdout, mut stderr) = (io::stdout(), io::stderr());
     let output = Output { stdout: &mut stdout, stderr: &mut stderr };
@@ -52,7 +54,7 @@ pub(super) fn import(args: &ImportArgs) -> ExitCode {
     })
 }
 
-/// Whoever reads only the first lines (`| head`) has what it wanted.
+/// Treats a closed pipe, as in `dunlin list | head`, as success.
 fn ignore_broken_pipe(ended: io::Result<Exit>) -> io::Result<Exit> {
     match ended {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(Exit::Done),

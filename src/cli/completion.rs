@@ -1,4 +1,4 @@
-//! `dunlin completion`: what a shell needs to complete commands and options.
+//! `dunlin completion`: generates shell completion scripts.
 
 use super::CommandLine;
 use super::exit::Failure;
@@ -6,13 +6,16 @@ use super::stdout;
 use clap::CommandFactory;
 use clap_complete::{Shell, generate};
 
-/// Print a script that lets a shell complete commands and options
+/// Print a shell completion script
 ///
-/// bash: source <(dunlin completion bash). zsh: dunlin completion zsh > a directory of $fpath, as _dunlin. fish: dunlin
-/// completion fish > ~/.config/fish/completions/dunlin.fish
+/// For bash: source <(dunlin completion bash)
+///
+/// For zsh: dunlin completion zsh > DIR/_dunlin, where DIR is in $fpath
+///
+/// For fish: dunlin completion fish > ~/.config/fish/completions/dunlin.fish
 #[derive(clap::Args)]
 pub(super) struct Completion {
-    /// Which shell
+    /// Shell to generate the script for
     shell: Shell,
 }
 
@@ -33,14 +36,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_shell_learns_every_command() {
+    fn scripts_cover_every_command() {
         let commands: Vec<String> = CommandLine::command().get_subcommands().map(|c| c.get_name().to_owned()).collect();
         for shell in [Shell::Bash, Shell::Zsh, Shell::Fish] {
             let script = String::from_utf8(Completion { shell }.script()).unwrap();
             for command in &commands {
                 assert!(script.contains(command.as_str()), "{shell}: {command}");
             }
-            assert!(script.contains("replicas"), "{shell}: options of a command's command");
+            assert!(script.contains("replicas"), "{shell}: nested subcommands are missing");
         }
     }
 }

@@ -1,29 +1,28 @@
-//! How a command ends.
+//! Exit statuses and command failures.
 
 use crate::runtime::server::ServeError;
 use std::fmt;
 use std::process::ExitCode;
 
-/// A process's exit status. Scripts and service managers decide by it.
+/// A process exit status. Scripts and service managers depend on these values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ExitStatus(u8);
 
 impl ExitStatus {
-    /// Done.
     pub(super) const OK: Self = Self(0);
-    /// Any failure without a number of its own; starting again may help.
+    /// A failure without a more specific status. A restart may help.
     pub(super) const FAILED: Self = Self(1);
-    /// Wrong call, or settings a node does not start with: starting again does not help.
+    /// Invalid arguments or settings. A restart does not help.
     pub(super) const USAGE: Self = Self(2);
-    /// A client command failed, other than by "not found" (1) or "siblings" (2).
+    /// A data command failed for a reason other than "not found" (1) or "siblings" (2).
     pub(super) const CLIENT_FAILED: Self = Self(3);
-    /// The store could not make a write durable, stopped trusting itself, and the node left. Look at the disk.
+    /// The node stopped because the store could not make a write durable. The disk needs attention.
     pub(super) const STORE_POISONED: Self = Self(10);
-    /// Another process runs under the node's identity, and it goes on: starting again only repeats the contest.
+    /// Another running process has this node's identity. A restart does not help.
     pub(super) const IDENTITY_TAKEN: Self = Self(11);
 }
 
-/// Why a command failed: one message for people, one number for programs.
+/// A failed command: an error message and an exit status.
 #[derive(Debug)]
 pub(super) struct Failure {
     pub(super) status: ExitStatus,
@@ -69,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_starting_again_cannot_mend_has_a_status_of_its_own() {
+    fn serve_errors_map_to_distinct_exit_statuses() {
         let status = |error: ServeError| Failure::from(error).status.0;
         assert_eq!(status(ServeError::Failed("x".into())), 1);
         assert_eq!(status(ServeError::Refused("x".into())), 2);

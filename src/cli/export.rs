@@ -8,38 +8,34 @@ use clap::Args;
 use serde_json::{Map, Value, json};
 use std::io;
 
-/// Keys asked for at once.
+/// Number of keys requested per page.
 const PAGE_KEYS: usize = 1000;
 
-/// Print keys in the order of their bytes, one to a line
+/// List keys in byte order, one per line
 #[derive(Debug, Clone, Args)]
 pub struct ListArgs {
-    /// Cluster and knobs.
     #[command(flatten)]
     pub cluster: ClusterArgs,
-    /// Which keys.
     #[command(flatten)]
     pub range: RangeArgs,
-    /// Most keys to print
+    /// Maximum number of keys to print
     #[arg(long)]
     pub limit: Option<usize>,
-    /// One JSON object to a line: key, size, type, time, number of siblings
+    /// Print one JSON object per key, with its size, content type, modification time and sibling count
     #[arg(long)]
     pub json: bool,
 }
 
-/// Print every key with all its values, one JSON object to a line, for `dunlin import`
+/// Export keys and all their values as JSON lines, for `dunlin import`
 #[derive(Debug, Clone, Args)]
 pub struct ExportArgs {
-    /// Cluster and knobs.
     #[command(flatten)]
     pub cluster: ClusterArgs,
-    /// Which keys.
     #[command(flatten)]
     pub range: RangeArgs,
 }
 
-/// Prints keys. Fails only if output does.
+/// Prints the keys in the range. Returns `Err` only if writing the output fails.
 pub async fn list(args: &ListArgs, mut output: Output<'_>) -> io::Result<Exit> {
     let mut left = args.limit.unwrap_or(usize::MAX);
     let client = match args.cluster.client() {
@@ -63,7 +59,7 @@ pub async fn list(args: &ListArgs, mut output: Output<'_>) -> io::Result<Exit> {
     Ok(Exit::Done)
 }
 
-/// Prints every key with all its values. Fails only if output does.
+/// Prints the keys in the range with all their values. Returns `Err` only if writing the output fails.
 pub async fn export(args: &ExportArgs, mut output: Output<'_>) -> io::Result<Exit> {
     let client = match args.cluster.client() {
         Ok(client) => client,
@@ -80,7 +76,7 @@ pub async fn export(args: &ExportArgs, mut output: Output<'_>) -> io::Result<Exi
             Ok(None) => break,
             Err(error) => {
                 output.stdout.flush()?;
-                return failed(&mut output, &format!("{error}; go on with --start and the key of the last line"));
+                return failed(&mut output, &format!("{error}; to resume, pass the last exported key to --start"));
             }
         }
     }
@@ -88,7 +84,7 @@ pub async fn export(args: &ExportArgs, mut output: Output<'_>) -> io::Result<Exi
     Ok(Exit::Done)
 }
 
-/// A line of an export: what an item of a listing says, values as base64 and nothing that holds for one cluster only.
+/// Converts a listing item into an export line. Values become base64, and cluster-specific fields are dropped.
 fn exported(item: &Value) -> Value {
     let single = [item.clone()];
     let versions = item.get("versions").and_then(Value::as_array).map_or(&single[..], Vec::as_slice);
@@ -107,13 +103,13 @@ fn exported_version(version: &Value) -> Value {
     };
     let mut exported = Map::from_iter([("value_b64".to_owned(), value)]);
     for name in ["content_type", "metadata", "modified", "expires_at"] {
-        let said = version.get(name).filter(|said| !said.is_null() && **said != json!({}));
-        exported.extend(said.map(|said| (name.to_owned(), said.clone())));
+        let field = version.get(name).filter(|field| !field.is_null() && **field != json!({}));
+        exported.extend(field.map(|field| (name.to_owned(), field.clone())));
     }
     Value::Object(exported)
 }
 
-/// The key of an item or a line.
+/// Returns the key of a listing item or an export line.
 pub(super) fn key_bytes(item: &Value) -> Option<Vec<u8>> {
     match item.get("key").and_then(Value::as_str) {
         Some(key) => Some(key.as_bytes().to_vec()),
@@ -131,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_has_every_value_as_base64_and_no_context() {
+    fn export_line_has_base64_values_and_no_context() {
         let one = json!({"key": "k", "size": 1, "siblings": 1, "context": "t", "value": "x",
             "content_type": "text/plain", "modified": "m", "metadata": {"a": "b"}});
         let sibling =

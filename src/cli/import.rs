@@ -1,4 +1,4 @@
-//! `dunlin import`: the lines of an export, written into a cluster.
+//! `dunlin import`: writes the output of `dunlin export` into a cluster.
 
 use super::export::key_bytes;
 use super::kv::{Exit, Output};
@@ -15,27 +15,26 @@ use std::sync::Arc;
 use std::time::SystemTime;
 use tokio::task::{JoinError, JoinSet};
 
-/// Lines written at once: enough that one group commit takes several, few enough to leave the cluster to others.
+/// Number of lines imported concurrently: enough to benefit from group commit without starving other clients.
 const MAX_CONCURRENT_LINES: usize = 32;
 
-/// Failures that are told one by one; further ones are counted.
+/// Number of failures that are printed individually. Later ones are only counted.
 const MAX_REPORTED_FAILURES: usize = 20;
 
-/// Write the keys of an export into a cluster, in place of what they have there
+/// Import the output of `dunlin export`, overwriting existing values
 #[derive(Debug, Clone, Args)]
 pub struct ImportArgs {
-    /// The file; - for standard input
+    /// File to import, or - for standard input
     #[arg(default_value = "-")]
     pub file: OsString,
-    /// Print how many keys were written, had expired and failed, as JSON
+    /// Print the numbers of written, expired and failed keys as JSON
     #[arg(long)]
     pub json: bool,
-    /// Cluster and knobs.
     #[command(flatten)]
     pub cluster: ClusterArgs,
 }
 
-/// One value of a line.
+/// One value from an export line.
 struct Sibling {
     value: Vec<u8>,
     content_type: Option<String>,
@@ -43,7 +42,7 @@ struct Sibling {
     ttl_ms: Option<u64>,
 }
 
-/// What became of the lines.
+/// Number of lines by outcome.
 #[derive(Default)]
 struct Summary {
     written: usize,
@@ -51,17 +50,16 @@ struct Summary {
     failed: usize,
 }
 
-/// The number of a line, and what became of it.
+/// A line number and the outcome of importing that line.
 type Line = (usize, Result<Written, String>);
 
-/// What became of one line.
 enum Written {
     Complete,
-    /// Nothing of it is left to be written.
+    /// All values of the line had expired, so nothing was written.
     Expired,
 }
 
-/// Writes every line of `input`. Fails only if output or input does.
+/// Imports every line of `input`. Returns `Err` only if reading the input or writing the output fails.
 pub async fn import(args: &ImportArgs, input: &mut (dyn BufRead + Send), output: Output<'_>) -> io::Result<Exit> {
     let client = match args.cluster.client() {
         Ok(client) => Arc::new(client),
@@ -111,11 +109,11 @@ impl Summary {
     }
 }
 
-/// Writes one line. Siblings are written with one context, so that none supersedes another.
+/// Imports one line. All its siblings are written with the same context, so that they stay concurrent.
 async fn write(client: &Client, cluster: &ClusterArgs, line: &str) -> Result<Written, String> {
-    let line: Value = serde_json::from_str(line).map_err(|error| format!("no JSON: {error}"))?;
-    let key = key_bytes(&line).ok_or("no key")?;
-    let siblings = line.get("siblings").and_then(Value::as_array).ok_or("no siblings")?;
+    let line: Value = serde_json::from_str(line).map_err(|error| format!("invalid JSON: {error}"))?;
+    let key = key_bytes(&line).ok_or("missing or invalid key")?;
+    let siblings = line.get("siblings").and_then(Value::as_array).ok_or("missing siblings field")?;
     let siblings: Result<Vec<Option<Sibling>>, String> = siblings.iter().map(Sibling::parse).collect();
     let siblings: Vec<Sibling> = siblings?.into_iter().flatten().collect();
     let context = match siblings.len() {
@@ -123,7 +121,7 @@ async fn write(client: &Client, cluster: &ClusterArgs, line: &str) -> Result<Wri
         1 => None,
         _ => Some(context_of(client, cluster, &key).await?),
     };
-    // Equal ones join: the newest is written last.
+    // Write the oldest sibling first, so that their order by modification time is preserved.
     for sibling in siblings.into_iter().rev() {
         let request = cluster.with_options(sibling.into_request(&key));
         let request = match &context {
@@ -135,22 +133,23 @@ async fn write(client: &Client, cluster: &ClusterArgs, line: &str) -> Result<Wri
     Ok(Written::Complete)
 }
 
-/// What covers all that is there of a key now.
+/// Returns a context that covers all current versions of the key.
 async fn context_of(client: &Client, cluster: &ClusterArgs, key: &[u8]) -> Result<String, String> {
-    let answer = client.send(cluster.with_options(Request::get(key))).await.map_err(|error| error.to_string())?;
-    let known = [StatusCode::OK, StatusCode::NOT_FOUND, StatusCode::CONFLICT].contains(&answer.status);
-    let context = answer.context().filter(|_| known);
-    context.map(str::to_owned).ok_or_else(|| describe_problem(&answer))
+    let response = client.send(cluster.with_options(Request::get(key))).await.map_err(|error| error.to_string())?;
+    let known = [StatusCode::OK, StatusCode::NOT_FOUND, StatusCode::CONFLICT].contains(&response.status);
+    let context = response.context().filter(|_| known);
+    context.map(str::to_owned).ok_or_else(|| describe_problem(&response))
 }
 
 impl Sibling {
-    /// A value of a line; none if its time is over.
+    /// Parses one sibling of an export line. Returns `None` if it has expired.
     fn parse(version: &Value) -> Result<Option<Sibling>, String> {
         let text = |name: &str| version.get(name).and_then(Value::as_str);
-        let value =
-            text("value_b64").and_then(|value| STANDARD.decode(value).ok()).ok_or("a sibling has no value_b64")?;
+        let value = text("value_b64")
+            .and_then(|value| STANDARD.decode(value).ok())
+            .ok_or("a sibling has a missing or invalid value_b64")?;
         let ttl_ms = match text("expires_at") {
-            Some(time) => match remaining_ms(time).ok_or("expires_at is no time")? {
+            Some(time) => match remaining_ms(time).ok_or("expires_at is not an RFC 3339 timestamp")? {
                 0 => return Ok(None),
                 left => Some(left),
             },
@@ -179,7 +178,7 @@ impl Sibling {
     }
 }
 
-/// How long until a time as the API writes it, `1994-11-06T08:49:37.123Z`; 0 if it is over, none if it is no such time.
+/// Returns the milliseconds until an RFC 3339 UTC timestamp: 0 if it has passed, `None` if it is malformed.
 fn remaining_ms(time: &str) -> Option<u64> {
     const DAYS: [&str; 7] = ["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"];
     let (whole, fraction) = time.strip_suffix('Z')?.split_once('.').unwrap_or((time.strip_suffix('Z')?, "0"));
@@ -206,7 +205,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_has_expired_is_not_written_and_what_has_not_keeps_its_end() {
+    fn expired_values_are_skipped_and_others_keep_their_expiry() {
         let sibling = |expires_at: &str| Sibling::parse(&json!({"value_b64": "eA==", "expires_at": expires_at}));
         assert!(sibling("2001-02-03T04:05:06.789Z").unwrap().is_none());
         let ttl_ms = sibling("2096-02-29T00:00:00.500Z").unwrap().unwrap().ttl_ms.unwrap();
@@ -217,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_without_what_it_needs_says_so() {
+    fn sibling_without_valid_value_b64_is_rejected() {
         assert!(Sibling::parse(&json!({"value": "x"})).is_err());
         assert!(Sibling::parse(&json!({"value_b64": "?"})).is_err());
     }

@@ -1,4 +1,4 @@
-//! `dunlin inspect`: what a data directory holds, in words.
+//! `dunlin inspect`: reports the contents and integrity of a data directory.
 
 mod as_json;
 
@@ -8,27 +8,29 @@ use crate::runtime::storage::disk::RealDisk;
 use crate::runtime::storage::encryption::{KEY_VARIABLE, encryption, key_variable};
 use crate::store::{
     Closed, Encryption, Finding, FindingKind, Inconsistency, InspectDepth, InspectedSealed, InspectedSegment,
-    Inspection, LockedFiles, OpenError, OpenOutcome, RotationReason, Sequence, inspect as look, inspect_encrypted,
+    Inspection, LockedFiles, OpenError, OpenOutcome, RotationReason, Sequence, inspect as inspect_plain,
+    inspect_encrypted,
 };
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Read a data directory offline: segments, records, damage
+/// Inspect a data directory offline and check it for corruption
 ///
-/// Exit status: 0 nothing found, 1 damage, an unreadable directory, or --verify without the key of an encrypted one.
+/// Exit status: 0 no corruption found; 1 corruption found, the directory is unreadable, or --verify lacks the
+/// encryption key.
 #[derive(clap::Args)]
 pub(super) struct Inspect {
-    /// The data directory; of a running node the newest records may look torn
+    /// Data directory; if the node is running, its newest records may appear torn
     dir: PathBuf,
-    /// Read every record, and hold key files, checkpoint and manifest against them
+    /// Read every record and cross-check the key files, checkpoint and manifest
     #[arg(long)]
     verify: bool,
-    /// Key of an encrypted directory, as in storage.encryption_key_file; without it only the structure is read
+    /// Encryption key file, as in storage.encryption_key_file; without it, only the file structure is checked
     #[arg(long, value_name = "FILE")]
     encryption_key_file: Vec<PathBuf>,
     #[command(flatten)]
-    form: OutputFormat,
+    format: OutputFormat,
 }
 
 impl Inspect {
@@ -38,22 +40,22 @@ impl Inspect {
         let encryption = encryption(&self.encryption_key_file, key_variable().as_deref());
         let encryption = encryption.map_err(|error| Failure::usage(error.to_string()))?;
         let report = inspect(&self.dir, encryption.as_ref(), depth).map_err(|error| failed(&error))?;
-        self.form.print(&as_json::as_json(&report.0), &report.to_string())?;
+        self.format.print(&as_json::as_json(&report.0), &report.to_string())?;
         match depth {
-            _ if report.0.is_corrupt() => Err(failed(&"damaged")),
+            _ if report.0.is_corrupt() => Err(failed(&"corruption found")),
             InspectDepth::Records if report.0.locked != LockedFiles::default() => {
-                Err(failed(&"not all verified: no key is given"))
+                Err(failed(&"verification is incomplete: no encryption key was given"))
             }
             _ => Ok(()),
         }
     }
 }
 
-/// An inspection to be printed.
+/// The text form of an inspection.
 #[derive(Debug)]
 pub(super) struct Report(Inspection);
 
-/// Looks at a data directory, a stopped node's for preference. Changes nothing.
+/// Inspects a data directory without modifying it. The result is only exact if the node is stopped.
 pub(super) fn inspect(
     directory: &Path,
     encryption: Option<&Encryption>,
@@ -62,7 +64,7 @@ pub(super) fn inspect(
     let disk = Arc::new(RealDisk::open_read_only(directory)?);
     match encryption {
         Some(encryption) => inspect_encrypted(&disk, encryption, depth).map(Report),
-        None => look(&disk, depth).map(Report),
+        None => inspect_plain(&disk, depth).map(Report),
     }
 }
 
@@ -73,17 +75,17 @@ impl fmt::Display for Report {
             Some(identity) => {
                 let closed = match identity.closed {
                     Closed::Cleanly => "closed cleanly",
-                    Closed::NotYet => "in use, or not closed",
+                    Closed::NotYet => "in use, or not closed cleanly",
                 };
                 writeln!(f, "actor {}, durability {:?}, {closed}", identity.actor, identity.durability)?;
             }
-            None => writeln!(f, "no readable identity")?,
+            None => writeln!(f, "the manifest is missing or unreadable")?,
         }
         let (durable, last, lost) = (inspection.durable.0, inspection.last.0, inspection.lost);
-        writeln!(f, "records 1 to {last}, known durable to {durable}, lost to damage {lost}")?;
+        writeln!(f, "records 1 to {last}, durable through {durable}, {lost} lost to corruption")?;
         if !inspection.sealed.is_empty() {
             let (segments, through) = (inspection.sealed.len(), inspection.sealed_through.0);
-            writeln!(f, "manifest: {segments} sealed segments hold everything up to {through}")?;
+            writeln!(f, "manifest: {segments} sealed segments cover the records through {through}")?;
         }
         for sealed in &inspection.sealed {
             let InspectedSealed { segment, records, bytes, entries, key_file_bytes, data_key, .. } = sealed;
@@ -105,11 +107,11 @@ impl fmt::Display for Report {
                 writeln!(f, "{kind}: {count}")?;
             }
             if contents.undecodable > 0 {
-                writeln!(f, "intact, not understood: {}", contents.undecodable)?;
+                writeln!(f, "intact records that cannot be decoded: {}", contents.undecodable)?;
             }
         }
         for name in &inspection.quarantined {
-            writeln!(f, "set aside: {name}, a segment whose header was unreadable; nothing reads it")?;
+            writeln!(f, "quarantined: {name} (the segment header is unreadable, so the file is ignored)")?;
         }
         inspection.findings.iter().try_for_each(|finding| write_finding(f, finding))?;
         inspection
@@ -117,20 +119,23 @@ impl fmt::Display for Report {
             .iter()
             .try_for_each(|found| writeln!(f, "found: {}", describe_contradiction(found)))?;
         match inspection.outcome {
-            OpenOutcome::New => writeln!(f, "opening it would make a new store"),
-            OpenOutcome::SameActor => writeln!(f, "opening it would keep the actor"),
+            OpenOutcome::New => writeln!(f, "on next start: a new store is created"),
+            OpenOutcome::SameActor => writeln!(f, "on next start: the node keeps its actor"),
             OpenOutcome::NewActor { reason } if reason.resets_clocks() => {
-                writeln!(f, "opening it would draw a new actor and fill again from the other replicas: {reason:?}")
+                writeln!(
+                    f,
+                    "on next start: the node takes a new actor and bootstraps from the other replicas: {reason:?}"
+                )
             }
             OpenOutcome::NewActor { reason: RotationReason::Restored } => {
-                writeln!(f, "a backup: opening it would draw a new actor and compare with the other replicas")
+                writeln!(f, "on next start: this is a backup, so the node takes a new actor and runs anti-entropy")
             }
-            OpenOutcome::NewActor { reason } => writeln!(f, "opening it would draw a new actor: {reason:?}"),
+            OpenOutcome::NewActor { reason } => writeln!(f, "on next start: the node takes a new actor: {reason:?}"),
         }
     }
 }
 
-/// What the key is missing for.
+/// Reports the files that could not be checked without the encryption key.
 fn write_locked(f: &mut fmt::Formatter<'_>, inspection: &Inspection) -> fmt::Result {
     let LockedFiles { segments, key_files } = inspection.locked;
     if segments == 0 {
@@ -138,15 +143,12 @@ fn write_locked(f: &mut fmt::Formatter<'_>, inspection: &Inspection) -> fmt::Res
     }
     write!(f, "encrypted: {segments} segments and {key_files} key files not decrypted")?;
     if inspection.contents.is_some() {
-        write!(
-            f,
-            ": checksums verified of their frames, indexes and filters; not verified: records, blocks of key files"
-        )?;
+        write!(f, " (checksums of frames, indexes and filters were verified; records and key file blocks were not)")?;
     }
-    writeln!(f, "; --encryption-key-file or {KEY_VARIABLE} gives the key")
+    writeln!(f, "; pass the key with --encryption-key-file or {KEY_VARIABLE}")
 }
 
-/// How much of a segment compaction could do away with.
+/// Formats the share of a segment that compaction could reclaim.
 fn garbage(sealed: &InspectedSealed) -> String {
     let share = |current: u64| 100 * sealed.bytes.saturating_sub(current) / sealed.bytes.max(1);
     sealed.current_bytes.map(|current| format!(", {} % garbage", share(current))).unwrap_or_default()
@@ -157,25 +159,25 @@ fn data_key_note(data_key: u8) -> String {
 }
 
 fn range(sequences: Option<(Sequence, Sequence)>) -> String {
-    sequences.map_or("no record".into(), |(lowest, highest)| format!("{} to {}", lowest.0, highest.0))
+    sequences.map_or("no records".into(), |(lowest, highest)| format!("{} to {}", lowest.0, highest.0))
 }
 
 fn write_finding(f: &mut fmt::Formatter<'_>, finding: &Finding) -> fmt::Result {
     let Finding { kind, segment, offset, bytes } = finding;
     match kind {
-        FindingKind::LostRecords => writeln!(f, "found: lost records, {bytes} from sequence {offset}"),
-        FindingKind::LostSegment => writeln!(f, "found: segment {segment:08x} is lost"),
-        FindingKind::UnfinishedSegment => writeln!(f, "found: segment {segment:08x} was never put to use"),
-        FindingKind::SpentSegment => writeln!(f, "found: segment {segment:08x} is not in use any more"),
-        FindingKind::DamagedKeyFile => writeln!(f, "found: the key file of segment {segment:08x} is damaged"),
-        FindingKind::DamagedCheckpoint => writeln!(f, "found: the checkpoint is damaged"),
+        FindingKind::LostRecords => writeln!(f, "found: {bytes} records are missing, starting at sequence {offset}"),
+        FindingKind::LostSegment => writeln!(f, "found: segment {segment:08x} is missing"),
+        FindingKind::UnfinishedSegment => writeln!(f, "found: segment {segment:08x} was created but never used"),
+        FindingKind::SpentSegment => writeln!(f, "found: segment {segment:08x} is obsolete"),
+        FindingKind::DamagedKeyFile => writeln!(f, "found: the key file of segment {segment:08x} is corrupt"),
+        FindingKind::DamagedCheckpoint => writeln!(f, "found: the checkpoint is corrupt"),
         FindingKind::TornTail | FindingKind::DamagedBytes | FindingKind::UnreadableBytes => {
             let what = match kind {
                 FindingKind::TornTail => "a torn tail",
-                FindingKind::DamagedBytes => "damaged bytes",
+                FindingKind::DamagedBytes => "corrupt bytes",
                 _ => "unreadable bytes",
             };
-            writeln!(f, "found: {what}, segment {segment:08x}, {bytes} bytes at {offset}")
+            writeln!(f, "found: {what} in segment {segment:08x}, {bytes} bytes at offset {offset}")
         }
     }
 }
@@ -183,24 +185,26 @@ fn write_finding(f: &mut fmt::Formatter<'_>, finding: &Finding) -> fmt::Result {
 fn describe_contradiction(found: &Inconsistency) -> String {
     match found {
         Inconsistency::Manifest { segment } => {
-            format!("the manifest and segment {segment:08x} count other records")
+            format!("the manifest does not match the contents of segment {segment:08x}")
         }
         Inconsistency::KeyFileEntry { segment, offset, key } => {
-            format!("the key file of segment {segment:08x} leads to no record of {key:?} at {offset}")
+            format!(
+                "the key file of segment {segment:08x} lists {key:?} at offset {offset}, but that record is missing"
+            )
         }
         Inconsistency::MissingKeyFileEntry { segment, offset, key } => {
-            format!("no key file leads to the record of {key:?} in segment {segment:08x} at {offset}")
+            format!("the record of {key:?} at offset {offset} of segment {segment:08x} is not in the key file")
         }
         Inconsistency::Checkpoint { partition } => {
-            format!("the checkpoint and the records say different things of partition {}", partition.0)
+            format!("the checkpoint does not match the records of partition {}", partition.0)
         }
         Inconsistency::Clock { partition, dot } => {
-            format!("the clock of partition {} does not know {dot}, which is live", partition.0)
+            format!("the clock of partition {} does not contain the live dot {dot}", partition.0)
         }
         Inconsistency::Counter { partition } => {
-            format!("the counter of partition {} is behind dots of its own", partition.0)
+            format!("the counter of partition {} is lower than a dot that this node has already allocated", partition.0)
         }
-        Inconsistency::Hint { sequence } => format!("the open hint {} has no record", sequence.0),
+        Inconsistency::Hint { sequence } => format!("pending hint {} has no record", sequence.0),
     }
 }
 
@@ -212,7 +216,7 @@ mod tests {
     use crate::store::{Body, CodecOptions, Durability, InitialState, OpenOptions, Record, open};
 
     #[test]
-    fn a_report_says_what_is_there_and_what_would_happen() {
+    fn report_shows_contents_and_next_start_behavior() {
         let directory = tempfile::tempdir().unwrap();
         let options = OpenOptions {
             fresh_actor: Actor(7),
@@ -223,17 +227,17 @@ mod tests {
             codec: CodecOptions::default(),
         };
         let text = || inspect(directory.path(), None, InspectDepth::Records).unwrap().to_string();
-        assert!(text().contains("would make a new store"));
+        assert!(text().contains("a new store is created"));
         let mut log = open(Arc::new(RealDisk::open(directory.path()).unwrap()), options).unwrap().log;
         let dots = DotSet::from(Dot { actor: Actor(7), counter: 1 });
         log.append(&[Record { partition: PartitionId(3), body: Body::Void { dots, allocated: 1 } }]).unwrap();
-        assert!(text().contains("in use, or not closed") && text().contains("void: 1"), "{}", text());
-        let told = as_json::as_json(&inspect(directory.path(), None, InspectDepth::Records).unwrap().0);
-        assert_eq!((&told["contents"]["kinds"]["void"], &told["records"]["last"]), (&1.into(), &1.into()));
-        assert_eq!((&told["identity"]["closed_cleanly"], &told["damaged"]), (&false.into(), &false.into()));
+        assert!(text().contains("in use, or not closed cleanly") && text().contains("void: 1"), "{}", text());
+        let json = as_json::as_json(&inspect(directory.path(), None, InspectDepth::Records).unwrap().0);
+        assert_eq!((&json["contents"]["kinds"]["void"], &json["records"]["last"]), (&1.into(), &1.into()));
+        assert_eq!((&json["identity"]["closed_cleanly"], &json["damaged"]), (&false.into(), &false.into()));
         log.close().unwrap();
-        assert!(text().contains("closed cleanly") && text().contains("keep the actor"), "{}", text());
+        assert!(text().contains(", closed cleanly") && text().contains("keeps its actor"), "{}", text());
         std::fs::remove_file(directory.path().join("identity")).unwrap();
-        assert!(text().contains("fill again from the other replicas: IdentityLost"), "{}", text());
+        assert!(text().contains("bootstraps from the other replicas: IdentityLost"), "{}", text());
     }
 }

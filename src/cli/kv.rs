@@ -14,109 +14,111 @@ use std::os::unix::ffi::OsStrExt;
 /// Where the first node of `dunlin dev` listens.
 const DEFAULT_URL: &str = "http://127.0.0.1:8101";
 
-/// How a command ended, as scripts see it.
+/// The exit status of a data command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Exit {
-    /// 0: done.
+    /// Status 0: success.
     Done,
-    /// 1: the key has no value.
+    /// Status 1: the key has no value.
     NotFound,
-    /// 2: the key has several values; nothing was printed to stdout.
+    /// Status 2: the key has siblings. No value was printed.
     Siblings,
-    /// 3: anything else.
+    /// Status 3: any other failure.
     Failed,
 }
 
-/// What every command about a key takes.
+/// Arguments shared by the single-key commands.
 #[derive(Debug, Clone, Args)]
 pub struct Target {
-    /// The key: its bytes as given, nothing is interpreted
+    /// Key, taken literally (no percent-decoding)
     pub key: OsString,
-    /// A node's HTTP address
+    /// URL of any node
     #[arg(long, env = "DUNLIN_URL", default_value = DEFAULT_URL)]
     pub url: String,
-    /// Who asks.
+    /// Credentials and TLS options.
     #[command(flatten)]
     pub login: LoginArgs,
-    /// Replicas a read waits for, and a write without context asks first: 1..N, one, quorum, all
+    /// Read quorum, also for the read before a write without context: 1..N, one, quorum or all
     #[arg(long)]
     pub r: Option<String>,
-    /// Durable copies a write waits for: 1..N, one, quorum, all
+    /// Write quorum: 1..N, one, quorum or all
     #[arg(long)]
     pub w: Option<String>,
-    /// May other nodes stand in for replicas that cannot be reached: true, false
+    /// Allow fallback nodes to replace unreachable replicas: true or false
     #[arg(long)]
     pub sloppy: Option<String>,
-    /// How long the cluster may take: 500ms, 2s
+    /// Server-side request timeout, e.g. 500ms or 2s
     #[arg(long)]
     pub timeout: Option<String>,
-    /// Print a line of JSON instead: status, context, copies, and the value or the problem
+    /// Print one line of JSON with the status, context, acknowledgements, and the value or error
     #[arg(long)]
     pub json: bool,
 }
 
-/// Write a value under a key
+/// Write a value to a key
 ///
-/// Exit status: 0 written, 2 refused because the key has too many values written apart, 3 any other failure.
+/// Exit status: 0 success, 2 the key has too many siblings, 3 any other failure.
 #[derive(Debug, Clone, Args)]
 pub struct PutArgs {
-    /// Key and knobs.
+    /// The key and the request options.
     #[command(flatten)]
     pub target: Target,
-    /// The value; - or nothing: read it from standard input
+    /// Value; omit it or pass - to read from standard input
     #[arg(allow_hyphen_values = true)]
     pub value: Option<OsString>,
-    /// Supersede only what this context covers, from an earlier answer [default: what there is]
+    /// Replace only the versions covered by this context from an earlier response [default: all current versions]
     #[arg(long)]
     pub context: Option<String>,
-    /// Content type stored with the value
+    /// Content type to store with the value
     #[arg(long)]
     pub content_type: Option<String>,
-    /// Time to live: 10m, 1h, 7d
+    /// Time to live, e.g. 10m, 1h or 7d
     #[arg(long)]
     pub ttl: Option<String>,
 }
 
-/// Print a key's value: its bytes, and nothing else
+/// Print the value of a key
 ///
-/// Exit status: 0 printed, 1 the key has no value, 2 it has several, written apart (standard error has their ids and the
-/// context that covers them), 3 any other failure.
+/// Writes the raw bytes to standard output. If the key has siblings (concurrent values), prints their ids and context
+/// to standard error instead.
+///
+/// Exit status: 0 success, 1 not found, 2 siblings, 3 any other failure.
 #[derive(Debug, Clone, Args)]
 pub struct GetArgs {
-    /// Key and knobs.
+    /// The key and the request options.
     #[command(flatten)]
     pub target: Target,
-    /// One of several values, by its id
+    /// Print the sibling with this id
     #[arg(long)]
     pub sibling: Option<String>,
-    /// Which of several values to take: newest
+    /// Choose among siblings automatically: newest
     #[arg(long)]
     pub resolve: Option<String>,
 }
 
-/// Delete a key, whether or not it has a value
+/// Delete a key
 ///
-/// Exit status: 0 deleted, 3 any failure.
+/// Exit status: 0 success (also if the key did not exist), 3 failure.
 #[derive(Debug, Clone, Args)]
 pub struct DeleteArgs {
-    /// Key and knobs.
+    /// The key and the request options.
     #[command(flatten)]
     pub target: Target,
-    /// Supersede only what this context covers, from an earlier answer [default: what there is]
+    /// Delete only the versions covered by this context from an earlier response [default: all current versions]
     #[arg(long)]
     pub context: Option<String>,
 }
 
-/// Where a command writes. Tests hand in buffers.
+/// The output streams of a command. Tests substitute buffers.
 pub struct Output<'a> {
-    /// What was asked for.
+    /// Receives the result.
     pub stdout: &'a mut dyn Write,
-    /// Everything else.
+    /// Receives errors and diagnostics.
     pub stderr: &'a mut dyn Write,
 }
 
 impl Exit {
-    /// The exit status of the process.
+    /// Returns the numeric exit status.
     pub fn code(self) -> u8 {
         match self {
             Exit::Done => 0,
@@ -127,7 +129,7 @@ impl Exit {
     }
 }
 
-/// Writes a value; `input` is read to its end if none is given. Fails only if output or input does.
+/// Writes a value, reading it from `input` if `args` has none. Returns `Err` only if local I/O fails.
 pub async fn put(args: &PutArgs, input: &mut (dyn Read + Send), output: Output<'_>) -> io::Result<Exit> {
     let value = match args.value.as_deref() {
         Some(value) if value != "-" => value.as_bytes().to_vec(),
@@ -147,7 +149,7 @@ pub async fn put(args: &PutArgs, input: &mut (dyn Read + Send), output: Output<'
     args.target.finish(request, output).await
 }
 
-/// Reads a value and writes its bytes, and nothing else, to stdout. Fails only if output does.
+/// Reads a value and writes its raw bytes to stdout. Returns `Err` only if writing the output fails.
 pub async fn get(args: &GetArgs, output: Output<'_>) -> io::Result<Exit> {
     let request = args.target.with_options(Request::get(args.target.key.as_bytes()));
     let request = with(request, "sibling", args.sibling.as_deref());
@@ -155,7 +157,7 @@ pub async fn get(args: &GetArgs, output: Output<'_>) -> io::Result<Exit> {
     args.target.finish(request, output).await
 }
 
-/// Deletes a key. Fails only if output does.
+/// Deletes a key. Returns `Err` only if writing the output fails.
 pub async fn delete(args: &DeleteArgs, output: Output<'_>) -> io::Result<Exit> {
     let request = args.target.with_options(Request::delete(args.target.key.as_bytes()));
     args.target.finish(with_context(request, args.context.as_deref()), output).await
@@ -163,8 +165,8 @@ pub async fn delete(args: &DeleteArgs, output: Output<'_>) -> io::Result<Exit> {
 
 impl Target {
     fn with_options(&self, request: Request) -> Request {
-        let knobs = [("r", &self.r), ("w", &self.w), ("sloppy", &self.sloppy), ("timeout", &self.timeout)];
-        knobs.into_iter().fold(request, |request, (name, value)| with(request, name, value.as_deref()))
+        let options = [("r", &self.r), ("w", &self.w), ("sloppy", &self.sloppy), ("timeout", &self.timeout)];
+        options.into_iter().fold(request, |request, (name, value)| with(request, name, value.as_deref()))
     }
 
     async fn send(&self, request: Request) -> Result<Response, ClientError> {
@@ -172,13 +174,13 @@ impl Target {
     }
 
     async fn finish(&self, request: Request, output: Output<'_>) -> io::Result<Exit> {
-        let answer = self.send(request).await;
-        match answer {
-            Ok(answer) if self.json => {
-                ignore_broken_pipe(writeln!(output.stdout, "{}", as_json(&answer)))?;
-                Ok(exit_of(answer.status))
+        let response = self.send(request).await;
+        match response {
+            Ok(response) if self.json => {
+                ignore_broken_pipe(writeln!(output.stdout, "{}", as_json(&response)))?;
+                Ok(exit_of(response.status))
             }
-            answer => finish(answer, output),
+            response => finish(response, output),
         }
     }
 }
@@ -197,34 +199,34 @@ fn with_context(request: Request, context: Option<&str>) -> Request {
     }
 }
 
-/// Prints an answer and says how the command ended; that stands also if nobody takes down what went wrong.
-fn finish(answer: Result<Response, ClientError>, output: Output<'_>) -> io::Result<Exit> {
+/// Prints a response and returns the exit status. A failure to write to stderr does not change the status.
+fn finish(response: Result<Response, ClientError>, output: Output<'_>) -> io::Result<Exit> {
     let Output { stdout, stderr } = output;
-    let answer = match answer {
-        Ok(answer) => answer,
+    let response = match response {
+        Ok(response) => response,
         Err(error) => {
             let _ = writeln!(stderr, "dunlin: {error}");
             return Ok(Exit::Failed);
         }
     };
-    if answer.status.is_success() {
-        ignore_broken_pipe(stdout.write_all(&answer.body).and_then(|()| stdout.flush()))?;
+    if response.status.is_success() {
+        ignore_broken_pipe(stdout.write_all(&response.body).and_then(|()| stdout.flush()))?;
         return Ok(Exit::Done);
     }
-    let problem = answer.json().unwrap_or_default();
+    let problem = response.json().unwrap_or_default();
     let text = |name: &str| problem.get(name).and_then(|text| text.as_str()).unwrap_or_default().to_owned();
     let (title, detail) = (text("title"), text("detail"));
-    let _ = writeln!(stderr, "dunlin: {}: {title}: {detail}", answer.status.as_u16());
-    if answer.status == StatusCode::CONFLICT {
+    let _ = writeln!(stderr, "dunlin: {}: {title}: {detail}", response.status.as_u16());
+    if response.status == StatusCode::CONFLICT {
         for sibling in problem.get("siblings").and_then(|list| list.as_array()).into_iter().flatten() {
             let _ = writeln!(stderr, "{}", summary(sibling));
         }
-        let _ = writeln!(stderr, "context {}", answer.context().unwrap_or("unknown"));
+        let _ = writeln!(stderr, "context {}", response.context().unwrap_or("unknown"));
     }
-    Ok(exit_of(answer.status))
+    Ok(exit_of(response.status))
 }
 
-/// How a command ended does not depend on how much of its answer somebody wants to read (`| head`).
+/// Treats a closed pipe, as in `dunlin get | head`, as success.
 fn ignore_broken_pipe(written: io::Result<()>) -> io::Result<()> {
     match written {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
@@ -241,9 +243,9 @@ fn exit_of(status: StatusCode) -> Exit {
     }
 }
 
-/// Named as in the results of a batch.
-fn as_json(answer: &Response) -> Value {
-    let mut told = Map::from_iter([("status".to_owned(), answer.status.as_u16().into())]);
+/// Converts a response to JSON, with the same field names as a batch result.
+fn as_json(response: &Response) -> Value {
+    let mut fields = Map::from_iter([("status".to_owned(), response.status.as_u16().into())]);
     let headers = [
         ("context", "dunlin-context"),
         ("acks", "dunlin-acks"),
@@ -253,22 +255,22 @@ fn as_json(answer: &Response) -> Value {
         ("content_type", "content-type"),
     ];
     for (name, header) in headers {
-        told.extend(answer.header(header).map(|text| (name.to_owned(), text.into())));
+        fields.extend(response.header(header).map(|text| (name.to_owned(), text.into())));
     }
-    if answer.status.is_client_error() || answer.status.is_server_error() {
-        told.remove("content_type");
-        told.insert("problem".into(), answer.json().unwrap_or_default());
-    } else if answer.status == StatusCode::OK {
-        let (name, value) = match std::str::from_utf8(&answer.body) {
+    if response.status.is_client_error() || response.status.is_server_error() {
+        fields.remove("content_type");
+        fields.insert("problem".into(), response.json().unwrap_or_default());
+    } else if response.status == StatusCode::OK {
+        let (name, value) = match std::str::from_utf8(&response.body) {
             Ok(text) => ("value", text.to_owned()),
-            Err(_) => ("value_b64", STANDARD.encode(&answer.body)),
+            Err(_) => ("value_b64", STANDARD.encode(&response.body)),
         };
-        told.insert(name.into(), value.into());
+        fields.insert(name.into(), value.into());
     }
-    Value::Object(told)
+    Value::Object(fields)
 }
 
-/// One line about one of several values.
+/// Formats a one-line summary of a sibling.
 fn summary(sibling: &Value) -> String {
     let text = |name: &str| sibling.get(name).and_then(|text| text.as_str()).unwrap_or("-").to_owned();
     let size = sibling.get("size").and_then(|size| size.as_u64()).unwrap_or_default();
@@ -289,48 +291,48 @@ mod tests {
         args: A,
     }
 
-    fn ended(status: u16, body: &str) -> (Exit, String, String) {
+    fn finished(status: u16, body: &str) -> (Exit, String, String) {
         let mut headers = HeaderMap::new();
         headers.insert("dunlin-context", "abc".parse().unwrap());
         let status = StatusCode::from_u16(status).unwrap();
-        let answer = Response { status, headers, body: Bytes::copy_from_slice(body.as_bytes()) };
+        let response = Response { status, headers, body: Bytes::copy_from_slice(body.as_bytes()) };
         let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
-        let exit = finish(Ok(answer), Output { stdout: &mut stdout, stderr: &mut stderr }).unwrap();
+        let exit = finish(Ok(response), Output { stdout: &mut stdout, stderr: &mut stderr }).unwrap();
         (exit, String::from_utf8(stdout).unwrap(), String::from_utf8(stderr).unwrap())
     }
 
     #[test]
-    fn exit_statuses_tell_scripts_what_happened() {
-        assert_eq!(ended(200, "bytes"), (Exit::Done, "bytes".into(), String::new()));
-        let (exit, stdout, stderr) = ended(404, r#"{"title":"Not found","detail":"no value"}"#);
+    fn http_status_maps_to_exit_status() {
+        assert_eq!(finished(200, "bytes"), (Exit::Done, "bytes".into(), String::new()));
+        let (exit, stdout, stderr) = finished(404, r#"{"title":"Not found","detail":"no value"}"#);
         assert_eq!((exit.code(), stdout.as_str(), stderr.as_str()), (1, "", "dunlin: 404: Not found: no value\n"));
-        assert_eq!(ended(503, "").0.code(), 3);
+        assert_eq!(finished(503, "").0.code(), 3);
         assert_eq!(Exit::Done.code(), 0);
     }
 
     #[test]
-    fn siblings_are_summed_up_on_stderr() {
+    fn siblings_are_listed_on_stderr() {
         let body = r#"{"title":"t","detail":"d","siblings":[{"id":"a-1","size":3,"node":null}]}"#;
-        let (exit, stdout, stderr) = ended(409, body);
+        let (exit, stdout, stderr) = finished(409, body);
         assert_eq!((exit.code(), stdout.as_str()), (2, ""));
         assert!(stderr.contains("sibling a-1 - node - 3 bytes -\ncontext abc\n"), "{stderr}");
     }
 
     #[test]
-    fn json_has_the_value_or_the_problem() {
-        let answer = |status, body: &'static [u8]| {
+    fn json_output_contains_the_value_or_the_error() {
+        let response = |status, body: &'static [u8]| {
             let headers = HeaderMap::from_iter([("dunlin-context".parse().unwrap(), "abc".parse().unwrap())]);
             as_json(&Response { status, headers, body: Bytes::from_static(body) })
         };
         let (ok, created) = (StatusCode::OK, StatusCode::CREATED);
-        assert_eq!(answer(ok, b"v"), serde_json::json!({"status": 200, "context": "abc", "value": "v"}));
-        assert_eq!(answer(ok, b"\xff")["value_b64"], "/w==");
-        assert_eq!(answer(created, b""), serde_json::json!({"status": 201, "context": "abc"}));
-        assert_eq!(answer(StatusCode::CONFLICT, b"{\"code\":\"siblings\"}")["problem"]["code"], "siblings");
+        assert_eq!(response(ok, b"v"), serde_json::json!({"status": 200, "context": "abc", "value": "v"}));
+        assert_eq!(response(ok, b"\xff")["value_b64"], "/w==");
+        assert_eq!(response(created, b""), serde_json::json!({"status": 201, "context": "abc"}));
+        assert_eq!(response(StatusCode::CONFLICT, b"{\"code\":\"siblings\"}")["problem"]["code"], "siblings");
     }
 
     #[test]
-    fn a_value_may_begin_with_a_hyphen() {
+    fn value_may_start_with_a_hyphen() {
         let line = Line::<PutArgs>::parse_from(["put", "k", "-1", "--w", "all"]);
         assert_eq!((line.args.value, line.args.target.w.as_deref()), (Some("-1".into()), Some("all")));
         assert!(Line::<GetArgs>::try_parse_from(["get"]).is_err());

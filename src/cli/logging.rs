@@ -1,4 +1,4 @@
-//! Where log lines go, and which.
+//! Log output setup.
 
 use crate::runtime::settings::{Log, LogFormat, LogLevel};
 use tracing::level_filters::LevelFilter;
@@ -6,8 +6,7 @@ use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
-/// Sends this process's log lines to standard error. Libraries speak only from `warn` up: below that
-/// they tell of every packet.
+/// Sends logs to standard error. Dependencies are limited to `warn`, because their lower levels log every packet.
 pub(super) fn start(settings: &Log) {
     let level = match settings.level {
         LogLevel::Error => LevelFilter::ERROR,
@@ -17,7 +16,7 @@ pub(super) fn start(settings: &Log) {
         LogLevel::Trace => LevelFilter::TRACE,
     };
     let targets = Targets::new().with_default(level.min(LevelFilter::WARN)).with_target("dunlin", level);
-    // Who has changed what is told however little else is.
+    // Audit events are logged regardless of the configured level.
     let targets = targets.with_target("dunlin::audit", level.max(LevelFilter::INFO));
     let lines = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
     let registry = tracing_subscriber::registry().with(targets);
@@ -27,6 +26,6 @@ pub(super) fn start(settings: &Log) {
         }
         LogFormat::Json => registry.with(lines.json()).try_init(),
     };
-    // Only a second call in one process could fail; the first one's lines go on.
+    // This only fails if a subscriber is already installed, which then stays in use.
     drop(started);
 }

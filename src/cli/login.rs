@@ -1,4 +1,4 @@
-//! How a command says who it is.
+//! Command-line options for authentication and TLS.
 
 use crate::client::{Client, ClientError, Security};
 use clap::Args;
@@ -7,42 +7,42 @@ use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
 
-/// What every command takes that asks a node.
+/// Authentication and TLS options of every command that contacts a node.
 #[derive(Debug, Clone, Default, Args)]
 pub struct LoginArgs {
-    /// Who asks.
+    /// The token or password.
     #[command(flatten)]
     pub credentials: CredentialArgs,
-    /// The authority of the nodes' HTTPS certificates (PEM) [default: those this machine trusts]
+    /// CA certificate (PEM) for verifying HTTPS nodes [default: the system's root CAs]
     #[arg(long, env = "DUNLIN_CA", value_name = "FILE")]
     pub ca: Option<PathBuf>,
-    /// A user's certificate (PEM), where nodes take them
+    /// Client certificate (PEM) to authenticate with
     #[arg(long, env = "DUNLIN_CERTIFICATE", value_name = "FILE", requires = "certificate_key")]
     pub certificate: Option<PathBuf>,
-    /// Its key (PEM)
+    /// Private key (PEM) of the client certificate
     #[arg(long, env = "DUNLIN_CERTIFICATE_KEY", value_name = "FILE", requires = "certificate")]
     pub certificate_key: Option<PathBuf>,
 }
 
-/// Who asks: nobody, if nothing is given.
+/// Token or password options. Without either, requests have no `Authorization` header.
 #[derive(Debug, Clone, Default, Args)]
 pub struct CredentialArgs {
-    /// A bearer token; others on this machine see arguments, so better in the environment
+    /// Bearer token; prefer the environment variable, because arguments are visible to other local users
     #[arg(long, env = "DUNLIN_TOKEN", hide_env_values = true)]
     pub token: Option<Secret>,
-    /// A user's name and password, where there is no token
+    /// User name and password; ignored if a token is given
     #[arg(long, env = "DUNLIN_USER", hide_env_values = true, value_name = "NAME:PASSWORD")]
     pub user: Option<Secret>,
 }
 
-/// A text that is not shown.
+/// A string that is redacted in `Debug` output.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(String);
 
 impl FromStr for Secret {
     type Err = Infallible;
     fn from_str(text: &str) -> Result<Secret, Infallible> {
-        // As it comes out of a file; blanks may belong to a password.
+        // Strip a line ending left by reading a file. Keep spaces, which may be part of a password.
         Ok(Secret(text.trim_end_matches(['\r', '\n']).to_owned()))
     }
 }
@@ -54,14 +54,14 @@ impl fmt::Debug for Secret {
 }
 
 impl Secret {
-    /// For whom it is meant.
+    /// Returns the secret in plain text.
     pub(super) fn reveal(self) -> String {
         self.0
     }
 }
 
 impl LoginArgs {
-    /// A client of these nodes that says so.
+    /// Creates a client for `urls` with these options. Fails if a URL, file or credential is invalid.
     pub fn client(&self, urls: impl IntoIterator<Item = impl Into<String>>) -> Result<Client, ClientError> {
         let read = |path: &PathBuf| {
             std::fs::read(path).map_err(|error| ClientError::Security(format!("{}: {error}", path.display())))
@@ -78,9 +78,9 @@ impl LoginArgs {
 }
 
 impl CredentialArgs {
-    /// How a client says so.
+    /// Converts the options into client credentials. A token takes precedence over a password.
     pub(super) fn security(&self) -> Result<Security, ClientError> {
-        // A variable that is set to nothing says nothing.
+        // Treat an empty environment variable as unset.
         let given =
             |secret: &Option<Secret>| secret.as_ref().map(|Secret(text)| text.clone()).filter(|t| !t.is_empty());
         match (given(&self.token), given(&self.user)) {

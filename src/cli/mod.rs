@@ -1,11 +1,9 @@
-//! Floor 6: the command line.
+//! The `dunlin` command line.
 //!
-//! Owns: commands, what they print, their exit status; how clusters are born (`cluster init`) and how a
-//! whole one runs on one machine (`dev`). Must not know: what happens inside a node: it starts
-//! `runtime::server` or talks HTTP like anybody else. Invariant: standard output carries only what a
-//! program may want to read; everything for people is on standard error.
+//! Commands reach a node only by starting the server or through the HTTP API. Results go to standard output, so that
+//! scripts can read them. Progress, hints and errors go to standard error.
 //!
-//! A command is a struct of arguments with a `run`, in a file of its own, and a line in [`Command`].
+//! To add a command, define a clap struct with a `run` method and add a variant to `Command`.
 
 mod access;
 mod backup;
@@ -38,14 +36,14 @@ use std::ffi::OsString;
 use std::io::Write;
 use std::process::ExitCode;
 
-/// Commands that talk to a cluster as a client: their exit statuses are API.md's, also for a wrong call.
+/// Commands that exit with status 3 on a usage error, because their status 2 means "siblings".
 const CLIENT_COMMANDS: &[&str] = &["put", "get", "delete", "list", "export", "import"];
 
-/// What whoever asks for help may want to type next.
-const FIRST_STEPS: &str =
-    "To begin: `dunlin dev` in one terminal; `dunlin put greeting hello` and `dunlin get greeting` in another.";
+/// Shown at the end of `dunlin --help`.
+const FIRST_STEPS: &str = "Quick start: run `dunlin dev`, then in another terminal `dunlin put greeting hello` and `dunlin get \
+     greeting`.";
 
-/// A leaderless key-value store: always writeable, never silently lost, spoken to with curl.
+/// A leaderless, Dynamo-style key-value store with an HTTP API
 #[derive(Parser)]
 #[command(name = "dunlin", version, after_help = FIRST_STEPS)]
 struct CommandLine {
@@ -79,13 +77,13 @@ enum Command {
     Completion(completion::Completion),
 }
 
-/// Runs the command the process was started with.
+/// Runs the command given by the process's arguments.
 pub fn main() -> ExitCode {
     run(std::env::args_os(), system_wall_clock)
 }
 
-/// Runs a command, its program's name first. A node goes by this wall clock, which no setting can change: chaos hands in
-/// wrong ones.
+/// Runs the command line `words`, whose first element is the program name. `clock` is the wall clock for `serve`; the
+/// chaos harness passes a skewed one.
 pub fn run(words: impl IntoIterator<Item = OsString>, clock: WallClock) -> ExitCode {
     let words: Vec<OsString> = words.into_iter().collect();
     let command = match CommandLine::try_parse_from(&words) {
@@ -114,16 +112,15 @@ pub fn run(words: impl IntoIterator<Item = OsString>, clock: WallClock) -> ExitC
     match result {
         Ok(()) => ExitStatus::OK.into(),
         Err(failure) => {
-            // A closed standard error leaves nobody to tell; the status still does.
+            // If standard error is closed, the exit status still reports the failure.
             let _ = writeln!(std::io::stderr(), "dunlin: {failure}");
             failure.status.into()
         }
     }
 }
 
-/// Prints help, version or what is wrong with the call.
+/// Prints the help, version or usage error, and returns the exit status.
 fn report_parse_error(words: &[OsString], error: &clap::Error) -> ExitStatus {
-    // A closed standard output or error leaves nobody to tell.
     let _ = error.print();
     let client =
         words.get(1).and_then(|command| command.to_str()).is_some_and(|command| CLIENT_COMMANDS.contains(&command));
@@ -140,12 +137,12 @@ mod tests {
     use clap::CommandFactory;
 
     #[test]
-    fn the_command_line_is_consistent() {
+    fn clap_definition_is_valid() {
         CommandLine::command().debug_assert();
     }
 
     #[test]
-    fn every_command_says_what_it_does() {
+    fn every_command_has_a_description() {
         let mut commands = vec![CommandLine::command()];
         while let Some(command) = commands.pop() {
             let about = command.get_about().map(ToString::to_string).unwrap_or_default();

@@ -1,9 +1,9 @@
-//! Every setting as a flag: `--section-key VALUE`, made from the table.
+//! Generates a `--section-key VALUE` flag for every setting.
 
 use crate::runtime::settings::{SETTING_SPECS, SettingSpec, Shape};
 use clap::{Arg, ArgMatches, Args, Command, Error, FromArgMatches};
 
-/// The flags given, by name, in the order of the table.
+/// The setting flags that were given, as (flag, value) pairs in the order of the settings table.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Overrides(pub(super) Vec<(String, String)>);
 
@@ -29,13 +29,14 @@ impl FromArgMatches for Overrides {
     }
 }
 
-/// Values are checked with all others, so that messages and rules are the same wherever one comes from.
+/// Builds the flag for one setting. The settings module validates the value later, so that flags, variables and the
+/// file share the same rules and errors.
 fn argument(knob: &SettingSpec) -> Arg {
     let help = format!("{} [default: {}]", knob.doc.trim(), knob.default_literal());
     let argument = Arg::new(knob.flag()).long(knob.flag()).value_name("VALUE").help(help);
     let argument = argument.help_heading(format!("[{}]", knob.section)).hide_short_help(true);
     match knob.shape {
-        // `--tls-allow-insecure-http` alone says what it means.
+        // A boolean flag without a value means `true`.
         Shape::Plain if knob.allowed() == "true or false" => {
             argument.num_args(0..=1).require_equals(true).default_missing_value("true")
         }

@@ -1,4 +1,4 @@
-//! The keys of a cluster, page after page, as a client reads them.
+//! Paginated key listing and request retries for `list`, `export` and `import`.
 
 use super::login::LoginArgs;
 use crate::client::{Client, Method, Request, Response};
@@ -11,42 +11,40 @@ use std::time::Duration;
 /// Where the first node of `dunlin dev` listens.
 const DEFAULT_URL: &str = "http://127.0.0.1:8101";
 
-/// How often a request that changed nothing is made again, and the pause between: a node restarts within that.
+/// Maximum attempts for a request that fails with a retryable error. Together they outlast a node restart.
 const MAX_ATTEMPTS: u32 = 6;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Which cluster, and how it is asked.
+/// Connection options of the multi-key commands.
 #[derive(Debug, Clone, Args)]
 pub struct ClusterArgs {
-    /// A node's HTTP address
+    /// URL of any node
     #[arg(long, env = "DUNLIN_URL", default_value = DEFAULT_URL)]
     pub url: String,
-    /// Who asks.
     #[command(flatten)]
     pub login: LoginArgs,
-    /// How long the cluster may take for each request: 500ms, 2s
+    /// Server-side timeout for each request, e.g. 500ms or 2s
     #[arg(long)]
     pub timeout: Option<String>,
 }
 
-/// Which keys.
+/// Options that select a range of keys.
 #[derive(Debug, Clone, Args)]
 pub struct RangeArgs {
-    /// What the keys begin with: its bytes as given
+    /// Only keys with this prefix, taken literally
     pub prefix: Option<OsString>,
-    /// The first key, or where it would be
+    /// Start at this key (inclusive); it need not exist
     #[arg(long)]
     pub start: Option<OsString>,
 }
 
-/// A walk through the keys.
+/// Iterates over the pages of a listing.
 pub(super) struct Pages<'a> {
     client: &'a Client,
     request: Request,
     cursor: Cursor,
 }
 
-/// Where a walk is.
 enum Cursor {
     Start(Vec<u8>),
     Next(String),
@@ -54,12 +52,11 @@ enum Cursor {
 }
 
 impl ClusterArgs {
-    /// A client of the cluster.
     pub(super) fn client(&self) -> Result<Client, String> {
         self.login.client([self.url.as_str()]).map_err(|error| error.to_string())
     }
 
-    /// A request with the knobs.
+    /// Adds the `timeout` parameter to `request`, if one was given.
     pub(super) fn with_options(&self, request: Request) -> Request {
         match &self.timeout {
             Some(timeout) => request.query("timeout", timeout),
@@ -69,7 +66,7 @@ impl ClusterArgs {
 }
 
 impl<'a> Pages<'a> {
-    /// From the first key of the range on; with values if `values` says "true".
+    /// Starts a listing of `range`. `values` is the `values` query parameter: "true" or "false".
     pub(super) fn new(client: &'a Client, cluster: &ClusterArgs, range: &RangeArgs, values: &'static str) -> Pages<'a> {
         let request = cluster.with_options(Request::raw(Method::GET, "/kv")).query("values", values);
         let request = match &range.prefix {
@@ -80,7 +77,7 @@ impl<'a> Pages<'a> {
         Pages { client, request, cursor: Cursor::Start(start) }
     }
 
-    /// The next items, `limit` at most and perhaps none; nothing at the end.
+    /// Returns the next page of at most `limit` items, or `None` after the last page. A page may be empty.
     pub(super) async fn next(&mut self, limit: usize) -> Result<Option<Vec<Value>>, String> {
         let request = self.request.clone();
         let request = match &self.cursor {
@@ -88,31 +85,31 @@ impl<'a> Pages<'a> {
             Cursor::Next(cursor) => request.query("cursor", cursor),
             Cursor::End => return Ok(None),
         };
-        let answer = send_with_retries(self.client, request.query("limit", &limit.to_string())).await?;
-        let mut page = answer.json().ok_or("the answer is no JSON: is this a Dunlin node?")?;
+        let response = send_with_retries(self.client, request.query("limit", &limit.to_string())).await?;
+        let mut page = response.json().ok_or("the response is not JSON; check that --url points to a Dunlin node")?;
         self.cursor = match page.get("next").and_then(Value::as_str) {
             Some(next) => Cursor::Next(next.to_owned()),
             None => Cursor::End,
         };
         match page.get_mut("items").map(Value::take) {
             Some(Value::Array(items)) => Ok(Some(items)),
-            _ => Err("the answer has no items".into()),
+            _ => Err("the response has no items field".into()),
         }
     }
 }
 
-/// Sends a request until it succeeds, as long as trying again changes nothing.
+/// Sends a request, retrying while the node marks the error as retryable.
 pub(super) async fn send_with_retries(client: &Client, request: Request) -> Result<Response, String> {
     for attempt in 1.. {
         let failed = match client.send(request.clone()).await {
-            Ok(answer) if answer.status.is_success() => return Ok(answer),
-            Ok(answer) => {
-                let retryable = answer.json().is_some_and(|problem| problem.get("retryable") == Some(&true.into()));
-                let told = describe_problem(&answer);
+            Ok(response) if response.status.is_success() => return Ok(response),
+            Ok(response) => {
+                let retryable = response.json().is_some_and(|problem| problem.get("retryable") == Some(&true.into()));
+                let message = describe_problem(&response);
                 if !retryable {
-                    return Err(told);
+                    return Err(message);
                 }
-                told
+                message
             }
             Err(error) => return Err(error.to_string()),
         };
@@ -121,12 +118,12 @@ pub(super) async fn send_with_retries(client: &Client, request: Request) -> Resu
         }
         tokio::time::sleep(RETRY_DELAY).await;
     }
-    Err("not tried".into())
+    Err("no attempt was made".into())
 }
 
-/// What an answer that is no success says.
-pub(super) fn describe_problem(answer: &Response) -> String {
-    let problem = answer.json().unwrap_or_default();
+/// Formats an error response as `status: title: detail`.
+pub(super) fn describe_problem(response: &Response) -> String {
+    let problem = response.json().unwrap_or_default();
     let text = |name: &str| problem.get(name).and_then(Value::as_str).unwrap_or_default().to_owned();
-    format!("{}: {}: {}", answer.status.as_u16(), text("title"), text("detail"))
+    format!("{}: {}: {}", response.status.as_u16(), text("title"), text("detail"))
 }

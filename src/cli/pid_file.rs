@@ -1,15 +1,17 @@
-//! The file that tells a node's process number.
+//! The node's PID file.
 
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// The file, for as long as this value lives. After a crash it stays behind, with a number that is
-/// nobody's or somebody else's: it is a hint, the data directory's lock is the truth.
+/// A PID file that is removed on drop.
+///
+/// After a crash the file remains, and its PID may be reused. Only the lock on the data directory proves that a node is
+/// running.
 pub(super) struct PidFile(PathBuf);
 
 impl PidFile {
-    /// Writes this process's number, at once and whole.
+    /// Atomically writes this process's PID to `path`.
     pub(super) fn write(path: &Path) -> io::Result<Self> {
         let mut fresh = path.as_os_str().to_owned();
         fresh.push(".new");
@@ -21,7 +23,7 @@ impl PidFile {
 
 impl Drop for PidFile {
     fn drop(&mut self) {
-        // Another process may have taken the name over; and nobody is left to hear of a failure.
+        // Leave the file if another process has overwritten it. Errors are ignored because the process is exiting.
         if fs::read_to_string(&self.0).is_ok_and(|line| line == own_line()) {
             let _ = fs::remove_file(&self.0);
         }
@@ -37,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_file_lives_as_long_as_its_value() {
+    fn file_is_removed_on_drop() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("pid");
         let file = PidFile::write(&path).unwrap();
@@ -47,7 +49,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_another_process_took_over_is_left_alone() {
+    fn file_overwritten_by_another_process_is_kept() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("pid");
         let file = PidFile::write(&path).unwrap();

@@ -1,4 +1,4 @@
-//! `dunlin serve`: one node.
+//! `dunlin serve`: loads the settings, joins the cluster if necessary, and runs one node.
 
 use super::block_on::{block_on, cannot_start};
 use super::exit::Failure;
@@ -15,22 +15,24 @@ use crate::runtime::settings::{Settings, SettingsError, Sources};
 use crate::runtime::storage::disk::RealDisk;
 use std::path::{Path, PathBuf};
 
-/// Run one node.
+/// Run a node
 ///
-/// Every setting of the file is also a flag, --section-key, and a variable, DUNLIN_SECTION_KEY; a flag wins over a
-/// variable, that over the file. A node that joined with a ticket needs no file: its data directory has what it joined
-/// with. Exit status: 0 asked to end, 2 wrong call or settings, 10 the store could not make a write durable, 11 another
-/// process has the node's identity, 1 any other failure.
+/// Every setting in the configuration file is also available as a flag (--section-key) and as an environment variable
+/// (DUNLIN_SECTION_KEY). Flags override variables, and variables override the file. A node that joined with a ticket
+/// needs no file, because its settings are saved in its data directory.
+///
+/// Exit status: 0 clean shutdown, 2 invalid arguments or settings, 10 the store could not make a write durable, 11
+/// another process has this node's identity, 1 any other failure.
 #[derive(clap::Args)]
 pub(super) struct Serve {
-    /// The configuration file; `dunlin cluster init` makes one for each node
+    /// Configuration file; `dunlin cluster init` generates one per node
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Join the cluster of this ticket, from `dunlin cluster invite`, with an empty data directory; of no consequence
-    /// once the node has joined
+    /// Join a cluster with a ticket from `dunlin cluster invite`. Requires an empty data directory; ignored once the
+    /// node has joined
     #[arg(long, value_name = "TICKET", env = "DUNLIN_JOIN", hide_env_values = true)]
     join: Option<String>,
-    /// End when standard input does
+    /// Exit when standard input is closed
     #[arg(long, hide = true)]
     exit_with_parent: bool,
     #[command(flatten)]
@@ -38,10 +40,12 @@ pub(super) struct Serve {
 }
 
 impl Serve {
-    /// The node goes by this wall clock.
+    /// Runs the node with `clock` as its wall clock.
     pub(super) fn run(self, clock: WallClock) -> Result<(), Failure> {
         if cfg!(feature = "mutants") {
-            return Err(Failure::usage("this build carries deliberate faults (feature mutants); it serves nobody"));
+            return Err(Failure::usage(
+                "this binary was built with the `mutants` feature, which injects bugs; it cannot run a node",
+            ));
         }
         let mut sources = match &self.config {
             Some(file) => {
@@ -62,10 +66,13 @@ impl Serve {
         let settings = sources.load().map_err(|error| invalid_settings(&error))?;
         logging::start(&settings.log);
         for name in sources.unknown_variables() {
-            tracing::warn!("environment variable {name} is no setting; docs/configuration.md lists them");
+            tracing::warn!(
+                "ignoring environment variable {name}: it matches no setting (see docs/reference/configuration.md)"
+            );
         }
         #[cfg(feature = "otlp")]
-        let traces = Traces::start().map_err(|error| Failure::usage(format!("traces: {error}")))?;
+        let traces =
+            Traces::start().map_err(|error| Failure::usage(format!("cannot start the trace exporter: {error}")))?;
         let parent = if self.exit_with_parent { Parent::ExitWith } else { Parent::Ignore };
         let joining = candidate.map(|candidate| Joining { candidate, sources, directory });
         let served = serve(settings, clock, joining, parent);
@@ -75,7 +82,7 @@ impl Serve {
     }
 }
 
-/// A node that is to be let in before it serves.
+/// A node that must join the cluster before it can serve.
 struct Joining {
     candidate: Box<Candidate>,
     sources: Sources,
@@ -83,7 +90,7 @@ struct Joining {
 }
 
 impl Joining {
-    /// Asks; then the settings are those it has joined with.
+    /// Joins the cluster and returns the settings, reloaded to include those saved by the join.
     async fn join(mut self, settings: &Settings) -> Result<Settings, Failure> {
         self.candidate.join(settings).await?;
         self.sources.fallback_file =
@@ -98,17 +105,18 @@ fn prepared(directory: &Path, ticket: &str) -> Result<Prepared, Failure> {
 }
 
 fn invalid_settings(error: &SettingsError) -> Failure {
-    Failure::usage(format!("the node does not start with these settings:\n{error}"))
+    Failure::usage(format!("invalid settings:\n{error}"))
 }
 
 fn serve(mut settings: Settings, clock: WallClock, joining: Option<Joining>, parent: Parent) -> Result<(), Failure> {
-    // A node that runs there keeps its file: this one will be refused.
+    // If a node already runs in this data directory, leave its PID file alone. This process will fail on the lock.
     let pid_file = settings.node.pid_file.clone().filter(|_| !RealDisk::is_locked(&settings.node.data_dir));
     let _pid_file = pid_file.as_deref().map(PidFile::write).transpose().map_err(|error| {
         Failure::usage(format!("node.pid_file: cannot write {}: {error}", pid_file.unwrap_or_default().display()))
     })?;
     block_on(async {
-        let signals = Signals::new().map_err(|error| Failure::new(format!("cannot take signals: {error}")))?;
+        let signals =
+            Signals::new().map_err(|error| Failure::new(format!("cannot install signal handlers: {error}")))?;
         let shutdown = requested(signals, parent);
         tokio::pin!(shutdown);
         if let Some(joining) = joining {

@@ -1,34 +1,34 @@
-//! When a process is asked to end.
+//! Detection of shutdown requests: signals, or the exit of the parent process.
 
 use std::io::{self, Read};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
 
-/// Exit status after a second signal: the shells' number for "interrupted".
+/// Exit status after a second signal. Shells use 130 for "interrupted".
 const INTERRUPTED: i32 = 130;
 
-/// Does the process end with the one that started it?
+/// Whether the process exits together with its parent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Parent {
-    /// It lives on.
+    /// Keep running after the parent exits.
     Ignore,
-    /// It ends when its standard input does, which the parent holds open.
+    /// Exit when standard input is closed. The parent holds the other end of the pipe.
     ExitWith,
 }
 
-/// SIGTERM and SIGINT, from the moment it is made.
+/// A stream of SIGTERM and SIGINT signals.
 pub(super) struct Signals {
     terminate: Signal,
     interrupt: Signal,
 }
 
 impl Signals {
-    /// Takes the signals over. Needs a tokio runtime.
+    /// Installs the signal handlers. Requires a Tokio runtime.
     pub(super) fn new() -> io::Result<Self> {
         Ok(Self { terminate: signal(SignalKind::terminate())?, interrupt: signal(SignalKind::interrupt())? })
     }
 
-    /// The next of them.
+    /// Waits for the next signal.
     pub(super) async fn next(&mut self) {
         tokio::select! {
             _ = self.terminate.recv() => {}
@@ -37,7 +37,7 @@ impl Signals {
     }
 }
 
-/// Returns once a node should end. A second signal ends the process at once.
+/// Waits for a shutdown request. After it returns, a further signal terminates the process immediately.
 pub(super) async fn requested(mut signals: Signals, parent: Parent) {
     tokio::select! {
         () = signals.next() => {}
@@ -54,7 +54,7 @@ async fn end_of_input(parent: Parent) {
         return std::future::pending().await;
     }
     let (ended, end) = oneshot::channel();
-    // A thread of its own: tokio's standard input would keep the runtime from ending.
+    // Use a plain thread, because a pending read on Tokio's stdin would block the runtime's shutdown.
     std::thread::spawn(move || {
         let mut byte = [0];
         while io::stdin().read(&mut byte).is_ok_and(|length| length > 0) {}

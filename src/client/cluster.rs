@@ -1,12 +1,12 @@
-//! A cluster, as a program uses it.
+//! The high-level client, with node discovery, routing by key and failover.
 
 use super::cluster_map::ClusterMap;
 use super::connection::ClientError;
-use super::delivery::{InDoubt, RetryState, Step};
-use super::reading::ReadResult;
+use super::read::ReadResult;
 use super::request::{Request, Response};
 use super::request_error::{Problem, RequestError};
 use super::security::Security;
+use super::state::{InDoubt, RetryState, Step};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use hyper::StatusCode;
@@ -14,14 +14,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// Pause once every node has failed, unless one asks for a longer one; it doubles each time.
+/// Backoff after every node has failed once. It doubles with each round. A longer `Retry-After` takes precedence.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
 
-/// Where it stops to double: a node that comes back should not wait for its clients.
+/// Upper bound of the backoff, so that a restarted node gets traffic again soon.
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
-/// A cluster: knows its nodes, sends each request to one that has the key, and to another if that one fails. Cheap to clone;
-/// clones share connections. Needs a tokio runtime.
+/// A client for a whole cluster.
+///
+/// It discovers the nodes, sends each request to a replica of the key, and fails over to other nodes. Cloning is cheap,
+/// and clones share connections. Requires a Tokio runtime.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -30,7 +32,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(1);
 /// let cluster = Cluster::connect(["http://127.0.0.1:8101"]).await?;
 /// cluster.put(b"greeting", "hello").await?;
 /// assert_eq!(cluster.get(b"greeting").await?.value().unwrap(), "hello");
-/// // Two who write at once both keep their value; this settles it, and loses nothing unseen.
+/// // Concurrent writes are kept as siblings. `update` replaces the siblings that it read with one merged value.
 /// cluster.update(b"cart", |siblings| siblings.iter().map(|sibling| &sibling.value[..]).collect::<Vec<_>>().concat()).await?;
 /// # Ok(())
 /// # }
@@ -41,15 +43,15 @@ pub struct Cluster {
     retry: RetryPolicy,
 }
 
-/// How long a request is tried.
+/// Timeouts and retry behavior of a [`Cluster`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RetryPolicy {
-    /// How long one node may take. Longer than the requests' own `timeout`, which is 2 s unless they say otherwise: its word is
-    /// better than silence.
+    /// Timeout for one attempt on one node (default 3 s). It should exceed the request's server-side `timeout` (default
+    /// 2 s), so that the client receives the node's more precise error.
     pub attempt_timeout: Duration,
-    /// After so long no new attempt is made.
+    /// No new attempt starts once this much time has passed since the first (default 10 s).
     pub retry_for: Duration,
-    /// What becomes of a write that may have happened.
+    /// How to handle a write whose outcome is unknown.
     pub in_doubt: InDoubt,
 }
 
@@ -58,7 +60,7 @@ struct Shared {
     seeds: Vec<String>,
     security: Security,
     map: ArcSwap<ClusterMap>,
-    /// Is somebody looking the nodes up?
+    /// True while a background task is refreshing `map`.
     is_refreshing: AtomicBool,
 }
 
@@ -70,12 +72,12 @@ impl Default for RetryPolicy {
 }
 
 impl Cluster {
-    /// The cluster of the nodes at these URLs (`http://HOST:PORT`). One is enough: it tells of the others.
+    /// Connects to a cluster through seed URLs (`http://HOST:PORT`). One seed is enough to discover the other nodes.
     pub async fn connect(urls: impl IntoIterator<Item = impl Into<String>>) -> Result<Cluster, ClientError> {
         Self::connect_with_security(urls, Security::default()).await
     }
 
-    /// The same, saying who it is, and believing whom it is told to.
+    /// Like [`Cluster::connect`], with credentials and TLS settings.
     pub async fn connect_with_security(
         urls: impl IntoIterator<Item = impl Into<String>>,
         security: Security,
@@ -86,90 +88,94 @@ impl Cluster {
         Ok(Cluster { shared, retry: RetryPolicy::default() })
     }
 
-    /// The same cluster, by the same connections, tried for longer or shorter.
-    pub fn with_retry_policy(&self, persistence: RetryPolicy) -> Cluster {
-        Cluster { shared: Arc::clone(&self.shared), retry: persistence }
+    /// Returns a client that shares this client's connections but uses a different retry policy.
+    pub fn with_retry_policy(&self, retry: RetryPolicy) -> Cluster {
+        Cluster { shared: Arc::clone(&self.shared), retry: retry }
     }
 
-    /// Reads a key.
+    /// Reads all values of a key.
     pub async fn get(&self, key: &[u8]) -> Result<ReadResult, RequestError> {
-        let answer = self.send(Request::get(key)).await?;
-        ReadResult::parse(&answer).map_err(|why| RequestError::OutcomeUnknown(format!("not a node's answer: {why}")))
+        let response = self.send(Request::get(key)).await?;
+        ReadResult::parse(&response).map_err(|why| RequestError::OutcomeUnknown(format!("invalid response: {why}")))
     }
 
-    /// Writes a key over whatever is there.
+    /// Writes a value, replacing the key's current values.
     pub async fn put(&self, key: &[u8], value: impl Into<Bytes>) -> Result<(), RequestError> {
         self.send(Request::put(key, value)).await.map(drop)
     }
 
-    /// Deletes whatever is there.
+    /// Deletes the key's current values.
     pub async fn delete(&self, key: &[u8]) -> Result<(), RequestError> {
         self.send(Request::delete(key)).await.map(drop)
     }
 
-    /// Reads a key, and writes what `change` makes of its values over exactly those. What others have written meanwhile stays
-    /// beside it. Refused if not all values could be read together.
+    /// Reads a key, calls `change` on its siblings, and replaces exactly those siblings with the result.
+    ///
+    /// Concurrent writes survive as new siblings. Fails with [`RequestError::Refused`] if the siblings are too large to
+    /// be returned in one response.
     pub async fn update<V: Into<Bytes>>(
         &self,
         key: &[u8],
         change: impl FnOnce(&[super::Sibling]) -> V,
     ) -> Result<(), RequestError> {
-        let reading = self.get(key).await?;
-        if reading.omitted > 0 {
-            let detail = format!("{} of the key's values are too long to be read together", reading.omitted);
+        let read = self.get(key).await?;
+        if read.omitted > 0 {
+            let detail = format!("the siblings are too large for one response ({} omitted)", read.omitted);
             return Err(RequestError::Refused(Problem {
                 status: StatusCode::CONFLICT,
                 code: "siblings".into(),
                 detail,
             }));
         }
-        let request = Request::put(key, change(&reading.siblings)).context(&reading.context);
+        let request = Request::put(key, change(&read.siblings)).context(&read.context);
         self.send(request).await.map(drop)
     }
 
-    /// Sends any request, until a node answers it: to those that have its key first. A key without a value (404) or with several
-    /// (409) is an answer to a read. A write that may have happened is not sent again, unless [`InDoubt::Repeated`].
+    /// Sends a request, trying the key's primaries first and then the other nodes.
+    ///
+    /// For reads, 304, 404 (no value) and 409 (siblings) are returned as responses, not as errors. A write whose
+    /// outcome is unknown is retried only under [`InDoubt::Retry`].
     pub async fn send(&self, request: Request) -> Result<Response, RequestError> {
-        let begun = Instant::now();
-        let mut delivery = RetryState::new(&request, self.retry.in_doubt);
-        let mut pause = INITIAL_BACKOFF;
+        let started = Instant::now();
+        let mut state = RetryState::new(&request, self.retry.in_doubt);
+        let mut backoff = INITIAL_BACKOFF;
         loop {
             let map = self.shared.map();
             let mut last = None;
             for node in map.attempt_order(request.key.as_deref()) {
                 let sent = map.client().send_within(request.clone().at(node), self.retry.attempt_timeout);
-                let step = delivery.on_attempt(sent.await);
+                let step = state.on_attempt(sent.await);
                 if !matches!(step, Step::Done(_) | Step::Fail(RequestError::Refused(_))) {
                     map.record_failure(node);
                 }
                 match step {
-                    Step::Done(answer) => return Ok(answer),
+                    Step::Done(response) => return Ok(response),
                     Step::Fail(error) => return Err(error),
-                    Step::TryNextNode(error) if begun.elapsed() >= self.retry.retry_for => return Err(error),
+                    Step::TryNextNode(error) if started.elapsed() >= self.retry.retry_for => return Err(error),
                     Step::TryNextNode(error) => last = Some(error),
                 }
             }
-            // Spread, so that clients that failed together do not come back together.
-            let spread = pause.max(std::mem::take(&mut delivery.retry_after)).mul_f64(rand::random_range(1.0..1.5));
-            if begun.elapsed() + spread >= self.retry.retry_for
+            // Jitter keeps clients that failed at the same time from retrying at the same time.
+            let delay = backoff.max(std::mem::take(&mut state.retry_after)).mul_f64(rand::random_range(1.0..1.5));
+            if started.elapsed() + delay >= self.retry.retry_for
                 && let Some(error) = last
             {
                 return Err(error);
             }
-            tokio::time::sleep(spread).await;
-            pause = (2 * pause).min(MAX_BACKOFF);
+            tokio::time::sleep(delay).await;
+            backoff = (2 * backoff).min(MAX_BACKOFF);
         }
     }
 }
 
 impl Shared {
-    /// As it is known now; looked up again beside the request if that is old.
+    /// Returns the current map. If it is stale, also starts a refresh in the background.
     fn map(self: &Arc<Self>) -> Arc<ClusterMap> {
         let map = self.map.load_full();
         if map.is_stale() && !self.is_refreshing.swap(true, Ordering::AcqRel) {
             let (shared, before) = (Arc::clone(self), Arc::clone(&map));
             tokio::spawn(async move {
-                // The URLs and certificates were good enough for the first one.
+                // If the refresh fails, the old map stays in use and a later request tries again.
                 if let Ok(map) = ClusterMap::discover(&shared.seeds, &shared.security, Some(&before)).await {
                     shared.map.store(Arc::new(map));
                 }

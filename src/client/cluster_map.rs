@@ -1,4 +1,4 @@
-//! The nodes of a cluster, as a client finds them.
+//! Node discovery, and the order in which a client tries the nodes.
 
 use super::connection::{Client, ClientError};
 use super::placement::Placement;
@@ -10,29 +10,29 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 use tokio::time::timeout;
 
-/// After so long the nodes are looked up again: some may have joined or moved.
+/// Age at which the map is refreshed, to pick up nodes that have joined or moved.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 
-/// How long a node that failed is asked last: about as long as a restart takes, or others take to see it as down.
+/// How long a failed node is tried last. This is roughly the time that a restart or failure detection takes.
 const FAILURE_PENALTY: Duration = Duration::from_secs(2);
 
-/// A node that does not say in this time who it is gets no requests by placement.
+/// Timeout for each discovery request. A node that misses it is not used for routing by key.
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The nodes known at one time, and which of them failed lately.
+/// A snapshot of the cluster's nodes, with their recent failures.
 #[derive(Debug)]
 pub(super) struct ClusterMap {
     client: Arc<Client>,
     nodes: Vec<Node>,
-    /// None: no node has told; then any takes any request.
+    /// `None` if the ring could not be fetched. Requests are then distributed round-robin.
     placement: Option<Placement>,
     discovered_at: Instant,
-    /// Milliseconds after `learned_at` until which each node rests.
+    /// For each node, the time until which it is tried last, in milliseconds since `discovered_at`.
     penalized_until: Vec<AtomicU64>,
     next: AtomicUsize,
 }
 
-/// Where a node listens, and who it is; name and id are empty until it has said so.
+/// A node's URL and identity. `name` and `id` are empty until the node has responded.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 struct Node {
     url: String,
@@ -40,7 +40,7 @@ struct Node {
     id: String,
 }
 
-/// What matters here of `GET /cluster`.
+/// The fields of `GET /cluster` that discovery needs.
 #[derive(Deserialize)]
 struct ClusterStatus {
     node: NodeIdentity,
@@ -67,39 +67,40 @@ struct Addresses {
 }
 
 impl ClusterMap {
-    /// Asks the nodes at these URLs, and those of the map `before`, who they are and who else there is. Only who answers is in the
-    /// map, besides the ones at these URLs. Fails if there is a map before and nobody answers: it is better than none. Its
-    /// connections are kept if it had the same nodes.
+    /// Discovers the cluster by querying the seeds and the nodes of the previous map, `before`.
+    ///
+    /// The result contains the seeds and every other node that responded. It reuses the connections of `before` if the
+    /// nodes are unchanged. Fails if `before` is given and no node responds, so that the caller keeps the old map.
     pub(super) async fn discover(
         seeds: &[String],
         security: &Security,
         before: Option<&ClusterMap>,
     ) -> Result<ClusterMap, ClientError> {
-        let mut asked: Vec<Node> = seeds.iter().map(|url| Node { url: url.clone(), ..Node::default() }).collect();
-        asked.extend(before.iter().flat_map(|map| &map.nodes).filter(|node| !seeds.contains(&node.url)).cloned());
+        let mut candidate: Vec<Node> = seeds.iter().map(|url| Node { url: url.clone(), ..Node::default() }).collect();
+        candidate.extend(before.iter().flat_map(|map| &map.nodes).filter(|node| !seeds.contains(&node.url)).cloned());
         let (mut nodes, mut members) = (Vec::new(), Vec::new());
-        let pages = pages(&asked, security).await?;
+        let pages = pages(&candidate, security).await?;
         if before.is_some() && pages.iter().all(Option::is_none) {
             let url = seeds.first().cloned().unwrap_or_default();
-            return Err(ClientError::Unreachable { url, reason: "no node says who it is".into() });
+            return Err(ClientError::Unreachable { url, reason: "no node responded to discovery".into() });
         }
-        for (asked, page) in asked.into_iter().zip(pages) {
-            let is_seed = seeds.contains(&asked.url);
-            match page.filter(|page| asked.matches(page)) {
+        for (candidate, page) in candidate.into_iter().zip(pages) {
+            let is_seed = seeds.contains(&candidate.url);
+            match page.filter(|page| candidate.matches(page)) {
                 Some(page) => {
-                    nodes.push(Node { url: asked.url, name: page.node.name, id: page.node.id });
+                    nodes.push(Node { url: candidate.url, name: page.node.name, id: page.node.id });
                     members.extend(page.members);
                 }
-                None if is_seed => nodes.push(asked),
+                None if is_seed => nodes.push(candidate),
                 None => {}
             }
         }
         let others = others(members, &nodes, seeds, security);
-        // Without others there is nobody to ask.
+        // A `Client` cannot be built from an empty list of URLs.
         let pages = if others.is_empty() { Vec::new() } else { self::pages(&others, security).await? };
-        let met =
+        let confirmed =
             others.into_iter().zip(pages).filter(|(other, page)| page.as_ref().is_some_and(|page| other.matches(page)));
-        nodes.extend(met.map(|(other, _)| other));
+        nodes.extend(confirmed.map(|(other, _)| other));
         Self::from_nodes(nodes, security, before).await
     }
 
@@ -132,7 +133,7 @@ impl ClusterMap {
         self.discovered_at.elapsed() >= REFRESH_INTERVAL
     }
 
-    /// All nodes in the order in which a request for this key should be tried: who has it first, who failed lately last.
+    /// Returns all node indexes in the order to try: the key's primaries first, recently failed nodes last.
     pub(super) fn attempt_order(&self, key: Option<&[u8]>) -> Vec<usize> {
         let owners = self.placement.as_ref().zip(key).into_iter().flat_map(|(placement, key)| placement.primaries(key));
         let mut order: Vec<usize> = owners.collect();
@@ -150,11 +151,11 @@ impl ClusterMap {
         order
     }
 
-    /// It is asked last for a while.
+    /// Moves `node` to the end of the attempt order for [`FAILURE_PENALTY`].
     pub(super) fn record_failure(&self, node: usize) {
-        let rest_ms = u64::try_from(FAILURE_PENALTY.as_millis()).unwrap_or(u64::MAX);
+        let penalty_ms = u64::try_from(FAILURE_PENALTY.as_millis()).unwrap_or(u64::MAX);
         if let Some(until) = self.penalized_until.get(node) {
-            until.store(self.age_ms().saturating_add(rest_ms), Ordering::Relaxed);
+            until.store(self.age_ms().saturating_add(penalty_ms), Ordering::Relaxed);
         }
     }
 
@@ -164,7 +165,7 @@ impl ClusterMap {
 }
 
 impl Node {
-    /// Is this page its own? Another cluster's node may listen where it did, or where it says it does.
+    /// Returns whether `page` came from this node. A node of another cluster may have taken over the address.
     fn matches(&self, page: &ClusterStatus) -> bool {
         self.id.is_empty() || self.id == page.node.id
     }
@@ -176,13 +177,14 @@ async fn pages(nodes: &[Node], security: &Security) -> Result<Vec<Option<Cluster
     Ok(join_all((0..client.nodes()).map(async |node| client.fetch(node, "/cluster").await.ok())).await)
 }
 
-/// Members that have not been asked. Over plain HTTP a secret goes where its owner has sent it, and to nobody else.
+/// Returns the live members that have not been queried yet. Returns none if credentials would be sent over plain HTTP,
+/// because the user has only approved sending them to the seeds.
 fn others(members: Vec<Member>, nodes: &[Node], seeds: &[String], security: &Security) -> Vec<Node> {
     let is_safe = seeds.iter().all(|url| url.starts_with("https:"));
     if !is_safe && security.authorization().is_some() {
         return Vec::new();
     }
-    // A cluster serves all its clients the same way.
+    // All nodes of a cluster use the same scheme.
     let scheme = if is_safe { "https" } else { "http" };
     let mut others: Vec<Node> = Vec::new();
     for Member { id, name, state, addresses } in members {
@@ -201,7 +203,7 @@ mod tests {
     use std::io::{BufRead, BufReader, Write};
     use std::net::TcpListener;
 
-    /// A node that answers so many requests, all with this page, and is gone.
+    /// Starts a fake node that responds to `times` requests with `page` and then exits.
     fn node(listener: TcpListener, page: Value, times: usize) -> std::thread::JoinHandle<()> {
         std::thread::spawn(move || {
             for stream in listener.incoming().take(times) {
@@ -217,30 +219,30 @@ mod tests {
     }
 
     #[test]
-    fn the_others_are_known_while_the_only_one_that_was_named_is_away() {
+    fn discovered_nodes_are_kept_while_the_only_seed_is_down() {
         let listeners = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
         let addresses = listeners.each_ref().map(|listener| listener.local_addr().unwrap().to_string());
         let urls = addresses.each_ref().map(|address| format!("http://{address}"));
         let member = |at: usize| json!({"id": at.to_string(), "name": at.to_string(), "state": "alive", "addresses": {"http": addresses[at]}});
         let page = |at: usize| json!({"node": {"id": at.to_string(), "name": at.to_string()}, "members": [member(0), member(1)]});
         let [seed, other] = listeners;
-        // Each look ends with a question for the ring, which none of them knows.
+        // Each discovery ends with one extra request, for the ring. The fake nodes do not return a valid ring.
         let (seed, other) = (node(seed, page(0), 2), node(other, page(1), 3));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
-            let (seeds, nobody) = ([urls[0].clone()], Security::default());
+            let (seeds, security) = ([urls[0].clone()], Security::default());
             let known = |map: &ClusterMap| map.nodes.iter().map(|node| node.url.clone()).collect::<Vec<_>>();
-            let first = ClusterMap::discover(&seeds, &nobody, None).await.unwrap();
+            let first = ClusterMap::discover(&seeds, &security, None).await.unwrap();
             assert_eq!(known(&first), urls);
             seed.join().unwrap();
-            let second = ClusterMap::discover(&seeds, &nobody, Some(&first)).await.unwrap();
+            let second = ClusterMap::discover(&seeds, &security, Some(&first)).await.unwrap();
             assert_eq!(known(&second), urls);
             other.join().unwrap();
             assert!(
-                ClusterMap::discover(&seeds, &nobody, Some(&second)).await.is_err(),
-                "an old map is better than none"
+                ClusterMap::discover(&seeds, &security, Some(&second)).await.is_err(),
+                "discovery must fail so that the old map is kept"
             );
-            assert!(ClusterMap::discover(&seeds, &nobody, None).await.is_ok_and(|map| map.nodes.len() == 1));
+            assert!(ClusterMap::discover(&seeds, &security, None).await.is_ok_and(|map| map.nodes.len() == 1));
         });
     }
 }

@@ -1,4 +1,4 @@
-//! Connections to nodes.
+//! The low-level client, which sends each request once over pooled connections.
 
 use super::request::{Request, Response};
 use super::security::Security;
@@ -13,20 +13,20 @@ use serde::de::DeserializeOwned;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-/// How long an answer is waited for by default: longer than the longest time-out a request can ask for.
+/// Default response timeout. It exceeds the largest server-side `timeout` that a request can set.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(65);
 
-/// How long a connection is kept unused; shorter than a node keeps it, so that it does not break just
-/// when it is wanted.
+/// How long an idle connection stays in the pool. This is shorter than the server's idle timeout, so that the server
+/// does not close a connection just as it is reused.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Most connections kept unused per node: as many as a benchmark opens.
+/// Maximum number of idle connections per node.
 pub const MAX_IDLE_PER_NODE: usize = 1024;
 
-/// Longest answer read: above what a node puts into one (base64 of all its siblings).
+/// Maximum size of a response body. It exceeds the largest response that a node produces (all siblings in base64).
 pub const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
-/// A client of one cluster. Shared by reference; needs a tokio runtime.
+/// An HTTP client for a fixed list of nodes, without discovery or retries. Requires a Tokio runtime.
 #[derive(Debug)]
 pub struct Client {
     connections: legacy::Client<HttpsConnector<HttpConnector>, Full<bytes::Bytes>>,
@@ -36,51 +36,51 @@ pub struct Client {
     timeout: Duration,
 }
 
-/// No answer.
+/// The reason why a request received no response.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ClientError {
-    /// The client was made with a URL it cannot use, or with none.
-    #[error("not a node's URL: {0:?}; http://HOST:PORT or https://HOST:PORT is expected")]
+    /// A node URL is invalid, or no URL was given.
+    #[error("invalid node URL {0:?}: expected http://HOST:PORT or https://HOST:PORT")]
     Url(String),
-    /// Certificates, a token or a password cannot be used; nothing was sent.
+    /// A certificate, token or password is invalid. The request was not sent.
     #[error("{0}")]
     Security(String),
-    /// The request cannot be put into words of HTTP; it was never sent.
-    #[error("not a request: {0}")]
+    /// The request path is not a valid URI. The request was not sent.
+    #[error("invalid request path: {0}")]
     Request(String),
-    /// No connection: the request was never sent.
+    /// The connection could not be established. The request was not sent.
     #[error("cannot connect to {url}: {reason}")]
     Unreachable {
-        /// The node.
+        /// The node's URL.
         url: String,
-        /// The system's word for it.
+        /// The underlying error message.
         reason: String,
     },
-    /// The connection broke or the answer was no HTTP. A write may or may not have happened.
-    #[error("no answer from {url}: {reason}; a write may or may not have happened")]
+    /// The connection broke, or the response was not valid HTTP. A write may have been applied.
+    #[error("no response from {url}: {reason}; a write may or may not have been applied")]
     Broken {
-        /// The node.
+        /// The node's URL.
         url: String,
-        /// What broke.
+        /// The underlying error message.
         reason: String,
     },
-    /// No answer in time. A write may or may not have happened.
-    #[error("no answer from {url} within {timeout_ms} ms; a write may or may not have happened")]
+    /// No response arrived before the timeout. A write may have been applied.
+    #[error("no response from {url} within {timeout_ms} ms; a write may or may not have been applied")]
     TimedOut {
-        /// The node.
+        /// The node's URL.
         url: String,
-        /// How long was waited, in milliseconds.
+        /// The timeout in milliseconds.
         timeout_ms: u128,
     },
 }
 
 impl Client {
-    /// A client of the nodes at these URLs (`http://HOST:PORT`); requests go to them in turn.
+    /// Creates a client that distributes requests round-robin over `urls` (`http://HOST:PORT`).
     pub fn new(urls: impl IntoIterator<Item = impl Into<String>>) -> Result<Client, ClientError> {
         Self::with_security(urls, Security::default())
     }
 
-    /// The same, saying who it is, and believing whom it is told to.
+    /// Like [`Client::new`], with credentials and TLS settings.
     pub fn with_security(
         urls: impl IntoIterator<Item = impl Into<String>>,
         security: Security,
@@ -98,45 +98,45 @@ impl Client {
         Ok(Client { connections, security, bases, next: AtomicUsize::new(0), timeout: RESPONSE_TIMEOUT })
     }
 
-    /// Waits this long for answers instead of [`ANSWER_TIMEOUT`].
+    /// Sets the response timeout. The default is [`RESPONSE_TIMEOUT`].
     pub fn with_timeout(mut self, timeout: Duration) -> Client {
         self.timeout = timeout;
         self
     }
 
-    /// How it speaks to them.
+    /// Returns the client's credentials and TLS settings.
     pub fn security(&self) -> &Security {
         &self.security
     }
 
-    /// How many nodes it knows.
+    /// Returns the number of nodes.
     pub fn nodes(&self) -> usize {
         self.bases.len()
     }
 
-    /// Sends a request once and reads the whole answer. A connection from the pool that turns out to be
-    /// closed before anything was written to it is replaced; nothing else is tried again.
+    /// Sends a request once and reads the whole response. The only retry replaces a pooled connection that was closed
+    /// before any of the request was written.
     pub async fn send(&self, request: Request) -> Result<Response, ClientError> {
         self.send_within(request, self.timeout).await
     }
 
-    /// The same, waiting for so long.
+    /// Like [`Client::send`], with an explicit timeout.
     pub(super) async fn send_within(&self, request: Request, timeout: Duration) -> Result<Response, ClientError> {
         let turn = request.node.unwrap_or_else(|| self.next.fetch_add(1, Ordering::Relaxed));
         let base = self.bases.get(turn % self.bases.len()).cloned().unwrap_or_default();
         match tokio::time::timeout(timeout, self.round_trip(&base, request)).await {
-            Ok(answer) => answer,
+            Ok(response) => response,
             Err(_) => Err(ClientError::TimedOut { url: base, timeout_ms: timeout.as_millis() }),
         }
     }
 
-    /// A page in JSON of the `node`-th node, understood; or why not.
+    /// Sends `GET path` to the node with index `node` and parses the JSON response. Any status but 2xx is an error.
     pub async fn fetch<T: DeserializeOwned>(&self, node: usize, path: &str) -> Result<T, String> {
-        let answer = self.send(Request::raw(Method::GET, path).at(node)).await.map_err(|error| error.to_string())?;
-        if !answer.status.is_success() {
-            return Err(format!("{path}: {} {}", answer.status.as_u16(), String::from_utf8_lossy(&answer.body)));
+        let response = self.send(Request::raw(Method::GET, path).at(node)).await.map_err(|error| error.to_string())?;
+        if !response.status.is_success() {
+            return Err(format!("{path}: {} {}", response.status.as_u16(), String::from_utf8_lossy(&response.body)));
         }
-        serde_json::from_slice(&answer.body).map_err(|error| format!("{path}: {error}"))
+        serde_json::from_slice(&response.body).map_err(|error| format!("{path}: {error}"))
     }
 
     /// Reads a key.
@@ -144,17 +144,17 @@ impl Client {
         self.send(Request::get(key)).await
     }
 
-    /// Reads a key's headers.
+    /// Reads a key's headers without its value.
     pub async fn head(&self, key: &[u8]) -> Result<Response, ClientError> {
         self.send(Request::head(key)).await
     }
 
-    /// Writes a key over what the coordinator sees.
+    /// Writes a value, replacing the versions that the coordinator reads.
     pub async fn put(&self, key: &[u8], value: impl Into<bytes::Bytes>) -> Result<Response, ClientError> {
         self.send(Request::put(key, value)).await
     }
 
-    /// Deletes what the coordinator sees of a key.
+    /// Deletes the versions of a key that the coordinator reads.
     pub async fn delete(&self, key: &[u8]) -> Result<Response, ClientError> {
         self.send(Request::delete(key)).await
     }
@@ -162,7 +162,7 @@ impl Client {
     async fn round_trip(&self, base: &str, request: Request) -> Result<Response, ClientError> {
         let Request { method, path, mut headers, body, .. } = request;
         if body.is_empty() && (method == Method::PUT || method == Method::POST) {
-            // hyper says nothing about an empty body; a node wants to know that it is meant (411).
+            // hyper omits `Content-Length` for an empty body, and the server would respond with 411.
             headers.insert(CONTENT_LENGTH, HeaderValue::from(0));
         }
         self.security.add_authorization(&mut headers);
@@ -187,7 +187,7 @@ impl Client {
     }
 }
 
-/// The innermost cause: the outer ones only say "client error".
+/// Returns the message of the innermost cause. hyper's outer errors only read "client error".
 fn cause(error: &dyn std::error::Error) -> String {
     let mut innermost = error;
     while let Some(source) = innermost.source() {
@@ -196,7 +196,7 @@ fn cause(error: &dyn std::error::Error) -> String {
     innermost.to_string()
 }
 
-/// Scheme and authority alone.
+/// Checks that `url` has only a scheme and an authority, and strips any trailing slash.
 fn base(url: String) -> Result<String, ClientError> {
     let usable = url.parse::<Uri>().ok().filter(|uri| {
         matches!(uri.scheme_str(), Some("http" | "https"))
@@ -214,7 +214,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_is_named_by_scheme_and_authority() {
+    fn node_url_has_only_scheme_and_authority() {
         assert_eq!(base("http://127.0.0.1:8101/".into()).as_deref(), Ok("http://127.0.0.1:8101"));
         assert_eq!(base("http://[::1]:8101".into()).as_deref(), Ok("http://[::1]:8101"));
         assert_eq!(base("https://a".into()).as_deref(), Ok("https://a"));

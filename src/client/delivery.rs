@@ -1,4 +1,4 @@
-//! What follows from how an attempt went. No sockets here, no waiting.
+//! Decides whether a failed attempt may be retried. This module performs no I/O.
 
 use super::connection::ClientError;
 use super::request::{Request, Response};
@@ -6,38 +6,38 @@ use super::request_error::{Problem, RequestError};
 use hyper::{Method, StatusCode};
 use std::time::Duration;
 
-/// Beyond it whoever asks for a pause means "not today".
+/// Upper bound on the `Retry-After` value that the client honors.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(3600);
 
-/// A write that may have happened.
+/// How to handle a write whose outcome is unknown, for example after a timeout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum InDoubt {
-    /// Whoever asked is told, and decides.
+    /// Return [`RequestError::OutcomeUnknown`] to the caller.
     #[default]
     Report,
-    /// It is sent again. It may then happen twice, and undo a write between the two.
+    /// Send the write again. It may then be applied twice, and overwrite a write made between the two attempts.
     Retry,
 }
 
-/// One request on its way from node to node.
+/// The state of one request across its attempts.
 #[derive(Debug)]
 pub(super) struct RetryState {
     is_write: bool,
     in_doubt: InDoubt,
-    /// An attempt may have been carried out.
+    /// True if an earlier attempt of this write may have been applied.
     may_have_applied: bool,
-    /// The longest pause that a node has asked for.
+    /// The longest `Retry-After` received so far.
     pub(super) retry_after: Duration,
 }
 
-/// What to do next.
+/// The action to take after an attempt.
 #[derive(Debug)]
 pub(super) enum Step {
-    /// This is the answer.
+    /// Return this response.
     Done(Response),
-    /// No node would say anything else.
+    /// Return this error, because retrying is pointless or unsafe.
     Fail(RequestError),
-    /// Another node may take it. If there is no more time, this is how it ends.
+    /// Try another node, or return this error if the retry time is used up.
     TryNextNode(RequestError),
 }
 
@@ -47,46 +47,49 @@ impl RetryState {
         RetryState { is_write: writes, in_doubt, may_have_applied: false, retry_after: Duration::ZERO }
     }
 
-    /// An attempt has ended.
+    /// Classifies the outcome of an attempt.
     pub(super) fn on_attempt(&mut self, outcome: Result<Response, ClientError>) -> Step {
         let error = match outcome {
-            Ok(answer) if is_result(&answer, self.is_write) => return Step::Done(answer),
-            Ok(answer) => {
-                self.retry_after = self.retry_after.max(retry_after(&answer));
-                status_error(&answer)
+            Ok(response) if is_result(&response, self.is_write) => return Step::Done(response),
+            Ok(response) => {
+                self.retry_after = self.retry_after.max(retry_after(&response));
+                status_error(&response)
             }
             Err(error) => transport_error(&error),
         };
         let is_unknown = matches!(error, RequestError::OutcomeUnknown(_));
-        let goes_on = match &error {
+        let can_retry = match &error {
             RequestError::Unavailable(_) => true,
             RequestError::OutcomeUnknown(_) => !self.is_write || self.in_doubt == InDoubt::Retry,
             RequestError::Refused(_) => false,
         };
         self.may_have_applied |= self.is_write && is_unknown;
         let error = self.account_for_earlier_attempts(error);
-        if goes_on { Step::TryNextNode(error) } else { Step::Fail(error) }
+        if can_retry { Step::TryNextNode(error) } else { Step::Fail(error) }
     }
 
-    /// The last attempt may have changed nothing, or found its condition broken, because an earlier one succeeded.
+    /// Reports `error` as an unknown outcome if an earlier attempt may have been applied. That attempt could itself be
+    /// the reason why a precondition has now failed.
     fn account_for_earlier_attempts(&self, error: RequestError) -> RequestError {
         if !self.may_have_applied || matches!(error, RequestError::OutcomeUnknown(_)) {
             return error;
         }
-        RequestError::OutcomeUnknown(format!("an earlier attempt was not answered; the last one: {error}"))
+        RequestError::OutcomeUnknown(format!(
+            "an earlier attempt may have been applied; the last attempt failed: {error}"
+        ))
     }
 }
 
-/// A key without a value, or with several, is an answer to a read.
-fn is_result(answer: &Response, writes: bool) -> bool {
-    let of_reads = [StatusCode::NOT_MODIFIED, StatusCode::NOT_FOUND, StatusCode::CONFLICT];
-    answer.status.is_success() || (!writes && of_reads.contains(&answer.status))
+/// Returns whether the response is a result for the caller. For reads this includes 304, 404 and 409.
+fn is_result(response: &Response, writes: bool) -> bool {
+    let read_results = [StatusCode::NOT_MODIFIED, StatusCode::NOT_FOUND, StatusCode::CONFLICT];
+    response.status.is_success() || (!writes && read_results.contains(&response.status))
 }
 
-fn status_error(answer: &Response) -> RequestError {
-    let problem = Problem::parse(answer);
-    match answer.status {
-        // A proxy that has lost a node knows no more than that, whatever it says.
+fn status_error(response: &Response) -> RequestError {
+    let problem = Problem::parse(response);
+    match response.status {
+        // A 5xx without a Dunlin error code comes from a proxy, which cannot tell whether the write was applied.
         status if status.is_server_error() && problem.code.is_empty() => {
             RequestError::OutcomeUnknown(problem.to_string())
         }
@@ -109,8 +112,8 @@ fn transport_error(error: &ClientError) -> RequestError {
     }
 }
 
-fn retry_after(answer: &Response) -> Duration {
-    let seconds: Option<u64> = answer.header("retry-after").and_then(|text| text.parse().ok());
+fn retry_after(response: &Response) -> Duration {
+    let seconds: Option<u64> = response.header("retry-after").and_then(|text| text.parse().ok());
     Duration::from_secs(seconds.unwrap_or_default()).min(MAX_RETRY_AFTER)
 }
 
@@ -120,7 +123,7 @@ mod tests {
     use bytes::Bytes;
     use hyper::HeaderMap;
 
-    fn answer(status: u16) -> Result<Response, ClientError> {
+    fn response(status: u16) -> Result<Response, ClientError> {
         let status = StatusCode::from_u16(status).unwrap();
         Ok(Response {
             status,
@@ -134,47 +137,41 @@ mod tests {
     }
 
     fn steps(request: &Request, in_doubt: InDoubt, outcomes: Vec<Result<Response, ClientError>>) -> String {
-        let mut delivery = RetryState::new(request, in_doubt);
-        let mut name = |outcome| match delivery.on_attempt(outcome) {
-            Step::Done(_) => "answered",
+        let mut state = RetryState::new(request, in_doubt);
+        let mut name = |outcome| match state.on_attempt(outcome) {
+            Step::Done(_) => "done",
             Step::Fail(RequestError::Refused(_)) => "refused",
             Step::Fail(RequestError::OutcomeUnknown(_)) => "unknown",
             Step::Fail(RequestError::Unavailable(_)) => "unavailable",
-            Step::TryNextNode(RequestError::OutcomeUnknown(_)) => "elsewhere?",
-            Step::TryNextNode(_) => "elsewhere",
+            Step::TryNextNode(RequestError::OutcomeUnknown(_)) => "retry?",
+            Step::TryNextNode(_) => "retry",
         };
         outcomes.into_iter().map(&mut name).collect::<Vec<_>>().join(" ")
     }
 
     #[test]
-    fn a_write_is_repeated_only_if_nothing_can_have_happened() {
+    fn write_is_retried_only_if_it_cannot_have_been_applied() {
         let put = Request::put(b"k", "v");
-        let told = |outcomes| steps(&put, InDoubt::Report, outcomes);
-        assert_eq!(
-            told(vec![answer(503), answer(429), answer(507), answer(204)]),
-            "elsewhere elsewhere elsewhere answered"
-        );
-        assert_eq!(told(vec![broken()]), "unknown");
-        assert_eq!(told(vec![answer(504)]), "unknown");
-        assert_eq!(told(vec![answer(412)]), "refused");
-        assert_eq!(told(vec![answer(409)]), "refused", "too many siblings");
-        assert_eq!(told(vec![answer(301)]), "refused", "by a proxy that wants HTTPS");
+        let report = |outcomes| steps(&put, InDoubt::Report, outcomes);
+        assert_eq!(report(vec![response(503), response(429), response(507), response(204)]), "retry retry retry done");
+        assert_eq!(report(vec![broken()]), "unknown");
+        assert_eq!(report(vec![response(504)]), "unknown");
+        assert_eq!(report(vec![response(412)]), "refused");
+        assert_eq!(report(vec![response(409)]), "refused", "too many siblings");
+        assert_eq!(report(vec![response(301)]), "refused", "redirect from a proxy");
         let lost = Response { status: StatusCode::SERVICE_UNAVAILABLE, headers: HeaderMap::new(), body: Bytes::new() };
-        assert_eq!(told(vec![Ok(lost)]), "unknown", "of a proxy: no node says that nothing was written");
-        let repeated = |outcomes| steps(&put, InDoubt::Retry, outcomes);
-        assert_eq!(repeated(vec![broken(), answer(503), answer(412)]), "elsewhere? elsewhere? unknown");
-        assert_eq!(repeated(vec![broken(), answer(204)]), "elsewhere? answered");
+        assert_eq!(report(vec![Ok(lost)]), "unknown", "a 503 from a proxy does not prove that nothing was written");
+        let retry = |outcomes| steps(&put, InDoubt::Retry, outcomes);
+        assert_eq!(retry(vec![broken(), response(503), response(412)]), "retry? retry? unknown");
+        assert_eq!(retry(vec![broken(), response(204)]), "retry? done");
     }
 
     #[test]
-    fn a_read_goes_on_until_somebody_answers_it() {
+    fn read_is_retried_until_a_node_returns_a_result() {
         let get = Request::get(b"k");
-        let told = |outcomes| steps(&get, InDoubt::Report, outcomes);
-        assert_eq!(
-            told(vec![broken(), answer(504), answer(503), answer(404)]),
-            "elsewhere? elsewhere? elsewhere answered"
-        );
-        assert_eq!(told(vec![answer(409)]), "answered", "siblings");
-        assert_eq!(told(vec![answer(401)]), "refused");
+        let report = |outcomes| steps(&get, InDoubt::Report, outcomes);
+        assert_eq!(report(vec![broken(), response(504), response(503), response(404)]), "retry? retry? retry done");
+        assert_eq!(report(vec![response(409)]), "done", "siblings");
+        assert_eq!(report(vec![response(401)]), "refused");
     }
 }

@@ -1,4 +1,4 @@
-//! One connection for a load generator: bytes out, an answer in, and nothing between them that costs.
+//! A minimal HTTP/1.1 client connection that keeps the load generator's own CPU cost low.
 
 use super::{ClientError, Security};
 use hyper::Uri;
@@ -13,61 +13,58 @@ use std::ops::Range;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// Most headers of an answer; a node sends about a dozen.
+/// Maximum number of response headers. A node sends about a dozen.
 const MAX_HEADERS: usize = 64;
 
-/// Read at once: the answer to a request for one small value fits.
+/// Size of one socket read. The response for a small value fits in it.
 const READ_BYTES: usize = 16 << 10;
 
 /// Longest answer: as [`super::MAX_ANSWER_BYTES`], for the same reason.
 const MAX_ANSWER_BYTES: usize = super::MAX_RESPONSE_BYTES;
 
-/// Makes lanes to the nodes of one cluster, by HTTP and HTTPS.
+/// Opens [`Lane`]s over HTTP or HTTPS.
 #[derive(Debug, Clone)]
 pub struct Lanes(TowerToHyperService<HttpsConnector<HttpConnector>>);
 
 impl Lanes {
-    /// Lanes to nodes at these URLs. Who asks is for each request to say.
+    /// Creates a connector with the TLS settings of `security`. Callers must add credentials to each request.
     pub fn new(urls: &[String], security: &Security) -> Result<Lanes, ClientError> {
         Ok(Lanes(TowerToHyperService::new(security.connector(urls)?)))
     }
 
-    /// Connects to the node of this URL.
+    /// Connects to the node at `url`.
     pub async fn open(&self, url: &Uri) -> io::Result<Lane> {
         let stream = self.0.call(url.clone()).await.map_err(|error| io::Error::new(kind_of(&*error), error))?;
         Ok(Lane { stream: TokioIo::new(stream), input: Vec::with_capacity(READ_BYTES), closing: false })
     }
 }
 
-/// What the system said of a connection that could not be made, under all that was laid around it.
+/// Returns the kind of the first I/O error in the chain of causes.
 fn kind_of(error: &(dyn Error + 'static)) -> io::ErrorKind {
     let causes = std::iter::successors(Some(error), |error| (**error).source());
-    let mut told = causes.filter_map(|error| error.downcast_ref::<io::Error>());
-    told.next().map_or(io::ErrorKind::Other, io::Error::kind)
+    let mut io_errors = causes.filter_map(|error| error.downcast_ref::<io::Error>());
+    io_errors.next().map_or(io::ErrorKind::Other, io::Error::kind)
 }
 
-/// One HTTP/1.1 connection that carries one request at a time. Unlike [`super::Client`] it has no pool,
-/// no time-out and no notion of a key: a benchmark's own cost must not be what is measured.
+/// An HTTP/1.1 connection that carries one request at a time. It has no pool or timeout and does not build requests.
 #[derive(Debug)]
 pub struct Lane {
     stream: TokioIo<MaybeHttpsStream<TokioIo<TcpStream>>>,
     input: Vec<u8>,
-    /// The node has said that it closes: no further request fits.
+    /// True if the connection cannot be reused: a request failed or the server sent `Connection: close`.
     closing: bool,
 }
 
-/// An answer, as long as the next request has not been sent.
+/// A response, borrowed from the connection's buffer.
 #[derive(Debug)]
-pub struct LaneAnswer<'a> {
-    /// The status.
+pub struct LaneResponse<'a> {
     pub status: u16,
-    /// The context token.
+    /// The `Dunlin-Context` header.
     pub context: Option<&'a str>,
-    /// The body.
     pub body: &'a [u8],
 }
 
-/// What an answer's head says.
+/// A parsed response head. The ranges index the input buffer.
 #[derive(Debug, PartialEq, Eq)]
 struct Head {
     status: u16,
@@ -77,18 +74,18 @@ struct Head {
 }
 
 impl Lane {
-    /// Can another request be sent?
+    /// Returns whether another request can be sent.
     pub fn is_open(&self) -> bool {
         !self.closing
     }
 
-    /// Sends a request as it stands and reads the whole answer. After an error, or if it is dropped before it
-    /// ends, the connection is of no more use.
-    pub async fn exchange(&mut self, request: &[u8]) -> io::Result<LaneAnswer<'_>> {
+    /// Sends a serialized request and reads the whole response. The connection is unusable after an error or
+    /// cancellation.
+    pub async fn send(&mut self, request: &[u8]) -> io::Result<LaneResponse<'_>> {
         self.closing = true;
         self.input.clear();
         self.stream.write_all(request).await?;
-        // TLS may hold back what the socket did not take at once.
+        // TLS may buffer data that the socket did not accept immediately.
         self.stream.flush().await?;
         let head = loop {
             self.fill().await?;
@@ -102,20 +99,20 @@ impl Lane {
         self.closing = head.closes;
         let context = head.context.and_then(|range| std::str::from_utf8(self.input.get(range)?).ok());
         let body = self.input.get(head.body).unwrap_or_default();
-        Ok(LaneAnswer { status: head.status, context, body })
+        Ok(LaneResponse { status: head.status, context, body })
     }
 
     async fn fill(&mut self) -> io::Result<()> {
         self.input.reserve(READ_BYTES);
         match self.stream.read_buf(&mut self.input).await? {
             0 => Err(io::ErrorKind::UnexpectedEof.into()),
-            _ if self.input.len() > MAX_ANSWER_BYTES => Err(not_http("an answer beyond all bounds")),
+            _ if self.input.len() > MAX_ANSWER_BYTES => Err(not_http("response is too large")),
             _ => Ok(()),
         }
     }
 }
 
-/// Reads the head of an answer, once all of it is there.
+/// Parses a response head. Returns `None` if the head is incomplete.
 fn parse(input: &[u8]) -> io::Result<Option<Head>> {
     let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
     let mut response = httparse::Response::new(&mut headers);
@@ -136,7 +133,7 @@ fn parse(input: &[u8]) -> io::Result<Option<Head>> {
             head.closes = header.value.eq_ignore_ascii_case(b"close");
         }
     }
-    let length = length.ok_or_else(|| not_http("an answer without a length"))?;
+    let length = length.ok_or_else(|| not_http("response has no Content-Length"))?;
     head.body.end = at.saturating_add(length);
     Ok(Some(head))
 }
@@ -151,22 +148,22 @@ mod tests {
     use std::io::{Read, Write};
 
     #[test]
-    fn a_head_is_read_once_all_of_it_is_there() {
-        let answer = b"HTTP/1.1 200 OK\r\nDunlin-Context: abc\r\nContent-Length: 3\r\n\r\nxyz";
-        for cut in 0..answer.len() - 3 {
-            assert_eq!(parse(&answer[..cut]).unwrap(), None, "{cut}");
+    fn head_is_parsed_once_it_is_complete() {
+        let response = b"HTTP/1.1 200 OK\r\nDunlin-Context: abc\r\nContent-Length: 3\r\n\r\nxyz";
+        for cut in 0..response.len() - 3 {
+            assert_eq!(parse(&response[..cut]).unwrap(), None, "{cut}");
         }
-        let head = parse(answer).unwrap().unwrap();
-        assert_eq!(&answer[head.context.unwrap()], b"abc");
-        assert_eq!((head.status, &answer[head.body], head.closes), (200, &b"xyz"[..], false));
+        let head = parse(response).unwrap().unwrap();
+        assert_eq!(&response[head.context.unwrap()], b"abc");
+        assert_eq!((head.status, &response[head.body], head.closes), (200, &b"xyz"[..], false));
         let closing = parse(b"HTTP/1.1 204 No Content\r\nconnection: close\r\n\r\n").unwrap().unwrap();
         assert!(closing.closes && closing.body.is_empty());
-        assert!(parse(b"HTTP/1.1 200 OK\r\n\r\n").is_err(), "its end would be unknown");
+        assert!(parse(b"HTTP/1.1 200 OK\r\n\r\n").is_err(), "Content-Length is required");
         assert!(parse(b"SSH-2.0\r\n").is_err());
     }
 
     #[test]
-    fn answers_in_pieces_are_put_together_and_a_broken_one_is_an_error() {
+    fn fragmented_response_is_reassembled_and_truncated_response_fails() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         let node = std::thread::spawn(move || {
@@ -182,23 +179,23 @@ mod tests {
             let url = format!("http://{address}");
             let lanes = Lanes::new(&[], &Security::default()).unwrap();
             let mut lane = lanes.open(&url.parse().unwrap()).await.unwrap();
-            let answer = lane.exchange(b"GET ").await.unwrap();
-            assert_eq!((answer.status, answer.body), (200, &b"abcd"[..]));
+            let response = lane.send(b"GET ").await.unwrap();
+            assert_eq!((response.status, response.body), (200, &b"abcd"[..]));
             assert!(lane.is_open());
-            assert!(lane.exchange(b"GET ").await.is_err());
+            assert!(lane.send(b"GET ").await.is_err());
             assert!(!lane.is_open());
         });
         node.join().unwrap();
     }
 
     #[test]
-    fn a_connection_that_is_refused_says_so() {
+    fn refused_connection_keeps_its_error_kind() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
-            // Bound, so that nobody else gets the port, and not listening.
-            let deaf = tokio::net::TcpSocket::new_v4().unwrap();
-            deaf.bind("127.0.0.1:0".parse().unwrap()).unwrap();
-            let url = format!("http://{}", deaf.local_addr().unwrap());
+            // Binding without listening reserves the port but refuses connections.
+            let socket = tokio::net::TcpSocket::new_v4().unwrap();
+            socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+            let url = format!("http://{}", socket.local_addr().unwrap());
             let lanes = Lanes::new(&[], &Security::default()).unwrap();
             assert_eq!(lanes.open(&url.parse().unwrap()).await.unwrap_err().kind(), io::ErrorKind::ConnectionRefused);
         });

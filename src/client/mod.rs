@@ -1,8 +1,10 @@
-//! Floor 5: clients of the HTTP API. `Cluster` is for programs: it finds the nodes, sends a request to one that has the key, and to
-//! another if that one fails. `Client` sends a request once, for the command line and chaos; `Lane` is for the benchmark.
+//! Rust clients for the HTTP API.
 //!
-//! Owns: connections kept open per node, keys in paths, telling "never sent" from "unknown". Must not
-//! know: what a value means to its caller. Invariant: a write that may have happened is not sent again unless its caller allows it.
+//! Applications should use [`Cluster`], which discovers nodes, routes requests by key and fails over. [`Client`] sends
+//! each request exactly once and is meant for tools and tests.
+//!
+//! Both distinguish a request that was never sent from one whose outcome is unknown. A write with an unknown outcome is
+//! retried only if the caller allows it.
 
 mod cluster;
 mod cluster_map;
@@ -19,7 +21,7 @@ pub use cluster::{Cluster, RetryPolicy};
 pub use connection::{Client, ClientError, IDLE_TIMEOUT, MAX_IDLE_PER_NODE, MAX_RESPONSE_BYTES, RESPONSE_TIMEOUT};
 pub use delivery::InDoubt;
 pub use hyper::{HeaderMap, Method, StatusCode, Uri};
-pub use lane::{Lane, LaneAnswer, Lanes};
+pub use lane::{Lane, LaneResponse, Lanes};
 pub use placement::Placement;
 pub use reading::{ReadResult, Sibling};
 pub use request::{Request, Response, escaped, key_path};

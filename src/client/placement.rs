@@ -1,4 +1,4 @@
-//! Which nodes have a key.
+//! Client-side mapping from keys to their primary replicas.
 
 use super::connection::Client;
 use crate::base::Key;
@@ -6,15 +6,15 @@ use crate::ring::Partitioning;
 use serde::Deserialize;
 use smallvec::SmallVec;
 
-/// The primaries of every key among the nodes of a [`Client`], as one node had them.
+/// A snapshot of the ring that maps each key to node indexes of a [`Client`].
 #[derive(Debug)]
 pub struct Placement {
     partitioning: Partitioning,
-    /// By partition. One is empty if none of its primaries is among the nodes.
+    /// Node indexes of each partition's primaries. Primaries that the client has no URL for are left out.
     nodes: Vec<SmallVec<[u16; 4]>>,
 }
 
-/// What matters here of `GET /cluster/ring`.
+/// The fields of `GET /cluster/ring` that routing needs.
 #[derive(Deserialize)]
 struct Ring {
     partitions: Vec<Row>,
@@ -26,7 +26,8 @@ struct Row {
 }
 
 impl Placement {
-    /// Asks the client's `node`-th node. `names` are those of all its nodes, in the order of their URLs; empty if unknown.
+    /// Fetches the ring from the node with index `node`. `names` lists the client's nodes in URL order, with an empty
+    /// string for an unknown name.
     pub async fn fetch(client: &Client, node: usize, names: &[String]) -> Result<Placement, String> {
         let ring: Ring = client.fetch(node, "/cluster/ring").await?;
         let partitions = u32::try_from(ring.partitions.len()).unwrap_or(u32::MAX);
@@ -37,7 +38,7 @@ impl Placement {
         Ok(Placement { partitioning, nodes: nodes.collect() })
     }
 
-    /// The key's primaries, the first to be asked first.
+    /// Returns the node indexes of the key's primaries, in preference order.
     pub fn primaries(&self, key: &[u8]) -> impl Iterator<Item = usize> {
         let partition = Key::new(key).ok().map(|key| self.partitioning.of(&key).0 as usize);
         let nodes = partition.and_then(|partition| self.nodes.get(partition));
@@ -50,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_is_where_its_partition_is() {
+    fn key_maps_to_the_primaries_of_its_partition() {
         let partitioning = Partitioning::new(8).unwrap();
         let placement = Placement { partitioning, nodes: (0..8).map(|at| [at, 9].into_iter().collect()).collect() };
         for number in 0..64_u32 {
@@ -58,6 +59,6 @@ mod tests {
             let partition = partitioning.of(&key).0 as usize;
             assert_eq!(placement.primaries(key.as_bytes()).collect::<Vec<_>>(), [partition, 9]);
         }
-        assert_eq!(placement.primaries(b"").count(), 0, "no key");
+        assert_eq!(placement.primaries(b"").count(), 0, "an empty key is invalid");
     }
 }

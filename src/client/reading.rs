@@ -1,4 +1,4 @@
-//! What a key holds, as a client reads it.
+//! The parsed result of reading a key.
 
 use super::request::Response;
 use base64::Engine;
@@ -9,29 +9,29 @@ use hyper::header::CONTENT_TYPE;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
-/// The values of a key: none, one, or several that were written by clients who had not seen one another's.
+/// The values of a key: none, one, or several siblings from concurrent writes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReadResult {
-    /// The newest first.
+    /// The values, newest first.
     pub siblings: Vec<Sibling>,
-    /// How many more there are, too long to come with the others: each can be read by `?sibling=`.
+    /// Number of siblings that did not fit in the response. Each can be read individually with `?sibling=`.
     pub omitted: usize,
-    /// What was seen. Hand it back with a write, and exactly that is superseded.
+    /// The causal context of this read. A write that carries it replaces exactly the versions that were read.
     pub context: String,
 }
 
-/// One value.
+/// One value of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sibling {
-    /// Its bytes.
+    /// The value's bytes.
     pub value: Bytes,
-    /// As it was written with.
+    /// The `Content-Type` that the value was written with.
     pub content_type: String,
-    /// The `Dunlin-Meta-*` headers it was written with; names in lower case.
+    /// The value's `Dunlin-Meta-*` headers, keyed by lowercase name without the prefix.
     pub metadata: BTreeMap<String, String>,
 }
 
-/// What matters here of the problem `siblings`.
+/// The body of a 409 `siblings` error.
 #[derive(Deserialize)]
 struct Conflict {
     context: String,
@@ -40,7 +40,7 @@ struct Conflict {
 
 #[derive(Deserialize)]
 struct SiblingJson {
-    /// None if it did not fit.
+    /// `None` if the value did not fit in the response.
     value_b64: Option<String>,
     content_type: String,
     #[serde(default)]
@@ -48,23 +48,23 @@ struct SiblingJson {
 }
 
 impl ReadResult {
-    /// Understands the answer to a GET (200, 404 or 409); what is wrong with it otherwise.
-    pub fn parse(answer: &Response) -> Result<ReadResult, String> {
-        let context = || answer.context().unwrap_or_default().to_owned();
-        match answer.status {
+    /// Parses a 200, 404 or 409 response to a GET. Fails if the body of a 409 is malformed.
+    pub fn parse(response: &Response) -> Result<ReadResult, String> {
+        let context = || response.context().unwrap_or_default().to_owned();
+        match response.status {
             StatusCode::NOT_FOUND => Ok(ReadResult { siblings: Vec::new(), omitted: 0, context: context() }),
             StatusCode::CONFLICT => {
-                let conflict: Conflict = serde_json::from_slice(&answer.body).map_err(|error| error.to_string())?;
+                let conflict: Conflict = serde_json::from_slice(&response.body).map_err(|error| error.to_string())?;
                 let all = conflict.siblings.len();
                 let siblings: Vec<Sibling> =
                     conflict.siblings.into_iter().filter_map(SiblingJson::sibling).collect::<Result<_, _>>()?;
                 Ok(ReadResult { omitted: all - siblings.len(), siblings, context: conflict.context })
             }
-            _ => Ok(ReadResult { siblings: vec![single_value(answer)], omitted: 0, context: context() }),
+            _ => Ok(ReadResult { siblings: vec![single_value(response)], omitted: 0, context: context() }),
         }
     }
 
-    /// The value, if there is one and no other.
+    /// Returns the value if `siblings` contains exactly one.
     pub fn value(&self) -> Option<&Bytes> {
         match &self.siblings[..] {
             [only] => Some(&only.value),
@@ -81,12 +81,12 @@ impl SiblingJson {
     }
 }
 
-fn single_value(answer: &Response) -> Sibling {
+fn single_value(response: &Response) -> Sibling {
     let text = |value: &hyper::header::HeaderValue| String::from_utf8_lossy(value.as_bytes()).into_owned();
-    let named = answer
+    let named = response
         .headers
         .iter()
         .filter_map(|(name, value)| Some((name.as_str().strip_prefix("dunlin-meta-")?.to_owned(), text(value))));
-    let content_type = answer.headers.get(CONTENT_TYPE).map(text).unwrap_or_default();
-    Sibling { value: answer.body.clone(), content_type, metadata: named.collect() }
+    let content_type = response.headers.get(CONTENT_TYPE).map(text).unwrap_or_default();
+    Sibling { value: response.body.clone(), content_type, metadata: named.collect() }
 }

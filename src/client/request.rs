@@ -1,65 +1,65 @@
-//! What is asked, and what came back.
+//! Request and response types.
 
 use bytes::Bytes;
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, StatusCode};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 
-/// Everything but the unreserved characters of RFC 3986 is escaped, so that no proxy normalises a key.
+/// Escapes everything except alphanumerics and `-_~`. Dots are escaped so that proxies do not normalize `..` in keys.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'~');
 
-/// A request to one of the nodes.
+/// An HTTP request that can be sent to any node.
 #[derive(Debug, Clone)]
 pub struct Request {
-    /// The method.
+    /// The HTTP method.
     pub method: Method,
-    /// The path as it is sent, query included.
+    /// The encoded path, including the query string.
     pub path: String,
     pub(super) headers: HeaderMap,
     pub(super) body: Bytes,
     pub(super) node: Option<usize>,
-    /// The key that it is about, if it is about one.
+    /// The key to route by, for single-key requests.
     pub(super) key: Option<Bytes>,
 }
 
-/// An answer, read whole.
+/// An HTTP response with its whole body.
 #[derive(Debug, Clone)]
 pub struct Response {
-    /// The status.
+    /// The status code.
     pub status: StatusCode,
-    /// The headers.
+    /// The response headers.
     pub headers: HeaderMap,
-    /// The body.
+    /// The response body.
     pub body: Bytes,
 }
 
-/// The path of a key, every byte that might mean something escaped.
+/// Returns the `/kv/...` path of a key.
 pub fn key_path(key: &[u8]) -> String {
     format!("/kv/{}", escaped(key))
 }
 
-/// Bytes as a part of a path.
+/// Percent-encodes bytes for use as a path segment.
 pub fn escaped(bytes: &[u8]) -> String {
     percent_encode(bytes, ESCAPED).to_string()
 }
 
 impl Request {
-    /// Any request: `path` is sent as it stands, query included.
+    /// Creates a request for any route. `path` must already be encoded and may include a query string.
     pub fn raw(method: Method, path: impl Into<String>) -> Request {
         Request { method, path: path.into(), headers: HeaderMap::new(), body: Bytes::new(), node: None, key: None }
     }
 
-    /// Reads a key.
+    /// Creates a request that reads a key.
     pub fn get(key: &[u8]) -> Request {
         Self::of_key(Method::GET, key)
     }
 
-    /// Reads a key's headers.
+    /// Creates a request that reads a key's headers without its value.
     pub fn head(key: &[u8]) -> Request {
         Self::of_key(Method::HEAD, key)
     }
 
-    /// Writes a key.
+    /// Creates a request that writes a value.
     pub fn put(key: &[u8], value: impl Into<Bytes>) -> Request {
         Self::of_key(Method::PUT, key).body(value)
     }
@@ -68,23 +68,23 @@ impl Request {
         Request { key: Some(Bytes::copy_from_slice(key)), ..Self::raw(method, key_path(key)) }
     }
 
-    /// Deletes a key.
+    /// Creates a request that deletes a key.
     pub fn delete(key: &[u8]) -> Request {
         Self::of_key(Method::DELETE, key)
     }
 
-    /// Sets the body.
+    /// Sets the request body.
     pub fn body(mut self, body: impl Into<Bytes>) -> Request {
         self.body = body.into();
         self
     }
 
-    /// Adds a parameter; its value is escaped.
+    /// Appends a query parameter and percent-encodes its value.
     pub fn query(self, name: &str, value: &str) -> Request {
         self.query_bytes(name, value.as_bytes())
     }
 
-    /// Adds a parameter of any bytes, escaped.
+    /// Like [`Request::query`], for a binary value.
     pub fn query_bytes(mut self, name: &str, value: &[u8]) -> Request {
         let separator = if self.path.contains('?') { '&' } else { '?' };
         self.path.push(separator);
@@ -92,7 +92,7 @@ impl Request {
         self
     }
 
-    /// Adds a header; one whose value no header can carry is left out.
+    /// Appends a header. The header is silently dropped if `value` is not a valid header value.
     pub fn header(mut self, name: HeaderName, value: &str) -> Request {
         if let Ok(value) = HeaderValue::from_str(value) {
             self.headers.append(name, value);
@@ -100,12 +100,12 @@ impl Request {
         self
     }
 
-    /// Hands back what an answer's `Dunlin-Context` said.
+    /// Sets the `Dunlin-Context` header to a token from an earlier response.
     pub fn context(self, token: &str) -> Request {
         self.header(HeaderName::from_static("dunlin-context"), token)
     }
 
-    /// Sends to the client's `node`-th URL (modulo their number) instead of to the next in turn.
+    /// Pins the request to the node with this index (modulo the number of nodes) instead of using round-robin.
     pub fn at(mut self, node: usize) -> Request {
         self.node = Some(node);
         self
@@ -113,22 +113,22 @@ impl Request {
 }
 
 impl Response {
-    /// A header as text; none if absent or no text.
+    /// Returns a header's value, or `None` if it is absent or not visible ASCII.
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name)?.to_str().ok()
     }
 
-    /// The context token.
+    /// Returns the `Dunlin-Context` token.
     pub fn context(&self) -> Option<&str> {
         self.header("dunlin-context")
     }
 
-    /// The body as JSON.
+    /// Returns the body parsed as JSON, or `None` if it is not JSON.
     pub fn json(&self) -> Option<serde_json::Value> {
         serde_json::from_slice(&self.body).ok()
     }
 
-    /// The `code` of a problem.
+    /// Returns the `code` field of an error response.
     pub fn code(&self) -> Option<String> {
         self.json()?.get("code")?.as_str().map(str::to_owned)
     }
@@ -139,13 +139,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_is_escaped_byte_by_byte() {
+    fn key_is_percent_encoded() {
         assert_eq!(key_path(b"a/../b c+%\x00\xff"), "/kv/a%2F%2E%2E%2Fb%20c%2B%25%00%FF");
         assert_eq!(key_path(b"Az09-_~"), "/kv/Az09-_~");
     }
 
     #[test]
-    fn parameters_are_joined_and_escaped() {
+    fn query_parameters_are_joined_and_encoded() {
         assert_eq!(Request::get(b"k").query("r", "1").query("sibling", "a&b").path, "/kv/k?r=1&sibling=a%26b");
     }
 }

@@ -1,40 +1,41 @@
-//! Why a request has no answer, after all attempts.
+//! Errors returned by [`Cluster`](super::Cluster) once it has stopped retrying.
 
 use super::request::Response;
 use hyper::StatusCode;
 
-/// What a caller has to know: is it written, and is it worth trying again?
+/// A failed request, classified by whether a write may have been applied and whether a retry can help.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
-    /// Nothing was written, and no node took it as long as was tried. Try later.
-    #[error("nothing was written: {0}")]
+    /// No node accepted the request within the retry time. Nothing was written, so it is safe to retry later.
+    #[error("cluster unavailable, nothing was written: {0}")]
     Unavailable(String),
-    /// A write may have happened, or not: read before writing again, or write the same again. Of a read: too few answers.
-    #[error("the outcome is unknown: {0}")]
+    /// A write may or may not have been applied: read the key first, or repeat the same write. For a read, this means
+    /// that too few replicas responded.
+    #[error("outcome unknown: {0}")]
     OutcomeUnknown(String),
-    /// The request is wrong, not allowed, or its condition does not hold. Nothing was written.
+    /// The request is invalid or unauthorized, or its precondition failed. Nothing was written.
     #[error("{0}")]
     Refused(Problem),
 }
 
-/// What a node said (RFC 9457).
+/// An error response in the problem details format (RFC 9457).
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{detail} ({code})")]
 pub struct Problem {
-    /// The status.
+    /// The HTTP status code.
     pub status: StatusCode,
-    /// The name of the error, as docs/http-api.md has it; empty if something else than a node has answered.
+    /// The error code (see docs/reference/http-api.md). Empty if the response did not come from a Dunlin node.
     pub code: String,
-    /// What happened, for people.
+    /// A human-readable description.
     pub detail: String,
 }
 
 impl Problem {
-    /// Reads one; the body as it stands if it is none.
-    pub(super) fn parse(answer: &Response) -> Problem {
-        let members = answer.json();
+    /// Parses an error response. If the body has no `detail` field, the whole body is used instead.
+    pub(super) fn parse(response: &Response) -> Problem {
+        let members = response.json();
         let member = |name| members.as_ref().and_then(|members| members.get(name)?.as_str().map(str::to_owned));
-        let detail = member("detail").unwrap_or_else(|| String::from_utf8_lossy(&answer.body).into_owned());
-        Problem { status: answer.status, code: member("code").unwrap_or_default(), detail }
+        let detail = member("detail").unwrap_or_else(|| String::from_utf8_lossy(&response.body).into_owned());
+        Problem { status: response.status, code: member("code").unwrap_or_default(), detail }
     }
 }

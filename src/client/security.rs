@@ -1,4 +1,4 @@
-//! Whom a client believes, and how it says who it is.
+//! Client credentials and TLS settings.
 
 use super::ClientError;
 use base64::Engine;
@@ -13,19 +13,20 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A machine that does not answer by then is off: nothing was sent, and another node may be asked. Two lost packets are made good.
+/// Timeout for establishing a TCP connection. It leaves time to retransmit a lost SYN. Nothing has been sent when it
+/// expires, so the request can safely go to another node.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How the nodes of one cluster are spoken to. By default: as nobody, and believing whom the machine believes.
+/// Credentials and TLS settings for a cluster. The default sends no credentials and trusts the system's root CAs.
 #[derive(Debug, Clone, Default)]
 pub struct Security {
-    /// Marked as sensitive: it is left out wherever headers are printed.
+    /// Marked as sensitive, so `Debug` output omits it.
     authorization: Option<HeaderValue>,
     authorities: Option<Vec<CertificateDer<'static>>>,
     certificate: Option<ClientCertificate>,
 }
 
-/// Shared: a key is not copied.
+/// A client certificate chain. Clones share the private key.
 #[derive(Clone)]
 struct ClientCertificate {
     chain: Vec<CertificateDer<'static>>,
@@ -39,24 +40,24 @@ impl fmt::Debug for ClientCertificate {
 }
 
 impl Security {
-    /// The same, with a bearer token.
+    /// Authenticates with a bearer token.
     pub fn token(self, token: &str) -> Result<Security, ClientError> {
         self.authorized(&format!("Bearer {token}"))
     }
 
-    /// The same, with `NAME:PASSWORD`.
+    /// Authenticates with HTTP Basic credentials, given as `NAME:PASSWORD`.
     pub fn user(self, name_and_password: &str) -> Result<Security, ClientError> {
         self.authorized(&format!("Basic {}", STANDARD.encode(name_and_password)))
     }
 
-    /// The same, believing nodes with a certificate of these authorities (PEM) and nobody else.
+    /// Trusts only the CA certificates in `pem`, instead of the system's root CAs.
     pub fn authorities(mut self, pem: &[u8]) -> Result<Security, ClientError> {
         let read = CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>();
         self.authorities = Some(read.map_err(|error| ClientError::Security(error.to_string()))?);
         Ok(self)
     }
 
-    /// The same, showing nodes this certificate, with this key (both PEM).
+    /// Authenticates with a TLS client certificate and its private key, both in PEM format.
     pub fn certificate(mut self, certificate_pem: &[u8], key_pem: &[u8]) -> Result<Security, ClientError> {
         let refused = |error: rustls::pki_types::pem::Error| ClientError::Security(error.to_string());
         let chain = CertificateDer::pem_slice_iter(certificate_pem).collect::<Result<Vec<_>, _>>().map_err(refused)?;
@@ -65,27 +66,28 @@ impl Security {
         Ok(self)
     }
 
-    /// What the `Authorization` header says, for those who write their requests themselves.
+    /// Returns the `Authorization` header value, for callers that serialize requests themselves.
     pub fn authorization(&self) -> Option<&HeaderValue> {
         self.authorization.as_ref()
     }
 
     fn authorized(mut self, text: &str) -> Result<Security, ClientError> {
-        let refused = |_| ClientError::Security("a token or password for a header is visible ASCII".into());
+        let refused =
+            |_| ClientError::Security("the token contains characters that are not allowed in an HTTP header".into());
         let mut value = HeaderValue::from_str(text).map_err(refused)?;
         value.set_sensitive(true);
         self.authorization = Some(value);
         Ok(self)
     }
 
-    /// Says who asks, unless the request does.
+    /// Adds the `Authorization` header unless the request already has one.
     pub(super) fn add_authorization(&self, headers: &mut HeaderMap) {
         if let Some(authorization) = self.authorization.as_ref().filter(|_| !headers.contains_key(AUTHORIZATION)) {
             headers.insert(AUTHORIZATION, authorization.clone());
         }
     }
 
-    /// Connects by `http` and by `https`, as the URL says.
+    /// Builds a connector that supports both `http` and `https` URLs.
     pub(super) fn connector(&self, urls: &[String]) -> Result<HttpsConnector<HttpConnector>, ClientError> {
         let mut plain = HttpConnector::new();
         plain.set_nodelay(true);
@@ -97,7 +99,7 @@ impl Security {
             .with_protocol_versions(&[&rustls::version::TLS13])
             .map_err(|error| failed(&error))?;
         let config = match &self.authorities {
-            // Reading the machine's own takes some milliseconds.
+            // Loading the system's root CAs takes several milliseconds, so it is done only for HTTPS.
             None if urls.iter().any(|url| url.starts_with("https:")) => {
                 config.with_native_roots().map_err(|error| failed(&error))?
             }
@@ -125,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_secret_is_sent_and_not_shown() {
+    fn credentials_are_sent_but_hidden_from_debug_output() {
         let security = Security::default().user("alice:hunter2").unwrap();
         let mut headers = HeaderMap::new();
         security.add_authorization(&mut headers);

@@ -322,10 +322,10 @@ fn init_refuses_clusters_that_cannot_be() {
     let parent = tempfile::tempdir().unwrap();
     let directory = parent.path().join("cluster");
     let cases: &[(&[&str], &str)] = &[
-        (&["--nodes", "a=h:1,b=h:5"], "2 nodes cannot hold 3 copies"),
-        (&["--nodes", "a=h:7400,b=h:7401", "--replicas", "2"], "h:7401 is taken twice, by a and b"),
-        (&["--nodes", "a=h:1,a=h:5", "--replicas", "2"], "two nodes have the name"),
-        (&["--nodes", "../a=h:1"], "is no name for a node"),
+        (&["--nodes", "a=h:1,b=h:5"], "2 nodes cannot hold 3 replicas"),
+        (&["--nodes", "a=h:7400,b=h:7401", "--replicas", "2"], "h:7401 is used by both a and b"),
+        (&["--nodes", "a=h:1,a=h:5", "--replicas", "2"], "duplicate node name"),
+        (&["--nodes", "../a=h:1"], "invalid node name"),
         (&["--nodes", "a=h"], "is not host:port"),
         (&["--nodes", "a=h:65535", "--replicas", "1"], "no port for membership"),
         (&["--nodes", "a=h:1", "--replicas", "1", "--zones", "b=x"], "--zones names b"),

@@ -1,36 +1,39 @@
-//! This run against an earlier one, stage by stage.
+//! Comparison of a run with a baseline result (`--compare`).
 
 use super::report::{Report, StageReport};
 use std::fmt::Write;
 use std::path::Path;
 
-/// Reads an earlier result.
+/// Reads a result written by `--json`. Fails if its format version differs from the current one.
 pub(super) fn read(path: &Path) -> Result<Report, String> {
-    let told = |error: &dyn std::fmt::Display| format!("--compare {}: {error}", path.display());
-    let text = std::fs::read(path).map_err(|error| told(&error))?;
-    let report: Report = serde_json::from_slice(&text).map_err(|error| told(&error))?;
+    let invalid = |error: &dyn std::fmt::Display| format!("--compare {}: {error}", path.display());
+    let text = std::fs::read(path).map_err(|error| invalid(&error))?;
+    let report: Report = serde_json::from_slice(&text).map_err(|error| invalid(&error))?;
     if report.format != super::report::FORMAT {
-        return Err(told(&format!("its format is {}, this program knows {}", report.format, super::report::FORMAT)));
+        return Err(invalid(&format!(
+            "unsupported result format {} (expected {})",
+            report.format,
+            super::report::FORMAT
+        )));
     }
     Ok(report)
 }
 
-/// The ratios now / then of what both have measured.
+/// Formats the ratios `now / then` for each stage that appears in both results.
 pub(super) fn text(now: &Report, then: &Report) -> String {
     let mut text = String::new();
     for stage in &now.stages {
-        // Writing to memory cannot fail.
-        match then.stages.iter().find(|earlier| earlier.name == stage.name) {
-            Some(earlier) => _ = writeln!(text, "{}", line(stage, earlier)),
-            None => _ = writeln!(text, "{:<16} not in the earlier result", stage.name),
+        match then.stages.iter().find(|baseline| baseline.name == stage.name) {
+            Some(baseline) => _ = writeln!(text, "{}", line(stage, baseline)),
+            None => _ = writeln!(text, "{:<16} not in the baseline", stage.name),
         }
     }
     if now.machine.processor != then.machine.processor || now.machine.cores != then.machine.cores {
-        text.push_str("the earlier result is of another machine\n");
+        text.push_str("note: the baseline was measured on a different machine\n");
     }
     if now.load.watched_nodes != then.load.watched_nodes {
         let (now, then) = (now.load.watched_nodes, then.load.watched_nodes);
-        let _ = writeln!(text, "nodes whose cpu was counted: {now}, in the earlier result {then}");
+        let _ = writeln!(text, "note: server cpu covers {now} nodes in this run and {then} in the baseline");
     }
     text
 }
@@ -57,23 +60,23 @@ mod tests {
     use crate::cli::bench::report::tests::report;
 
     #[test]
-    fn ratios_are_of_stages_of_the_same_name() {
+    fn stages_are_compared_by_name() {
         let (now, mut then) = (report(&["put", "get"]), report(&["put"]));
         then.stages[0].per_second /= 2.0;
         then.stages[0].server_cpu_us_per_request = None;
         then.load.watched_nodes = 3;
         let text = text(&now, &then);
-        assert!(text.ends_with("nodes whose cpu was counted: 1, in the earlier result 3\n"), "{text}");
+        assert!(text.ends_with("server cpu covers 1 nodes in this run and 3 in the baseline\n"), "{text}");
         assert_eq!(text.lines().next(), Some("put                rate x 2.00   p50 x 1.00   p99 x 1.00"));
-        assert!(text.contains("get              not in the earlier result"), "{text}");
+        assert!(text.contains("get              not in the baseline"), "{text}");
     }
 
     #[test]
-    fn another_format_is_refused() {
+    fn unknown_format_version_is_rejected() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let other = Report { format: 9, ..report(&[]) };
         std::fs::write(file.path(), serde_json::to_vec(&other).unwrap()).unwrap();
-        assert!(read(file.path()).unwrap_err().contains("its format is 9"));
+        assert!(read(file.path()).unwrap_err().contains("unsupported result format 9"));
         assert!(read(Path::new("/nonexistent")).is_err());
     }
 }

@@ -1,4 +1,4 @@
-//! One connection's worth of load.
+//! A simulated client that sends one request at a time.
 
 use super::book::{WriteKind, WriteOutcome};
 use super::operation::Operation;
@@ -13,38 +13,36 @@ use std::error::Error;
 use std::io::{self, ErrorKind, Write};
 use std::time::{Duration, Instant};
 
-/// After a connection could not be made: a node that is starting again is not to be flooded.
+/// Delay after a failure that leaves no open connection. It avoids flooding a node that is restarting.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
 
-/// A request after the other, over one connection to each node that it talks to.
+/// One of the benchmark's `--connections`. It opens one socket to each node that it sends requests to.
 pub(super) struct Connection {
     index: usize,
     random: Random,
-    /// Boxed: one has room for TLS, and is taken out for each request.
+    /// Indexed by node. Boxed because a lane includes its TLS state and is moved for each request.
     lanes: Vec<Option<Box<Lane>>>,
     request: Vec<u8>,
     key: Vec<u8>,
 }
 
-/// What came back.
 struct Response {
     status: u16,
     context: Option<String>,
 }
 
-/// Why no answer came.
+/// The reason why a request received no response.
 enum SendError {
-    /// The request was never sent.
+    /// The request was not sent.
     NotSent(String),
-    /// It was sent; what became of it is unknown.
+    /// The request was sent, and its outcome is unknown.
     Unknown(String),
 }
 
-/// How a request is told.
 #[derive(Debug, Clone, Copy)]
 enum Method {
     Get,
-    Put { bytes: usize, mark: ValueTag },
+    Put { bytes: usize, tag: ValueTag },
     Delete,
 }
 
@@ -54,17 +52,17 @@ impl Connection {
         Connection { index, random: random.fork(), lanes, request: Vec::new(), key: Vec::new() }
     }
 
-    /// Sends what is due until nothing is any more.
-    pub(super) async fn run(mut self, shared: &StageState, supply: &Scheduler) -> Connection {
-        while let Some(ticket) = supply.next().await {
+    /// Sends requests until the stage ends.
+    pub(super) async fn run(mut self, state: &StageState, scheduler: &Scheduler) -> Connection {
+        while let Some(ticket) = scheduler.next().await {
             if ticket.waited == Waited::Connection {
-                shared.tally.borrow_mut().late(ticket.due.elapsed());
+                state.stats.borrow_mut().late(ticket.due.elapsed());
             }
-            let operation = shared.stage.mix.draw(&mut self.random);
-            let key = self.choose(shared, operation, ticket);
-            let outcome = self.perform(shared, operation, key).await;
+            let operation = state.stage.mix.draw(&mut self.random);
+            let key = self.choose(state, operation, ticket);
+            let outcome = self.perform(state, operation, key).await;
             let failed = matches!(outcome, Outcome::Failed(_));
-            shared.tally.borrow_mut().record(operation, ticket.due.elapsed(), outcome);
+            state.stats.borrow_mut().record(operation, ticket.due.elapsed(), outcome);
             if failed && self.lanes.iter().all(Option::is_none) {
                 tokio::time::sleep(RECONNECT_PAUSE).await;
             }
@@ -72,96 +70,93 @@ impl Connection {
         self
     }
 
-    fn choose(&mut self, shared: &StageState, operation: Operation, ticket: Ticket) -> u64 {
-        match (shared.stage.role, operation) {
+    fn choose(&mut self, state: &StageState, operation: Operation, ticket: Ticket) -> u64 {
+        match (state.stage.role, operation) {
             (StageRole::Prepare, _) => ticket.number,
-            (_, Operation::Insert) => shared.keys.borrow_mut().insert(),
-            _ => shared.keys.borrow().draw(&mut self.random),
+            (_, Operation::Insert) => state.keys.borrow_mut().insert(),
+            _ => state.keys.borrow().draw(&mut self.random),
         }
     }
 
-    async fn perform(&mut self, shared: &StageState, operation: Operation, key: u64) -> Outcome {
+    async fn perform(&mut self, state: &StageState, operation: Operation, key: u64) -> Outcome {
         let began = Instant::now();
         match operation {
-            Operation::Read => read_outcome(self.key_request(shared, key, Method::Get, None).await),
-            Operation::Update | Operation::Insert => self.put(shared, key, None, began).await,
-            Operation::Delete => self.delete(shared, key).await,
-            Operation::Scan => self.scan(shared, key).await,
-            Operation::ReadModifyWrite => match self.key_request(shared, key, Method::Get, None).await {
-                Ok(Response { status: 200 | 404 | 409, context, .. }) => self.put(shared, key, context, began).await,
+            Operation::Read => read_outcome(self.key_request(state, key, Method::Get, None).await),
+            Operation::Update | Operation::Insert => self.put(state, key, None, began).await,
+            Operation::Delete => self.delete(state, key).await,
+            Operation::Scan => self.scan(state, key).await,
+            Operation::ReadModifyWrite => match self.key_request(state, key, Method::Get, None).await {
+                Ok(Response { status: 200 | 404 | 409, context, .. }) => self.put(state, key, context, began).await,
                 other => read_outcome(other),
             },
         }
     }
 
-    /// It supersedes what was acknowledged before `began`: with a context that is when the read began, and what came between the
-    /// two stays as a sibling.
-    async fn put(&mut self, shared: &StageState, key: u64, context: Option<String>, began: Instant) -> Outcome {
-        let write = shared.begin(key, WriteKind::Value);
-        let bytes = shared.values.draw_bytes(&mut self.random);
-        let method = Method::Put { bytes, mark: ValueTag { write, key } };
-        let answer = self.key_request(shared, key, method, context.as_deref()).await;
-        write_outcome(shared, key, (write, began), answer)
+    /// Writes a value that supersedes the writes acknowledged before `began`. For read-modify-write, `began` is the
+    /// start of the read, because writes between the read and the write survive as siblings.
+    async fn put(&mut self, state: &StageState, key: u64, context: Option<String>, began: Instant) -> Outcome {
+        let write = state.begin(key, WriteKind::Value);
+        let bytes = state.values.draw_bytes(&mut self.random);
+        let method = Method::Put { bytes, tag: ValueTag { write, key } };
+        let response = self.key_request(state, key, method, context.as_deref()).await;
+        write_outcome(state, key, (write, began), response)
     }
 
-    async fn delete(&mut self, shared: &StageState, key: u64) -> Outcome {
-        let (write, began) = (shared.begin(key, WriteKind::Delete), Instant::now());
-        let answer = self.key_request(shared, key, Method::Delete, None).await;
-        write_outcome(shared, key, (write, began), answer)
+    async fn delete(&mut self, state: &StageState, key: u64) -> Outcome {
+        let (write, began) = (state.begin(key, WriteKind::Delete), Instant::now());
+        let response = self.key_request(state, key, Method::Delete, None).await;
+        write_outcome(state, key, (write, began), response)
     }
 
-    async fn scan(&mut self, shared: &StageState, key: u64) -> Outcome {
-        let (start, limit) = (key_text(key), shared.load.scan_length);
+    async fn scan(&mut self, state: &StageState, key: u64) -> Outcome {
+        let (start, limit) = (key_text(key), state.load.scan_length);
         let node = self.index % self.lanes.len().max(1);
         self.request.clear();
-        // Writing to memory cannot fail.
         let _ = write!(self.request, "GET /kv?start={start}&limit={limit} HTTP/1.1\r\n");
-        self.write_common_headers(shared, node);
+        self.write_common_headers(state, node);
         self.request.extend(b"\r\n");
-        match self.send(shared, node).await {
+        match self.send(state, node).await {
             Ok(Response { status: 200, .. }) => Outcome::Done,
-            Ok(answer) => Outcome::Failed(answer.status.to_string()),
+            Ok(response) => Outcome::Failed(response.status.to_string()),
             Err(SendError::NotSent(why) | SendError::Unknown(why)) => Outcome::Failed(why),
         }
     }
 
     async fn key_request(
         &mut self,
-        shared: &StageState,
+        state: &StageState,
         key: u64,
         method: Method,
         context: Option<&str>,
     ) -> Result<Response, SendError> {
         self.key.clear();
         put_key(&mut self.key, key);
-        let node = shared.target.node_for(self.index, &self.key);
+        let node = state.target.node_for(self.index, &self.key);
         self.request.clear();
         let verb = match method {
             Method::Get => "GET",
             Method::Put { .. } => "PUT",
             Method::Delete => "DELETE",
         };
-        for piece in [verb.as_bytes(), b" /kv/", &self.key, shared.load.query.as_bytes(), b" HTTP/1.1\r\n"] {
+        for piece in [verb.as_bytes(), b" /kv/", &self.key, state.load.query.as_bytes(), b" HTTP/1.1\r\n"] {
             self.request.extend_from_slice(piece);
         }
-        self.write_common_headers(shared, node);
-        // Writing to memory cannot fail.
+        self.write_common_headers(state, node);
         if let Some(context) = context {
             let _ = write!(self.request, "Dunlin-Context: {context}\r\n");
         }
-        if let Method::Put { bytes, mark } = method {
+        if let Method::Put { bytes, tag } = method {
             let _ = write!(self.request, "Content-Length: {bytes}\r\n\r\n");
-            shared.values.put(&mut self.request, bytes, mark, &mut self.random);
+            state.values.put(&mut self.request, bytes, tag, &mut self.random);
         } else {
             self.request.extend(b"\r\n");
         }
-        self.send(shared, node).await
+        self.send(state, node).await
     }
 
-    /// The lines that say who is asked, and by whom.
-    fn write_common_headers(&mut self, shared: &StageState, node: usize) {
-        let Some(node) = shared.target.nodes.get(node) else { return };
-        // Writing to memory cannot fail.
+    /// Appends the `Host` and `Authorization` headers.
+    fn write_common_headers(&mut self, state: &StageState, node: usize) {
+        let Some(node) = state.target.nodes.get(node) else { return };
         let _ = write!(self.request, "Host: {}\r\n", node.host);
         if let Some(authorization) = &node.authorization {
             self.request.extend(b"Authorization: ");
@@ -170,30 +165,30 @@ impl Connection {
         }
     }
 
-    /// Sends the request that is ready, once. A connection that failed is made anew for the next one.
-    async fn send(&mut self, shared: &StageState, node: usize) -> Result<Response, SendError> {
-        let Some((slot, target)) = self.lanes.get_mut(node).zip(shared.target.nodes.get(node)) else {
-            return Err(SendError::NotSent("no such node".into()));
+    /// Sends the request in `self.request` once. After a failure, the next request reconnects.
+    async fn send(&mut self, state: &StageState, node: usize) -> Result<Response, SendError> {
+        let Some((slot, target)) = self.lanes.get_mut(node).zip(state.target.nodes.get(node)) else {
+            return Err(SendError::NotSent("node index out of range".into()));
         };
         let mut lane = match slot.take().filter(|lane| lane.is_open()) {
             Some(lane) => lane,
             None => {
-                let connecting = tokio::time::timeout(shared.load.timeout, shared.target.lanes.open(&target.url));
-                let connected = connecting.await.map_err(|_| SendError::NotSent("timeout of connecting".into()))?;
-                Box::new(connected.map_err(|error| SendError::NotSent(format!("connecting: {}", cause(&error))))?)
+                let connecting = tokio::time::timeout(state.load.timeout, state.target.lanes.open(&target.url));
+                let connected = connecting.await.map_err(|_| SendError::NotSent("connect timeout".into()))?;
+                Box::new(connected.map_err(|error| SendError::NotSent(format!("connect error: {}", cause(&error))))?)
             }
         };
-        let answered = tokio::time::timeout(shared.load.timeout, lane.exchange(&self.request)).await;
-        let answer = answered.map_err(|_| SendError::Unknown("timeout".into()))?;
-        let answer = answer.map_err(|error| SendError::Unknown(format!("broken: {}", error.kind())))?;
-        let status = answer.status;
-        let context = shared.wants_context().then(|| answer.context.map(str::to_owned)).flatten();
+        let responded = tokio::time::timeout(state.load.timeout, lane.send(&self.request)).await;
+        let response = responded.map_err(|_| SendError::Unknown("timeout".into()))?;
+        let response = response.map_err(|error| SendError::Unknown(format!("connection error: {}", error.kind())))?;
+        let status = response.status;
+        let context = state.wants_context().then(|| response.context.map(str::to_owned)).flatten();
         *slot = Some(lane);
         Ok(Response { status, context })
     }
 }
 
-/// The kind, which many failures share; where that says nothing the innermost cause, such as a certificate without trust.
+/// Returns a label to group failures by: the error kind or, for `Other`, the innermost cause (such as a TLS error).
 fn cause(error: &io::Error) -> String {
     if error.kind() != ErrorKind::Other {
         return error.kind().to_string();
@@ -202,7 +197,7 @@ fn cause(error: &io::Error) -> String {
     causes.last().map_or_else(String::new, ToString::to_string)
 }
 
-/// The key of a number: sixteen bytes.
+/// Returns the 16-byte key for a key number.
 pub(super) fn key_text(key: u64) -> String {
     let mut bytes = Vec::new();
     put_key(&mut bytes, key);
@@ -210,31 +205,35 @@ pub(super) fn key_text(key: u64) -> String {
 }
 
 fn put_key(out: &mut Vec<u8>, key: u64) {
-    // Writing to memory cannot fail.
     let _ = write!(out, "key{key:013}");
 }
 
-fn read_outcome(answer: Result<Response, SendError>) -> Outcome {
-    match answer {
+fn read_outcome(response: Result<Response, SendError>) -> Outcome {
+    match response {
         Ok(Response { status: 200, .. }) => Outcome::Done,
         Ok(Response { status: 404, .. }) => Outcome::Miss,
         Ok(Response { status: 409, .. }) => Outcome::Siblings,
-        Ok(answer) => Outcome::Failed(answer.status.to_string()),
+        Ok(response) => Outcome::Failed(response.status.to_string()),
         Err(SendError::NotSent(why) | SendError::Unknown(why)) => Outcome::Failed(why),
     }
 }
 
-fn write_outcome(shared: &StageState, key: u64, write: (u64, Instant), answer: Result<Response, SendError>) -> Outcome {
-    let (ending, outcome) = match answer {
+fn write_outcome(
+    state: &StageState,
+    key: u64,
+    write: (u64, Instant),
+    response: Result<Response, SendError>,
+) -> Outcome {
+    let (write_outcome, outcome) = match response {
         Ok(Response { status: 200 | 201 | 204, .. }) => (WriteOutcome::Acknowledged, Outcome::Done),
-        // 504: in doubt. A server's other failures too, unless it says that nothing was written.
-        Ok(answer @ Response { status: 500 | 502 | 504, .. }) => {
-            (WriteOutcome::InDoubt, Outcome::Failed(answer.status.to_string()))
+        // These statuses do not guarantee that nothing was written.
+        Ok(response @ Response { status: 500 | 502 | 504, .. }) => {
+            (WriteOutcome::InDoubt, Outcome::Failed(response.status.to_string()))
         }
-        Ok(answer) => (WriteOutcome::Refused, Outcome::Failed(answer.status.to_string())),
+        Ok(response) => (WriteOutcome::Refused, Outcome::Failed(response.status.to_string())),
         Err(SendError::NotSent(why)) => (WriteOutcome::Refused, Outcome::Failed(why)),
         Err(SendError::Unknown(why)) => (WriteOutcome::InDoubt, Outcome::Failed(why)),
     };
-    shared.end(key, write, ending);
+    state.end(key, write, write_outcome);
     outcome
 }

@@ -1,4 +1,4 @@
-//! A timer of microseconds; tokio's own count in milliseconds.
+//! A timer with microsecond resolution. Tokio's timers only have millisecond resolution.
 
 use rustix::time::{
     Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create, timerfd_settime,
@@ -8,21 +8,22 @@ use std::time::Duration;
 use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe::Receiver;
 
-/// A `timerfd(2)`, waited for together with the sockets: a thread that sleeps instead would take a core from a node each time it wakes.
+/// A `timerfd(2)` that is polled together with the sockets. A sleeping thread would instead preempt a local node every
+/// time it wakes.
 #[derive(Debug)]
 pub(super) struct FineTimer(Receiver);
 
 impl FineTimer {
-    /// Must be called within a tokio runtime.
+    /// Creates a timer. Requires a Tokio runtime.
     pub(super) fn new() -> io::Result<FineTimer> {
         let timer = timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC)?;
-        // It is read like a pipe, and tokio has no other safe way to wait for a descriptor.
+        // A timerfd is read like a pipe, so Tokio's pipe type can wait on it without unsafe code.
         Receiver::from_owned_fd_unchecked(timer).map(FineTimer)
     }
 
-    /// Waits at least so long.
+    /// Sleeps for at least `duration`.
     pub(super) async fn sleep(&mut self, duration: Duration) -> io::Result<()> {
-        // Zero would turn it off.
+        // A zero duration would disarm the timer.
         let it_value = duration.max(Duration::from_nanos(1)).try_into().map_err(io::Error::other)?;
         let once = Itimerspec { it_value, it_interval: Timespec::default() };
         timerfd_settime(&self.0, TimerfdTimerFlags::empty(), &once)?;
@@ -36,7 +37,7 @@ mod tests {
     use std::time::Instant;
 
     #[tokio::test]
-    async fn each_sleep_ends_and_none_too_soon() {
+    async fn sleep_lasts_at_least_the_requested_time() {
         let mut timer = FineTimer::new().unwrap();
         for duration in [5_000, 0, 100, 5_000].map(Duration::from_micros) {
             let began = Instant::now();

@@ -1,30 +1,27 @@
-//! Which key the next request is about.
+//! Key distributions.
 
 use crate::base::Random;
 use std::str::FromStr;
 
-/// YCSB's skew: the hottest of a million keys gets about seven percent of the requests.
+/// The Zipf exponent used by YCSB. With a million keys, the hottest gets about 7% of the requests.
 const ZIPF_SKEW: f64 = 0.99;
 
-/// How requests spread over the keys that exist.
+/// How requests are distributed over the existing keys.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Distribution {
-    /// Every key alike.
     Uniform,
-    /// A few keys get most requests, wherever they lie.
+    /// Zipfian, with the hot keys scattered over the key space.
     Zipf,
-    /// The newest keys get most requests.
+    /// Zipfian, with the most recently inserted keys hottest.
     Latest,
-    /// So many percent of the requests go to so many percent of the keys.
+    /// `requests` percent of the requests go to a hot set of `keys` percent of the keys.
     HotSet {
-        /// Percent of the keys.
         keys: u32,
-        /// Percent of the requests.
         requests: u32,
     },
 }
 
-/// Draws keys by their numbers. Keys `0..count` exist; inserting makes the next.
+/// Draws key numbers. Keys `0..count` exist, and each insert adds the next number.
 #[derive(Debug, Clone)]
 pub(super) struct Keys {
     distribution: Distribution,
@@ -32,8 +29,8 @@ pub(super) struct Keys {
     count: u64,
 }
 
-/// Ranks by Zipf's law in constant time, as YCSB draws them (Gray et al., "Quickly generating
-/// billion-record synthetic databases", SIGMOD 1994).
+/// Draws Zipf-distributed ranks in constant time, like YCSB (Gray et al., "Quickly generating billion-record synthetic
+/// databases", SIGMOD 1994).
 #[derive(Debug, Clone)]
 struct Zipf {
     ranks: u64,
@@ -43,7 +40,7 @@ struct Zipf {
 }
 
 impl Distribution {
-    /// As it is written on the command line.
+    /// Returns the distribution in command-line syntax.
     pub(super) fn text(self) -> String {
         match self {
             Distribution::Uniform => "uniform".into(),
@@ -58,7 +55,8 @@ impl FromStr for Distribution {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Distribution, String> {
-        let allowed = || format!("{text:?} is none of: uniform, zipf, latest, hot:KEYS:REQUESTS (percent, 1 to 99)");
+        let allowed =
+            || format!("expected uniform, zipf, latest or hot:KEYS:REQUESTS (percentages from 1 to 99), got {text:?}");
         match text {
             "uniform" => return Ok(Distribution::Uniform),
             "zipf" => return Ok(Distribution::Zipf),
@@ -83,12 +81,12 @@ impl Keys {
         Keys { distribution, ranks, count }
     }
 
-    /// How many exist.
+    /// Returns the number of existing keys.
     pub(super) fn count(&self) -> u64 {
         self.count
     }
 
-    /// A key that exists.
+    /// Draws an existing key.
     pub(super) fn draw(&self, random: &mut Random) -> u64 {
         let count = self.count.max(1);
         match self.distribution {
@@ -105,7 +103,7 @@ impl Keys {
         }
     }
 
-    /// A key that does not exist yet.
+    /// Allocates a new key.
     pub(super) fn insert(&mut self) -> u64 {
         self.count += 1;
         self.count - 1
@@ -135,7 +133,7 @@ impl Zipf {
     }
 }
 
-/// Hot keys shall not be neighbours (splitmix64's finalizer).
+/// Hashes a rank with the SplitMix64 finalizer, so that hot keys are not adjacent.
 fn scattered(rank: u64) -> u64 {
     let mixed = (rank ^ (rank >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -163,9 +161,9 @@ mod tests {
     }
 
     #[test]
-    fn the_hottest_key_is_as_hot_as_its_law_says() {
+    fn hot_key_share_matches_the_distribution() {
         assert!(hottest(&drawn(Distribution::Uniform, 1000)) < 0.003);
-        // 1 / zeta(1000) is 0.132; the ranks are scattered with repetition.
+        // 1 / zeta(1000) is 0.132. Hash collisions between ranks can add a little.
         let zipf = hottest(&drawn(Distribution::Zipf, 1000));
         assert!((0.12..0.16).contains(&zipf), "{zipf}");
         let hot = drawn("hot:10:90".parse().unwrap(), 1000);
@@ -176,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn the_latest_keys_are_the_newest_also_after_inserts() {
+    fn latest_distribution_follows_inserts() {
         let mut keys = Keys::new(Distribution::Latest, 10);
         assert_eq!((keys.insert(), keys.insert(), keys.count()), (10, 11, 12));
         let mut random = Random::from_seed(1);
@@ -185,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn few_keys_are_no_trouble() {
+    fn distributions_work_with_very_few_keys() {
         for count in 1..4 {
             for distribution in
                 [Distribution::Zipf, Distribution::Latest, Distribution::HotSet { keys: 1, requests: 1 }]
@@ -196,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_distribution_says_what_is_allowed() {
+    fn invalid_distribution_error_lists_the_options() {
         for text in ["zipfian", "hot", "hot:0:50", "hot:10:100", "hot:a:b"] {
             assert!(text.parse::<Distribution>().unwrap_err().contains("hot:KEYS:REQUESTS"), "{text}");
         }

@@ -83,7 +83,7 @@ impl Bench {
         let watched_nodes = run.servers();
         let stages = run.stages(plan).await?;
         let verification = match run.into_history() {
-            Some(book) => Some(verify::verify(client, book).await?),
+            Some(history) => Some(verify::verify(client, history).await?),
             None => None,
         };
         let load = &plan.load;

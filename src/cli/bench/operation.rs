@@ -1,30 +1,30 @@
-//! What is asked of the cluster, and in which proportions.
+//! Benchmark operations and their mix.
 
 use crate::base::Random;
 use std::str::FromStr;
 
-/// One kind of request, or a pair that belongs together.
+/// A unit of work whose latency is measured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Operation {
-    /// GET of a key that exists.
+    /// GET of an existing key.
     Read,
-    /// PUT over a key that exists.
+    /// PUT to an existing key.
     Update,
-    /// PUT of a key that does not exist yet.
+    /// PUT to a new key.
     Insert,
-    /// GET, then PUT with its context; timed as one.
+    /// GET followed by a PUT with the returned context, timed together.
     ReadModifyWrite,
-    /// A listing from a key on.
+    /// Listing that starts at an existing key.
     Scan,
-    /// DELETE of a key.
+    /// DELETE of an existing key.
     Delete,
 }
 
-/// Weights of operations.
+/// Operations with their relative weights.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Mix(Vec<(Operation, u32)>);
 
-/// Every operation, in the order of reports.
+/// All operations, in report order.
 pub(super) const OPERATIONS: [Operation; 6] = [
     Operation::Read,
     Operation::Update,
@@ -35,7 +35,7 @@ pub(super) const OPERATIONS: [Operation; 6] = [
 ];
 
 impl Operation {
-    /// Its name on the command line and in reports.
+    /// Returns the name used on the command line and in reports.
     pub(super) fn name(self) -> &'static str {
         match self {
             Operation::Read => "read",
@@ -49,12 +49,12 @@ impl Operation {
 }
 
 impl Mix {
-    /// One operation alone.
+    /// Returns a mix that contains a single operation.
     pub(super) fn only(operation: Operation) -> Mix {
         Mix(vec![(operation, 1)])
     }
 
-    /// Draws the next operation.
+    /// Draws an operation according to the weights.
     pub(super) fn draw(&self, random: &mut Random) -> Operation {
         let mut left = random.below(self.0.iter().map(|(_, weight)| u64::from(*weight)).sum());
         for (operation, weight) in &self.0 {
@@ -66,12 +66,12 @@ impl Mix {
         Operation::Read
     }
 
-    /// Is this operation ever drawn?
+    /// Returns whether `operation` has a non-zero weight.
     pub(super) fn has(&self, operation: Operation) -> bool {
         self.0.iter().any(|(other, weight)| *other == operation && *weight > 0)
     }
 
-    /// As it is written on the command line.
+    /// Returns the mix in command-line syntax.
     pub(super) fn text(&self) -> String {
         let parts: Vec<String> =
             self.0.iter().map(|(operation, weight)| format!("{}={weight}", operation.name())).collect();
@@ -82,14 +82,17 @@ impl Mix {
 impl FromStr for Mix {
     type Err = String;
 
-    /// `read=95,update=5`: weights, not necessarily percentages.
+    /// Parses a list such as `read=95,update=5`. The weights need not add up to 100.
     fn from_str(text: &str) -> Result<Mix, String> {
         let mut mix = Vec::new();
         for part in text.split(',') {
-            let (name, weight) = part.split_once('=').ok_or_else(|| format!("{part:?} is not OPERATION=WEIGHT"))?;
+            let (name, weight) =
+                part.split_once('=').ok_or_else(|| format!("expected OPERATION=WEIGHT, got {part:?}"))?;
             let operation = OPERATIONS.into_iter().find(|operation| operation.name() == name.trim());
-            let operation = operation.ok_or_else(|| format!("{name:?} is none of: {}", names()))?;
-            let weight = weight.trim().parse::<u32>().map_err(|_| format!("{weight:?} is no whole number"))?;
+            let operation =
+                operation.ok_or_else(|| format!("unknown operation {name:?}: expected one of {}", names()))?;
+            let weight =
+                weight.trim().parse::<u32>().map_err(|_| format!("weight {weight:?} is not a whole number"))?;
             mix.push((operation, weight));
         }
         if mix.iter().all(|(_, weight)| *weight == 0) {
@@ -108,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mix_is_drawn_in_its_proportions() {
+    fn operations_are_drawn_in_proportion_to_their_weights() {
         let mix: Mix = "read=3,update=1".parse().unwrap();
         let mut random = Random::from_seed(1);
         let reads = (0..4000).filter(|_| mix.draw(&mut random) == Operation::Read).count();
@@ -118,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_mix_says_what_is_allowed() {
+    fn invalid_mix_error_explains_the_syntax() {
         let refused = |text: &str| text.parse::<Mix>().unwrap_err();
         assert!(refused("reed=1").contains("read, update, insert, read-modify-write, scan, delete"));
         assert!(refused("read").contains("OPERATION=WEIGHT"));

@@ -1,4 +1,4 @@
-//! What can be asked on the command line.
+//! `dunlin bench`: command-line options and output of the benchmark.
 
 use super::keys::Distribution;
 use super::operation::{Mix, Operation};
@@ -12,84 +12,85 @@ use crate::runtime::settings::parse_duration;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Where the nodes of `dunlin dev` listen.
+/// The default node URLs of `dunlin dev`.
 const DEFAULT_URLS: [&str; 3] = ["http://127.0.0.1:8101", "http://127.0.0.1:8102", "http://127.0.0.1:8103"];
 
-/// Most connections: descriptors and ports of one address last for no more.
+/// Upper bound on `--connections`, set by the file descriptors and ephemeral ports available to one client.
 const MAX_CONNECTIONS: u64 = 20_000;
 
-/// Shares of the peak at which latency is measured with `--knee`.
+/// Fractions of the peak throughput at which `--knee` measures latency.
 const KNEE_SHARES: [f64; 6] = [0.25, 0.5, 0.6, 0.7, 0.8, 0.9];
 
-/// Measure a cluster under load
+/// Benchmark a cluster
 ///
-/// Writes --keys keys, then runs the workloads one after the other and prints rates, latencies and what they cost. A closed
-/// loop (the default) finds out how much the cluster can do; --rate and --knee send requests when they are due, whatever
-/// the answers do, and measure latency from then.
+/// Loads --keys keys, runs each workload in turn, and prints throughput, latency and CPU time per request.
+///
+/// By default the benchmark runs a closed loop, which measures peak throughput. With --rate or --knee it runs an open
+/// loop: requests follow a fixed schedule, and latency is measured from the scheduled time.
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct Bench {
-    /// Nodes; connections are spread over them
+    /// Node URLs; connections are spread across them
     #[arg(long, value_delimiter = ',', default_values = DEFAULT_URLS, env = "DUNLIN_URL", value_name = "URL,...")]
     pub(super) url: Vec<String>,
-    /// Start a fresh local cluster of so many nodes, measure it, and remove it
+    /// Benchmark a temporary local cluster of this many nodes (3 if no number is given)
     #[arg(long, value_name = "NODES", num_args = 0..=1, default_missing_value = "3", conflicts_with = "url",
           value_parser = clap::value_parser!(u64).range(1..=32))]
     pub(super) local: Option<u64>,
-    /// What to ask for, one stage each
+    /// Workloads to run, one stage each
     #[arg(long, value_delimiter = ',', value_enum, ignore_case = true, default_values = ["put", "get"], value_name = "NAME,...")]
     workload: Vec<Workload>,
-    /// A mix of one's own instead, as weights: read=90,update=5,insert=1,read-modify-write=2,scan=1,delete=1
+    /// Custom operation weights, e.g. read=90,update=5,insert=1,read-modify-write=2,scan=1,delete=1
     #[arg(long, conflicts_with = "workload", value_parser = str::parse::<Mix>)]
     mix: Option<Mix>,
-    /// How requests spread over keys, instead of the workload's own: uniform, zipf, latest, hot:KEYS:REQUESTS (percent)
+    /// Override the key distribution: uniform, zipf, latest, or hot:KEYS:REQUESTS (percentages)
     #[arg(long, value_parser = str::parse::<Distribution>)]
     distribution: Option<Distribution>,
-    /// Connections
+    /// Number of concurrent connections
     #[arg(long, short, default_value_t = 64, value_parser = clap::value_parser!(u64).range(1..=MAX_CONNECTIONS))]
     connections: u64,
-    /// Keys that exist
+    /// Number of keys
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1..=1_000_000_000_000))]
     keys: u64,
-    /// Bytes of a value, or FROM..TO
+    /// Value size, or a range FROM..TO, e.g. 100 or 1KiB..4KiB
     #[arg(long, default_value = "100", value_parser = str::parse::<Sizes>)]
     value_size: Sizes,
-    /// Seconds each stage is measured
+    /// Duration of each stage, in seconds or with a unit (500ms, 2m)
     #[arg(long, default_value_t = 10.0, value_parser = seconds)]
     duration: f64,
-    /// Seconds each workload runs before it is measured
+    /// Unmeasured warm-up before each workload, in seconds or with a unit
     #[arg(long, default_value_t = 2.0, value_parser = seconds)]
     warm_up: f64,
-    /// Requests a second that are due, whatever the answers do; several: one stage each
+    /// Run an open loop at these rates (requests per second), one stage each
     #[arg(long, value_delimiter = ',', value_parser = rate, value_name = "RATE,...")]
     rate: Vec<f64>,
-    /// Measure the peak in a closed loop, then latency at rising shares of it
+    /// Measure peak throughput, then latency at 25% to 90% of the peak
     #[arg(long, conflicts_with = "rate")]
     knee: bool,
-    /// Keys a scan asks for
+    /// Number of keys per scan
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1000))]
     scan_length: u32,
-    /// Which node a request goes to
+    /// How to choose the node for each request
     #[arg(long, value_enum, default_value = "any")]
     pub(super) route: Route,
-    /// Do not write the keys first: they are there
+    /// Skip loading the keys because they already exist
     #[arg(long)]
     no_prepare: bool,
-    /// Read back every key that was written, and judge what is there
+    /// Afterwards, read back every written key and check that no acknowledged write was lost
     #[arg(long)]
     verify: bool,
-    /// Replicas a read waits for: 1..N, one, quorum, all
+    /// Read quorum: 1..N, one, quorum or all
     #[arg(long)]
     r: Option<String>,
-    /// Durable copies a write waits for: 1..N, one, quorum, all
+    /// Write quorum: 1..N, one, quorum or all
     #[arg(long)]
     w: Option<String>,
-    /// May other nodes stand in for replicas: true, false
+    /// Allow fallback nodes to replace unreachable replicas: true or false
     #[arg(long)]
     sloppy: Option<String>,
-    /// Seconds after which a request without an answer has failed
+    /// Client-side request timeout, in seconds or with a unit
     #[arg(long, default_value_t = 10.0, value_parser = seconds)]
     timeout: f64,
-    /// The same seed draws the same operations, keys and values
+    /// Random seed for operations, keys and values
     #[arg(long, default_value_t = 1)]
     seed: u64,
     #[command(flatten)]
@@ -98,16 +99,16 @@ pub(in crate::cli) struct Bench {
     pub(super) output: Output,
 }
 
-/// Where the result goes, besides standard output.
+/// Options for result files.
 #[derive(Debug, clap::Args)]
 pub(super) struct Output {
-    /// Write the result as JSON
+    /// Write the results to a JSON file
     #[arg(long, value_name = "FILE")]
     pub(super) json: Option<PathBuf>,
-    /// Write the result as a page
+    /// Write the results to an HTML report with charts
     #[arg(long, value_name = "FILE")]
     pub(super) html: Option<PathBuf>,
-    /// Compare with an earlier result, as JSON
+    /// Compare the results with a baseline written by --json
     #[arg(long, value_name = "FILE")]
     pub(super) compare: Option<PathBuf>,
 }
@@ -117,13 +118,13 @@ impl Bench {
         if self.verify { Verify::Yes } else { Verify::No }
     }
 
-    /// What is to be run.
+    /// Builds the benchmark plan. Fails if the options conflict.
     pub(super) fn plan(&self) -> Result<Plan, String> {
         if self.verify && self.value_size.from < TAG_BYTES {
-            return Err(format!("--verify needs values of at least {TAG_BYTES} bytes: --value-size {TAG_BYTES}"));
+            return Err(format!("--verify requires a --value-size of at least {TAG_BYTES} bytes"));
         }
         if self.verify && self.no_prepare {
-            return Err("--verify needs to have written all keys itself: leave out --no-prepare".into());
+            return Err("--verify cannot be combined with --no-prepare: it must write every key itself".into());
         }
         let load = Load {
             connections: self.connections as usize,
@@ -194,9 +195,9 @@ impl Bench {
     }
 
     fn query(&self) -> String {
-        let knobs = [("r", &self.r), ("w", &self.w), ("sloppy", &self.sloppy)];
+        let parameters = [("r", &self.r), ("w", &self.w), ("sloppy", &self.sloppy)];
         let given: Vec<String> =
-            knobs.iter().filter_map(|(name, value)| Some(format!("{name}={}", value.as_ref()?))).collect();
+            parameters.iter().filter_map(|(name, value)| Some(format!("{name}={}", value.as_ref()?))).collect();
         if given.is_empty() { String::new() } else { format!("?{}", given.join("&")) }
     }
 }
@@ -204,12 +205,12 @@ impl Bench {
 fn seconds(text: &str) -> Result<f64, String> {
     let seconds = text.parse::<f64>().ok().or_else(|| Some(parse_duration(text)?.as_secs_f64()));
     let seconds = seconds.filter(|seconds| (0.0..=86_400.0).contains(seconds));
-    seconds.ok_or_else(|| "seconds from 0 to 86400 are allowed, or 500ms, 30s, 2m".into())
+    seconds.ok_or_else(|| "expected 0 to 86400 seconds, or a duration such as 500ms, 30s or 2m".into())
 }
 
 fn rate(text: &str) -> Result<f64, String> {
     let rate = text.parse::<f64>().ok().filter(|rate| (0.1..=1e7).contains(rate));
-    rate.ok_or_else(|| "requests a second, from 0.1 to 10000000".into())
+    rate.ok_or_else(|| "expected 0.1 to 10000000 requests per second".into())
 }
 
 #[cfg(test)]
@@ -230,29 +231,29 @@ mod tests {
     }
 
     #[test]
-    fn the_standard_set_writes_and_reads() {
+    fn default_plan_runs_put_then_get() {
         assert_eq!(planned("").unwrap(), ["prepare", "put warm-up", "put", "get warm-up", "get"]);
         assert_eq!(planned("--warm-up 0").unwrap(), ["prepare", "put", "get"]);
     }
 
     #[test]
-    fn rates_and_knees_are_stages_of_their_own() {
+    fn each_rate_and_knee_step_is_a_stage() {
         assert_eq!(planned("--no-prepare --workload A --rate 100,200").unwrap(), ["a warm-up", "a at 100", "a at 200"]);
         let knee = planned("--mix read=1 --knee").unwrap();
         assert_eq!(knee[..4], ["prepare", "mix warm-up", "mix", "mix at 25 %"]);
     }
 
     #[test]
-    fn what_cannot_be_is_refused() {
-        for (line, said) in [
+    fn invalid_options_are_rejected() {
+        for (line, expected) in [
             ("--verify --value-size 10", "at least 40 bytes"),
-            ("--verify --no-prepare", "leave out --no-prepare"),
+            ("--verify --no-prepare", "cannot be combined with --no-prepare"),
             ("--rate 0", "requests a second"),
             ("--distribution pareto", "uniform, zipf, latest"),
             ("--connections 0", "1..=20000"),
         ] {
             let error = planned(line).unwrap_err();
-            assert!(error.contains(said), "{line}: {error}");
+            assert!(error.contains(expected), "{line}: {error}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What a run is made of.
+//! The description of a benchmark run: its parameters and stages.
 
 use super::keys::Distribution;
 use super::operation::{Mix, Operation};
@@ -7,30 +7,30 @@ use super::value::Sizes;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// A load and how it is measured.
+/// A complete benchmark run.
 #[derive(Debug, Clone)]
 pub(super) struct Plan {
     pub(super) load: Load,
     pub(super) stages: Vec<Stage>,
 }
 
-/// What does not change between stages.
+/// Parameters shared by all stages.
 #[derive(Debug, Clone)]
 pub(super) struct Load {
     pub(super) connections: usize,
-    /// Keys that exist once the first stage has written them.
+    /// Number of keys after the prepare stage.
     pub(super) keys: u64,
     pub(super) sizes: Sizes,
-    /// Keys a scan asks for, at most.
+    /// Maximum number of keys per scan.
     pub(super) scan_length: u32,
-    /// Parameters of every request, as in a URL: `?r=1&w=2`, or nothing.
+    /// Query string for every single-key request, such as `?r=1&w=2`. May be empty.
     pub(super) query: String,
-    /// A request without an answer after this long has failed.
+    /// Client-side timeout for each request.
     pub(super) timeout: Duration,
     pub(super) seed: u64,
 }
 
-/// One stretch of load.
+/// A period of load with one operation mix and one pace.
 #[derive(Debug, Clone)]
 pub(super) struct Stage {
     pub(super) name: String,
@@ -41,49 +41,49 @@ pub(super) struct Stage {
     pub(super) role: StageRole,
 }
 
-/// How fast.
+/// The pace of a stage, which may depend on an earlier result.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum StagePace {
     Fixed(Pace),
-    /// A share of what the last closed stage reached.
+    /// An open loop at this fraction of the throughput of the last measured closed-loop stage.
     ShareOfPeak(f64),
 }
 
-/// What a stage is for.
+/// The purpose of a stage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum StageRole {
     /// Writes each key once, in order.
     Prepare,
-    /// Its figures are thrown away.
+    /// Generates load whose results are discarded.
     WarmUp,
-    /// Its figures are the result.
+    /// Generates load whose results are reported.
     Measure,
 }
 
-/// A named set of operations.
+/// A predefined operation mix and key distribution.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Workload {
-    /// Updates alone
+    /// 100% updates, uniform keys
     Put,
-    /// Reads alone
+    /// 100% reads, uniform keys
     Get,
-    /// YCSB A: half reads, half updates
+    /// YCSB A: 50% reads, 50% updates
     A,
-    /// YCSB B: 95 % reads, 5 % updates
+    /// YCSB B: 95% reads, 5% updates
     B,
-    /// YCSB C: reads alone, zipfian
+    /// YCSB C: 100% reads, zipfian keys
     C,
-    /// YCSB D: 95 % reads of the newest keys, 5 % inserts
+    /// YCSB D: 95% reads of recent keys, 5% inserts
     D,
-    /// YCSB E: 95 % scans, 5 % inserts
+    /// YCSB E: 95% scans, 5% inserts
     E,
-    /// YCSB F: half reads, half read-modify-write
+    /// YCSB F: 50% reads, 50% read-modify-writes
     F,
 }
 
 impl Workload {
-    /// What it asks for, and of which keys.
+    /// Returns the workload's operation mix and key distribution.
     pub(super) fn parts(self) -> (Mix, Distribution) {
         let mix = |text: &str| text.parse().unwrap_or_else(|_| Mix::only(Operation::Read));
         match self {
@@ -118,7 +118,7 @@ mod tests {
     use clap::ValueEnum;
 
     #[test]
-    fn workloads_are_those_of_ycsb() {
+    fn workloads_match_ycsb() {
         let texts: Vec<String> = Workload::value_variants()
             .iter()
             .map(|workload| {

@@ -10,12 +10,12 @@ use std::time::Duration;
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Prints a line each second until it is dropped.
-pub(super) async fn watch(shared: Rc<StageState>, supply: Rc<Scheduler>) {
-    let mut ticks = tokio::time::interval_at((supply.began() + INTERVAL).into(), INTERVAL);
+pub(super) async fn watch(state: Rc<StageState>, scheduler: Rc<Scheduler>) {
+    let mut ticks = tokio::time::interval_at((scheduler.began() + INTERVAL).into(), INTERVAL);
     loop {
         ticks.tick().await;
-        let second = shared.tally.borrow_mut().second();
-        let (name, elapsed) = (&shared.stage.name, supply.began().elapsed().as_secs());
+        let second = state.stats.borrow_mut().second();
+        let (name, elapsed) = (&state.stage.name, scheduler.began().elapsed().as_secs());
         eprintln!(
             "{name:<16} {elapsed:>4} s {:>9}/s   p50 {:>8}   p99 {:>8}   failed {}",
             second.done,

@@ -1,4 +1,4 @@
-//! The result of a run: for programs as JSON, for people as text.
+//! Benchmark results: statistics, resource usage, and their text, JSON and HTML output.
 
 use super::progress::milliseconds;
 use super::run::{StageState, StageUsage};
@@ -10,13 +10,13 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::time::Duration;
 
-/// A whole run.
+/// The results of a run. This is the schema of the `--json` file.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct Report {
-    /// Of this file's form.
+    /// Version of the schema; see [`FORMAT`].
     pub(super) format: u32,
     pub(super) version: String,
-    /// The command line.
+    /// The command line, with credentials redacted.
     pub(super) command: Vec<String>,
     pub(super) machine: Machine,
     pub(super) load: LoadReport,
@@ -24,26 +24,26 @@ pub(super) struct Report {
     pub(super) verification: Option<Verification>,
 }
 
-/// The one form there is.
+/// The current version of the JSON schema.
 pub(super) const FORMAT: u32 = 1;
 
-/// Where it ran.
+/// The machine that ran the load generator.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Machine {
     pub(super) processor: String,
     pub(super) cores: usize,
     pub(super) kernel: String,
-    /// Seconds since 1970, at the end.
+    /// End of the run, in seconds since the Unix epoch.
     pub(super) ended_at: u64,
 }
 
-/// The load that all stages share.
+/// Parameters shared by all stages.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct LoadReport {
     pub(super) nodes: Vec<String>,
-    /// Living members of their cluster at the beginning, if it told.
+    /// Number of live cluster members at the start, or `None` if `/cluster` could not be read.
     pub(super) living_nodes: Option<usize>,
-    /// Nodes whose processes were watched: those on this machine.
+    /// Number of nodes whose CPU and memory were measured. Only local processes can be measured.
     pub(super) watched_nodes: usize,
     pub(super) connections: usize,
     pub(super) keys: u64,
@@ -53,16 +53,16 @@ pub(super) struct LoadReport {
     pub(super) seed: u64,
 }
 
-/// One measured stage.
+/// The results of one stage.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct StageReport {
     pub(super) name: String,
     pub(super) mix: String,
     pub(super) distribution: String,
-    /// Requests a second that were due; none in a closed loop.
+    /// Scheduled requests per second, or `None` for a closed loop.
     pub(super) offered_per_second: Option<f64>,
     pub(super) seconds: f64,
-    /// Requests a second that did what they were asked.
+    /// Successful requests per second.
     pub(super) per_second: f64,
     pub(super) latency: Percentiles,
     pub(super) operations: BTreeMap<String, Percentiles>,
@@ -70,19 +70,19 @@ pub(super) struct StageReport {
     pub(super) siblings: u64,
     pub(super) failed: u64,
     pub(super) failures: BTreeMap<String, u64>,
-    /// How late the generator itself sent requests for which a connection was idle; open loops only.
+    /// How late the generator sent requests even though a connection was idle. Open loops only.
     pub(super) lateness: Option<Percentiles>,
-    /// Processor time of all watched nodes, per request done.
+    /// Total CPU time of the measured nodes per successful request.
     pub(super) server_cpu_us_per_request: Option<f64>,
     pub(super) server_anonymous_bytes: Option<u64>,
-    /// The generator's own processor time, per request done.
+    /// CPU time of the load generator per successful request.
     pub(super) own_cpu_us_per_request: f64,
     pub(super) each_second: Vec<Second>,
-    /// The curve of the latencies: (percentile, microseconds).
+    /// The latency distribution as (percentile, microseconds) pairs.
     pub(super) curve: Vec<(f64, f64)>,
 }
 
-/// Latencies in microseconds.
+/// A latency summary in microseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize)]
 pub(super) struct Percentiles {
     pub(super) count: u64,
@@ -112,16 +112,16 @@ impl Percentiles {
 }
 
 impl StageReport {
-    pub(super) fn new(shared: &StageState, pace: Pace, elapsed: Duration, used: &StageUsage) -> StageReport {
-        let tally = shared.tally.borrow();
-        let (all, done, seconds) = (tally.all(), tally.done(), elapsed.as_secs_f64());
+    pub(super) fn new(state: &StageState, pace: Pace, elapsed: Duration, used: &StageUsage) -> StageReport {
+        let stats = state.stats.borrow();
+        let (all, done, seconds) = (stats.all(), stats.done(), elapsed.as_secs_f64());
         let each = |seconds: f64| seconds * 1e6 / done.max(1) as f64;
         let operations =
-            tally.operations.iter().map(|(operation, latencies)| (operation.name().into(), Percentiles::of(latencies)));
+            stats.operations.iter().map(|(operation, latencies)| (operation.name().into(), Percentiles::of(latencies)));
         StageReport {
-            name: shared.stage.name.clone(),
-            mix: shared.stage.mix.text(),
-            distribution: shared.stage.distribution.text(),
+            name: state.stage.name.clone(),
+            mix: state.stage.mix.text(),
+            distribution: state.stage.distribution.text(),
             offered_per_second: match pace {
                 Pace::Closed => None,
                 Pace::Open { per_second } => Some(per_second),
@@ -130,34 +130,33 @@ impl StageReport {
             per_second: done as f64 / seconds.max(f64::MIN_POSITIVE),
             latency: Percentiles::of(&all),
             operations: operations.collect(),
-            misses: tally.misses,
-            siblings: tally.siblings,
-            failed: tally.failed(),
-            failures: tally.failures.clone(),
-            lateness: tally.lateness.as_ref().map(Percentiles::of),
+            misses: stats.misses,
+            siblings: stats.siblings,
+            failed: stats.failed(),
+            failures: stats.failures.clone(),
+            lateness: stats.lateness.as_ref().map(Percentiles::of),
             server_cpu_us_per_request: used.server_cpu_seconds().map(each),
             server_anonymous_bytes: used.server_anonymous_bytes(),
             own_cpu_us_per_request: each(used.own_cpu_seconds()),
-            each_second: tally.seconds.clone(),
+            each_second: stats.seconds.clone(),
             curve: curve(&all),
         }
     }
 
-    /// The stage in one line.
+    /// Formats a one-line summary of the stage.
     pub(super) fn line(&self) -> String {
         let mut line = format!("{:<16} {:>9.0}/s", self.name, self.per_second);
         let Percentiles { p50_us, p99_us, p99_9_us, max_us, .. } = self.latency;
         for (name, microseconds) in [("p50", p50_us), ("p99", p99_us), ("p99.9", p99_9_us), ("max", max_us)] {
-            // Writing to memory cannot fail.
             let _ = write!(line, "   {name} {}", milliseconds(microseconds as u64));
         }
         if let Some(offered) = self.offered_per_second {
-            let _ = write!(line, "   of {offered:.0}/s offered");
+            let _ = write!(line, "   offered {offered:.0}/s");
         }
         if let Some(microseconds) = self.server_cpu_us_per_request {
-            let _ = write!(line, "   nodes {microseconds:.1} us cpu");
+            let _ = write!(line, "   server cpu {microseconds:.1} us");
         }
-        let _ = write!(line, "   generator {:.1} us cpu", self.own_cpu_us_per_request);
+        let _ = write!(line, "   client cpu {:.1} us", self.own_cpu_us_per_request);
         for (how, count) in &self.failures {
             let _ = write!(line, "   failed {how}: {count}");
         }
@@ -166,27 +165,26 @@ impl StageReport {
 }
 
 impl LoadReport {
-    /// Says so if the nodes' CPU and memory may be of fewer than all.
+    /// Returns a warning if the server CPU and memory figures may not cover every node.
     pub(super) fn caveat(&self) -> Option<String> {
         let watched = self.watched_nodes;
         let why = match self.living_nodes {
-            None => "the cluster did not tell how many it has".into(),
+            None => "the cluster size could not be determined".into(),
             Some(living) if living > watched => {
-                format!("the cluster has {living}; the others cannot be seen from here")
+                format!("the cluster has {living} nodes, and the others are not visible from this machine")
             }
             Some(_) => return None,
         };
-        (watched > 0).then(|| format!("the nodes' cpu is that of {watched}: {why}"))
+        (watched > 0).then(|| format!("server cpu covers {watched} of the nodes: {why}"))
     }
 }
 
 impl Report {
-    /// The result for people.
+    /// Formats the results for the terminal.
     pub(super) fn text(&self) -> String {
         let mut text: String = self.stages.iter().map(|stage| stage.line() + "\n").collect();
         text.extend(self.load.caveat().map(|caveat| caveat + "\n"));
         if let Some(Verification { keys, wrong, examples }) = &self.verification {
-            // Writing to memory cannot fail.
             let _ = writeln!(text, "verified: {keys} keys, {wrong} wrong");
             examples.iter().for_each(|example| text.push_str(&format!("  {example}\n")));
         }
@@ -195,7 +193,7 @@ impl Report {
 }
 
 impl Machine {
-    /// This one.
+    /// Describes the local machine.
     pub(super) fn current() -> Machine {
         let read = |path| std::fs::read_to_string(path).unwrap_or_default();
         let cpus = read("/proc/cpuinfo");
@@ -210,7 +208,7 @@ impl Machine {
     }
 }
 
-/// Points that follow the tail: each halves the distance to 100 %.
+/// Samples the latency distribution at percentiles that get denser toward the tail.
 fn curve(latencies: &Latencies) -> Vec<(f64, f64)> {
     if latencies.is_empty() {
         return Vec::new();
@@ -224,7 +222,7 @@ fn curve(latencies: &Latencies) -> Vec<(f64, f64)> {
 pub(super) mod tests {
     use super::*;
 
-    /// A result with these stages.
+    /// Returns a sample report with the given stage names.
     pub(in crate::cli::bench) fn report(stages: &[&str]) -> Report {
         let latency = Percentiles { count: 10, p50_us: 100.0, p99_us: 300.0, ..Percentiles::default() };
         let stage = |name: &&str| StageReport {
@@ -269,28 +267,32 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_result_is_read_back_as_it_was_written() {
+    fn report_round_trips_through_json() {
         let report = report(&["put", "get"]);
         let read: Report = serde_json::from_slice(&serde_json::to_vec(&report).unwrap()).unwrap();
         assert_eq!(read, report);
     }
 
     #[test]
-    fn people_are_told_if_the_cpu_is_not_that_of_all_nodes() {
-        let told = |watched_nodes, living_nodes| {
+    fn text_warns_if_server_cpu_does_not_cover_all_nodes() {
+        let warning = |watched_nodes, living_nodes| {
             let mut report = report(&["put"]);
             report.load = LoadReport { watched_nodes, living_nodes, ..report.load };
-            report.text().lines().find_map(|line| line.strip_prefix("the nodes' cpu is that of ").map(str::to_owned))
+            report.text().lines().find_map(|line| line.strip_prefix("server cpu covers ").map(str::to_owned))
         };
-        assert_eq!(told(1, Some(3)).unwrap(), "1: the cluster has 3; the others cannot be seen from here");
-        assert_eq!(told(3, None).unwrap(), "3: the cluster did not tell how many it has");
-        assert_eq!([told(3, Some(3)), told(0, Some(3))], [None, None]);
+        assert_eq!(
+            warning(1, Some(3)).unwrap(),
+            "1 of the nodes: the cluster has 3 nodes, and the others are not visible from this machine"
+        );
+        assert_eq!(warning(3, None).unwrap(), "3 of the nodes: the cluster size could not be determined");
+        assert_eq!([warning(3, Some(3)), warning(0, Some(3))], [None, None]);
     }
 
     #[test]
-    fn people_are_told_rates_failures_and_what_is_wrong() {
+    fn text_shows_rates_failures_and_verification() {
         let text = report(&["put"]).text();
-        for part in ["10/s", "p99 0.30 ms", "of 20/s offered", "nodes 30.0 us cpu", "failed 503: 1", "10 keys, 1 wrong"]
+        for part in
+            ["10/s", "p99 0.30 ms", "of 20/s offered", "server cpu 30.0 us", "failed 503: 1", "10 keys, 1 wrong"]
         {
             assert!(text.contains(part), "{part} in {text}");
         }

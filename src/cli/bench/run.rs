@@ -1,4 +1,4 @@
-//! The run: stage after stage over the same connections.
+//! Runs the stages of a plan in order, reusing the same connections.
 
 use super::book::{WriteHistory, WriteKind, WriteOutcome};
 use super::connection::Connection;
@@ -18,18 +18,18 @@ use std::rc::Rc;
 use std::time::Instant;
 use tokio::task::{JoinHandle, spawn_local};
 
-/// What all connections share in one stage. One thread runs them all.
+/// State shared by all connections during one stage. All of them run on one thread.
 pub(super) struct StageState {
     pub(super) load: Load,
     pub(super) stage: Stage,
     pub(super) target: Rc<Target>,
     pub(super) values: Rc<Values>,
     pub(super) keys: RefCell<Keys>,
-    pub(super) tally: RefCell<StageStats>,
+    pub(super) stats: RefCell<StageStats>,
     history: Option<Rc<RefCell<WriteHistory>>>,
 }
 
-/// Everything that outlives a stage.
+/// State that persists across stages.
 pub(super) struct Run {
     load: Load,
     target: Rc<Target>,
@@ -37,12 +37,12 @@ pub(super) struct Run {
     connections: Vec<Connection>,
     history: Option<Rc<RefCell<WriteHistory>>>,
     keys: u64,
-    /// Requests a second that the last closed stage reached.
+    /// Throughput of the last measured closed-loop stage, in requests per second.
     peak: f64,
     servers: Processes,
 }
 
-/// Is every acknowledged write looked for in the end?
+/// Whether to check after the run that no acknowledged write was lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Verify {
     No,
@@ -50,15 +50,15 @@ pub(super) enum Verify {
 }
 
 impl StageState {
-    /// A number for a write that begins.
+    /// Records the start of a write and returns its number, or 0 if verification is off.
     pub(super) fn begin(&self, key: u64, kind: WriteKind) -> u64 {
-        self.history.as_ref().map_or(0, |book| book.borrow_mut().begin(key, kind))
+        self.history.as_ref().map_or(0, |history| history.borrow_mut().begin(key, kind))
     }
 
-    /// A write has ended.
-    pub(super) fn end(&self, key: u64, (write, began): (u64, Instant), ending: WriteOutcome) {
-        if let Some(book) = &self.history {
-            book.borrow_mut().end(key, write, (began, Instant::now()), ending);
+    /// Records the outcome of a write.
+    pub(super) fn end(&self, key: u64, (write, began): (u64, Instant), write_outcome: WriteOutcome) {
+        if let Some(history) = &self.history {
+            history.borrow_mut().end(key, write, (began, Instant::now()), write_outcome);
         }
     }
 
@@ -74,17 +74,17 @@ impl Run {
         let nodes = target.nodes.len();
         let connections = (0..load.connections).map(|index| Connection::new(index, nodes, random.fork())).collect();
         let servers = Processes::listening_at(&target.addresses());
-        let book = (verify == Verify::Yes).then(Rc::default);
+        let history = (verify == Verify::Yes).then(Rc::default);
         let keys = load.keys;
-        Run { load, target: Rc::new(target), values, connections, history: book, keys, peak: 0.0, servers }
+        Run { load, target: Rc::new(target), values, connections, history: history, keys, peak: 0.0, servers }
     }
 
-    /// How many of the nodes' processes can be watched.
+    /// Returns the number of node processes whose resource usage is measured.
     pub(super) fn servers(&self) -> usize {
         self.servers.len()
     }
 
-    /// Runs all stages; needs a `LocalSet`.
+    /// Runs all stages and returns the reports of the measured ones. Requires a `LocalSet`.
     pub(super) async fn stages(&mut self, plan: &Plan) -> Result<Vec<StageReport>, String> {
         let mut reports = Vec::new();
         for stage in &plan.stages {
@@ -101,29 +101,29 @@ impl Run {
             StagePace::Fixed(pace) => pace,
             StagePace::ShareOfPeak(share) => Pace::Open { per_second: (self.peak * share).max(1.0) },
         };
-        let shared = Rc::new(StageState {
+        let state = Rc::new(StageState {
             load: self.load.clone(),
             stage: stage.clone(),
             target: Rc::clone(&self.target),
             values: Rc::clone(&self.values),
             keys: RefCell::new(Keys::new(stage.distribution, self.keys)),
-            tally: RefCell::default(),
+            stats: RefCell::default(),
             history: self.history.clone(),
         });
         let before = (self.servers.usage(), Processes::own().usage());
-        let supply = Rc::new(Scheduler::new(pace, stage.length));
-        let running = self.start(&shared, &supply);
-        let watcher = spawn_local(progress::watch(Rc::clone(&shared), Rc::clone(&supply)));
-        supply.release_on_schedule().await.map_err(|error| format!("the open loop's timer: {error}"))?;
+        let scheduler = Rc::new(Scheduler::new(pace, stage.length));
+        let running = self.start(&state, &scheduler);
+        let watcher = spawn_local(progress::watch(Rc::clone(&state), Rc::clone(&scheduler)));
+        scheduler.release_on_schedule().await.map_err(|error| format!("open-loop timer failed: {error}"))?;
         for connection in running {
-            self.connections.push(connection.await.map_err(|error| format!("a connection's task: {error}"))?);
+            self.connections.push(connection.await.map_err(|error| format!("connection task failed: {error}"))?);
         }
-        let elapsed = supply.began().elapsed();
+        let elapsed = scheduler.began().elapsed();
         watcher.abort();
-        self.keys = shared.keys.borrow().count();
+        self.keys = state.keys.borrow().count();
         let after = (self.servers.usage(), Processes::own().usage());
         let report =
-            StageReport::new(&shared, pace, elapsed, &StageUsage { before, after, servers: self.servers.len() });
+            StageReport::new(&state, pace, elapsed, &StageUsage { before, after, servers: self.servers.len() });
         if pace == Pace::Closed && stage.role == StageRole::Measure {
             self.peak = report.per_second;
         }
@@ -131,22 +131,22 @@ impl Run {
         Ok(report)
     }
 
-    fn start(&mut self, shared: &Rc<StageState>, supply: &Rc<Scheduler>) -> Vec<JoinHandle<Connection>> {
+    fn start(&mut self, state: &Rc<StageState>, scheduler: &Rc<Scheduler>) -> Vec<JoinHandle<Connection>> {
         let connections = self.connections.drain(..);
         let run = |connection: Connection| {
-            let (shared, supply) = (Rc::clone(shared), Rc::clone(supply));
-            spawn_local(async move { connection.run(&shared, &supply).await })
+            let (state, scheduler) = (Rc::clone(state), Rc::clone(scheduler));
+            spawn_local(async move { connection.run(&state, &scheduler).await })
         };
         connections.map(run).collect()
     }
 
-    /// What was acknowledged, if it is to be verified.
+    /// Returns the write history if verification is on.
     pub(super) fn into_history(self) -> Option<WriteHistory> {
-        self.history.map(|book| book.take())
+        self.history.map(|history| history.take())
     }
 }
 
-/// What was used, before and after.
+/// Resource usage at the start and end of a stage. Each pair is (nodes, load generator).
 pub(super) struct StageUsage {
     before: (Usage, Usage),
     after: (Usage, Usage),
@@ -154,17 +154,17 @@ pub(super) struct StageUsage {
 }
 
 impl StageUsage {
-    /// Processor seconds of all nodes; none if they cannot be seen.
+    /// Returns the CPU time used by the measured nodes, or `None` if no node is measured.
     pub(super) fn server_cpu_seconds(&self) -> Option<f64> {
         (self.servers > 0).then_some(self.after.0.cpu_seconds - self.before.0.cpu_seconds)
     }
 
-    /// Processor seconds of this program.
+    /// Returns the CPU time used by the load generator.
     pub(super) fn own_cpu_seconds(&self) -> f64 {
         self.after.1.cpu_seconds - self.before.1.cpu_seconds
     }
 
-    /// Anonymous memory of all nodes at the end.
+    /// Returns the anonymous memory of the measured nodes at the end of the stage.
     pub(super) fn server_anonymous_bytes(&self) -> Option<u64> {
         (self.servers > 0).then_some(self.after.0.anonymous_bytes)
     }

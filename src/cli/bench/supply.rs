@@ -1,5 +1,4 @@
-//! When the next request is due: at once (closed loop), or at a fixed rate whatever the answers do (open
-//! loop, so that a slow answer hides no other).
+//! Request scheduling for closed and open loops.
 
 use super::fine_timer::FineTimer;
 use std::cell::Cell;
@@ -7,30 +6,27 @@ use std::io;
 use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;
 
-/// Least time between two looks at the clock in an open loop: how late a request may be sent without any fault of the cluster.
+/// Minimum sleep in an open loop. The scheduler itself can delay a request by this much.
 const TICK: Duration = Duration::from_micros(100);
 
-/// How a stage's requests follow one another.
+/// How the requests of a stage are timed.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Pace {
-    /// Each connection sends as soon as it has its answer.
+    /// Each connection sends its next request as soon as it receives a response.
     Closed,
-    /// So many requests are due each second, evenly spaced.
-    Open {
-        /// Requests a second.
-        per_second: f64,
-    },
+    /// Requests are scheduled at even intervals regardless of responses, which avoids coordinated omission.
+    Open { per_second: f64 },
 }
 
-/// How long a stage lasts.
+/// The length of a stage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Length {
     Lasting(Duration),
-    /// So many requests in all.
+    /// A fixed total number of requests.
     Requests(u64),
 }
 
-/// Hands out requests.
+/// Hands out the requests of one stage to the connections.
 #[derive(Debug)]
 pub(super) struct Scheduler {
     pace: Pace,
@@ -40,22 +36,22 @@ pub(super) struct Scheduler {
     due: Semaphore,
 }
 
-/// One request to send.
+/// Permission to send one request.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Ticket {
-    /// From 0.
+    /// Position of the request in the stage, starting at 0.
     pub(super) number: u64,
-    /// Latency counts from here.
+    /// The scheduled time, from which latency is measured.
     pub(super) due: Instant,
     pub(super) waited: Waited,
 }
 
-/// Was a connection there when the request was due?
+/// Which side had to wait for the other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Waited {
-    /// It waited for the request.
+    /// A connection was idle until the request became due.
     Connection,
-    /// The request waited for it.
+    /// The request was already due when a connection became free.
     Request,
 }
 
@@ -68,7 +64,7 @@ impl Scheduler {
         self.began
     }
 
-    /// The next request; none once the stage is over.
+    /// Waits until the next request is due. Returns `None` when the stage is over.
     pub(super) async fn next(&self) -> Option<Ticket> {
         let number = self.taken.replace(self.taken.get() + 1);
         let Pace::Open { per_second } = self.pace else {
@@ -95,13 +91,13 @@ impl Scheduler {
         Some(Ticket { number, due: self.due_at(number, per_second), waited })
     }
 
-    /// Lets requests become due, until all are. A closed loop needs nobody for that.
+    /// Releases open-loop requests as they become due, until all are released. Returns at once for a closed loop.
     pub(super) async fn release_on_schedule(&self) -> io::Result<()> {
         let Pace::Open { per_second } = self.pace else { return Ok(()) };
         let (mut timer, count, mut released) = (FineTimer::new()?, self.count(per_second), 0);
         loop {
             let now = Instant::now();
-            // The first is due at once.
+            // The first request is due immediately.
             let by_now = (((now - self.began).as_secs_f64() * per_second) as u64 + 1).min(count);
             self.due.add_permits((by_now - released) as usize);
             released = by_now;
@@ -116,7 +112,7 @@ impl Scheduler {
         self.began + Duration::from_secs_f64(number as f64 / per_second)
     }
 
-    /// How many requests an open loop is made of.
+    /// Returns the total number of requests in an open loop.
     fn count(&self, per_second: f64) -> u64 {
         match self.length {
             Length::Lasting(duration) => (duration.as_secs_f64() * per_second).ceil() as u64,
@@ -134,11 +130,11 @@ mod tests {
     }
 
     #[test]
-    fn a_closed_loop_ends_with_its_count() {
-        let supply = Scheduler::new(Pace::Closed, Length::Requests(3));
+    fn closed_loop_stops_after_its_request_count() {
+        let scheduler = Scheduler::new(Pace::Closed, Length::Requests(3));
         let numbers = run(async {
             let mut numbers = Vec::new();
-            while let Some(ticket) = supply.next().await {
+            while let Some(ticket) = scheduler.next().await {
                 numbers.push(ticket.number);
             }
             numbers
@@ -147,18 +143,18 @@ mod tests {
     }
 
     #[test]
-    fn an_open_loop_makes_requests_due_whatever_becomes_of_them() {
-        let supply = Scheduler::new(Pace::Open { per_second: 10_000.0 }, Length::Lasting(Duration::from_millis(20)));
+    fn open_loop_schedules_requests_at_even_intervals() {
+        let scheduler = Scheduler::new(Pace::Open { per_second: 10_000.0 }, Length::Lasting(Duration::from_millis(20)));
         let tickets = run(async {
             let take = async {
                 let mut tickets = Vec::new();
-                while let Some(ticket) = supply.next().await {
-                    assert!(ticket.due <= Instant::now(), "none is sent before it is due");
+                while let Some(ticket) = scheduler.next().await {
+                    assert!(ticket.due <= Instant::now(), "request was released before it was due");
                     tickets.push(ticket);
                 }
                 tickets
             };
-            tokio::join!(take, async { supply.release_on_schedule().await.unwrap() }).0
+            tokio::join!(take, async { scheduler.release_on_schedule().await.unwrap() }).0
         });
         assert_eq!(tickets.len(), 200);
         let spaced = |pair: &[Ticket]| pair[1].due - pair[0].due;

@@ -1,41 +1,41 @@
-//! What happened: latencies, counts, and how they went second by second.
+//! Latency histograms and counters for one stage.
 
 use super::operation::Operation;
 use hdrhistogram::Histogram;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Three digits: a latency is told to a thousandth of itself.
+/// Histogram precision. Three digits give an error of at most 0.1%.
 const SIGNIFICANT_DIGITS: u8 = 3;
 
-/// One second's plot needs no more.
+/// Precision of the per-second histogram, which is only used for progress output and charts.
 const SIGNIFICANT_DIGITS_OF_A_SECOND: u8 = 2;
 
-/// A latency beyond an hour counts as one: longer than any time-out.
+/// Latencies are capped at one hour.
 const LONGEST_NANOSECONDS: u64 = 3_600_000_000_000;
 
-/// Latencies in nanoseconds.
+/// A histogram of latencies in nanoseconds.
 pub(super) type Latencies = Histogram<u64>;
 
-/// Everything counted in one stage.
+/// The measurements of one stage.
 #[derive(Debug, Default)]
 pub(super) struct StageStats {
     pub(super) operations: BTreeMap<Operation, Latencies>,
-    /// Reads of keys that have no value. Their latencies count.
+    /// Reads that found no value. They count as successful.
     pub(super) misses: u64,
-    /// Answers with siblings. Their latencies count.
+    /// Reads that returned siblings. They count as successful.
     pub(super) siblings: u64,
-    /// Requests that failed, by how: no latency is recorded for them.
+    /// Failed requests by cause. Their latency is not recorded.
     pub(super) failures: BTreeMap<String, u64>,
-    /// How long after it was due a request was sent although a connection was idle: the generator's own
-    /// delay, part of every latency at a fixed rate.
+    /// Delay between the scheduled and the actual send time when a connection was idle. This is the load generator's
+    /// own contribution to open-loop latencies.
     pub(super) lateness: Option<Latencies>,
     pub(super) seconds: Vec<Second>,
     running: Option<Latencies>,
     running_failures: u64,
 }
 
-/// One second of a stage.
+/// The measurements of one second.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, serde::Serialize, serde::Deserialize)]
 pub(super) struct Second {
     pub(super) done: u64,
@@ -44,15 +44,15 @@ pub(super) struct Second {
     pub(super) p99_us: u64,
 }
 
-/// How a request ended.
+/// The outcome of an operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Outcome {
     Done,
-    /// A read found nothing.
+    /// A read found no value.
     Miss,
     /// A read found several values.
     Siblings,
-    /// A status, or what became of the connection.
+    /// The operation failed with this HTTP status or connection error.
     Failed(String),
 }
 
@@ -79,7 +79,7 @@ impl StageStats {
         lateness.saturating_record(nanoseconds(by));
     }
 
-    /// Ends a second.
+    /// Closes the current one-second interval and returns its measurements.
     pub(super) fn second(&mut self) -> Second {
         let running = self.running.get_or_insert_with(latencies_of_a_second);
         let microseconds = |quantile| running.value_at_quantile(quantile) / 1000;
@@ -94,7 +94,7 @@ impl StageStats {
         second
     }
 
-    /// Requests that did what they were asked.
+    /// Returns the number of successful operations.
     pub(super) fn done(&self) -> u64 {
         self.operations.values().map(Latencies::len).sum()
     }
@@ -103,11 +103,11 @@ impl StageStats {
         self.failures.values().sum()
     }
 
-    /// The latencies of all operations together.
+    /// Returns the combined histogram of all operations.
     pub(super) fn all(&self) -> Latencies {
         let mut all = latencies(SIGNIFICANT_DIGITS);
         for latencies in self.operations.values() {
-            // Both resize themselves: nothing can be out of range.
+            // Both histograms have the same bounds, so adding cannot fail.
             let _ = all.add(latencies);
         }
         all
@@ -120,7 +120,7 @@ fn latencies_of_a_second() -> Latencies {
 
 fn latencies(significant_digits: u8) -> Latencies {
     Latencies::new_with_bounds(1, LONGEST_NANOSECONDS, significant_digits)
-        .expect("the bounds and the digits are allowed ones")
+        .expect("the histogram parameters are valid constants")
 }
 
 fn nanoseconds(duration: Duration) -> u64 {
@@ -132,16 +132,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn failures_are_counted_by_kind_and_have_no_latency() {
-        let mut tally = StageStats::default();
-        tally.record(Operation::Read, Duration::from_micros(100), Outcome::Done);
-        tally.record(Operation::Read, Duration::from_micros(300), Outcome::Miss);
-        tally.record(Operation::Update, Duration::from_secs(9), Outcome::Failed("503".into()));
-        assert_eq!((tally.done(), tally.failed(), tally.misses), (2, 1, 1));
-        assert!(tally.all().max() < 301_000);
-        let second = tally.second();
+    fn failures_are_counted_by_cause_and_excluded_from_latency() {
+        let mut stats = StageStats::default();
+        stats.record(Operation::Read, Duration::from_micros(100), Outcome::Done);
+        stats.record(Operation::Read, Duration::from_micros(300), Outcome::Miss);
+        stats.record(Operation::Update, Duration::from_secs(9), Outcome::Failed("503".into()));
+        assert_eq!((stats.done(), stats.failed(), stats.misses), (2, 1, 1));
+        assert!(stats.all().max() < 301_000);
+        let second = stats.second();
         assert_eq!((second.done, second.failed), (2, 1));
         assert!((298..=302).contains(&second.p99_us), "{}", second.p99_us);
-        assert_eq!(tally.second(), Second::default());
+        assert_eq!(stats.second(), Second::default());
     }
 }

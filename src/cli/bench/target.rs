@@ -1,4 +1,4 @@
-//! The nodes that requests go to.
+//! The nodes under test, and the choice of a node for each request.
 
 use crate::client::{Client, Lanes, Placement, Uri};
 use hyper::header::HeaderValue;
@@ -9,43 +9,45 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// How long a node may take to take a connection, before anything is measured.
+/// Timeout for the connectivity check before the run.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a node may take to name the members: a busy one does, and one that stands still does not hold up the run for long.
+/// Timeout for fetching the member list from one node. It is long enough for a busy node, but limits how long a hung
+/// node delays the run.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Which node a request is sent to.
+/// How to choose the node for a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum Route {
-    /// Each connection stays with one node, whatever the key: most requests cost a hop between nodes.
+    /// Pin each connection to one node, which forwards requests when necessary
     Any,
-    /// Each request goes to the first primary of its key, as a client that knows the placement does.
+    /// Send each request to the first primary of its key
     Placement,
 }
 
-/// Where everything is.
+/// The cluster under test.
 #[derive(Debug)]
 pub(super) struct Target {
     pub(super) nodes: Vec<Node>,
     pub(super) lanes: Lanes,
-    /// `host:port` of each living member of their cluster; none if it did not tell, as it does not to every token.
+    /// HTTP `host:port` of each live member, or `None` if `/cluster` could not be read (for example without
+    /// permission).
     pub(super) living_addresses: Option<Vec<String>>,
     placement: Option<Placement>,
 }
 
-/// One node.
+/// A node that receives requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Node {
     pub(super) url: Uri,
     pub(super) address: SocketAddr,
-    /// What the `Host` header says.
+    /// Value of the `Host` header.
     pub(super) host: String,
-    /// What the `Authorization` header says, if there is one.
+    /// Value of the `Authorization` header.
     pub(super) authorization: Option<HeaderValue>,
 }
 
-/// What matters here of `GET /cluster`.
+/// The fields of `GET /cluster` that the benchmark needs.
 #[derive(Deserialize)]
 struct Cluster {
     node: NodeName,
@@ -69,7 +71,7 @@ struct Addresses {
 }
 
 impl Target {
-    /// Looks the nodes up. `client` is one of the same nodes.
+    /// Resolves `urls` and checks that at least one node is reachable. `client` must use the same URLs.
     pub(super) async fn find(urls: &[String], route: Route, client: &Client) -> Result<Target, String> {
         let mut nodes = urls.iter().map(|url| Node::at(url)).collect::<Result<Vec<Node>, String>>()?;
         check_reachable(&nodes).await?;
@@ -83,18 +85,19 @@ impl Target {
         Ok(Target { nodes, lanes, living_addresses, placement })
     }
 
-    /// The node that a connection's request for a key goes to.
+    /// Returns the index of the node that receives this connection's request for `key`.
     pub(super) fn node_for(&self, connection: usize, key: &[u8]) -> usize {
         let placed = self.placement.as_ref().and_then(|placement| placement.primaries(key).next());
         placed.unwrap_or(connection % self.nodes.len().max(1))
     }
 
-    /// Where the nodes listen, also those that get no requests: as replicas they work for each.
+    /// Returns the addresses of the nodes whose resource usage should be measured. This includes nodes that receive no
+    /// client requests, because they still work as replicas.
     pub(super) fn addresses(&self) -> Vec<SocketAddr> {
         let named: Vec<SocketAddr> = self.nodes.iter().map(|node| node.address).collect();
         let living = self.living_addresses.iter().flatten().filter_map(|address| address.parse().ok());
         let living: Vec<SocketAddr> = living.collect();
-        // What a node elsewhere calls loopback is not this machine, be it reached by a tunnel that begins here.
+        // The loopback addresses of a remote cluster do not refer to this machine, even if a local tunnel leads there.
         let is_member = |port| living.iter().any(|member| member.port() == port);
         let is_here = named.iter().all(|address| address.ip().is_loopback())
             && named.iter().any(|address| is_member(address.port()));
@@ -112,7 +115,7 @@ impl Cluster {
 impl Node {
     fn at(url: &str) -> Result<Node, String> {
         let url = url.trim_end_matches('/');
-        let expected = || format!("{url:?} is not a node's URL: http://HOST:PORT or https://HOST:PORT is expected");
+        let expected = || format!("invalid node URL {url:?}: expected http://HOST:PORT or https://HOST:PORT");
         let (host, port) = match url.split_once("://") {
             Some(("http", host)) => (host, 80),
             Some(("https", host)) => (host, 443),
@@ -121,37 +124,37 @@ impl Node {
         let parsed = url.parse::<Uri>().ok().filter(|_| !host.contains('/')).ok_or_else(expected)?;
         let named = if parsed.port().is_some() { host.to_owned() } else { format!("{host}:{port}") };
         let mut addresses = named.to_socket_addrs().map_err(|error| format!("{url}: {error}"))?;
-        let address = addresses.next().ok_or_else(|| format!("{url}: no address"))?;
+        let address = addresses.next().ok_or_else(|| format!("{url}: the host name has no address"))?;
         Ok(Node { url: parsed, address, host: host.to_owned(), authorization: None })
     }
 }
 
-/// What the first node that answers in time says. One that stands still takes connections all the same.
-async fn fetch_cluster(client: &Client, patience: Duration) -> Option<Cluster> {
+/// Fetches `/cluster` from the first node that responds in time. A hung node may still accept connections.
+async fn fetch_cluster(client: &Client, limit: Duration) -> Option<Cluster> {
     for node in 0..client.nodes() {
-        if let Ok(Ok(cluster)) = timeout(patience, client.fetch(node, "/cluster")).await {
+        if let Ok(Ok(cluster)) = timeout(limit, client.fetch(node, "/cluster")).await {
             return Some(cluster);
         }
     }
     None
 }
 
-/// One node must take connections: a run in which every request fails measures nothing.
+/// Fails unless at least one node accepts a TCP connection.
 async fn check_reachable(nodes: &[Node]) -> Result<(), String> {
-    let mut asked = JoinSet::new();
+    let mut attempts = JoinSet::new();
     for address in nodes.iter().map(|node| node.address) {
-        asked.spawn(async move { (address, timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await) });
+        attempts.spawn(async move { (address, timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await) });
     }
     let mut failed = Vec::new();
-    while let Some(Ok((address, answer))) = asked.join_next().await {
-        match answer {
+    while let Some(Ok((address, response))) = attempts.join_next().await {
+        match response {
             Ok(Ok(_)) => return Ok(()),
             Ok(Err(error)) => failed.push(format!("{address}: {error}")),
-            Err(_) => failed.push(format!("{address}: no answer within {} s", CONNECT_TIMEOUT.as_secs())),
+            Err(_) => failed.push(format!("{address}: connect timed out after {} s", CONNECT_TIMEOUT.as_secs())),
         }
     }
     let failed = failed.join("; ");
-    Err(format!("no node takes connections: {failed}. `dunlin dev` starts three; --local measures some of its own"))
+    Err(format!("cannot connect to any node: {failed}. Start a cluster with `dunlin dev`, or pass --local"))
 }
 
 async fn placement(client: &Client) -> Result<Placement, String> {
@@ -170,7 +173,7 @@ mod tests {
     use std::net::TcpListener;
 
     #[test]
-    fn a_url_says_host_and_port() {
+    fn url_is_parsed_into_host_and_port() {
         let node = Node::at("http://127.0.0.1:8101/").unwrap();
         assert_eq!((node.address, node.host.as_str()), ("127.0.0.1:8101".parse().unwrap(), "127.0.0.1:8101"));
         assert_eq!(Node::at("http://[::1]:9").unwrap().address, "[::1]:9".parse().unwrap());
@@ -184,31 +187,31 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn one_node_that_takes_connections_is_enough_and_none_is_told() {
+    async fn at_least_one_node_must_be_reachable() {
         let (closed, open) = (ReservedPort::at(0).unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
         let nodes = [closed.address(), open.local_addr().unwrap()].map(|at| Node::at(&format!("http://{at}")).unwrap());
         assert_eq!(check_reachable(&nodes).await, Ok(()));
         let error = check_reachable(&nodes[..1]).await.unwrap_err();
-        assert!(error.starts_with("no node takes connections: 127.0.0.1:"), "{error}");
+        assert!(error.starts_with("cannot connect to any node: 127.0.0.1:"), "{error}");
     }
 
     #[tokio::test]
-    async fn nodes_that_stand_still_are_given_up() {
+    async fn fetching_members_times_out_on_hung_nodes() {
         let frozen = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
         let urls = frozen.each_ref().map(|listener| format!("http://{}", listener.local_addr().unwrap()));
         let client = Client::new(&urls).unwrap().with_timeout(Duration::from_secs(3_600));
-        let told = timeout(Duration::from_secs(60), fetch_cluster(&client, Duration::from_millis(10))).await;
-        assert!(told.expect("waits as long as the client does").is_none());
+        let result = timeout(Duration::from_secs(60), fetch_cluster(&client, Duration::from_millis(10))).await;
+        assert!(result.expect("the per-node timeout was not applied").is_none());
     }
 
     #[test]
-    fn a_connection_stays_with_its_node_if_the_placement_does_not_count() {
+    fn route_any_pins_each_connection_to_a_node() {
         let target = target(&["http://127.0.0.1:1", "http://127.0.0.1:2"], None);
         assert_eq!([2, 3].map(|at| target.node_for(at, b"a")), [0, 1]);
     }
 
     #[test]
-    fn living_members_are_looked_for_only_where_the_cluster_is_on_this_machine() {
+    fn other_members_are_measured_only_in_a_local_cluster() {
         let member = |state, http| serde_json::json!({"state": state, "addresses": {"http": http}});
         let members = [member("suspect", "127.0.0.1:2"), member("down", "127.0.0.1:3"), member("alive", "far:4")];
         let cluster = serde_json::json!({"node": {"name": "a"}, "members": members});

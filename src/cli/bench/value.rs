@@ -1,34 +1,34 @@
-//! What is written: bytes that cannot be compressed, and that say whose they are.
+//! Generation of incompressible values, each tagged with the write that produced it.
 
 use crate::base::Random;
 use std::str::FromStr;
 
-/// Random bytes that all values are cut from.
+/// Size of the pool of random bytes that values are copied from.
 const POOL_BYTES: usize = 1 << 20;
 
-/// Longest value asked for: a node's own default limit is 1 MiB.
+/// Upper bound on `--value-size`. A node's default limit is 1 MiB.
 pub(super) const MAX_VALUE_BYTES: usize = 16 << 20;
 
-/// A mark's length: two numbers and a checksum in hexadecimal digits.
+/// Length of an encoded tag: the write number, the key number and a checksum, all in hexadecimal.
 pub(super) const TAG_BYTES: usize = 16 + 16 + 8;
 
-/// How long values are.
+/// The range of value sizes. Sizes are drawn uniformly from it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Sizes {
-    /// Shortest, in bytes.
+    /// Minimum size in bytes.
     pub(super) from: usize,
-    /// Longest, in bytes; each length between is as likely.
+    /// Maximum size in bytes, inclusive.
     pub(super) to: usize,
 }
 
-/// Cuts values.
+/// A value generator.
 #[derive(Debug)]
 pub(super) struct Values {
     pool: Vec<u8>,
     sizes: Sizes,
 }
 
-/// What a value says of itself: which write it is, and of which key.
+/// A prefix of a value that identifies its write and its key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ValueTag {
     pub(super) write: u64,
@@ -36,7 +36,7 @@ pub(super) struct ValueTag {
 }
 
 impl Sizes {
-    /// As it is written on the command line.
+    /// Returns the range in command-line syntax.
     pub(super) fn text(self) -> String {
         if self.from == self.to { self.from.to_string() } else { format!("{}..{}", self.from, self.to) }
     }
@@ -46,7 +46,7 @@ impl FromStr for Sizes {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Sizes, String> {
-        let allowed = || format!("{text:?} is not BYTES or FROM..TO, at most {MAX_VALUE_BYTES}");
+        let allowed = || format!("expected SIZE or FROM..TO of at most {MAX_VALUE_BYTES} bytes, got {text:?}");
         let bytes = |text: &str| text.parse::<usize>().ok().filter(|bytes| *bytes <= MAX_VALUE_BYTES);
         let (from, to) = text.split_once("..").unwrap_or((text, text));
         match (bytes(from), bytes(to)) {
@@ -65,29 +65,29 @@ impl Values {
         Values { pool, sizes }
     }
 
-    /// Appends a value to a request; it begins with the mark as far as it is long enough.
-    pub(super) fn put(&self, out: &mut Vec<u8>, bytes: usize, mark: ValueTag, random: &mut Random) {
+    /// Appends a value of `bytes` bytes to `out`. The value starts with the tag if it is long enough to hold one.
+    pub(super) fn put(&self, out: &mut Vec<u8>, bytes: usize, tag: ValueTag, random: &mut Random) {
         let begin = out.len();
         let at = random.below(POOL_BYTES as u64) as usize;
         out.extend(self.pool.get(at..at + bytes).unwrap_or_default());
         if let Some(head) = out.get_mut(begin..begin + TAG_BYTES) {
-            head.copy_from_slice(mark.text().as_bytes());
+            head.copy_from_slice(tag.text().as_bytes());
         }
     }
 
-    /// The next value's length.
+    /// Draws the size of the next value.
     pub(super) fn draw_bytes(&self, random: &mut Random) -> usize {
         random.between(self.sizes.from as u64, self.sizes.to as u64) as usize
     }
 }
 
 impl ValueTag {
-    /// Reads a value's mark; none if it has none, or a torn one.
+    /// Parses the tag of a value. Returns `None` if it is missing or corrupt.
     pub(super) fn read(value: &[u8]) -> Option<ValueTag> {
         let text = std::str::from_utf8(value.get(..TAG_BYTES)?).ok()?;
         let number = |range| u64::from_str_radix(text.get(range)?, 16).ok();
-        let mark = ValueTag { write: number(0..16)?, key: number(16..32)? };
-        (mark.text() == text).then_some(mark)
+        let tag = ValueTag { write: number(0..16)?, key: number(16..32)? };
+        (tag.text() == text).then_some(tag)
     }
 
     fn text(self) -> String {
@@ -101,12 +101,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_says_whose_it_is_and_a_torn_one_does_not() {
+    fn tag_round_trips_and_detects_corruption() {
         let mut random = Random::from_seed(1);
         let values = Values::new("100".parse().unwrap(), &mut random);
-        let (mut value, mark) = (Vec::new(), ValueTag { write: 1 << 40, key: 7 });
-        values.put(&mut value, 100, mark, &mut random);
-        assert_eq!((value.len(), ValueTag::read(&value)), (100, Some(mark)));
+        let (mut value, tag) = (Vec::new(), ValueTag { write: 1 << 40, key: 7 });
+        values.put(&mut value, 100, tag, &mut random);
+        assert_eq!((value.len(), ValueTag::read(&value)), (100, Some(tag)));
         for at in 0..TAG_BYTES {
             let mut torn = value.clone();
             torn[at] ^= 1;
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn lengths_stay_in_their_range() {
+    fn sizes_stay_within_the_range() {
         let mut random = Random::from_seed(1);
         let values = Values::new("10..12".parse().unwrap(), &mut random);
         let mut seen: Vec<usize> = (0..100).map(|_| values.draw_bytes(&mut random)).collect();

@@ -1,4 +1,4 @@
-//! After the run: every key that was written is read, and what was acknowledged must be there.
+//! `--verify`: reads back every written key and checks it against the write history.
 
 use super::book::{Found, Violation, WriteHistory};
 use super::connection::key_text;
@@ -12,27 +12,26 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use tokio::task::spawn_local;
 
-/// Keys read at a time.
+/// Number of concurrent reads.
 const READERS: usize = 32;
 
-/// Wrong keys that are named.
+/// Maximum number of failing keys that the report lists.
 const MAX_EXAMPLES: usize = 10;
 
-/// Shows all values of a key, however many there are.
+/// The media type that returns all siblings of a key in a JSON envelope.
 const SIBLINGS: &str = "application/vnd.dunlin.siblings+json";
 
-/// What verification has found.
+/// The result of `--verify`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Verification {
-    /// Keys read.
+    /// Number of keys read.
     pub(super) keys: u64,
-    /// Keys that did not hold what was acknowledged, or that could not be read.
+    /// Number of keys that contradict the write history or could not be read.
     pub(super) wrong: u64,
-    /// Some of them.
+    /// Descriptions of the first few failures.
     pub(super) examples: Vec<String>,
 }
 
-/// What matters of the envelope.
 #[derive(Deserialize)]
 struct Envelope {
     siblings: Vec<Sibling>,
@@ -52,23 +51,23 @@ struct Shared {
     result: RefCell<Verification>,
 }
 
-/// Reads all keys of the book from the client's nodes in turn, from a quorum each; needs a `LocalSet`.
-pub(super) async fn verify(client: Client, book: WriteHistory) -> Result<Verification, String> {
-    let keys = book.keys().collect();
-    let shared = Rc::new(Shared { client, history: book, keys, next: Cell::default(), result: RefCell::default() });
-    let readers: Vec<_> = (0..READERS).map(|_| spawn_local(read_some(Rc::clone(&shared)))).collect();
+/// Reads every key in `history` with the default quorum and checks its values. Requires a `LocalSet`.
+pub(super) async fn verify(client: Client, history: WriteHistory) -> Result<Verification, String> {
+    let keys = history.keys().collect();
+    let state = Rc::new(Shared { client, history: history, keys, next: Cell::default(), result: RefCell::default() });
+    let readers: Vec<_> = (0..READERS).map(|_| spawn_local(read_some(Rc::clone(&state)))).collect();
     for reader in readers {
         reader.await.map_err(|error| error.to_string())?;
     }
-    Ok(shared.result.take())
+    Ok(state.result.take())
 }
 
-async fn read_some(shared: Rc<Shared>) {
-    while let Some(key) = shared.keys.get(shared.next.replace(shared.next.get() + 1)).copied() {
-        let judged = read(&shared.client, key).await.and_then(|found| check(&shared.history, key, &found));
-        let mut result = shared.result.borrow_mut();
+async fn read_some(state: Rc<Shared>) {
+    while let Some(key) = state.keys.get(state.next.replace(state.next.get() + 1)).copied() {
+        let checked = read(&state.client, key).await.and_then(|found| check(&state.history, key, &found));
+        let mut result = state.result.borrow_mut();
         result.keys += 1;
-        if let Err(what) = judged {
+        if let Err(what) = checked {
             result.wrong += 1;
             if result.examples.len() < MAX_EXAMPLES {
                 result.examples.push(format!("{}: {what}", key_text(key)));
@@ -79,33 +78,34 @@ async fn read_some(shared: Rc<Shared>) {
 
 async fn read(client: &Client, key: u64) -> Result<Found, String> {
     let request = Request::get(key_text(key).as_bytes()).header(ACCEPT, SIBLINGS);
-    let answer = client.send(request).await.map_err(|error| error.to_string())?;
-    if answer.status != StatusCode::OK {
-        return Err(format!("could not be read: {}", answer.status.as_u16()));
+    let response = client.send(request).await.map_err(|error| error.to_string())?;
+    if response.status != StatusCode::OK {
+        return Err(format!("read failed with status {}", response.status.as_u16()));
     }
-    found_in(&answer.body, key)
+    found_in(&response.body, key)
 }
 
 fn found_in(envelope: &[u8], key: u64) -> Result<Found, String> {
-    let envelope: Envelope = serde_json::from_slice(envelope).map_err(|error| format!("no envelope: {error}"))?;
+    let envelope: Envelope =
+        serde_json::from_slice(envelope).map_err(|error| format!("invalid siblings response: {error}"))?;
     let bytes = |sibling: Sibling| match (sibling.value, sibling.value_b64) {
         (Some(text), _) => Some(text.into_bytes()),
         (None, Some(encoded)) => STANDARD.decode(encoded).ok(),
         (None, None) => None,
     };
-    let mark = |sibling| bytes(sibling).and_then(|value| ValueTag::read(&value)).filter(|mark| mark.key == key);
-    let marks: Option<Vec<u64>> = envelope.siblings.into_iter().map(|sibling| Some(mark(sibling)?.write)).collect();
-    match marks {
-        None => Err("a value that was never written to it".into()),
+    let tag = |sibling| bytes(sibling).and_then(|value| ValueTag::read(&value)).filter(|tag| tag.key == key);
+    let tags: Option<Vec<u64>> = envelope.siblings.into_iter().map(|sibling| Some(tag(sibling)?.write)).collect();
+    match tags {
+        None => Err("found a value that was never written to this key".into()),
         Some(writes) if writes.is_empty() => Ok(Found::Absent),
         Some(writes) => Ok(Found::Values(writes)),
     }
 }
 
-fn check(book: &WriteHistory, key: u64, found: &Found) -> Result<(), String> {
-    book.check(key, found).map_err(|wrong| match wrong {
-        Violation::Lost => "an acknowledged write is lost".into(),
-        Violation::Stale => "a value older than an acknowledged one".into(),
+fn check(history: &WriteHistory, key: u64, found: &Found) -> Result<(), String> {
+    history.check(key, found).map_err(|wrong| match wrong {
+        Violation::Lost => "an acknowledged write was lost".into(),
+        Violation::Stale => "found a stale value".into(),
     })
 }
 
@@ -115,23 +115,23 @@ mod tests {
     use crate::base::Random;
     use crate::cli::bench::value::Values;
 
-    fn envelope(marks: &[ValueTag]) -> Vec<u8> {
+    fn envelope(tags: &[ValueTag]) -> Vec<u8> {
         let mut random = Random::from_seed(1);
         let values = Values::new("60".parse().unwrap(), &mut random);
-        let encoded = marks.iter().map(|mark| {
+        let encoded = tags.iter().map(|tag| {
             let mut value = Vec::new();
-            values.put(&mut value, 60, *mark, &mut random);
+            values.put(&mut value, 60, *tag, &mut random);
             format!(r#"{{"value_b64":"{}"}}"#, STANDARD.encode(value))
         });
         format!(r#"{{"key":"k","siblings":[{}]}}"#, encoded.collect::<Vec<_>>().join(",")).into_bytes()
     }
 
     #[test]
-    fn all_values_of_a_key_are_seen() {
-        let mark = |write| ValueTag { write, key: 5 };
+    fn all_siblings_are_parsed_and_foreign_values_rejected() {
+        let tag = |write| ValueTag { write, key: 5 };
         assert_eq!(found_in(&envelope(&[]), 5), Ok(Found::Absent));
-        assert_eq!(found_in(&envelope(&[mark(3), mark(9)]), 5), Ok(Found::Values(vec![3, 9])));
-        assert!(found_in(&envelope(&[mark(3)]), 6).is_err(), "another key's");
+        assert_eq!(found_in(&envelope(&[tag(3), tag(9)]), 5), Ok(Found::Values(vec![3, 9])));
+        assert!(found_in(&envelope(&[tag(3)]), 6).is_err(), "the value belongs to another key");
         assert!(found_in(br#"{"siblings":[{"value":"x"}]}"#, 5).is_err());
         assert!(found_in(b"", 5).is_err());
     }

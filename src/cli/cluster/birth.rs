@@ -1,4 +1,4 @@
-//! The files a cluster is born with.
+//! Writes the directory of a new cluster: the CA, and each node's certificate, settings and initial layout.
 
 use super::plan::{Plan, PlannedNode};
 use crate::runtime::settings::file_with;
@@ -8,42 +8,41 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
 
-/// The authority's certificate: in the cluster's directory, and a copy in each node's. In the cluster's
-/// directory it is written last: where it is, the birth was completed.
+/// The CA certificate, in the cluster directory and in each node directory. The cluster directory's copy is written
+/// last, so its presence means that initialization finished.
 pub(in crate::cli) const AUTHORITY_FILE: &str = "ca.pem";
-/// The authority's key: in the cluster's directory, and a copy at the node that lets others in. Whoever has it can make
-/// nodes.
+/// The CA's private key, in the cluster directory and on the issuer node. It allows adding nodes to the cluster.
 pub(in crate::cli) const AUTHORITY_KEY_FILE: &str = "ca-key.pem";
-/// A node's settings.
+/// A node's configuration file.
 pub(in crate::cli) const NODE_FILE: &str = "node.toml";
-/// A node's certificate.
+/// A node's certificate for peer connections.
 pub(in crate::cli) const CERTIFICATE_FILE: &str = "certificate.pem";
-/// A node's key.
+/// The private key for [`CERTIFICATE_FILE`].
 pub(in crate::cli) const KEY_FILE: &str = "key.pem";
-/// The first layout: in each node's directory, and a copy in the cluster's.
+/// The initial layout, in the cluster directory and in each node directory.
 pub(in crate::cli) const LAYOUT_FILE: &str = "layout.json";
-/// The name of the node that lets others in, in the cluster's directory.
+/// A file in the cluster directory that names the issuer, the node that accepts join tickets.
 pub(in crate::cli) const ISSUER_FILE: &str = "issuer";
-/// A node's certificate for HTTPS, if it has one of this cluster's authority.
+/// A node's optional HTTPS certificate.
 pub(in crate::cli) const HTTP_CERTIFICATE_FILE: &str = "http.pem";
-/// Its key.
+/// The private key for [`HTTP_CERTIFICATE_FILE`].
 pub(in crate::cli) const HTTP_KEY_FILE: &str = "http-key.pem";
-/// What context tokens are authenticated with.
+/// The secret that signs context tokens.
 const SECRET_FILE: &str = "secret";
-/// The data directory.
+/// A node's data directory.
 pub(in crate::cli) const DATA_DIRECTORY: &str = "data";
-/// In the data directory: all partitions are complete from the start, there is nothing to copy. The
-/// store takes it away when it first opens.
+/// A marker in the data directory of a founding node, whose partitions need no bootstrap. The store removes it when it
+/// first opens.
 const GENESIS_FILE: &str = "genesis";
 
 const WORLD_READABLE: u32 = 0o644;
 const OWNER_ONLY: u32 = 0o600;
 const OWNER_ONLY_DIRECTORY: u32 = 0o700;
 
-/// Writes everything the planned cluster needs into `directory`, which is made, or must be empty.
+/// Writes all files of the planned cluster into `directory`, which must be empty or absent.
 pub(in crate::cli) fn create(plan: &Plan, directory: &Path) -> Result<(), String> {
     let layout = plan.layout().map_err(|error| error.to_string())?;
-    let layout = serde_json::to_string(&layout).map_err(|error| format!("cannot write the layout: {error}"))?;
+    let layout = serde_json::to_string(&layout).map_err(|error| format!("cannot serialize the layout: {error}"))?;
     let authority = Authority::generate(plan.cluster).map_err(|error| error.to_string())?;
     let secret: [u8; 32] = rand::random();
     empty_directory(directory)?;
@@ -80,14 +79,14 @@ pub(in crate::cli) fn create(plan: &Plan, directory: &Path) -> Result<(), String
     sync_directory(directory)
 }
 
-/// Replaces a file at once and whole, keeping secrets to the owner.
+/// Atomically replaces a file. Private keys are made readable only by their owner.
 pub(in crate::cli) fn replace_file(path: &Path, contents: &str) -> Result<(), String> {
     let mut fresh = path.as_os_str().to_owned();
     fresh.push(".new");
     let fresh = Path::new(&fresh);
     let is_key = path.file_name().is_some_and(|name| name.as_encoded_bytes().ends_with(KEY_FILE.as_bytes()));
     let mode = if is_key { OWNER_ONLY } else { WORLD_READABLE };
-    // Left over from an attempt that was interrupted, if it is there.
+    // Remove any temporary file left by an interrupted attempt.
     let _ = fs::remove_file(fresh);
     write(fresh, mode, contents.as_bytes())?;
     fs::rename(fresh, path).map_err(path_error(path))
@@ -95,8 +94,8 @@ pub(in crate::cli) fn replace_file(path: &Path, contents: &str) -> Result<(), St
 
 fn node_file(node: &PlannedNode, plan: &Plan) -> String {
     let heading = format!(
-        "Node {} ({}) of cluster {}, made by dunlin cluster init.\n\
-         Whatever is not set here has its default: docs/configuration.md lists all settings.",
+        "Node {} ({}) of cluster {}, generated by dunlin cluster init.\n\
+         Omitted settings use their defaults; see docs/reference/configuration.md.",
         node.name, node.id, plan.cluster
     );
     file_with(&heading, &node.settings(plan))
@@ -106,7 +105,7 @@ fn empty_directory(path: &Path) -> Result<(), String> {
     match fs::read_dir(path) {
         Ok(mut entries) => match entries.next() {
             None => Ok(()),
-            Some(_) => Err(format!("{} is not empty, and nothing is overwritten", path.display())),
+            Some(_) => Err(format!("{} is not empty; refusing to overwrite it", path.display())),
         },
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             DirBuilder::new().recursive(true).mode(OWNER_ONLY_DIRECTORY).create(path).map_err(path_error(path))
@@ -119,7 +118,7 @@ fn make_directory(path: &Path) -> Result<(), String> {
     DirBuilder::new().mode(OWNER_ONLY_DIRECTORY).create(path).map_err(path_error(path))
 }
 
-/// Writes a file that must not exist yet, durably.
+/// Creates and fsyncs a file. Fails if the file exists.
 fn write(path: &Path, mode: u32, contents: &[u8]) -> Result<(), String> {
     let whole = || -> io::Result<()> {
         let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(path)?;

@@ -1,4 +1,4 @@
-//! `dunlin cluster join`, `leave`, `replace`, `weight`, `zone`, `replicas`, `plan`, `apply`, `abort`, `layout`.
+//! The `dunlin cluster` subcommands that stage, apply and monitor layout changes.
 
 use super::show::AdminArgs;
 use super::show_plan::{plan_table, staged_table};
@@ -9,231 +9,233 @@ use crate::ring::ChangePlan;
 use crate::runtime::cluster::layout_service::{ChangeRequest, LayoutReport, NodeProgress};
 use serde_json::Value;
 
-/// Let a member that holds nothing yet hold partitions (staged until `apply`)
+/// Stage adding a member to the layout, so that it stores data
 #[derive(clap::Args)]
 pub(in crate::cli) struct Join {
-    /// The member's name or id, as `dunlin cluster status` shows it
+    /// Name or id of the member, as shown by `dunlin cluster status`
     node: String,
-    /// What fails together with it: rack, room, region [default: what it says of itself]
+    /// Failure domain, such as a rack or region [default: the node's own setting]
     #[arg(long)]
     zone: Option<String>,
-    /// Its share relative to the others' [default: what it says of itself]
+    /// Share of the data relative to other nodes [default: the node's own setting]
     #[arg(long)]
     capacity: Option<u32>,
     #[command(flatten)]
-    asked: AdminArgs,
+    admin: AdminArgs,
 }
 
-/// Let a node give up all its partitions (staged until `apply`)
+/// Stage removing a node from the layout
 #[derive(clap::Args)]
 pub(in crate::cli) struct Leave {
-    /// The node's name or id
+    /// Name or id of the node
     node: String,
-    /// It never comes back: nobody waits for it, and what only it had is lost
+    /// Declare the node permanently dead: the change does not wait for it, and data that only it holds is lost
     #[arg(long)]
     dead: bool,
     #[command(flatten)]
-    asked: AdminArgs,
+    admin: AdminArgs,
 }
 
-/// Let a member take a node's place (staged until `apply`)
+/// Stage replacing a node with another member
 #[derive(clap::Args)]
 pub(in crate::cli) struct Replace {
-    /// The name or id of the node that goes
+    /// Name or id of the node to remove
     node: String,
-    /// The name or id of the member that comes
+    /// Name or id of the member that replaces it
     by: String,
-    /// The old one never comes back: nobody waits for it, and what only it had is lost
+    /// Declare the old node permanently dead: the change does not wait for it, and data that only it holds is lost
     #[arg(long)]
     dead: bool,
     #[command(flatten)]
-    asked: AdminArgs,
+    admin: AdminArgs,
 }
 
-/// Change a node's share of the data (staged until `apply`)
+/// Stage a change to a node's share of the data
 #[derive(clap::Args)]
 pub(in crate::cli) struct Weight {
-    /// The node's name or id
+    /// Name or id of the node
     node: String,
-    /// Its share relative to the others', at least 1
+    /// Share of the data relative to other nodes (at least 1)
     capacity: u32,
     #[command(flatten)]
-    asked: AdminArgs,
+    admin: AdminArgs,
 }
 
-/// Change a node's zone (staged until `apply`)
+/// Stage a change to a node's zone
 #[derive(clap::Args)]
 pub(in crate::cli) struct Zone {
-    /// The node's name or id
+    /// Name or id of the node
     node: String,
-    /// What fails together with it: rack, room, region
+    /// Failure domain, such as a rack or region
     zone: String,
     #[command(flatten)]
-    asked: AdminArgs,
+    admin: AdminArgs,
 }
 
-/// Change how many copies there are of everything (staged until `apply`)
+/// Stage a change to the replication factor
 #[derive(clap::Args)]
 pub(in crate::cli) struct Replicas {
-    /// Copies of everything (N)
+    /// Number of replicas of each key (N)
     replicas: usize,
     #[command(flatten)]
-    asked: AdminArgs,
+    admin: AdminArgs,
 }
 
-/// Show what the staged changes mean: what moves, how even it is, what may fail meanwhile
+/// Preview the staged changes: data movement, balance and fault tolerance
 #[derive(clap::Args)]
 pub(in crate::cli) struct ShowPlan {
     #[command(flatten)]
-    asked: AdminArgs,
+    admin: AdminArgs,
 }
 
-/// Put the staged changes in force
+/// Apply the staged changes
 #[derive(clap::Args)]
 pub(in crate::cli) struct Apply {
     #[command(flatten)]
-    asked: AdminArgs,
+    admin: AdminArgs,
 }
 
-/// Forget the staged changes
+/// Discard the staged changes
 #[derive(clap::Args)]
 pub(in crate::cli) struct Abort {
     #[command(flatten)]
-    asked: AdminArgs,
+    admin: AdminArgs,
 }
 
-/// Stop all filling of replicas in the whole cluster, new, moved and damaged ones; requests are served as before
+/// Pause bootstrap transfers in the whole cluster
+///
+/// This affects new, moved and corrupt replicas. Client requests are still served.
 #[derive(clap::Args)]
 pub(in crate::cli) struct Pause {
     #[command(flatten)]
-    asked: AdminArgs,
+    admin: AdminArgs,
 }
 
-/// Let the filling of replicas go on
+/// Resume bootstrap transfers
 #[derive(clap::Args)]
 pub(in crate::cli) struct Resume {
     #[command(flatten)]
-    asked: AdminArgs,
+    admin: AdminArgs,
 }
 
-/// Show the layouts in force, how far each node has come with them, and what is staged
+/// Show the active layouts, each node's progress, and the staged changes
 #[derive(clap::Args)]
 pub(in crate::cli) struct ShowLayout {
     #[command(flatten)]
-    asked: AdminArgs,
+    admin: AdminArgs,
 }
 
 impl Join {
     pub(super) fn run(self) -> Result<(), Failure> {
-        let Self { node, zone, capacity, asked } = self;
-        stage(&asked, &ChangeRequest::Join { node, zone, capacity })
+        let Self { node, zone, capacity, admin } = self;
+        stage(&admin, &ChangeRequest::Join { node, zone, capacity })
     }
 }
 
 impl Leave {
     pub(super) fn run(self) -> Result<(), Failure> {
-        stage(&self.asked, &ChangeRequest::Leave { node: self.node, dead: self.dead })
+        stage(&self.admin, &ChangeRequest::Leave { node: self.node, dead: self.dead })
     }
 }
 
 impl Replace {
     pub(super) fn run(self) -> Result<(), Failure> {
-        stage(&self.asked, &ChangeRequest::Replace { node: self.node, by: self.by, dead: self.dead })
+        stage(&self.admin, &ChangeRequest::Replace { node: self.node, by: self.by, dead: self.dead })
     }
 }
 
 impl Weight {
     pub(super) fn run(self) -> Result<(), Failure> {
-        stage(&self.asked, &ChangeRequest::Weight { node: self.node, capacity: self.capacity })
+        stage(&self.admin, &ChangeRequest::Weight { node: self.node, capacity: self.capacity })
     }
 }
 
 impl Zone {
     pub(super) fn run(self) -> Result<(), Failure> {
-        stage(&self.asked, &ChangeRequest::Zone { node: self.node, zone: self.zone })
+        stage(&self.admin, &ChangeRequest::Zone { node: self.node, zone: self.zone })
     }
 }
 
 impl Replicas {
     pub(super) fn run(self) -> Result<(), Failure> {
-        stage(&self.asked, &ChangeRequest::Replicas { replicas: self.replicas })
+        stage(&self.admin, &ChangeRequest::Replicas { replicas: self.replicas })
     }
 }
 
 impl ShowPlan {
     pub(super) fn run(self) -> Result<(), Failure> {
-        let plan: ChangePlan = self.asked.request(Method::GET, "/admin/layout/plan", None)?;
-        self.asked.show(&plan, &plan_table(&plan))
+        let plan: ChangePlan = self.admin.request(Method::GET, "/admin/layout/plan", None)?;
+        self.admin.show(&plan, &plan_table(&plan))
     }
 }
 
 impl Apply {
     pub(super) fn run(self) -> Result<(), Failure> {
-        let answer: Value = self.asked.request(Method::POST, "/admin/layout/apply", Some(String::new()))?;
-        let version = answer.get("layout_version").map(Value::to_string).unwrap_or_default();
-        let text = format!("layout {version} is in force; `dunlin cluster layout` shows how far its data are\n");
-        self.asked.show(&answer, &text)
+        let response: Value = self.admin.request(Method::POST, "/admin/layout/apply", Some(String::new()))?;
+        let version = response.get("layout_version").map(Value::to_string).unwrap_or_default();
+        let text = format!("applied layout {version}; follow its progress with `dunlin cluster layout`\n");
+        self.admin.show(&response, &text)
     }
 }
 
 impl Abort {
     pub(super) fn run(self) -> Result<(), Failure> {
-        let answer: Value = self.asked.request(Method::DELETE, "/admin/layout/changes", None)?;
-        self.asked.show(&answer, "nothing is staged\n")
+        let response: Value = self.admin.request(Method::DELETE, "/admin/layout/changes", None)?;
+        self.admin.show(&response, "discarded the staged changes\n")
     }
 }
 
 impl Pause {
     pub(super) fn run(self) -> Result<(), Failure> {
-        let answer: Value = self.asked.request(Method::POST, "/admin/layout/pause", Some(String::new()))?;
-        self.asked.show(&answer, "transfers pause until `dunlin cluster resume`\n")
+        let response: Value = self.admin.request(Method::POST, "/admin/layout/pause", Some(String::new()))?;
+        self.admin.show(&response, "transfers paused; continue with `dunlin cluster resume`\n")
     }
 }
 
 impl Resume {
     pub(super) fn run(self) -> Result<(), Failure> {
-        let answer: Value = self.asked.request(Method::POST, "/admin/layout/resume", Some(String::new()))?;
-        self.asked.show(&answer, "transfers go on\n")
+        let response: Value = self.admin.request(Method::POST, "/admin/layout/resume", Some(String::new()))?;
+        self.admin.show(&response, "transfers resumed\n")
     }
 }
 
 impl ShowLayout {
     pub(super) fn run(self) -> Result<(), Failure> {
-        let report = report(&self.asked)?;
-        self.asked.show(&report, &layout_table(&report))
+        let report = report(&self.admin)?;
+        self.admin.show(&report, &layout_table(&report))
     }
 }
 
-fn stage(asked: &AdminArgs, request: &ChangeRequest) -> Result<(), Failure> {
+fn stage(admin: &AdminArgs, request: &ChangeRequest) -> Result<(), Failure> {
     let body = serde_json::to_string(request).map_err(|error| Failure::new(error.to_string()))?;
-    let _: Value = asked.request(Method::POST, "/admin/layout/changes", Some(body))?;
-    let report = report(asked)?;
+    let _: Value = admin.request(Method::POST, "/admin/layout/changes", Some(body))?;
+    let report = report(admin)?;
     let staged = report.staged.as_ref().map(|staged| staged_table(staged, &report.layout)).unwrap_or_default();
-    let text = format!("{staged}`dunlin cluster plan` shows what it means, `apply` puts it in force\n");
-    asked.show(&report.staged, &text)
+    let text = format!("{staged}preview with `dunlin cluster plan`, then run `dunlin cluster apply`\n");
+    admin.show(&report.staged, &text)
 }
 
-fn report(asked: &AdminArgs) -> Result<LayoutReport, Failure> {
-    asked.request(Method::GET, "/admin/layout", None)
+fn report(admin: &AdminArgs) -> Result<LayoutReport, Failure> {
+    admin.request(Method::GET, "/admin/layout", None)
 }
 
-/// Whom a change waits for in vain, and what can be done.
+/// Lists the unreachable nodes that block a layout change, with the remedy.
 fn blocking_nodes(report: &LayoutReport) -> String {
     let newest = report.layout.version;
-    let silent = report.nodes.iter().filter(|node| !node.up && node.sync_acknowledged < newest);
+    let unreachable = report.nodes.iter().filter(|node| !node.up && node.sync_acknowledged < newest);
     let line = |node: &NodeProgress| {
         let name = &node.name;
         format!(
-            "the change waits for {name}, which does not answer: bring it back, or if it is lost for good: dunlin cluster \
-             leave {name} --dead\n\n"
+            "the change is blocked by {name}, which is unreachable. Restart it or, if it is permanently lost, \
+             run: dunlin cluster leave {name} --dead\n\n"
         )
     };
-    silent.map(line).collect()
+    unreachable.map(line).collect()
 }
 
 fn layout_table(report: &LayoutReport) -> String {
     let live: Vec<String> = report.live.iter().map(u64::to_string).collect();
-    let header = ["NODE", "ROUTES BY", "HAS THE DATA OF", "READS BY"].map(String::from).to_vec();
+    let header = ["NODE", "ROUTING LAYOUT", "SYNCED LAYOUT", "READ LAYOUT"].map(String::from).to_vec();
     let progress = report.nodes.iter().map(|node| {
         vec![
             node.name.clone(),
@@ -245,13 +247,13 @@ fn layout_table(report: &LayoutReport) -> String {
     let rows: Vec<Vec<String>> = std::iter::once(header).chain(progress).collect();
     let staged = report.staged.as_ref().map(|staged| staged_table(staged, &report.layout));
     format!(
-        "layout {}; writes go to {}, reads go by {}{}\n\n{}\n{}{}",
+        "layout {}; writes use layout {}, reads use layout {}{}\n\n{}\n{}{}",
         report.layout.version,
         live.join(" and "),
         report.reading,
-        if report.transfers == TransferMode::Paused { "; transfers pause" } else { "" },
+        if report.transfers == TransferMode::Paused { "; transfers paused" } else { "" },
         super::columns::columns(&rows),
         blocking_nodes(report),
-        staged.unwrap_or_else(|| "nothing is staged at this node\n".into()),
+        staged.unwrap_or_else(|| "no changes are staged on this node\n".into()),
     )
 }

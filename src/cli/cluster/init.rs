@@ -1,4 +1,4 @@
-//! `dunlin cluster init`: a new cluster's identity, certificates, settings and first layout.
+//! `dunlin cluster init`: creates the identity, certificates, settings and initial layout of a new cluster.
 
 use super::birth::create;
 use super::plan::{Plan, PlannedNode};
@@ -13,39 +13,41 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
-/// Make a new cluster: its id, certificates and secret, and a directory for each node
+/// Create the certificates and configuration files for a new cluster
 ///
-/// Copy DIR/<name>/ to the node's machine and start `dunlin serve --config <name>/node.toml` there. DIR itself stays
-/// with the operator, and so does DIR/ca-key.pem: whoever has it can make nodes. The first node has a copy, to let in
-/// nodes that bring a ticket of `cluster invite`. DIR must be empty or absent.
+/// Writes one directory per node. Copy DIR/<name>/ to each node's machine and run `dunlin serve --config
+/// <name>/node.toml` there.
+///
+/// Keep DIR private: DIR/ca-key.pem allows anyone to add nodes. The first node receives a copy of that key, so that it
+/// can accept tickets from `dunlin cluster invite`.
 #[derive(clap::Args)]
 pub(in crate::cli) struct Init {
-    /// The nodes and where peers reach them. Membership takes the next port
+    /// Node names and peer addresses. Each node also uses PORT+1 for membership
     #[arg(long, value_name = "NAME=HOST:PORT,...", required = true, value_delimiter = ',', value_parser = named_address)]
     nodes: Vec<(String, HostPort)>,
-    /// Copies of everything (N)
+    /// Number of replicas of each key (N)
     #[arg(long, default_value_t = 3)]
     replicas: u32,
-    /// Slices of the hash space, a power of two: ten or more for each node there may ever be
+    /// Number of partitions, a power of two. Allow at least 10 per node at the cluster's largest future size
     #[arg(long, default_value_t = Partitioning::DEFAULT_COUNT)]
     partitions: u32,
-    /// What fails together (rack, room, region); nodes that are not named share one zone
+    /// Failure domain of each node, such as a rack or region; unlisted nodes share one zone
     #[arg(long, value_name = "NAME=ZONE,...", value_delimiter = ',', value_parser = named_zone)]
     zones: Vec<(String, String)>,
-    /// Port of HTTP on each host, on 127.0.0.1; the next node on the same host takes the next port
+    /// HTTP port on 127.0.0.1 of the first node on each host; further nodes on that host use the following ports
     #[arg(long, value_name = "PORT", default_value_t = 8101)]
     http_port_base: u16,
-    /// Serve clients by HTTPS, with a certificate of the cluster's own authority (DIR/ca.pem) for the node's host and localhost
+    /// Serve HTTPS, with certificates signed by DIR/ca.pem for each node's host and localhost
     #[arg(long)]
     https: bool,
-    /// Give no node the authority's key: tickets work only once tls.authority_key is set on one
+    /// Do not copy the CA key to any node; join tickets then require setting tls.authority_key on a node
     #[arg(long)]
     keyless: bool,
-    /// Where the files go
+    /// Output directory, which must be empty or absent
     #[arg(long, value_name = "DIR")]
     dir: PathBuf,
     #[command(flatten)]
-    form: OutputFormat,
+    format: OutputFormat,
 }
 
 impl Init {
@@ -53,18 +55,25 @@ impl Init {
         let plan = self.plan().map_err(Failure::usage)?;
         create(&plan, &self.dir).map_err(Failure::new)?;
         let directory = self.dir.display();
-        eprintln!("cluster {}: {} nodes in {directory}. On each node's machine:\n", plan.cluster, plan.nodes.len());
+        eprintln!(
+            "Created cluster {} with {} nodes in {directory}. To start the nodes:\n",
+            plan.cluster,
+            plan.nodes.len()
+        );
         for node in &plan.nodes {
             eprintln!(
-                "  {}: copy {directory}/{}/ there, then: dunlin serve --config {}/node.toml",
+                "  {}: copy {directory}/{}/ to its machine and run: dunlin serve --config {}/node.toml",
                 node.name, node.name, node.name
             );
         }
-        eprintln!("\nKeep {directory}/ca-key.pem safe: whoever has it can make nodes.");
+        eprintln!("\nKeep {directory}/ca-key.pem private: it allows anyone to add nodes.");
         if let Some(issuer) = &plan.issuer {
-            eprintln!("{issuer} has a copy, to let in further nodes: dunlin cluster invite --dir {directory}");
+            eprintln!(
+                "Node {issuer} has a copy, so that it can accept tickets from: dunlin cluster invite --dir \
+             {directory}"
+            );
         }
-        self.form.print(&self.as_json(&plan), &format!("{}\n", plan.cluster))
+        self.format.print(&self.as_json(&plan), &format!("{}\n", plan.cluster))
     }
 
     fn as_json(&self, plan: &Plan) -> Value {
@@ -84,18 +93,19 @@ impl Init {
         let partitioning = Partitioning::new(self.partitions).map_err(|error| error.to_string())?;
         if self.nodes.len() < self.replicas as usize {
             let (nodes, replicas) = (self.nodes.len(), self.replicas);
-            return Err(format!("{nodes} nodes cannot hold {replicas} copies; name more nodes or lower --replicas"));
+            return Err(format!("{nodes} nodes cannot hold {replicas} replicas; add nodes or lower --replicas"));
         }
         let zones: BTreeMap<_, _> = self.zones.iter().cloned().collect();
-        if let Some(stranger) = zones.keys().find(|zone| self.nodes.iter().all(|(name, _)| name != *zone)) {
-            return Err(format!("--zones names {stranger}, which --nodes does not"));
+        if let Some(unknown) = zones.keys().find(|zone| self.nodes.iter().all(|(name, _)| name != *zone)) {
+            return Err(format!("--zones names {unknown}, which is not in --nodes"));
         }
         let mut plan = Plan::new(self.replicas as usize, partitioning);
         let mut on_host: BTreeMap<&str, u16> = BTreeMap::new();
         for (name, address) in &self.nodes {
             let before = on_host.entry(address.host()).or_default();
             let http_port = self.http_port_base.checked_add(*before).filter(|port| *port != 0);
-            let http_port = http_port.ok_or_else(|| format!("{name}: no HTTP port is left; lower --http-port-base"))?;
+            let http_port = http_port
+                .ok_or_else(|| format!("{name}: the HTTP port is out of range; choose another --http-port-base"))?;
             *before += 1;
             let zone = zones.get(name).cloned().unwrap_or_default();
             let mut node = planned(name, address, zone, http_port)?;
@@ -111,8 +121,10 @@ impl Init {
 }
 
 fn planned(name: &str, address: &HostPort, zone: String, http_port: u16) -> Result<PlannedNode, String> {
-    let membership = address.next_port().ok_or_else(|| format!("{name}: {address} leaves no port for membership"))?;
-    // A name may resolve to something that is no address of the machine itself.
+    let membership = address
+        .next_port()
+        .ok_or_else(|| format!("{name}: {address} leaves no port for membership, which uses PORT+1"))?;
+    // A host name may not resolve to a local address (for example behind NAT), so listen on all interfaces.
     let listens = match (address.ip(), address.host()) {
         (Some(ip), _) => ip,
         (None, "localhost") => IpAddr::V4(Ipv4Addr::LOCALHOST),
@@ -136,17 +148,17 @@ fn https_names(host: &str) -> Vec<String> {
     std::iter::once(host).chain(near).map(str::to_owned).collect()
 }
 
-/// Names are distinct, and so are addresses: `a=h:7400,b=h:7401` would put b on a's membership port.
+/// Checks that names and addresses are unique. For example, `a=h:7400,b=h:7401` would put b on a's membership port.
 fn distinct_nodes(plan: &Plan) -> Result<(), String> {
     let mut taken = BTreeMap::new();
     for (index, node) in plan.nodes.iter().enumerate() {
         if plan.nodes.iter().take(index).any(|other| other.name == node.name) {
-            return Err(format!("two nodes have the name {:?}", node.name));
+            return Err(format!("duplicate node name {:?}", node.name));
         }
         for address in [&node.address, &node.membership_address] {
             if let Some(other) = taken.insert(address, &node.name) {
                 return Err(format!(
-                    "{address} is taken twice, by {other} and {}: every node needs its port and the next one",
+                    "{address} is used by both {other} and {}: each node needs PORT and PORT+1",
                     node.name
                 ));
             }
@@ -163,15 +175,15 @@ fn named_address(text: &str) -> Result<(String, HostPort), String> {
 fn named_zone(text: &str) -> Result<(String, String), String> {
     let (name, zone) = named(text, "ZONE")?;
     if zone.len() > MAX_ZONE_BYTES {
-        return Err(format!("{zone:?} has {} bytes; at most {MAX_ZONE_BYTES} are allowed", zone.len()));
+        return Err(format!("zone {zone:?} is {} bytes long; the maximum is {MAX_ZONE_BYTES}", zone.len()));
     }
     Ok((name, zone.into()))
 }
 
 fn named<'a>(text: &'a str, what: &str) -> Result<(String, &'a str), String> {
-    let (name, value) = text.split_once('=').ok_or_else(|| format!("NAME={what} is expected"))?;
+    let (name, value) = text.split_once('=').ok_or_else(|| format!("expected NAME={what}"))?;
     if !is_name(name) {
-        return Err(format!("{name:?} is no name for a node; {NAME_RULE} are allowed"));
+        return Err(format!("invalid node name {name:?}: {NAME_RULE} are allowed"));
     }
     Ok((name.into(), value))
 }

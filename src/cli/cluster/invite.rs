@@ -1,4 +1,4 @@
-//! `dunlin cluster invite`: a ticket that lets one node in.
+//! `dunlin cluster invite`: creates a single-use join ticket.
 
 use super::birth::{AUTHORITY_FILE, AUTHORITY_KEY_FILE, ISSUER_FILE, LAYOUT_FILE};
 use crate::base::NodeId;
@@ -17,43 +17,44 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// Seeds a ticket names: enough that some are up, few enough for one line.
+/// Maximum number of seed addresses in a ticket. The limit keeps tickets short.
 const MAX_SEEDS: usize = 4;
 
-/// Longest a ticket may be good for: it is a key to the cluster.
+/// Maximum lifetime of a ticket, which is a credential for the cluster.
 const MAX_VALIDITY: Duration = Duration::from_secs(30 * 24 * 3600);
 
-/// Print a ticket that lets one node join, once
+/// Create a single-use ticket for adding a node
 ///
-/// On the new node's machine: `dunlin serve --join TICKET --node-data-dir DIR --node-peer-address HOST:PORT`. Whoever
-/// has the ticket can make a node of the cluster until it is used or expires: hand it over as you would a password.
+/// On the new machine, run `dunlin serve --join TICKET --node-data-dir DIR --node-peer-address HOST:PORT`.
+///
+/// Treat the ticket like a password: until it is used or expires, anyone who has it can add a node.
 #[derive(clap::Args)]
 pub(in crate::cli) struct Invite {
-    /// The cluster's directory, with ca.pem, ca-key.pem and layout.json
+    /// Cluster directory, containing ca.pem, ca-key.pem and layout.json
     #[arg(long, value_name = "DIR")]
     dir: PathBuf,
-    /// What the node will be called [default: what its own settings say, or a name made of its id]
+    /// Name of the new node [default: its node.name setting, or a name derived from its id]
     #[arg(long, value_parser = name)]
     name: Option<String>,
-    /// What fails together with the node: rack, room, region
+    /// Failure domain of the new node, such as a rack or region
     #[arg(long, default_value = "", value_parser = zone)]
     zone: String,
-    /// How long the ticket is good for, at most 30 days
+    /// Lifetime of the ticket, at most 30 days
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = validity)]
     expires: Duration,
-    /// The node that lets it in; its settings must have tls.authority_key [default: as `cluster init` chose]
+    /// Node that accepts the ticket; it must have tls.authority_key set [default: chosen by `cluster init`]
     #[arg(long, value_name = "NAME")]
     issuer: Option<String>,
-    /// Ask this node where the others are now, instead of believing DIR/layout.json
+    /// Fetch the current node addresses from this running node instead of DIR/layout.json
     #[arg(long, value_name = "URL")]
     url: Option<String>,
     #[command(flatten)]
     login: LoginArgs,
     #[command(flatten)]
-    form: OutputFormat,
+    format: OutputFormat,
 }
 
-/// A node as a ticket needs it.
+/// The details of a cluster member that a ticket needs.
 struct Member {
     name: String,
     id: NodeId,
@@ -85,27 +86,27 @@ impl Invite {
         let ticket = Ticket::new(&authority, invitation, issuer.address.clone(), seeds);
         let ticket = ticket.map_err(|error| Failure::new(error.to_string()))?;
         eprintln!(
-            "good for one node and {}, at {} ({}). On its machine, with an empty directory:\n\n  dunlin serve \
-             --join TICKET --node-data-dir DIR --node-peer-address HOST:PORT\n",
+            "This ticket admits one node and expires in {}. The issuer is {} ({}). On the new machine, run this \
+             with an empty DIR:\n\n  dunlin serve --join TICKET --node-data-dir DIR --node-peer-address \
+             HOST:PORT\n",
             duration_text(self.expires),
             issuer.name,
             issuer.address
         );
-        let told = json!({
+        let result = json!({
             "ticket": ticket.to_string(),
             "issuer": issuer.name,
             "issuer_address": issuer.address,
             "valid_seconds": self.expires.as_secs(),
         });
-        self.form.print(&told, &format!("{ticket}\n"))
+        self.format.print(&result, &format!("{ticket}\n"))
     }
 
     fn layout(&self) -> Result<Layout, String> {
         let path = self.dir.join(LAYOUT_FILE);
-        let text = read(&path).map_err(|error| {
-            format!("{error}; in the directory of a cluster that an earlier version made, put a copy of a node's layout.json")
-        })?;
-        serde_json::from_str(&text).map_err(|error| format!("{}: not a layout: {error}", path.display()))
+        let text = read(&path)
+            .map_err(|error| format!("{error}; copy layout.json from a node's directory if it is missing"))?;
+        serde_json::from_str(&text).map_err(|error| format!("{}: invalid layout: {error}", path.display()))
     }
 
     fn authority(&self) -> Result<(String, String), String> {
@@ -116,14 +117,14 @@ impl Invite {
         let name = match &self.issuer {
             Some(name) => name.clone(),
             None => read(&self.dir.join(ISSUER_FILE)).map(|name| name.trim().to_owned()).map_err(|_| {
-                "no node of this cluster was chosen to let others in: set tls.authority_key on one, restart it, and name \
-                 it with --issuer"
+                "this cluster has no issuer node: set tls.authority_key on a node, restart it, and pass its \
+                 name to --issuer"
                     .to_owned()
             })?,
         };
         known.iter().find(|node| node.name == name).ok_or_else(|| {
             let names: Vec<&str> = known.iter().map(|node| node.name.as_str()).collect();
-            format!("--issuer: there is no node {name:?}; there are {}", names.join(", "))
+            format!("--issuer: unknown node {name:?}; the known nodes are {}", names.join(", "))
         })
     }
 }
@@ -138,21 +139,22 @@ fn nodes(layout: &Layout) -> Vec<Member> {
     known.collect()
 }
 
-/// The id of the living member with this name, as one node sees it.
+/// Returns the id of the live member called `name`, according to the node at `url`.
 pub(in crate::cli) fn member_id(url: &str, login: &LoginArgs, name: &str) -> Result<Option<NodeId>, Failure> {
     Ok(members(url, login)?.into_iter().find(|member| member.name == name).map(|member| member.id))
 }
 
-/// The members that one node sees alive.
+/// Returns the members that the node at `url` reports as alive.
 fn members(url: &str, login: &LoginArgs) -> Result<Vec<Member>, Failure> {
     let failed = |error: String| Failure::new(format!("{url}/cluster: {error}"));
     let client = login.client([url]).map_err(|error| failed(error.to_string()))?;
-    let answer = block_on(client.send(Request::raw(Method::GET, "/cluster"))).map_err(|error| cannot_start(&error))?;
-    let answer = answer.map_err(|error| failed(error.to_string()))?;
-    if answer.status != StatusCode::OK {
-        return Err(failed(answer.status.to_string()));
+    let response =
+        block_on(client.send(Request::raw(Method::GET, "/cluster"))).map_err(|error| cannot_start(&error))?;
+    let response = response.map_err(|error| failed(error.to_string()))?;
+    if response.status != StatusCode::OK {
+        return Err(failed(response.status.to_string()));
     }
-    let status: Value = answer.json().ok_or_else(|| failed("the answer is not JSON".into()))?;
+    let status: Value = response.json().ok_or_else(|| failed("the response is not JSON".into()))?;
     let members = status.get("members").and_then(Value::as_array).map_or(&[][..], Vec::as_slice);
     let alive = members.iter().filter(|member| member.get("state").and_then(Value::as_str) == Some("alive"));
     let known = |member: &Value| {
@@ -172,18 +174,18 @@ fn read(path: &Path) -> Result<String, String> {
 }
 
 fn name(text: &str) -> Result<String, String> {
-    if is_name(text) { Ok(text.into()) } else { Err(format!("no name for a node; {NAME_RULE} are allowed")) }
+    if is_name(text) { Ok(text.into()) } else { Err(format!("invalid node name: {NAME_RULE} are allowed")) }
 }
 
 fn zone(text: &str) -> Result<String, String> {
     if text.len() <= MAX_ZONE_BYTES {
         Ok(text.into())
     } else {
-        Err(format!("at most {MAX_ZONE_BYTES} bytes are allowed"))
+        Err(format!("a zone name may have at most {MAX_ZONE_BYTES} bytes"))
     }
 }
 
 fn validity(text: &str) -> Result<Duration, String> {
     let fits = |duration: &Duration| (Duration::from_secs(1)..=MAX_VALIDITY).contains(duration);
-    parse_duration(text).filter(fits).ok_or_else(|| "a duration from 1s to 720h is expected (10m, 1h)".into())
+    parse_duration(text).filter(fits).ok_or_else(|| "expected a duration from 1s to 30d, such as 10m or 1h".into())
 }

@@ -1,7 +1,4 @@
-//! `dunlin cluster`: making and operating a cluster.
-//!
-//! Owns: the plan of a new cluster and the files it is born with. Must not know: how a node runs.
-//! Invariant: nothing that exists is overwritten.
+//! `dunlin cluster`: commands that create a cluster, show its state and change its layout.
 
 mod birth;
 mod change;
@@ -25,10 +22,10 @@ pub(super) use invite::member_id;
 pub(super) use plan::{Plan, PlannedNode};
 pub(super) use show::AdminArgs;
 
-/// Make and operate a cluster
+/// Create, inspect and resize a cluster
 ///
-/// Who holds which partitions is changed in three steps: stage changes at one node, look at what they mean with `plan`, put
-/// them in force with `apply`. All three must ask the same node (--url): others do not know what is staged there.
+/// A layout change has three steps: stage changes (join, leave, replace, weight, zone, replicas), preview them with
+/// `plan`, then run `apply`. Staged changes are local to one node, so use the same --url for all steps.
 #[derive(Subcommand)]
 pub(super) enum ClusterCommand {
     Init(init::Init),

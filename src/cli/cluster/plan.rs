@@ -1,4 +1,4 @@
-//! What a new cluster shall be.
+//! The description of a new cluster.
 
 use super::birth::{AUTHORITY_KEY_FILE, HTTP_CERTIFICATE_FILE, HTTP_KEY_FILE};
 use crate::base::{ClusterId, NodeId};
@@ -6,46 +6,46 @@ use crate::ring::{Layout, LayoutError, LayoutNode, Partitioning};
 use crate::runtime::settings::HostPort;
 use std::net::SocketAddr;
 
-/// A cluster before its files are written.
+/// A new cluster whose files have not been written yet.
 #[derive(Debug, Clone)]
 pub(in crate::cli) struct Plan {
     pub(in crate::cli) cluster: ClusterId,
-    /// N.
+    /// The replication factor N.
     pub(in crate::cli) replicas: usize,
     pub(in crate::cli) partitioning: Partitioning,
-    /// In the operator's order.
+    /// In the order given on the command line.
     pub(in crate::cli) nodes: Vec<PlannedNode>,
-    /// The name of the node that gets the authority's key, to let others in.
+    /// Name of the node that receives the CA key and accepts join tickets.
     pub(in crate::cli) issuer: Option<String>,
 }
 
-/// A node of the plan.
+/// A node of a new cluster.
 #[derive(Debug, Clone)]
 pub(in crate::cli) struct PlannedNode {
     pub(in crate::cli) name: String,
     pub(in crate::cli) id: NodeId,
     pub(in crate::cli) zone: String,
-    /// Where peers dial its data endpoint.
+    /// Advertised address for replication traffic.
     pub(in crate::cli) address: HostPort,
-    /// Where peers dial its membership endpoint.
+    /// Advertised address for membership traffic.
     pub(in crate::cli) membership_address: HostPort,
-    /// What its data endpoint is bound to.
+    /// Bind address for replication traffic.
     pub(in crate::cli) peer_listener: SocketAddr,
-    /// What its membership endpoint is bound to.
+    /// Bind address for membership traffic.
     pub(in crate::cli) membership_listener: SocketAddr,
-    /// What clients are served on.
+    /// Bind address of the HTTP API.
     pub(in crate::cli) http_listener: SocketAddr,
-    /// The names and addresses under which clients reach it by HTTPS; none: it speaks plain HTTP.
+    /// Host names and IP addresses for the HTTPS certificate. If empty, the node serves plain HTTP.
     pub(in crate::cli) https_names: Vec<String>,
 }
 
 impl Plan {
-    /// A plan without nodes, under a new cluster id.
+    /// Creates a plan with a random cluster id and no nodes.
     pub(in crate::cli) fn new(replicas: usize, partitioning: Partitioning) -> Self {
         Self { cluster: ClusterId(rand::random()), replicas, partitioning, nodes: Vec::new(), issuer: None }
     }
 
-    /// The first layout, as every node of the plan gets it.
+    /// Computes the initial layout.
     pub(in crate::cli) fn layout(&self) -> Result<Layout, LayoutError> {
         let node = |node: &PlannedNode| LayoutNode {
             id: node.id,
@@ -60,7 +60,7 @@ impl Plan {
 }
 
 impl PlannedNode {
-    /// The values of the node's configuration file that are not defaults, by knob.
+    /// Returns the (setting, value) pairs for the node's configuration file.
     pub(super) fn settings(&self, plan: &Plan) -> Vec<(&'static str, String)> {
         let others = plan.nodes.iter().filter(|other| other.id != self.id);
         let seeds: Vec<String> = others.map(|other| other.membership_address.to_string()).take(MAX_SEEDS).collect();
@@ -88,5 +88,5 @@ impl PlannedNode {
     }
 }
 
-/// Seeds written into a file: enough that some answer, few enough to read.
+/// Maximum number of seeds in a generated configuration file. The limit keeps the file readable.
 const MAX_SEEDS: usize = 16;

@@ -1,4 +1,4 @@
-//! `dunlin cluster status` and `dunlin cluster ring`: the cluster as one node sees it.
+//! `dunlin cluster status` and `dunlin cluster ring`: one node's view of the cluster.
 
 use super::columns::columns;
 use crate::cli::block_on::{block_on, cannot_start};
@@ -11,54 +11,54 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::fmt::Write;
 
-/// Whom to ask, and how to print it.
+/// Connection and output options of the administrative commands.
 #[derive(clap::Args)]
 pub(in crate::cli) struct AdminArgs {
-    /// A node's HTTP address
+    /// URL of any node
     #[arg(long, env = "DUNLIN_URL", default_value = "http://127.0.0.1:8101", value_name = "URL")]
     url: String,
     #[command(flatten)]
     login: LoginArgs,
     #[command(flatten)]
-    form: OutputFormat,
+    format: OutputFormat,
 }
 
-/// Show members, their states, hints held and what is being copied, as one node sees it
+/// Show one node's view of the members, hints and bootstrap transfers
 #[derive(clap::Args)]
 pub(in crate::cli) struct Status {
-    /// Say only whether clients may be sent to this node, by the exit status too: for health checks, which have no credentials
+    /// Only check whether the node is ready, and exit with status 1 if it is not. Needs no credentials
     #[arg(long)]
     ready: bool,
     #[command(flatten)]
-    asked: AdminArgs,
+    admin: AdminArgs,
 }
 
-/// Show which nodes hold which partitions, or who is asked about a key
+/// Show the replicas of every partition, or the preference list of one key
 #[derive(clap::Args)]
 pub(in crate::cli) struct Ring {
-    /// A key; without it, every partition
+    /// Key to look up; omit it to list all partitions
     key: Option<String>,
     #[command(flatten)]
-    asked: AdminArgs,
+    admin: AdminArgs,
 }
 
 impl Status {
     pub(super) fn run(self) -> Result<(), Failure> {
         if self.ready {
-            return self.asked.print("/readyz", |_| "ready\n".into());
+            return self.admin.print("/readyz", |_| "ready\n".into());
         }
-        self.asked.print("/cluster", status_table)
+        self.admin.print("/cluster", status_table)
     }
 }
 
 impl Ring {
     pub(super) fn run(self) -> Result<(), Failure> {
         match &self.key {
-            None => self.asked.print("/cluster/ring", ring_table),
+            None => self.admin.print("/cluster/ring", ring_table),
             Some(key) => {
                 let path = key_path(key.as_bytes());
                 let raw_key = path.strip_prefix("/kv/").unwrap_or(&path);
-                self.asked.print(&format!("/cluster/ring/{raw_key}"), preference_table)
+                self.admin.print(&format!("/cluster/ring/{raw_key}"), preference_table)
             }
         }
     }
@@ -66,16 +66,16 @@ impl Ring {
 
 impl AdminArgs {
     pub(in crate::cli) fn print(&self, path: &str, table: fn(&Value) -> String) -> Result<(), Failure> {
-        let answer: Value = self.request(Method::GET, path, None)?;
-        self.form.print(&answer, &table(&answer))
+        let response: Value = self.request(Method::GET, path, None)?;
+        self.format.print(&response, &table(&response))
     }
 
-    /// As JSON if that is wanted, else as text.
-    pub(in crate::cli) fn show(&self, answer: &impl Serialize, text: &str) -> Result<(), Failure> {
-        self.form.print(answer, text)
+    /// Prints the response as JSON if `--json` was given, and `text` otherwise.
+    pub(in crate::cli) fn show(&self, response: &impl Serialize, text: &str) -> Result<(), Failure> {
+        self.format.print(response, text)
     }
 
-    /// Asks the node; its answer is read as what is wanted.
+    /// Sends a request and parses the JSON response, treating 204 as `null`. Any status but 2xx is an error.
     pub(in crate::cli) fn request<T: DeserializeOwned>(
         &self,
         method: Method,
@@ -89,15 +89,15 @@ impl AdminArgs {
             None => request,
         };
         let client = self.login.client([self.url.as_str()]).map_err(|error| failed(error.to_string()))?;
-        let answer = block_on(client.send(request)).map_err(|error| cannot_start(&error))?;
-        let answer = answer.map_err(|error| failed(error.to_string()))?;
-        if !answer.status.is_success() {
-            let said = answer.json().and_then(|problem| problem.get("detail").or(problem.get("reasons")).map(text));
-            let said = said.unwrap_or_else(|| String::from_utf8_lossy(&answer.body).into_owned());
-            return Err(failed(format!("{} {said}", answer.status)));
+        let response = block_on(client.send(request)).map_err(|error| cannot_start(&error))?;
+        let response = response.map_err(|error| failed(error.to_string()))?;
+        if !response.status.is_success() {
+            let body = response.json().and_then(|problem| problem.get("detail").or(problem.get("reasons")).map(text));
+            let body = body.unwrap_or_else(|| String::from_utf8_lossy(&response.body).into_owned());
+            return Err(failed(format!("{} {body}", response.status)));
         }
-        let said = if answer.status == StatusCode::NO_CONTENT { &b"null"[..] } else { &answer.body };
-        serde_json::from_slice(said).map_err(|error| failed(format!("the answer is not understood: {error}")))
+        let body = if response.status == StatusCode::NO_CONTENT { &b"null"[..] } else { &response.body };
+        serde_json::from_slice(body).map_err(|error| failed(format!("invalid response: {error}")))
     }
 }
 
@@ -134,12 +134,13 @@ fn status_table(status: &Value) -> String {
     let (node, layout) = (field(status, "/node/name"), field(status, "/layout_version"));
     let (partitions, replicas) = (field(status, "/partitions"), field(status, "/replicas"));
     let ready = if status.get("ready") == Some(&Value::Bool(true)) { "ready" } else { "not ready" };
-    let _ = writeln!(out, "\nseen by {node} ({ready}): layout {layout}, {partitions} partitions, {replicas} replicas");
+    let _ =
+        writeln!(out, "\nreported by {node} ({ready}): layout {layout}, {partitions} partitions, {replicas} replicas");
     for reason in array(status, "reasons") {
         let _ = writeln!(out, "not ready: {}", text(reason));
     }
     let filling = array(status, "partitions_filling").len();
-    let _ = writeln!(out, "partitions being copied here: {filling}");
+    let _ = writeln!(out, "partitions bootstrapping on this node: {filling}");
     out.push_str(&transfers(status));
     for hint in array(status, "hints") {
         let (count, bytes) = (field(hint, "/count"), field(hint, "/bytes"));
@@ -148,7 +149,7 @@ fn status_table(status: &Value) -> String {
     out
 }
 
-/// What came from each node for partitions that are copied, while some are or where a copy has failed.
+/// Formats the transfer statistics of each source node. They are shown only during a bootstrap or after an error.
 fn transfers(status: &Value) -> String {
     let mut out = String::new();
     let filling = !array(status, "partitions_filling").is_empty();
@@ -157,17 +158,17 @@ fn transfers(status: &Value) -> String {
         if !filling && error.is_none() {
             continue;
         }
-        let came = [field(of, "/copies"), field(of, "/objects"), field(of, "/bytes")];
-        let [copies, objects, bytes] = came;
-        let _ = write!(out, "from {}: {copies} copies, {objects} objects, {bytes} bytes", field(of, "/owner"));
+        let received = [field(of, "/copies"), field(of, "/objects"), field(of, "/bytes")];
+        let [copies, objects, bytes] = received;
+        let _ = write!(out, "from {}: {copies} transfers, {objects} objects, {bytes} bytes", field(of, "/owner"));
         let _ = match error {
-            Some(error) => writeln!(out, "; begun again {} times, last because {error}", field(of, "/retries")),
+            Some(error) => writeln!(out, "; {} retries, last error: {error}", field(of, "/retries")),
             None => writeln!(out),
         };
     }
     let idle = field(status, "/transfer_idle_seconds");
     if !matches!(idle.as_str(), "" | "0") {
-        let _ = writeln!(out, "nothing has been copied for {idle} s");
+        let _ = writeln!(out, "transfers have made no progress for {idle} s");
     }
     out
 }
@@ -197,7 +198,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn the_table_names_members_hints_and_why_a_node_is_not_ready() {
+    fn status_shows_members_hints_transfers_and_readiness() {
         let status = json!({
             "node": {"name": "a"}, "layout_version": 1, "partitions": 8, "replicas": 3, "ready": false,
             "reasons": ["1 of 3 nodes can be reached"], "partitions_filling": [1, 2],
@@ -207,9 +208,16 @@ mod tests {
                          "addresses": {"http": "h:1", "peer": "p:2"}}],
         });
         let table = status_table(&status);
-        let copied = "from b: 3 copies, 5 objects, 70 bytes; begun again 2 times, last because it is down";
-        let stalled = "nothing has been copied for 75 s";
-        let parts = ["alive", "h:1", "not ready: 1 of 3", "hints held for 00ff: 4", "copied here: 2", "layout 1"];
+        let copied = "from b: 3 transfers, 5 objects, 70 bytes; 2 retries, last error: it is down";
+        let stalled = "no progress for 75 s";
+        let parts = [
+            "alive",
+            "h:1",
+            "not ready: 1 of 3",
+            "hints held for 00ff: 4",
+            "bootstrapping on this node: 2",
+            "layout 1",
+        ];
         for part in parts.into_iter().chain([copied, stalled]) {
             assert!(table.contains(part), "{part} in\n{table}");
         }

@@ -1,4 +1,4 @@
-//! Staged changes of the layout, and what they mean, for people and as JSON.
+//! Text output for staged layout changes and for `dunlin cluster plan`.
 
 use super::columns::columns;
 use crate::base::NodeId;
@@ -8,13 +8,13 @@ use crate::ring::{
 };
 use std::fmt::{Display, Write};
 
-/// Most partitions named one by one; of more, the first and how many there are.
+/// Maximum number of partition ids printed in one list.
 const NAMED_PARTITIONS: usize = 16;
 
-/// What is staged, in order. `layout` is the one it is staged on: it knows the names of its nodes.
+/// Formats the staged changes in order. `layout` is the layout they are based on and supplies the node names.
 pub(super) fn staged_table(staged: &StagedChanges, layout: &Layout) -> String {
     if staged.changes.is_empty() {
-        return format!("nothing is staged on layout {}\n", staged.base);
+        return format!("no changes staged on layout {}\n", staged.base);
     }
     let count = counted(staged.changes.len(), "change");
     let mut rows = vec![["", "CHANGE", "NODE", "DETAILS"].map(String::from).to_vec()];
@@ -25,7 +25,7 @@ pub(super) fn staged_table(staged: &StagedChanges, layout: &Layout) -> String {
     format!("{count} staged on layout {}:\n{}", staged.base, columns(&rows))
 }
 
-/// Names of nodes in force and of those that join.
+/// Returns a function that looks up the name of a current or joining node.
 fn name_in<'a>(staged: &'a StagedChanges, layout: &'a Layout) -> impl Fn(NodeId) -> String + 'a {
     let newcomer = |change: &'a Change| match change {
         Change::Join { node } | Change::Replace { new: node, .. } => Some(node),
@@ -57,7 +57,7 @@ fn change_cells(change: &Change, name: &impl Fn(NodeId) -> String) -> [String; 3
         }
         Change::Weight { node, capacity } => ["weight".into(), name(*node), format!("capacity {capacity}")],
         Change::Zone { node, zone } => ["zone".into(), name(*node), in_zone(zone)],
-        Change::Replicas(replicas) => ["replicas".into(), String::new(), format!("{replicas} copies of everything")],
+        Change::Replicas(replicas) => ["replicas".into(), String::new(), format!("replication factor {replicas}")],
     }
 }
 
@@ -65,21 +65,20 @@ fn in_zone(zone: &str) -> String {
     if zone.is_empty() { "no zone".into() } else { format!("zone {zone}") }
 }
 
-/// What a change means: what moves, how even it is before and after, what may fail meanwhile, and what is lost.
+/// Formats a change plan: data movement, balance before and after, fault tolerance, and possible data loss.
 pub(super) fn plan_table(plan: &ChangePlan) -> String {
     let mut out = String::new();
-    // Writing into a String cannot fail, here and below.
     let _ = writeln!(out, "layout {}, {} partitions", arrow(plan.version), plan.partitions);
-    let _ = writeln!(out, "copies of each: {} (wanted: {})", arrow(plan.copies), arrow(plan.replicas));
-    let _ = writeln!(out, "zones that each is spread over, at least: {}", arrow(plan.spread));
+    let _ = writeln!(out, "replicas per partition: {} (configured: {})", arrow(plan.copies), arrow(plan.replicas));
+    let _ = writeln!(out, "minimum zones per partition: {}", arrow(plan.spread));
     if plan.copies.after < plan.replicas.after {
         let (nodes, wanted) = (counted(plan.copies.after, "node"), plan.replicas.after);
-        let _ = writeln!(out, "WARNING: {nodes} cannot hold {wanted} copies");
+        let _ = writeln!(out, "WARNING: {nodes} cannot hold {wanted} replicas");
     }
     if !plan.waits_for.is_empty() {
         let nodes = plan.waits_for.join(", ");
         let _ =
-            writeln!(out, "WARNING: not reached now: {nodes}; a change waits for every node that is not declared dead");
+            writeln!(out, "WARNING: unreachable: {nodes}; the change waits for every node that is not declared dead");
     }
     let _ = writeln!(out, "\n{}", moved(plan));
     out.push('\n');
@@ -98,11 +97,11 @@ pub(super) fn plan_table(plan: &ChangePlan) -> String {
 
 fn moved(plan: &ChangePlan) -> String {
     if plan.moves == 0 {
-        return "nothing is copied".into();
+        return "no data to transfer".into();
     }
-    let mut text = format!("{} copied", counted(plan.moves, "partition"));
+    let mut text = format!("{} to transfer", counted(plan.moves, "partition replica"));
     let Some(bytes) = plan.bytes else {
-        return text + "; this node holds none, so for bytes and time stage the change at one that does";
+        return text + "; for size and time estimates, stage the change on a node that stores data";
     };
     let _ = write!(text, ", {}", size(bytes));
     if let Some(seconds) = plan.seconds {
@@ -142,7 +141,7 @@ fn node_change(node: &NodePlan) -> &'static str {
 }
 
 fn zone_rows(plan: &ChangePlan) -> String {
-    let mut rows = vec![["ZONE", "NODES", "COPIES", "MOST OF ONE PARTITION"].map(String::from).to_vec()];
+    let mut rows = vec![["ZONE", "NODES", "REPLICAS", "MAX PER PARTITION"].map(String::from).to_vec()];
     for zone in &plan.zones {
         let name = if zone.name.is_empty() { "(none)".into() } else { zone.name.clone() };
         rows.push(vec![name, arrow(zone.nodes), arrow(zone.copies), arrow(zone.most)]);
@@ -155,14 +154,14 @@ fn link_rows(plan: &ChangePlan) -> String {
         let node = plan.nodes.iter().find(|node| node.id == id);
         node.map_or_else(|| id.to_string(), |node| node.name.clone())
     };
-    let mut rows = vec![["FROM", "TO", "COPIES"].map(String::from).to_vec()];
+    let mut rows = vec![["FROM", "TO", "PARTITIONS"].map(String::from).to_vec()];
     for link in &plan.links {
         rows.push(vec![name(link.from), name(link.to), with_size(link.partitions, link.bytes)]);
     }
     columns(&rows)
 }
 
-/// Those losses that would stop something. The rest is one line.
+/// Formats the node and zone failures that would make partitions unavailable, and summarizes the harmless ones.
 fn losses(plan: &ChangePlan) -> String {
     let nodes = plan.nodes.iter().filter_map(|node| Some((format!("node {}", node.name), node.loss.as_ref()?)));
     let zones = plan.zones.iter().map(|zone| (in_zone(&zone.name), &zone.loss));
@@ -172,29 +171,36 @@ fn losses(plan: &ChangePlan) -> String {
     } else {
         let FailureImpact { before, during, after } = &plan.stopped;
         let (before, during, after) = (harm(before), harm(during), harm(after));
-        format!("partitions that are stopped anyway: now {before}; during the change {during}; after it {after}\n")
+        format!(
+            "partitions affected without a further failure: now {before}; during the change {during}; after it \
+         {after}\n"
+        )
     };
     if harmful.is_empty() {
-        return format!("{anyway}the loss of any one node or zone stops nothing more, before, during or after\n");
+        return format!(
+            "{anyway}no single node or zone failure makes more partitions unavailable before, during or after the \
+         change\n"
+        );
     }
-    let mut rows = vec![["LOSS OF", "BEFORE", "DURING", "AFTER"].map(String::from).to_vec()];
+    let mut rows = vec![["FAILURE OF", "BEFORE", "DURING", "AFTER"].map(String::from).to_vec()];
     for (name, FailureImpact { before, during, after }) in harmful {
         rows.push(vec![name, harm(before), harm(during), harm(after)]);
     }
     let (table, others) = (columns(&rows), harmless.len());
     format!(
-        "{anyway}partitions that one more loss would stop:\n{table}any of the {others} other nodes and zones: none\n"
+        "{anyway}partitions affected by one more failure:\n{table}the other {others} nodes and zones can each \
+         fail without impact\n"
     )
 }
 
 fn harm(harm: &Impact) -> String {
-    let parts = [(harm.reads, "not readable"), (harm.writes, "not writeable")];
-    let mut told: Vec<String> =
+    let parts = [(harm.reads, "unreadable"), (harm.writes, "unwritable")];
+    let mut result: Vec<String> =
         parts.iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("{count} {what}")).collect();
     if harm.copies > 0 {
-        told.push(format!("{} without any whole copy ({})", harm.copies, first_of(&harm.lost)));
+        result.push(format!("{} without a complete replica ({})", harm.copies, first_of(&harm.lost)));
     }
-    if told.is_empty() { "-".into() } else { told.join(", ") }
+    if result.is_empty() { "-".into() } else { result.join(", ") }
 }
 
 fn risk(plan: &ChangePlan) -> String {
@@ -203,14 +209,21 @@ fn risk(plan: &ChangePlan) -> String {
         let partitions = named(&plan.risk.below_quorum);
         let _ = writeln!(
             text,
-            "\nAT RISK: so few whole copies are reached of {partitions} that none may have what was written last; unless others come back, that is lost"
+            "\nAT RISK: too few complete replicas of {partitions} are reachable; recent writes may be lost \
+             unless more return"
         );
     }
     if !plan.risk.no_copy.is_empty() {
-        let _ = writeln!(text, "\nLOST: no whole copy lives of {}; all they held is lost", named(&plan.risk.no_copy));
+        let _ = writeln!(
+            text,
+            "\nLOST: no complete replica of {} survives; all data in them is lost",
+            named(&plan.risk.no_copy)
+        );
     }
     if text.is_empty() && plan.nodes.iter().any(|node| node.dead) {
-        text.push_str("\nwithout the dead enough whole copies live of every partition, as far as this node knows\n");
+        text.push_str(
+            "\naccording to this node, every partition has enough complete replicas without the dead nodes\n",
+        );
     }
     text
 }
@@ -289,10 +302,10 @@ mod tests {
     }
 
     #[test]
-    fn staged_changes_are_told_by_name_and_in_order() {
+    fn staged_changes_are_listed_in_order_with_node_names() {
         let layout = layout();
         let mut staged = StagedChanges::on(&layout);
-        assert_eq!(staged_table(&staged, &layout), "nothing is staged on layout 1\n");
+        assert_eq!(staged_table(&staged, &layout), "no changes staged on layout 1\n");
         let changes = [
             Change::Join { node: node(9, "d", "z") },
             Change::Replace { old: NodeId(2), new: node(8, "b2", "y"), declared: Departure::Dead },
@@ -305,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plan_tells_what_moves_and_what_a_loss_would_stop() {
+    fn plan_shows_transfers_and_failure_impact() {
         let layout = layout();
         let mut staged = StagedChanges::on(&layout);
         staged.stage(&layout, Change::Join { node: node(9, "d", "z") }).unwrap();
@@ -314,19 +327,22 @@ mod tests {
         let estimates = Estimates { bytes: Some(&bytes), rate: Some(1 << 20), ..Estimates::default() };
         let plan = ChangePlan::of(&layout, &next, &estimates);
         let text = plan_table(&plan);
-        assert_names(&text, &["layout 1 -> 2, 16 partitions", "copies of each: 2 (wanted: 2)", "joins"]);
-        assert_names(&text, &["partitions copied, ", "MiB, about ", "FROM", "16 not readable, 16 not writeable"]);
+        assert_names(&text, &["layout 1 -> 2, 16 partitions", "replicas per partition: 2 (configured: 2)", "joins"]);
+        assert_names(
+            &text,
+            &["partition replicas to transfer, ", "MiB, about ", "FROM", "16 unreadable, 16 unwritable"],
+        );
         assert!(!text.contains("AT RISK"), "{text}");
         let again: ChangePlan = serde_json::from_value(serde_json::to_value(&plan).unwrap()).unwrap();
         assert_eq!(again, plan);
         let plan = ChangePlan::of(&layout, &next, &Estimates { down: &[NodeId(3)], ..estimates });
-        assert_names(&plan_table(&plan), &["WARNING: not reached now: c; "]);
+        assert_names(&plan_table(&plan), &["WARNING: unreachable: c; "]);
         let plan = ChangePlan::of(&layout, &next, &Estimates::default());
-        assert_names(&plan_table(&plan), &["partitions copied; this node holds none"]);
+        assert_names(&plan_table(&plan), &["to transfer; for size and time estimates"]);
     }
 
     #[test]
-    fn what_the_dead_take_with_them_is_told() {
+    fn plan_warns_about_data_lost_with_dead_nodes() {
         let layout = layout();
         let mut staged = StagedChanges::on(&layout);
         for id in [1, 2] {
@@ -338,17 +354,17 @@ mod tests {
         assert_names(
             &text,
             &[
-                "partitions that are stopped anyway: now 16 not readable",
+                "without a further failure: now 16 unreadable",
                 "AT RISK",
                 "LOST",
                 "leaves, declared dead",
-                "WARNING: 1 node cannot hold 2 copies",
+                "WARNING: 1 node cannot hold 2 replicas",
             ],
         );
     }
 
     #[test]
-    fn amounts_are_readable() {
+    fn sizes_and_times_use_readable_units() {
         assert_eq!([size(0), size(1023), size(1536), size(5 << 40)], ["0 B", "1023 B", "1.5 KiB", "5.0 TiB"]);
         assert_eq!([time(7), time(121), time(9_000)], ["7 s", "3 min", "2.5 h"]);
     }

@@ -1,4 +1,4 @@
-//! The directory of a local cluster: made once, found again.
+//! Creates or reopens the directory of a development cluster.
 
 use crate::base::NodeId;
 use crate::cli::cluster::{AUTHORITY_FILE, DATA_DIRECTORY, NODE_FILE, Plan, PlannedNode, create, replace_file};
@@ -12,13 +12,13 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-/// Nodes unless told otherwise: one may fail.
+/// Default cluster size. Three nodes tolerate one failure.
 const DEFAULT_NODES: usize = 3;
 
-/// Copies unless there are fewer nodes.
+/// Replication factor, unless there are fewer nodes.
 const REPLICAS: usize = 3;
 
-/// A node of the local cluster.
+/// A node of a development cluster.
 #[derive(Debug, Clone)]
 pub(super) struct DevNode {
     pub(super) name: String,
@@ -27,27 +27,27 @@ pub(super) struct DevNode {
 }
 
 impl DevNode {
-    /// Its settings.
+    /// Returns the path of the node's configuration file.
     pub(super) fn file(&self) -> PathBuf {
         self.directory.join(NODE_FILE)
     }
 
-    /// What lets whoever can read it in.
+    /// Returns the path of the node's admin token.
     pub(super) fn admin_token_file(&self) -> PathBuf {
         self.directory.join(DATA_DIRECTORY).join(ADMIN_TOKEN_FILE)
     }
 
-    /// Where clients reach it.
+    /// Returns the node's HTTP URL.
     pub(super) fn url(&self) -> String {
         format!("http://{}", self.http)
     }
 }
 
-/// The cluster's directory; a temporary one goes with this value.
+/// The directory of a development cluster. A temporary directory is removed on drop.
 pub(super) struct DevDirectory {
     directory: PathBuf,
     keep: Keep,
-    /// Kept for its nodes while they start, or are down.
+    /// Keeps the nodes' ports reserved while the nodes are starting or down.
     ports: Vec<ReservedPort>,
 }
 
@@ -58,7 +58,7 @@ enum Keep {
 }
 
 impl DevDirectory {
-    /// The directory that was named, or a new temporary one.
+    /// Opens the directory `named`, or creates a temporary one.
     pub(super) fn open(named: Option<PathBuf>) -> Result<Self, String> {
         if let Some(directory) = named {
             fs::create_dir_all(&directory).map_err(path_error(&directory))?;
@@ -71,19 +71,19 @@ impl DevDirectory {
         Ok(Self { directory, keep: Keep::WhileRunning, ports: Vec::new() })
     }
 
-    /// The nodes of the cluster that is here, or of a new one.
+    /// Returns the nodes of the cluster in this directory, creating the cluster first if there is none.
     pub(super) fn prepare(&mut self, nodes: Option<usize>, http_port: u16) -> Result<Vec<DevNode>, String> {
         let directory = self.directory.display();
         let found = if self.directory.join(AUTHORITY_FILE).exists() { self.found() } else { 0 };
         let count = match (found, nodes) {
             (0, wanted) => wanted.unwrap_or(DEFAULT_NODES),
             (found, Some(wanted)) if wanted != found => {
-                return Err(format!("{directory} holds a cluster of {found} nodes; leave out --nodes {wanted}"));
+                return Err(format!("{directory} already holds a cluster of {found} nodes; omit --nodes {wanted}"));
             }
             (found, _) => found,
         };
         if (0..found).any(|index| RealDisk::is_locked(&self.node_directory(index).join(DATA_DIRECTORY))) {
-            return Err(format!("the cluster in {directory} is running; end it first, or name another directory"));
+            return Err(format!("the cluster in {directory} is already running; stop it, or choose another directory"));
         }
         self.ports = http_ports(count, http_port)?;
         let http: Vec<SocketAddr> = self.ports.iter().map(ReservedPort::address).collect();
@@ -101,8 +101,8 @@ impl DevDirectory {
         self.directory.join(node_name(index))
     }
 
-    /// The node, with its file saying the address it is served on now: whoever starts it again by hand
-    /// finds it in the same place.
+    /// Loads a node and writes its current HTTP address to its configuration file, so that a manual restart uses the
+    /// same address.
     fn node(&mut self, index: usize, http: SocketAddr) -> Result<DevNode, String> {
         let node = DevNode { name: node_name(index), directory: self.node_directory(index), http };
         let file = node.file();
@@ -116,7 +116,8 @@ impl DevDirectory {
         Ok(node)
     }
 
-    /// The numbers of a node's UDP ports. One that somebody listens on for TCP is picked by no other cluster either.
+    /// Reserves the TCP ports that have the same numbers as the node's UDP ports, so that other development clusters
+    /// avoid them. A port that cannot be reserved is in use, so they avoid it anyway.
     fn reserve_peer_ports(&mut self, settings: &Settings) {
         let addresses = [Some(settings.node.peer_address), settings.membership_address()].into_iter().flatten();
         self.ports.extend(addresses.filter_map(|address| ReservedPort::at(address.port()).ok()));
@@ -137,7 +138,7 @@ fn node_name(index: usize) -> String {
     format!("node{}", index + 1)
 }
 
-/// Replaces the line that sets it.
+/// Returns the configuration `text` with the `http_address` line replaced.
 fn with_http_address(text: &str, http: SocketAddr) -> String {
     let sets_it = |line: &str| line.split_once('=').is_some_and(|(key, _)| key.trim() == "http_address");
     let line = |line: &str| if sets_it(line) { format!("http_address = \"{http}\"\n") } else { format!("{line}\n") };
@@ -146,7 +147,7 @@ fn with_http_address(text: &str, http: SocketAddr) -> String {
 
 fn plan(http: &[SocketAddr]) -> Result<Plan, String> {
     let mut plan = Plan::new(REPLICAS.min(http.len()), Partitioning::default());
-    // They stay reserved for long enough that the directory can be made and read.
+    // The reservations linger after they are dropped, long enough to write and reload the directory.
     let free_udp = |_| ReservedPort::for_udp().map_err(|error| format!("no free UDP port on 127.0.0.1: {error}"));
     let ports: Vec<ReservedPort> = (0..2 * http.len()).map(free_udp).collect::<Result<_, _>>()?;
     let chosen: Vec<SocketAddr> = ports.iter().map(ReservedPort::address).collect();
@@ -172,17 +173,19 @@ fn host_port(address: SocketAddr) -> Result<HostPort, String> {
     address.to_string().parse().map_err(|error: crate::runtime::settings::HostPortError| error.to_string())
 }
 
-/// Where the nodes serve HTTP. That a port is taken is better said now.
+/// Reserves the nodes' HTTP ports, so that a port conflict is reported before any node starts.
 fn http_ports(count: usize, first: u16) -> Result<Vec<ReservedPort>, String> {
     let port = |index: usize| {
         if first == 0 { Some(0) } else { u16::try_from(index).ok().and_then(|index| first.checked_add(index)) }
     };
     let bind = |index| {
-        let port = port(index).ok_or_else(|| format!("--http-port {first}: {count} nodes need as many ports"))?;
-        TcpListener::bind((Ipv4Addr::LOCALHOST, port))
-            .map_err(|error| format!("127.0.0.1:{port}: {error}; choose another --http-port, or 0 for any"))
+        let port = port(index)
+            .ok_or_else(|| format!("--http-port {first} is too high: {count} consecutive ports are needed"))?;
+        TcpListener::bind((Ipv4Addr::LOCALHOST, port)).map_err(|error| {
+            format!("cannot listen on 127.0.0.1:{port}: {error}; choose another --http-port, or 0 for any free ports")
+        })
     };
-    // All first: a reservation takes a second port, which might be the next node's.
+    // Bind all ports first: each reservation also uses an ephemeral port, which could be the next node's port.
     let listeners: Vec<TcpListener> = (0..count).map(bind).collect::<Result<_, _>>()?;
     let reserve = |listener| ReservedPort::of(listener).map_err(|error| format!("cannot reserve a port: {error}"));
     listeners.into_iter().map(reserve).collect()
@@ -197,7 +200,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cluster_is_found_again_with_its_peers_and_other_http_ports() {
+    fn reopened_cluster_keeps_peer_ports_and_updates_http_ports() {
         let directory = tempfile::tempdir().unwrap();
         let home = || DevDirectory::open(Some(directory.path().into())).unwrap();
         let settings = |node: &DevNode| Sources::of_process(&node.file(), Vec::new()).unwrap().load().unwrap();
@@ -216,13 +219,13 @@ mod tests {
         let reserved: Vec<SocketAddr> = held.ports.iter().map(ReservedPort::address).collect();
         for node in nodes.iter().map(settings) {
             let own = [node.node.http_address, node.node.peer_address, node.membership.address.unwrap()];
-            assert!(own.iter().all(|address| reserved.contains(address)), "{own:?} of {reserved:?}");
+            assert!(own.iter().all(|address| reserved.contains(address)), "{own:?} not all in {reserved:?}");
         }
         assert!(home().prepare(Some(3), 0).unwrap_err().contains("a cluster of 2 nodes"));
     }
 
     #[test]
-    fn a_directory_with_something_else_in_it_is_refused() {
+    fn directory_with_unrelated_files_is_rejected() {
         let directory = tempfile::tempdir().unwrap();
         fs::write(directory.path().join("letter"), "dear").unwrap();
         let mut home = DevDirectory::open(Some(directory.path().into())).unwrap();
@@ -230,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_temporary_directory_goes_at_the_end() {
+    fn temporary_directory_is_removed_on_drop() {
         let mut home = DevDirectory::open(None).unwrap();
         let directory = home.directory.clone();
         home.prepare(Some(1), 0).unwrap();

@@ -1,36 +1,36 @@
-//! What to try with a cluster that has just become ready.
+//! The example commands that `dunlin dev` prints once the cluster is ready.
 
 use super::directory::DevNode;
 
-/// Commands to paste, for this cluster.
+/// Returns example commands that use this cluster's addresses.
 pub(super) fn try_next(nodes: &[DevNode]) -> String {
     let (Some(first), Some(last)) = (nodes.first(), nodes.last()) else { return String::new() };
     let (one, other, count) = (first.url(), last.url(), nodes.len());
     let (name, directory, file) = (&last.name, last.directory.display(), last.file());
     let file = file.display();
-    // Started by cargo, it is not where a shell looks for it.
+    // Use the full path, because a binary started by `cargo run` is not on the PATH.
     let dunlin = std::env::current_exe().map_or_else(|_| "dunlin".into(), |path| path.display().to_string());
     format!(
         "\
-{count} nodes, each a process of its own. Ctrl-C stops them all. Try next:
+The cluster is running with {count} node(s). Press Ctrl-C to stop it. Things to try:
 
-  # write through one node, read through another, delete
+  # Write through one node, read through another, then delete.
   curl -i -X PUT {one}/kv/greeting -d 'hello'
   curl -i {other}/kv/greeting
   curl -i -X DELETE {one}/kv/greeting
 
-  # overwrite exactly what was read: hand its context back
+  # Replace exactly the version you read by sending its context with the write.
   curl -s -X PUT {one}/kv/tea -d 'green'
   context=$(curl -sI {one}/kv/tea | tr -d '\\r' | awk 'tolower($1) == \"dunlin-context:\" {{print $2}}')
   curl -i -X PUT {one}/kv/tea -H \"Dunlin-Context: $context\" -d 'black'
 
-  # a second writer who had seen the same: nothing is lost, both values are siblings (409)
+  # A second write with the same context is concurrent. Both values are kept as siblings, and GET returns 409.
   curl -i -X PUT {other}/kv/tea -H \"Dunlin-Context: $context\" -d 'white'
   curl -i {one}/kv/tea
   curl -s -H 'Accept: application/vnd.dunlin.siblings+json' {one}/kv/tea
-  # the context of that answer covers both: a write that hands it back resolves them
+  # To resolve the siblings, write a new value with the context from that response.
 
-  # kill a node: everything goes on; start it again: it catches up
+  # Kill a node and restart it. It catches up on the writes that it missed.
   kill -9 $(cat {directory}/pid)
   {dunlin} serve --config {file}        # {name}
 "

@@ -1,4 +1,4 @@
-//! A cluster for somebody else's use: started, used, stopped, removed.
+//! A temporary local cluster for `dunlin bench --local`.
 
 use super::directory::{DevDirectory, DevNode};
 use super::process::Processes;
@@ -8,12 +8,12 @@ use super::readiness;
 pub(in crate::cli) struct LocalCluster {
     nodes: Vec<DevNode>,
     processes: Processes,
-    #[expect(dead_code, reason = "its end removes the directory")]
+    #[expect(dead_code, reason = "dropping it removes the directory")]
     home: DevDirectory,
 }
 
 impl LocalCluster {
-    /// Starts it on ports that the kernel picks, and waits until every node sees every other.
+    /// Starts `nodes` nodes on free ports and waits until they are ready.
     pub(in crate::cli) async fn start(nodes: usize) -> Result<LocalCluster, String> {
         let mut home = DevDirectory::open(None)?;
         let nodes = home.prepare(Some(nodes), 0)?;
@@ -32,12 +32,12 @@ impl LocalCluster {
         }
     }
 
-    /// Where its nodes are.
+    /// Returns the nodes' HTTP URLs.
     pub(in crate::cli) fn urls(&self) -> Vec<String> {
         self.nodes.iter().map(DevNode::url).collect()
     }
 
-    /// Ends its processes.
+    /// Stops the nodes and removes the directory.
     pub(in crate::cli) async fn stop(self) {
         self.processes.stop().await;
     }

@@ -1,9 +1,7 @@
-//! `dunlin dev`: a whole cluster of real nodes on this machine.
+//! `dunlin dev`: runs a cluster of real node processes on this machine.
 //!
-//! Owns: the directory of such a cluster and the processes of its nodes. Must not know: anything a user
-//! could not do by hand: it runs `cluster init` and `serve`, and looks at the nodes over HTTP.
-//! Invariant: no process and no temporary file outlives it: nodes end when their standard input does,
-//! which this process holds open, even if it is killed.
+//! It only automates what an operator could do by hand: `cluster init`, `serve`, and polling over HTTP. Each node exits
+//! when its standard input is closed, so no node survives even if this process is killed.
 
 mod directory;
 mod hints;
@@ -21,22 +19,24 @@ use process::{Exited, Processes};
 use std::io::Write;
 use std::path::PathBuf;
 
-/// Most nodes. Each is a process of its own.
+/// Upper bound on `--nodes`. Each node is a separate process.
 const MAX_NODES: u64 = 32;
 
-/// Run a whole cluster of real nodes on this machine
+/// Run a local development cluster
 ///
-/// Prints `ready http://127.0.0.1:8101 ...` on standard output once every node sees every other. Ctrl-C stops all. A node
-/// that dies is reported, not restarted: `dunlin serve --config DIR/node<i>/node.toml` starts it again.
+/// Starts one process per node, and prints `ready http://127.0.0.1:8101 ...` to standard output once all nodes are
+/// ready. Press Ctrl-C to stop the cluster.
+///
+/// A node that exits is reported but not restarted. Restart it with `dunlin serve --config DIR/node<i>/node.toml`.
 #[derive(clap::Args)]
 pub(super) struct Dev {
-    /// How many nodes [default: 3, or those already in DIR]
+    /// Number of nodes [default: 3, or the number already in DIR]
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=MAX_NODES))]
     nodes: Option<u64>,
-    /// Where data is kept; started again on the same directory, the cluster goes on with it [default: a temporary one]
+    /// Keep the cluster in this directory and reuse it on the next run [default: a temporary directory]
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
-    /// Node i serves HTTP on this port + i - 1 of 127.0.0.1; 0: the kernel picks all
+    /// HTTP port of the first node on 127.0.0.1; the others use the following ports. 0 picks free ports
     #[arg(long, value_name = "PORT", default_value_t = 8101)]
     http_port: u16,
 }
@@ -49,9 +49,9 @@ impl Dev {
     }
 }
 
-/// Runs the nodes until a signal comes, or one dies before all are ready.
+/// Runs the nodes until a signal arrives. Fails if a node exits before the cluster is ready.
 async fn supervise(nodes: &[DevNode]) -> Result<(), String> {
-    let mut signals = Signals::new().map_err(|error| format!("cannot take signals: {error}"))?;
+    let mut signals = Signals::new().map_err(|error| format!("cannot install signal handlers: {error}"))?;
     let client = readiness::client(nodes)?;
     let mut processes = Processes::start(nodes)?;
     let ended = tokio::select! {
@@ -74,14 +74,14 @@ async fn supervise(nodes: &[DevNode]) -> Result<(), String> {
     result
 }
 
-/// How the time before readiness ended.
+/// The outcome of the startup phase.
 enum Startup {
     Ready,
     Interrupted,
     NodeExited(Exited),
 }
 
-/// Reports nodes that die, until a signal comes.
+/// Reports node exits until a signal arrives.
 async fn watch(processes: &mut Processes, signals: &mut Signals) {
     loop {
         tokio::select! {
@@ -94,6 +94,6 @@ async fn watch(processes: &mut Processes, signals: &mut Signals) {
 fn announce(nodes: &[DevNode]) {
     eprintln!("{}", hints::try_next(nodes));
     let addresses: Vec<String> = nodes.iter().map(DevNode::url).collect();
-    // Whoever closed standard output does not want to know; the cluster runs on.
+    // Keep the cluster running even if standard output is closed.
     let _ = writeln!(std::io::stdout(), "ready {}", addresses.join(" "));
 }

@@ -1,4 +1,4 @@
-//! The nodes' processes.
+//! Starts, monitors and stops the node processes of a development cluster.
 
 use super::directory::DevNode;
 use std::fs::OpenOptions;
@@ -9,20 +9,20 @@ use tokio::process::{Child, Command};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
-/// How long a node may take to end by itself; then it is killed. Well above a last fsync.
+/// Time allowed for a graceful shutdown, including the final fsync, before a node is killed.
 pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Lines of a dead node's log that are shown.
+/// Number of log lines shown for a node that fails to start.
 const LOG_TAIL_LINES: usize = 10;
 
-/// The processes of one local cluster.
+/// The node processes of one cluster.
 pub(super) struct Processes {
     exits: mpsc::Receiver<Exited>,
     stop: watch::Sender<bool>,
     monitors: JoinSet<()>,
 }
 
-/// A node's process that ended although nobody asked it to.
+/// A node process that exited unexpectedly.
 pub(super) struct Exited {
     name: String,
     status: String,
@@ -31,20 +31,20 @@ pub(super) struct Exited {
 }
 
 impl Processes {
-    /// Starts all nodes. Needs a tokio runtime.
+    /// Starts all nodes. Requires a Tokio runtime.
     pub(super) fn start(nodes: &[DevNode]) -> Result<Self, String> {
         let (stop, stopped) = watch::channel(false);
-        // A process ends once: there is room for all of them.
+        // Each process reports at most one exit, so sending never blocks.
         let (report, exits) = mpsc::channel(nodes.len().max(1));
-        let mut keepers = JoinSet::new();
+        let mut monitors = JoinSet::new();
         for node in nodes {
             let child = spawn(node).map_err(|error| format!("cannot start {}: {error}", node.name))?;
-            keepers.spawn(monitor(node.clone(), child, stopped.clone(), report.clone()));
+            monitors.spawn(monitor(node.clone(), child, stopped.clone(), report.clone()));
         }
-        Ok(Self { exits, stop, monitors: keepers })
+        Ok(Self { exits, stop, monitors: monitors })
     }
 
-    /// The next process that ends by itself; never, once all have.
+    /// Waits for the next unexpected exit. Never returns once all processes have exited.
     pub(super) async fn next_exit(&mut self) -> Exited {
         match self.exits.recv().await {
             Some(exited) => exited,
@@ -52,15 +52,14 @@ impl Processes {
         }
     }
 
-    /// Stops all that still run, and waits for it.
+    /// Stops the remaining processes and waits for them to exit.
     pub(super) async fn stop(mut self) {
         self.stop.send_replace(true);
         while self.monitors.join_next().await.is_some() {}
     }
 }
 
-/// `dunlin serve`, in a process group of its own: Ctrl-C in a terminal goes to a whole group, and it is
-/// for `dev` to say in which order things end.
+/// Spawns `dunlin serve` in its own process group, so that Ctrl-C reaches only `dev`, which then stops the nodes.
 fn spawn(node: &DevNode) -> std::io::Result<Child> {
     let log = OpenOptions::new().create(true).append(true).open(log_of(node))?;
     Command::new(std::env::current_exe()?)
@@ -74,15 +73,15 @@ fn spawn(node: &DevNode) -> std::io::Result<Child> {
         .spawn()
 }
 
-/// Owns a process until it ends, by itself or because all shall.
+/// Waits for the child to exit, or terminates it when the cluster stops.
 async fn monitor(node: DevNode, mut child: Child, mut stopped: watch::Receiver<bool>, report: mpsc::Sender<Exited>) {
-    // `wait` would close it, and the node would end as if its parent had.
+    // `wait` would close the child's stdin, which makes the node exit.
     let input = child.stdin.take();
     tokio::select! {
         status = child.wait() => {
             let status = status.map_or_else(|error| error.to_string(), |status: ExitStatus| status.to_string());
             let exited = Exited { name: node.name.clone(), status, log: log_of(&node), file: node.file() };
-            // Nobody listens once all are being stopped.
+            // The receiver may be gone during shutdown.
             let _ = report.send(exited).await;
         }
         () = stop_requested(&mut stopped) => terminate(&node, &mut child).await,
@@ -90,20 +89,20 @@ async fn monitor(node: DevNode, mut child: Child, mut stopped: watch::Receiver<b
     drop(input);
 }
 
-/// Returns once all shall stop, or nobody is left who could say so.
+/// Waits until a stop is requested or the sender is dropped.
 async fn stop_requested(stopped: &mut watch::Receiver<bool>) {
-    // The guard it returns must not be held over an await.
+    // Drop the returned guard at once, because it must not be held across an await.
     let _ = stopped.wait_for(|stop| *stop).await;
 }
 
 async fn terminate(node: &DevNode, child: &mut Child) {
     let pid = child.id().and_then(|id| rustix::process::Pid::from_raw(id.cast_signed()));
     if let Some(pid) = pid {
-        // It may have ended this instant; `wait` tells.
+        // This fails if the process has just exited, which `wait` then reports.
         let _ = rustix::process::kill_process(pid, rustix::process::Signal::TERM);
     }
     if tokio::time::timeout(STOP_TIMEOUT, child.wait()).await.is_err() {
-        eprintln!("dunlin dev: {} did not end within {STOP_TIMEOUT:?}; it is killed", node.name);
+        eprintln!("dunlin dev: {} did not exit within {STOP_TIMEOUT:?}; killing it", node.name);
         if let Err(error) = child.kill().await {
             eprintln!("dunlin dev: {}: {error}", node.name);
         }
@@ -115,17 +114,17 @@ fn log_of(node: &DevNode) -> PathBuf {
 }
 
 impl Exited {
-    /// For a node that died before the cluster was ready: with the end of its log.
+    /// Describes an exit during startup, including the end of the node's log.
     pub(super) fn with_log_tail(&self) -> String {
         let log = std::fs::read_to_string(&self.log).unwrap_or_default();
         let lines: Vec<&str> = log.lines().collect();
         let last = lines.get(lines.len().saturating_sub(LOG_TAIL_LINES)..).unwrap_or_default();
-        format!("{} ended before the cluster was ready ({}):\n{}", self.name, self.status, last.join("\n"))
+        format!("{} exited before the cluster was ready ({}):\n{}", self.name, self.status, last.join("\n"))
     }
 
-    /// For a node that died later: how to start it again.
+    /// Describes an exit after startup, including the command that restarts the node.
     pub(super) fn with_restart_command(&self) -> String {
         let (name, status) = (&self.name, &self.status);
-        format!("{name} ended ({status}); start it again with: dunlin serve --config {}", self.file.display())
+        format!("{name} exited ({status}); restart it with: dunlin serve --config {}", self.file.display())
     }
 }

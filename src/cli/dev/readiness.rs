@@ -1,4 +1,4 @@
-//! When a local cluster can be used: every node says so, and sees every other.
+//! Waits until every node is ready and reports all nodes as alive.
 
 use super::directory::DevNode;
 use crate::client::{Client, ClientError, Method, Request, Response, StatusCode};
@@ -7,16 +7,16 @@ use serde::Deserialize;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Between two looks. Far below what a person notices.
+/// Delay between two readiness checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// How long one answer may take: a node that is starting answers at once or not at all.
+/// Timeout for one readiness request.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Between two reports of what is still missing.
+/// Interval between messages about nodes that are not ready yet.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
-/// What matters here of `GET /cluster`.
+/// The fields of `GET /cluster` that the readiness check needs.
 #[derive(Deserialize)]
 struct ClusterView {
     members: Vec<MemberView>,
@@ -27,13 +27,13 @@ struct MemberView {
     state: String,
 }
 
-/// A client of all of them, in their order.
+/// Creates a client whose node indexes match `nodes`.
 pub(super) fn client(nodes: &[DevNode]) -> Result<Client, String> {
     let client = Client::new(nodes.iter().map(DevNode::url)).map_err(|error| error.to_string())?;
     Ok(client.with_timeout(RESPONSE_TIMEOUT))
 }
 
-/// Returns when all nodes are ready and see each other; until then it tells, now and then, what is missing.
+/// Waits until all nodes are ready, periodically printing the reasons why some are not.
 pub(super) async fn wait(client: &Client, nodes: &[DevNode]) {
     let mut report_at = Instant::now() + REPORT_INTERVAL;
     loop {
@@ -59,17 +59,17 @@ async fn is_ready(client: &Client, index: usize, node: &DevNode) -> Result<(), S
     if ready.status != StatusCode::OK {
         return Err(format!("{} {}", ready.status.as_u16(), String::from_utf8_lossy(&ready.body).trim()));
     }
-    let answer = get(client, index, node, "/cluster").await?;
-    let view: ClusterView = serde_json::from_slice(&answer.body).map_err(|error| format!("/cluster: {error}"))?;
+    let response = get(client, index, node, "/cluster").await?;
+    let view: ClusterView = serde_json::from_slice(&response.body).map_err(|error| format!("/cluster: {error}"))?;
     let (alive, nodes) = (view.members.iter().filter(|member| member.state == "alive").count(), client.nodes());
-    if alive == nodes { Ok(()) } else { Err(format!("sees {alive} of {nodes} nodes alive")) }
+    if alive == nodes { Ok(()) } else { Err(format!("only {alive} of {nodes} members are alive")) }
 }
 
 async fn get(client: &Client, index: usize, node: &DevNode, path: &str) -> Result<Response, String> {
-    // A cluster that was given users lets in nobody unknown.
+    // A reopened cluster may have users, and then requires authentication.
     let token = std::fs::read_to_string(node.admin_token_file()).unwrap_or_default();
     let request = Request::raw(Method::GET, path).at(index).header(AUTHORIZATION, &format!("Bearer {}", token.trim()));
-    // These are reads: "may or may not have happened" is of no interest to whoever waits.
+    // Use only the reason, because the full message warns about writes and this is a read.
     client.send(request).await.map_err(|error| match error {
         ClientError::Unreachable { reason, .. } | ClientError::Broken { reason, .. } => reason,
         other => other.to_string(),

@@ -1,4 +1,4 @@
-//! Nodes of the cluster that somebody started again by hand.
+//! Stops nodes that the user restarted manually.
 
 use super::directory::DevNode;
 use super::process::STOP_TIMEOUT;
@@ -7,16 +7,16 @@ use std::fs;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// Between two looks whether a process has ended.
+/// Delay between two checks for whether a process has exited.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Asks all of them to end, and waits for it. They are part of the cluster; left alone, they would
-/// outlive it, perhaps without the directory they run in.
+/// Terminates manually restarted nodes and waits for them. Otherwise they would outlive the cluster and its temporary
+/// directory.
 pub(super) async fn stop(nodes: &[DevNode]) {
     let found: Vec<_> = nodes.iter().filter_map(|node| Some((node, stray(node)?))).collect();
     for (node, pid) in &found {
-        eprintln!("dunlin dev: stopping {}, started by hand", node.name);
-        // It may have ended this instant; the look below tells.
+        eprintln!("dunlin dev: stopping {}, which was started manually", node.name);
+        // This fails if the process has just exited, which the loop below detects.
         let _ = kill_process(*pid, Signal::TERM);
     }
     for (node, pid) in &found {
@@ -26,12 +26,12 @@ pub(super) async fn stop(nodes: &[DevNode]) {
             }
         };
         if timeout(STOP_TIMEOUT, ended).await.is_err() {
-            eprintln!("dunlin dev: {} did not end within {STOP_TIMEOUT:?}; it is left alone", node.name);
+            eprintln!("dunlin dev: {} did not exit within {STOP_TIMEOUT:?}; leaving it running", node.name);
         }
     }
 }
 
-/// The process the pid file names, if it is this node: a number alone may be anybody's by now.
+/// Returns the PID from the node's PID file if that process is still this node. The PID may have been reused.
 fn stray(node: &DevNode) -> Option<Pid> {
     let number: i32 = fs::read_to_string(node.directory.join("pid")).ok()?.trim().parse().ok()?;
     let command = fs::read(format!("/proc/{number}/cmdline")).ok()?;

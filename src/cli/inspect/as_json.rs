@@ -1,4 +1,4 @@
-//! An inspection for programs.
+//! The output of `dunlin inspect --json`.
 
 use super::describe_contradiction;
 use crate::store::{
@@ -6,7 +6,7 @@ use crate::store::{
 };
 use serde_json::{Value, json};
 
-/// All of it, segments by their numbers.
+/// Converts an inspection to JSON.
 pub(super) fn as_json(inspection: &Inspection) -> Value {
     let LockedFiles { segments: locked_segments, key_files: locked_key_files } = inspection.locked;
     let identity = inspection.manifest.as_ref().map(|identity| {

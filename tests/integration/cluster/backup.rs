@@ -1,4 +1,4 @@
-//! Backup and restore of real nodes, by the program itself.
+//! Backup and restore of real nodes.
 
 use crate::support::dev_cluster::Cluster;
 use dunlin::client::Request;
@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-/// Values long enough that a few hundred of them fill several segments of the smallest size.
+/// Large enough that a few hundred values fill several 1 MiB segments.
 const VALUE_BYTES: usize = 16 << 10;
 
-/// Nodes on a directory that stays.
+/// Starts a cluster in `home`, which persists across restarts.
 fn start(home: &Path, nodes: usize) -> Cluster {
     Cluster::start(nodes, |dev| {
         dev.arg("--data").arg(home).env("DUNLIN_STORAGE_SEGMENT_BYTES", "1MiB");
@@ -19,9 +19,9 @@ fn start(home: &Path, nodes: usize) -> Cluster {
 
 impl Cluster {
     fn get(&self, key: &str) -> Option<Vec<u8>> {
-        let answer = self.send(Request::get(key.as_bytes()).query("r", "all"));
-        match answer.status.as_u16() {
-            200 => Some(answer.body.to_vec()),
+        let response = self.send(Request::get(key.as_bytes()).query("r", "all"));
+        match response.status.as_u16() {
+            200 => Some(response.body.to_vec()),
             404 => None,
             other => panic!("{key}: {other}"),
         }
@@ -49,7 +49,7 @@ fn inspect(data: &Path, key: Option<&Path>) -> Output {
     command.output().unwrap()
 }
 
-/// The first node as an operator starts it, to its end: only for one that refuses.
+/// Runs the first node until it exits. Use this only when startup is expected to fail.
 fn serve(home: &Path) -> Output {
     Command::new(env!("CARGO_BIN_EXE_dunlin")).arg("serve").arg("--config").arg(config(home)).output().unwrap()
 }
@@ -58,11 +58,11 @@ fn config(home: &Path) -> PathBuf {
     home.join("node1").join("node.toml")
 }
 
-fn told(output: &Output) -> String {
+fn output_text(output: &Output) -> String {
     String::from_utf8_lossy(&[output.stdout.as_slice(), &output.stderr].concat()).into_owned()
 }
 
-/// Puts the backup in the place of the data, as an operator would.
+/// Replaces a data directory with a backup.
 fn restore(backup: &Path, data: &Path) {
     std::fs::remove_dir_all(data).unwrap();
     assert!(Command::new("cp").arg("-a").arg(backup).arg(data).status().unwrap().success());
@@ -79,39 +79,39 @@ fn value(number: usize) -> Vec<u8> {
 }
 
 #[test]
-fn a_backup_taken_under_load_has_every_write_that_was_answered_before_it_began() {
+fn backup_under_load_contains_every_write_acknowledged_before_it() {
     let home = tempfile::tempdir().unwrap();
     let backup = home.path().join("backup");
     let cluster = start(home.path(), 1);
-    let (answered, over) = (AtomicUsize::new(0), AtomicBool::new(false));
+    let (acknowledged, over) = (AtomicUsize::new(0), AtomicBool::new(false));
     let before = std::thread::scope(|scope| {
         let load = scope.spawn(|| {
             for number in 0.. {
                 cluster.put(key(number).as_bytes(), &value(number));
-                answered.store(number + 1, Ordering::SeqCst);
+                acknowledged.store(number + 1, Ordering::SeqCst);
                 if over.load(Ordering::SeqCst) {
                     return;
                 }
             }
         });
-        while answered.load(Ordering::SeqCst) < 300 && !load.is_finished() {
+        while acknowledged.load(Ordering::SeqCst) < 300 && !load.is_finished() {
             std::thread::yield_now();
         }
-        let before = answered.load(Ordering::SeqCst);
-        assert!(before >= 300, "the load has failed");
+        let before = acknowledged.load(Ordering::SeqCst);
+        assert!(before >= 300, "the writer stopped early");
         let output = back_up(&data(home.path(), 1), &backup);
         over.store(true, Ordering::SeqCst);
-        assert!(output.status.success(), "{}", told(&output));
+        assert!(output.status.success(), "{}", output_text(&output));
         assert!(
-            told(&output).contains("files linked") && !told(&output).contains(" 0 files linked"),
+            output_text(&output).contains("files linked") && !output_text(&output).contains(" 0 files linked"),
             "{}",
-            told(&output)
+            output_text(&output)
         );
         before
     });
     drop(cluster);
     let inspected = inspect(&backup, None);
-    assert!(inspected.status.success() && told(&inspected).contains("a backup"), "{}", told(&inspected));
+    assert!(inspected.status.success() && output_text(&inspected).contains("a backup"), "{}", output_text(&inspected));
 
     restore(&backup, &data(home.path(), 1));
     let cluster = start(home.path(), 1);
@@ -124,7 +124,7 @@ fn a_backup_taken_under_load_has_every_write_that_was_answered_before_it_began()
     assert_eq!(cluster.get("key 0").as_deref(), Some(&b"again"[..]));
 }
 
-/// What a cluster should hold.
+/// The expected value of each key. `None` means deleted.
 #[derive(Default)]
 struct Expected(std::collections::BTreeMap<usize, Option<Vec<u8>>>);
 
@@ -152,13 +152,13 @@ impl Expected {
 }
 
 #[test]
-fn a_node_restored_from_an_old_backup_learns_what_it_has_missed_and_brings_nothing_back() {
+fn node_restored_from_old_backup_catches_up_without_resurrecting_keys() {
     let home = tempfile::tempdir().unwrap();
     let backup = home.path().join("backup");
     let (cluster, mut expected) = (start(home.path(), 3), Expected::default());
     expected.put(&cluster, 0..150, 1);
     let output = back_up(&data(home.path(), 2), &backup);
-    assert!(output.status.success(), "{}", told(&output));
+    assert!(output.status.success(), "{}", output_text(&output));
     expected.put(&cluster, 30..60, 2);
     expected.delete(&cluster, 60..90);
     expected.put(&cluster, 150..200, 1);
@@ -171,7 +171,7 @@ fn a_node_restored_from_an_old_backup_learns_what_it_has_missed_and_brings_nothi
 }
 
 #[test]
-fn a_cluster_restored_from_backups_of_different_moments_has_what_was_answered_before_the_first() {
+fn cluster_restored_from_staggered_backups_keeps_earlier_writes() {
     let home = tempfile::tempdir().unwrap();
     let backups = [1, 2, 3].map(|node| home.path().join(format!("backup{node}")));
     let (cluster, mut expected) = (start(home.path(), 3), Expected::default());
@@ -180,14 +180,14 @@ fn a_cluster_restored_from_backups_of_different_moments_has_what_was_answered_be
     expected.delete(&cluster, 0..20);
     for (node, backup) in (1..).zip(&backups) {
         let output = back_up(&data(home.path(), node), backup);
-        assert!(output.status.success(), "{}", told(&output));
+        assert!(output.status.success(), "{}", output_text(&output));
         if node == 1 {
-            // Two of three nodes hold these, and one of those is backed up later: its clock wins over the first.
+            // These writes miss the first backup, but at least one of the later backups contains each of them.
             expected.put(&cluster, 40..60, 3);
             expected.delete(&cluster, 60..80);
         }
     }
-    // These are lost.
+    // These deletes come after all backups, so the restore undoes them.
     (0..150).for_each(|number| cluster.delete(&key(number)));
     drop(cluster);
     for (node, backup) in (1..).zip(&backups) {
@@ -200,7 +200,7 @@ fn a_cluster_restored_from_backups_of_different_moments_has_what_was_answered_be
 }
 
 #[test]
-fn half_a_backup_is_opened_by_nobody_and_a_target_in_use_is_left_alone() {
+fn unfinished_backups_and_invalid_targets_are_rejected() {
     let home = tempfile::tempdir().unwrap();
     drop(start(home.path(), 1));
     let data = data(home.path(), 1);
@@ -208,29 +208,45 @@ fn half_a_backup_is_opened_by_nobody_and_a_target_in_use_is_left_alone() {
     assert!(back_up(&data, &whole).status.success());
     let again = back_up(&data, &whole);
     assert!(
-        again.status.code() == Some(1) && told(&again).contains("the target directory is not empty"),
+        again.status.code() == Some(1) && output_text(&again).contains("the target directory is not empty"),
         "{}",
-        told(&again)
+        output_text(&again)
     );
     for inside in ["backup", "backup/of/today"] {
         let inside = back_up(&data, &data.join(inside));
-        assert!(inside.status.code() == Some(1) && told(&inside).contains("lies in the data"), "{}", told(&inside));
+        assert!(
+            inside.status.code() == Some(1) && output_text(&inside).contains("lies in the data"),
+            "{}",
+            output_text(&inside)
+        );
         assert!(!data.join("backup").exists());
     }
     let nested = home.path().join("backups/of/today");
     assert!(back_up(&data, &nested).status.success() && inspect(&nested, None).status.success());
     let winding = back_up(&data, &home.path().join("none/../data"));
-    assert!(winding.status.code() == Some(1) && told(&winding).contains("without .."), "{}", told(&winding));
+    assert!(
+        winding.status.code() == Some(1) && output_text(&winding).contains("without .."),
+        "{}",
+        output_text(&winding)
+    );
 
     restore(&whole, &data);
     std::fs::write(data.join("backup-unfinished"), "").unwrap();
     let served = serve(home.path());
-    assert!(served.status.code() == Some(2) && told(&served).contains("an incomplete backup"), "{}", told(&served));
+    assert!(
+        served.status.code() == Some(2) && output_text(&served).contains("an incomplete backup"),
+        "{}",
+        output_text(&served)
+    );
     let copied = back_up(&data, &half);
-    assert!(copied.status.code() == Some(1) && told(&copied).contains("an incomplete backup"), "{}", told(&copied));
+    assert!(
+        copied.status.code() == Some(1) && output_text(&copied).contains("an incomplete backup"),
+        "{}",
+        output_text(&copied)
+    );
 }
 
-/// Says in the first node's configuration where its keys are.
+/// Sets `storage.encryption_key_file` in the first node's configuration.
 fn encrypt_with(home: &Path, keys: &str) {
     let text = std::fs::read_to_string(config(home)).unwrap();
     let others = text.lines().filter(|line| !line.starts_with("encryption_key_file"));
@@ -247,16 +263,16 @@ fn value_of_any_size(number: usize) -> Vec<u8> {
     format!("plain words {number}, ").into_bytes().repeat(1 + number % 400)
 }
 
-fn holds(directory: &Path, words: &[u8]) -> bool {
+fn contains_bytes(directory: &Path, needle: &[u8]) -> bool {
     let mut files = std::fs::read_dir(directory).unwrap().map(|entry| std::fs::read(entry.unwrap().path()).unwrap());
-    files.any(|bytes| bytes.windows(words.len()).any(|window| window == words))
+    files.any(|bytes| bytes.windows(needle.len()).any(|window| window == needle))
 }
 
 #[test]
-fn an_encrypted_node_is_restored_with_its_key_and_with_no_other() {
+fn encrypted_backup_can_only_be_restored_with_its_key() {
     let home = tempfile::tempdir().unwrap();
     let (backup, key_file) = (home.path().join("backup"), home.path().join("node1").join("node.key"));
-    // Makes the configuration: nothing is written yet.
+    // Start once to generate the configuration. No data is written yet.
     drop(start(home.path(), 1));
     std::fs::write(&key_file, "0f".repeat(32)).unwrap();
     encrypt_with(home.path(), "[\"node.key\"]");
@@ -264,26 +280,30 @@ fn an_encrypted_node_is_restored_with_its_key_and_with_no_other() {
     (0..600).for_each(|number| cluster.put(key(number).as_bytes(), &value_of_any_size(number)));
     (0..50).for_each(|number| cluster.delete(&key(number)));
     let output = back_up(&data(home.path(), 1), &backup);
-    assert!(output.status.success() && !told(&output).contains(" 0 files linked"), "{}", told(&output));
-    // Lost with the disk.
+    assert!(output.status.success() && !output_text(&output).contains(" 0 files linked"), "{}", output_text(&output));
+    // This write comes after the backup, so the restore undoes it.
     cluster.put(key(599).as_bytes(), b"later");
     drop(cluster);
-    assert!(!holds(&backup, b"plain words"));
+    assert!(!contains_bytes(&backup, b"plain words"));
     let inspected = inspect(&backup, Some(&key_file));
-    assert!(inspected.status.success() && told(&inspected).contains("object: "), "{}", told(&inspected));
-    let blind = inspect(&backup, None);
-    assert!(blind.status.code() == Some(1) && told(&blind).contains("not decrypted"), "{}", told(&blind));
+    assert!(inspected.status.success() && output_text(&inspected).contains("object: "), "{}", output_text(&inspected));
+    let without_key = inspect(&backup, None);
+    assert!(
+        without_key.status.code() == Some(1) && output_text(&without_key).contains("not decrypted"),
+        "{}",
+        output_text(&without_key)
+    );
 
     restore(&backup, &data(home.path(), 1));
     encrypt_with(home.path(), "[]");
     let served = serve(home.path());
     let no_key = "the data directory is encrypted; set storage.encryption_key_file";
-    assert!(served.status.code() == Some(2) && told(&served).contains(no_key), "{}", told(&served));
+    assert!(served.status.code() == Some(2) && output_text(&served).contains(no_key), "{}", output_text(&served));
     encrypt_with(home.path(), "[\"node.key\"]");
     std::fs::write(&key_file, "1e".repeat(32)).unwrap();
     let served = serve(home.path());
     let wrong_key = "none of the keys given (storage.encryption_key_file) opens data key 1 of the directory";
-    assert!(served.status.code() == Some(2) && told(&served).contains(wrong_key), "{}", told(&served));
+    assert!(served.status.code() == Some(2) && output_text(&served).contains(wrong_key), "{}", output_text(&served));
     std::fs::write(&key_file, "0f".repeat(32)).unwrap();
 
     let cluster = start(home.path(), 1);

@@ -1,11 +1,11 @@
-//! The benchmark runner against real clusters.
+//! `dunlin bench` against real clusters.
 
 use crate::support::dev_cluster::Cluster;
 use serde_json::Value;
 use std::path::Path;
 use std::process::{Command, Output};
 
-/// Runs `dunlin bench` over a few keys of a fresh cluster of one node.
+/// Runs a short benchmark against a temporary one-node cluster.
 fn bench(arguments: &[&str]) -> Output {
     let few = ["bench", "--local", "1", "--keys", "50", "--connections", "4", "--warm-up", "0.1", "--duration", "0.5"];
     Command::new(env!("CARGO_BIN_EXE_dunlin")).args(few).args(arguments).output().unwrap()
@@ -16,18 +16,18 @@ fn result(file: &Path) -> Value {
 }
 
 #[test]
-fn every_operation_is_measured_and_what_was_acknowledged_is_found() {
+fn mixed_workload_is_measured_verified_and_reported() {
     let directory = tempfile::tempdir().unwrap();
     let (json, html) = (directory.path().join("result.json"), directory.path().join("result.html"));
     let mix = "read=2,update=2,insert=1,read-modify-write=1,delete=1";
     let files = ["--json", json.to_str().unwrap(), "--html", html.to_str().unwrap()];
     let output = bench(&[&["--mix", mix, "--route", "placement", "--verify"][..], &files].concat());
-    let told = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{told}");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{stderr}");
     let result = result(&json);
     let stage = &result["stages"][0];
     for operation in ["read", "update", "insert", "read-modify-write", "delete"] {
-        assert!(stage["operations"][operation]["count"].as_u64().unwrap() > 0, "{operation}: {told}");
+        assert!(stage["operations"][operation]["count"].as_u64().unwrap() > 0, "{operation}: {stderr}");
     }
     assert_eq!(stage["failed"], 0, "{stage}");
     assert_eq!(result["load"]["watched_nodes"], 1);
@@ -39,7 +39,7 @@ fn every_operation_is_measured_and_what_was_acknowledged_is_found() {
 }
 
 #[test]
-fn replicas_that_get_no_requests_count_for_the_cpu() {
+fn server_cpu_includes_replicas_that_receive_no_client_requests() {
     let (cluster, directory) = (Cluster::start(3, |_| {}), tempfile::tempdir().unwrap());
     let json = directory.path().join("result.json");
     let mut bench = Command::new(env!("CARGO_BIN_EXE_dunlin"));
@@ -51,19 +51,19 @@ fn replicas_that_get_no_requests_count_for_the_cpu() {
 }
 
 #[test]
-fn an_open_loop_sends_what_is_due() {
+fn open_loop_sends_every_scheduled_request() {
     let directory = tempfile::tempdir().unwrap();
     let json = directory.path().join("result.json");
     let output = bench(&["--workload", "get", "--rate", "100", "--json", json.to_str().unwrap()]);
     assert!(output.status.success(), "{output:?}");
     let stage = &result(&json)["stages"][0];
-    // Half a second at 100 a second, however slow this machine is just now.
+    // 0.5 s at 100 requests per second is 50 requests, regardless of machine speed.
     assert_eq!(stage["latency"]["count"].as_u64().unwrap() + stage["failed"].as_u64().unwrap(), 50, "{stage}");
     assert_eq!(stage["offered_per_second"], 100.0);
 }
 
 #[test]
-fn a_wrong_call_says_what_is_allowed() {
+fn invalid_workload_error_lists_the_options() {
     let output = bench(&["--workload", "z"]);
     assert_eq!(output.status.code(), Some(2));
     assert!(String::from_utf8_lossy(&output.stderr).contains("possible values: put, get, a, b"), "{output:?}");

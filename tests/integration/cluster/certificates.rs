@@ -1,4 +1,4 @@
-//! Certificates of a running cluster: replaced between nodes, and shown by clients.
+//! Rotation of node certificates, and authentication with client certificates.
 
 use crate::support::join_cluster::{Cluster, Node, dunlin, free_port_pair, wait_for};
 use dunlin::client::{Client, Request};
@@ -7,22 +7,22 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
-/// One request after the other until it is over; how many there were. Each must succeed.
+/// Sends writes until `over` is set and returns their number. Panics if one fails.
 fn load(urls: Vec<String>, over: &AtomicBool) -> usize {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let client = Client::new(urls).unwrap();
     let mut count = 0;
     while !over.load(Ordering::Relaxed) {
         let request = Request::put(count.to_string().as_bytes(), "v").query("sloppy", "false");
-        let answer = runtime.block_on(client.send(request)).unwrap();
-        assert!(answer.status.is_success(), "request {count}: {answer:?}");
+        let response = runtime.block_on(client.send(request)).unwrap();
+        assert!(response.status.is_success(), "request {count}: {response:?}");
         count += 1;
     }
     count
 }
 
 #[test]
-fn nodes_take_new_certificates_while_they_run() {
+fn node_certificates_rotate_without_failed_requests() {
     let cluster = Cluster::init(&NAMES.map(|name| (name, free_port_pair())));
     let mut nodes: Vec<Node> = NAMES.iter().map(|name| cluster.serve(name, &[])).collect();
     nodes.iter().for_each(|node| node.wait_ready().wait_for_members(&NAMES));
@@ -38,14 +38,14 @@ fn nodes_take_new_certificates_while_they_run() {
         over.store(true, Ordering::Relaxed);
         assert!(client.join().unwrap() > 0);
     });
-    // Whoever dials from now on is met with the new ones.
+    // A restart forces new connections, which use the new certificates.
     nodes.remove(0).stop();
     nodes.insert(0, cluster.serve(NAMES[0], &[]));
     nodes.iter().for_each(|node| node.wait_ready().wait_for_members(&NAMES));
 }
 
 #[test]
-fn a_user_is_known_by_a_certificate() {
+fn client_certificate_authenticates_a_user() {
     let directory = tempfile::tempdir().unwrap();
     let home = directory.path().join("cluster");
     let nodes = format!("a=127.0.0.1:{}", free_port_pair());
@@ -57,32 +57,34 @@ fn a_user_is_known_by_a_certificate() {
     serve.arg("--tls-http-client-ca").arg(home.join("ca.pem"));
     let node = Node::start(serve, directory.path().join("log"));
     let url = node.url().replace("http:", "https:");
-    let ask = |arguments: &[&str]| {
+    let cli = |arguments: &[&str]| {
         let mut command: Command = dunlin();
         command.args(arguments).env("DUNLIN_URL", &url).env("DUNLIN_CA", home.join("ca.pem"));
         command
     };
-    wait_for("the node is ready", || ask(&["cluster", "status", "--ready"]).status().unwrap().success().then_some(()));
+    wait_for("the node to become ready", || {
+        cli(&["cluster", "status", "--ready"]).status().unwrap().success().then_some(())
+    });
 
     let token = std::fs::read_to_string(home.join("a/data/admin-token")).unwrap();
-    let mut add = ask(&["user", "add", "ada", "--role", "write:ada/", "--no-password"]);
-    assert!(!add.status().unwrap().success(), "the first one is an admin");
+    let mut add = cli(&["user", "add", "ada", "--role", "write:ada/", "--no-password"]);
+    assert!(!add.status().unwrap().success(), "the first user must be an admin");
     for user in [
         &["user", "add", "root", "--role", "admin", "--no-password"],
         &["user", "add", "ada", "--role", "write:ada/", "--no-password"],
     ] {
-        assert!(ask(user).env("DUNLIN_TOKEN", token.trim()).status().unwrap().success());
+        assert!(cli(user).env("DUNLIN_TOKEN", token.trim()).status().unwrap().success());
     }
     let mut issue = dunlin();
     issue.args(["certs", "client", "--user", "ada", "--dir"]).arg(&home);
     assert!(issue.status().unwrap().success());
     let as_ada = |arguments: &[&str]| {
         let (certificate, key) = (home.join("clients/ada/certificate.pem"), home.join("clients/ada/key.pem"));
-        let mut command = ask(arguments);
+        let mut command = cli(arguments);
         command.env("DUNLIN_CERTIFICATE", certificate).env("DUNLIN_CERTIFICATE_KEY", key);
         command.status().unwrap().code()
     };
     assert_eq!(as_ada(&["put", "ada/k", "v"]), Some(0));
-    assert_eq!(as_ada(&["put", "k", "v"]), Some(3), "not hers");
-    assert_eq!(ask(&["get", "ada/k"]).status().unwrap().code(), Some(3), "a stranger");
+    assert_eq!(as_ada(&["put", "k", "v"]), Some(3), "the key is outside the granted prefix");
+    assert_eq!(cli(&["get", "ada/k"]).status().unwrap().code(), Some(3), "no credentials");
 }

@@ -1,4 +1,4 @@
-//! The client that programs use, on a real cluster, while a node is killed.
+//! The high-level Rust client against a real cluster.
 
 use crate::support::join_cluster::{Node, free_port_pair};
 use dunlin::client::{Cluster, InDoubt, Request, RequestError, RetryPolicy};
@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
-/// Each writes its own keys, one after the other.
+/// Number of concurrent writers. Each has its own keys.
 const WRITERS: usize = 8;
 
 const KEYS: usize = 50;
 
-/// The load goes on for so long after the kill: longer than the others take to see that the node is down.
-const AFTERWARDS: Duration = Duration::from_secs(4);
+/// Duration of the load. It covers the kill and the failure detection that follows.
+const LOAD_DURATION: Duration = Duration::from_secs(4);
 
 fn with_cluster(test: impl AsyncFnOnce(Cluster, Vec<Node>)) {
     let nodes = NAMES.map(|name| (name, free_port_pair()));
@@ -22,13 +22,13 @@ fn with_cluster(test: impl AsyncFnOnce(Cluster, Vec<Node>)) {
     nodes.iter().for_each(|node| node.wait_ready().wait_for_members(&NAMES));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
-        // It is told of one node, which will be killed.
+        // The only seed is the node that the failover test kills.
         let cluster = Cluster::connect([nodes.last().unwrap().url()]).await.unwrap();
         test(cluster, nodes).await;
     });
 }
 
-/// A value for each key, then a later one, until the time is over; the last of each.
+/// Overwrites the writer's keys repeatedly until the deadline, and returns the last value of each.
 async fn write(cluster: &Cluster, writer: usize, until: Instant) -> Result<Vec<String>, RequestError> {
     let mut last = vec![String::new(); KEYS];
     for count in 0.. {
@@ -44,29 +44,29 @@ async fn write(cluster: &Cluster, writer: usize, until: Instant) -> Result<Vec<S
 }
 
 #[test]
-fn a_node_is_killed_and_no_request_fails() {
+fn no_request_fails_when_a_node_is_killed() {
     with_cluster(async |cluster, mut nodes| {
-        // Each key has one writer, so a write that happens twice undoes nothing.
-        let steady = cluster.with_retry_policy(RetryPolicy { in_doubt: InDoubt::Retry, ..RetryPolicy::default() });
-        let until = Instant::now() + AFTERWARDS;
-        let writers = join_all((0..WRITERS).map(|writer| write(&steady, writer, until)));
+        // Each key has a single writer, so retrying a write cannot overwrite another client's value.
+        let retrying = cluster.with_retry_policy(RetryPolicy { in_doubt: InDoubt::Retry, ..RetryPolicy::default() });
+        let until = Instant::now() + LOAD_DURATION;
+        let writers = join_all((0..WRITERS).map(|writer| write(&retrying, writer, until)));
         let killed = async {
-            tokio::time::sleep(AFTERWARDS / 8).await;
+            tokio::time::sleep(LOAD_DURATION / 8).await;
             drop(nodes.pop());
         };
         let (written, ()) = tokio::join!(writers, killed);
         for (writer, last) in written.into_iter().enumerate() {
             for (key, value) in last.unwrap().into_iter().enumerate() {
-                let reading = steady.get(format!("{writer}/{key}").as_bytes()).await.unwrap();
-                // A write that was repeated may have a sibling, of the same value or of the one before.
-                assert!(reading.siblings.iter().any(|sibling| sibling.value == value), "{writer}/{key}: {reading:?}");
+                let read = retrying.get(format!("{writer}/{key}").as_bytes()).await.unwrap();
+                // A retried write may leave a sibling with the same or the previous value.
+                assert!(read.siblings.iter().any(|sibling| sibling.value == value), "{writer}/{key}: {read:?}");
             }
         }
     });
 }
 
 #[test]
-fn values_written_apart_are_all_read_and_settled() {
+fn update_merges_concurrent_values() {
     with_cluster(async |cluster, _nodes| {
         assert_eq!(cluster.get(b"cart").await.unwrap().siblings, []);
         cluster.put(b"cart", "milk ").await.unwrap();
@@ -75,9 +75,9 @@ fn values_written_apart_are_all_read_and_settled() {
         for more in ["bread ", "tea "] {
             cluster.send(Request::put(b"cart", more).context(&seen.context)).await.unwrap();
         }
-        let reading = cluster.get(b"cart").await.unwrap();
-        let values: Vec<_> = reading.siblings.iter().map(|sibling| &sibling.value[..]).collect();
-        assert_eq!((values, reading.value()), (vec![&b"tea "[..], b"bread "], None));
+        let read = cluster.get(b"cart").await.unwrap();
+        let values: Vec<_> = read.siblings.iter().map(|sibling| &sibling.value[..]).collect();
+        assert_eq!((values, read.value()), (vec![&b"tea "[..], b"bread "], None));
         let all = |siblings: &[dunlin::client::Sibling]| {
             siblings.iter().map(|sibling| &sibling.value[..]).collect::<Vec<_>>().concat()
         };

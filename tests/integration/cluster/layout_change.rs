@@ -1,4 +1,4 @@
-//! Layout changes by the program itself: real processes, a load on them, and every record read back from every node.
+//! Layout changes on real nodes under load, verified by reading every record back.
 
 use crate::support::join_cluster::{Cluster, Node, dunlin, free_port_pair, wait_for};
 use dunlin::client::{Client, Method, Request};
@@ -8,33 +8,33 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
-/// Records written before anything changes.
+/// Number of records written before the layout changes.
 const RECORDS: usize = 200;
 
-/// An operator's command at a node.
+/// Runs a `dunlin cluster` subcommand against `node` and returns its output. Panics if it fails.
 #[track_caller]
 fn operate(node: &Node, arguments: &[&str]) -> String {
     let output = dunlin().arg("cluster").args(arguments).args(["--url", &node.url()]).output().unwrap();
-    let words = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    assert!(output.status.success(), "{arguments:?}: {words}");
-    words
+    let text = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    assert!(output.status.success(), "{arguments:?}: {text}");
+    text
 }
 
-/// Applies what is staged and waits until it is the one version that these nodes go by.
+/// Applies the staged changes and waits until the transition to `version` is complete on `nodes`.
 #[track_caller]
 fn apply(at: &Node, version: u64, nodes: &[&Node]) {
     operate(at, &["apply"]);
-    alone(version, nodes);
+    wait_for_layout(version, nodes);
 }
 
-/// Waits until this is the one version that these nodes go by.
+/// Waits until `version` is the only active layout on `nodes`.
 #[track_caller]
-fn alone(version: u64, nodes: &[&Node]) {
+fn wait_for_layout(version: u64, nodes: &[&Node]) {
     for node in nodes {
-        wait_for(&format!("layout {version} alone"), || {
-            let report = told(node, "/admin/layout");
-            let alone = report["live"] == serde_json::json!([version]) && report["reading"] == version;
-            alone.then_some(())
+        wait_for(&format!("the transition to layout {version} to finish"), || {
+            let report = get_json(node, "/admin/layout");
+            let finished = report["live"] == serde_json::json!([version]) && report["reading"] == version;
+            finished.then_some(())
         });
     }
 }
@@ -43,7 +43,7 @@ fn key(number: usize) -> Vec<u8> {
     format!("record/{number}").into_bytes()
 }
 
-/// A cluster of three, whose nodes see each other and are ready.
+/// Starts a three-node cluster and waits until it is ready.
 #[track_caller]
 fn three_nodes() -> (Cluster, [Node; 3]) {
     serve_three(Cluster::init(&three_names()))
@@ -63,41 +63,41 @@ fn serve_three(cluster: Cluster) -> (Cluster, [Node; 3]) {
     (cluster, nodes)
 }
 
-/// A further node, which owns nothing yet.
+/// Starts a new member, which is not in the layout yet.
 fn join(cluster: &Cluster, name: &str) -> Node {
     join_with(cluster, name, &[])
 }
 
-/// The same with further flags.
+/// Like [`join`], with extra flags.
 fn join_with(cluster: &Cluster, name: &str, more: &[&str]) -> Node {
     let ticket = cluster.invite(&["--name", name]);
     cluster.serve_in(&cluster.path(name), free_port_pair(), &[&["--join", &ticket, "--node-name", name], more].concat())
 }
 
-/// A node that has joined is started again, with nothing but its directory.
-fn again(cluster: &Cluster, name: &str) -> Node {
+/// Restarts a node that joined with a ticket, passing only its data directory.
+fn restart(cluster: &Cluster, name: &str) -> Node {
     let mut command = dunlin();
     command.args(["serve", "--node-data-dir"]).arg(cluster.path(name));
     Node::start(command, cluster.path(&format!("{name}-again.log")))
 }
 
-/// What a node says at this path.
-fn told(node: &Node, path: &str) -> Value {
+/// Returns the node's JSON response to `GET path`.
+fn get_json(node: &Node, path: &str) -> Value {
     node.send(Request::raw(Method::GET, path)).json().unwrap()
 }
 
-/// Objects that transfers have brought to this process.
+/// Returns the number of objects that this process has received through transfers.
 fn objects_transferred(node: &Node) -> usize {
     let objects = |of: &Value| of["objects"].as_u64().unwrap() as usize;
-    told(node, "/cluster")["transfers"].as_array().unwrap().iter().map(objects).sum()
+    get_json(node, "/cluster")["transfers"].as_array().unwrap().iter().map(objects).sum()
 }
 
-/// The partitions that a node is still to get.
-fn filling(node: &Node) -> BTreeSet<u64> {
-    serde_json::from_value(told(node, "/cluster")["partitions_filling"].clone()).unwrap()
+/// Returns the partitions that the node is still bootstrapping.
+fn bootstrapping(node: &Node) -> BTreeSet<u64> {
+    serde_json::from_value(get_json(node, "/cluster")["partitions_filling"].clone()).unwrap()
 }
 
-/// Every record, to all its replicas.
+/// Writes every record with `w=all`.
 #[track_caller]
 fn write_everything(node: &Node) {
     for number in 0..RECORDS {
@@ -106,7 +106,7 @@ fn write_everything(node: &Node) {
     }
 }
 
-/// Every record, from every node, of all its replicas.
+/// Reads every record through each node with `r=all` and checks its value.
 #[track_caller]
 fn read_everything(nodes: &[&Node]) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -114,14 +114,14 @@ fn read_everything(nodes: &[&Node]) {
         let client = Client::new([node.url()]).unwrap();
         for number in 0..RECORDS {
             let request = Request::get(&key(number)).query("r", "all").query("sloppy", "false");
-            let answer = runtime.block_on(client.send(request)).unwrap();
-            let value = String::from_utf8_lossy(&answer.body).into_owned();
-            assert_eq!((answer.status.as_u16(), value), (200, format!("value {number}")), "record {number}");
+            let response = runtime.block_on(client.send(request)).unwrap();
+            let value = String::from_utf8_lossy(&response.body).into_owned();
+            assert_eq!((response.status.as_u16(), value), (200, format!("value {number}")), "record {number}");
         }
     }
 }
 
-/// Puts the records again and again, each with the value it has.
+/// A background thread that keeps rewriting the records with their existing values.
 struct Writer {
     stop: Arc<AtomicBool>,
     thread: JoinHandle<(usize, Vec<String>)>,
@@ -138,9 +138,9 @@ impl Writer {
             while !stopped.load(Ordering::Relaxed) {
                 let number = written % RECORDS;
                 let request = Request::put(&key(number), format!("value {number}"));
-                let answer = runtime.block_on(client.send(request)).unwrap();
-                if !answer.status.is_success() {
-                    failed.push(format!("{} {}", answer.status, String::from_utf8_lossy(&answer.body)));
+                let response = runtime.block_on(client.send(request)).unwrap();
+                if !response.status.is_success() {
+                    failed.push(format!("{} {}", response.status, String::from_utf8_lossy(&response.body)));
                 }
                 written += 1;
             }
@@ -149,7 +149,7 @@ impl Writer {
         Writer { stop, thread }
     }
 
-    /// No put has failed.
+    /// Stops the writer and asserts that no write failed.
     #[track_caller]
     fn end(self) {
         self.stop.store(true, Ordering::Relaxed);
@@ -160,7 +160,7 @@ impl Writer {
 }
 
 #[test]
-fn a_flock_changes_while_it_flies_and_loses_nothing() {
+fn join_leave_and_replace_under_load_lose_no_data() {
     let (cluster, [a, b, c]) = three_nodes();
     write_everything(&a);
     let [d, e] = ["d", "e"].map(|name| join(&cluster, name));
@@ -172,16 +172,19 @@ fn a_flock_changes_while_it_flies_and_loses_nothing() {
     assert!(plan.contains("joins") && plan.contains("1 -> 2") && plan.contains("for the busiest node"), "{plan}");
     operate(&c, &["pause"]);
     operate(&b, &["apply"]);
-    wait_for("every node pauses", || {
-        let paused = |node: &Node| operate(node, &["layout"]).contains("transfers pause");
+    wait_for("every node to pause transfers", || {
+        let paused = |node: &Node| operate(node, &["layout"]).contains("transfers paused");
         [&a, &b, &c, &d, &e].into_iter().all(paused).then_some(())
     });
     read_everything(&[&a, &d]);
-    assert!(operate(&a, &["layout"]).contains("writes go to 1 and 2, reads go by 1"));
+    assert!(operate(&a, &["layout"]).contains("writes use layout 1 and 2, reads use layout 1"));
     operate(&e, &["resume"]);
-    alone(2, &[&a, &b, &c, &d, &e]);
-    let came = objects_transferred(&d);
-    assert!((1..2 * RECORDS).contains(&came), "once and not twice: {came}");
+    wait_for_layout(2, &[&a, &b, &c, &d, &e]);
+    let received = objects_transferred(&d);
+    assert!(
+        (1..2 * RECORDS).contains(&received),
+        "each object should be transferred about once, but {received} arrived"
+    );
     read_everything(&[&a, &d, &e]);
     operate(&d, &["leave", "a"]);
     operate(&d, &["replace", "c", "e"]);
@@ -189,57 +192,61 @@ fn a_flock_changes_while_it_flies_and_loses_nothing() {
     writer.end();
     read_everything(&[&a, &b, &c, &d, &e]);
 
-    // Those that left own nothing any more, and may go.
+    // The removed nodes no longer own partitions, so they can be stopped.
     a.stop();
     c.stop();
     read_everything(&[&b, &d, &e]);
-    // What it goes by is kept.
+    // The layout survives a restart.
     e.stop();
-    let e = again(&cluster, "e");
+    let e = restart(&cluster, "e");
     e.wait_for_members(&["b", "d", "e"]);
     e.wait_ready();
     read_everything(&[&e]);
 }
 
 #[test]
-fn a_transfer_goes_on_where_it_was_when_either_side_is_killed() {
+fn transfer_resumes_after_either_side_is_killed() {
     const PARTITIONS: usize = 256;
     let (cluster, [a, b, c]) = serve_three(Cluster::init_partitions(&three_names(), PARTITIONS));
     write_everything(&a);
-    let partition = |number| told(&a, &format!("/cluster/ring/record/{number}"))["partition"].as_u64().unwrap();
+    let partition = |number| get_json(&a, &format!("/cluster/ring/record/{number}"))["partition"].as_u64().unwrap();
     let partitions: Vec<u64> = (0..RECORDS).map(partition).collect();
-    let lacking = |filling: &BTreeSet<u64>| partitions.iter().filter(|partition| filling.contains(partition)).count();
+    let lacking =
+        |bootstrapping: &BTreeSet<u64>| partitions.iter().filter(|partition| bootstrapping.contains(partition)).count();
 
-    // At this pace all of it takes longer than a test waits for anything.
+    // At this rate the whole transfer would take longer than the test timeout.
     let d = join_with(&cluster, "d", &["--repair-bootstrap-rate", "16KiB"]);
     [&a, &b, &c, &d].iter().for_each(|node| node.wait_for_members(&["a", "b", "c", "d"]));
     operate(&a, &["replace", "c", "d"]);
     operate(&a, &["apply"]);
-    let lacks_fewer = |than: usize| Some(filling(&d)).filter(|filling| (1..than).contains(&lacking(filling)));
-    wait_for("the first partitions are whole", || lacks_fewer(RECORDS - 3));
+    let lacks_fewer =
+        |than: usize| Some(bootstrapping(&d)).filter(|bootstrapping| (1..than).contains(&lacking(bootstrapping)));
+    wait_for("the first partitions to finish bootstrapping", || lacks_fewer(RECORDS - 3));
 
     drop((a, b, c));
     let [a, b, c] = ["a", "b", "c"].map(|name| cluster.serve(name, &[]));
     [&a, &b, &c].iter().for_each(|node| node.wait_for_members(&["a", "b", "c", "d"]));
-    let lacked = lacking(&filling(&d));
-    let after = wait_for("it goes on with the sources' new processes", || lacks_fewer(lacked - 3));
+    let lacked = lacking(&bootstrapping(&d));
+    let after = wait_for("the transfer to resume after the sources restart", || lacks_fewer(lacked - 3));
 
     operate(&d, &["pause"]);
     drop(d);
-    let d = again(&cluster, "d");
-    let resumed = wait_for("it knows what it lacks", || Some(filling(&d)).filter(|filling| !filling.is_empty()));
+    let d = restart(&cluster, "d");
+    let resumed = wait_for("node d to report its remaining partitions", || {
+        Some(bootstrapping(&d)).filter(|bootstrapping| !bootstrapping.is_empty())
+    });
     assert!(resumed.is_subset(&after), "{after:?}, then {resumed:?}");
     for node in [&a, &b, &c, &d] {
         node.wait_ready();
     }
     operate(&d, &["resume"]);
-    alone(2, &[&a, &b, &c, &d]);
+    wait_for_layout(2, &[&a, &b, &c, &d]);
     drop(c);
     read_everything(&[&a, &b, &d]);
 }
 
 #[test]
-fn zones_come_from_tickets_and_operators_and_keep_copies_apart() {
+fn replicas_are_spread_across_zones_set_by_ticket_or_command() {
     let (cluster, [a, b, c]) = three_nodes();
     write_everything(&a);
     let ticket = cluster.invite(&["--name", "d", "--zone", "attic"]);
@@ -255,60 +262,60 @@ fn zones_come_from_tickets_and_operators_and_keep_copies_apart() {
     apply(&a, 2, &all);
     read_everything(&[&e]);
 
-    let layout = told(&b, "/admin/layout");
+    let layout = get_json(&b, "/admin/layout");
     let of =
         |name: &str| layout["layout"]["nodes"].as_array().unwrap().iter().find(|node| node["name"] == name).unwrap();
     assert_eq!(of("e")["capacity"], 2);
     let zones = |names: &[&str]| names.iter().map(|name| of(name)["zone"].as_str().unwrap()).collect::<BTreeSet<_>>();
-    wait_for("the ring shows the new layout", || (told(&b, "/cluster")["layout_version"] == 2).then_some(()));
+    wait_for("the ring to show the new layout", || (get_json(&b, "/cluster")["layout_version"] == 2).then_some(()));
     let ring = operate(&b, &["ring"]);
     let rows: Vec<Vec<&str>> = ring.lines().skip(1).map(|row| row.split_whitespace().skip(1).collect()).collect();
     assert_eq!(rows.len(), 8, "{ring}");
     assert!(rows.iter().all(|row| zones(row) == BTreeSet::from(["attic", "barn", "cellar"])), "{ring}");
 
     let of_key = operate(&b, &["ring", "record/7"]);
-    let second_words =
+    let second_column =
         |first| of_key.lines().filter_map(move |line| line.strip_prefix(first)?.split_whitespace().next());
-    let partition: usize = second_words("partition").next().unwrap().parse().unwrap();
-    assert_eq!(second_words("primary").collect::<Vec<_>>(), rows[partition], "{of_key}");
-    assert_eq!(second_words("fallback").count(), 2, "{of_key}");
+    let partition: usize = second_column("partition").next().unwrap().parse().unwrap();
+    assert_eq!(second_column("primary").collect::<Vec<_>>(), rows[partition], "{of_key}");
+    assert_eq!(second_column("fallback").count(), 2, "{of_key}");
 }
 
 #[test]
-fn who_dies_while_it_leaves_is_declared_dead_and_told_when_it_comes_back() {
+fn node_that_dies_while_leaving_is_declared_dead_and_cannot_return() {
     let (cluster, [a, b, c]) = three_nodes();
     write_everything(&a);
     let d = join(&cluster, "d");
     [&a, &b, &c, &d].iter().for_each(|node| node.wait_for_members(&["a", "b", "c", "d"]));
-    // Nothing is copied before it dies.
+    // Pause, so that no data is transferred before c dies.
     operate(&a, &["pause"]);
     operate(&a, &["replace", "c", "d"]);
     operate(&a, &["apply"]);
     drop(c);
-    wait_for("the layout shows who is missing", || {
-        operate(&b, &["layout"]).contains("waits for c, which does not answer").then_some(())
+    wait_for("the layout to report c as unreachable", || {
+        operate(&b, &["layout"]).contains("blocked by c, which is unreachable").then_some(())
     });
     let itself = dunlin().args(["cluster", "leave", "b", "--dead", "--url", &b.url()]).output().unwrap();
     assert!(String::from_utf8_lossy(&itself.stderr).contains("the node that you ask"), "{itself:?}");
     operate(&b, &["leave", "c", "--dead"]);
     operate(&b, &["apply"]);
     operate(&b, &["resume"]);
-    alone(3, &[&a, &b, &d]);
+    wait_for_layout(3, &[&a, &b, &d]);
     read_everything(&[&a, &b, &d]);
 
     let mut c = cluster.serve("c", &[]);
-    assert_eq!(wait_for("the dead node ends", || c.exit_status()), Some(2), "{}", c.log());
+    assert_eq!(wait_for("the dead node to exit", || c.exit_status()), Some(2), "{}", c.log());
     let log = c.log();
     let last = log.lines().last().unwrap();
     assert!(last.contains("declared dead") && last.contains("dunlin cluster invite"), "{last}");
     let kept = std::fs::read_to_string(cluster.home().join("c/data/layouts.json")).unwrap_or_default();
-    assert!(!kept.contains("\"version\":3"), "it has given up its data: {kept}");
+    assert!(!kept.contains("\"version\":3"), "the dead node must not adopt the layout that drops its data: {kept}");
     read_everything(&[&a, &b, &d]);
 }
 
-/// Some partitions have one copy left.
+/// Some partitions are left with a single replica.
 #[test]
-fn two_dead_nodes_are_replaced_at_once_by_what_the_living_have() {
+fn two_dead_nodes_are_replaced_from_the_surviving_replicas() {
     let (cluster, [a, b, c]) = three_nodes();
     let [d, e] = ["d", "e"].map(|name| join(&cluster, name));
     [&a, &b, &c, &d, &e].iter().for_each(|node| node.wait_for_members(&["a", "b", "c", "d", "e"]));
@@ -325,7 +332,7 @@ fn two_dead_nodes_are_replaced_at_once_by_what_the_living_have() {
 }
 
 #[test]
-fn the_number_of_copies_changes_while_they_are_written() {
+fn replication_factor_changes_under_load() {
     let (_cluster, nodes) = three_nodes();
     let [a, b, c] = &nodes;
     let writer = Writer::start(b);
@@ -334,16 +341,17 @@ fn the_number_of_copies_changes_while_they_are_written() {
         operate(a, &["replicas", &replicas.to_string()]);
         apply(a, version, &[a, b, c]);
         read_everything(&[a, b, c]);
-        let ring = told(c, "/cluster/ring");
+        let ring = get_json(c, "/cluster/ring");
         let rows = ring["partitions"].as_array().unwrap();
         assert!(rows.iter().all(|row| row["primaries"].as_array().unwrap().len() == replicas), "{ring}");
     }
     writer.end();
 }
 
-/// No change can be agreed without them. They come back as who they were, with nothing, and take all from the one that is left.
+/// Without a majority no layout change is possible. The nodes restart with their original ids and empty data
+/// directories, and bootstrap from the survivor.
 #[test]
-fn most_disks_lost_at_once_are_filled_from_the_one_that_is_left() {
+fn majority_with_wiped_disks_bootstraps_from_the_survivor() {
     let (cluster, [a, b, c]) = three_nodes();
     write_everything(&a);
     drop((b, c));
@@ -362,17 +370,17 @@ fn most_disks_lost_at_once_are_filled_from_the_one_that_is_left() {
 }
 
 #[test]
-fn of_two_operators_one_wins_and_the_other_is_told() {
+fn second_of_two_conflicting_layout_changes_is_rejected() {
     let (_cluster, [a, b, c]) = three_nodes();
     operate(&a, &["weight", "a", "2"]);
     operate(&b, &["weight", "b", "3"]);
     apply(&a, 2, &[&a, &b, &c]);
     let output = dunlin().args(["cluster", "apply", "--url", &b.url()]).output().unwrap();
-    let words = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert_eq!(output.status.code(), Some(1), "{words}");
-    assert!(words.contains("staged on layout 1, but layout 2 is in force"), "{words}");
+    let text = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert_eq!(output.status.code(), Some(1), "{text}");
+    assert!(text.contains("staged on layout 1, but layout 2 is in force"), "{text}");
     operate(&b, &["abort"]);
     let output = dunlin().args(["cluster", "leave", "z", "--url", &b.url()]).output().unwrap();
-    let words = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(!output.status.success() && words.contains("there is no node \"z\"; there are a, b, c"), "{words}");
+    let text = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(!output.status.success() && text.contains("there is no node \"z\"; there are a, b, c"), "{text}");
 }

@@ -1,4 +1,4 @@
-//! Listing, export and import against real nodes, by the program itself.
+//! `dunlin list`, `export` and `import` against real nodes.
 
 use crate::support::dev_cluster::Cluster;
 use dunlin::client::{Client, Method, Request};
@@ -9,12 +9,12 @@ use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
-/// Nodes on a directory that goes with them.
+/// Starts a cluster in a temporary directory.
 fn cluster(nodes: usize) -> Cluster {
     Cluster::start(nodes, |_| {})
 }
 
-/// Ends a node at once: it is asked nothing.
+/// Sends SIGKILL to the node whose directory is `node`.
 fn kill(node: &Path) {
     let pid = std::fs::read_to_string(node.join("pid")).unwrap();
     assert!(Command::new("kill").args(["-KILL", pid.trim()]).status().unwrap().success());
@@ -34,7 +34,7 @@ impl Cluster {
         let input = input.to_vec();
         let writing = std::thread::spawn(move || stdin.write_all(&input));
         let output = child.wait_with_output().unwrap();
-        // A program that has refused its arguments reads nothing.
+        // The write fails if the command exits without reading its input.
         let _ = writing.join().unwrap();
         output
     }
@@ -45,7 +45,7 @@ impl Cluster {
         String::from_utf8(output.stdout).unwrap().lines().map(str::to_owned).collect()
     }
 
-    /// The lines of an export by key, without their times.
+    /// Runs `dunlin export`. Returns the raw output, and the siblings of each key with timestamps normalized.
     fn exported(&self) -> (Vec<u8>, BTreeMap<String, Vec<Value>>) {
         let output = self.run(0, &["export"], b"");
         assert_eq!(output.status.code(), Some(0), "{}", String::from_utf8_lossy(&output.stderr));
@@ -55,10 +55,10 @@ impl Cluster {
             let siblings = line.as_object_mut().unwrap().remove("siblings").unwrap();
             let mut siblings = siblings.as_array().unwrap().clone();
             for sibling in &mut siblings {
-                let said = sibling.as_object_mut().unwrap();
-                assert!(said.remove("modified").is_some());
-                if said.contains_key("expires_at") {
-                    said.insert("expires_at".into(), json!("some time"));
+                let fields = sibling.as_object_mut().unwrap();
+                assert!(fields.remove("modified").is_some());
+                if fields.contains_key("expires_at") {
+                    fields.insert("expires_at".into(), json!("some time"));
                 }
             }
             siblings.sort_by_key(Value::to_string);
@@ -69,7 +69,7 @@ impl Cluster {
 }
 
 #[test]
-fn every_node_lists_the_same_keys_and_a_deleted_one_is_gone() {
+fn every_node_lists_the_same_keys_without_deleted_ones() {
     let cluster = cluster(3);
     let keys: Vec<String> = (0..300).map(|number| format!("user/{number:03}")).collect();
     keys.iter().for_each(|key| cluster.put(key.as_bytes(), key.as_bytes()));
@@ -104,7 +104,7 @@ fn every_node_lists_the_same_keys_and_a_deleted_one_is_gone() {
 }
 
 #[test]
-fn a_dead_node_is_missed_by_no_listing_that_can_do_without_it() {
+fn listing_tolerates_a_dead_node_unless_it_needs_all_replicas() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(3, |dev| {
         dev.arg("--data").arg(directory.path());
@@ -124,7 +124,7 @@ fn a_dead_node_is_missed_by_no_listing_that_can_do_without_it() {
 }
 
 #[test]
-fn an_export_imported_elsewhere_is_the_same_export() {
+fn export_and_import_round_trip() {
     let from = cluster(3);
     (0..50).for_each(|number| from.put(format!("k/{number:02}").as_bytes(), format!("value {number}").as_bytes()));
     from.put(b"\xff\x00 \xfe", b"\x00\xff");
@@ -144,17 +144,17 @@ fn an_export_imported_elsewhere_is_the_same_export() {
 
     let into = cluster(1);
     let imported = into.run(0, &["import"], &lines);
-    let told = String::from_utf8_lossy(&imported.stderr).into_owned();
-    assert_eq!((imported.status.code(), told.as_str()), (Some(0), "54 keys written, 0 expired, 0 failed\n"));
+    let text = String::from_utf8_lossy(&imported.stderr).into_owned();
+    assert_eq!((imported.status.code(), text.as_str()), (Some(0), "54 keys written, 0 expired, 0 failed\n"));
     assert_eq!(into.exported().1, exported);
-    // Again: what is there is superseded, and no sibling is added.
+    // A second import replaces the existing values and adds no siblings.
     let again = into.run(0, &["import", "-", "--json"], &lines);
-    let told: Value = serde_json::from_slice(&again.stdout).unwrap();
-    assert_eq!((again.status.code(), told), (Some(0), json!({"written": 54, "expired": 0, "failed": 0})));
+    let text: Value = serde_json::from_slice(&again.stdout).unwrap();
+    assert_eq!((again.status.code(), text), (Some(0), json!({"written": 54, "expired": 0, "failed": 0})));
     assert_eq!(into.exported().1, exported);
 
     let broken = into.run(0, &["import", "-"], b"{\"key\":\"a\",\"siblings\":[{\"value_b64\":\"eA==\"}]}\nnonsense\n");
-    let told = String::from_utf8_lossy(&broken.stderr).into_owned();
+    let text = String::from_utf8_lossy(&broken.stderr).into_owned();
     assert_eq!(broken.status.code(), Some(3));
-    assert!(told.contains("line 2: no JSON") && told.contains("1 keys written, 0 expired, 1 failed"), "{told}");
+    assert!(text.contains("line 2: invalid JSON") && text.contains("1 keys written, 0 expired, 1 failed"), "{text}");
 }

@@ -1,10 +1,11 @@
-//! Nodes that move to other addresses, one after the other.
+//! Nodes that change their addresses.
 
 use crate::support::join_cluster::{Cluster, Node, free_port_pair};
 
-/// The last one to move finds nobody where the layout and its settings say: it knows where the others have gone.
+/// When the last node moves, every address in its layout and settings is stale. It must use the addresses that it saved
+/// while running.
 #[test]
-fn all_nodes_move_one_after_the_other_and_find_each_other() {
+fn cluster_reconnects_after_every_node_changes_address() {
     let names = ["a", "b", "c"];
     let cluster = Cluster::init(&names.map(|name| (name, free_port_pair())));
     let mut nodes: Vec<Node> = names.iter().map(|name| cluster.serve(name, &[])).collect();

@@ -1,4 +1,4 @@
-//! Nodes restarted one after the other under load: a client that does what it is told has no failed request.
+//! A rolling restart under load. A client that fails over on 503 and on refused connections must see no errors.
 
 use crate::support::join_cluster::{Cluster, Node, dunlin, free_port_pair, wait_for};
 use dunlin::client::{Client, ClientError, Request, Response, StatusCode};
@@ -6,22 +6,22 @@ use std::net::TcpListener;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// With one more than there are copies, so that requests are passed on, too.
+/// One more node than the replication factor, so that some requests are forwarded.
 const NAMES: [&str; 4] = ["a", "b", "c", "d"];
 
-/// How many are restarted.
+/// Number of nodes that are restarted.
 const RESTARTED: usize = 3;
 
-/// Each sends one request after the other.
+/// Number of concurrent clients, each with one request in flight.
 const CLIENTS: usize = 12;
 
-/// Of each client.
+/// Number of keys per client.
 const KEYS: usize = 40;
 
-/// Between two requests of one: this is about restarts, not about speed.
+/// Delay between a client's requests. The test needs steady load, not peak load.
 const PAUSE: Duration = Duration::from_millis(2);
 
-/// A request that no node has taken by then has failed.
+/// A request fails if no node has accepted it within this time.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// A port below those that the system gives to connections: free also while its node is away.
@@ -40,44 +40,43 @@ fn serve(cluster: &Cluster, name: &str, http_port: u16, start: usize) -> Node {
     Node::start(command, cluster.path(&format!("{name}-{start}.log")))
 }
 
-/// Only so is a client sure to read what it has written (docs/replication.md).
+/// Disables sloppy quorums, because only strict quorums guarantee read-your-writes.
 fn strict(request: Request) -> Request {
     request.query("sloppy", "false")
 }
 
-/// What all clients have in common.
+/// State shared by all clients.
 struct Load {
     urls: Vec<String>,
     over: AtomicBool,
-    answered: AtomicU64,
-    sent_elsewhere: AtomicU64,
+    completed: AtomicU64,
+    failovers: AtomicU64,
 }
 
 impl Load {
-    /// Sends a request until a node takes it: 503, or no connection, is no failure but a way to another one.
+    /// Sends a request, moving to the next node after a 503 or a refused connection.
     async fn send(&self, client: &Client, node: &mut usize, request: &Request) -> Result<Response, String> {
         let begun = Instant::now();
         loop {
             let refused = match client.send(request.clone().at(*node)).await {
-                Ok(answer) if answer.status != StatusCode::SERVICE_UNAVAILABLE => {
-                    self.answered.fetch_add(1, Ordering::Relaxed);
-                    return Ok(answer);
+                Ok(response) if response.status != StatusCode::SERVICE_UNAVAILABLE => {
+                    self.completed.fetch_add(1, Ordering::Relaxed);
+                    return Ok(response);
                 }
-                Ok(answer) => String::from_utf8_lossy(&answer.body).into_owned(),
+                Ok(response) => String::from_utf8_lossy(&response.body).into_owned(),
                 Err(error @ ClientError::Unreachable { .. }) => error.to_string(),
                 Err(error) => return Err(format!("node {node}: {error}")),
             };
             if begun.elapsed() > PATIENCE {
-                return Err(format!("taken by nobody; node {node}: {refused}"));
+                return Err(format!("no node accepted the request; the last was node {node}: {refused}"));
             }
-            self.sent_elsewhere.fetch_add(1, Ordering::Relaxed);
+            self.failovers.fetch_add(1, Ordering::Relaxed);
             *node = (*node + 1) % self.urls.len();
             tokio::time::sleep(PAUSE).await;
         }
     }
 
-    /// Writes its own keys until the load is over, reads each right after and again before it is overwritten, and all of them in
-    /// the end.
+    /// Runs one client. It reads each of its keys before and after writing it, and all of them again at the end.
     async fn run(&self, number: usize) -> Result<(), String> {
         let client = Client::new(self.urls.clone()).unwrap();
         let mut node = number;
@@ -111,12 +110,12 @@ impl Load {
         if (read.status, &read.body[..]) == (StatusCode::OK, value.as_bytes()) {
             return Ok(());
         }
-        Err(format!("node {node}: GET {key}, which is {value}: {read:?}"))
+        Err(format!("node {node}: GET {key} should return {value}: {read:?}"))
     }
 }
 
 #[test]
-fn a_rolling_restart_fails_no_request() {
+fn rolling_restart_fails_no_request() {
     let nodes = NAMES.map(|name| (name, free_port_pair()));
     let (cluster, ports) = (Cluster::init(&nodes), NAMES.map(|_| lasting_port()));
     let mut running: Vec<Node> = (0..NAMES.len()).map(|at| serve(&cluster, NAMES[at], ports[at], 0)).collect();
@@ -124,18 +123,18 @@ fn a_rolling_restart_fails_no_request() {
     let load = Load {
         urls: ports.iter().map(|port| format!("http://127.0.0.1:{port}")).collect(),
         over: AtomicBool::new(false),
-        answered: AtomicU64::new(0),
-        sent_elsewhere: AtomicU64::new(0),
+        completed: AtomicU64::new(0),
+        failovers: AtomicU64::new(0),
     };
     let results = std::thread::scope(|scope| {
         let clients = scope.spawn(|| {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-            runtime.block_on(futures_of(&load))
+            runtime.block_on(run_clients(&load))
         });
         for at in 0..RESTARTED {
-            let before = load.answered.load(Ordering::Relaxed);
-            wait_for("clients are at work", || {
-                let many = load.answered.load(Ordering::Relaxed) > before + 500 || clients.is_finished();
+            let before = load.completed.load(Ordering::Relaxed);
+            wait_for("the clients to make progress", || {
+                let many = load.completed.load(Ordering::Relaxed) > before + 500 || clients.is_finished();
                 many.then_some(())
             });
             running.remove(at).stop();
@@ -148,11 +147,11 @@ fn a_rolling_restart_fails_no_request() {
     let failed: Vec<String> = results.into_iter().filter_map(Result::err).collect();
     let logs: String = running.iter().map(|node| format!("\n{}", node.log())).collect();
     assert!(failed.is_empty(), "{} of {} clients had a failed request: {failed:#?}{logs}", failed.len(), CLIENTS);
-    assert!(load.sent_elsewhere.load(Ordering::Relaxed) > 0, "nobody has noticed");
+    assert!(load.failovers.load(Ordering::Relaxed) > 0, "no client failed over, so the restarts were not exercised");
 }
 
-/// All clients at once.
-async fn futures_of(load: &Load) -> Vec<Result<(), String>> {
+/// Runs all clients concurrently.
+async fn run_clients(load: &Load) -> Vec<Result<(), String>> {
     let clients = (0..CLIENTS).map(|number| load.run(number));
     futures_util::future::join_all(clients).await
 }

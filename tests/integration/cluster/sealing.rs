@@ -1,4 +1,4 @@
-//! Dead actors sealed by real nodes: clocks forget them, and nothing else.
+//! Actor GC on real nodes.
 
 use crate::support::join_cluster::{Cluster, Node, free_port_pair, wait_for};
 use dunlin::base::Key;
@@ -10,16 +10,15 @@ use dunlin::store::{Body, CodecOptions, Durability, InitialState, OpenOptions, R
 use std::path::Path;
 use std::sync::Arc;
 
-/// Entries enough in a clock that nodes seal by themselves: sixteen more than there are nodes.
-const DEAD: u64 = 20;
+/// Number of dead actors. Automatic GC starts when a clock has 16 more entries than there are nodes.
+const DEAD_ACTORS: u64 = 20;
 
-/// Bytes of a clock's entry in a token, at least: most of an actor's bits are random.
+/// Minimum size of one clock entry in a context token. Actor ids are mostly random, so they do not compress.
 const ENTRY_BYTES: usize = 8;
 
-/// A machine that loses its power again and again while its node does not wait for the disk: each opening draws an actor, which
-/// writes once.
-fn wear(data: &Path, partition: PartitionId) {
-    for boot in 1..=DEAD {
+/// Simulates repeated power loss on a node that does not fsync. Each boot takes a new actor, which writes once.
+fn add_dead_actors(data: &Path, partition: PartitionId) {
+    for boot in 1..=DEAD_ACTORS {
         let options = OpenOptions {
             fresh_actor: Actor::from_random(0, boot.wrapping_mul(0x9e37_79b9_7f4a_7c15)),
             segment_bytes: 1 << 20,
@@ -34,21 +33,21 @@ fn wear(data: &Path, partition: PartitionId) {
     }
 }
 
-/// Bytes of the token that a reader of the key gets.
-fn token_of(node: &Node, key: &str) -> usize {
-    let answer = node.send(Request::get(key.as_bytes()));
-    assert_eq!((answer.status.as_u16(), &answer.body[..]), (200, key.as_bytes()));
-    answer.header("dunlin-context").unwrap().len()
+/// Reads `key` and returns the length of its context token.
+fn token_length(node: &Node, key: &str) -> usize {
+    let response = node.send(Request::get(key.as_bytes()));
+    assert_eq!((response.status.as_u16(), &response.body[..]), (200, key.as_bytes()));
+    response.header("dunlin-context").unwrap().len()
 }
 
 #[test]
-fn clocks_full_of_the_dead_are_sealed_and_nothing_is_lost() {
+fn actor_gc_shrinks_clocks_without_losing_data() {
     let cluster = Cluster::init(&[("a", free_port_pair()), ("b", free_port_pair())]);
     let key = "worn";
     let partition = Partitioning::new(8).unwrap().of(&Key::new(key).unwrap());
-    wear(&cluster.home().join("a").join("data"), partition);
+    add_dead_actors(&cluster.home().join("a").join("data"), partition);
 
-    // First as nodes are by default: they keep their dead.
+    // Start with actor GC disabled, so that the dead actors spread to both clocks.
     let serve = |sealing| ["a", "b"].map(|name| cluster.serve(name, &["--cluster-actor-gc", sealing]));
     let nodes = serve("never");
     for node in &nodes {
@@ -58,9 +57,9 @@ fn clocks_full_of_the_dead_are_sealed_and_nothing_is_lost() {
     for key in &keys {
         assert!(nodes[0].send(Request::put(key.as_bytes(), key.as_bytes().to_vec())).status.is_success());
     }
-    let worn = wait_for("both clocks have all the dead", || {
-        let bytes = nodes.each_ref().map(|node| token_of(node, key));
-        bytes.iter().all(|bytes| *bytes > DEAD as usize * ENTRY_BYTES).then_some(bytes)
+    let sizes_before = wait_for("both clocks to contain all dead actors", || {
+        let bytes = nodes.each_ref().map(|node| token_length(node, key));
+        bytes.iter().all(|bytes| *bytes > DEAD_ACTORS as usize * ENTRY_BYTES).then_some(bytes)
     });
     nodes.into_iter().for_each(Node::stop);
 
@@ -68,12 +67,12 @@ fn clocks_full_of_the_dead_are_sealed_and_nothing_is_lost() {
     for node in &nodes {
         node.wait_ready();
     }
-    wait_for("both clocks have forgotten them", || {
-        let bytes = nodes.each_ref().map(|node| token_of(node, key));
-        bytes.iter().zip(worn).all(|(bytes, worn)| *bytes < worn / 2).then_some(())
+    wait_for("both clocks to drop the dead actors", || {
+        let bytes = nodes.each_ref().map(|node| token_length(node, key));
+        bytes.iter().zip(sizes_before).all(|(bytes, sizes_before)| *bytes < sizes_before / 2).then_some(())
     });
     for key in &keys {
-        nodes.iter().for_each(|node| assert!(token_of(node, key) > 0));
+        nodes.iter().for_each(|node| assert!(token_length(node, key) > 0));
         assert!(nodes[1].send(Request::put(key.as_bytes(), b"later".to_vec())).status.is_success());
         assert_eq!(&nodes[0].send(Request::get(key.as_bytes())).body[..], b"later");
     }

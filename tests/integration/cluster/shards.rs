@@ -1,4 +1,4 @@
-//! Nodes whose shards run on threads of their own, by the program itself.
+//! Nodes that run several shards on separate threads.
 
 use crate::support::dev_cluster::Cluster;
 use dunlin::client::{Client, Method, Request};
@@ -8,7 +8,7 @@ use std::process::Command;
 
 const NODES: usize = 3;
 
-/// Clients at once: more than there are threads in a node, so that each thread serves some.
+/// Number of concurrent clients. It exceeds the number of threads per node, so that every thread serves requests.
 const CLIENTS: usize = 8;
 
 const KEYS_OF_A_CLIENT: usize = 40;
@@ -27,7 +27,7 @@ fn all_keys() -> Vec<String> {
     (0..CLIENTS).flat_map(|client| (0..KEYS_OF_A_CLIENT).map(move |number| key(client, number))).collect()
 }
 
-/// Each client has a connection to each node, and a thread.
+/// Runs `work` on one thread per client, passing the client's number and a function that sends a request.
 fn by_clients(cluster: &Cluster, work: impl Fn(usize, &dyn Fn(Request) -> dunlin::client::Response) + Sync) {
     std::thread::scope(|scope| {
         for number in 0..CLIENTS {
@@ -42,9 +42,9 @@ fn by_clients(cluster: &Cluster, work: impl Fn(usize, &dyn Fn(Request) -> dunlin
 }
 
 fn page(cluster: &Cluster, path: &str) -> Value {
-    let answer = cluster.send(Request::raw(Method::GET, path).query("limit", "1000").query("prefix", "k/"));
-    assert_eq!(answer.status, 200, "{:?}", answer.json());
-    answer.json().unwrap()
+    let response = cluster.send(Request::raw(Method::GET, path).query("limit", "1000").query("prefix", "k/"));
+    assert_eq!(response.status, 200, "{:?}", response.json());
+    response.json().unwrap()
 }
 
 fn listed(cluster: &Cluster) -> Vec<String> {
@@ -52,9 +52,9 @@ fn listed(cluster: &Cluster) -> Vec<String> {
     items.iter().map(|item| item["key"].as_str().unwrap().to_owned()).collect()
 }
 
-/// A page of keys, whatever is asked for and by whichever client, is of all shards; so is what a node shows of itself.
+/// Listings and status pages must cover all shards, whichever thread serves the request.
 #[test]
-fn shards_on_threads_of_their_own_are_one_node_to_clients_and_operators() {
+fn multi_shard_node_behaves_like_a_single_node() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = cluster(directory.path(), 3);
     by_clients(&cluster, |client, send| {
@@ -66,11 +66,11 @@ fn shards_on_threads_of_their_own_are_one_node_to_clients_and_operators() {
     cluster.put(b"other", b"x");
     (0..NODES).for_each(|_| assert_eq!(listed(&cluster), all_keys()));
     by_clients(&cluster, |client, send| {
-        // Another's.
+        // Read the keys that a different client wrote.
         for number in 0..KEYS_OF_A_CLIENT {
             let key = key((client + 1) % CLIENTS, number);
-            let answer = send(Request::get(key.as_bytes()).query("r", "all"));
-            assert_eq!((answer.status.as_u16(), answer.body.as_ref()), (200, key.as_bytes()));
+            let response = send(Request::get(key.as_bytes()).query("r", "all"));
+            assert_eq!((response.status.as_u16(), response.body.as_ref()), (200, key.as_bytes()));
             if number >= KEYS_OF_A_CLIENT / 2 {
                 assert_eq!(send(Request::delete(key.as_bytes())).status, 204);
             }
@@ -86,7 +86,7 @@ fn shards_on_threads_of_their_own_are_one_node_to_clients_and_operators() {
 }
 
 #[test]
-fn whoever_waits_for_its_turn_gets_it() {
+fn requests_queued_at_the_concurrency_limit_complete() {
     let cluster = Cluster::start(NODES, |dev| {
         dev.env("DUNLIN_LIMITS_MAX_REQUESTS_IN_FLIGHT", "1");
     });
@@ -96,8 +96,8 @@ fn whoever_waits_for_its_turn_gets_it() {
             .collect();
         let batch =
             Request::raw(Method::POST, "/batch").query("timeout", "60s").body(json!({ "ops": operations }).to_string());
-        let answer = send(batch);
-        let results = answer.json().unwrap()["results"].as_array().unwrap().clone();
+        let response = send(batch);
+        let results = response.json().unwrap()["results"].as_array().unwrap().clone();
         assert!(
             results.iter().all(|result| result["status"] == 201) && results.len() == KEYS_OF_A_CLIENT,
             "{results:?}"
@@ -110,7 +110,7 @@ fn whoever_waits_for_its_turn_gets_it() {
 }
 
 #[test]
-fn a_directory_is_closed_cleanly_and_opens_under_another_number_of_shards() {
+fn data_directory_reopens_with_a_different_shard_count() {
     let directory = tempfile::tempdir().unwrap();
     for shards in [4, 1, 2] {
         let cluster = cluster(directory.path(), shards);
@@ -131,8 +131,8 @@ fn a_directory_is_closed_cleanly_and_opens_under_another_number_of_shards() {
         for node in 1..=NODES {
             let data = directory.path().join(format!("node{node}")).join("data");
             let inspected = Command::new(env!("CARGO_BIN_EXE_dunlin")).arg("inspect").arg(data).output().unwrap();
-            let words = String::from_utf8(inspected.stdout).unwrap();
-            assert!(words.contains("closed cleanly"), "{words}");
+            let text = String::from_utf8(inspected.stdout).unwrap();
+            assert!(text.contains(", closed cleanly"), "{text}");
         }
     }
 }

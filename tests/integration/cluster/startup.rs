@@ -1,4 +1,4 @@
-//! What a node says of a data directory that it cannot use, by the program itself.
+//! Error messages and exit statuses of a node that cannot start.
 
 use dunlin::causal::{Actor, DotSet};
 use dunlin::ring::PartitionId;
@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 
-/// A user without rights, for whom permissions count: they do not for the superuser.
+/// The uid and gid of `nobody`. Permission tests cannot run as root, which bypasses permission checks.
 const NOBODY: u32 = 65534;
 
 /// The files of a cluster of one node.
@@ -48,103 +48,115 @@ impl Node {
         command
     }
 
-    /// The same as a user for whom permissions count.
+    /// Like `serve`, but runs as `nobody` if the test runs as root.
     fn serve_unprivileged(&self) -> Command {
         let mut command = self.serve();
         if rustix::process::geteuid().is_root() {
             fs::set_permissions(self.directory.path(), Permissions::from_mode(0o755)).unwrap();
-            give_away(&self.directory.path().join("cluster"));
+            chown_to_nobody(&self.directory.path().join("cluster"));
             command.uid(NOBODY).gid(NOBODY);
         }
         command
     }
 }
 
-fn give_away(path: &Path) {
+fn chown_to_nobody(path: &Path) {
     chown(path, Some(NOBODY), Some(NOBODY)).unwrap();
     if path.is_dir() {
-        fs::read_dir(path).unwrap().for_each(|entry| give_away(&entry.unwrap().path()));
+        fs::read_dir(path).unwrap().for_each(|entry| chown_to_nobody(&entry.unwrap().path()));
     }
 }
 
-/// The exit status, and the last line.
-fn ended(mut command: Command) -> (Option<i32>, String) {
+/// Runs the command and returns its exit status and the last line of its standard error.
+fn run_to_exit(mut command: Command) -> (Option<i32>, String) {
     let output = command.stdin(Stdio::null()).output().unwrap();
-    let words = String::from_utf8(output.stderr).unwrap();
-    (output.status.code(), words.lines().last().unwrap_or_default().to_owned())
+    let message = String::from_utf8(output.stderr).unwrap();
+    (output.status.code(), message.lines().last().unwrap_or_default().to_owned())
 }
 
 #[test]
-fn a_data_directory_that_is_a_file_is_named_as_such() {
+fn data_directory_that_is_a_file_is_rejected() {
     let node = Node::made();
     fs::remove_dir_all(node.data()).unwrap();
     fs::write(node.data(), "").unwrap();
-    let (status, words) = ended(node.serve());
-    assert_eq!((status, words), (Some(2), format!("dunlin: node.data_dir {}: not a directory", node.data().display())));
+    let (status, message) = run_to_exit(node.serve());
+    assert_eq!(
+        (status, message),
+        (Some(2), format!("dunlin: node.data_dir {}: not a directory", node.data().display()))
+    );
 }
 
-/// Its cluster may have grown since, and has more to lose than an hour of service.
+/// The cluster may have grown since its creation, so restarting it as an empty cluster could destroy data.
 #[test]
-fn the_only_node_of_a_first_layout_does_not_begin_again_without_its_data() {
+fn sole_founding_node_does_not_start_without_its_data() {
     let node = Node::made();
     fs::remove_dir_all(node.data()).unwrap();
-    let (status, words) = ended(node.serve());
-    assert!(status == Some(2) && words.contains("the cluster of \"a\" is not new"), "{status:?} {words}");
-    assert_eq!(fs::read_dir(node.data()).unwrap().count(), 0, "nothing is left behind that would look like a node's");
+    let (status, message) = run_to_exit(node.serve());
+    assert!(status == Some(2) && message.contains("the cluster of \"a\" is not new"), "{status:?} {message}");
+    assert_eq!(fs::read_dir(node.data()).unwrap().count(), 0, "the failed start must not create files");
 }
 
 #[test]
-fn a_directory_or_file_without_permission_is_named_with_what_is_needed() {
+fn permission_error_names_the_path_and_the_remedy() {
     let node = Node::made();
     let needed = "the node's user has to own the data directory and its files, on a file system that is not read-only";
     let command = node.serve_unprivileged();
     fs::set_permissions(node.data(), Permissions::from_mode(0o555)).unwrap();
-    let (status, words) = ended(command);
-    assert!(status == Some(2) && words.contains("Permission denied") && words.ends_with(needed), "{status:?} {words}");
-    assert!(words.contains(node.data().to_str().unwrap()), "{words}");
+    let (status, message) = run_to_exit(command);
+    assert!(
+        status == Some(2) && message.contains("Permission denied") && message.ends_with(needed),
+        "{status:?} {message}"
+    );
+    assert!(message.contains(node.data().to_str().unwrap()), "{message}");
     fs::set_permissions(node.data(), Permissions::from_mode(0o755)).unwrap();
     let identity = node.data().join("identity");
     fs::write(&identity, "").unwrap();
     fs::set_permissions(&identity, Permissions::from_mode(0o000)).unwrap();
-    let (status, words) = ended(node.serve_unprivileged());
-    assert!(status == Some(2) && words.contains("open identity: Permission denied"), "{status:?} {words}");
-    assert!(words.ends_with(needed), "{words}");
+    let (status, message) = run_to_exit(node.serve_unprivileged());
+    assert!(status == Some(2) && message.contains("open identity: Permission denied"), "{status:?} {message}");
+    assert!(message.ends_with(needed), "{message}");
 }
 
 #[test]
-fn too_few_descriptors_are_named() {
+fn file_descriptor_exhaustion_is_reported() {
     let node = Node::made();
     let mut command = Command::new("sh");
-    // Whichever call is the first to lack one.
+    // It does not matter which system call runs out of descriptors first.
     command.args(["-c", "ulimit -n 9; exec \"$0\" serve --config \"$1\"", env!("CARGO_BIN_EXE_dunlin")]);
     command.arg(node.home().join("node.toml"));
-    let (status, words) = ended(command);
-    assert!(status == Some(1) && words.contains("Too many open files"), "{status:?} {words}");
+    let (status, message) = run_to_exit(command);
+    assert!(status == Some(1) && message.contains("Too many open files"), "{status:?} {message}");
 }
 
 #[test]
-fn unknown_files_are_told_once_and_left_alone_and_a_directory_in_use_is_refused() {
+fn unknown_files_are_logged_and_locked_directory_is_rejected() {
     let node = Node::made();
     fs::write(node.data().join("notes.txt"), "").unwrap();
     let held = RealDisk::open(node.data()).unwrap();
     held.lock().unwrap();
     let pid = node.home().join("pid");
-    fs::write(&pid, "of the node that runs").unwrap();
+    fs::write(&pid, "pid of the running node").unwrap();
     let output = node.serve().stdin(Stdio::null()).output().unwrap();
-    let words = String::from_utf8(output.stderr).unwrap();
-    let told: Vec<&str> = words.lines().filter(|line| line.contains("unknown files")).collect();
-    assert!(told.len() == 1 && told.iter().all(|line| line.contains("INFO") && line.contains("notes.txt")), "{words}");
-    assert!(output.status.code() == Some(2) && words.contains("another process has this data directory"), "{words}");
+    let message = String::from_utf8(output.stderr).unwrap();
+    let logged: Vec<&str> = message.lines().filter(|line| line.contains("unknown files")).collect();
+    assert!(
+        logged.len() == 1 && logged.iter().all(|line| line.contains("INFO") && line.contains("notes.txt")),
+        "{message}"
+    );
+    assert!(
+        output.status.code() == Some(2) && message.contains("another process has this data directory"),
+        "{message}"
+    );
     assert!(node.data().join("notes.txt").exists());
-    assert_eq!(fs::read_to_string(pid).unwrap(), "of the node that runs");
+    assert_eq!(fs::read_to_string(pid).unwrap(), "pid of the running node");
 }
 
-/// 64 digits of a master key.
+/// Returns a master key as 64 hexadecimal digits.
 fn digits(byte: u8) -> String {
     format!("{byte:02x}").repeat(32)
 }
 
-/// Makes the node's data directory one that is encrypted, and closes it.
+/// Creates an encrypted store with one record in the node's data directory.
 fn encrypt(node: &Node, master: u8) {
     let options = OpenOptions {
         fresh_actor: Actor(7),
@@ -165,7 +177,7 @@ fn encrypt(node: &Node, master: u8) {
     log.close().unwrap();
 }
 
-/// What the store has in the node's data directory, but for its lock.
+/// Returns the contents of the store's files, excluding the lock file.
 fn store_files(node: &Node) -> BTreeMap<PathBuf, Vec<u8>> {
     let entries = fs::read_dir(node.data()).unwrap().map(|entry| entry.unwrap().path());
     let is_store = |path: &PathBuf| {
@@ -176,7 +188,7 @@ fn store_files(node: &Node) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 #[test]
-fn an_encrypted_directory_without_its_key_is_refused_in_clear_words_and_not_touched() {
+fn missing_or_wrong_encryption_key_is_rejected_without_modifying_data() {
     let node = Node::made();
     encrypt(&node, 0xa1);
     let before = store_files(&node);
@@ -195,15 +207,15 @@ fn an_encrypted_directory_without_its_key_is_refused_in_clear_words_and_not_touc
         let mut command = node.serve();
         command.envs(variable.map(|digits| ("DUNLIN_STORAGE_ENCRYPTION_KEY", digits)));
         command.args(file.map(|file| format!("--storage-encryption-key-file={}", file.display())));
-        let (status, words) = ended(command);
-        assert!(status == Some(2) && words.contains(expected), "{status:?} {words}");
-        assert!(!words.contains(&right) && !words.contains(&wrong) && !words.contains("a1a1a1"), "{words}");
+        let (status, message) = run_to_exit(command);
+        assert!(status == Some(2) && message.contains(expected), "{status:?} {message}");
+        assert!(!message.contains(&right) && !message.contains(&wrong) && !message.contains("a1a1a1"), "{message}");
     }
     assert_eq!(store_files(&node), before);
 }
 
 #[test]
-fn a_key_that_others_can_read_is_warned_of_with_its_mode_and_used() {
+fn key_file_readable_by_others_causes_a_warning() {
     let node = Node::made();
     encrypt(&node, 0xa1);
     let key = node.home().join("node.key");
@@ -213,18 +225,18 @@ fn a_key_that_others_can_read_is_warned_of_with_its_mode_and_used() {
         let mut command = node.serve();
         command.arg(format!("--storage-encryption-key-file={}", key.display()));
         let output = command.stdin(Stdio::null()).output().unwrap();
-        let words = String::from_utf8(output.stderr).unwrap();
-        // It got as far as to use the key, which is another directory's.
-        assert!(output.status.code() == Some(2) && words.contains("can decrypt data key"), "{words}");
+        let message = String::from_utf8(output.stderr).unwrap();
+        // This error shows that the node went on to use the key, which does not match the directory.
+        assert!(output.status.code() == Some(2) && message.contains("can decrypt data key"), "{message}");
         let advice = format!("chmod 600 {}", key.display());
-        let told = words.lines().find(|line| line.contains("WARN") && line.contains(&advice));
-        assert_eq!(told.is_some(), warned.is_some(), "{mode:o}: {words}");
-        assert!(told.zip(warned).is_none_or(|(told, mode)| told.contains(mode)), "{words}");
+        let logged = message.lines().find(|line| line.contains("WARN") && line.contains(&advice));
+        assert_eq!(logged.is_some(), warned.is_some(), "{mode:o}: {message}");
+        assert!(logged.zip(warned).is_none_or(|(logged, mode)| logged.contains(mode)), "{message}");
     }
 }
 
 #[test]
-fn an_inspection_shows_the_structure_without_the_key_and_the_records_with_it() {
+fn inspect_needs_the_encryption_key_only_for_records() {
     let node = Node::made();
     encrypt(&node, 0xa1);
     let key = node.home().join("node.key");
@@ -235,15 +247,21 @@ fn an_inspection_shows_the_structure_without_the_key_and_the_records_with_it() {
         (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
     };
     let before = store_files(&node);
-    let (status, blind) = inspected(&["--verify"]);
-    assert!(status == Some(1) && blind.contains("encrypted under data key 1") && !blind.contains("join: 1"), "{blind}");
-    let locked = "encrypted: 1 segments and 1 key files not decrypted: checksums verified of";
-    assert!(blind.contains(locked) && blind.contains("--encryption-key-file or DUNLIN_STORAGE_"), "{blind}");
-    assert!(blind.ends_with("not all verified: no key is given\n"), "{blind}");
+    let (status, without_key) = inspected(&["--verify"]);
+    assert!(
+        status == Some(1) && without_key.contains("encrypted under data key 1") && !without_key.contains("join: 1"),
+        "{without_key}"
+    );
+    let locked = "encrypted: 1 segments and 1 key files not decrypted (checksums of";
+    assert!(
+        without_key.contains(locked) && without_key.contains("--encryption-key-file or DUNLIN_STORAGE_"),
+        "{without_key}"
+    );
+    assert!(without_key.ends_with("verification is incomplete: no encryption key was given\n"), "{without_key}");
     let (status, structure) = inspected(&[]);
-    assert!(status == Some(0) && structure.contains("1 key files not decrypted; --encryption"), "{structure}");
-    let (status, sighted) = inspected(&["--verify", "--encryption-key-file", key.to_str().unwrap()]);
-    assert!(status == Some(0) && sighted.contains("join: 1") && !sighted.contains("not decrypted"), "{sighted}");
+    assert!(status == Some(0) && structure.contains("1 key files not decrypted; pass the key"), "{structure}");
+    let (status, with_key) = inspected(&["--verify", "--encryption-key-file", key.to_str().unwrap()]);
+    assert!(status == Some(0) && with_key.contains("join: 1") && !with_key.contains("not decrypted"), "{with_key}");
     fs::write(&key, [0xb2; 32]).unwrap();
     let (status, wrong) = inspected(&["--verify", "--encryption-key-file", key.to_str().unwrap()]);
     assert!(status == Some(1) && wrong.contains("can decrypt data key"), "{status:?} {wrong}");
@@ -251,7 +269,7 @@ fn an_inspection_shows_the_structure_without_the_key_and_the_records_with_it() {
 }
 
 #[test]
-fn a_certificate_of_another_node_or_cluster_is_refused_with_what_to_do() {
+fn certificate_or_settings_of_another_cluster_are_rejected() {
     let (node, other) = (Node::made(), Node::made());
     let give = |names: &[&str]| {
         for name in names {
@@ -259,11 +277,17 @@ fn a_certificate_of_another_node_or_cluster_is_refused_with_what_to_do() {
         }
     };
     give(&["certificate.pem", "key.pem"]);
-    let (status, words) = ended(node.serve());
-    assert!(status == Some(2) && words.contains("tls.certificate: it is a node's of cluster"), "{status:?} {words}");
-    // Another cluster's settings and layout on this one's data directory, which has begun already.
+    let (status, message) = run_to_exit(node.serve());
+    assert!(
+        status == Some(2) && message.contains("tls.certificate: it is a node's of cluster"),
+        "{status:?} {message}"
+    );
+    // Use another cluster's settings and layout with this node's initialized data directory.
     give(&["node.toml", "layout.json", "ca.pem", "secret"]);
-    let (status, words) = ended(node.serve());
-    assert_eq!(status, Some(2), "{words}");
-    assert!(words.contains("in the settings") || words.contains("this data directory is that of node"), "{words}");
+    let (status, message) = run_to_exit(node.serve());
+    assert_eq!(status, Some(2), "{message}");
+    assert!(
+        message.contains("in the settings") || message.contains("this data directory is that of node"),
+        "{message}"
+    );
 }

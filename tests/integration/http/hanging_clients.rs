@@ -157,9 +157,9 @@ async fn work(cluster: &Cluster, number: usize, over: &Cell<bool>) {
     let (put, get) = (format!("PUT {head}Content-Length: {VALUE_BYTES}\r\n\r\n"), format!("GET {head}\r\n"));
     for round in 0_u64.. {
         let value = vec![round as u8; VALUE_BYTES];
-        let put = lane.exchange(&[put.as_bytes(), &value].concat()).await.unwrap();
+        let put = lane.send(&[put.as_bytes(), &value].concat()).await.unwrap();
         assert!(matches!(put.status, 201 | 204), "{}", String::from_utf8_lossy(put.body));
-        let got = lane.exchange(get.as_bytes()).await.unwrap();
+        let got = lane.send(get.as_bytes()).await.unwrap();
         assert!(got.status == 200 && got.body == value, "{}", got.status);
         if over.get() {
             return;
@@ -171,7 +171,7 @@ async fn work(cluster: &Cluster, number: usize, over: &Cell<bool>) {
 async fn besieged(cluster: &Cluster, by: usize) {
     let mut lane = lane(cluster).await;
     let mut connections = async || {
-        let metrics = lane.exchange(b"GET /metrics HTTP/1.1\r\nHost: a\r\n\r\n").await.unwrap();
+        let metrics = lane.send(b"GET /metrics HTTP/1.1\r\nHost: a\r\n\r\n").await.unwrap();
         let text = String::from_utf8_lossy(metrics.body);
         let line = text.lines().find_map(|line| line.strip_prefix("dunlin_http_connections "));
         line.unwrap().parse::<usize>().unwrap()
