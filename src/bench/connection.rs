@@ -1,14 +1,14 @@
 //! A simulated client that sends one request at a time.
 
-use super::book::{WriteKind, WriteOutcome};
-use super::operation::Operation;
-use super::plan::StageRole;
+use super::history::{WriteKind, WriteOutcome};
+use super::lane::Lane;
+use super::report::stats::Outcome;
 use super::run::StageState;
-use super::supply::{Scheduler, Ticket, Waited};
-use super::tally::Outcome;
-use super::value::ValueTag;
+use super::scheduler::{Scheduler, Ticket, Waited};
+use super::workload::StageRole;
+use super::workload::operation::Operation;
+use super::workload::value::ValueTag;
 use crate::base::Random;
-use crate::client::Lane;
 use std::error::Error;
 use std::io::{self, ErrorKind, Write};
 use std::time::{Duration, Instant};
@@ -224,7 +224,7 @@ fn write_outcome(
     write: (u64, Instant),
     response: Result<Response, SendError>,
 ) -> Outcome {
-    let (write_outcome, outcome) = match response {
+    let (write_result, outcome) = match response {
         Ok(Response { status: 200 | 201 | 204, .. }) => (WriteOutcome::Acknowledged, Outcome::Done),
         // These statuses do not guarantee that nothing was written.
         Ok(response @ Response { status: 500 | 502 | 504, .. }) => {
@@ -234,6 +234,6 @@ fn write_outcome(
         Err(SendError::NotSent(why)) => (WriteOutcome::Refused, Outcome::Failed(why)),
         Err(SendError::Unknown(why)) => (WriteOutcome::InDoubt, Outcome::Failed(why)),
     };
-    state.end(key, write, write_outcome);
+    state.end(key, write, write_result);
     outcome
 }

@@ -71,15 +71,9 @@ impl WriteHistory {
     }
 
     /// Records the outcome of write `number`, and drops the writes that it superseded.
-    pub(super) fn end(
-        &mut self,
-        key: u64,
-        number: u64,
-        (began, ended): (Instant, Instant),
-        write_outcome: WriteOutcome,
-    ) {
+    pub(super) fn end(&mut self, key: u64, number: u64, (began, ended): (Instant, Instant), outcome: WriteOutcome) {
         let Some(entry) = self.keys.get_mut(&key) else { return };
-        match write_outcome {
+        match outcome {
             WriteOutcome::Refused => entry.writes.retain(|write| write.number != number),
             WriteOutcome::InDoubt => {}
             WriteOutcome::Acknowledged => {
@@ -126,10 +120,10 @@ mod tests {
             Fixture { history: WriteHistory::default(), start: Instant::now() }
         }
 
-        fn write(&mut self, kind: WriteKind, from: u64, to: u64, write_outcome: WriteOutcome) -> u64 {
+        fn write(&mut self, kind: WriteKind, from: u64, to: u64, outcome: WriteOutcome) -> u64 {
             let at = |milliseconds| self.start + Duration::from_millis(milliseconds);
             let number = self.history.begin(1, kind);
-            self.history.end(1, number, (at(from), at(to)), write_outcome);
+            self.history.end(1, number, (at(from), at(to)), outcome);
             number
         }
 

@@ -1,6 +1,6 @@
 //! A minimal HTTP/1.1 client connection that keeps the load generator's own CPU cost low.
 
-use super::{ClientError, Security};
+use crate::client::{ClientError, MAX_RESPONSE_BYTES, Security};
 use hyper::Uri;
 use hyper::service::Service;
 use hyper_rustls::{HttpsConnector, MaybeHttpsStream};
@@ -19,21 +19,18 @@ const MAX_HEADERS: usize = 64;
 /// Size of one socket read. The response for a small value fits in it.
 const READ_BYTES: usize = 16 << 10;
 
-/// Longest answer: as [`super::MAX_ANSWER_BYTES`], for the same reason.
-const MAX_ANSWER_BYTES: usize = super::MAX_RESPONSE_BYTES;
-
 /// Opens [`Lane`]s over HTTP or HTTPS.
 #[derive(Debug, Clone)]
-pub struct Lanes(TowerToHyperService<HttpsConnector<HttpConnector>>);
+pub(super) struct Lanes(TowerToHyperService<HttpsConnector<HttpConnector>>);
 
 impl Lanes {
     /// Creates a connector with the TLS settings of `security`. Callers must add credentials to each request.
-    pub fn new(urls: &[String], security: &Security) -> Result<Lanes, ClientError> {
+    pub(super) fn new(urls: &[String], security: &Security) -> Result<Lanes, ClientError> {
         Ok(Lanes(TowerToHyperService::new(security.connector(urls)?)))
     }
 
     /// Connects to the node at `url`.
-    pub async fn open(&self, url: &Uri) -> io::Result<Lane> {
+    pub(super) async fn open(&self, url: &Uri) -> io::Result<Lane> {
         let stream = self.0.call(url.clone()).await.map_err(|error| io::Error::new(kind_of(&*error), error))?;
         Ok(Lane { stream: TokioIo::new(stream), input: Vec::with_capacity(READ_BYTES), closing: false })
     }
@@ -48,20 +45,19 @@ fn kind_of(error: &(dyn Error + 'static)) -> io::ErrorKind {
 
 /// An HTTP/1.1 connection that carries one request at a time. It has no pool or timeout and does not build requests.
 #[derive(Debug)]
-pub struct Lane {
+pub(super) struct Lane {
     stream: TokioIo<MaybeHttpsStream<TokioIo<TcpStream>>>,
     input: Vec<u8>,
     /// True if the connection cannot be reused: a request failed or the server sent `Connection: close`.
     closing: bool,
 }
 
-/// A response, borrowed from the connection's buffer.
+/// The parts of a response that the benchmark uses. The body is read and discarded.
 #[derive(Debug)]
-pub struct LaneResponse<'a> {
-    pub status: u16,
+pub(super) struct LaneResponse<'a> {
+    pub(super) status: u16,
     /// The `Dunlin-Context` header.
-    pub context: Option<&'a str>,
-    pub body: &'a [u8],
+    pub(super) context: Option<&'a str>,
 }
 
 /// A parsed response head. The ranges index the input buffer.
@@ -75,13 +71,13 @@ struct Head {
 
 impl Lane {
     /// Returns whether another request can be sent.
-    pub fn is_open(&self) -> bool {
+    pub(super) fn is_open(&self) -> bool {
         !self.closing
     }
 
     /// Sends a serialized request and reads the whole response. The connection is unusable after an error or
     /// cancellation.
-    pub async fn send(&mut self, request: &[u8]) -> io::Result<LaneResponse<'_>> {
+    pub(super) async fn send(&mut self, request: &[u8]) -> io::Result<LaneResponse<'_>> {
         self.closing = true;
         self.input.clear();
         self.stream.write_all(request).await?;
@@ -98,15 +94,14 @@ impl Lane {
         }
         self.closing = head.closes;
         let context = head.context.and_then(|range| std::str::from_utf8(self.input.get(range)?).ok());
-        let body = self.input.get(head.body).unwrap_or_default();
-        Ok(LaneResponse { status: head.status, context, body })
+        Ok(LaneResponse { status: head.status, context })
     }
 
     async fn fill(&mut self) -> io::Result<()> {
         self.input.reserve(READ_BYTES);
         match self.stream.read_buf(&mut self.input).await? {
             0 => Err(io::ErrorKind::UnexpectedEof.into()),
-            _ if self.input.len() > MAX_ANSWER_BYTES => Err(not_http("response is too large")),
+            _ if self.input.len() > MAX_RESPONSE_BYTES => Err(not_http("response is too large")),
             _ => Ok(()),
         }
     }
@@ -180,7 +175,8 @@ mod tests {
             let lanes = Lanes::new(&[], &Security::default()).unwrap();
             let mut lane = lanes.open(&url.parse().unwrap()).await.unwrap();
             let response = lane.send(b"GET ").await.unwrap();
-            assert_eq!((response.status, response.body), (200, &b"abcd"[..]));
+            assert_eq!(response.status, 200);
+            assert!(lane.input.ends_with(b"\r\n\r\nabcd"));
             assert!(lane.is_open());
             assert!(lane.send(b"GET ").await.is_err());
             assert!(!lane.is_open());

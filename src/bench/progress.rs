@@ -1,37 +1,57 @@
-//! What a person sees meanwhile, on standard error.
+//! Live progress of a stage, on standard error.
 
-use super::report::StageReport;
+use super::report::milliseconds;
 use super::run::StageState;
-use super::supply::Scheduler;
+use super::workload::Length;
+use indicatif::{ProgressBar, ProgressStyle};
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
+use tokio::task::{JoinHandle, spawn_local};
 
-/// A line a second.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Prints a line each second until it is dropped.
-pub(super) async fn watch(state: Rc<StageState>, scheduler: Rc<Scheduler>) {
-    let mut ticks = tokio::time::interval_at((scheduler.began() + INTERVAL).into(), INTERVAL);
-    loop {
-        ticks.tick().await;
-        let second = state.stats.borrow_mut().second();
-        let (name, elapsed) = (&state.stage.name, scheduler.began().elapsed().as_secs());
-        eprintln!(
-            "{name:<16} {elapsed:>4} s {:>9}/s   p50 {:>8}   p99 {:>8}   failed {}",
-            second.done,
-            milliseconds(second.p50_us),
-            milliseconds(second.p99_us),
-            second.failed
-        );
+/// Closes a per-second interval of the stage's statistics every second and displays it, until dropped.
+///
+/// A terminal shows a progress bar. Any other output gets one line per second.
+pub(super) struct Progress {
+    bar: ProgressBar,
+    task: JoinHandle<()>,
+}
+
+impl Progress {
+    /// Starts reporting on a stage that started at `began`. Requires a `LocalSet`.
+    pub(super) fn start(state: Rc<StageState>, began: Instant) -> Progress {
+        let length = match state.stage.length {
+            Length::Lasting(duration) => duration.as_secs(),
+            Length::Requests(count) => count,
+        };
+        let style = ProgressStyle::with_template("{prefix:16} {bar:12} {wide_msg}").expect("the template is valid");
+        let bar = ProgressBar::new(length).with_style(style).with_prefix(state.stage.name.clone());
+        Progress { task: spawn_local(update(bar.clone(), state, began)), bar }
     }
 }
 
-/// Prints what a stage has come to.
-pub(super) fn ended(report: &StageReport) {
-    eprintln!("{}", report.line());
+impl Drop for Progress {
+    fn drop(&mut self) {
+        self.task.abort();
+        self.bar.finish_and_clear();
+    }
 }
 
-/// Microseconds as text in milliseconds.
-pub(super) fn milliseconds(microseconds: u64) -> String {
-    format!("{:.2} ms", microseconds as f64 / 1000.0)
+async fn update(bar: ProgressBar, state: Rc<StageState>, began: Instant) {
+    let mut ticks = tokio::time::interval_at((began + INTERVAL).into(), INTERVAL);
+    loop {
+        ticks.tick().await;
+        let second = state.stats.borrow_mut().second();
+        let (p50, p99) = (milliseconds(second.p50_us), milliseconds(second.p99_us));
+        let line = format!("{:>9}/s   p50 {p50:>8}   p99 {p99:>8}   failed {}", second.done, second.failed);
+        if bar.is_hidden() {
+            eprintln!("{:<16} {:>4} s {line}", state.stage.name, began.elapsed().as_secs());
+        }
+        bar.inc(match state.stage.length {
+            Length::Lasting(_) => 1,
+            Length::Requests(_) => second.done + second.failed,
+        });
+        bar.set_message(line);
+    }
 }

@@ -1,17 +1,17 @@
 //! Runs the stages of a plan in order, reusing the same connections.
 
-use super::book::{WriteHistory, WriteKind, WriteOutcome};
 use super::connection::Connection;
-use super::keys::Keys;
-use super::operation::Operation;
-use super::plan::{Load, Plan, Stage, StagePace, StageRole};
-use super::progress;
+use super::history::{WriteHistory, WriteKind, WriteOutcome};
+use super::progress::Progress;
 use super::report::StageReport;
-use super::supply::{Pace, Scheduler};
-use super::tally::StageStats;
+use super::report::stats::StageStats;
+use super::report::usage::{Processes, StageUsage};
+use super::scheduler::Scheduler;
 use super::target::Target;
-use super::usage::{Processes, Usage};
-use super::value::Values;
+use super::workload::keys::Keys;
+use super::workload::operation::Operation;
+use super::workload::value::Values;
+use super::workload::{Load, Pace, Plan, Stage, StagePace, StageRole};
 use crate::base::Random;
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -42,13 +42,6 @@ pub(super) struct Run {
     servers: Processes,
 }
 
-/// Whether to check after the run that no acknowledged write was lost.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Verify {
-    No,
-    Yes,
-}
-
 impl StageState {
     /// Records the start of a write and returns its number, or 0 if verification is off.
     pub(super) fn begin(&self, key: u64, kind: WriteKind) -> u64 {
@@ -56,9 +49,9 @@ impl StageState {
     }
 
     /// Records the outcome of a write.
-    pub(super) fn end(&self, key: u64, (write, began): (u64, Instant), write_outcome: WriteOutcome) {
+    pub(super) fn end(&self, key: u64, (write, began): (u64, Instant), outcome: WriteOutcome) {
         if let Some(history) = &self.history {
-            history.borrow_mut().end(key, write, (began, Instant::now()), write_outcome);
+            history.borrow_mut().end(key, write, (began, Instant::now()), outcome);
         }
     }
 
@@ -68,15 +61,16 @@ impl StageState {
 }
 
 impl Run {
-    pub(super) fn new(load: Load, target: Target, verify: Verify) -> Run {
+    pub(super) fn new(plan: &Plan, target: Target) -> Run {
+        let load = plan.load.clone();
         let mut random = Random::from_seed(load.seed);
         let values = Rc::new(Values::new(load.sizes, &mut random));
         let nodes = target.nodes.len();
         let connections = (0..load.connections).map(|index| Connection::new(index, nodes, random.fork())).collect();
         let servers = Processes::listening_at(&target.addresses());
-        let history = (verify == Verify::Yes).then(Rc::default);
+        let history = plan.verify.then(Rc::default);
         let keys = load.keys;
-        Run { load, target: Rc::new(target), values, connections, history: history, keys, peak: 0.0, servers }
+        Run { load, target: Rc::new(target), values, connections, history, keys, peak: 0.0, servers }
     }
 
     /// Returns the number of node processes whose resource usage is measured.
@@ -110,24 +104,23 @@ impl Run {
             stats: RefCell::default(),
             history: self.history.clone(),
         });
-        let before = (self.servers.usage(), Processes::own().usage());
+        let before = self.servers.snapshot();
         let scheduler = Rc::new(Scheduler::new(pace, stage.length));
         let running = self.start(&state, &scheduler);
-        let watcher = spawn_local(progress::watch(Rc::clone(&state), Rc::clone(&scheduler)));
+        let progress = Progress::start(Rc::clone(&state), scheduler.began());
         scheduler.release_on_schedule().await.map_err(|error| format!("open-loop timer failed: {error}"))?;
         for connection in running {
             self.connections.push(connection.await.map_err(|error| format!("connection task failed: {error}"))?);
         }
         let elapsed = scheduler.began().elapsed();
-        watcher.abort();
+        drop(progress);
         self.keys = state.keys.borrow().count();
-        let after = (self.servers.usage(), Processes::own().usage());
-        let report =
-            StageReport::new(&state, pace, elapsed, &StageUsage { before, after, servers: self.servers.len() });
+        let usage = StageUsage::between(before, self.servers.snapshot());
+        let report = StageReport::new(stage, &state.stats.borrow(), pace, elapsed, usage);
         if pace == Pace::Closed && stage.role == StageRole::Measure {
             self.peak = report.per_second;
         }
-        progress::ended(&report);
+        eprintln!("{}", report.line());
         Ok(report)
     }
 
@@ -143,29 +136,5 @@ impl Run {
     /// Returns the write history if verification is on.
     pub(super) fn into_history(self) -> Option<WriteHistory> {
         self.history.map(|history| history.take())
-    }
-}
-
-/// Resource usage at the start and end of a stage. Each pair is (nodes, load generator).
-pub(super) struct StageUsage {
-    before: (Usage, Usage),
-    after: (Usage, Usage),
-    servers: usize,
-}
-
-impl StageUsage {
-    /// Returns the CPU time used by the measured nodes, or `None` if no node is measured.
-    pub(super) fn server_cpu_seconds(&self) -> Option<f64> {
-        (self.servers > 0).then_some(self.after.0.cpu_seconds - self.before.0.cpu_seconds)
-    }
-
-    /// Returns the CPU time used by the load generator.
-    pub(super) fn own_cpu_seconds(&self) -> f64 {
-        self.after.1.cpu_seconds - self.before.1.cpu_seconds
-    }
-
-    /// Returns the anonymous memory of the measured nodes at the end of the stage.
-    pub(super) fn server_anonymous_bytes(&self) -> Option<u64> {
-        (self.servers > 0).then_some(self.after.0.anonymous_bytes)
     }
 }

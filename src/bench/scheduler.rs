@@ -1,6 +1,7 @@
 //! Request scheduling for closed and open loops.
 
 use super::fine_timer::FineTimer;
+use super::workload::{Length, Pace};
 use std::cell::Cell;
 use std::io;
 use std::time::{Duration, Instant};
@@ -8,23 +9,6 @@ use tokio::sync::Semaphore;
 
 /// Minimum sleep in an open loop. The scheduler itself can delay a request by this much.
 const TICK: Duration = Duration::from_micros(100);
-
-/// How the requests of a stage are timed.
-#[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) enum Pace {
-    /// Each connection sends its next request as soon as it receives a response.
-    Closed,
-    /// Requests are scheduled at even intervals regardless of responses, which avoids coordinated omission.
-    Open { per_second: f64 },
-}
-
-/// The length of a stage.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Length {
-    Lasting(Duration),
-    /// A fixed total number of requests.
-    Requests(u64),
-}
 
 /// Hands out the requests of one stage to the connections.
 #[derive(Debug)]

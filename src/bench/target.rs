@@ -1,6 +1,8 @@
 //! The nodes under test, and the choice of a node for each request.
 
-use crate::client::{Client, Lanes, Placement, Uri};
+use super::lane::Lanes;
+use super::workload::Route;
+use crate::client::{Client, Placement, Uri};
 use hyper::header::HeaderValue;
 use serde::Deserialize;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -15,15 +17,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for fetching the member list from one node. It is long enough for a busy node, but limits how long a hung
 /// node delays the run.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// How to choose the node for a request.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub(super) enum Route {
-    /// Pin each connection to one node, which forwards requests when necessary
-    Any,
-    /// Send each request to the first primary of its key
-    Placement,
-}
 
 /// The cluster under test.
 #[derive(Debug)]

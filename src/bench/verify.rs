@@ -1,13 +1,14 @@
 //! `--verify`: reads back every written key and checks it against the write history.
 
-use super::book::{Found, Violation, WriteHistory};
 use super::connection::key_text;
-use super::value::ValueTag;
+use super::history::{Found, Violation, WriteHistory};
+use super::report::Verification;
+use super::workload::value::ValueTag;
 use crate::client::{Client, Request, StatusCode};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hyper::header::ACCEPT;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use tokio::task::spawn_local;
@@ -20,17 +21,6 @@ const MAX_EXAMPLES: usize = 10;
 
 /// The media type that returns all siblings of a key in a JSON envelope.
 const SIBLINGS: &str = "application/vnd.dunlin.siblings+json";
-
-/// The result of `--verify`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Verification {
-    /// Number of keys read.
-    pub(super) keys: u64,
-    /// Number of keys that contradict the write history or could not be read.
-    pub(super) wrong: u64,
-    /// Descriptions of the first few failures.
-    pub(super) examples: Vec<String>,
-}
 
 #[derive(Deserialize)]
 struct Envelope {
@@ -113,7 +103,7 @@ fn check(history: &WriteHistory, key: u64, found: &Found) -> Result<(), String> 
 mod tests {
     use super::*;
     use crate::base::Random;
-    use crate::cli::bench::value::Values;
+    use crate::bench::workload::value::Values;
 
     fn envelope(tags: &[ValueTag]) -> Vec<u8> {
         let mut random = Random::from_seed(1);

@@ -1,9 +1,10 @@
 //! `dunlin namespace`, `dunlin user` and `dunlin token`: per-prefix settings and access control.
 
-use super::cluster::{AdminArgs, columns};
-use super::exit::Failure;
-use super::login::Secret;
-use super::password::read_password;
+use crate::cli::process::exit::Failure;
+use crate::cli::process::password::read_password;
+use crate::cli::process::table::columns;
+use crate::cli::remote::admin::AdminArgs;
+use crate::cli::remote::login::Secret;
 use crate::client::{Method, escaped};
 use crate::policy::{BlindWrites, Conflicts, KeyPrefix};
 use crate::runtime::access::{BearerToken, Grant, NewToken, TokenRequest, UserRequest};

@@ -1,7 +1,7 @@
 //! `dunlin backup`: copies the data directory of a running or stopped node.
 
-use super::exit::Failure;
-use super::stdout::OutputFormat;
+use crate::cli::process::exit::Failure;
+use crate::cli::process::stdout::OutputFormat;
 use crate::runtime::maintenance::backup::back_up;
 use crate::runtime::process::open_files::OpenFiles;
 use crate::store::{BackupError, BackupSummary, DiskErrorKind};

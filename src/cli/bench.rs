@@ -1,13 +1,17 @@
 //! `dunlin bench`: command-line options and output of the benchmark.
 
-use super::keys::Distribution;
-use super::operation::{Mix, Operation};
-use super::plan::{Load, Plan, Stage, StagePace, StageRole, Workload};
-use super::run::Verify;
-use super::supply::{Length, Pace};
-use super::target::Route;
-use super::value::{Sizes, TAG_BYTES};
-use crate::cli::login::LoginArgs;
+use super::dev::LocalCluster;
+use crate::bench::report::{Report, compare, html};
+use crate::bench::workload::keys::Distribution;
+use crate::bench::workload::operation::{Mix, Operation};
+use crate::bench::workload::value::{Sizes, TAG_BYTES};
+use crate::bench::workload::{Length, Load, Pace, Plan, Route, Stage, StagePace, StageRole, Workload};
+use crate::cli::process::block_on::{block_on, cannot_start};
+use crate::cli::process::exit::Failure;
+use crate::cli::process::shutdown::Signals;
+use crate::cli::process::stdout::print;
+use crate::cli::remote::login::LoginArgs;
+use crate::runtime::process::open_files::OpenFiles;
 use crate::runtime::settings::parse_duration;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -21,6 +25,9 @@ const MAX_CONNECTIONS: u64 = 20_000;
 /// Fractions of the peak throughput at which `--knee` measures latency.
 const KNEE_SHARES: [f64; 6] = [0.25, 0.5, 0.6, 0.7, 0.8, 0.9];
 
+/// Flags whose values must not appear in a report.
+const SECRET_FLAGS: [&str; 2] = ["--token", "--user"];
+
 /// Benchmark a cluster
 ///
 /// Loads --keys keys, runs each workload in turn, and prints throughput, latency and CPU time per request.
@@ -28,14 +35,14 @@ const KNEE_SHARES: [f64; 6] = [0.25, 0.5, 0.6, 0.7, 0.8, 0.9];
 /// By default the benchmark runs a closed loop, which measures peak throughput. With --rate or --knee it runs an open
 /// loop: requests follow a fixed schedule, and latency is measured from the scheduled time.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Bench {
+pub(super) struct Bench {
     /// Node URLs; connections are spread across them
     #[arg(long, value_delimiter = ',', default_values = DEFAULT_URLS, env = "DUNLIN_URL", value_name = "URL,...")]
-    pub(super) url: Vec<String>,
+    url: Vec<String>,
     /// Benchmark a temporary local cluster of this many nodes (3 if no number is given)
     #[arg(long, value_name = "NODES", num_args = 0..=1, default_missing_value = "3", conflicts_with = "url",
           value_parser = clap::value_parser!(u64).range(1..=32))]
-    pub(super) local: Option<u64>,
+    local: Option<u64>,
     /// Workloads to run, one stage each
     #[arg(long, value_delimiter = ',', value_enum, ignore_case = true, default_values = ["put", "get"], value_name = "NAME,...")]
     workload: Vec<Workload>,
@@ -71,7 +78,7 @@ pub(in crate::cli) struct Bench {
     scan_length: u32,
     /// How to choose the node for each request
     #[arg(long, value_enum, default_value = "any")]
-    pub(super) route: Route,
+    route: Route,
     /// Skip loading the keys because they already exist
     #[arg(long)]
     no_prepare: bool,
@@ -94,32 +101,64 @@ pub(in crate::cli) struct Bench {
     #[arg(long, default_value_t = 1)]
     seed: u64,
     #[command(flatten)]
-    pub(super) login: LoginArgs,
+    login: LoginArgs,
     #[command(flatten)]
-    pub(super) output: Output,
+    output: Output,
 }
 
 /// Options for result files.
 #[derive(Debug, clap::Args)]
-pub(super) struct Output {
+struct Output {
     /// Write the results to a JSON file
     #[arg(long, value_name = "FILE")]
-    pub(super) json: Option<PathBuf>,
+    json: Option<PathBuf>,
     /// Write the results to an HTML report with charts
     #[arg(long, value_name = "FILE")]
-    pub(super) html: Option<PathBuf>,
+    html: Option<PathBuf>,
     /// Compare the results with a baseline written by --json
     #[arg(long, value_name = "FILE")]
-    pub(super) compare: Option<PathBuf>,
+    compare: Option<PathBuf>,
 }
 
 impl Bench {
-    pub(super) fn verify(&self) -> Verify {
-        if self.verify { Verify::Yes } else { Verify::No }
+    pub(super) fn run(self) -> Result<(), Failure> {
+        OpenFiles::raise();
+        let plan = self.plan().map_err(Failure::usage)?;
+        let baseline = self.output.compare.as_deref().map(compare::read).transpose().map_err(Failure::usage)?;
+        let report = block_on(self.measure(&plan)).map_err(|error| cannot_start(&error))?.map_err(Failure::new)?;
+        print(&report.text())?;
+        if let Some(baseline) = baseline {
+            print(&compare::text(&report, &baseline))?;
+        }
+        self.output.write(&report).map_err(Failure::new)?;
+        match &report.verification {
+            Some(verification) if verification.wrong > 0 => {
+                Err(Failure::new(format!("{} keys failed verification", verification.wrong)))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    async fn measure(&self, plan: &Plan) -> Result<Report, String> {
+        let Some(nodes) = self.local else { return self.measure_at(&self.url, plan).await };
+        let cluster = LocalCluster::start(nodes as usize).await?;
+        let mut signals = Signals::new().map_err(|error| format!("cannot install signal handlers: {error}"))?;
+        let urls = cluster.urls();
+        let report = tokio::select! {
+            report = self.measure_at(&urls, plan) => report,
+            () = signals.next() => Err("interrupted".into()),
+        };
+        cluster.stop().await;
+        report
+    }
+
+    async fn measure_at(&self, urls: &[String], plan: &Plan) -> Result<Report, String> {
+        let client = self.login.client(urls).map_err(|error| error.to_string())?;
+        crate::bench::measure(plan, urls, client, redacted(std::env::args())).await
     }
 
     /// Builds the benchmark plan. Fails if the options conflict.
-    pub(super) fn plan(&self) -> Result<Plan, String> {
+    fn plan(&self) -> Result<Plan, String> {
         if self.verify && self.value_size.from < TAG_BYTES {
             return Err(format!("--verify requires a --value-size of at least {TAG_BYTES} bytes"));
         }
@@ -139,7 +178,7 @@ impl Bench {
         for (name, mix, distribution) in self.loads() {
             stages.extend(self.stages(&name, &mix, distribution));
         }
-        Ok(Plan { load, stages })
+        Ok(Plan { load, stages, route: self.route, verify: self.verify })
     }
 
     fn loads(&self) -> Vec<(String, Mix, Distribution)> {
@@ -202,6 +241,35 @@ impl Bench {
     }
 }
 
+impl Output {
+    fn write(&self, report: &Report) -> Result<(), String> {
+        let path_error = |path: &std::path::Path, error: std::io::Error| format!("{}: {error}", path.display());
+        if let Some(path) = &self.json {
+            let json = serde_json::to_vec_pretty(report).map_err(|error| error.to_string())?;
+            std::fs::write(path, json).map_err(|error| path_error(path, error))?;
+        }
+        match &self.html {
+            Some(path) => std::fs::write(path, html::page(report)).map_err(|error| path_error(path, error)),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Returns the command line with credentials replaced by `...`.
+fn redacted(arguments: impl Iterator<Item = String>) -> Vec<String> {
+    let mut words: Vec<String> = Vec::new();
+    for argument in arguments {
+        let follows_secret = words.last().is_some_and(|before| SECRET_FLAGS.contains(&before.as_str()));
+        let flag = argument.split_once('=').map(|(flag, _)| flag).filter(|flag| SECRET_FLAGS.contains(flag));
+        words.push(match flag {
+            Some(flag) => format!("{flag}=..."),
+            None if follows_secret => "...".into(),
+            None => argument,
+        });
+    }
+    words
+}
+
 fn seconds(text: &str) -> Result<f64, String> {
     let seconds = text.parse::<f64>().ok().or_else(|| Some(parse_duration(text)?.as_secs_f64()));
     let seconds = seconds.filter(|seconds| (0.0..=86_400.0).contains(seconds));
@@ -231,6 +299,12 @@ mod tests {
     }
 
     #[test]
+    fn credentials_are_redacted_from_the_command_line() {
+        let line = "dunlin bench --token dunlin_1_x --user=a:hunter2 --keys 5".split(' ').map(str::to_owned);
+        assert_eq!(redacted(line).join(" "), "dunlin bench --token ... --user=... --keys 5");
+    }
+
+    #[test]
     fn default_plan_runs_put_then_get() {
         assert_eq!(planned("").unwrap(), ["prepare", "put warm-up", "put", "get warm-up", "get"]);
         assert_eq!(planned("--warm-up 0").unwrap(), ["prepare", "put", "get"]);
@@ -248,7 +322,7 @@ mod tests {
         for (line, expected) in [
             ("--verify --value-size 10", "at least 40 bytes"),
             ("--verify --no-prepare", "cannot be combined with --no-prepare"),
-            ("--rate 0", "requests a second"),
+            ("--rate 0", "requests per second"),
             ("--distribution pareto", "uniform, zipf, latest"),
             ("--connections 0", "1..=20000"),
         ] {

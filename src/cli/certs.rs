@@ -4,10 +4,10 @@ use super::cluster::{
     AUTHORITY_FILE, AUTHORITY_KEY_FILE, CERTIFICATE_FILE, HTTP_CERTIFICATE_FILE, HTTP_KEY_FILE, KEY_FILE, LAYOUT_FILE,
     member_id, replace_file,
 };
-use super::exit::Failure;
-use super::login::LoginArgs;
-use super::stdout::OutputFormat;
 use crate::base::{ClusterId, NodeId};
+use crate::cli::process::exit::Failure;
+use crate::cli::process::stdout::OutputFormat;
+use crate::cli::remote::login::LoginArgs;
 use crate::ring::Layout;
 use crate::runtime::settings::{NAME_RULE, is_name};
 use crate::runtime::tls::certificates::{Authority, CertificateError, IssuedCertificate};

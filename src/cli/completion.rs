@@ -1,8 +1,8 @@
 //! `dunlin completion`: generates shell completion scripts.
 
 use super::CommandLine;
-use super::exit::Failure;
-use super::stdout;
+use crate::cli::process::exit::Failure;
+use crate::cli::process::stdout;
 use clap::CommandFactory;
 use clap_complete::{Shell, generate};
 

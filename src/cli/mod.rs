@@ -8,36 +8,28 @@
 mod access;
 mod backup;
 mod bench;
-mod block_on;
 mod certs;
-mod client;
 mod cluster;
 mod completion;
+mod data;
 mod dev;
-mod exit;
-pub mod export;
-pub mod import;
 mod inspect;
-pub mod kv;
-mod logging;
-pub mod login;
-mod overrides;
-pub mod pages;
-mod password;
-mod pid_file;
+mod process;
+mod remote;
 mod serve;
-mod shutdown;
-mod stdout;
+
+pub use data::kv;
+pub use remote::login;
 
 use crate::runtime::http::{WallClock, system_wall_clock};
 use clap::{Parser, Subcommand};
-use exit::ExitStatus;
+use process::exit::ExitStatus;
 use std::ffi::OsString;
 use std::io::Write;
 use std::process::ExitCode;
 
 /// Commands that exit with status 3 on a usage error, because their status 2 means "siblings".
-const CLIENT_COMMANDS: &[&str] = &["put", "get", "delete", "list", "export", "import"];
+const DATA_COMMANDS: &[&str] = &["put", "get", "delete", "list", "export", "import"];
 
 /// Shown at the end of `dunlin --help`.
 const FIRST_STEPS: &str = "Quick start: run `dunlin dev`, then in another terminal `dunlin put greeting hello` and `dunlin get \
@@ -57,9 +49,9 @@ enum Command {
     Put(kv::PutArgs),
     Get(kv::GetArgs),
     Delete(kv::DeleteArgs),
-    List(export::ListArgs),
-    Export(export::ExportArgs),
-    Import(import::ImportArgs),
+    List(data::export::ListArgs),
+    Export(data::export::ExportArgs),
+    Import(data::import::ImportArgs),
     Serve(serve::Serve),
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
@@ -98,12 +90,12 @@ pub fn run(words: impl IntoIterator<Item = OsString>, clock: WallClock) -> ExitC
         Command::Namespace(command) => command.run(),
         Command::User(command) => command.run(),
         Command::Token(command) => command.run(),
-        Command::Put(args) => return client::put(&args),
-        Command::Get(args) => return client::get(&args),
-        Command::Delete(args) => return client::delete(&args),
-        Command::List(args) => return client::list(&args),
-        Command::Export(args) => return client::export(&args),
-        Command::Import(args) => return client::import(&args),
+        Command::Put(args) => return data::put(&args),
+        Command::Get(args) => return data::get(&args),
+        Command::Delete(args) => return data::delete(&args),
+        Command::List(args) => return data::list(&args),
+        Command::Export(args) => return data::export(&args),
+        Command::Import(args) => return data::import(&args),
         Command::Inspect(inspect) => inspect.run(),
         Command::Backup(backup) => backup.run(),
         Command::Bench(bench) => bench.run(),
@@ -123,7 +115,7 @@ pub fn run(words: impl IntoIterator<Item = OsString>, clock: WallClock) -> ExitC
 fn report_parse_error(words: &[OsString], error: &clap::Error) -> ExitStatus {
     let _ = error.print();
     let client =
-        words.get(1).and_then(|command| command.to_str()).is_some_and(|command| CLIENT_COMMANDS.contains(&command));
+        words.get(1).and_then(|command| command.to_str()).is_some_and(|command| DATA_COMMANDS.contains(&command));
     match (error.use_stderr(), client) {
         (false, _) => ExitStatus::OK,
         (true, true) => ExitStatus::CLIENT_FAILED,

@@ -2,11 +2,11 @@
 
 use super::cluster_map::ClusterMap;
 use super::connection::ClientError;
-use super::read::ReadResult;
+use super::read_result::ReadResult;
 use super::request::{Request, Response};
 use super::request_error::{Problem, RequestError};
+use super::retry::{InDoubt, RetryState, Step};
 use super::security::Security;
-use super::state::{InDoubt, RetryState, Step};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use hyper::StatusCode;

@@ -9,21 +9,19 @@
 mod cluster;
 mod cluster_map;
 mod connection;
-mod delivery;
-mod lane;
 mod placement;
-mod reading;
+mod read_result;
 mod request;
 mod request_error;
+mod retry;
 mod security;
 
 pub use cluster::{Cluster, RetryPolicy};
 pub use connection::{Client, ClientError, IDLE_TIMEOUT, MAX_IDLE_PER_NODE, MAX_RESPONSE_BYTES, RESPONSE_TIMEOUT};
-pub use delivery::InDoubt;
 pub use hyper::{HeaderMap, Method, StatusCode, Uri};
-pub use lane::{Lane, LaneResponse, Lanes};
 pub use placement::Placement;
-pub use reading::{ReadResult, Sibling};
+pub use read_result::{ReadResult, Sibling};
 pub use request::{Request, Response, escaped, key_path};
 pub use request_error::{Problem, RequestError};
+pub use retry::InDoubt;
 pub use security::Security;

@@ -1,26 +1,22 @@
 //! Comparison of a run with a baseline result (`--compare`).
 
-use super::report::{Report, StageReport};
+use super::{FORMAT, Report, StageReport};
 use std::fmt::Write;
 use std::path::Path;
 
 /// Reads a result written by `--json`. Fails if its format version differs from the current one.
-pub(super) fn read(path: &Path) -> Result<Report, String> {
+pub(crate) fn read(path: &Path) -> Result<Report, String> {
     let invalid = |error: &dyn std::fmt::Display| format!("--compare {}: {error}", path.display());
     let text = std::fs::read(path).map_err(|error| invalid(&error))?;
     let report: Report = serde_json::from_slice(&text).map_err(|error| invalid(&error))?;
-    if report.format != super::report::FORMAT {
-        return Err(invalid(&format!(
-            "unsupported result format {} (expected {})",
-            report.format,
-            super::report::FORMAT
-        )));
+    if report.format != FORMAT {
+        return Err(invalid(&format!("unsupported result format {} (expected {FORMAT})", report.format)));
     }
     Ok(report)
 }
 
 /// Formats the ratios `now / then` for each stage that appears in both results.
-pub(super) fn text(now: &Report, then: &Report) -> String {
+pub(crate) fn text(now: &Report, then: &Report) -> String {
     let mut text = String::new();
     for stage in &now.stages {
         match then.stages.iter().find(|baseline| baseline.name == stage.name) {
@@ -44,7 +40,7 @@ fn line(now: &StageReport, then: &StageReport) -> String {
         ("rate", Some(now.per_second), Some(then.per_second)),
         ("p50", Some(now.latency.p50_us), Some(then.latency.p50_us)),
         ("p99", Some(now.latency.p99_us), Some(then.latency.p99_us)),
-        ("nodes' cpu", now.server_cpu_us_per_request, then.server_cpu_us_per_request),
+        ("server cpu", now.server_cpu_us_per_request, then.server_cpu_us_per_request),
     ];
     for (name, now, then) in figures {
         if let Some((now, then)) = now.zip(then.filter(|then| *then > 0.0)) {
@@ -57,7 +53,7 @@ fn line(now: &StageReport, then: &StageReport) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::bench::report::tests::report;
+    use crate::bench::report::tests::report;
 
     #[test]
     fn stages_are_compared_by_name() {

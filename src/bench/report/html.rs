@@ -1,43 +1,34 @@
-//! The result as one page that needs nothing else.
+//! The self-contained HTML report (`--html`).
 
-use super::report::{Percentiles, Report, StageReport};
-use super::tally::Second;
+use super::stats::Second;
+use super::{Percentiles, Report, StageReport};
+use crate::bench::plot::{self, Axis, Rgb, Scale, Series, escape};
 
-/// A plot's width in pixels.
-const WIDTH: f64 = 560.0;
-
-/// A plot's height in pixels.
-const HEIGHT: f64 = 160.0;
-
-const STYLE: &str = "body{font:15px/1.5 system-ui,sans-serif;margin:2rem auto;max-width:76rem;padding:0 1rem;color:#222}\
-table{border-collapse:collapse;margin:1rem 0}td,th{padding:.2rem .7rem;border-bottom:1px solid #ddd;text-align:right}\
-td:first-child,th:first-child{text-align:left}svg{background:#fafafa;margin:.3rem 1rem .3rem 0}figure{display:inline-block;margin:0}\
-figcaption{font-size:13px;color:#666}code{background:#f2f2f2;padding:0 .2rem}";
-
-/// The page.
-pub(super) fn page(report: &Report) -> String {
-    let machine = &report.machine;
+/// Renders the report as an HTML page.
+pub(crate) fn page(report: &Report) -> String {
+    let Report { machine, load, .. } = report;
     let rows: String = report.stages.iter().map(row).collect();
-    let details: String = report.stages.iter().map(stage).collect();
+    let charts: String = report.stages.iter().map(charts).collect();
     let verified = report.verification.as_ref().map_or_else(String::new, |verification| {
         format!("<p>Verified: {} keys, {} wrong.</p>", verification.keys, verification.wrong)
     });
-    let caveat = report.load.caveat().map_or_else(String::new, |caveat| format!("<p>Note: {}.</p>", escaped(&caveat)));
-    format!(
-        "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\"><title>dunlin bench</title><style>{STYLE}</style>\
-         <h1>dunlin bench</h1><p><code>{}</code></p><p>Dunlin {}; {} cores, {}, Linux {}; {} connections, {} keys, values of {} \
-         bytes, {} nodes.</p>{verified}<table><tr><th>stage<th>offered/s<th>done/s<th>failed<th>p50 ms<th>p90 ms<th>p99 ms<th>p99.9 \
-         ms<th>p99.99 ms<th>max ms<th>nodes' cpu us<th>generator's cpu us</tr>{rows}</table>{caveat}{details}</html>\n",
-        escaped(&report.command.join(" ")),
-        escaped(&report.version),
+    let caveat = load.caveat().map_or_else(String::new, |caveat| format!("<p>Note: {}.</p>", escape(&caveat)));
+    let body = format!(
+        "<h1>dunlin bench</h1><p><code>{}</code></p><p>Dunlin {}; {} cores, {}, Linux {}; {} connections, {} keys, \
+         values of {} bytes, {} nodes.</p>{verified}<table><tr><th>stage<th>offered/s<th>completed/s<th>failed\
+         <th>p50 ms<th>p90 ms<th>p99 ms<th>p99.9 ms<th>p99.99 ms<th>max ms<th>server CPU µs<th>client CPU µs</tr>\
+         {rows}</table>{caveat}{charts}",
+        escape(&report.command.join(" ")),
+        escape(&report.version),
         machine.cores,
-        escaped(&machine.processor),
-        escaped(&machine.kernel),
-        report.load.connections,
-        report.load.keys,
-        escaped(&report.load.value_size),
-        report.load.nodes.len(),
-    )
+        escape(&machine.processor),
+        escape(&machine.kernel),
+        load.connections,
+        load.keys,
+        escape(&load.value_size),
+        load.nodes.len(),
+    );
+    plot::page("dunlin bench", &body)
 }
 
 fn row(stage: &StageReport) -> String {
@@ -50,67 +41,58 @@ fn row(stage: &StageReport) -> String {
     let cpu = stage.server_cpu_us_per_request.map_or_else(|| "-".into(), |us| format!("{us:.1}"));
     format!(
         "<tr><td>{}<td>{offered}<td>{:.0}<td>{}{latencies}<td>{cpu}<td>{:.1}</tr>",
-        escaped(&stage.name),
+        escape(&stage.name),
         stage.per_second,
         stage.failed,
         stage.own_cpu_us_per_request
     )
 }
 
-fn stage(stage: &StageReport) -> String {
-    let over_time = |value: fn(&Second) -> f64| -> Vec<(f64, f64)> {
-        stage.each_second.iter().enumerate().map(|(at, second)| ((at + 1) as f64, value(second))).collect()
+fn charts(stage: &StageReport) -> String {
+    let per_second = |label, color, value: fn(&Second) -> f64| {
+        let points = (1_u32..).zip(&stage.each_second).map(|(at, second)| (f64::from(at), value(second)));
+        Series { label, color, points: points.collect() }
     };
-    // Nines: 0 at 0 %, 1 at 90 %, 2 at 99 %.
-    let nines = |percentile: f64| -(1.0 - percentile / 100.0).max(1e-7).log10();
-    let curve: Vec<(f64, f64)> = stage.curve.iter().map(|(percentile, us)| (nines(*percentile), us / 1000.0)).collect();
-    let plots = [
-        plot("requests each second", &over_time(|second| second.done as f64)),
-        plot("p99 each second, ms", &over_time(|second| second.p99_us as f64 / 1000.0)),
-        plot("latency in ms by nines (1: 90 %, 2: 99 %, 3: 99.9 %)", &curve),
+    let time = Axis { label: "seconds", max: stage.each_second.len() as f64, markers: &[] };
+    let requests = [
+        per_second("completed", Rgb::BLUE, |second| second.done as f64),
+        per_second("failed", Rgb::RED, |second| second.failed as f64),
     ];
-    format!(
-        "<h2>{}: {}, {}</h2>{}",
-        escaped(&stage.name),
-        escaped(&stage.mix),
-        escaped(&stage.distribution),
-        plots.concat()
-    )
-}
+    let latency = [
+        per_second("p50", Rgb::BLUE, |second| second.p50_us as f64 / 1000.0),
+        per_second("p99", Rgb::ORANGE, |second| second.p99_us as f64 / 1000.0),
+    ];
 
-/// A line through points, with the greatest value on the left and the last place on the right.
-fn plot(title: &str, points: &[(f64, f64)]) -> String {
-    let greatest = |of: fn(&(f64, f64)) -> f64| points.iter().map(of).fold(f64::MIN_POSITIVE, f64::max);
-    let (right, top) = (greatest(|point| point.0), greatest(|point| point.1));
-    let place = |(x, y): &(f64, f64)| format!("{:.1},{:.1}", x / right * WIDTH, HEIGHT - y / top * (HEIGHT - 14.0));
-    let line: Vec<String> = points.iter().map(place).collect();
+    // Plotting the number of nines instead of the percentile stretches the tail.
+    let nines = |percentile: f64| -(1.0 - percentile / 100.0).max(1e-7).log10();
+    let points: Vec<_> = stage.curve.iter().map(|(percentile, us)| (nines(*percentile), us / 1000.0)).collect();
+    let max = points.last().map_or(0.0, |(nines, _)| *nines);
+    let percentiles = Axis { label: "nines (1 = p90, 2 = p99, 3 = p99.9)", max, markers: &[] };
+    let distribution = [Series { label: "all operations", color: Rgb::BLUE, points }];
     format!(
-        "<figure><svg width=\"{WIDTH}\" height=\"{HEIGHT}\" viewBox=\"0 0 {WIDTH} {HEIGHT}\"><polyline fill=\"none\" \
-         stroke=\"#0b62a4\" stroke-width=\"1.5\" points=\"{}\"/><text x=\"3\" y=\"11\" font-size=\"11\">{top:.4}</text><text \
-         x=\"{WIDTH}\" y=\"{HEIGHT}\" dy=\"-3\" font-size=\"11\" text-anchor=\"end\">{right:.2}</text></svg><figcaption>{}\
-         </figcaption></figure>",
-        line.join(" "),
-        escaped(title)
+        "<h2>{}: {}, {}</h2>{}{}{}",
+        escape(&stage.name),
+        escape(&stage.mix),
+        escape(&stage.distribution),
+        time.line_chart("Requests per second", Scale::Linear, &requests),
+        time.line_chart("Latency (ms)", Scale::Linear, &latency),
+        percentiles.line_chart("Latency by percentile (ms)", Scale::Linear, &distribution),
     )
-}
-
-fn escaped(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::bench::report::tests::report;
+    use crate::bench::report::tests::report;
 
     #[test]
-    fn the_page_is_whole_and_fetches_nothing() {
+    fn page_is_escaped_and_self_contained() {
         let mut report = report(&["put"]);
         report.command = vec!["dunlin".into(), "<script>".into()];
         let page = page(&report);
         assert!(page.contains("&lt;script&gt;") && !page.contains("<script"));
         assert!(!page.contains("http://") && !page.contains("https://") && !page.contains("src="));
-        assert_eq!(page.matches("<polyline").count(), 3);
+        assert_eq!(page.matches("</svg>").count(), 3);
         assert!(!page.contains("NaN"), "{page}");
     }
 }

@@ -1,102 +1,117 @@
 //! Benchmark results: statistics, resource usage, and their text, JSON and HTML output.
 
-use super::progress::milliseconds;
-use super::run::{StageState, StageUsage};
-use super::supply::Pace;
-use super::tally::{Latencies, Second};
-use super::verify::Verification;
+pub(crate) mod compare;
+pub(crate) mod html;
+pub(super) mod stats;
+pub(super) mod usage;
+
+use super::workload::{Pace, Stage};
+use procfs::{CpuInfo, Current};
 use serde::{Deserialize, Serialize};
+use stats::{Latencies, Second, StageStats};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::time::Duration;
+use usage::StageUsage;
 
 /// The results of a run. This is the schema of the `--json` file.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(super) struct Report {
+pub(crate) struct Report {
     /// Version of the schema; see [`FORMAT`].
-    pub(super) format: u32,
-    pub(super) version: String,
+    pub(crate) format: u32,
+    pub(crate) version: String,
     /// The command line, with credentials redacted.
-    pub(super) command: Vec<String>,
-    pub(super) machine: Machine,
-    pub(super) load: LoadReport,
-    pub(super) stages: Vec<StageReport>,
-    pub(super) verification: Option<Verification>,
+    pub(crate) command: Vec<String>,
+    pub(crate) machine: Machine,
+    pub(crate) load: LoadReport,
+    pub(crate) stages: Vec<StageReport>,
+    pub(crate) verification: Option<Verification>,
 }
 
 /// The current version of the JSON schema.
-pub(super) const FORMAT: u32 = 1;
+pub(crate) const FORMAT: u32 = 1;
 
 /// The machine that ran the load generator.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Machine {
-    pub(super) processor: String,
-    pub(super) cores: usize,
-    pub(super) kernel: String,
+pub(crate) struct Machine {
+    pub(crate) processor: String,
+    pub(crate) cores: usize,
+    pub(crate) kernel: String,
     /// End of the run, in seconds since the Unix epoch.
-    pub(super) ended_at: u64,
+    pub(crate) ended_at: u64,
 }
 
 /// Parameters shared by all stages.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(super) struct LoadReport {
-    pub(super) nodes: Vec<String>,
+pub(crate) struct LoadReport {
+    pub(crate) nodes: Vec<String>,
     /// Number of live cluster members at the start, or `None` if `/cluster` could not be read.
-    pub(super) living_nodes: Option<usize>,
+    pub(crate) living_nodes: Option<usize>,
     /// Number of nodes whose CPU and memory were measured. Only local processes can be measured.
-    pub(super) watched_nodes: usize,
-    pub(super) connections: usize,
-    pub(super) keys: u64,
-    pub(super) value_size: String,
-    pub(super) knobs: String,
-    pub(super) route: String,
-    pub(super) seed: u64,
+    pub(crate) watched_nodes: usize,
+    pub(crate) connections: usize,
+    pub(crate) keys: u64,
+    pub(crate) value_size: String,
+    pub(crate) knobs: String,
+    pub(crate) route: String,
+    pub(crate) seed: u64,
 }
 
 /// The results of one stage.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(super) struct StageReport {
-    pub(super) name: String,
-    pub(super) mix: String,
-    pub(super) distribution: String,
+pub(crate) struct StageReport {
+    pub(crate) name: String,
+    pub(crate) mix: String,
+    pub(crate) distribution: String,
     /// Scheduled requests per second, or `None` for a closed loop.
-    pub(super) offered_per_second: Option<f64>,
-    pub(super) seconds: f64,
+    pub(crate) offered_per_second: Option<f64>,
+    pub(crate) seconds: f64,
     /// Successful requests per second.
-    pub(super) per_second: f64,
-    pub(super) latency: Percentiles,
-    pub(super) operations: BTreeMap<String, Percentiles>,
-    pub(super) misses: u64,
-    pub(super) siblings: u64,
-    pub(super) failed: u64,
-    pub(super) failures: BTreeMap<String, u64>,
+    pub(crate) per_second: f64,
+    pub(crate) latency: Percentiles,
+    pub(crate) operations: BTreeMap<String, Percentiles>,
+    pub(crate) misses: u64,
+    pub(crate) siblings: u64,
+    pub(crate) failed: u64,
+    pub(crate) failures: BTreeMap<String, u64>,
     /// How late the generator sent requests even though a connection was idle. Open loops only.
-    pub(super) lateness: Option<Percentiles>,
+    pub(crate) lateness: Option<Percentiles>,
     /// Total CPU time of the measured nodes per successful request.
-    pub(super) server_cpu_us_per_request: Option<f64>,
-    pub(super) server_anonymous_bytes: Option<u64>,
+    pub(crate) server_cpu_us_per_request: Option<f64>,
+    pub(crate) server_anonymous_bytes: Option<u64>,
     /// CPU time of the load generator per successful request.
-    pub(super) own_cpu_us_per_request: f64,
-    pub(super) each_second: Vec<Second>,
+    pub(crate) own_cpu_us_per_request: f64,
+    pub(crate) each_second: Vec<Second>,
     /// The latency distribution as (percentile, microseconds) pairs.
-    pub(super) curve: Vec<(f64, f64)>,
+    pub(crate) curve: Vec<(f64, f64)>,
+}
+
+/// The result of `--verify`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Verification {
+    /// Number of keys read.
+    pub(crate) keys: u64,
+    /// Number of keys that contradict the write history or could not be read.
+    pub(crate) wrong: u64,
+    /// Descriptions of the first few failures.
+    pub(crate) examples: Vec<String>,
 }
 
 /// A latency summary in microseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize)]
-pub(super) struct Percentiles {
-    pub(super) count: u64,
-    pub(super) mean_us: f64,
-    pub(super) p50_us: f64,
-    pub(super) p90_us: f64,
-    pub(super) p99_us: f64,
-    pub(super) p99_9_us: f64,
-    pub(super) p99_99_us: f64,
-    pub(super) max_us: f64,
+pub(crate) struct Percentiles {
+    pub(crate) count: u64,
+    pub(crate) mean_us: f64,
+    pub(crate) p50_us: f64,
+    pub(crate) p90_us: f64,
+    pub(crate) p99_us: f64,
+    pub(crate) p99_9_us: f64,
+    pub(crate) p99_99_us: f64,
+    pub(crate) max_us: f64,
 }
 
 impl Percentiles {
-    pub(super) fn of(latencies: &Latencies) -> Percentiles {
+    pub(crate) fn of(latencies: &Latencies) -> Percentiles {
         let at = |quantile| latencies.value_at_quantile(quantile) as f64 / 1000.0;
         Percentiles {
             count: latencies.len(),
@@ -112,16 +127,21 @@ impl Percentiles {
 }
 
 impl StageReport {
-    pub(super) fn new(state: &StageState, pace: Pace, elapsed: Duration, used: &StageUsage) -> StageReport {
-        let stats = state.stats.borrow();
+    pub(crate) fn new(
+        stage: &Stage,
+        stats: &StageStats,
+        pace: Pace,
+        elapsed: Duration,
+        usage: StageUsage,
+    ) -> StageReport {
         let (all, done, seconds) = (stats.all(), stats.done(), elapsed.as_secs_f64());
         let each = |seconds: f64| seconds * 1e6 / done.max(1) as f64;
         let operations =
             stats.operations.iter().map(|(operation, latencies)| (operation.name().into(), Percentiles::of(latencies)));
         StageReport {
-            name: state.stage.name.clone(),
-            mix: state.stage.mix.text(),
-            distribution: state.stage.distribution.text(),
+            name: stage.name.clone(),
+            mix: stage.mix.text(),
+            distribution: stage.distribution.text(),
             offered_per_second: match pace {
                 Pace::Closed => None,
                 Pace::Open { per_second } => Some(per_second),
@@ -135,16 +155,16 @@ impl StageReport {
             failed: stats.failed(),
             failures: stats.failures.clone(),
             lateness: stats.lateness.as_ref().map(Percentiles::of),
-            server_cpu_us_per_request: used.server_cpu_seconds().map(each),
-            server_anonymous_bytes: used.server_anonymous_bytes(),
-            own_cpu_us_per_request: each(used.own_cpu_seconds()),
+            server_cpu_us_per_request: usage.server_cpu_seconds.map(each),
+            server_anonymous_bytes: usage.server_anonymous_bytes,
+            own_cpu_us_per_request: each(usage.own_cpu_seconds),
             each_second: stats.seconds.clone(),
             curve: curve(&all),
         }
     }
 
     /// Formats a one-line summary of the stage.
-    pub(super) fn line(&self) -> String {
+    pub(crate) fn line(&self) -> String {
         let mut line = format!("{:<16} {:>9.0}/s", self.name, self.per_second);
         let Percentiles { p50_us, p99_us, p99_9_us, max_us, .. } = self.latency;
         for (name, microseconds) in [("p50", p50_us), ("p99", p99_us), ("p99.9", p99_9_us), ("max", max_us)] {
@@ -166,7 +186,7 @@ impl StageReport {
 
 impl LoadReport {
     /// Returns a warning if the server CPU and memory figures may not cover every node.
-    pub(super) fn caveat(&self) -> Option<String> {
+    pub(crate) fn caveat(&self) -> Option<String> {
         let watched = self.watched_nodes;
         let why = match self.living_nodes {
             None => "the cluster size could not be determined".into(),
@@ -181,7 +201,7 @@ impl LoadReport {
 
 impl Report {
     /// Formats the results for the terminal.
-    pub(super) fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         let mut text: String = self.stages.iter().map(|stage| stage.line() + "\n").collect();
         text.extend(self.load.caveat().map(|caveat| caveat + "\n"));
         if let Some(Verification { keys, wrong, examples }) = &self.verification {
@@ -194,18 +214,22 @@ impl Report {
 
 impl Machine {
     /// Describes the local machine.
-    pub(super) fn current() -> Machine {
-        let read = |path| std::fs::read_to_string(path).unwrap_or_default();
-        let cpus = read("/proc/cpuinfo");
-        let processor = cpus.lines().find_map(|line| line.strip_prefix("model name")?.split_once(':'));
+    pub(crate) fn current() -> Machine {
+        let cpus = CpuInfo::current().ok();
+        let processor = cpus.as_ref().and_then(|cpus| cpus.model_name(0));
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
         Machine {
-            processor: processor.map_or_else(|| "unknown".into(), |(_, name)| name.trim().to_owned()),
+            processor: processor.unwrap_or("unknown").to_owned(),
             cores: std::thread::available_parallelism().map_or(1, usize::from),
-            kernel: read("/proc/sys/kernel/osrelease").trim().to_owned(),
+            kernel: rustix::system::uname().release().to_string_lossy().into_owned(),
             ended_at: now.as_secs(),
         }
     }
+}
+
+/// Formats microseconds as milliseconds.
+pub(super) fn milliseconds(microseconds: u64) -> String {
+    format!("{:.2} ms", microseconds as f64 / 1000.0)
 }
 
 /// Samples the latency distribution at percentiles that get denser toward the tail.
@@ -219,11 +243,11 @@ fn curve(latencies: &Latencies) -> Vec<(f64, f64)> {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+mod tests {
     use super::*;
 
     /// Returns a sample report with the given stage names.
-    pub(in crate::cli::bench) fn report(stages: &[&str]) -> Report {
+    pub(super) fn report(stages: &[&str]) -> Report {
         let latency = Percentiles { count: 10, p50_us: 100.0, p99_us: 300.0, ..Percentiles::default() };
         let stage = |name: &&str| StageReport {
             name: (*name).into(),
@@ -291,9 +315,7 @@ pub(super) mod tests {
     #[test]
     fn text_shows_rates_failures_and_verification() {
         let text = report(&["put"]).text();
-        for part in
-            ["10/s", "p99 0.30 ms", "of 20/s offered", "server cpu 30.0 us", "failed 503: 1", "10 keys, 1 wrong"]
-        {
+        for part in ["10/s", "p99 0.30 ms", "offered 20/s", "server cpu 30.0 us", "failed 503: 1", "10 keys, 1 wrong"] {
             assert!(text.contains(part), "{part} in {text}");
         }
     }

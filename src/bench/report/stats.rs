@@ -1,6 +1,6 @@
 //! Latency histograms and counters for one stage.
 
-use super::operation::Operation;
+use crate::bench::workload::operation::Operation;
 use hdrhistogram::Histogram;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,38 +15,38 @@ const SIGNIFICANT_DIGITS_OF_A_SECOND: u8 = 2;
 const LONGEST_NANOSECONDS: u64 = 3_600_000_000_000;
 
 /// A histogram of latencies in nanoseconds.
-pub(super) type Latencies = Histogram<u64>;
+pub(crate) type Latencies = Histogram<u64>;
 
 /// The measurements of one stage.
 #[derive(Debug, Default)]
-pub(super) struct StageStats {
-    pub(super) operations: BTreeMap<Operation, Latencies>,
+pub(crate) struct StageStats {
+    pub(crate) operations: BTreeMap<Operation, Latencies>,
     /// Reads that found no value. They count as successful.
-    pub(super) misses: u64,
+    pub(crate) misses: u64,
     /// Reads that returned siblings. They count as successful.
-    pub(super) siblings: u64,
+    pub(crate) siblings: u64,
     /// Failed requests by cause. Their latency is not recorded.
-    pub(super) failures: BTreeMap<String, u64>,
+    pub(crate) failures: BTreeMap<String, u64>,
     /// Delay between the scheduled and the actual send time when a connection was idle. This is the load generator's
     /// own contribution to open-loop latencies.
-    pub(super) lateness: Option<Latencies>,
-    pub(super) seconds: Vec<Second>,
+    pub(crate) lateness: Option<Latencies>,
+    pub(crate) seconds: Vec<Second>,
     running: Option<Latencies>,
     running_failures: u64,
 }
 
 /// The measurements of one second.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, serde::Serialize, serde::Deserialize)]
-pub(super) struct Second {
-    pub(super) done: u64,
-    pub(super) failed: u64,
-    pub(super) p50_us: u64,
-    pub(super) p99_us: u64,
+pub(crate) struct Second {
+    pub(crate) done: u64,
+    pub(crate) failed: u64,
+    pub(crate) p50_us: u64,
+    pub(crate) p99_us: u64,
 }
 
 /// The outcome of an operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Outcome {
+pub(crate) enum Outcome {
     Done,
     /// A read found no value.
     Miss,
@@ -57,7 +57,7 @@ pub(super) enum Outcome {
 }
 
 impl StageStats {
-    pub(super) fn record(&mut self, operation: Operation, latency: Duration, outcome: Outcome) {
+    pub(crate) fn record(&mut self, operation: Operation, latency: Duration, outcome: Outcome) {
         match outcome {
             Outcome::Failed(how) => {
                 *self.failures.entry(how).or_default() += 1;
@@ -74,13 +74,13 @@ impl StageStats {
         running.saturating_record(nanoseconds(latency));
     }
 
-    pub(super) fn late(&mut self, by: Duration) {
+    pub(crate) fn late(&mut self, by: Duration) {
         let lateness = self.lateness.get_or_insert_with(|| latencies(SIGNIFICANT_DIGITS));
         lateness.saturating_record(nanoseconds(by));
     }
 
     /// Closes the current one-second interval and returns its measurements.
-    pub(super) fn second(&mut self) -> Second {
+    pub(crate) fn second(&mut self) -> Second {
         let running = self.running.get_or_insert_with(latencies_of_a_second);
         let microseconds = |quantile| running.value_at_quantile(quantile) / 1000;
         let second = Second {
@@ -95,16 +95,16 @@ impl StageStats {
     }
 
     /// Returns the number of successful operations.
-    pub(super) fn done(&self) -> u64 {
+    pub(crate) fn done(&self) -> u64 {
         self.operations.values().map(Latencies::len).sum()
     }
 
-    pub(super) fn failed(&self) -> u64 {
+    pub(crate) fn failed(&self) -> u64 {
         self.failures.values().sum()
     }
 
     /// Returns the combined histogram of all operations.
-    pub(super) fn all(&self) -> Latencies {
+    pub(crate) fn all(&self) -> Latencies {
         let mut all = latencies(SIGNIFICANT_DIGITS);
         for latencies in self.operations.values() {
             // Both histograms have the same bounds, so adding cannot fail.

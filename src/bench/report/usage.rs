@@ -1,115 +1,109 @@
-//! What the nodes' processes use, when they run on this machine.
+//! CPU and memory usage of the load generator and of local node processes, read from `/proc`.
 
+use procfs::net::TcpState;
+use procfs::process::{FDTarget, Process, all_processes};
 use std::collections::BTreeSet;
-use std::fs;
 use std::net::SocketAddr;
 
-/// The kernel counts processor time in hundredths of a second, whatever the machine.
-const TICKS_PER_SECOND: f64 = 100.0;
+/// The PIDs of the node processes that are measured.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Processes(BTreeSet<i32>);
 
-/// The column of `/proc/net/tcp` that says "listening".
-const LISTENING: &str = "0A";
+/// Resource usage at one instant.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Snapshot {
+    /// The sum over all measured nodes, or `None` if there are none.
+    servers: Option<Usage>,
+    own: Usage,
+}
 
-/// Processes whose use is measured.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Processes(BTreeSet<u32>);
+#[derive(Debug, Clone, Copy, Default)]
+struct Usage {
+    /// User and system time since the process started.
+    cpu_seconds: f64,
+    /// Resident memory that is not backed by a file.
+    anonymous_bytes: u64,
+}
 
-/// What they have used, or use.
-#[derive(Debug, Clone, Copy, PartialEq, Default)]
-pub(super) struct Usage {
-    /// Processor seconds since they began, user and system.
-    pub(super) cpu_seconds: f64,
-    /// Bytes in memory that belong to no file.
-    pub(super) anonymous_bytes: u64,
+/// Resource usage during one stage. The server figures are `None` if no node is measured.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct StageUsage {
+    pub(super) server_cpu_seconds: Option<f64>,
+    /// Measured at the end of the stage.
+    pub(super) server_anonymous_bytes: Option<u64>,
+    pub(super) own_cpu_seconds: f64,
 }
 
 impl Processes {
-    /// This process.
-    pub(super) fn own() -> Processes {
-        Processes(BTreeSet::from([std::process::id()]))
-    }
-
-    /// Whoever listens at these addresses, as far as that is on this machine and may be seen.
-    pub(super) fn listening_at(addresses: &[SocketAddr]) -> Processes {
-        let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(|path| fs::read_to_string(path).unwrap_or_default());
+    /// Finds the processes that listen on the loopback addresses among `addresses`. Skips processes that this user
+    /// may not inspect.
+    pub(crate) fn listening_at(addresses: &[SocketAddr]) -> Processes {
         let ports: BTreeSet<u16> =
             addresses.iter().filter(|address| address.ip().is_loopback()).map(SocketAddr::port).collect();
-        let inodes: BTreeSet<String> =
-            tables.iter().flat_map(|table| table.lines()).filter_map(|line| inode_of(line, &ports)).collect();
-        Processes(processes().into_iter().filter(|process| holds_any(*process, &inodes)).collect())
+        let sockets = [procfs::net::tcp(), procfs::net::tcp6()].into_iter().flatten().flatten();
+        let inodes: BTreeSet<u64> = sockets
+            .filter(|socket| socket.state == TcpState::Listen && ports.contains(&socket.local_address.port()))
+            .map(|socket| socket.inode)
+            .collect();
+        let listens = |process: &Process| {
+            let mut descriptors = process.fd().into_iter().flatten().flatten();
+            descriptors.any(|fd| matches!(fd.target, FDTarget::Socket(inode) if inodes.contains(&inode)))
+        };
+        let processes = all_processes().into_iter().flatten().flatten();
+        Processes(processes.filter(listens).map(|process| process.pid).collect())
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// What they use by now. A process that is gone adds nothing.
-    pub(super) fn usage(&self) -> Usage {
-        self.0.iter().fold(Usage::default(), |sum, process| Usage {
-            cpu_seconds: sum.cpu_seconds + cpu_seconds(*process).unwrap_or_default(),
-            anonymous_bytes: sum.anonymous_bytes + anonymous_bytes(*process).unwrap_or_default(),
-        })
+    /// Measures these processes and the current one. A process that has exited counts as zero.
+    pub(crate) fn snapshot(&self) -> Snapshot {
+        let each = self.0.iter().map(|pid| usage(*pid).unwrap_or_default());
+        let servers = each.reduce(|sum, usage| Usage {
+            cpu_seconds: sum.cpu_seconds + usage.cpu_seconds,
+            anonymous_bytes: sum.anonymous_bytes + usage.anonymous_bytes,
+        });
+        Snapshot { servers, own: usage(std::process::id().cast_signed()).unwrap_or_default() }
     }
 }
 
-/// The socket's inode, if the line speaks of a socket that listens at one of the ports.
-fn inode_of(line: &str, ports: &BTreeSet<u16>) -> Option<String> {
-    let columns: Vec<&str> = line.split_whitespace().collect();
-    let (local, state, inode) = (columns.get(1)?, columns.get(3)?, columns.get(9)?);
-    let port = u16::from_str_radix(local.rsplit_once(':')?.1, 16).ok()?;
-    (*state == LISTENING && ports.contains(&port)).then(|| (*inode).to_owned())
+impl StageUsage {
+    pub(crate) fn between(start: Snapshot, end: Snapshot) -> StageUsage {
+        let servers = start.servers.zip(end.servers);
+        StageUsage {
+            server_cpu_seconds: servers.map(|(start, end)| end.cpu_seconds - start.cpu_seconds),
+            server_anonymous_bytes: end.servers.map(|usage| usage.anonymous_bytes),
+            own_cpu_seconds: end.own.cpu_seconds - start.own.cpu_seconds,
+        }
+    }
 }
 
-fn processes() -> Vec<u32> {
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
-}
-
-fn holds_any(process: u32, inodes: &BTreeSet<String>) -> bool {
-    let descriptors = fs::read_dir(format!("/proc/{process}/fd")).into_iter().flatten().flatten();
-    let mut targets = descriptors.filter_map(|entry| fs::read_link(entry.path()).ok());
-    targets.any(|target| {
-        let inode = target.to_str().and_then(|text| text.strip_prefix("socket:[")?.strip_suffix(']'));
-        inode.is_some_and(|inode| inodes.contains(inode))
+fn usage(pid: i32) -> Option<Usage> {
+    let process = Process::new(pid).ok()?;
+    let (stat, status) = (process.stat().ok()?, process.status().ok()?);
+    Some(Usage {
+        cpu_seconds: (stat.utime + stat.stime) as f64 / procfs::ticks_per_second() as f64,
+        anonymous_bytes: status.rssanon.unwrap_or_default() * 1024,
     })
-}
-
-fn cpu_seconds(process: u32) -> Option<f64> {
-    let stat = fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
-    // The name may hold anything, a blank or a parenthesis too.
-    let columns: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
-    let ticks = |column: usize| columns.get(column)?.parse::<f64>().ok();
-    Some((ticks(11)? + ticks(12)?) / TICKS_PER_SECOND)
-}
-
-fn anonymous_bytes(process: u32) -> Option<u64> {
-    let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
-    let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:"))?;
-    Some(line.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()? * 1024)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::net::TcpListener;
+    use std::net::{TcpListener, TcpStream};
 
     #[test]
-    fn a_listener_is_found_by_its_address() {
+    fn only_a_local_listening_socket_identifies_a_process() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let found = Processes::listening_at(&[listener.local_addr().unwrap()]);
-        assert_eq!(found, Processes::own());
-        let usage = found.usage();
-        assert!(usage.anonymous_bytes > 0);
-        assert_eq!(Processes::listening_at(&["192.0.2.1:1".parse().unwrap()]).len(), 0);
-    }
+        let address = listener.local_addr().unwrap();
+        let found = Processes::listening_at(&[address]);
+        assert_eq!(found.0, BTreeSet::from([std::process::id().cast_signed()]));
+        assert!(found.snapshot().servers.unwrap().anonymous_bytes > 0);
 
-    #[test]
-    fn a_line_counts_if_it_listens_at_the_port() {
-        let line =
-            "  0: 0100007F:1FA5 00000000:0000 0A 00000000:00000000 00:00000000 00000000  0  0 4242 1 0 100 0 0 10 0";
-        let ports = BTreeSet::from([0x1fa5]);
-        assert_eq!(inode_of(line, &ports).as_deref(), Some("4242"));
-        assert_eq!(inode_of(&line.replace(" 0A ", " 01 "), &ports), None);
-        assert_eq!(inode_of(line, &BTreeSet::from([80])), None);
+        let connected = TcpStream::connect(address).unwrap();
+        let remote = SocketAddr::new("192.0.2.1".parse().unwrap(), address.port());
+        let none = Processes::listening_at(&[connected.local_addr().unwrap(), remote]);
+        assert!(none.len() == 0 && none.snapshot().servers.is_none());
     }
 }

@@ -8,7 +8,7 @@ const ZIPF_SKEW: f64 = 0.99;
 
 /// How requests are distributed over the existing keys.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) enum Distribution {
+pub(crate) enum Distribution {
     Uniform,
     /// Zipfian, with the hot keys scattered over the key space.
     Zipf,
@@ -23,7 +23,7 @@ pub(super) enum Distribution {
 
 /// Draws key numbers. Keys `0..count` exist, and each insert adds the next number.
 #[derive(Debug, Clone)]
-pub(super) struct Keys {
+pub(crate) struct Keys {
     distribution: Distribution,
     ranks: Zipf,
     count: u64,
@@ -41,7 +41,7 @@ struct Zipf {
 
 impl Distribution {
     /// Returns the distribution in command-line syntax.
-    pub(super) fn text(self) -> String {
+    pub(crate) fn text(self) -> String {
         match self {
             Distribution::Uniform => "uniform".into(),
             Distribution::Zipf => "zipf".into(),
@@ -73,7 +73,7 @@ impl FromStr for Distribution {
 }
 
 impl Keys {
-    pub(super) fn new(distribution: Distribution, count: u64) -> Keys {
+    pub(crate) fn new(distribution: Distribution, count: u64) -> Keys {
         let ranks = match distribution {
             Distribution::Zipf | Distribution::Latest => Zipf::new(count),
             Distribution::Uniform | Distribution::HotSet { .. } => Zipf::new(1),
@@ -82,12 +82,12 @@ impl Keys {
     }
 
     /// Returns the number of existing keys.
-    pub(super) fn count(&self) -> u64 {
+    pub(crate) fn count(&self) -> u64 {
         self.count
     }
 
     /// Draws an existing key.
-    pub(super) fn draw(&self, random: &mut Random) -> u64 {
+    pub(crate) fn draw(&self, random: &mut Random) -> u64 {
         let count = self.count.max(1);
         match self.distribution {
             Distribution::Uniform => random.below(count),
@@ -104,7 +104,7 @@ impl Keys {
     }
 
     /// Allocates a new key.
-    pub(super) fn insert(&mut self) -> u64 {
+    pub(crate) fn insert(&mut self) -> u64 {
         self.count += 1;
         self.count - 1
     }

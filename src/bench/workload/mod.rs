@@ -1,49 +1,80 @@
 //! The description of a benchmark run: its parameters and stages.
 
-use super::keys::Distribution;
-use super::operation::{Mix, Operation};
-use super::supply::{Length, Pace};
-use super::value::Sizes;
-use serde::{Deserialize, Serialize};
+pub(crate) mod keys;
+pub(crate) mod operation;
+pub(crate) mod value;
+
+use keys::Distribution;
+use operation::{Mix, Operation};
 use std::time::Duration;
+use value::Sizes;
 
 /// A complete benchmark run.
 #[derive(Debug, Clone)]
-pub(super) struct Plan {
-    pub(super) load: Load,
-    pub(super) stages: Vec<Stage>,
+pub(crate) struct Plan {
+    pub(crate) load: Load,
+    pub(crate) stages: Vec<Stage>,
+    pub(crate) route: Route,
+    /// Whether to check after the run that no acknowledged write was lost.
+    pub(crate) verify: bool,
 }
 
 /// Parameters shared by all stages.
 #[derive(Debug, Clone)]
-pub(super) struct Load {
-    pub(super) connections: usize,
+pub(crate) struct Load {
+    pub(crate) connections: usize,
     /// Number of keys after the prepare stage.
-    pub(super) keys: u64,
-    pub(super) sizes: Sizes,
+    pub(crate) keys: u64,
+    pub(crate) sizes: Sizes,
     /// Maximum number of keys per scan.
-    pub(super) scan_length: u32,
+    pub(crate) scan_length: u32,
     /// Query string for every single-key request, such as `?r=1&w=2`. May be empty.
-    pub(super) query: String,
+    pub(crate) query: String,
     /// Client-side timeout for each request.
-    pub(super) timeout: Duration,
-    pub(super) seed: u64,
+    pub(crate) timeout: Duration,
+    pub(crate) seed: u64,
 }
 
 /// A period of load with one operation mix and one pace.
 #[derive(Debug, Clone)]
-pub(super) struct Stage {
-    pub(super) name: String,
-    pub(super) mix: Mix,
-    pub(super) distribution: Distribution,
-    pub(super) pace: StagePace,
-    pub(super) length: Length,
-    pub(super) role: StageRole,
+pub(crate) struct Stage {
+    pub(crate) name: String,
+    pub(crate) mix: Mix,
+    pub(crate) distribution: Distribution,
+    pub(crate) pace: StagePace,
+    pub(crate) length: Length,
+    pub(crate) role: StageRole,
+}
+
+/// How the requests of a stage are timed.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum Pace {
+    /// Each connection sends its next request as soon as it receives a response.
+    Closed,
+    /// Requests are scheduled at even intervals regardless of responses, which avoids coordinated omission.
+    Open { per_second: f64 },
+}
+
+/// The length of a stage.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Length {
+    Lasting(Duration),
+    /// A fixed total number of requests.
+    Requests(u64),
+}
+
+/// How to choose the node for a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Route {
+    /// Pin each connection to one node, which forwards requests when necessary
+    Any,
+    /// Send each request to the first primary of its key
+    Placement,
 }
 
 /// The pace of a stage, which may depend on an earlier result.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) enum StagePace {
+pub(crate) enum StagePace {
     Fixed(Pace),
     /// An open loop at this fraction of the throughput of the last measured closed-loop stage.
     ShareOfPeak(f64),
@@ -51,7 +82,7 @@ pub(super) enum StagePace {
 
 /// The purpose of a stage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum StageRole {
+pub(crate) enum StageRole {
     /// Writes each key once, in order.
     Prepare,
     /// Generates load whose results are discarded.
@@ -61,9 +92,8 @@ pub(super) enum StageRole {
 }
 
 /// A predefined operation mix and key distribution.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(super) enum Workload {
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Workload {
     /// 100% updates, uniform keys
     Put,
     /// 100% reads, uniform keys
@@ -84,7 +114,7 @@ pub(super) enum Workload {
 
 impl Workload {
     /// Returns the workload's operation mix and key distribution.
-    pub(super) fn parts(self) -> (Mix, Distribution) {
+    pub(crate) fn parts(self) -> (Mix, Distribution) {
         let mix = |text: &str| text.parse().unwrap_or_else(|_| Mix::only(Operation::Read));
         match self {
             Workload::Put => (Mix::only(Operation::Update), Distribution::Uniform),
@@ -98,7 +128,7 @@ impl Workload {
         }
     }
 
-    pub(super) fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Workload::Put => "put",
             Workload::Get => "get",

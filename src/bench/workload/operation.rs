@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 /// A unit of work whose latency is measured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Operation {
+pub(crate) enum Operation {
     /// GET of an existing key.
     Read,
     /// PUT to an existing key.
@@ -22,10 +22,10 @@ pub(super) enum Operation {
 
 /// Operations with their relative weights.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Mix(Vec<(Operation, u32)>);
+pub(crate) struct Mix(Vec<(Operation, u32)>);
 
 /// All operations, in report order.
-pub(super) const OPERATIONS: [Operation; 6] = [
+pub(crate) const OPERATIONS: [Operation; 6] = [
     Operation::Read,
     Operation::Update,
     Operation::Insert,
@@ -36,7 +36,7 @@ pub(super) const OPERATIONS: [Operation; 6] = [
 
 impl Operation {
     /// Returns the name used on the command line and in reports.
-    pub(super) fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Operation::Read => "read",
             Operation::Update => "update",
@@ -50,12 +50,12 @@ impl Operation {
 
 impl Mix {
     /// Returns a mix that contains a single operation.
-    pub(super) fn only(operation: Operation) -> Mix {
+    pub(crate) fn only(operation: Operation) -> Mix {
         Mix(vec![(operation, 1)])
     }
 
     /// Draws an operation according to the weights.
-    pub(super) fn draw(&self, random: &mut Random) -> Operation {
+    pub(crate) fn draw(&self, random: &mut Random) -> Operation {
         let mut left = random.below(self.0.iter().map(|(_, weight)| u64::from(*weight)).sum());
         for (operation, weight) in &self.0 {
             match left.checked_sub(u64::from(*weight)) {
@@ -67,12 +67,12 @@ impl Mix {
     }
 
     /// Returns whether `operation` has a non-zero weight.
-    pub(super) fn has(&self, operation: Operation) -> bool {
+    pub(crate) fn has(&self, operation: Operation) -> bool {
         self.0.iter().any(|(other, weight)| *other == operation && *weight > 0)
     }
 
     /// Returns the mix in command-line syntax.
-    pub(super) fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         let parts: Vec<String> =
             self.0.iter().map(|(operation, weight)| format!("{}={weight}", operation.name())).collect();
         parts.join(",")

@@ -1,43 +1,44 @@
 //! Generation of incompressible values, each tagged with the write that produced it.
 
 use crate::base::Random;
+use bytesize::ByteSize;
 use std::str::FromStr;
 
 /// Size of the pool of random bytes that values are copied from.
 const POOL_BYTES: usize = 1 << 20;
 
 /// Upper bound on `--value-size`. A node's default limit is 1 MiB.
-pub(super) const MAX_VALUE_BYTES: usize = 16 << 20;
+pub(crate) const MAX_VALUE_BYTES: usize = 16 << 20;
 
 /// Length of an encoded tag: the write number, the key number and a checksum, all in hexadecimal.
-pub(super) const TAG_BYTES: usize = 16 + 16 + 8;
+pub(crate) const TAG_BYTES: usize = 16 + 16 + 8;
 
 /// The range of value sizes. Sizes are drawn uniformly from it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Sizes {
+pub(crate) struct Sizes {
     /// Minimum size in bytes.
-    pub(super) from: usize,
+    pub(crate) from: usize,
     /// Maximum size in bytes, inclusive.
-    pub(super) to: usize,
+    pub(crate) to: usize,
 }
 
 /// A value generator.
 #[derive(Debug)]
-pub(super) struct Values {
+pub(crate) struct Values {
     pool: Vec<u8>,
     sizes: Sizes,
 }
 
 /// A prefix of a value that identifies its write and its key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct ValueTag {
-    pub(super) write: u64,
-    pub(super) key: u64,
+pub(crate) struct ValueTag {
+    pub(crate) write: u64,
+    pub(crate) key: u64,
 }
 
 impl Sizes {
     /// Returns the range in command-line syntax.
-    pub(super) fn text(self) -> String {
+    pub(crate) fn text(self) -> String {
         if self.from == self.to { self.from.to_string() } else { format!("{}..{}", self.from, self.to) }
     }
 }
@@ -47,7 +48,10 @@ impl FromStr for Sizes {
 
     fn from_str(text: &str) -> Result<Sizes, String> {
         let allowed = || format!("expected SIZE or FROM..TO of at most {MAX_VALUE_BYTES} bytes, got {text:?}");
-        let bytes = |text: &str| text.parse::<usize>().ok().filter(|bytes| *bytes <= MAX_VALUE_BYTES);
+        let bytes = |text: &str| {
+            let size = text.parse::<ByteSize>().ok()?;
+            usize::try_from(size.0).ok().filter(|bytes| *bytes <= MAX_VALUE_BYTES)
+        };
         let (from, to) = text.split_once("..").unwrap_or((text, text));
         match (bytes(from), bytes(to)) {
             (Some(from), Some(to)) if from <= to => Ok(Sizes { from, to }),
@@ -57,7 +61,7 @@ impl FromStr for Sizes {
 }
 
 impl Values {
-    pub(super) fn new(sizes: Sizes, random: &mut Random) -> Values {
+    pub(crate) fn new(sizes: Sizes, random: &mut Random) -> Values {
         let mut pool = Vec::with_capacity(POOL_BYTES + sizes.to);
         while pool.len() < POOL_BYTES + sizes.to {
             pool.extend(random.u64().to_le_bytes());
@@ -66,7 +70,7 @@ impl Values {
     }
 
     /// Appends a value of `bytes` bytes to `out`. The value starts with the tag if it is long enough to hold one.
-    pub(super) fn put(&self, out: &mut Vec<u8>, bytes: usize, tag: ValueTag, random: &mut Random) {
+    pub(crate) fn put(&self, out: &mut Vec<u8>, bytes: usize, tag: ValueTag, random: &mut Random) {
         let begin = out.len();
         let at = random.below(POOL_BYTES as u64) as usize;
         out.extend(self.pool.get(at..at + bytes).unwrap_or_default());
@@ -76,14 +80,14 @@ impl Values {
     }
 
     /// Draws the size of the next value.
-    pub(super) fn draw_bytes(&self, random: &mut Random) -> usize {
+    pub(crate) fn draw_bytes(&self, random: &mut Random) -> usize {
         random.between(self.sizes.from as u64, self.sizes.to as u64) as usize
     }
 }
 
 impl ValueTag {
     /// Parses the tag of a value. Returns `None` if it is missing or corrupt.
-    pub(super) fn read(value: &[u8]) -> Option<ValueTag> {
+    pub(crate) fn read(value: &[u8]) -> Option<ValueTag> {
         let text = std::str::from_utf8(value.get(..TAG_BYTES)?).ok()?;
         let number = |range| u64::from_str_radix(text.get(range)?, 16).ok();
         let tag = ValueTag { write: number(0..16)?, key: number(16..32)? };
@@ -127,5 +131,6 @@ mod tests {
             assert!(text.parse::<Sizes>().is_err(), "{text}");
         }
         assert_eq!("10..12".parse::<Sizes>().unwrap().text(), "10..12");
+        assert_eq!("1KiB..4KiB".parse::<Sizes>().unwrap().text(), "1024..4096");
     }
 }

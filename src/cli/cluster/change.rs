@@ -1,8 +1,9 @@
 //! The `dunlin cluster` subcommands that stage, apply and monitor layout changes.
 
-use super::show::AdminArgs;
 use super::show_plan::{plan_table, staged_table};
-use crate::cli::exit::Failure;
+use crate::cli::process::exit::Failure;
+use crate::cli::process::table::columns;
+use crate::cli::remote::admin::AdminArgs;
 use crate::client::Method;
 use crate::node::TransferMode;
 use crate::ring::ChangePlan;
@@ -11,7 +12,7 @@ use serde_json::Value;
 
 /// Stage adding a member to the layout, so that it stores data
 #[derive(clap::Args)]
-pub(in crate::cli) struct Join {
+pub(crate) struct Join {
     /// Name or id of the member, as shown by `dunlin cluster status`
     node: String,
     /// Failure domain, such as a rack or region [default: the node's own setting]
@@ -26,7 +27,7 @@ pub(in crate::cli) struct Join {
 
 /// Stage removing a node from the layout
 #[derive(clap::Args)]
-pub(in crate::cli) struct Leave {
+pub(crate) struct Leave {
     /// Name or id of the node
     node: String,
     /// Declare the node permanently dead: the change does not wait for it, and data that only it holds is lost
@@ -38,7 +39,7 @@ pub(in crate::cli) struct Leave {
 
 /// Stage replacing a node with another member
 #[derive(clap::Args)]
-pub(in crate::cli) struct Replace {
+pub(crate) struct Replace {
     /// Name or id of the node to remove
     node: String,
     /// Name or id of the member that replaces it
@@ -52,7 +53,7 @@ pub(in crate::cli) struct Replace {
 
 /// Stage a change to a node's share of the data
 #[derive(clap::Args)]
-pub(in crate::cli) struct Weight {
+pub(crate) struct Weight {
     /// Name or id of the node
     node: String,
     /// Share of the data relative to other nodes (at least 1)
@@ -63,7 +64,7 @@ pub(in crate::cli) struct Weight {
 
 /// Stage a change to a node's zone
 #[derive(clap::Args)]
-pub(in crate::cli) struct Zone {
+pub(crate) struct Zone {
     /// Name or id of the node
     node: String,
     /// Failure domain, such as a rack or region
@@ -74,7 +75,7 @@ pub(in crate::cli) struct Zone {
 
 /// Stage a change to the replication factor
 #[derive(clap::Args)]
-pub(in crate::cli) struct Replicas {
+pub(crate) struct Replicas {
     /// Number of replicas of each key (N)
     replicas: usize,
     #[command(flatten)]
@@ -83,21 +84,21 @@ pub(in crate::cli) struct Replicas {
 
 /// Preview the staged changes: data movement, balance and fault tolerance
 #[derive(clap::Args)]
-pub(in crate::cli) struct ShowPlan {
+pub(crate) struct ShowPlan {
     #[command(flatten)]
     admin: AdminArgs,
 }
 
 /// Apply the staged changes
 #[derive(clap::Args)]
-pub(in crate::cli) struct Apply {
+pub(crate) struct Apply {
     #[command(flatten)]
     admin: AdminArgs,
 }
 
 /// Discard the staged changes
 #[derive(clap::Args)]
-pub(in crate::cli) struct Abort {
+pub(crate) struct Abort {
     #[command(flatten)]
     admin: AdminArgs,
 }
@@ -106,21 +107,21 @@ pub(in crate::cli) struct Abort {
 ///
 /// This affects new, moved and corrupt replicas. Client requests are still served.
 #[derive(clap::Args)]
-pub(in crate::cli) struct Pause {
+pub(crate) struct Pause {
     #[command(flatten)]
     admin: AdminArgs,
 }
 
 /// Resume bootstrap transfers
 #[derive(clap::Args)]
-pub(in crate::cli) struct Resume {
+pub(crate) struct Resume {
     #[command(flatten)]
     admin: AdminArgs,
 }
 
 /// Show the active layouts, each node's progress, and the staged changes
 #[derive(clap::Args)]
-pub(in crate::cli) struct ShowLayout {
+pub(crate) struct ShowLayout {
     #[command(flatten)]
     admin: AdminArgs,
 }
@@ -252,7 +253,7 @@ fn layout_table(report: &LayoutReport) -> String {
         live.join(" and "),
         report.reading,
         if report.transfers == TransferMode::Paused { "; transfers paused" } else { "" },
-        super::columns::columns(&rows),
+        columns(&rows),
         blocking_nodes(report),
         staged.unwrap_or_else(|| "no changes are staged on this node\n".into()),
     )

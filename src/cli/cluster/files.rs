@@ -10,27 +10,27 @@ use std::path::Path;
 
 /// The CA certificate, in the cluster directory and in each node directory. The cluster directory's copy is written
 /// last, so its presence means that initialization finished.
-pub(in crate::cli) const AUTHORITY_FILE: &str = "ca.pem";
+pub(crate) const AUTHORITY_FILE: &str = "ca.pem";
 /// The CA's private key, in the cluster directory and on the issuer node. It allows adding nodes to the cluster.
-pub(in crate::cli) const AUTHORITY_KEY_FILE: &str = "ca-key.pem";
+pub(crate) const AUTHORITY_KEY_FILE: &str = "ca-key.pem";
 /// A node's configuration file.
-pub(in crate::cli) const NODE_FILE: &str = "node.toml";
+pub(crate) const NODE_FILE: &str = "node.toml";
 /// A node's certificate for peer connections.
-pub(in crate::cli) const CERTIFICATE_FILE: &str = "certificate.pem";
+pub(crate) const CERTIFICATE_FILE: &str = "certificate.pem";
 /// The private key for [`CERTIFICATE_FILE`].
-pub(in crate::cli) const KEY_FILE: &str = "key.pem";
+pub(crate) const KEY_FILE: &str = "key.pem";
 /// The initial layout, in the cluster directory and in each node directory.
-pub(in crate::cli) const LAYOUT_FILE: &str = "layout.json";
+pub(crate) const LAYOUT_FILE: &str = "layout.json";
 /// A file in the cluster directory that names the issuer, the node that accepts join tickets.
-pub(in crate::cli) const ISSUER_FILE: &str = "issuer";
+pub(crate) const ISSUER_FILE: &str = "issuer";
 /// A node's optional HTTPS certificate.
-pub(in crate::cli) const HTTP_CERTIFICATE_FILE: &str = "http.pem";
+pub(crate) const HTTP_CERTIFICATE_FILE: &str = "http.pem";
 /// The private key for [`HTTP_CERTIFICATE_FILE`].
-pub(in crate::cli) const HTTP_KEY_FILE: &str = "http-key.pem";
+pub(crate) const HTTP_KEY_FILE: &str = "http-key.pem";
 /// The secret that signs context tokens.
 const SECRET_FILE: &str = "secret";
 /// A node's data directory.
-pub(in crate::cli) const DATA_DIRECTORY: &str = "data";
+pub(crate) const DATA_DIRECTORY: &str = "data";
 /// A marker in the data directory of a founding node, whose partitions need no bootstrap. The store removes it when it
 /// first opens.
 const GENESIS_FILE: &str = "genesis";
@@ -40,7 +40,7 @@ const OWNER_ONLY: u32 = 0o600;
 const OWNER_ONLY_DIRECTORY: u32 = 0o700;
 
 /// Writes all files of the planned cluster into `directory`, which must be empty or absent.
-pub(in crate::cli) fn create(plan: &Plan, directory: &Path) -> Result<(), String> {
+pub(crate) fn create(plan: &Plan, directory: &Path) -> Result<(), String> {
     let layout = plan.layout().map_err(|error| error.to_string())?;
     let layout = serde_json::to_string(&layout).map_err(|error| format!("cannot serialize the layout: {error}"))?;
     let authority = Authority::generate(plan.cluster).map_err(|error| error.to_string())?;
@@ -80,7 +80,7 @@ pub(in crate::cli) fn create(plan: &Plan, directory: &Path) -> Result<(), String
 }
 
 /// Atomically replaces a file. Private keys are made readable only by their owner.
-pub(in crate::cli) fn replace_file(path: &Path, contents: &str) -> Result<(), String> {
+pub(crate) fn replace_file(path: &Path, contents: &str) -> Result<(), String> {
     let mut fresh = path.as_os_str().to_owned();
     fresh.push(".new");
     let fresh = Path::new(&fresh);

@@ -1,10 +1,10 @@
 //! `dunlin cluster init`: creates the identity, certificates, settings and initial layout of a new cluster.
 
-use super::birth::create;
+use super::files::create;
 use super::plan::{Plan, PlannedNode};
 use crate::base::NodeId;
-use crate::cli::exit::Failure;
-use crate::cli::stdout::OutputFormat;
+use crate::cli::process::exit::Failure;
+use crate::cli::process::stdout::OutputFormat;
 use crate::membership::MAX_ZONE_BYTES;
 use crate::ring::Partitioning;
 use crate::runtime::settings::{HostPort, HostPortError, NAME_RULE, is_name};
@@ -21,7 +21,7 @@ use std::path::PathBuf;
 /// Keep DIR private: DIR/ca-key.pem allows anyone to add nodes. The first node receives a copy of that key, so that it
 /// can accept tickets from `dunlin cluster invite`.
 #[derive(clap::Args)]
-pub(in crate::cli) struct Init {
+pub(crate) struct Init {
     /// Node names and peer addresses. Each node also uses PORT+1 for membership
     #[arg(long, value_name = "NAME=HOST:PORT,...", required = true, value_delimiter = ',', value_parser = named_address)]
     nodes: Vec<(String, HostPort)>,

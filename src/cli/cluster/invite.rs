@@ -1,11 +1,11 @@
 //! `dunlin cluster invite`: creates a single-use join ticket.
 
-use super::birth::{AUTHORITY_FILE, AUTHORITY_KEY_FILE, ISSUER_FILE, LAYOUT_FILE};
+use super::files::{AUTHORITY_FILE, AUTHORITY_KEY_FILE, ISSUER_FILE, LAYOUT_FILE};
 use crate::base::NodeId;
-use crate::cli::block_on::{block_on, cannot_start};
-use crate::cli::exit::Failure;
-use crate::cli::login::LoginArgs;
-use crate::cli::stdout::OutputFormat;
+use crate::cli::process::block_on::{block_on, cannot_start};
+use crate::cli::process::exit::Failure;
+use crate::cli::process::stdout::OutputFormat;
+use crate::cli::remote::login::LoginArgs;
 use crate::client::{Method, Request, StatusCode};
 use crate::membership::MAX_ZONE_BYTES;
 use crate::ring::Layout;
@@ -29,7 +29,7 @@ const MAX_VALIDITY: Duration = Duration::from_secs(30 * 24 * 3600);
 ///
 /// Treat the ticket like a password: until it is used or expires, anyone who has it can add a node.
 #[derive(clap::Args)]
-pub(in crate::cli) struct Invite {
+pub(crate) struct Invite {
     /// Cluster directory, containing ca.pem, ca-key.pem and layout.json
     #[arg(long, value_name = "DIR")]
     dir: PathBuf,
@@ -140,7 +140,7 @@ fn nodes(layout: &Layout) -> Vec<Member> {
 }
 
 /// Returns the id of the live member called `name`, according to the node at `url`.
-pub(in crate::cli) fn member_id(url: &str, login: &LoginArgs, name: &str) -> Result<Option<NodeId>, Failure> {
+pub(crate) fn member_id(url: &str, login: &LoginArgs, name: &str) -> Result<Option<NodeId>, Failure> {
     Ok(members(url, login)?.into_iter().find(|member| member.name == name).map(|member| member.id))
 }
 

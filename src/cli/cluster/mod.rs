@@ -1,26 +1,22 @@
 //! `dunlin cluster`: commands that create a cluster, show its state and change its layout.
 
-mod birth;
 mod change;
-mod columns;
+mod files;
 mod init;
 mod invite;
 mod plan;
 mod show;
 mod show_plan;
 
-use super::exit::Failure;
+use crate::cli::process::exit::Failure;
 use clap::Subcommand;
 
-pub(super) use birth::replace_file;
-pub(super) use birth::{
+pub(super) use files::{
     AUTHORITY_FILE, AUTHORITY_KEY_FILE, CERTIFICATE_FILE, DATA_DIRECTORY, HTTP_CERTIFICATE_FILE, HTTP_KEY_FILE,
-    KEY_FILE, LAYOUT_FILE, NODE_FILE, create,
+    KEY_FILE, LAYOUT_FILE, NODE_FILE, create, replace_file,
 };
-pub(super) use columns::columns;
 pub(super) use invite::member_id;
 pub(super) use plan::{Plan, PlannedNode};
-pub(super) use show::AdminArgs;
 
 /// Create, inspect and resize a cluster
 ///

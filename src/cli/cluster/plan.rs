@@ -1,6 +1,6 @@
 //! The description of a new cluster.
 
-use super::birth::{AUTHORITY_KEY_FILE, HTTP_CERTIFICATE_FILE, HTTP_KEY_FILE};
+use super::files::{AUTHORITY_KEY_FILE, HTTP_CERTIFICATE_FILE, HTTP_KEY_FILE};
 use crate::base::{ClusterId, NodeId};
 use crate::ring::{Layout, LayoutError, LayoutNode, Partitioning};
 use crate::runtime::settings::HostPort;
@@ -8,45 +8,45 @@ use std::net::SocketAddr;
 
 /// A new cluster whose files have not been written yet.
 #[derive(Debug, Clone)]
-pub(in crate::cli) struct Plan {
-    pub(in crate::cli) cluster: ClusterId,
+pub(crate) struct Plan {
+    pub(crate) cluster: ClusterId,
     /// The replication factor N.
-    pub(in crate::cli) replicas: usize,
-    pub(in crate::cli) partitioning: Partitioning,
+    pub(crate) replicas: usize,
+    pub(crate) partitioning: Partitioning,
     /// In the order given on the command line.
-    pub(in crate::cli) nodes: Vec<PlannedNode>,
+    pub(crate) nodes: Vec<PlannedNode>,
     /// Name of the node that receives the CA key and accepts join tickets.
-    pub(in crate::cli) issuer: Option<String>,
+    pub(crate) issuer: Option<String>,
 }
 
 /// A node of a new cluster.
 #[derive(Debug, Clone)]
-pub(in crate::cli) struct PlannedNode {
-    pub(in crate::cli) name: String,
-    pub(in crate::cli) id: NodeId,
-    pub(in crate::cli) zone: String,
+pub(crate) struct PlannedNode {
+    pub(crate) name: String,
+    pub(crate) id: NodeId,
+    pub(crate) zone: String,
     /// Advertised address for replication traffic.
-    pub(in crate::cli) address: HostPort,
+    pub(crate) address: HostPort,
     /// Advertised address for membership traffic.
-    pub(in crate::cli) membership_address: HostPort,
+    pub(crate) membership_address: HostPort,
     /// Bind address for replication traffic.
-    pub(in crate::cli) peer_listener: SocketAddr,
+    pub(crate) peer_listener: SocketAddr,
     /// Bind address for membership traffic.
-    pub(in crate::cli) membership_listener: SocketAddr,
+    pub(crate) membership_listener: SocketAddr,
     /// Bind address of the HTTP API.
-    pub(in crate::cli) http_listener: SocketAddr,
+    pub(crate) http_listener: SocketAddr,
     /// Host names and IP addresses for the HTTPS certificate. If empty, the node serves plain HTTP.
-    pub(in crate::cli) https_names: Vec<String>,
+    pub(crate) https_names: Vec<String>,
 }
 
 impl Plan {
     /// Creates a plan with a random cluster id and no nodes.
-    pub(in crate::cli) fn new(replicas: usize, partitioning: Partitioning) -> Self {
+    pub(crate) fn new(replicas: usize, partitioning: Partitioning) -> Self {
         Self { cluster: ClusterId(rand::random()), replicas, partitioning, nodes: Vec::new(), issuer: None }
     }
 
     /// Computes the initial layout.
-    pub(in crate::cli) fn layout(&self) -> Result<Layout, LayoutError> {
+    pub(crate) fn layout(&self) -> Result<Layout, LayoutError> {
         let node = |node: &PlannedNode| LayoutNode {
             id: node.id,
             name: node.name.clone(),

@@ -1,31 +1,15 @@
 //! `dunlin cluster status` and `dunlin cluster ring`: one node's view of the cluster.
 
-use super::columns::columns;
-use crate::cli::block_on::{block_on, cannot_start};
-use crate::cli::exit::Failure;
-use crate::cli::login::LoginArgs;
-use crate::cli::stdout::OutputFormat;
-use crate::client::{Method, Request, StatusCode, key_path};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
+use crate::cli::process::exit::Failure;
+use crate::cli::process::table::columns;
+use crate::cli::remote::admin::{AdminArgs, text};
+use crate::client::key_path;
 use serde_json::Value;
 use std::fmt::Write;
 
-/// Connection and output options of the administrative commands.
-#[derive(clap::Args)]
-pub(in crate::cli) struct AdminArgs {
-    /// URL of any node
-    #[arg(long, env = "DUNLIN_URL", default_value = "http://127.0.0.1:8101", value_name = "URL")]
-    url: String,
-    #[command(flatten)]
-    login: LoginArgs,
-    #[command(flatten)]
-    format: OutputFormat,
-}
-
 /// Show one node's view of the members, hints and bootstrap transfers
 #[derive(clap::Args)]
-pub(in crate::cli) struct Status {
+pub(crate) struct Status {
     /// Only check whether the node is ready, and exit with status 1 if it is not. Needs no credentials
     #[arg(long)]
     ready: bool,
@@ -35,7 +19,7 @@ pub(in crate::cli) struct Status {
 
 /// Show the replicas of every partition, or the preference list of one key
 #[derive(clap::Args)]
-pub(in crate::cli) struct Ring {
+pub(crate) struct Ring {
     /// Key to look up; omit it to list all partitions
     key: Option<String>,
     #[command(flatten)]
@@ -62,47 +46,6 @@ impl Ring {
             }
         }
     }
-}
-
-impl AdminArgs {
-    pub(in crate::cli) fn print(&self, path: &str, table: fn(&Value) -> String) -> Result<(), Failure> {
-        let response: Value = self.request(Method::GET, path, None)?;
-        self.format.print(&response, &table(&response))
-    }
-
-    /// Prints the response as JSON if `--json` was given, and `text` otherwise.
-    pub(in crate::cli) fn show(&self, response: &impl Serialize, text: &str) -> Result<(), Failure> {
-        self.format.print(response, text)
-    }
-
-    /// Sends a request and parses the JSON response, treating 204 as `null`. Any status but 2xx is an error.
-    pub(in crate::cli) fn request<T: DeserializeOwned>(
-        &self,
-        method: Method,
-        path: &str,
-        body: Option<String>,
-    ) -> Result<T, Failure> {
-        let failed = |error: String| Failure::new(format!("{}{path}: {error}", self.url));
-        let request = Request::raw(method, path);
-        let request = match body {
-            Some(body) => request.body(body),
-            None => request,
-        };
-        let client = self.login.client([self.url.as_str()]).map_err(|error| failed(error.to_string()))?;
-        let response = block_on(client.send(request)).map_err(|error| cannot_start(&error))?;
-        let response = response.map_err(|error| failed(error.to_string()))?;
-        if !response.status.is_success() {
-            let body = response.json().and_then(|problem| problem.get("detail").or(problem.get("reasons")).map(text));
-            let body = body.unwrap_or_else(|| String::from_utf8_lossy(&response.body).into_owned());
-            return Err(failed(format!("{} {body}", response.status)));
-        }
-        let body = if response.status == StatusCode::NO_CONTENT { &b"null"[..] } else { &response.body };
-        serde_json::from_slice(body).map_err(|error| failed(format!("invalid response: {error}")))
-    }
-}
-
-fn text(value: &Value) -> String {
-    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
 fn array<'a>(value: &'a Value, name: &str) -> &'a [Value] {

@@ -1,11 +1,12 @@
 //! Text output for staged layout changes and for `dunlin cluster plan`.
 
-use super::columns::columns;
 use crate::base::NodeId;
+use crate::cli::process::table::columns;
 use crate::ring::{
     BeforeAfter, Change, ChangePlan, Departure, FailureImpact, Impact, Layout, NodePlan, Ownership, PartitionId,
     StagedChanges,
 };
+use bytesize::ByteSize;
 use std::fmt::{Display, Write};
 
 /// Maximum number of partition ids printed in one list.
@@ -254,15 +255,7 @@ fn with_size(count: usize, bytes: Option<u64>) -> String {
 }
 
 fn size(bytes: u64) -> String {
-    let mut amount = bytes as f64;
-    for unit in ["B", "KiB", "MiB", "GiB"] {
-        if amount < 1024.0 {
-            let digits = usize::from(unit != "B");
-            return format!("{amount:.digits$} {unit}");
-        }
-        amount /= 1024.0;
-    }
-    format!("{amount:.1} TiB")
+    ByteSize(bytes).display().iec().to_string()
 }
 
 fn time(seconds: u64) -> String {

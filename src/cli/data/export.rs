@@ -13,30 +13,30 @@ const PAGE_KEYS: usize = 1000;
 
 /// List keys in byte order, one per line
 #[derive(Debug, Clone, Args)]
-pub struct ListArgs {
+pub(crate) struct ListArgs {
     #[command(flatten)]
-    pub cluster: ClusterArgs,
+    pub(super) cluster: ClusterArgs,
     #[command(flatten)]
-    pub range: RangeArgs,
+    pub(super) range: RangeArgs,
     /// Maximum number of keys to print
     #[arg(long)]
-    pub limit: Option<usize>,
+    pub(super) limit: Option<usize>,
     /// Print one JSON object per key, with its size, content type, modification time and sibling count
     #[arg(long)]
-    pub json: bool,
+    pub(super) json: bool,
 }
 
 /// Export keys and all their values as JSON lines, for `dunlin import`
 #[derive(Debug, Clone, Args)]
-pub struct ExportArgs {
+pub(crate) struct ExportArgs {
     #[command(flatten)]
-    pub cluster: ClusterArgs,
+    pub(super) cluster: ClusterArgs,
     #[command(flatten)]
-    pub range: RangeArgs,
+    pub(super) range: RangeArgs,
 }
 
 /// Prints the keys in the range. Returns `Err` only if writing the output fails.
-pub async fn list(args: &ListArgs, mut output: Output<'_>) -> io::Result<Exit> {
+pub(super) async fn list(args: &ListArgs, mut output: Output<'_>) -> io::Result<Exit> {
     let mut left = args.limit.unwrap_or(usize::MAX);
     let client = match args.cluster.client() {
         Ok(client) => client,
@@ -60,7 +60,7 @@ pub async fn list(args: &ListArgs, mut output: Output<'_>) -> io::Result<Exit> {
 }
 
 /// Prints the keys in the range with all their values. Returns `Err` only if writing the output fails.
-pub async fn export(args: &ExportArgs, mut output: Output<'_>) -> io::Result<Exit> {
+pub(super) async fn export(args: &ExportArgs, mut output: Output<'_>) -> io::Result<Exit> {
     let client = match args.cluster.client() {
         Ok(client) => client,
         Err(error) => return failed(&mut output, &error),

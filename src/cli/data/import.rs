@@ -23,15 +23,15 @@ const MAX_REPORTED_FAILURES: usize = 20;
 
 /// Import the output of `dunlin export`, overwriting existing values
 #[derive(Debug, Clone, Args)]
-pub struct ImportArgs {
+pub(crate) struct ImportArgs {
     /// File to import, or - for standard input
     #[arg(default_value = "-")]
-    pub file: OsString,
+    pub(super) file: OsString,
     /// Print the numbers of written, expired and failed keys as JSON
     #[arg(long)]
-    pub json: bool,
+    pub(super) json: bool,
     #[command(flatten)]
-    pub cluster: ClusterArgs,
+    pub(super) cluster: ClusterArgs,
 }
 
 /// One value from an export line.
@@ -60,7 +60,11 @@ enum Written {
 }
 
 /// Imports every line of `input`. Returns `Err` only if reading the input or writing the output fails.
-pub async fn import(args: &ImportArgs, input: &mut (dyn BufRead + Send), output: Output<'_>) -> io::Result<Exit> {
+pub(super) async fn import(
+    args: &ImportArgs,
+    input: &mut (dyn BufRead + Send),
+    output: Output<'_>,
+) -> io::Result<Exit> {
     let client = match args.cluster.client() {
         Ok(client) => Arc::new(client),
         Err(error) => {
@@ -180,24 +184,8 @@ impl Sibling {
 
 /// Returns the milliseconds until an RFC 3339 UTC timestamp: 0 if it has passed, `None` if it is malformed.
 fn remaining_ms(time: &str) -> Option<u64> {
-    const DAYS: [&str; 7] = ["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"];
-    let (whole, fraction) = time.strip_suffix('Z')?.split_once('.').unwrap_or((time.strip_suffix('Z')?, "0"));
-    // HTTP's form names the day of the week, and its parser checks that, too.
-    let date = as_http_date(whole)?;
-    let seconds = DAYS.iter().find_map(|day| httpdate::parse_http_date(&format!("{day}, {date}")).ok())?;
-    let millis: u64 = format!("{fraction:0<3}").get(..3)?.parse().ok()?;
-    let at = seconds + std::time::Duration::from_millis(millis);
-    let left = at.duration_since(SystemTime::now()).unwrap_or_default();
+    let left = humantime::parse_rfc3339(time).ok()?.duration_since(SystemTime::now()).unwrap_or_default();
     u64::try_from(left.as_millis()).ok()
-}
-
-/// `1994-11-06T08:49:37` in the form of HTTP, without the day of the week.
-fn as_http_date(time: &str) -> Option<String> {
-    const MONTHS: [&str; 12] = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
-    let (date, clock) = time.split_once('T')?;
-    let mut parts = date.split('-');
-    let (year, month, day) = (parts.next()?, parts.next()?.parse::<usize>().ok()?, parts.next()?);
-    Some(format!("{day} {} {year} {clock} GMT", MONTHS.get(month.checked_sub(1)?)?))
 }
 
 #[cfg(test)]

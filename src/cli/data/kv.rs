@@ -1,6 +1,7 @@
 //! `dunlin put`, `get` and `delete`.
 
-use super::login::LoginArgs;
+use crate::cli::remote::DEFAULT_URL;
+use crate::cli::remote::login::LoginArgs;
 use crate::client::{ClientError, Request, Response, StatusCode};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -10,9 +11,6 @@ use serde_json::{Map, Value};
 use std::ffi::OsString;
 use std::io::{self, Read, Write};
 use std::os::unix::ffi::OsStrExt;
-
-/// Where the first node of `dunlin dev` listens.
-const DEFAULT_URL: &str = "http://127.0.0.1:8101";
 
 /// The exit status of a data command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

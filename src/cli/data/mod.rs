@@ -2,11 +2,16 @@
 //!
 //! They have their own exit statuses, defined by [`Exit`]. This file connects them to the standard streams.
 
-use super::block_on::block_on;
-use super::exit::ExitStatus;
-use super::export::{self, ExportArgs, ListArgs};
-use super::import::{self, ImportArgs};
-use super::kv::{self, DeleteArgs, Exit, GetArgs, Output, PutArgs};
+pub(super) mod export;
+pub(super) mod import;
+pub mod kv;
+mod pages;
+
+use crate::cli::process::block_on::block_on;
+use crate::cli::process::exit::ExitStatus;
+use export::{ExportArgs, ListArgs};
+use import::ImportArgs;
+use kv::{DeleteArgs, Exit, GetArgs, Output, PutArgs};
 use std::fs::File;
 use std::io::{self, BufReader, Write};
 use std::process::ExitCode;

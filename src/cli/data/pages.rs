@@ -1,6 +1,7 @@
 //! Paginated key listing and request retries for `list`, `export` and `import`.
 
-use super::login::LoginArgs;
+use crate::cli::remote::DEFAULT_URL;
+use crate::cli::remote::login::LoginArgs;
 use crate::client::{Client, Method, Request, Response};
 use clap::Args;
 use serde_json::Value;
@@ -8,34 +9,31 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
-/// Where the first node of `dunlin dev` listens.
-const DEFAULT_URL: &str = "http://127.0.0.1:8101";
-
 /// Maximum attempts for a request that fails with a retryable error. Together they outlast a node restart.
 const MAX_ATTEMPTS: u32 = 6;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Connection options of the multi-key commands.
 #[derive(Debug, Clone, Args)]
-pub struct ClusterArgs {
+pub(super) struct ClusterArgs {
     /// URL of any node
     #[arg(long, env = "DUNLIN_URL", default_value = DEFAULT_URL)]
-    pub url: String,
+    pub(super) url: String,
     #[command(flatten)]
-    pub login: LoginArgs,
+    pub(super) login: LoginArgs,
     /// Server-side timeout for each request, e.g. 500ms or 2s
     #[arg(long)]
-    pub timeout: Option<String>,
+    pub(super) timeout: Option<String>,
 }
 
 /// Options that select a range of keys.
 #[derive(Debug, Clone, Args)]
-pub struct RangeArgs {
+pub(super) struct RangeArgs {
     /// Only keys with this prefix, taken literally
-    pub prefix: Option<OsString>,
+    pub(super) prefix: Option<OsString>,
     /// Start at this key (inclusive); it need not exist
     #[arg(long)]
-    pub start: Option<OsString>,
+    pub(super) start: Option<OsString>,
 }
 
 /// Iterates over the pages of a listing.

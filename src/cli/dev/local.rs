@@ -5,7 +5,7 @@ use super::process::Processes;
 use super::readiness;
 
 /// A running cluster in a temporary directory.
-pub(in crate::cli) struct LocalCluster {
+pub(crate) struct LocalCluster {
     nodes: Vec<DevNode>,
     processes: Processes,
     #[expect(dead_code, reason = "dropping it removes the directory")]
@@ -14,7 +14,7 @@ pub(in crate::cli) struct LocalCluster {
 
 impl LocalCluster {
     /// Starts `nodes` nodes on free ports and waits until they are ready.
-    pub(in crate::cli) async fn start(nodes: usize) -> Result<LocalCluster, String> {
+    pub(crate) async fn start(nodes: usize) -> Result<LocalCluster, String> {
         let mut home = DevDirectory::open(None)?;
         let nodes = home.prepare(Some(nodes), 0)?;
         let client = readiness::client(&nodes)?;
@@ -33,12 +33,12 @@ impl LocalCluster {
     }
 
     /// Returns the nodes' HTTP URLs.
-    pub(in crate::cli) fn urls(&self) -> Vec<String> {
+    pub(crate) fn urls(&self) -> Vec<String> {
         self.nodes.iter().map(DevNode::url).collect()
     }
 
     /// Stops the nodes and removes the directory.
-    pub(in crate::cli) async fn stop(self) {
+    pub(crate) async fn stop(self) {
         self.processes.stop().await;
     }
 }

@@ -4,15 +4,15 @@
 //! when its standard input is closed, so no node survives even if this process is killed.
 
 mod directory;
-mod hints;
+mod examples;
 mod local;
 mod process;
 mod readiness;
-mod strays;
+mod restarted;
 
-use super::block_on::{block_on, cannot_start};
-use super::exit::Failure;
-use super::shutdown::Signals;
+use crate::cli::process::block_on::{block_on, cannot_start};
+use crate::cli::process::exit::Failure;
+use crate::cli::process::shutdown::Signals;
 use directory::{DevDirectory, DevNode};
 pub(super) use local::LocalCluster;
 use process::{Exited, Processes};
@@ -70,7 +70,7 @@ async fn supervise(nodes: &[DevNode]) -> Result<(), String> {
     };
     eprintln!("dunlin dev: stopping");
     processes.stop().await;
-    strays::stop(nodes).await;
+    restarted::stop(nodes).await;
     result
 }
 
@@ -92,7 +92,7 @@ async fn watch(processes: &mut Processes, signals: &mut Signals) {
 }
 
 fn announce(nodes: &[DevNode]) {
-    eprintln!("{}", hints::try_next(nodes));
+    eprintln!("{}", examples::try_next(nodes));
     let addresses: Vec<String> = nodes.iter().map(DevNode::url).collect();
     // Keep the cluster running even if standard output is closed.
     let _ = writeln!(std::io::stdout(), "ready {}", addresses.join(" "));

@@ -2,8 +2,10 @@
 
 use super::directory::DevNode;
 use super::process::STOP_TIMEOUT;
+use procfs::process::Process;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs;
+use std::path::Path;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -13,7 +15,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Terminates manually restarted nodes and waits for them. Otherwise they would outlive the cluster and its temporary
 /// directory.
 pub(super) async fn stop(nodes: &[DevNode]) {
-    let found: Vec<_> = nodes.iter().filter_map(|node| Some((node, stray(node)?))).collect();
+    let found: Vec<_> = nodes.iter().filter_map(|node| Some((node, running_pid(node)?))).collect();
     for (node, pid) in &found {
         eprintln!("dunlin dev: stopping {}, which was started manually", node.name);
         // This fails if the process has just exited, which the loop below detects.
@@ -21,7 +23,7 @@ pub(super) async fn stop(nodes: &[DevNode]) {
     }
     for (node, pid) in &found {
         let ended = async {
-            while stray(node) == Some(*pid) {
+            while running_pid(node) == Some(*pid) {
                 sleep(POLL_INTERVAL).await;
             }
         };
@@ -32,11 +34,10 @@ pub(super) async fn stop(nodes: &[DevNode]) {
 }
 
 /// Returns the PID from the node's PID file if that process is still this node. The PID may have been reused.
-fn stray(node: &DevNode) -> Option<Pid> {
+fn running_pid(node: &DevNode) -> Option<Pid> {
     let number: i32 = fs::read_to_string(node.directory.join("pid")).ok()?.trim().parse().ok()?;
-    let command = fs::read(format!("/proc/{number}/cmdline")).ok()?;
-    let mut words = command.split(|byte| *byte == 0);
-    let file = node.file();
-    let is_node = words.any(|word| word == b"serve") && words.any(|word| word == file.as_os_str().as_encoded_bytes());
+    let command = Process::new(number).and_then(|process| process.cmdline()).ok()?;
+    let (mut words, file) = (command.iter(), node.file());
+    let is_node = words.any(|word| word == "serve") && words.any(|word| Path::new(word) == file);
     is_node.then(|| Pid::from_raw(number)).flatten()
 }

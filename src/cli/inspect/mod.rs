@@ -2,8 +2,8 @@
 
 mod as_json;
 
-use super::exit::Failure;
-use super::stdout::OutputFormat;
+use crate::cli::process::exit::Failure;
+use crate::cli::process::stdout::OutputFormat;
 use crate::runtime::storage::disk::RealDisk;
 use crate::runtime::storage::encryption::{KEY_VARIABLE, encryption, key_variable};
 use crate::store::{

@@ -6,7 +6,7 @@ use std::future::Future;
 use std::io;
 
 /// Runs `future` to completion on this thread, then waits a bounded time for leftover blocking tasks.
-pub(super) fn block_on<F: Future>(future: F) -> io::Result<F::Output> {
+pub(crate) fn block_on<F: Future>(future: F) -> io::Result<F::Output> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let output = runtime.block_on(future);
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
@@ -14,7 +14,7 @@ pub(super) fn block_on<F: Future>(future: F) -> io::Result<F::Output> {
 }
 
 /// Converts a failure to create the runtime into a command failure.
-pub(super) fn cannot_start(error: &io::Error) -> Failure {
+pub(crate) fn cannot_start(error: &io::Error) -> Failure {
     Failure::new(format!("cannot start the async runtime: {error}"))
 }
 

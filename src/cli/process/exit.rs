@@ -6,35 +6,35 @@ use std::process::ExitCode;
 
 /// A process exit status. Scripts and service managers depend on these values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct ExitStatus(u8);
+pub(crate) struct ExitStatus(u8);
 
 impl ExitStatus {
-    pub(super) const OK: Self = Self(0);
+    pub(crate) const OK: Self = Self(0);
     /// A failure without a more specific status. A restart may help.
-    pub(super) const FAILED: Self = Self(1);
+    pub(crate) const FAILED: Self = Self(1);
     /// Invalid arguments or settings. A restart does not help.
-    pub(super) const USAGE: Self = Self(2);
+    pub(crate) const USAGE: Self = Self(2);
     /// A data command failed for a reason other than "not found" (1) or "siblings" (2).
-    pub(super) const CLIENT_FAILED: Self = Self(3);
+    pub(crate) const CLIENT_FAILED: Self = Self(3);
     /// The node stopped because the store could not make a write durable. The disk needs attention.
-    pub(super) const STORE_POISONED: Self = Self(10);
+    pub(crate) const STORE_POISONED: Self = Self(10);
     /// Another running process has this node's identity. A restart does not help.
-    pub(super) const IDENTITY_TAKEN: Self = Self(11);
+    pub(crate) const IDENTITY_TAKEN: Self = Self(11);
 }
 
 /// A failed command: an error message and an exit status.
 #[derive(Debug)]
-pub(super) struct Failure {
-    pub(super) status: ExitStatus,
+pub(crate) struct Failure {
+    pub(crate) status: ExitStatus,
     message: String,
 }
 
 impl Failure {
-    pub(super) fn new(message: impl Into<String>) -> Self {
+    pub(crate) fn new(message: impl Into<String>) -> Self {
         Self { status: ExitStatus::FAILED, message: message.into() }
     }
 
-    pub(super) fn usage(message: impl Into<String>) -> Self {
+    pub(crate) fn usage(message: impl Into<String>) -> Self {
         Self { status: ExitStatus::USAGE, message: message.into() }
     }
 }

@@ -9,7 +9,7 @@ const INTERRUPTED: i32 = 130;
 
 /// Whether the process exits together with its parent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Parent {
+pub(crate) enum Parent {
     /// Keep running after the parent exits.
     Ignore,
     /// Exit when standard input is closed. The parent holds the other end of the pipe.
@@ -17,19 +17,19 @@ pub(super) enum Parent {
 }
 
 /// A stream of SIGTERM and SIGINT signals.
-pub(super) struct Signals {
+pub(crate) struct Signals {
     terminate: Signal,
     interrupt: Signal,
 }
 
 impl Signals {
     /// Installs the signal handlers. Requires a Tokio runtime.
-    pub(super) fn new() -> io::Result<Self> {
+    pub(crate) fn new() -> io::Result<Self> {
         Ok(Self { terminate: signal(SignalKind::terminate())?, interrupt: signal(SignalKind::interrupt())? })
     }
 
     /// Waits for the next signal.
-    pub(super) async fn next(&mut self) {
+    pub(crate) async fn next(&mut self) {
         tokio::select! {
             _ = self.terminate.recv() => {}
             _ = self.interrupt.recv() => {}
@@ -38,7 +38,7 @@ impl Signals {
 }
 
 /// Waits for a shutdown request. After it returns, a further signal terminates the process immediately.
-pub(super) async fn requested(mut signals: Signals, parent: Parent) {
+pub(crate) async fn requested(mut signals: Signals, parent: Parent) {
     tokio::select! {
         () = signals.next() => {}
         () = end_of_input(parent) => {}

@@ -6,7 +6,7 @@ use std::io::{self, ErrorKind, Write};
 
 /// The `--json` option.
 #[derive(Debug, Clone, Copy, Default, clap::Args)]
-pub(in crate::cli) struct OutputFormat {
+pub(crate) struct OutputFormat {
     /// Print the result as JSON
     #[arg(long)]
     json: bool,
@@ -14,7 +14,7 @@ pub(in crate::cli) struct OutputFormat {
 
 impl OutputFormat {
     /// Prints the result as JSON if `--json` was given, and `text` otherwise.
-    pub(in crate::cli) fn print(self, response: &impl Serialize, text: &str) -> Result<(), Failure> {
+    pub(crate) fn print(self, response: &impl Serialize, text: &str) -> Result<(), Failure> {
         if !self.json {
             return print(text);
         }
@@ -24,7 +24,7 @@ impl OutputFormat {
 }
 
 /// Writes to standard output. A closed pipe (`| head`) is not an error.
-pub(in crate::cli) fn print(text: &str) -> Result<(), Failure> {
+pub(crate) fn print(text: &str) -> Result<(), Failure> {
     let mut stdout = io::stdout().lock();
     match stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()) {
         Err(error) if error.kind() != ErrorKind::BrokenPipe => {

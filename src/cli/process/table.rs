@@ -1,20 +1,14 @@
-//! Tables for people.
+//! Plain-text tables.
 
-use std::fmt::Write;
+use comfy_table::Table;
+use comfy_table::presets::NOTHING;
 
-/// Rows in columns as wide as their widest cell.
-pub(in crate::cli) fn columns(rows: &[Vec<String>]) -> String {
-    let width = |column: usize| rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count()).max();
-    let mut text = String::new();
-    for row in rows {
-        let mut line = String::new();
-        for (column, cell) in row.iter().enumerate() {
-            let width = width(column).unwrap_or(0);
-            // Writing into a String cannot fail.
-            let _ = write!(line, "{cell:width$}  ");
-        }
-        text.push_str(line.trim_end());
-        text.push('\n');
+/// Formats rows as aligned columns without borders or wrapping, so that the output works with `grep` and `awk`.
+pub(crate) fn columns(rows: &[Vec<String>]) -> String {
+    let mut table = Table::new();
+    table.load_style(NOTHING).add_rows(rows);
+    for column in table.column_iter_mut() {
+        column.set_padding((0, 2));
     }
-    text
+    table.trim_fmt() + "\n"
 }

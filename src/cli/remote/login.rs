@@ -55,7 +55,7 @@ impl fmt::Debug for Secret {
 
 impl Secret {
     /// Returns the secret in plain text.
-    pub(super) fn reveal(self) -> String {
+    pub(crate) fn reveal(self) -> String {
         self.0
     }
 }
@@ -79,7 +79,7 @@ impl LoginArgs {
 
 impl CredentialArgs {
     /// Converts the options into client credentials. A token takes precedence over a password.
-    pub(super) fn security(&self) -> Result<Security, ClientError> {
+    pub(crate) fn security(&self) -> Result<Security, ClientError> {
         // Treat an empty environment variable as unset.
         let given =
             |secret: &Option<Secret>| secret.as_ref().map(|Secret(text)| text.clone()).filter(|t| !t.is_empty());

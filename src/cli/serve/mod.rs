@@ -1,11 +1,12 @@
 //! `dunlin serve`: loads the settings, joins the cluster if necessary, and runs one node.
 
-use super::block_on::{block_on, cannot_start};
-use super::exit::Failure;
-use super::logging;
-use super::overrides::Overrides;
-use super::pid_file::PidFile;
-use super::shutdown::{Parent, Signals, requested};
+mod logging;
+mod overrides;
+mod pid_file;
+
+use crate::cli::process::block_on::{block_on, cannot_start};
+use crate::cli::process::exit::Failure;
+use crate::cli::process::shutdown::{Parent, Signals, requested};
 #[cfg(feature = "otlp")]
 use crate::runtime::http::Traces;
 use crate::runtime::http::WallClock;
@@ -13,6 +14,8 @@ use crate::runtime::join::{Candidate, Prepared, Ticket, load_joined_settings, pr
 use crate::runtime::server;
 use crate::runtime::settings::{Settings, SettingsError, Sources};
 use crate::runtime::storage::disk::RealDisk;
+use overrides::Overrides;
+use pid_file::PidFile;
 use std::path::{Path, PathBuf};
 
 /// Run a node

@@ -22,7 +22,8 @@ const FLOORS: &[(&str, u8)] = &[
     ("node", 4),
     ("runtime", 5),
     ("client", 5),
-    ("cli", 6),
+    ("bench", 6),
+    ("cli", 7),
 ];
 
 /// The highest floor that must not ask the world for anything.

@@ -1,77 +1,57 @@
-//! The report as one page that needs nothing else: what was broken when, and what clients felt of it.
+//! The self-contained HTML report of a live run: the injected faults and their effect on clients.
 
 use super::faults::{Fault, FaultKind};
 use super::summary::{DisturbanceReport, Latencies, Report};
 use super::timeline::Interval;
-use std::fmt::Write;
+use dunlin::bench::plot::{self, Axis, Rgb, Scale, Series, Span, escape};
 
-/// Pixels from the left edge to the beginning of time: room for the names of nodes and scales.
-const LEFT: f64 = 80.0;
+/// Colors of the verdict badge.
+const VERDICT_STYLE: &str = "<style>h1 span{padding:0 .6rem;border-radius:.3rem;color:#fff}\
+.held{background:#2e7d32}.broken{background:#c62828}.void{background:#757575}</style>";
 
-/// Pixels from there to the end of the run.
-const LENGTH: f64 = 1_000.0;
-
-/// Height of a plot.
-const PLOT: f64 = 110.0;
-
-/// Height of a node's row.
-const ROW: f64 = 18.0;
-
-/// Between two parts, with room for a title.
-const GAP: f64 = 30.0;
-
-/// The least that can be seen and pointed at.
-const SLIVER: f64 = 2.0;
-
-const STYLE: &str = "body{font:15px/1.5 system-ui,sans-serif;margin:2rem auto;max-width:70rem;padding:0 1rem;color:#222}\
-h1 span{padding:0 .6rem;border-radius:.3rem;color:#fff}.held{background:#2e7d32}.broken{background:#c62828}.void{background:#757575}\
-table{border-collapse:collapse;margin:1rem 0}td,th{padding:.15rem .8rem .15rem 0;border-bottom:1px solid #ddd;text-align:left;\
-vertical-align:top}td.n{text-align:right;font-variant-numeric:tabular-nums}svg{width:100%;height:auto;font-size:11px}\
-svg .t{font-weight:600}svg .f{fill:#fafafa;stroke:#ddd}svg .e{stroke:#999;stroke-dasharray:2 3}code{background:#f2f2f2;padding:0 .2rem;\
-overflow-wrap:anywhere}li{overflow-wrap:anywhere}";
-
-/// The page.
+/// Renders the report as an HTML page.
 pub(crate) fn page(report: &Report) -> String {
     let Report { scenario, verdict, nodes, replicas, connections, seed, .. } = report;
-    let violations: String = report.violations.iter().map(|what| format!("<li>{}", escaped(what))).collect();
-    let broken = if violations.is_empty() { String::new() } else { format!("<h2>Broken</h2><ul>{violations}</ul>") };
-    let void = if report.void { "<p><b>Too few operations: this run proves nothing.</b>" } else { "" };
-    format!(
-        "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\"><title>{name}: {verdict}</title><style>{STYLE}</style>\
-         <h1>{name} <span class=\"{verdict}\">{verdict}</span></h1>{void}<p>{nodes} nodes, {replicas} replicas, {connections} \
-         clients, seed {seed}.</p>{broken}{}{}{}<p>Again: <code>{}</code></p></html>\n",
+    let violations: String = report.violations.iter().map(|what| format!("<li>{}", escape(what))).collect();
+    let broken =
+        if violations.is_empty() { String::new() } else { format!("<h2>Violations</h2><ul>{violations}</ul>") };
+    let void = if report.void { "<p><b>Inconclusive: too few operations completed.</b>" } else { "" };
+    let body = format!(
+        "{VERDICT_STYLE}<h1>{} <span class=\"{verdict}\">{verdict}</span></h1>{void}<p>{nodes} nodes, {replicas} \
+         replicas, {connections} clients, seed {seed}.</p>{broken}{}{}{}<p>To reproduce: <code>{}</code></p>",
+        escape(scenario),
         timeline(report),
         figures(report),
         events(report),
-        escaped(&report.replay),
-        name = escaped(scenario),
-    )
+        escape(&report.replay),
+    );
+    plot::page(&format!("{scenario}: {verdict}"), &body)
 }
 
 fn figures(report: &Report) -> String {
     let Report { puts, reads, failures, registers, hints, .. } = report;
     let converged = report.convergence.last().and_then(|last| last.since_mended_ms);
-    let felt = |of: fn(DisturbanceReport) -> [Latencies; 2]| {
+    let latencies = |of: fn(DisturbanceReport) -> [Latencies; 2]| {
         report.disturbance.map(of).map_or("not measured".into(), |[puts, gets]| {
             format!("{puts}; gets: p50 {:.1} ms, p99 {:.1} ms", gets.p50_ms, gets.p99_ms)
         })
     };
     let or_never = |ms: Option<u64>| ms.map_or("never".into(), |ms| format!("{ms} ms"));
     let rows = [
-        ("records written", format!("{}, {:.0} a second", puts.acknowledged, puts.per_second)),
-        ("latency", format!("p50 {:.1} ms, p99 {:.1} ms, at most {:.0} ms", puts.p50_ms, puts.p99_ms, puts.max_ms)),
-        ("before anything was broken", felt(|felt| [felt.before, felt.gets_before])),
-        ("from then until all was mended", felt(|felt| [felt.during, felt.gets_during])),
+        ("Records written", format!("{}, {:.0} per second", puts.acknowledged, puts.per_second)),
+        ("Write latency", format!("p50 {:.1} ms, p99 {:.1} ms, max {:.0} ms", puts.p50_ms, puts.p99_ms, puts.max_ms)),
+        ("Latency before the first fault", latencies(|phases| [phases.before, phases.gets_before])),
+        ("Latency during the faults", latencies(|phases| [phases.during, phases.gets_during])),
         (
-            "failed at killed or leaving nodes",
+            "Failures on killed or leaving nodes",
             (failures.at_killed + failures.passed_to_killed + failures.at_leaving).to_string(),
         ),
-        ("failed otherwise", format!("{} ({:.3} %)", failures.other, failures.other_share * 100.0)),
-        ("last of them after a fault", format!("{} ms", failures.window_ms)),
+        ("Other failures", format!("{} ({:.3} %)", failures.other, failures.other_share * 100.0)),
+        ("Time from a fault to the last such failure", format!("{} ms", failures.window_ms)),
         (
-            "registers",
+            "Registers",
             format!(
-                "{}: {} puts, {} deletes, {} reads; {} elements added to sets; {} requests failed at living nodes",
+                "{}: {} puts, {} deletes, {} reads; {} elements added to sets; {} requests failed on live nodes",
                 registers.registers,
                 registers.puts,
                 registers.deletes,
@@ -80,10 +60,10 @@ fn figures(report: &Report) -> String {
                 registers.failed
             ),
         ),
-        ("no hint left, since all was mended", or_never(hints.none_after_ms)),
-        ("replicas equal, since all was mended", or_never(converged)),
-        ("memory of a node, at most", memory(report)),
-        ("read back", format!("{} of {}, {} wrong", reads.reads, reads.expected, reads.wrong)),
+        ("Time to deliver all hints after the faults", or_never(hints.none_after_ms)),
+        ("Time to converge after the faults", or_never(converged)),
+        ("Peak memory of a node", memory(report)),
+        ("Records read back", format!("{} of {}, {} wrong", reads.reads, reads.expected, reads.wrong)),
     ];
     let rows: String = rows.iter().map(|(what, how)| format!("<tr><th>{what}<td>{how}")).collect();
     format!("<table>{rows}</table>")
@@ -91,189 +71,79 @@ fn figures(report: &Report) -> String {
 
 fn memory(report: &Report) -> String {
     let most = report.memory.nodes.iter().max_by_key(|(_, usage)| usage.most_bytes);
-    most.map_or("not known".into(), |(name, usage)| {
+    most.map_or("unknown".into(), |(name, usage)| {
         let allowed = report.memory.allowed_bytes >> 20;
-        format!("{} MiB ({}); {allowed} are allowed", usage.most_bytes >> 20, escaped(name))
+        format!("{} MiB ({}); the limit is {allowed} MiB", usage.most_bytes >> 20, escape(name))
     })
 }
 
 fn events(report: &Report) -> String {
-    let row = |event: &super::summary::Event| {
-        format!("<tr><td class=\"n\">{:.1} s<td>{}", event.at_ms as f64 / 1e3, escaped(&event.what))
-    };
+    let row =
+        |event: &super::summary::Event| format!("<tr><td>{:.1} s<td>{}", seconds(event.at_ms), escape(&event.what));
     let rows: String = report.events.iter().map(row).collect();
-    format!("<h2>What happened</h2><table>{rows}</table>")
+    format!("<h2>Events</h2><table>{rows}</table>")
 }
 
-/// Everything over time, one part below the other.
+/// Draws the charts over a shared time axis, with a vertical line at each event.
 fn timeline(report: &Report) -> String {
-    let ends = report.events.iter().map(|event| event.at_ms).chain(report.timeline.iter().map(|moment| moment.to_ms));
-    let scale = Scale { end_ms: ends.max().unwrap_or(0).max(1) };
-    let lines = |of: fn(&Interval) -> f64| -> Vec<(u64, f64)> {
-        report.timeline.iter().map(|moment| (moment.to_ms, of(moment))).collect()
+    let ends = report.events.iter().map(|event| event.at_ms).chain(report.timeline.iter().map(|part| part.to_ms));
+    let end_ms = ends.max().unwrap_or(0);
+    let markers: Vec<f64> = report.events.iter().map(|event| seconds(event.at_ms)).collect();
+    let axis = Axis { label: "seconds", max: seconds(end_ms), markers: &markers };
+    let series = |label, color, value: fn(&Interval) -> f64| {
+        let points = report.timeline.iter().map(|part| (seconds(part.to_ms), value(part))).collect();
+        Series { label, color, points }
     };
-    let writes =
-        scale.plot("records written a second", Steps::Even, &[("#0b62a4", lines(|moment| moment.puts.per_second))]);
-    let latency = [("#0b62a4", lines(|moment| moment.puts.p50_ms)), ("#e07b00", lines(|moment| moment.puts.p99_ms))];
-    let latency = scale.plot("latency, ms, logarithmic: p50 blue, p99 orange", Steps::Logarithmic, &latency);
-    let failed =
-        [("#9e9e9e", lines(|moment| moment.excused as f64)), ("#c62828", lines(|moment| moment.failed as f64))];
-    let failed = scale.plot("failed requests: at killed or leaving nodes grey, others red", Steps::Even, &failed);
-    let hints = scale.plot("hints held", Steps::Even, &[("#6a1b9a", lines(|moment| moment.hints.unwrap_or(0) as f64))]);
-    let mut parts = vec![(PLOT, writes), (PLOT, latency), (PLOT, failed), (PLOT, hints)];
-    parts.push(scale.faults(&report.faults.0));
-    let (mut drawn, mut top) = (String::new(), GAP);
-    for (height, part) in parts {
-        let _ = write!(drawn, "<g transform=\"translate(0,{top})\">{part}</g>");
-        top += height + GAP;
-    }
-    let marks: String = report.events.iter().map(|event| scale.mark(event.at_ms, &event.what, top)).collect();
-    let seconds = scale.seconds(top);
-    format!("<svg viewBox=\"0 0 {} {}\" role=\"img\">{marks}{drawn}{seconds}</svg>", LEFT + LENGTH + 10.0, top + GAP)
+    let writes = [series("acknowledged", Rgb::BLUE, |part| part.puts.per_second)];
+    let latency =
+        [series("p50", Rgb::BLUE, |part| part.puts.p50_ms), series("p99", Rgb::ORANGE, |part| part.puts.p99_ms)];
+    let failed = [
+        series("on killed or leaving nodes", Rgb::GRAY, |part| part.excused as f64),
+        series("on other nodes", Rgb::RED, |part| part.failed as f64),
+    ];
+    let hints = [series("all nodes", Rgb::BLUE, |part| part.hints.unwrap_or(0) as f64)];
+    let faults: Vec<Span<'_>> = report.faults.0.iter().map(|fault| span(fault, end_ms)).collect();
+    let charts = [
+        axis.line_chart("Writes per second", Scale::Linear, &writes),
+        axis.line_chart("Write latency (ms, log scale)", Scale::Logarithmic, &latency),
+        axis.line_chart("Failed requests", Scale::Linear, &failed),
+        axis.line_chart("Pending hints", Scale::Linear, &hints),
+        axis.span_chart("Faults", &faults),
+    ];
+    let row = |Span { row, label, from, to, .. }: &Span<'_>| {
+        format!("<li>{}: {label}, {from:.1} s to {to:.1} s", escape(row))
+    };
+    let rows: String = faults.iter().map(row).collect();
+    format!("{}<details><summary>Fault times</summary><ul>{rows}</ul></details>", charts.concat())
 }
 
-/// From the run's time to the page.
-struct Scale {
-    end_ms: u64,
+/// Converts a fault into a bar. A fault that was never cleared lasts until `end_ms`.
+fn span(fault: &Fault, end_ms: u64) -> Span<'_> {
+    let (color, label) = appearance(fault.kind);
+    let (from, to) = (seconds(fault.from_ms), seconds(fault.to_ms.unwrap_or(end_ms)));
+    Span { row: &fault.node, label, color, from, to }
 }
 
-impl Scale {
-    fn x(&self, at_ms: u64) -> f64 {
-        LEFT + at_ms as f64 / self.end_ms as f64 * LENGTH
-    }
-
-    /// Lines over time; the greatest value is at the top.
-    fn plot(&self, title: &str, steps: Steps, lines: &[(&str, Vec<(u64, f64)>)]) -> String {
-        let values = lines.iter().flat_map(|(_, line)| line.iter().map(|(_, value)| *value));
-        let greatest = values.fold(0.0, f64::max);
-        let mut drawn = format!(
-            "<text class=\"t\" x=\"{LEFT}\" y=\"-5\">{title}</text><rect class=\"f\" x=\"{LEFT}\" y=\"0\" width=\"{LENGTH}\" \
-             height=\"{PLOT}\"/><text x=\"{0}\" y=\"10\" text-anchor=\"end\">{greatest:.0}</text><text x=\"{0}\" y=\"{PLOT}\" \
-             text-anchor=\"end\">0</text>",
-            LEFT - 5.0
-        );
-        for (color, line) in lines {
-            let place = |(at_ms, value): &(u64, f64)| {
-                format!("{:.1},{:.1}", self.x(*at_ms), PLOT - steps.share(*value, greatest) * (PLOT - 4.0))
-            };
-            let points: Vec<String> = line.iter().map(place).collect();
-            let _ = write!(
-                drawn,
-                "<polyline fill=\"none\" stroke=\"{color}\" stroke-width=\"1.5\" points=\"{}\"/>",
-                points.join(" ")
-            );
-        }
-        drawn
-    }
-
-    /// A row for each node that suffered, and how high all are.
-    fn faults(&self, faults: &[Fault]) -> (f64, String) {
-        let mut nodes: Vec<&str> = faults.iter().map(|fault| fault.node.as_str()).collect();
-        nodes.sort_unstable();
-        nodes.dedup();
-        let mut drawn = format!("<text class=\"t\" x=\"{LEFT}\" y=\"-5\">faults</text>");
-        for (row, node) in nodes.iter().enumerate() {
-            let top = row as f64 * ROW;
-            let _ = write!(
-                drawn,
-                "<text x=\"{}\" y=\"{}\" text-anchor=\"end\">{}</text>",
-                LEFT - 5.0,
-                top + 12.0,
-                escaped(node)
-            );
-            for fault in faults.iter().filter(|fault| fault.node == *node) {
-                drawn.push_str(&self.fault(fault, top));
-            }
-        }
-        (nodes.len() as f64 * ROW, drawn)
-    }
-
-    fn fault(&self, fault: &Fault, top: f64) -> String {
-        let to_ms = fault.to_ms.unwrap_or(self.end_ms);
-        let (color, name) = shown(fault.kind);
-        let (left, width) = (self.x(fault.from_ms), (self.x(to_ms) - self.x(fault.from_ms)).max(SLIVER));
-        // A name only where there is room for it; pointing at it tells the rest.
-        let label = if width > 8.0 * name.len() as f64 { name } else { "" };
-        format!(
-            "<rect x=\"{left:.1}\" y=\"{top}\" width=\"{width:.1}\" height=\"{}\" fill=\"{color}\"><title>{name}, {:.1} s to {:.1} \
-             s</title></rect><text x=\"{:.1}\" y=\"{}\" fill=\"#fff\">{label}</text>",
-            ROW - 3.0,
-            fault.from_ms as f64 / 1e3,
-            to_ms as f64 / 1e3,
-            left + 4.0,
-            top + 11.0
-        )
-    }
-
-    /// Something that happened, through all parts.
-    fn mark(&self, at_ms: u64, what: &str, height: f64) -> String {
-        let x = self.x(at_ms);
-        format!(
-            "<line class=\"e\" x1=\"{x:.1}\" x2=\"{x:.1}\" y1=\"{}\" y2=\"{}\"><title>{:.1} s: {}</title></line>",
-            GAP / 2.0,
-            height - GAP / 2.0,
-            at_ms as f64 / 1e3,
-            escaped(what)
-        )
-    }
-
-    /// Round numbers of seconds below everything.
-    fn seconds(&self, top: f64) -> String {
-        let seconds = self.end_ms as f64 / 1e3;
-        let magnitude = 10f64.powf((seconds / 10.0).log10().floor());
-        let steps = [1.0, 2.0, 5.0, 10.0].map(|step| step * magnitude);
-        let step = steps.into_iter().find(|step| seconds / step <= 12.0).unwrap_or(seconds);
-        let text = |count: u32| {
-            let at = f64::from(count) * step;
-            let digits = usize::from(step < 1.0);
-            format!(
-                "<text x=\"{:.1}\" y=\"{top}\" text-anchor=\"middle\">{at:.digits$} s</text>",
-                self.x((at * 1e3) as u64)
-            )
-        };
-        (0..=(seconds / step) as u32).map(text).collect()
-    }
+fn seconds(ms: u64) -> f64 {
+    ms as f64 / 1e3
 }
 
-/// How values become heights.
-#[derive(Debug, Clone, Copy)]
-enum Steps {
-    Even,
-    /// So that one slow second leaves something to be seen of the others.
-    Logarithmic,
-}
-
-impl Steps {
-    /// How high a value is, of the greatest.
-    fn share(self, value: f64, greatest: f64) -> f64 {
-        match self {
-            _ if greatest <= 0.0 => 0.0,
-            Steps::Even => value / greatest,
-            Steps::Logarithmic => value.ln_1p() / greatest.ln_1p(),
-        }
-    }
-}
-
-fn shown(kind: FaultKind) -> (&'static str, &'static str) {
+fn appearance(kind: FaultKind) -> (Rgb, &'static str) {
     match kind {
-        FaultKind::Killed => ("#c62828", "killed"),
-        FaultKind::Stopped => ("#8d6e63", "stopped"),
-        FaultKind::Returning => ("#90a4ae", "returning"),
-        FaultKind::Paused => ("#ef6c00", "paused"),
-        FaultKind::Cut => ("#6a1b9a", "cut off"),
-        FaultKind::Slow => ("#0277bd", "slow links"),
-        FaultKind::Lossy => ("#00838f", "lossy links"),
-        FaultKind::Throttled => ("#f9a825", "slow processor"),
-        FaultKind::SlowDisk => ("#6d4c41", "slow disk"),
-        FaultKind::SyncFailed => ("#ad1457", "sync failed"),
-        FaultKind::WrongClock => ("#558b2f", "wrong clock"),
-        FaultKind::DiskFull => ("#5d4037", "disk full"),
-        FaultKind::Rotten => ("#827717", "rotten"),
+        FaultKind::Killed => (Rgb(0xc62828), "killed"),
+        FaultKind::Stopped => (Rgb(0x8d6e63), "stopped"),
+        FaultKind::Returning => (Rgb(0x90a4ae), "restarting"),
+        FaultKind::Paused => (Rgb(0xef6c00), "paused"),
+        FaultKind::Cut => (Rgb(0x6a1b9a), "partitioned"),
+        FaultKind::Slow => (Rgb(0x0277bd), "slow links"),
+        FaultKind::Lossy => (Rgb(0x00838f), "lossy links"),
+        FaultKind::Throttled => (Rgb(0xf9a825), "slow CPU"),
+        FaultKind::SlowDisk => (Rgb(0x6d4c41), "slow disk"),
+        FaultKind::SyncFailed => (Rgb(0xad1457), "fsync failure"),
+        FaultKind::WrongClock => (Rgb(0x558b2f), "clock skew"),
+        FaultKind::DiskFull => (Rgb(0x5d4037), "disk full"),
+        FaultKind::Rotten => (Rgb(0x827717), "corruption"),
     }
-}
-
-fn escaped(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
 
 #[cfg(test)]
@@ -295,23 +165,23 @@ mod tests {
     }
 
     #[test]
-    fn the_page_shows_everything_and_fetches_nothing() {
+    fn page_is_escaped_and_self_contained() {
         let page = page(&report());
         assert!(page.contains("&lt;node2&gt;") && !page.contains("<node2>"));
         assert!(!page.contains("http") && !page.contains("src=") && !page.contains("<script"));
-        assert!(page.contains("<title>killed, 1.5 s to 3.0 s</title>"), "{page}");
-        assert_eq!(page.matches("<polyline").count(), 6);
+        assert!(page.contains("node2: killed, 1.5 s to 3.0 s"), "{page}");
+        assert_eq!(page.matches("stroke-width=\"2\"").count(), 6, "one line per series");
         assert!(!page.contains("NaN") && !page.contains("inf"), "{page}");
     }
 
     #[test]
-    fn a_run_without_anything_has_a_page_too() {
+    fn empty_report_renders() {
         let page = page(&Report::default());
         assert!(!page.contains("NaN") && !page.contains("inf") && page.contains("</svg>"), "{page}");
     }
 
     #[test]
-    fn what_was_broken_comes_first() {
+    fn violations_precede_the_charts() {
         let page = page(&Report { verdict: "broken", violations: vec!["lost & gone".into()], ..report() });
         assert!(page.find("lost &amp; gone") < page.find("<svg"), "{page}");
     }
