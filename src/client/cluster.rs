@@ -66,8 +66,8 @@ struct Shared {
 
 impl Default for RetryPolicy {
     fn default() -> Self {
-        let (patience, retry_for) = (Duration::from_secs(3), Duration::from_secs(10));
-        RetryPolicy { attempt_timeout: patience, retry_for, in_doubt: InDoubt::default() }
+        let (attempt_timeout, retry_for) = (Duration::from_secs(3), Duration::from_secs(10));
+        RetryPolicy { attempt_timeout, retry_for, in_doubt: InDoubt::default() }
     }
 }
 

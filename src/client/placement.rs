@@ -32,9 +32,9 @@ impl Placement {
         let ring: Ring = client.fetch(node, "/cluster/ring").await?;
         let partitions = u32::try_from(ring.partitions.len()).unwrap_or(u32::MAX);
         let partitioning = Partitioning::new(partitions).map_err(|error| format!("/cluster/ring: {error}"))?;
-        let place = |primary: &String| names.iter().position(|name| name == primary);
-        let place = |primary| place(primary).and_then(|at| u16::try_from(at).ok());
-        let nodes = ring.partitions.iter().map(|row| row.primaries.iter().filter_map(place).collect());
+        let index = |primary: &String| names.iter().position(|name| name == primary);
+        let index = |primary| index(primary).and_then(|at| u16::try_from(at).ok());
+        let nodes = ring.partitions.iter().map(|row| row.primaries.iter().filter_map(index).collect());
         Ok(Placement { partitioning, nodes: nodes.collect() })
     }
 

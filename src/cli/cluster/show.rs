@@ -82,8 +82,8 @@ fn status_table(status: &Value) -> String {
     for reason in array(status, "reasons") {
         let _ = writeln!(out, "not ready: {}", text(reason));
     }
-    let filling = array(status, "partitions_filling").len();
-    let _ = writeln!(out, "partitions bootstrapping on this node: {filling}");
+    let bootstrapping = array(status, "partitions_filling").len();
+    let _ = writeln!(out, "partitions bootstrapping on this node: {bootstrapping}");
     out.push_str(&transfers(status));
     for hint in array(status, "hints") {
         let (count, bytes) = (field(hint, "/count"), field(hint, "/bytes"));
@@ -95,10 +95,10 @@ fn status_table(status: &Value) -> String {
 /// Formats the transfer statistics of each source node. They are shown only during a bootstrap or after an error.
 fn transfers(status: &Value) -> String {
     let mut out = String::new();
-    let filling = !array(status, "partitions_filling").is_empty();
+    let bootstrapping = !array(status, "partitions_filling").is_empty();
     for of in array(status, "transfers") {
         let error = of.get("last_error").and_then(Value::as_str);
-        if !filling && error.is_none() {
+        if !bootstrapping && error.is_none() {
             continue;
         }
         let received = [field(of, "/copies"), field(of, "/objects"), field(of, "/bytes")];

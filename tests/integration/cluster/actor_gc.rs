@@ -1,6 +1,7 @@
 //! Actor GC on real nodes.
 
-use crate::support::join_cluster::{Cluster, Node, free_port_pair, wait_for};
+use crate::support::manual_cluster::{Cluster, Node, free_port_pair};
+use crate::support::process::wait_for;
 use dunlin::base::Key;
 use dunlin::causal::{Actor, Dot, DotSet};
 use dunlin::client::Request;
@@ -48,7 +49,7 @@ fn actor_gc_shrinks_clocks_without_losing_data() {
     add_dead_actors(&cluster.home().join("a").join("data"), partition);
 
     // Start with actor GC disabled, so that the dead actors spread to both clocks.
-    let serve = |sealing| ["a", "b"].map(|name| cluster.serve(name, &["--cluster-actor-gc", sealing]));
+    let serve = |mode| ["a", "b"].map(|name| cluster.serve(name, &["--cluster-actor-gc", mode]));
     let nodes = serve("never");
     for node in &nodes {
         node.wait_ready();

@@ -1,6 +1,7 @@
 //! Backup and restore of real nodes.
 
 use crate::support::dev_cluster::Cluster;
+use crate::support::process::{dunlin, wait_for};
 use dunlin::client::Request;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -17,19 +18,17 @@ fn start(home: &Path, nodes: usize) -> Cluster {
     })
 }
 
-impl Cluster {
-    fn get(&self, key: &str) -> Option<Vec<u8>> {
-        let response = self.send(Request::get(key.as_bytes()).query("r", "all"));
-        match response.status.as_u16() {
-            200 => Some(response.body.to_vec()),
-            404 => None,
-            other => panic!("{key}: {other}"),
-        }
+fn get(cluster: &Cluster, key: &str) -> Option<Vec<u8>> {
+    let response = cluster.send(Request::get(key.as_bytes()).query("r", "all"));
+    match response.status.as_u16() {
+        200 => Some(response.body.to_vec()),
+        404 => None,
+        other => panic!("{key}: {other}"),
     }
+}
 
-    fn delete(&self, key: &str) {
-        assert_eq!(self.send(Request::delete(key.as_bytes())).status, 204);
-    }
+fn delete(cluster: &Cluster, key: &str) {
+    assert_eq!(cluster.send(Request::delete(key.as_bytes())).status, 204);
 }
 
 fn data(home: &Path, node: usize) -> PathBuf {
@@ -37,11 +36,11 @@ fn data(home: &Path, node: usize) -> PathBuf {
 }
 
 fn back_up(data: &Path, to: &Path) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_dunlin")).arg("backup").arg(data).arg("--to").arg(to).output().unwrap()
+    dunlin().arg("backup").arg(data).arg("--to").arg(to).output().unwrap()
 }
 
 fn inspect(data: &Path, key: Option<&Path>) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_dunlin"));
+    let mut command = dunlin();
     command.arg("inspect").arg("--verify").arg(data);
     if let Some(key) = key {
         command.arg("--encryption-key-file").arg(key);
@@ -51,7 +50,7 @@ fn inspect(data: &Path, key: Option<&Path>) -> Output {
 
 /// Runs the first node until it exits. Use this only when startup is expected to fail.
 fn serve(home: &Path) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_dunlin")).arg("serve").arg("--config").arg(config(home)).output().unwrap()
+    dunlin().arg("serve").arg("--config").arg(config(home)).output().unwrap()
 }
 
 fn config(home: &Path) -> PathBuf {
@@ -94,9 +93,7 @@ fn backup_under_load_contains_every_write_acknowledged_before_it() {
                 }
             }
         });
-        while acknowledged.load(Ordering::SeqCst) < 300 && !load.is_finished() {
-            std::thread::yield_now();
-        }
+        wait_for("300 writes", || (acknowledged.load(Ordering::SeqCst) >= 300 || load.is_finished()).then_some(()));
         let before = acknowledged.load(Ordering::SeqCst);
         assert!(before >= 300, "the writer stopped early");
         let output = back_up(&data(home.path(), 1), &backup);
@@ -116,12 +113,12 @@ fn backup_under_load_contains_every_write_acknowledged_before_it() {
     restore(&backup, &data(home.path(), 1));
     let cluster = start(home.path(), 1);
     for number in 0..before {
-        assert_eq!(cluster.get(&key(number)), Some(value(number)), "{number} of {before}");
+        assert_eq!(get(&cluster, &key(number)), Some(value(number)), "{number} of {before}");
     }
     let log = std::fs::read_to_string(home.path().join("node1").join("log")).unwrap();
     assert!(log.contains("reason=Restored"), "{log}");
     cluster.put(b"key 0", b"again");
-    assert_eq!(cluster.get("key 0").as_deref(), Some(&b"again"[..]));
+    assert_eq!(get(&cluster, "key 0").as_deref(), Some(&b"again"[..]));
 }
 
 /// The expected value of each key. `None` means deleted.
@@ -139,14 +136,14 @@ impl Expected {
 
     fn delete(&mut self, cluster: &Cluster, numbers: Range<usize>) {
         for number in numbers {
-            cluster.delete(&key(number));
+            delete(cluster, &key(number));
             self.0.insert(number, None);
         }
     }
 
     fn compare(&self, cluster: &Cluster) {
         for (number, value) in &self.0 {
-            assert_eq!(cluster.get(&key(*number)), *value, "{number}");
+            assert_eq!(get(cluster, &key(*number)), *value, "{number}");
         }
     }
 }
@@ -188,7 +185,7 @@ fn cluster_restored_from_staggered_backups_keeps_earlier_writes() {
         }
     }
     // These deletes come after all backups, so the restore undoes them.
-    (0..150).for_each(|number| cluster.delete(&key(number)));
+    (0..150).for_each(|number| delete(&cluster, &key(number)));
     drop(cluster);
     for (node, backup) in (1..).zip(&backups) {
         restore(backup, &data(home.path(), node));
@@ -278,7 +275,7 @@ fn encrypted_backup_can_only_be_restored_with_its_key() {
     encrypt_with(home.path(), "[\"node.key\"]");
     let cluster = start(home.path(), 1);
     (0..600).for_each(|number| cluster.put(key(number).as_bytes(), &value_of_any_size(number)));
-    (0..50).for_each(|number| cluster.delete(&key(number)));
+    (0..50).for_each(|number| delete(&cluster, &key(number)));
     let output = back_up(&data(home.path(), 1), &backup);
     assert!(output.status.success() && !output_text(&output).contains(" 0 files linked"), "{}", output_text(&output));
     // This write comes after the backup, so the restore undoes it.
@@ -309,6 +306,6 @@ fn encrypted_backup_can_only_be_restored_with_its_key() {
     let cluster = start(home.path(), 1);
     for number in 0..600 {
         let expected = (number >= 50).then(|| value_of_any_size(number));
-        assert_eq!(cluster.get(&key(number)), expected, "{number}");
+        assert_eq!(get(&cluster, &key(number)), expected, "{number}");
     }
 }

@@ -1,14 +1,15 @@
 //! `dunlin bench` against real clusters.
 
 use crate::support::dev_cluster::Cluster;
+use crate::support::process::dunlin;
 use serde_json::Value;
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Output;
 
 /// Runs a short benchmark against a temporary one-node cluster.
 fn bench(arguments: &[&str]) -> Output {
     let few = ["bench", "--local", "1", "--keys", "50", "--connections", "4", "--warm-up", "0.1", "--duration", "0.5"];
-    Command::new(env!("CARGO_BIN_EXE_dunlin")).args(few).args(arguments).output().unwrap()
+    dunlin().args(few).args(arguments).output().unwrap()
 }
 
 fn result(file: &Path) -> Value {
@@ -20,8 +21,10 @@ fn mixed_workload_is_measured_verified_and_reported() {
     let directory = tempfile::tempdir().unwrap();
     let (json, html) = (directory.path().join("result.json"), directory.path().join("result.html"));
     let mix = "read=2,update=2,insert=1,read-modify-write=1,delete=1";
+    // An open loop sends the same number of requests on any machine, so that every operation is drawn.
+    let load = ["--mix", mix, "--rate", "300"];
     let files = ["--json", json.to_str().unwrap(), "--html", html.to_str().unwrap()];
-    let output = bench(&[&["--mix", mix, "--route", "placement", "--verify"][..], &files].concat());
+    let output = bench(&[&load[..], &["--route", "placement", "--verify"], &files].concat());
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{stderr}");
     let result = result(&json);
@@ -34,7 +37,7 @@ fn mixed_workload_is_measured_verified_and_reported() {
     assert!(result["verification"]["keys"].as_u64().unwrap() >= 50);
     assert_eq!(result["verification"]["wrong"], 0, "{result}");
     assert!(std::fs::read_to_string(&html).unwrap().contains("<svg"));
-    let again = bench(&["--mix", mix, "--compare", json.to_str().unwrap()]);
+    let again = bench(&[&load[..], &["--compare", json.to_str().unwrap()]].concat());
     assert!(String::from_utf8_lossy(&again.stdout).contains("rate x "), "{again:?}");
 }
 
@@ -42,7 +45,7 @@ fn mixed_workload_is_measured_verified_and_reported() {
 fn server_cpu_includes_replicas_that_receive_no_client_requests() {
     let (cluster, directory) = (Cluster::start(3, |_| {}), tempfile::tempdir().unwrap());
     let json = directory.path().join("result.json");
-    let mut bench = Command::new(env!("CARGO_BIN_EXE_dunlin"));
+    let mut bench = dunlin();
     bench.args(["bench", "--url", &cluster.urls[0], "--keys", "10", "--workload", "put", "--warm-up", "0"]);
     let output = bench.args(["--duration", "0.1", "--json"]).arg(&json).output().unwrap();
     assert!(output.status.success(), "{output:?}");

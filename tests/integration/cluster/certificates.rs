@@ -1,7 +1,8 @@
 //! Rotation of node certificates, and authentication with client certificates.
 
-use crate::support::join_cluster::{Cluster, Node, dunlin, free_port_pair, wait_for};
-use dunlin::client::{Client, Request};
+use crate::support::manual_cluster::{Cluster, Node, free_port_pair};
+use crate::support::process::{BlockingClient, dunlin, wait_for};
+use dunlin::client::Request;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -9,12 +10,11 @@ const NAMES: [&str; 3] = ["a", "b", "c"];
 
 /// Sends writes until `over` is set and returns their number. Panics if one fails.
 fn load(urls: Vec<String>, over: &AtomicBool) -> usize {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let client = Client::new(urls).unwrap();
+    let client = BlockingClient::new(urls);
     let mut count = 0;
     while !over.load(Ordering::Relaxed) {
         let request = Request::put(count.to_string().as_bytes(), "v").query("sloppy", "false");
-        let response = runtime.block_on(client.send(request)).unwrap();
+        let response = client.send(request);
         assert!(response.status.is_success(), "request {count}: {response:?}");
         count += 1;
     }
@@ -55,7 +55,7 @@ fn client_certificate_authenticates_a_user() {
     let mut serve = dunlin();
     serve.args(["serve", "--node-http-address", "127.0.0.1:0", "--config"]).arg(home.join("a/node.toml"));
     serve.arg("--tls-http-client-ca").arg(home.join("ca.pem"));
-    let node = Node::start(serve, directory.path().join("log"));
+    let node = Node::start(serve);
     let url = node.url().replace("http:", "https:");
     let cli = |arguments: &[&str]| {
         let mut command: Command = dunlin();
@@ -87,4 +87,9 @@ fn client_certificate_authenticates_a_user() {
     assert_eq!(as_ada(&["put", "ada/k", "v"]), Some(0));
     assert_eq!(as_ada(&["put", "k", "v"]), Some(3), "the key is outside the granted prefix");
     assert_eq!(cli(&["get", "ada/k"]).status().unwrap().code(), Some(3), "no credentials");
+
+    let mut bench = cli(&["bench", "--keys", "5", "--connections", "1", "--warm-up", "0", "--duration", "0.1"]);
+    let output = bench.env("DUNLIN_TOKEN", token.trim()).output().unwrap();
+    let summary = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && !summary.contains("failed"), "the benchmark must work over HTTPS: {output:?}");
 }

@@ -1,6 +1,6 @@
 //! The high-level Rust client against a real cluster.
 
-use crate::support::join_cluster::{Node, free_port_pair};
+use crate::support::manual_cluster::{Node, free_port_pair};
 use dunlin::client::{Cluster, InDoubt, Request, RequestError, RetryPolicy};
 use futures_util::future::join_all;
 use std::time::{Duration, Instant};
@@ -17,7 +17,7 @@ const LOAD_DURATION: Duration = Duration::from_secs(4);
 
 fn with_cluster(test: impl AsyncFnOnce(Cluster, Vec<Node>)) {
     let nodes = NAMES.map(|name| (name, free_port_pair()));
-    let files = crate::support::join_cluster::Cluster::init(&nodes);
+    let files = crate::support::manual_cluster::Cluster::init(&nodes);
     let nodes: Vec<Node> = NAMES.iter().map(|name| files.serve(name, &[])).collect();
     nodes.iter().for_each(|node| node.wait_ready().wait_for_members(&NAMES));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();

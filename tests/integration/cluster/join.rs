@@ -1,6 +1,7 @@
 //! Joining a cluster with a ticket, and the cases in which a node is rejected.
 
-use crate::support::join_cluster::{Cluster, Node, dunlin, free_port_pair, status_and_last_line, wait_for};
+use crate::support::manual_cluster::{Cluster, Node, free_port_pair};
+use crate::support::process::{dunlin, status_and_last_line, wait_for};
 use dunlin::client::{Method, Request};
 use dunlin::runtime::transport::limits::HANDSHAKE_TIMEOUT;
 use quinn::crypto::rustls::QuicClientConfig;
@@ -59,7 +60,7 @@ fn node_joins_with_a_ticket_and_serves_existing_data() {
     d.stop();
     let mut again = dunlin();
     again.args(["serve", "--node-data-dir"]).arg(&data_dir);
-    let d = Node::start(again, cluster.path("d-again.log"));
+    let d = Node::start(again);
     three.iter().for_each(|node| node.wait_for_members(&everyone));
     d.wait_ready();
     assert_eq!(d.id_of("d"), id);
@@ -177,7 +178,7 @@ fn unconfigured_node_does_not_create_a_cluster() {
     let home = cluster.home().join("a");
     fs::remove_dir_all(home.join("data")).unwrap();
     fs::remove_file(home.join("layout.json")).unwrap();
-    let serve = dunlin().args(["serve", "--config"]).arg(home.join("node.toml")).output().unwrap();
+    let serve = cluster.command("a").output().unwrap();
     assert_refused(status_and_last_line(serve), &["no first layout", "give it back its files"]);
 }
 

@@ -1,7 +1,8 @@
 //! Layout changes on real nodes under load, verified by reading every record back.
 
-use crate::support::join_cluster::{Cluster, Node, dunlin, free_port_pair, wait_for};
-use dunlin::client::{Client, Method, Request};
+use crate::support::manual_cluster::{Cluster, Node, free_port_pair};
+use crate::support::process::{BlockingClient, dunlin, wait_for};
+use dunlin::client::{Method, Request};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -78,7 +79,7 @@ fn join_with(cluster: &Cluster, name: &str, more: &[&str]) -> Node {
 fn restart(cluster: &Cluster, name: &str) -> Node {
     let mut command = dunlin();
     command.args(["serve", "--node-data-dir"]).arg(cluster.path(name));
-    Node::start(command, cluster.path(&format!("{name}-again.log")))
+    Node::start(command)
 }
 
 /// Returns the node's JSON response to `GET path`.
@@ -109,12 +110,11 @@ fn write_everything(node: &Node) {
 /// Reads every record through each node with `r=all` and checks its value.
 #[track_caller]
 fn read_everything(nodes: &[&Node]) {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     for node in nodes {
-        let client = Client::new([node.url()]).unwrap();
+        let client = BlockingClient::new([node.url()]);
         for number in 0..RECORDS {
             let request = Request::get(&key(number)).query("r", "all").query("sloppy", "false");
-            let response = runtime.block_on(client.send(request)).unwrap();
+            let response = client.send(request);
             let value = String::from_utf8_lossy(&response.body).into_owned();
             assert_eq!((response.status.as_u16(), value), (200, format!("value {number}")), "record {number}");
         }
@@ -132,13 +132,12 @@ impl Writer {
         let (url, stop) = (node.url(), Arc::new(AtomicBool::new(false)));
         let stopped = Arc::clone(&stop);
         let thread = std::thread::spawn(move || {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-            let client = Client::new([url]).unwrap();
+            let client = BlockingClient::new([url]);
             let (mut written, mut failed) = (0, Vec::new());
             while !stopped.load(Ordering::Relaxed) {
                 let number = written % RECORDS;
                 let request = Request::put(&key(number), format!("value {number}"));
-                let response = runtime.block_on(client.send(request)).unwrap();
+                let response = client.send(request);
                 if !response.status.is_success() {
                     failed.push(format!("{} {}", response.status, String::from_utf8_lossy(&response.body)));
                 }

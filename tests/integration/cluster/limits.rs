@@ -1,6 +1,7 @@
 //! The sibling limit and the hint storage limit on real nodes.
 
-use crate::support::join_cluster::{Cluster, Node, free_port_pair, wait_for};
+use crate::support::manual_cluster::{Cluster, Node, free_port_pair};
+use crate::support::process::wait_for;
 use dunlin::base::limits::MAX_SIBLINGS;
 use dunlin::client::{Method, Request, Response};
 use std::collections::BTreeMap;

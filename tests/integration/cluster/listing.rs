@@ -1,7 +1,8 @@
 //! `dunlin list`, `export` and `import` against real nodes.
 
 use crate::support::dev_cluster::Cluster;
-use dunlin::client::{Client, Method, Request};
+use crate::support::process::{BlockingClient, dunlin};
+use dunlin::client::{Method, Request};
 use hyper::header::HeaderName;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -20,52 +21,50 @@ fn kill(node: &Path) {
     assert!(Command::new("kill").args(["-KILL", pid.trim()]).status().unwrap().success());
 }
 
-impl Cluster {
-    fn run(&self, node: usize, arguments: &[&str], input: &[u8]) -> Output {
-        let mut child = Command::new(env!("CARGO_BIN_EXE_dunlin"))
-            .args(arguments)
-            .args(["--url", &self.urls[node]])
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let mut stdin = child.stdin.take().unwrap();
-        let input = input.to_vec();
-        let writing = std::thread::spawn(move || stdin.write_all(&input));
-        let output = child.wait_with_output().unwrap();
-        // The write fails if the command exits without reading its input.
-        let _ = writing.join().unwrap();
-        output
-    }
+fn run(cluster: &Cluster, node: usize, arguments: &[&str], input: &[u8]) -> Output {
+    let mut child = dunlin()
+        .args(arguments)
+        .args(["--url", &cluster.urls[node]])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut stdin = child.stdin.take().unwrap();
+    let input = input.to_vec();
+    let writing = std::thread::spawn(move || stdin.write_all(&input));
+    let output = child.wait_with_output().unwrap();
+    // The write fails if the command exits without reading its input.
+    let _ = writing.join().unwrap();
+    output
+}
 
-    fn listed(&self, node: usize, arguments: &[&str]) -> Vec<String> {
-        let output = self.run(node, &[&["list"], arguments].concat(), b"");
-        assert_eq!(output.status.code(), Some(0), "{}", String::from_utf8_lossy(&output.stderr));
-        String::from_utf8(output.stdout).unwrap().lines().map(str::to_owned).collect()
-    }
+fn listed(cluster: &Cluster, node: usize, arguments: &[&str]) -> Vec<String> {
+    let output = run(cluster, node, &[&["list"], arguments].concat(), b"");
+    assert_eq!(output.status.code(), Some(0), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap().lines().map(str::to_owned).collect()
+}
 
-    /// Runs `dunlin export`. Returns the raw output, and the siblings of each key with timestamps normalized.
-    fn exported(&self) -> (Vec<u8>, BTreeMap<String, Vec<Value>>) {
-        let output = self.run(0, &["export"], b"");
-        assert_eq!(output.status.code(), Some(0), "{}", String::from_utf8_lossy(&output.stderr));
-        let mut keys = BTreeMap::new();
-        for line in output.stdout.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
-            let mut line: Value = serde_json::from_slice(line).unwrap();
-            let siblings = line.as_object_mut().unwrap().remove("siblings").unwrap();
-            let mut siblings = siblings.as_array().unwrap().clone();
-            for sibling in &mut siblings {
-                let fields = sibling.as_object_mut().unwrap();
-                assert!(fields.remove("modified").is_some());
-                if fields.contains_key("expires_at") {
-                    fields.insert("expires_at".into(), json!("some time"));
-                }
+/// Runs `dunlin export`. Returns the raw output, and the siblings of each key with timestamps normalized.
+fn export(cluster: &Cluster) -> (Vec<u8>, BTreeMap<String, Vec<Value>>) {
+    let output = run(cluster, 0, &["export"], b"");
+    assert_eq!(output.status.code(), Some(0), "{}", String::from_utf8_lossy(&output.stderr));
+    let mut keys = BTreeMap::new();
+    for line in output.stdout.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
+        let mut line: Value = serde_json::from_slice(line).unwrap();
+        let siblings = line.as_object_mut().unwrap().remove("siblings").unwrap();
+        let mut siblings = siblings.as_array().unwrap().clone();
+        for sibling in &mut siblings {
+            let fields = sibling.as_object_mut().unwrap();
+            assert!(fields.remove("modified").is_some());
+            if fields.contains_key("expires_at") {
+                fields.insert("expires_at".into(), json!("some time"));
             }
-            siblings.sort_by_key(Value::to_string);
-            keys.insert(line.to_string(), siblings);
         }
-        (output.stdout, keys)
+        siblings.sort_by_key(Value::to_string);
+        keys.insert(line.to_string(), siblings);
     }
+    (output.stdout, keys)
 }
 
 #[test]
@@ -79,11 +78,11 @@ fn every_node_lists_the_same_keys_without_deleted_ones() {
     }
     let expected: Vec<String> = keys[..100].iter().chain(&keys[110..]).cloned().collect();
     for node in 0..3 {
-        assert_eq!(cluster.listed(node, &["user/"]), expected);
+        assert_eq!(listed(&cluster, node, &["user/"]), expected);
     }
-    assert_eq!(cluster.listed(1, &["--start", "user/299"]), ["user/299"]);
-    assert_eq!(cluster.listed(2, &["user/", "--limit", "3"]), expected[..3]);
-    let item: Value = serde_json::from_str(&cluster.listed(0, &["other", "--json"])[0]).unwrap();
+    assert_eq!(listed(&cluster, 1, &["--start", "user/299"]), ["user/299"]);
+    assert_eq!(listed(&cluster, 2, &["user/", "--limit", "3"]), expected[..3]);
+    let item: Value = serde_json::from_str(&listed(&cluster, 0, &["other", "--json"])[0]).unwrap();
     assert_eq!((&item["key"], &item["size"], &item["siblings"]), (&json!("other"), &json!(1), &json!(1)));
     let (mut found, mut cursor) = (0, None);
     loop {
@@ -112,12 +111,11 @@ fn listing_tolerates_a_dead_node_unless_it_needs_all_replicas() {
     let keys: Vec<String> = (0..120).map(|number| format!("k/{number:03}")).collect();
     keys[..100].iter().for_each(|key| cluster.put(key.as_bytes(), b"before"));
     kill(&directory.path().join("node3"));
-    let client = Client::new(vec![cluster.urls[0].clone()]).unwrap();
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let send = |request| runtime.block_on(client.send(request)).unwrap();
+    let client = BlockingClient::new(vec![cluster.urls[0].clone()]);
+    let send = |request| client.send(request);
     keys[100..].iter().for_each(|key| assert!(send(Request::put(key.as_bytes(), "after")).status.is_success()));
     for node in 0..2 {
-        assert_eq!(cluster.listed(node, &["k/"]), keys);
+        assert_eq!(listed(&cluster, node, &["k/"]), keys);
     }
     let of_all = send(Request::raw(Method::GET, "/kv").query("prefix", "k/").query("r", "all"));
     assert_eq!(of_all.status, 503, "{:?}", of_all.json());
@@ -137,23 +135,24 @@ fn export_and_import_round_trip() {
     for value in ["one", "two", "three"] {
         assert!(from.send(Request::put(b"siblings", value).context(&context)).status.is_success());
     }
-    let (lines, exported) = from.exported();
+    let (lines, exported) = export(&from);
     assert_eq!((exported.len(), exported[r#"{"key":"siblings"}"#].len()), (54, 3));
     assert_eq!(exported[r#"{"key":"described"}"#][0]["expires_at"], json!("some time"));
     drop(from);
 
     let into = cluster(1);
-    let imported = into.run(0, &["import"], &lines);
+    let imported = run(&into, 0, &["import"], &lines);
     let text = String::from_utf8_lossy(&imported.stderr).into_owned();
     assert_eq!((imported.status.code(), text.as_str()), (Some(0), "54 keys written, 0 expired, 0 failed\n"));
-    assert_eq!(into.exported().1, exported);
+    assert_eq!(export(&into).1, exported);
     // A second import replaces the existing values and adds no siblings.
-    let again = into.run(0, &["import", "-", "--json"], &lines);
+    let again = run(&into, 0, &["import", "-", "--json"], &lines);
     let text: Value = serde_json::from_slice(&again.stdout).unwrap();
     assert_eq!((again.status.code(), text), (Some(0), json!({"written": 54, "expired": 0, "failed": 0})));
-    assert_eq!(into.exported().1, exported);
+    assert_eq!(export(&into).1, exported);
 
-    let broken = into.run(0, &["import", "-"], b"{\"key\":\"a\",\"siblings\":[{\"value_b64\":\"eA==\"}]}\nnonsense\n");
+    let broken =
+        run(&into, 0, &["import", "-"], b"{\"key\":\"a\",\"siblings\":[{\"value_b64\":\"eA==\"}]}\nnonsense\n");
     let text = String::from_utf8_lossy(&broken.stderr).into_owned();
     assert_eq!(broken.status.code(), Some(3));
     assert!(text.contains("line 2: invalid JSON") && text.contains("1 keys written, 0 expired, 1 failed"), "{text}");

@@ -1,5 +1,7 @@
 //! Tests that start real node processes.
 
+mod actor_gc;
+mod address_change;
 mod backup;
 mod bench;
 mod certificates;
@@ -8,8 +10,6 @@ mod join;
 mod layout_change;
 mod limits;
 mod listing;
-mod moving;
 mod rolling_restart;
-mod sealing;
 mod shards;
 mod startup;

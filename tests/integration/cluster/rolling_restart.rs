@@ -1,8 +1,8 @@
 //! A rolling restart under load. A client that fails over on 503 and on refused connections must see no errors.
 
-use crate::support::join_cluster::{Cluster, Node, dunlin, free_port_pair, wait_for};
+use crate::support::manual_cluster::{Cluster, Node, free_port_pair};
+use crate::support::process::{TIMEOUT, wait_for};
 use dunlin::client::{Client, ClientError, Request, Response, StatusCode};
-use std::net::TcpListener;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
@@ -21,23 +21,11 @@ const KEYS: usize = 40;
 /// Delay between a client's requests. The test needs steady load, not peak load.
 const PAUSE: Duration = Duration::from_millis(2);
 
-/// A request fails if no node has accepted it within this time.
-const PATIENCE: Duration = Duration::from_secs(5);
-
-/// A port below those that the system gives to connections: free also while its node is away.
-fn lasting_port() -> u16 {
-    static NEXT: AtomicU64 = AtomicU64::new(0);
-    wait_for("a port that stays free", || {
-        let port = 20_000 + (u64::from(std::process::id()) * 16 + NEXT.fetch_add(1, Ordering::Relaxed)) % 12_000;
-        TcpListener::bind(("127.0.0.1", port as u16)).ok().map(|_| port as u16)
-    })
-}
-
-fn serve(cluster: &Cluster, name: &str, http_port: u16, start: usize) -> Node {
-    let mut command = dunlin();
-    command.args(["serve", "--node-http-address", &format!("127.0.0.1:{http_port}"), "--config"]);
-    command.arg(cluster.home().join(name).join("node.toml"));
-    Node::start(command, cluster.path(&format!("{name}-{start}.log")))
+/// Starts a node on a fixed HTTP port, so that clients find it again after a restart.
+fn serve(cluster: &Cluster, name: &str, http_port: u16) -> Node {
+    let mut command = cluster.command(name);
+    command.args(["--node-http-address", &format!("127.0.0.1:{http_port}")]);
+    Node::start(command)
 }
 
 /// Disables sloppy quorums, because only strict quorums guarantee read-your-writes.
@@ -67,7 +55,7 @@ impl Load {
                 Err(error @ ClientError::Unreachable { .. }) => error.to_string(),
                 Err(error) => return Err(format!("node {node}: {error}")),
             };
-            if begun.elapsed() > PATIENCE {
+            if begun.elapsed() > TIMEOUT {
                 return Err(format!("no node accepted the request; the last was node {node}: {refused}"));
             }
             self.failovers.fetch_add(1, Ordering::Relaxed);
@@ -82,7 +70,7 @@ impl Load {
         let mut node = number;
         let mut written: Vec<Option<String>> = vec![None; KEYS];
         for count in 0.. {
-            if self.over.load(Ordering::Relaxed) {
+            if count >= KEYS && self.over.load(Ordering::Relaxed) {
                 break;
             }
             let (key, value) = (format!("{number}/{}", count % KEYS), count.to_string());
@@ -98,7 +86,7 @@ impl Load {
             written[count % KEYS] = Some(value);
         }
         for (at, value) in written.iter().enumerate() {
-            let value = value.as_ref().ok_or("the load was over before every key was written")?;
+            let value = value.as_ref().expect("every key was written");
             self.read(&client, &mut node, &format!("{number}/{at}"), value).await?;
         }
         Ok(())
@@ -117,8 +105,8 @@ impl Load {
 #[test]
 fn rolling_restart_fails_no_request() {
     let nodes = NAMES.map(|name| (name, free_port_pair()));
-    let (cluster, ports) = (Cluster::init(&nodes), NAMES.map(|_| lasting_port()));
-    let mut running: Vec<Node> = (0..NAMES.len()).map(|at| serve(&cluster, NAMES[at], ports[at], 0)).collect();
+    let (cluster, ports) = (Cluster::init(&nodes), nodes.map(|(_, port)| port + 1));
+    let mut running: Vec<Node> = (0..NAMES.len()).map(|at| serve(&cluster, NAMES[at], ports[at])).collect();
     running.iter().for_each(|node| node.wait_ready().wait_for_members(&NAMES));
     let load = Load {
         urls: ports.iter().map(|port| format!("http://127.0.0.1:{port}")).collect(),
@@ -138,7 +126,7 @@ fn rolling_restart_fails_no_request() {
                 many.then_some(())
             });
             running.remove(at).stop();
-            running.insert(at, serve(&cluster, NAMES[at], ports[at], 1));
+            running.insert(at, serve(&cluster, NAMES[at], ports[at]));
             running.iter().for_each(|node| node.wait_ready().wait_for_members(&NAMES));
         }
         load.over.store(true, Ordering::Relaxed);

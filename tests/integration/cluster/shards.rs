@@ -1,10 +1,10 @@
 //! Nodes that run several shards on separate threads.
 
 use crate::support::dev_cluster::Cluster;
-use dunlin::client::{Client, Method, Request};
+use crate::support::process::{BlockingClient, dunlin};
+use dunlin::client::{Method, Request};
 use serde_json::{Value, json};
 use std::path::Path;
-use std::process::Command;
 
 const NODES: usize = 3;
 
@@ -33,9 +33,8 @@ fn by_clients(cluster: &Cluster, work: impl Fn(usize, &dyn Fn(Request) -> dunlin
         for number in 0..CLIENTS {
             let work = &work;
             scope.spawn(move || {
-                let client = Client::new(cluster.urls.clone()).unwrap();
-                let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-                work(number, &|request| runtime.block_on(client.send(request)).unwrap());
+                let client = BlockingClient::new(cluster.urls.clone());
+                work(number, &|request| client.send(request));
             });
         }
     });
@@ -130,7 +129,7 @@ fn data_directory_reopens_with_a_different_shard_count() {
         drop(cluster);
         for node in 1..=NODES {
             let data = directory.path().join(format!("node{node}")).join("data");
-            let inspected = Command::new(env!("CARGO_BIN_EXE_dunlin")).arg("inspect").arg(data).output().unwrap();
+            let inspected = dunlin().arg("inspect").arg(data).output().unwrap();
             let text = String::from_utf8(inspected.stdout).unwrap();
             assert!(text.contains(", closed cleanly"), "{text}");
         }

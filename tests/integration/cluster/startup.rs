@@ -1,5 +1,7 @@
 //! Error messages and exit statuses of a node that cannot start.
 
+use crate::support::manual_cluster::{Cluster, free_port_pair};
+use crate::support::process::{dunlin, status_and_last_line};
 use dunlin::causal::{Actor, DotSet};
 use dunlin::ring::PartitionId;
 use dunlin::runtime::storage::disk::RealDisk;
@@ -11,31 +13,22 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::sync::Arc;
 
 /// The uid and gid of `nobody`. Permission tests cannot run as root, which bypasses permission checks.
 const NOBODY: u32 = 65534;
 
-/// The files of a cluster of one node.
-struct Node {
-    directory: tempfile::TempDir,
-}
+/// The files of a one-node cluster.
+struct Node(Cluster);
 
 impl Node {
-    fn made() -> Node {
-        let directory = tempfile::tempdir().unwrap();
-        let output = Command::new(env!("CARGO_BIN_EXE_dunlin"))
-            // Nobody gets so far as to listen there.
-            .args(["cluster", "init", "--nodes", "a=127.0.0.1:7400", "--replicas", "1", "--dir"])
-            .arg(directory.path().join("cluster"))
-            .output();
-        assert!(output.unwrap().status.success());
-        Node { directory }
+    fn new() -> Node {
+        Node(Cluster::init(&[("a", free_port_pair())]))
     }
 
     fn home(&self) -> PathBuf {
-        self.directory.path().join("cluster").join("a")
+        self.0.home().join("a")
     }
 
     fn data(&self) -> PathBuf {
@@ -43,17 +36,15 @@ impl Node {
     }
 
     fn serve(&self) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_dunlin"));
-        command.args(["serve", "--config"]).arg(self.home().join("node.toml"));
-        command
+        self.0.command("a")
     }
 
     /// Like `serve`, but runs as `nobody` if the test runs as root.
     fn serve_unprivileged(&self) -> Command {
         let mut command = self.serve();
         if rustix::process::geteuid().is_root() {
-            fs::set_permissions(self.directory.path(), Permissions::from_mode(0o755)).unwrap();
-            chown_to_nobody(&self.directory.path().join("cluster"));
+            fs::set_permissions(self.0.home().parent().unwrap(), Permissions::from_mode(0o755)).unwrap();
+            chown_to_nobody(&self.0.home());
             command.uid(NOBODY).gid(NOBODY);
         }
         command
@@ -69,14 +60,12 @@ fn chown_to_nobody(path: &Path) {
 
 /// Runs the command and returns its exit status and the last line of its standard error.
 fn run_to_exit(mut command: Command) -> (Option<i32>, String) {
-    let output = command.stdin(Stdio::null()).output().unwrap();
-    let message = String::from_utf8(output.stderr).unwrap();
-    (output.status.code(), message.lines().last().unwrap_or_default().to_owned())
+    status_and_last_line(command.output().unwrap())
 }
 
 #[test]
 fn data_directory_that_is_a_file_is_rejected() {
-    let node = Node::made();
+    let node = Node::new();
     fs::remove_dir_all(node.data()).unwrap();
     fs::write(node.data(), "").unwrap();
     let (status, message) = run_to_exit(node.serve());
@@ -89,7 +78,7 @@ fn data_directory_that_is_a_file_is_rejected() {
 /// The cluster may have grown since its creation, so restarting it as an empty cluster could destroy data.
 #[test]
 fn sole_founding_node_does_not_start_without_its_data() {
-    let node = Node::made();
+    let node = Node::new();
     fs::remove_dir_all(node.data()).unwrap();
     let (status, message) = run_to_exit(node.serve());
     assert!(status == Some(2) && message.contains("the cluster of \"a\" is not new"), "{status:?} {message}");
@@ -98,7 +87,7 @@ fn sole_founding_node_does_not_start_without_its_data() {
 
 #[test]
 fn permission_error_names_the_path_and_the_remedy() {
-    let node = Node::made();
+    let node = Node::new();
     let needed = "the node's user has to own the data directory and its files, on a file system that is not read-only";
     let command = node.serve_unprivileged();
     fs::set_permissions(node.data(), Permissions::from_mode(0o555)).unwrap();
@@ -119,7 +108,7 @@ fn permission_error_names_the_path_and_the_remedy() {
 
 #[test]
 fn file_descriptor_exhaustion_is_reported() {
-    let node = Node::made();
+    let node = Node::new();
     let mut command = Command::new("sh");
     // It does not matter which system call runs out of descriptors first.
     command.args(["-c", "ulimit -n 9; exec \"$0\" serve --config \"$1\"", env!("CARGO_BIN_EXE_dunlin")]);
@@ -130,13 +119,13 @@ fn file_descriptor_exhaustion_is_reported() {
 
 #[test]
 fn unknown_files_are_logged_and_locked_directory_is_rejected() {
-    let node = Node::made();
+    let node = Node::new();
     fs::write(node.data().join("notes.txt"), "").unwrap();
     let held = RealDisk::open(node.data()).unwrap();
     held.lock().unwrap();
     let pid = node.home().join("pid");
     fs::write(&pid, "pid of the running node").unwrap();
-    let output = node.serve().stdin(Stdio::null()).output().unwrap();
+    let output = node.serve().output().unwrap();
     let message = String::from_utf8(output.stderr).unwrap();
     let logged: Vec<&str> = message.lines().filter(|line| line.contains("unknown files")).collect();
     assert!(
@@ -189,7 +178,7 @@ fn store_files(node: &Node) -> BTreeMap<PathBuf, Vec<u8>> {
 
 #[test]
 fn missing_or_wrong_encryption_key_is_rejected_without_modifying_data() {
-    let node = Node::made();
+    let node = Node::new();
     encrypt(&node, 0xa1);
     let before = store_files(&node);
     let short = node.home().join("short.key");
@@ -216,7 +205,7 @@ fn missing_or_wrong_encryption_key_is_rejected_without_modifying_data() {
 
 #[test]
 fn key_file_readable_by_others_causes_a_warning() {
-    let node = Node::made();
+    let node = Node::new();
     encrypt(&node, 0xa1);
     let key = node.home().join("node.key");
     fs::write(&key, digits(0xb2)).unwrap();
@@ -224,7 +213,7 @@ fn key_file_readable_by_others_causes_a_warning() {
         fs::set_permissions(&key, Permissions::from_mode(mode)).unwrap();
         let mut command = node.serve();
         command.arg(format!("--storage-encryption-key-file={}", key.display()));
-        let output = command.stdin(Stdio::null()).output().unwrap();
+        let output = command.output().unwrap();
         let message = String::from_utf8(output.stderr).unwrap();
         // This error shows that the node went on to use the key, which does not match the directory.
         assert!(output.status.code() == Some(2) && message.contains("can decrypt data key"), "{message}");
@@ -237,12 +226,12 @@ fn key_file_readable_by_others_causes_a_warning() {
 
 #[test]
 fn inspect_needs_the_encryption_key_only_for_records() {
-    let node = Node::made();
+    let node = Node::new();
     encrypt(&node, 0xa1);
     let key = node.home().join("node.key");
     fs::write(&key, [0xa1; 32]).unwrap();
     let inspected = |arguments: &[&str]| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_dunlin"));
+        let mut command = dunlin();
         let output = command.arg("inspect").arg(node.data()).args(arguments).output().unwrap();
         (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
     };
@@ -270,7 +259,7 @@ fn inspect_needs_the_encryption_key_only_for_records() {
 
 #[test]
 fn certificate_or_settings_of_another_cluster_are_rejected() {
-    let (node, other) = (Node::made(), Node::made());
+    let (node, other) = (Node::new(), Node::new());
     let give = |names: &[&str]| {
         for name in names {
             fs::copy(other.home().join(name), node.home().join(name)).unwrap();

@@ -4,7 +4,7 @@
 use crate::support::dev_cluster::Cluster;
 use dunlin::base::{NodeId, WallTime};
 use dunlin::causal::TokenSecret;
-use dunlin::client::{Client, Lanes, Method, Request, Response, Security};
+use dunlin::client::{Client, Method, Request, Response, Security};
 use dunlin::policy::Policies;
 use dunlin::replication::Options;
 use dunlin::runtime::access::{AnonymousAccess, Authenticator, BearerToken, Role};
@@ -295,9 +295,6 @@ fn https_is_served_by_new_certificates_without_a_failed_request() {
         let live = || Request::raw(Method::GET, "/livez");
         let standing = trusting(&old_pem);
         assert_eq!(standing.send(live()).await.unwrap().status, 200);
-        let url = [format!("https://{address}")];
-        let mut lane = Lanes::new(&url, standing.security()).unwrap().open(&url[0].parse().unwrap()).await.unwrap();
-        assert_eq!(lane.send(b"GET /livez HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap().status, 200);
         assert!(trusting(&new_pem).send(live()).await.is_err(), "nobody has signed for it yet");
         let plain = Client::new([format!("http://{address}")]).unwrap();
         assert!(plain.send(live()).await.is_err(), "plain HTTP is not spoken");

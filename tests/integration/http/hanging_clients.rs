@@ -2,7 +2,8 @@
 //! How much longer others wait meanwhile is measured, not tested: docs/benchmarks.md has the command and its figures.
 
 use crate::support::dev_cluster::Cluster;
-use dunlin::client::{Lane, Lanes, Security};
+use crate::support::single_connection::SingleConnection;
+use dunlin::client::Method;
 use dunlin::runtime::process::open_files::OpenFiles;
 use futures_util::future::join_all;
 use serde_json::Value;
@@ -141,25 +142,17 @@ fn address_of(cluster: &Cluster) -> SocketAddr {
     cluster.urls[0].strip_prefix("http://").unwrap().parse().unwrap()
 }
 
-/// One connection. A pool would not do: it dials whenever none of its own is idle, however many dials are under way, and
-/// would take places that the test has counted.
-async fn lane(cluster: &Cluster) -> Lane {
-    let lanes = Lanes::new(&cluster.urls, &Security::default()).unwrap();
-    lanes.open(&cluster.urls[0].parse().unwrap()).await.unwrap()
-}
-
 /// Writes and reads until it is over; every request must succeed.
 async fn work(cluster: &Cluster, number: usize, over: &Cell<bool>) {
     /// Long enough to need room that bodies have which do not come.
     const VALUE_BYTES: usize = 32 << 10;
-    let mut lane = lane(cluster).await;
-    let head = format!("/kv/{number}?timeout=60s HTTP/1.1\r\nHost: a\r\n");
-    let (put, get) = (format!("PUT {head}Content-Length: {VALUE_BYTES}\r\n\r\n"), format!("GET {head}\r\n"));
+    let mut connection = SingleConnection::open(address_of(cluster)).await;
+    let path = format!("/kv/{number}?timeout=60s");
     for round in 0_u64.. {
         let value = vec![round as u8; VALUE_BYTES];
-        let put = lane.send(&[put.as_bytes(), &value].concat()).await.unwrap();
-        assert!(matches!(put.status, 201 | 204), "{}", String::from_utf8_lossy(put.body));
-        let got = lane.send(get.as_bytes()).await.unwrap();
+        let put = connection.send(Method::PUT, &path, value.clone()).await;
+        assert!(matches!(put.status.as_u16(), 201 | 204), "{}", String::from_utf8_lossy(&put.body));
+        let got = connection.send(Method::GET, &path, "").await;
         assert!(got.status == 200 && got.body == value, "{}", got.status);
         if over.get() {
             return;
@@ -169,10 +162,10 @@ async fn work(cluster: &Cluster, number: usize, over: &Cell<bool>) {
 
 /// Waits until the node has so many connections at once.
 async fn besieged(cluster: &Cluster, by: usize) {
-    let mut lane = lane(cluster).await;
+    let mut connection = SingleConnection::open(address_of(cluster)).await;
     let mut connections = async || {
-        let metrics = lane.send(b"GET /metrics HTTP/1.1\r\nHost: a\r\n\r\n").await.unwrap();
-        let text = String::from_utf8_lossy(metrics.body);
+        let metrics = connection.send(Method::GET, "/metrics", "").await;
+        let text = String::from_utf8_lossy(&metrics.body);
         let line = text.lines().find_map(|line| line.strip_prefix("dunlin_http_connections "));
         line.unwrap().parse::<usize>().unwrap()
     };

@@ -2,4 +2,6 @@
 
 pub(crate) mod declared;
 pub(crate) mod dev_cluster;
-pub(crate) mod join_cluster;
+pub(crate) mod manual_cluster;
+pub(crate) mod process;
+pub(crate) mod single_connection;

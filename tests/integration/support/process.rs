@@ -1,0 +1,108 @@
+//! Runs the `dunlin` binary and waits for conditions. All tests that start nodes build on this module.
+
+use dunlin::client::{Client, Request, Response};
+use rustix::process::{Pid, Signal, kill_process};
+use std::process::{Child, Command, ExitStatus, Output, Stdio};
+use std::time::{Duration, Instant};
+use tempfile::NamedTempFile;
+
+/// Upper bound on any wait. It is generous, so that only a bug exceeds it, even on a slow or busy machine.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Number of log lines printed per process when a test fails.
+const LOG_TAIL_LINES: usize = 8;
+
+/// Returns a command that runs the `dunlin` binary.
+pub(crate) fn dunlin() -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_dunlin"));
+    command.env_remove("DUNLIN_JOIN").stdin(Stdio::null());
+    command
+}
+
+/// Returns the exit status and the last line of standard error.
+pub(crate) fn status_and_last_line(output: Output) -> (Option<i32>, String) {
+    let stderr = String::from_utf8(output.stderr).unwrap();
+    (output.status.code(), stderr.lines().last().unwrap_or_default().to_owned())
+}
+
+/// Polls until `condition` returns a value. Panics after [`TIMEOUT`], naming `what`.
+#[track_caller]
+pub(crate) fn wait_for<T>(what: &str, mut condition: impl FnMut() -> Option<T>) -> T {
+    let started = Instant::now();
+    loop {
+        if let Some(value) = condition() {
+            return value;
+        }
+        assert!(started.elapsed() < TIMEOUT, "timed out waiting for {what}");
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+/// A [`Client`] with its own runtime, for synchronous tests.
+pub(crate) struct BlockingClient {
+    client: Client,
+    runtime: tokio::runtime::Runtime,
+}
+
+impl BlockingClient {
+    /// Creates a client that sends requests round-robin to `urls`.
+    pub(crate) fn new(urls: impl IntoIterator<Item = impl Into<String>>) -> BlockingClient {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        BlockingClient { client: Client::new(urls).unwrap(), runtime }
+    }
+
+    /// Sends a request. Panics if no response arrives.
+    #[track_caller]
+    pub(crate) fn send(&self, request: Request) -> Response {
+        self.runtime.block_on(self.client.send(request)).unwrap()
+    }
+}
+
+/// A background process whose output goes to a temporary log file. It is killed on drop.
+pub(crate) struct Process {
+    child: Child,
+    log: NamedTempFile,
+}
+
+impl Process {
+    pub(crate) fn start(mut command: Command) -> Process {
+        let log = NamedTempFile::new().unwrap();
+        let output = || log.as_file().try_clone().unwrap();
+        Process { child: command.stdout(output()).stderr(output()).spawn().unwrap(), log }
+    }
+
+    /// Returns the complete lines that the process has written so far.
+    pub(crate) fn log(&self) -> String {
+        let mut log = String::from_utf8_lossy(&std::fs::read(&self.log).unwrap_or_default()).into_owned();
+        log.truncate(log.rfind('\n').map_or(0, |end| end + 1));
+        log
+    }
+
+    /// Returns the exit status if the process has exited.
+    pub(crate) fn exit_status(&mut self) -> Option<ExitStatus> {
+        self.child.try_wait().unwrap()
+    }
+
+    /// Sends SIGTERM, unless the process has already exited, and waits for the exit.
+    pub(crate) fn terminate(&mut self) -> ExitStatus {
+        if self.exit_status().is_none() {
+            kill_process(Pid::from_child(&self.child), Signal::TERM).unwrap();
+        }
+        self.child.wait().unwrap()
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            let log = self.log();
+            let tail: Vec<&str> = log.lines().skip(log.lines().count().saturating_sub(LOG_TAIL_LINES)).collect();
+            eprintln!("process {} (exit status {:?}):\n{}", self.child.id(), self.child.try_wait(), tail.join("\n"));
+        }
+        // This fails if the process has already exited.
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
