@@ -26,14 +26,14 @@ const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(60);
 type Moved = BTreeMap<NodeId, String>;
 
 /// Where the others may be: as they were last seen, and as the layout says. The file is an aid: without it a node has its other seeds.
-pub(crate) fn last_addresses(directory: &Path, me: NodeId, layout: &Layout) -> Vec<String> {
+pub(super) fn last_addresses(directory: &Path, me: NodeId, layout: &Layout) -> Vec<String> {
     let others = layout.nodes.iter().filter(|node| node.id != me);
     let agreed = others.map(|node| node.membership_address.clone());
     load(directory).into_values().chain(agreed).collect()
 }
 
 /// Keeps the file true for as long as there is news of the members.
-pub(crate) async fn persist_addresses(directory: PathBuf, mut members: watch::Receiver<Arc<ClusterSnapshot>>) {
+pub(super) async fn persist_addresses(directory: PathBuf, mut members: watch::Receiver<Arc<ClusterSnapshot>>) {
     let mut written = load(&directory);
     loop {
         let moved = {

@@ -1,7 +1,7 @@
 //! What the log says of the members.
 
-use crate::base::Time;
-use crate::membership::MemberEvent;
+use crate::base::{NodeId, Time};
+use crate::membership::{MemberEvent, MemberTable};
 use std::time::Duration;
 
 /// Most changes told of in one period. A link that comes and goes, or a hundred nodes that meet, would else fill the log.
@@ -12,25 +12,25 @@ const PERIOD: Duration = Duration::from_secs(10);
 
 /// Writes changes of members to the log, and of too many only how many there were: `/cluster` and the metrics show how things are.
 #[derive(Debug, Default)]
-pub(crate) struct MemberLog {
+pub(super) struct MemberLog {
     period_began: Time,
     changes: u32,
 }
 
 impl MemberLog {
     /// Writes what there is to be said of this event.
-    pub(crate) fn log(&mut self, event: &MemberEvent) {
+    pub(super) fn log(&mut self, event: &MemberEvent, members: &MemberTable) {
         if is_routine(event) {
             self.changes += 1;
             if self.changes > MAX_PER_PERIOD {
                 return;
             }
         }
-        write(event);
+        write(event, members);
     }
 
     /// To be called at every turn: says how many changes were not told of, once their period is over.
-    pub(crate) fn end_period(&mut self, now: Time) {
+    pub(super) fn end_period(&mut self, now: Time) {
         if now.since(self.period_began) < PERIOD {
             return;
         }
@@ -47,16 +47,22 @@ fn is_routine(event: &MemberEvent) -> bool {
     !matches!(event, MemberEvent::Down(_) | MemberEvent::IdentityLost | MemberEvent::Conflict { .. })
 }
 
-fn write(event: &MemberEvent) {
+/// Returns the name of a member, if it is known.
+pub(super) fn name_of(members: &MemberTable, node: NodeId) -> Option<&str> {
+    members.get(&node).map(|member| member.identity.name.as_str())
+}
+
+fn write(event: &MemberEvent, members: &MemberTable) {
+    let name = |node: &NodeId| name_of(members, *node);
     match event {
-        MemberEvent::Joined(node) => tracing::info!(%node, "member joined"),
-        MemberEvent::Alive(node) => tracing::info!(%node, "member alive"),
-        MemberEvent::Suspect(node) => tracing::info!(%node, "member suspected"),
-        MemberEvent::Down(node) => tracing::warn!(%node, "member down"),
-        MemberEvent::Left(node) => tracing::info!(%node, "member left"),
-        MemberEvent::IdentityChanged(node) => tracing::info!(%node, "member changed its identity"),
+        MemberEvent::Joined(node) => tracing::info!(%node, name = name(node), "member joined"),
+        MemberEvent::Alive(node) => tracing::info!(%node, name = name(node), "member alive"),
+        MemberEvent::Suspect(node) => tracing::info!(%node, name = name(node), "member suspected"),
+        MemberEvent::Down(node) => tracing::warn!(%node, name = name(node), "member down"),
+        MemberEvent::Left(node) => tracing::info!(%node, name = name(node), "member left"),
+        MemberEvent::IdentityChanged(node) => tracing::info!(%node, name = name(node), "member changed its identity"),
         MemberEvent::Conflict { node, held, heard, .. } => {
-            tracing::error!(%node, ?held, ?heard, "two processes under one identity");
+            tracing::error!(%node, name = name(node), ?held, ?heard, "two processes under one identity");
         }
         MemberEvent::IdentityLost => tracing::error!("this node's identity is taken by another process"),
     }
@@ -65,7 +71,6 @@ fn write(event: &MemberEvent) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::NodeId;
     use std::io::Write;
     use std::sync::{Arc, Mutex, PoisonError};
 
@@ -89,11 +94,11 @@ mod tests {
         let writer = page.clone();
         let subscriber = tracing_subscriber::fmt().with_ansi(false).with_writer(move || writer.clone()).finish();
         tracing::subscriber::with_default(subscriber, || {
-            let mut log = MemberLog::default();
-            (0..MAX_PER_PERIOD + 7).for_each(|_| log.log(&MemberEvent::Suspect(NodeId(1))));
-            log.log(&MemberEvent::Down(NodeId(1)));
+            let (mut log, members) = (MemberLog::default(), MemberTable::default());
+            (0..MAX_PER_PERIOD + 7).for_each(|_| log.log(&MemberEvent::Suspect(NodeId(1)), &members));
+            log.log(&MemberEvent::Down(NodeId(1)), &members);
             log.end_period(Time::default() + PERIOD);
-            log.log(&MemberEvent::Alive(NodeId(1)));
+            log.log(&MemberEvent::Alive(NodeId(1)), &members);
         });
         let page = String::from_utf8_lossy(&page.0.lock().unwrap_or_else(PoisonError::into_inner)).into_owned();
         let lines = |text| page.lines().filter(|line| line.contains(text)).count();

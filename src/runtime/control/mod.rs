@@ -2,6 +2,7 @@
 //!
 //! It has its own async runtime and UDP socket, so client load cannot delay the failure detector.
 
-pub(crate) mod addresses;
-pub(crate) mod member_log;
+mod addresses;
+mod member_log;
 pub(crate) mod task;
+pub(crate) mod thread;

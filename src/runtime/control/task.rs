@@ -1,8 +1,8 @@
 //! The thread of [`Control`]: its own runtime, socket and endpoint, so that load cannot starve the detector.
 
-use super::member_log::MemberLog;
-use crate::base::{NodeId, Now, Random, Time, WallTime};
-use crate::membership::{DetectorInput, MemberEvent};
+use super::member_log::{MemberLog, name_of};
+use crate::base::{NodeId, Now, Time, WallTime};
+use crate::membership::{DetectorInput, MemberEvent, MemberTable};
 use crate::node::{ApplyError, Control, ControlEffect, ControlInput, LayoutEvent, LayoutState, PolicyInput};
 use crate::policy::{Policies, PolicyError};
 use crate::replication::Message;
@@ -28,43 +28,68 @@ pub(crate) const LEAVE_GRACE: Duration = Duration::from_secs(1);
 /// A file on its way to the disk, if one is.
 type Saving = Option<JoinHandle<Result<(), String>>>;
 
-/// The thread's share of the node.
-pub(crate) struct ControlTask {
-    pub(crate) control: Control,
-    pub(crate) endpoint: DetectorEndpoint,
+/// The control thread's handles to the rest of the node.
+pub(crate) struct ControlContext {
     pub(crate) wall_clock: fn() -> WallTime,
-    /// Peers that have let this node in, with the epoch of their process.
+    /// The connected peers and their process epochs.
     pub(crate) links: watch::Receiver<BTreeMap<NodeId, u64>>,
-    pub(crate) members: watch::Sender<Arc<ClusterSnapshot>>,
-    pub(crate) stay: watch::Receiver<Lifecycle>,
-    /// Why the node must stop, once it must.
-    pub(crate) halted: Option<ServeError>,
+    pub(crate) snapshots: watch::Sender<Arc<ClusterSnapshot>>,
+    pub(crate) lifecycle: watch::Receiver<Lifecycle>,
     pub(crate) inbox: ControlInbox,
     pub(crate) transport: Arc<Transport>,
-    /// Where the layouts and the policies are kept.
-    pub(crate) directory: PathBuf,
-    /// The layouts on their way to the disk, on a thread that may wait for it.
-    pub(crate) saving: Saving,
-    pub(crate) shortage: PersistStall,
-    /// The policies on theirs.
-    pub(crate) saving_policies: Saving,
-    /// Operators who wait, by the number of their change or order.
-    pub(crate) operators: BTreeMap<u64, oneshot::Sender<Result<(), ApplyError>>>,
-    /// The same who set policies.
-    pub(crate) policy_writers: BTreeMap<u64, oneshot::Sender<Result<(), PolicyError>>>,
-    pub(crate) next_change: u64,
-    /// Goes by the policies.
-    pub(crate) gate: Arc<Authenticator>,
+    /// Receives every policy update.
+    pub(crate) authenticator: Arc<Authenticator>,
     pub(crate) metrics: Arc<Metrics>,
-    pub(crate) log: MemberLog,
+}
+
+/// The state of the control thread.
+pub(super) struct ControlTask {
+    control: Control,
+    endpoint: DetectorEndpoint,
+    context: ControlContext,
+    /// The error that requires this node to stop, if any.
+    halted: Option<ServeError>,
+    /// The data directory.
+    directory: PathBuf,
+    saving_layouts: Saving,
+    saving_policies: Saving,
+    shortage: PersistStall,
+    /// Pending layout requests by request number.
+    layout_requests: BTreeMap<u64, oneshot::Sender<Result<(), ApplyError>>>,
+    /// Pending policy writes by request number.
+    policy_requests: BTreeMap<u64, oneshot::Sender<Result<(), PolicyError>>>,
+    last_request: u64,
+    log: MemberLog,
 }
 
 impl ControlTask {
+    pub(super) fn new(
+        control: Control,
+        endpoint: DetectorEndpoint,
+        directory: PathBuf,
+        context: ControlContext,
+    ) -> Self {
+        Self {
+            control,
+            endpoint,
+            context,
+            halted: None,
+            directory,
+            saving_layouts: None,
+            saving_policies: None,
+            shortage: watch::Sender::new(None),
+            layout_requests: BTreeMap::new(),
+            policy_requests: BTreeMap::new(),
+            last_request: 0,
+            log: MemberLog::default(),
+        }
+    }
+
     /// Runs as long as the node stays.
-    pub(crate) async fn run(mut self) {
+    pub(super) async fn run(mut self) {
         let started = Instant::now();
         let (mut effects, mut shortage) = (Vec::new(), self.shortage.subscribe());
-        let links = self.links.borrow_and_update().clone();
+        let links = self.context.links.borrow_and_update().clone();
         self.handle(started, ControlInput::Links(links), &mut effects);
         // Of a node that is alone there is never any other news.
         self.publish();
@@ -72,26 +97,26 @@ impl ControlTask {
             // Never is far away.
             let due = started + Duration::from_micros(self.control.deadline().0);
             let next = tokio::select! {
-                _ = self.stay.wait_for(|stay| *stay >= Lifecycle::Leaving) => break,
+                _ = self.context.lifecycle.wait_for(|lifecycle| *lifecycle >= Lifecycle::Leaving) => break,
                 heard = self.endpoint.heard() => match heard {
                     Some(heard) => Next::Input(heard.into()),
                     None => break,
                 },
-                changed = self.links.changed() => match changed {
-                    Ok(()) => Next::Input(ControlInput::Links(self.links.borrow_and_update().clone())),
+                changed = self.context.links.changed() => match changed {
+                    Ok(()) => Next::Input(ControlInput::Links(self.context.links.borrow_and_update().clone())),
                     // The transport is gone, and with it the node.
                     Err(_) => break,
                 },
-                asked = self.inbox.next() => match asked {
+                asked = self.context.inbox.next() => match asked {
                     Some(asked) => Next::Asked(asked),
                     None => break,
                 },
-                next = saved(&mut self.saving, ControlInput::Persisted) => next,
+                next = saved(&mut self.saving_layouts, ControlInput::Persisted) => next,
                 next = saved(&mut self.saving_policies, ControlInput::Policies(PolicyInput::Persisted)) => next,
                 Ok(()) = shortage.changed() => Next::Publish,
                 // A new timer each time: nearly every deadline is of a ping that is answered, and must not wake the thread.
                 () = tokio::time::sleep_until(due.into()) => {
-                    self.metrics.observe_lag("membership", due.elapsed());
+                    self.context.metrics.observe_lag("membership", due.elapsed());
                     Next::Input(ControlInput::Detector(DetectorInput::Tick))
                 }
             };
@@ -107,7 +132,7 @@ impl ControlTask {
                     self.halted = Some(ServeError::Failed(why));
                     self.publish();
                     // Whoever would stop it may be gone already.
-                    let _ = self.stay.wait_for(|stay| *stay >= Lifecycle::Leaving).await;
+                    let _ = self.context.lifecycle.wait_for(|lifecycle| *lifecycle >= Lifecycle::Leaving).await;
                     break;
                 }
             };
@@ -117,8 +142,8 @@ impl ControlTask {
         self.say_goodbye(started, &mut effects).await;
         // Until then the drivers route by what it has told them. Whoever would say so may be gone already. Who ends unasked ends
         // at once: its end is how the drivers learn that the node cannot go on.
-        if *self.stay.borrow() >= Lifecycle::Leaving {
-            let _ = self.stay.wait_for(|stay| *stay == Lifecycle::Stopped).await;
+        if *self.context.lifecycle.borrow() >= Lifecycle::Leaving {
+            let _ = self.context.lifecycle.wait_for(|lifecycle| *lifecycle == Lifecycle::Stopped).await;
         }
     }
 
@@ -139,9 +164,9 @@ impl ControlTask {
                 ControlInput::Apply { request: self.awaited(answer), expected, layout }
             }
             ControlRequest::SetPolicy { name, value, answer } => {
-                self.next_change += 1;
-                self.policy_writers.insert(self.next_change, answer);
-                ControlInput::Policies(PolicyInput::Write { request: self.next_change, name, value })
+                self.last_request += 1;
+                self.policy_requests.insert(self.last_request, answer);
+                ControlInput::Policies(PolicyInput::Write { request: self.last_request, name, value })
             }
             ControlRequest::Order { order, answer } => {
                 ControlInput::SetTransfers { request: self.awaited(answer), mode: order }
@@ -151,21 +176,22 @@ impl ControlTask {
 
     /// The number under which an operator is answered.
     fn awaited(&mut self, answer: oneshot::Sender<Result<(), ApplyError>>) -> u64 {
-        self.next_change += 1;
-        self.operators.insert(self.next_change, answer);
-        self.next_change
+        self.last_request += 1;
+        self.layout_requests.insert(self.last_request, answer);
+        self.last_request
     }
 
     fn answer(&mut self, request: u64, result: Result<(), ApplyError>) {
-        if let Some(operator) = self.operators.remove(&request) {
+        if let Some(client) = self.layout_requests.remove(&request) {
             // One who has gone away will look at the layout.
-            let _ = operator.send(result);
+            let _ = client.send(result);
         }
     }
 
     /// Off this thread: a disk that takes its time must not make the node look dead.
     fn persist(&mut self, state: LayoutState) {
-        self.saving = Some(tokio::spawn(save_layouts_with_retry(self.directory.clone(), state, self.shortage.clone())));
+        self.saving_layouts =
+            Some(tokio::spawn(save_layouts_with_retry(self.directory.clone(), state, self.shortage.clone())));
     }
 
     /// A full disk is not waited for: meanwhile the node would let in whom the cluster has shut out.
@@ -177,7 +203,7 @@ impl ControlTask {
     }
 
     fn handle(&mut self, started: Instant, input: ControlInput, effects: &mut Vec<ControlEffect>) {
-        let now = now(started, self.wall_clock);
+        let now = now(started, self.context.wall_clock);
         self.control.handle(now, input, effects);
         self.log.end_period(now.time);
         let mut news = false;
@@ -189,34 +215,38 @@ impl ControlTask {
                     tracing::error!(%error, "the node's own identity cannot be gossiped")
                 }
                 ControlEffect::View(_) => news = true,
-                ControlEffect::SendLayout { to, message } => self.transport.send(&to, &Message::Layout(message)),
+                ControlEffect::SendLayout { to, message } => {
+                    self.context.transport.send(&to, &Message::Layout(message))
+                }
                 ControlEffect::Persist(state) => self.persist(*state),
-                ControlEffect::SendPolicy { to, message } => self.transport.send(&to, &Message::Policy(message)),
+                ControlEffect::SendPolicy { to, message } => {
+                    self.context.transport.send(&to, &Message::Policy(message))
+                }
                 ControlEffect::PersistPolicies(policies) => self.persist_policies(policies),
                 ControlEffect::Policies(policies) => {
                     tracing::info!(entries = policies.iter().count(), "the cluster's policies have changed");
-                    self.gate.publish(&policies);
+                    self.context.authenticator.publish(&policies);
                     news = true;
                 }
                 ControlEffect::PoliciesSynced => {
-                    self.gate.mark_synchronized();
+                    self.context.authenticator.mark_synchronized();
                     news = true;
                 }
                 ControlEffect::PolicyWritten { request, result } => {
-                    if let Some(operator) = self.policy_writers.remove(&request) {
+                    if let Some(client) = self.policy_requests.remove(&request) {
                         // One who has gone away will look at the policies.
-                        let _ = operator.send(result);
+                        let _ = client.send(result);
                     }
                 }
                 ControlEffect::Applied { request, result } => self.answer(request, result),
                 ControlEffect::TransfersSet { request } => self.answer(request, Ok(())),
                 ControlEffect::LayoutEvent(notice) => {
-                    log_layout(notice);
+                    log_layout(notice, self.control.members());
                     self.halted = self.halted.take().or(removed(notice));
                     news = true;
                 }
                 ControlEffect::Members(events) => {
-                    events.iter().for_each(|event| self.log.log(event));
+                    events.iter().for_each(|event| self.log.log(event, self.control.members()));
                     self.halted = self.halted.take().or(events.iter().find_map(fatal));
                     news = true;
                 }
@@ -229,14 +259,15 @@ impl ControlTask {
 
     fn publish(&self) {
         let (members, view) = (self.control.members().clone(), Arc::clone(self.control.view()));
-        self.members.send_replace(Arc::new(ClusterSnapshot {
+        self.context.snapshots.send_replace(Arc::new(ClusterSnapshot {
             members,
             view,
             trackers: self.control.trackers(),
             halted: self.halted.clone(),
             persist_stall: self.shortage.borrow().clone(),
             policies: Arc::clone(self.control.policies()),
-            credentials_synced: self.control.policies_synced() || self.gate.rules().requires_authentication,
+            credentials_synced: self.control.policies_synced()
+                || self.context.authenticator.rules().requires_authentication,
         }));
     }
 }
@@ -269,7 +300,7 @@ async fn saved(saving: &mut Saving, persisted: ControlInput) -> Next {
     saved.map_or_else(Next::Failed, |()| Next::Input(persisted))
 }
 
-fn log_layout(notice: LayoutEvent) {
+fn log_layout(notice: LayoutEvent, members: &MemberTable) {
     match notice {
         LayoutEvent::Adopted { version } => tracing::info!(version, "layout adopted"),
         LayoutEvent::ReadsSwitched { version } => {
@@ -277,7 +308,7 @@ fn log_layout(notice: LayoutEvent) {
         }
         LayoutEvent::Ended { version } => tracing::info!(version, "layout ended"),
         LayoutEvent::Conflict { from, version } => {
-            tracing::error!(node = %from, version, "a node has another layout under the same number; nothing is taken from it");
+            tracing::error!(node = %from, name = name_of(members, from), version, "a node has another layout under the same number; nothing is taken from it");
         }
         LayoutEvent::Removed { version } => tracing::error!(version, "this node was declared dead"),
         LayoutEvent::RolledBack => {
@@ -311,9 +342,4 @@ fn fatal(event: &MemberEvent) -> Option<ServeError> {
         )),
         _ => None,
     }
-}
-
-/// A detector's own randomness.
-pub(crate) fn entropy() -> Random {
-    Random::from_seed(rand::random())
 }

@@ -131,7 +131,7 @@ impl JoinServer {
                 JoinResponse::Refused(words)
             }
             Err(Denial::Later(words)) => {
-                tracing::warn!(%node, from, "not let in for now: {words}");
+                tracing::warn!(%node, name = JoinResponse::sanitize(name), from, "not let in for now: {words}");
                 JoinResponse::Later(words)
             }
         }

@@ -6,7 +6,7 @@ use super::compaction_throttle::CompactionThrottle;
 use super::handle::{MaintenanceHandle, Stopped};
 use crate::base::Time;
 use crate::node::{ClientActivity, DiskSpace, Input};
-use crate::runtime::storage::disk::{RealDisk, RealFile};
+use crate::runtime::storage::backend::{NodeDisk, NodeFile};
 use crate::runtime::telemetry::metrics::Metrics;
 use crate::store::Progress;
 use crate::store::{AppendError, Compaction, CompactionError, CompactionOptions, DEFAULT_LIVE_SHARE};
@@ -26,7 +26,7 @@ const STEP_BYTES: usize = 256 << 10;
 /// What else happens on the node, for whoever can wait.
 pub(crate) struct NodeLoad {
     /// Who is served.
-    pub(crate) presence: ClientActivity,
+    pub(crate) activity: ClientActivity,
     /// The instant 0 of the core's time.
     pub(crate) started: Instant,
     /// What the disk has room for.
@@ -118,7 +118,7 @@ impl Compactor {
     }
 
     /// Closes files that have no name any more, one at a time: a device that discards their blocks does little else.
-    fn free(&self, files: Vec<RealFile>) -> Result<(), Stopped> {
+    fn free(&self, files: Vec<NodeFile>) -> Result<(), Stopped> {
         for file in files {
             let begun = Instant::now();
             drop(file);
@@ -128,7 +128,7 @@ impl Compactor {
         Ok(())
     }
 
-    fn abandon(&mut self, compaction: Compaction<RealDisk>, why: CompactionError) -> Result<bool, Stopped> {
+    fn abandon(&mut self, compaction: Compaction<NodeDisk>, why: CompactionError) -> Result<bool, Stopped> {
         self.schedule.reset();
         tracing::warn!(%why, "compaction given up");
         let output = compaction.open_output_files();
@@ -144,9 +144,9 @@ impl Compactor {
             let written = self.upkeep.with_log(|log| log.written_bytes())?;
             self.pace.record_sample(Instant::now(), written);
         }
-        let NodeLoad { presence, started, space } = &self.surroundings;
+        let NodeLoad { activity, started, space } = &self.surroundings;
         let now = Time(u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX));
-        let pause = self.pace.pause(spent, presence.clients(now), *space.borrow());
+        let pause = self.pace.pause(spent, activity.clients(now), *space.borrow());
         self.upkeep.wait(pause)
     }
 }

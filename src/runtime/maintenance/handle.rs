@@ -2,7 +2,7 @@
 //! thread, between two batches; the shards are asked and told by their drivers.
 
 use crate::node::{Input, Sharding};
-use crate::runtime::storage::disk::RealDisk;
+use crate::runtime::storage::backend::NodeDisk;
 use crate::runtime::storage::flusher::FlushRequest;
 use crate::store::{Log, RecordRef};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, sync_channel};
@@ -94,10 +94,10 @@ impl MaintenanceHandle {
     /// Does something with the log on the storage thread, and waits for it.
     pub(crate) fn with_log<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&mut Log<RealDisk>) -> T + Send + 'static,
+        work: impl FnOnce(&mut Log<NodeDisk>) -> T + Send + 'static,
     ) -> Result<T, Stopped> {
         let (answer, answers) = sync_channel(1);
-        let work = Box::new(move |log: &mut Log<RealDisk>| {
+        let work = Box::new(move |log: &mut Log<NodeDisk>| {
             // Nobody waits any more only if this thread has ended.
             let _ = answer.send(work(log));
         });

@@ -3,7 +3,7 @@
 
 use super::handle::{MaintenanceHandle, Stopped};
 use crate::node::Input;
-use crate::runtime::storage::disk::RealDisk;
+use crate::runtime::storage::backend::NodeDisk;
 use crate::runtime::telemetry::metrics::Metrics;
 use crate::store::{CorruptRecords, LostRecord, Reader, RecordRef, ScrubProgress, SegmentScrub};
 use std::collections::BTreeSet;
@@ -31,7 +31,7 @@ const MIN_ROUND_INTERVAL: Duration = Duration::from_secs(60);
 /// Starts the thread. It verifies about `bytes_per_second`; with 0 only what readers have met.
 pub(crate) fn start(
     upkeep: MaintenanceHandle,
-    reader: Reader<RealDisk>,
+    reader: Reader<NodeDisk>,
     bytes_per_second: u64,
     metrics: Arc<Metrics>,
 ) -> std::io::Result<()> {
@@ -46,7 +46,7 @@ pub(crate) fn start(
 /// The thread.
 struct Scrubber {
     upkeep: MaintenanceHandle,
-    reader: Reader<RealDisk>,
+    reader: Reader<NodeDisk>,
     bytes_per_second: u64,
     metrics: Arc<Metrics>,
 }
@@ -114,7 +114,7 @@ impl Scrubber {
         Ok(ScrubResult::Done)
     }
 
-    fn handle_result(&self, examination: SegmentScrub<RealDisk>, examined: ScrubProgress) -> Result<(), Stopped> {
+    fn handle_result(&self, examination: SegmentScrub<NodeDisk>, examined: ScrubProgress) -> Result<(), Stopped> {
         let segment = examination.segment();
         match examined {
             ScrubProgress::More | ScrubProgress::Intact => self.settle(examination, CorruptRecords::default()),
@@ -140,7 +140,7 @@ impl Scrubber {
     }
 
     /// Has what counts of the damage replaced, and waits until nothing of it does.
-    fn repair(&self, examination: SegmentScrub<RealDisk>, damage: CorruptRecords) -> Result<(), Stopped> {
+    fn repair(&self, examination: SegmentScrub<NodeDisk>, damage: CorruptRecords) -> Result<(), Stopped> {
         let (segment, count) = (examination.segment(), damage.count() as u64);
         self.metrics.count_corrupt(count);
         let mut counting = self.live_records(damage.records.clone());
@@ -180,7 +180,7 @@ impl Scrubber {
     }
 
     /// If the disk is full the marker stays; the next look at the segment settles it.
-    fn settle(&self, examination: SegmentScrub<RealDisk>, damage: CorruptRecords) -> Result<(), Stopped> {
+    fn settle(&self, examination: SegmentScrub<NodeDisk>, damage: CorruptRecords) -> Result<(), Stopped> {
         self.upkeep.with_log(move |log| drop(log.resolve_corruption(&examination, &damage)))
     }
 }

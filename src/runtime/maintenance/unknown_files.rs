@@ -1,7 +1,7 @@
 //! Files in the data directory that are nobody's.
 
 use crate::runtime::data_dir::identity;
-use crate::runtime::storage::disk::RealDisk;
+use crate::runtime::storage::backend::NodeDisk;
 use crate::store::{Disk, FileName, is_store_file};
 
 /// Most names told: an operator looks at the directory after the first.
@@ -9,7 +9,7 @@ const MAX_NAMED: usize = 10;
 
 /// Tells of files that no part of a node has made. They are left alone: an operator's note, what a file system keeps
 /// at its root, a later version's file that it knows how to do without.
-pub(crate) fn report(disk: &RealDisk) {
+pub(crate) fn report(disk: &NodeDisk) {
     let names = unknown(disk.list().unwrap_or_default());
     if names.is_empty() {
         return;

@@ -2,7 +2,9 @@
 
 use crate::store::{DiskErrorKind, OpenError, ReadError};
 use rustix::io::Errno;
+use std::fmt::Display;
 use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
 use std::path::Path;
 
 /// Why a node ended other than by being asked to.
@@ -26,6 +28,16 @@ pub enum ServeError {
 }
 
 impl ServeError {
+    /// Returns the error for a socket that cannot be bound. `what` names the socket.
+    pub(crate) fn cannot_listen(what: &str, address: SocketAddr, error: &impl Display) -> ServeError {
+        ServeError::Refused(format!("{what} {address}: cannot listen there: {error}"))
+    }
+
+    /// Returns the error for a peer port of 65535 without an explicit membership address.
+    pub(crate) fn no_membership_port() -> ServeError {
+        ServeError::Refused("membership.address must be set if the peer port is 65535".into())
+    }
+
     /// A file or directory cannot be read or written. Whether starting again may help is the system's word: it does
     /// after a failed disk or with more descriptors, not without permission.
     pub(crate) fn from_io(path: &Path, error: &io::Error) -> ServeError {

@@ -4,6 +4,7 @@ pub(crate) mod aligned_timer;
 pub(crate) mod error;
 pub mod open_files;
 pub mod reserved_port;
+pub(crate) mod system;
 
 use std::time::Duration;
 

@@ -1,9 +1,11 @@
-//! A node's drivers, one for each shard, with the channels between them and the threads around them.
+//! Creates a node's shard drivers and starts the storage and maintenance threads.
 
-use super::admission::AdmissionQueue;
-use super::driver::{Driver, Lead};
+use super::client_requests::ClientRequests;
+use super::context::ShardContext;
+use super::driver::{ShardDriver, ShardInputs};
 use super::status_aggregator::StatusAggregator;
 use super::status_builder::StatusBuilder;
+use super::supervisor::NodeSupervisor;
 use crate::node::{DiskSpace, Node, NodeConfig, NodeOptions, Sharding, View};
 use crate::runtime::cluster::control_handle::ControlHandle;
 use crate::runtime::cluster::snapshot::{ClusterSnapshot, Lifecycle};
@@ -13,148 +15,114 @@ use crate::runtime::maintenance::handle::{MaintenanceHandle, MaintenanceSenders,
 use crate::runtime::maintenance::scrubber;
 use crate::runtime::process::error::ServeError;
 use crate::runtime::settings::Settings;
-use crate::runtime::storage::append_queue::AppendQueue;
-use crate::runtime::storage::disk::RealDisk;
-use crate::runtime::storage::flusher::{self, FlushRequest};
-use crate::runtime::storage::listing_pool::ListingPool;
-use crate::runtime::storage::read_pool::ReadPool;
-use crate::runtime::storage::record_cache::{CacheBudget, RecordCache};
+use crate::runtime::storage::backend::NodeDisk;
+use crate::runtime::storage::flusher::FlushRequest;
+use crate::runtime::storage::handle::StorageHandle;
+use crate::runtime::storage::record_cache::CacheBudget;
 use crate::runtime::storage::space_monitor::SpaceMonitor;
 use crate::runtime::telemetry::metrics::Metrics;
 use crate::runtime::telemetry::status::ClusterStatus;
 use crate::runtime::transport::{Received, Transport};
-use crate::store::{Log, Reader, Recovered};
+use crate::store::{Opened, Reader};
 use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-/// What drivers are made of.
-pub(crate) struct Parts<'a> {
+/// The components that the drivers are built from.
+pub(crate) struct DriverParts<'a> {
     pub(crate) settings: &'a Settings,
     pub(crate) clock: WallClock,
+    /// The process epoch.
     pub(crate) epoch: u64,
     pub(crate) sharding: Sharding,
+    /// The view at startup.
     pub(crate) view: Arc<View>,
-    pub(crate) members: watch::Receiver<Arc<ClusterSnapshot>>,
-    pub(crate) stay: watch::Receiver<Lifecycle>,
+    pub(crate) cluster: watch::Receiver<Arc<ClusterSnapshot>>,
+    pub(crate) lifecycle: watch::Receiver<Lifecycle>,
     pub(crate) control: ControlHandle,
     pub(crate) transport: Arc<Transport>,
-    /// By shard.
+    /// The messages from peers, indexed by shard.
     pub(crate) received: Vec<mpsc::Receiver<Received>>,
-    pub(crate) disk: Arc<RealDisk>,
-    pub(crate) log: Log<RealDisk>,
-    pub(crate) reader: Reader<RealDisk>,
-    pub(crate) recovered: Recovered,
+    pub(crate) disk: Arc<NodeDisk>,
+    pub(crate) store: Opened<NodeDisk>,
     pub(crate) metrics: Arc<Metrics>,
 }
 
-/// The drivers, and the way to them.
+/// The drivers of all shards, not yet running, and the handles for using them.
 pub(crate) struct Drivers {
-    /// The first shard's, which speaks for the node as a whole.
-    pub(crate) first: Driver,
-    pub(crate) others: Vec<Driver>,
+    /// The first shard's driver, which owns the [`NodeSupervisor`].
+    pub(crate) first: ShardDriver,
+    pub(crate) others: Vec<ShardDriver>,
     pub(crate) core: CoreHandle,
     pub(crate) status: watch::Receiver<Arc<ClusterStatus>>,
-    /// To say goodbye if the first driver does not come to it.
     pub(crate) transport: Arc<Transport>,
 }
 
 impl Drivers {
-    /// Starts the threads around the log, and makes the drivers. Those do nothing before they run.
-    pub(crate) fn new(parts: Parts<'_>) -> Result<Drivers, ServeError> {
-        let Parts { settings, epoch, sharding, view, members, stay, transport, received, disk, log, reader, .. } =
-            parts;
-        let (recovered, metrics, control) = (parts.recovered, parts.metrics, parts.control);
+    /// Starts the storage and maintenance threads and creates the drivers.
+    pub(crate) fn new(parts: DriverParts<'_>) -> Result<Drivers, ServeError> {
+        let DriverParts { settings, epoch, sharding, view, transport, disk, store, metrics, .. } = parts;
+        let Opened { log, reader, recovered } = store;
         let shards = sharding.shards();
-        let (answers, flushed): (Vec<_>, Vec<_>) = (0..shards).map(|_| mpsc::unbounded_channel()).unzip();
-        let (commands, asked_for): (Vec<_>, Vec<_>) =
-            (0..shards).map(|_| mpsc::channel(REQUEST_QUEUE_CAPACITY)).unzip();
-        let (asks, asked) = MaintenanceSenders::new(sharding);
-        let flusher = flusher::start(log, answers, Arc::clone(&metrics)).map_err(threads_refused)?;
-        let (status_sender, status) = watch::channel(Arc::new(ClusterStatus::default()));
-        let (space_sender, space) = watch::channel(DiskSpace::Available);
-        let partitions = u64::from(view.layout().partitioning.count());
-        let shares = CacheBudget::of(settings.storage.cache_bytes.0, partitions);
-        let timings = NodeConfig {
-            actor_gc: settings.cluster.actor_gc,
-            cached_versions: shares.versions,
-            ..settings.repair.timings()
-        };
-        let options = NodeOptions { node: view.me, epoch, shards, seed: rand::random(), config: timings };
+        let cannot_start = |error| ServeError::Failed(format!("cannot start the storage threads: {error}"));
+        let cache = CacheBudget::of(settings.storage.cache_bytes.0, u64::from(view.layout().partitioning.count()));
+        let (storage, flusher) =
+            StorageHandle::start(&disk, log, &reader, shards, cache.records_bytes, &metrics).map_err(cannot_start)?;
+
+        let actor_gc = settings.cluster.actor_gc;
+        let config = NodeConfig { actor_gc, cached_versions: cache.versions, ..settings.repair.timings() };
+        let options = NodeOptions { node: view.me, epoch, shards, seed: rand::random(), config };
         let node = Node::new(options, Arc::clone(&view), recovered);
         let started = Instant::now();
-        let surroundings =
-            NodeLoad { presence: node.client_activity(), started: started.into_std(), space: space.clone() };
-        let mut lead = Some(Lead {
-            listings: ListingPool::start(Arc::clone(&disk), &flusher).map_err(threads_refused)?,
-            status: status_sender,
-            status_source: StatusBuilder::new(&view, &settings.node.name),
-            upkeep: start_upkeep(settings, &flusher, &asks, &reader, surroundings, &metrics)
-                .map_err(threads_refused)?,
-            renewal: None,
-            renewal_due: false,
-            space_watch: SpaceMonitor::new(disk, settings.storage.reserve_bytes.0, Arc::clone(&metrics)),
-            space: space_sender,
-        });
-        let nodes = node.into_parts();
-        let board = StatusAggregator::new(shards);
-        let channels = asked_for.into_iter().zip(received).zip(flushed).zip(asked);
-        let mut drivers = Vec::with_capacity(shards);
-        for ((shard, node), (((commands, received), flushed), asked)) in nodes.into_iter().enumerate().zip(channels) {
-            // Keys are one shard's alone, so each has a cache of its own.
-            let hot = RecordCache::new(shares.records_bytes / shards as u64, Arc::clone(&metrics));
-            drivers.push(Driver {
-                node,
-                shard,
-                lead: lead.take(),
-                started,
-                wall_clock: parts.clock,
-                transport: Arc::clone(&transport),
-                control: control.clone(),
-                reads: ReadPool::start(reader.clone(), hot, shards).map_err(threads_refused)?,
-                appends: AppendQueue::new(flusher.clone()),
-                commands,
-                received,
-                flushed,
-                members: members.clone(),
-                stay: stay.clone(),
-                view: Arc::clone(&view),
-                board: board.clone(),
-                holdings_stale: true,
-                fills: false,
-                asked,
-                space: space.clone(),
-                metrics: Arc::clone(&metrics),
-                backlog: AdmissionQueue::new(settings.limits.max_requests_in_flight as usize),
-                waiting: Default::default(),
-                next_request: 0,
-                effects: Vec::new(),
-                halted: None,
-            });
+
+        let (space_sender, space) = watch::channel(DiskSpace::Available);
+        let load = NodeLoad { activity: node.client_activity(), started: started.into_std(), space: space.clone() };
+        let (senders, maintenance) = MaintenanceSenders::new(sharding);
+        let threads = start_maintenance(settings, &flusher, &senders, &reader, load, &metrics).map_err(cannot_start)?;
+        let space_monitor = SpaceMonitor::new(disk, settings.storage.reserve_bytes.0, Arc::clone(&metrics));
+        let status_builder = StatusBuilder::new(&view, &settings.node.name);
+        let supervisor = NodeSupervisor::new(status_builder, space_monitor, space_sender, threads);
+        let status = supervisor.status();
+
+        let context = ShardContext {
+            started,
+            wall_clock: parts.clock,
+            transport: Arc::clone(&transport),
+            control: parts.control,
+            cluster: parts.cluster,
+            lifecycle: parts.lifecycle,
+            space,
+            statuses: StatusAggregator::new(shards),
+            metrics,
+        };
+        let (mut supervisor, mut requests, mut drivers) = (Some(supervisor), Vec::new(), Vec::new());
+        let per_shard = node.into_parts().into_iter().zip(storage).zip(parts.received).zip(maintenance);
+        for (shard, (((node, storage), messages), maintenance)) in per_shard.enumerate() {
+            let (sender, incoming) = mpsc::channel(REQUEST_QUEUE_CAPACITY);
+            requests.push(sender);
+            let clients = ClientRequests::new(incoming, settings.limits.max_requests_in_flight as usize);
+            let inputs = ShardInputs { clients, storage, messages, maintenance };
+            drivers.push(ShardDriver::new(shard, node, Arc::clone(&view), context.clone(), inputs, supervisor.take()));
         }
-        let others = drivers.split_off(drivers.len().min(1));
-        let first = drivers.pop().ok_or_else(|| ServeError::Failed("a node without a shard".into()))?;
-        Ok(Drivers { first, others, core: CoreHandle::sharded(commands, sharding, status.clone()), status, transport })
+        let mut drivers = drivers.into_iter();
+        let first = drivers.next().ok_or_else(|| ServeError::Failed("a node needs at least one shard".into()))?;
+        let core = CoreHandle::sharded(requests, sharding, status.clone());
+        Ok(Drivers { first, others: drivers.collect(), core, status, transport })
     }
 }
 
-/// Starts the threads that look after the log.
-fn start_upkeep(
+/// Starts the compactor and the scrubber.
+fn start_maintenance(
     settings: &Settings,
     flusher: &std::sync::mpsc::Sender<FlushRequest>,
-    asks: &MaintenanceSenders,
-    reader: &Reader<RealDisk>,
-    surroundings: NodeLoad,
+    shards: &MaintenanceSenders,
+    reader: &Reader<NodeDisk>,
+    load: NodeLoad,
     metrics: &Arc<Metrics>,
 ) -> std::io::Result<[StopOnDrop; 2]> {
-    let (compactor, stop_compactor) = MaintenanceHandle::new(flusher.clone(), asks.clone());
-    compactor::start(compactor, settings.storage.compaction.0, surroundings, Arc::clone(metrics))?;
-    let (scrubber, stop_scrubber) = MaintenanceHandle::new(flusher.clone(), asks.clone());
+    let (compactor, stop_compactor) = MaintenanceHandle::new(flusher.clone(), shards.clone());
+    compactor::start(compactor, settings.storage.compaction.0, load, Arc::clone(metrics))?;
+    let (scrubber, stop_scrubber) = MaintenanceHandle::new(flusher.clone(), shards.clone());
     scrubber::start(scrubber, reader.clone(), settings.storage.scrub.0, Arc::clone(metrics))?;
     Ok([stop_compactor, stop_scrubber])
-}
-
-#[allow(clippy::needless_pass_by_value, reason = "made for map_err")]
-fn threads_refused(error: std::io::Error) -> ServeError {
-    ServeError::Failed(format!("cannot start the storage threads: {error}"))
 }

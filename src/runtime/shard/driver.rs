@@ -1,497 +1,382 @@
-//! The production driver: one task that owns a shard of the node and carries out what it asks for.
+//! The event loop of one shard.
+//!
+//! Each turn of the loop collects the inputs that are ready, passes them to the core, and executes the resulting effects.
 
-use super::admission::AdmissionQueue;
+use super::client_requests::ClientRequests;
+use super::context::ShardContext;
 use super::deadline_timer::DeadlineTimer;
 use super::housekeeping::{HousekeepingTimer, is_routine};
-use super::status_aggregator::StatusAggregator;
-use super::status_builder::{StatusBuilder, partition_status};
-use crate::base::{Now, Time, WallTime};
+use super::status_builder::partition_status;
+use super::supervisor::NodeSupervisor;
+use crate::base::Time;
 use crate::causal::Actor;
-use crate::node::{ControlInput, DiskSpace, Effect, Input, Node, PolicyInput, StoreResponse, View};
+use crate::node::{ControlInput, Effect, Input, Node, PolicyInput, View};
 use crate::replication::{Failure, Message, Outcome};
-use crate::runtime::cluster::control_handle::ControlHandle;
-use crate::runtime::cluster::snapshot::{ClusterSnapshot, Lifecycle};
-use crate::runtime::http::CoreRequest;
-use crate::runtime::maintenance::handle::{MaintenanceRequest, StopOnDrop};
+use crate::runtime::cluster::snapshot::Lifecycle;
+use crate::runtime::maintenance::handle::MaintenanceRequest;
 use crate::runtime::process::error::ServeError;
-use crate::runtime::storage::append_queue::AppendQueue;
-use crate::runtime::storage::disk::RealDisk;
-use crate::runtime::storage::flusher::{Append, FlushRequest, FlushResponse};
-use crate::runtime::storage::listing_pool::{CompletedPage, ListingPool};
-use crate::runtime::storage::read_pool::{CompletedRead, ReadPool};
-use crate::runtime::storage::space_monitor::SpaceMonitor;
-use crate::runtime::telemetry::metrics::Metrics;
-use crate::runtime::telemetry::status::ClusterStatus;
-use crate::runtime::transport::{Received, Transport};
-use std::collections::{BTreeMap, VecDeque};
+use crate::runtime::storage::flusher::FlushResponse;
+use crate::runtime::storage::handle::{StorageEvent, StorageHandle};
+use crate::runtime::transport::Received;
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-/// Inputs taken from one source before the others are looked at again: batches keep wake-ups cheap,
-/// and a bound keeps every source alive.
+/// Maximum items taken from one source per turn, so that no source starves the others.
 const MAX_TURN_INPUTS: usize = 256;
 
-/// A turn with so many inputs is of several requests: those of a lone one come one or two at a time.
+/// A turn with this many inputs indicates concurrent requests. A single request causes one or two inputs at a time.
 const BUSY_FROM_INPUTS: usize = 3;
 
-/// How long the last appends may take at the end before the process leaves without a clean mark.
+/// How long shutdown waits for the log to close. After that the process exits without marking the log as clean.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A driver's ends of all channels.
-pub(crate) struct Driver {
-    /// One shard of the node.
-    pub(super) node: Node,
-    pub(crate) shard: usize,
-    /// What only the first shard's driver has to do.
-    pub(super) lead: Option<Lead>,
-    pub(super) started: Instant,
-    pub(super) wall_clock: fn() -> WallTime,
-    pub(super) transport: Arc<Transport>,
-    pub(super) reads: ReadPool,
-    pub(super) appends: AppendQueue,
-    pub(super) commands: mpsc::Receiver<CoreRequest>,
-    pub(super) received: mpsc::Receiver<Received>,
-    pub(super) flushed: mpsc::UnboundedReceiver<FlushResponse>,
-    pub(super) members: watch::Receiver<Arc<ClusterSnapshot>>,
-    pub(super) stay: watch::Receiver<Lifecycle>,
-    pub(super) view: Arc<View>,
-    pub(super) board: StatusAggregator,
-    /// Something may have changed what partitions hold. Looking at all of them each time was a quarter of what an idle
-    /// node did.
-    pub(super) holdings_stale: bool,
-    /// It has shown that it fills: then a tick may change its status.
-    pub(super) fills: bool,
-    pub(super) asked: mpsc::Receiver<MaintenanceRequest>,
-    pub(super) space: watch::Receiver<DiskSpace>,
-    pub(super) metrics: Arc<Metrics>,
-    pub(super) backlog: AdmissionQueue,
-    /// Who waits for the answer to which command that has begun.
-    pub(super) waiting: BTreeMap<u64, oneshot::Sender<Outcome>>,
-    pub(super) next_request: u64,
-    /// Empty between two turns.
-    pub(super) effects: Vec<Effect>,
-    /// Why this node must stop, if it must.
-    pub(super) halted: Option<ServeError>,
-    /// For what concerns layouts.
-    pub(super) control: ControlHandle,
+/// Owns one shard of the core and performs its I/O.
+pub(crate) struct ShardDriver {
+    shard: usize,
+    node: Node,
+    context: ShardContext,
+    clients: ClientRequests,
+    storage: StorageHandle,
+    messages: mpsc::Receiver<Received>,
+    maintenance: mpsc::Receiver<MaintenanceRequest>,
+    /// Present on the first shard only.
+    supervisor: Option<NodeSupervisor>,
+    view: Arc<View>,
+    /// Whether any partition may have changed since the last status. Scanning them for every status would take a
+    /// quarter of an idle node's CPU time.
+    partitions_changed: bool,
+    /// Whether the last status had bootstrapping partitions, in which case a mere tick can change the status.
+    is_bootstrapping: bool,
+    /// A buffer that is reused between turns.
+    effects: Vec<Effect>,
 }
 
-/// What concerns the node as a whole.
-pub(super) struct Lead {
-    pub(super) listings: ListingPool,
-    pub(super) status: watch::Sender<Arc<ClusterStatus>>,
-    pub(super) status_source: StatusBuilder,
-    /// The threads that look after the log.
-    #[expect(dead_code, reason = "their end with the driver is the signal")]
-    pub(super) upkeep: [StopOnDrop; 2],
-    /// The actor that the node has asked for last.
-    pub(super) renewal: Option<Actor>,
-    /// It waits for that, and the disk had no room for it.
-    pub(super) renewal_due: bool,
-    pub(super) space_watch: SpaceMonitor<RealDisk>,
-    /// To all drivers.
-    pub(super) space: watch::Sender<DiskSpace>,
+/// The sources of a shard's inputs.
+pub(super) struct ShardInputs {
+    pub(super) clients: ClientRequests,
+    pub(super) storage: StorageHandle,
+    pub(super) messages: mpsc::Receiver<Received>,
+    pub(super) maintenance: mpsc::Receiver<MaintenanceRequest>,
 }
 
-impl Lead {
-    /// Tells how much room there is, if that has changed.
-    fn watch_space(&mut self) {
-        if let Some(space) = self.space_watch.poll() {
-            self.space.send_replace(space);
-        }
-    }
-
-    /// The renewal to be tried again, if any.
-    fn take_renewal(&mut self) -> Option<Actor> {
-        self.renewal.filter(|_| std::mem::take(&mut self.renewal_due))
-    }
-}
-
-/// Why the driver ended.
+/// The reason that a driver exited.
 pub(crate) enum DriverExit {
-    /// It was asked to, and the log is closed.
+    /// Shutdown was requested and succeeded.
     Clean,
-    /// The store can no longer be trusted.
+    /// A write or fsync failed, so the state of the store is unknown.
     Poisoned(String),
-    /// The node may not go on as the one it is.
+    /// The control thread requires the node to stop, for example because it was declared dead.
     Halted(ServeError),
-    /// Something else that the process cannot go on without.
+    /// A thread that the node depends on has failed.
     Failed(String),
 }
 
-impl Driver {
-    /// Runs until `shutdown`, or until the node cannot go on. However it ends, whoever waits is answered. The first
-    /// shard's driver is the last to be shut down: it closes the log, and the peers hear at once that nothing more
-    /// comes from here.
-    pub(crate) async fn run(mut self, shutdown: impl Future<Output = ()>) -> DriverExit {
-        let ended = self.drive(shutdown).await;
-        self.commands.close();
-        let late = std::iter::from_fn(|| self.commands.try_recv().ok());
-        for (_, answer) in late.chain(self.backlog.take_all()) {
-            // A client that has gone away is no failure.
-            let _ = answer.send(Outcome::Failed(Failure::NotReady));
+impl DriverExit {
+    fn flusher_exited() -> Self {
+        Self::Failed("the flusher thread exited unexpectedly".into())
+    }
+}
+
+impl ShardDriver {
+    pub(super) fn new(
+        shard: usize,
+        node: Node,
+        view: Arc<View>,
+        context: ShardContext,
+        inputs: ShardInputs,
+        supervisor: Option<NodeSupervisor>,
+    ) -> Self {
+        let ShardInputs { clients, storage, messages, maintenance } = inputs;
+        Self {
+            shard,
+            node,
+            context,
+            clients,
+            storage,
+            messages,
+            maintenance,
+            supervisor,
+            view,
+            partitions_changed: true,
+            is_bootstrapping: false,
+            effects: Vec::new(),
         }
-        // Whoever still waits is told what a lost command means for its kind of request.
-        self.waiting.clear();
-        if self.lead.is_none() {
-            return ended;
-        }
-        let ended = match ended {
-            DriverExit::Clean => self.close_log().await,
-            ended => ended,
-        };
-        self.transport.shutdown().await;
-        ended
     }
 
-    /// Until `shutdown` (`Cleanly`; the log is still open), or until the node cannot go on.
-    async fn drive(&mut self, shutdown: impl Future<Output = ()>) -> DriverExit {
+    pub(super) fn shard(&self) -> usize {
+        self.shard
+    }
+
+    /// Runs until `shutdown` completes or a fatal error occurs, then fails all pending client requests.
+    ///
+    /// The first shard's driver must be shut down last, because it closes the log and the transport.
+    pub(crate) async fn run(mut self, shutdown: impl Future<Output = ()>) -> DriverExit {
+        let result = self.drive(shutdown).await;
+        self.clients.close();
+        if self.supervisor.is_none() {
+            return result.err().unwrap_or(DriverExit::Clean);
+        }
+        let exit = match result {
+            Ok(()) => self.close_log().await,
+            Err(exit) => exit,
+        };
+        self.context.transport.shutdown().await;
+        exit
+    }
+
+    async fn drive(&mut self, shutdown: impl Future<Output = ()>) -> Result<(), DriverExit> {
         tokio::pin!(shutdown);
-        let mut lookout = HousekeepingTimer::new();
-        let mut alarm = DeadlineTimer::new();
+        let mut housekeeping = HousekeepingTimer::new();
+        let mut timer = DeadlineTimer::new();
         let mut inputs = Vec::new();
-        self.take_members(&mut inputs);
+        let mut halted = self.on_snapshot(&mut inputs);
         self.turn(&mut inputs);
         let mut is_busy = false;
         loop {
             let deadline = self.deadline();
+            let awaits_shard_status = housekeeping.is_idle() && self.supervisor.is_some();
             tokio::select! {
-                () = &mut shutdown => return DriverExit::Clean,
-                Some(request) = self.commands.recv() => self.take_command(request, self.now().time, &mut inputs),
-                Some(batch) = self.received.recv() => self.take_received(batch, &mut inputs),
-                flushed = self.flushed.recv() => match flushed {
-                    Some(flushed) => if let Err(why) = self.take_flushed(flushed, &mut inputs) {
-                        return DriverExit::Poisoned(why);
-                    },
-                    None => return DriverExit::Failed("the storage thread ended".into()),
-                },
-                answer = self.reads.recv() => take_read(answer, &mut inputs),
-                answer = page_made(&mut self.lead) => take_page(answer, &mut inputs),
-                changed = self.members.changed() => match changed {
-                    Ok(()) => {
-                        self.take_members(&mut inputs);
-                        // Whoever has just lost its peers must not be called ready until the next tick.
-                        self.publish_status();
-                    }
-                    Err(_) => return DriverExit::Failed("the membership thread ended".into()),
-                },
-                Some(asked) = self.asked.recv() => {
-                    // It takes turns of its own.
-                    lookout.mark_active();
-                    if let Err(why) = self.answer_upkeep(asked) {
-                        break DriverExit::Poisoned(why);
-                    }
+                () = &mut shutdown => return Ok(()),
+                Some(request) = self.clients.recv() => {
+                    self.clients.admit(request, self.context.now().time, &mut inputs);
                 }
-                lag = lookout.due() => self.look_around(lag, &mut inputs),
-                () = self.board.changed(), if lookout.is_idle() && self.lead.is_some() => lookout.mark_active(),
-                () = alarm.wait_until(deadline) => inputs.push(Input::Tick),
-                // The last turn has made room; whatever else is ready goes first.
-                () = tokio::task::yield_now(), if self.backlog.is_ready() => {}
+                Some(batch) = self.messages.recv() => self.on_messages(batch, &mut inputs),
+                event = self.storage.recv() => self.on_storage_event(event, &mut inputs)?,
+                changed = self.context.cluster.changed() => {
+                    changed.map_err(|_| DriverExit::Failed("the control thread exited unexpectedly".into()))?;
+                    halted = self.on_snapshot(&mut inputs);
+                    // Publish now, so that a node that has lost its peers stops reporting that it is ready.
+                    self.publish_status();
+                }
+                Some(request) = self.maintenance.recv() => {
+                    // The request runs its own turns, so the activity check below does not see its inputs.
+                    housekeeping.mark_active();
+                    self.on_maintenance_request(request)?;
+                }
+                lag = housekeeping.due() => self.run_housekeeping(lag, &mut inputs),
+                () = self.context.statuses.changed(), if awaits_shard_status => housekeeping.mark_active(),
+                () = timer.wait_until(deadline) => inputs.push(Input::Tick),
+                // The last turn freed a slot for a queued request. Let other ready tasks run first.
+                () = tokio::task::yield_now(), if self.clients.queue().is_ready() => {}
             }
-            if let Some(why) = self.halted.clone() {
-                return DriverExit::Halted(why);
+            if let Some(error) = halted {
+                return Err(DriverExit::Halted(error));
             }
             if is_busy {
-                // What has reached the sockets meanwhile joins this turn. A lone client would only wait for the look.
+                // Let the socket tasks add to this turn. With a single client this would only add latency.
                 tokio::task::yield_now().await;
             }
-            if let Err(why) = self.take_waiting(&mut inputs) {
-                return DriverExit::Poisoned(why);
-            }
-            self.keep_watch(&mut lookout, &mut inputs);
+            self.collect_ready(&mut inputs)?;
+            self.track_activity(&mut housekeeping, &mut inputs);
             is_busy = inputs.len() >= BUSY_FROM_INPUTS;
             self.turn(&mut inputs);
         }
     }
 
-    /// What is done when the [`Lookout`] says so, this time so much too late.
-    fn look_around(&mut self, lag: Duration, inputs: &mut Vec<Input>) {
-        self.metrics.observe_lag("shard", lag);
-        self.backlog.remove_cancelled();
-        self.reads.shrink_cache_by(self.node.hint_memory_bytes());
-        self.metrics.observe_in_flight(self.shard, self.backlog.counts());
-        self.publish_status();
-        if let Some(actor) = self.lead.as_mut().and_then(Lead::take_renewal) {
-            self.ask_renewal(actor);
-        }
-        inputs.extend(self.glance());
-    }
-
-    /// Before each turn. While looks are seldom, what cannot wait for them goes with whatever wakes the driver.
-    fn keep_watch(&mut self, lookout: &mut HousekeepingTimer, inputs: &mut Vec<Input>) {
-        if lookout.is_idle() {
-            // First, so that the put which ends a rest finds the disk as the first shard has last seen it.
-            inputs.splice(..0, self.glance());
-        }
-        if !inputs.iter().all(is_routine) || self.fills || self.lead.as_ref().is_some_and(|lead| lead.renewal_due) {
-            lookout.mark_active();
-        }
-    }
-
-    /// Looks at what changes without an input. Returns what the node is to be told of it.
-    fn glance(&mut self) -> Option<Input> {
-        if let Some(lead) = &mut self.lead {
-            self.metrics.observe_peers(&self.transport.counters());
-            lead.watch_space();
-        }
-        self.space.has_changed().unwrap_or(false).then(|| Input::Space(*self.space.borrow_and_update()))
-    }
-
-    /// When the node wants to be called, or somebody has waited too long; never is far away.
+    /// Returns the next deadline of the core or the admission queue.
     fn deadline(&self) -> Instant {
-        let Time(micros) = self.node.deadline().min(self.backlog.deadline());
-        self.started + Duration::from_micros(micros)
+        let Time(micros) = self.node.deadline().min(self.clients.queue().deadline());
+        self.context.started + Duration::from_micros(micros)
     }
 
-    fn now(&self) -> Now {
-        let micros = u64::try_from(self.started.elapsed().as_micros()).unwrap_or(u64::MAX);
-        Now { time: Time(micros), wall: (self.wall_clock)() }
+    /// Adds the inputs that are ready from all sources. Larger turns spread the cost of a wake-up over more requests.
+    fn collect_ready(&mut self, inputs: &mut Vec<Input>) -> Result<(), DriverExit> {
+        for try_recv in [StorageHandle::try_recv_flushed, StorageHandle::try_recv_read, StorageHandle::try_recv_page] {
+            for _ in 0..MAX_TURN_INPUTS {
+                let Some(event) = try_recv(&mut self.storage) else { break };
+                self.on_storage_event(event, inputs)?;
+            }
+        }
+        for _ in 0..MAX_TURN_INPUTS {
+            let Ok(batch) = self.messages.try_recv() else { break };
+            self.on_messages(batch, inputs);
+        }
+        self.clients.admit_ready(MAX_TURN_INPUTS, self.context.now().time, inputs);
+        Ok(())
     }
 
-    /// Whatever else is waiting joins this turn: the number of requests per wake-up decides the cost.
-    fn take_waiting(&mut self, inputs: &mut Vec<Input>) -> Result<(), String> {
-        for _ in 0..MAX_TURN_INPUTS {
-            let Ok(flushed) = self.flushed.try_recv() else { break };
-            self.take_flushed(flushed, inputs)?;
+    /// Passes `batch` to the core and executes the effects, including any inputs that those produce immediately.
+    /// The whole turn uses one timestamp, because reading two clocks costs as much as handling some inputs.
+    fn turn(&mut self, batch: &mut Vec<Input>) {
+        let now = self.context.now();
+        self.node.prefetch(batch);
+        let mut inputs: VecDeque<Input> = std::mem::take(batch).into();
+        let mut effects = std::mem::take(&mut self.effects);
+        while let Some(input) = inputs.pop_front() {
+            self.partitions_changed |= input.may_change_data();
+            self.node.handle(now, input, &mut effects);
+            for effect in effects.drain(..) {
+                self.execute(effect, now.time, &mut inputs);
+            }
         }
-        for _ in 0..MAX_TURN_INPUTS {
-            let Some(answer) = self.reads.try_recv() else { break };
-            take_read(answer, inputs);
+        self.storage.flush();
+        // Reuse the buffers, shrinking them after a burst.
+        inputs.shrink_to(MAX_TURN_INPUTS);
+        effects.shrink_to(MAX_TURN_INPUTS);
+        (*batch, self.effects) = (inputs.into(), effects);
+    }
+
+    fn execute(&mut self, effect: Effect, now: Time, inputs: &mut VecDeque<Input>) {
+        let control = &self.context.control;
+        match effect {
+            Effect::Send { to, message } => self.context.transport.send(&to, &message),
+            Effect::Append { shard, id, record } => self.storage.append(shard, id, record),
+            Effect::RotateActor { actor } => self.rotate_actor(actor),
+            Effect::Resume { shard } => self.storage.resume(shard),
+            Effect::Read { shard, id, place, reuse } => {
+                let response = self.storage.read(shard, id, place, reuse);
+                inputs.extend(response.map(|response| Input::Store { shard, id, response }));
+            }
+            Effect::List { id, query, partitions } => self.storage.list(id, query, partitions),
+            Effect::Respond { request, outcome } => self.clients.respond(request, outcome, now),
+            Effect::Drained { shard, revision } => control.report(ControlInput::Drained { shard, revision }),
+            Effect::Bootstrapped { shard, revision, version } => {
+                control.report(ControlInput::Bootstrapped { shard, revision, version });
+            }
+            Effect::Closed { shard, version } => control.report(ControlInput::Closed { shard, version }),
+            Effect::ActorGcNeeded { .. } => control.report(ControlInput::ActorGcNeeded),
+            Effect::Event(event) => self.context.metrics.count_event(event),
         }
-        for _ in 0..MAX_TURN_INPUTS {
-            let Some(answer) = self.lead.as_mut().and_then(|lead| lead.listings.try_recv()) else { break };
-            take_page(answer, inputs);
+    }
+
+    fn rotate_actor(&mut self, actor: Actor) {
+        if let Some(supervisor) = &mut self.supervisor {
+            supervisor.on_rotation_requested(actor);
         }
-        for _ in 0..MAX_TURN_INPUTS {
-            let Ok(batch) = self.received.try_recv() else { break };
-            self.take_received(batch, inputs);
-        }
-        let now = self.now().time;
-        self.backlog.advance(now);
-        for _ in 0..MAX_TURN_INPUTS {
-            let Some(request) = self.backlog.next(now) else { break };
-            self.begin(request, now, inputs);
-        }
-        // All of them: none may be refused only because many came in one turn.
-        while let Ok(request) = self.commands.try_recv() {
-            self.take_command(request, now, inputs);
+        self.storage.rotate_actor(actor);
+    }
+
+    fn on_storage_event(&mut self, event: StorageEvent, inputs: &mut Vec<Input>) -> Result<(), DriverExit> {
+        match event {
+            StorageEvent::Flushed(FlushResponse::Completed(results)) => {
+                inputs.extend(results.into_iter().map(|(shard, id, response)| Input::Store { shard, id, response }));
+            }
+            StorageEvent::Flushed(FlushResponse::ActorRotated(actor)) => {
+                if let Some(supervisor) = &mut self.supervisor {
+                    supervisor.on_rotation_result(&self.context, actor);
+                }
+                inputs.extend(actor.map(|actor| Input::ActorRotated { actor }));
+            }
+            StorageEvent::Flushed(FlushResponse::Poisoned(why)) => return Err(DriverExit::Poisoned(why)),
+            StorageEvent::Flushed(FlushResponse::Closed(_)) => {}
+            StorageEvent::Read((shard, id, response)) => inputs.push(Input::Store { shard, id, response }),
+            StorageEvent::Listed((id, page)) => inputs.push(Input::Listed { id, page }),
+            StorageEvent::FlusherExited => return Err(DriverExit::flusher_exited()),
         }
         Ok(())
     }
 
-    fn take_flushed(&mut self, flushed: FlushResponse, inputs: &mut Vec<Input>) -> Result<(), String> {
-        match flushed {
-            FlushResponse::Completed(answers) => take_answers(answers, inputs),
-            FlushResponse::ActorRotated(Some(actor)) => {
-                if let Some(lead) = &mut self.lead {
-                    lead.renewal_due = false;
-                    tracing::info!(%actor, "this node goes on under a new actor");
-                    self.control.report(ControlInput::ActorRotated { actor });
-                }
-                inputs.push(Input::ActorRotated { actor });
-            }
-            FlushResponse::ActorRotated(None) => {
-                if let Some(lead) = &mut self.lead {
-                    lead.renewal_due = true;
-                }
-            }
-            FlushResponse::Poisoned(why) => return Err(why),
-            FlushResponse::Closed(_) => {}
-        }
-        Ok(())
-    }
-
-    /// A storage thread that is gone has said why; the next turn of the loop ends the process.
-    fn ask_renewal(&mut self, actor: Actor) {
-        if let Some(lead) = &mut self.lead {
-            lead.renewal = Some(actor);
-        }
-        let _ = self.appends.send(FlushRequest::RotateActor(actor));
-    }
-
-    fn take_received(&self, received: Received, inputs: &mut Vec<Input>) {
-        // Its share of the budget for bytes received and not yet handled goes with the rest of it.
-        let Received { from, messages, .. } = received;
-        let is_leaving = *self.stay.borrow() != Lifecycle::Running;
+    /// Routes a peer's messages to the core or the control thread, and releases their receive budget.
+    fn on_messages(&self, batch: Received, inputs: &mut Vec<Input>) {
+        let Received { from, messages, .. } = batch;
+        let ShardContext { lifecycle, transport, control, .. } = &self.context;
+        let is_leaving = *lifecycle.borrow() != Lifecycle::Running;
         for message in messages {
             match message {
-                // Who has not heard of the goodbye yet asks another node, as nothing was written; lost here, it would be in doubt.
+                // A refusal lets the sender retry elsewhere. A request cut off by the shutdown has an unknown outcome.
                 Message::Forward { request, .. } if is_leaving => {
                     let outcome = Outcome::Failed(Failure::NotReady);
-                    self.transport.send(&[from], &Message::ForwardResponse { request, outcome });
+                    transport.send(&[from], &Message::ForwardResponse { request, outcome });
                 }
-                Message::Layout(message) => self.control.message(ControlInput::Layout { from, message }),
+                Message::Layout(message) => control.message(ControlInput::Layout { from, message }),
                 Message::Policy(message) => {
-                    self.control.message(ControlInput::Policies(PolicyInput::Message { from, message }));
+                    control.message(ControlInput::Policies(PolicyInput::Message { from, message }));
                 }
                 message => inputs.push(Input::Message { from, message }),
             }
         }
     }
 
-    fn take_command(&mut self, request: CoreRequest, now: Time, inputs: &mut Vec<Input>) {
-        if let Some(request) = self.backlog.admit(request, now) {
-            self.begin(request, now, inputs);
+    /// Adopts the latest cluster snapshot. Returns the error that requires the node to stop, if the snapshot has one.
+    fn on_snapshot(&mut self, inputs: &mut Vec<Input>) -> Option<ServeError> {
+        let snapshot = self.context.cluster.borrow_and_update().clone();
+        if let Some(supervisor) = &mut self.supervisor {
+            supervisor.on_snapshot(&self.context, &snapshot);
         }
-    }
-
-    fn begin(&mut self, (asked, answer): CoreRequest, now: Time, inputs: &mut Vec<Input>) {
-        self.next_request += 1;
-        self.waiting.insert(self.next_request, answer);
-        self.backlog.on_start(self.next_request, now);
-        inputs.push(asked.into_input(self.next_request));
-    }
-
-    fn take_members(&mut self, inputs: &mut Vec<Input>) {
-        let members = self.members.borrow_and_update().clone();
-        if let Some(lead) = &mut self.lead {
-            // Only for members that changed: telling a peer's address also ends the wait before its next dial.
-            let before = &lead.status_source.members.members;
-            for (node, member) in members.members.iter().filter(|(node, member)| before.get(node) != Some(member)) {
-                self.transport.set_address(*node, member.identity.peer_address.clone());
-            }
-            lead.status_source.members = Arc::clone(&members);
-        }
-        self.holdings_stale |= self.view.layouts.revision != members.view.layouts.revision;
-        self.view = Arc::clone(&members.view);
-        self.halted.clone_from(&members.halted);
+        self.partitions_changed |= self.view.layouts.revision != snapshot.view.layouts.revision;
+        self.view = Arc::clone(&snapshot.view);
         inputs.push(Input::View(Arc::clone(&self.view)));
+        snapshot.halted.clone()
     }
 
-    /// Feeds the node, and carries out its effects, until it wants nothing more at once. All of it happens at one
-    /// instant: reading two clocks for each input would cost as much as handling some.
-    fn turn(&mut self, taken: &mut Vec<Input>) {
-        let now = self.now();
-        self.node.prefetch(taken);
-        let mut inputs: VecDeque<Input> = std::mem::take(taken).into();
-        let mut effects = std::mem::take(&mut self.effects);
-        while let Some(input) = inputs.pop_front() {
-            self.holdings_stale |= input.may_change_data();
-            self.node.handle(now, input, &mut effects);
-            for effect in effects.drain(..) {
-                self.carry_out(effect, now.time, &mut inputs);
-            }
-        }
-        self.appends.flush();
-        // Their room serves the next turn, but for what a burst has left.
-        inputs.shrink_to(MAX_TURN_INPUTS);
-        effects.shrink_to(MAX_TURN_INPUTS);
-        (*taken, self.effects) = (inputs.into(), effects);
-    }
-
-    fn carry_out(&mut self, effect: Effect, now: Time, inputs: &mut VecDeque<Input>) {
-        match effect {
-            Effect::Send { to, message } => self.transport.send(&to, &message),
-            Effect::Append { shard, id, record } => self.appends.push(Append { shard, id, record }),
-            Effect::RotateActor { actor } => self.ask_renewal(actor),
-            Effect::Resume { shard } => {
-                // A storage thread that is gone has said why; the next turn of the loop ends the process.
-                let _ = self.appends.send(FlushRequest::Resume { shard });
-            }
-            Effect::Read { shard, id, place, reuse } => {
-                // Without an answer now it comes later, like those of appends.
-                let answered = self.reads.begin((shard, id), place, reuse);
-                inputs.extend(answered.map(|answer| Input::Store { shard, id, response: answer }));
-            }
-            Effect::List { id, query, partitions } => {
-                if let Some(lead) = &self.lead {
-                    lead.listings.begin(id, query, partitions);
-                }
-            }
-            Effect::Respond { request, outcome } => {
-                self.backlog.on_finish(request, now);
-                if let Some(waiting) = self.waiting.remove(&request) {
-                    // A client that has gone away is no failure of the command.
-                    let _ = waiting.send(outcome);
-                }
-            }
-            Effect::Drained { shard, revision } => self.control.report(ControlInput::Drained { shard, revision }),
-            Effect::Bootstrapped { shard, revision, version } => {
-                self.control.report(ControlInput::Bootstrapped { shard, revision, version });
-            }
-            Effect::Closed { shard, version } => self.control.report(ControlInput::Closed { shard, version }),
-            Effect::ActorGcNeeded { .. } => self.control.report(ControlInput::ActorGcNeeded),
-            Effect::Event(notice) => self.metrics.count_event(notice),
-        }
-    }
-
-    /// A record that the node has not been told of would pass for a superseded one: first it takes in every
-    /// answer that the storage thread has given.
-    fn answer_upkeep(&mut self, asked: MaintenanceRequest) -> Result<(), String> {
+    fn on_maintenance_request(&mut self, request: MaintenanceRequest) -> Result<(), DriverExit> {
+        // Apply all append results first. A record that is not in the index yet would look superseded.
         let mut inputs = Vec::new();
-        while let Ok(flushed) = self.flushed.try_recv() {
-            self.take_flushed(flushed, &mut inputs)?;
+        while let Some(event) = self.storage.try_recv_flushed() {
+            self.on_storage_event(event, &mut inputs)?;
         }
         self.turn(&mut inputs);
-        // Whoever asked may have ended meanwhile.
-        match asked {
-            MaintenanceRequest::CheckLive(questions, answer) => {
-                let current = questions.iter().map(|q| self.node.is_current(q.partition, &q.owner, q.location));
-                let _ = answer.send(current.collect());
+        // Send errors are ignored, because the maintenance thread may have exited.
+        match request {
+            MaintenanceRequest::CheckLive(records, response) => {
+                let live = records.iter().map(|r| self.node.is_current(r.partition, &r.owner, r.location));
+                let _ = response.send(live.collect());
             }
-            MaintenanceRequest::Notify(input, answer) => {
+            MaintenanceRequest::Notify(input, response) => {
                 self.turn(&mut vec![*input]);
-                let _ = answer.send(());
+                let _ = response.send(());
             }
         }
         Ok(())
     }
 
+    /// Runs the periodic tasks. `lag` is how late the timer fired.
+    fn run_housekeeping(&mut self, lag: Duration, inputs: &mut Vec<Input>) {
+        self.context.metrics.observe_lag("shard", lag);
+        self.clients.remove_cancelled();
+        self.storage.shrink_cache_by(self.node.hint_memory_bytes());
+        self.context.metrics.observe_in_flight(self.shard, self.clients.queue().counts());
+        self.publish_status();
+        if let Some(actor) = self.supervisor.as_mut().and_then(NodeSupervisor::take_rotation_retry) {
+            self.rotate_actor(actor);
+        }
+        inputs.extend(self.poll_disk_space());
+    }
+
+    /// Speeds up housekeeping if the coming turn is not routine. While housekeeping is slow, also checks the disk space.
+    fn track_activity(&mut self, housekeeping: &mut HousekeepingTimer, inputs: &mut Vec<Input>) {
+        if housekeeping.is_idle() {
+            // Insert at the front, so that the first put after an idle period sees the current state.
+            inputs.splice(..0, self.poll_disk_space());
+        }
+        let needs_retry = self.supervisor.as_ref().is_some_and(NodeSupervisor::needs_rotation_retry);
+        if !inputs.iter().all(is_routine) || self.is_bootstrapping || needs_retry {
+            housekeeping.mark_active();
+        }
+    }
+
+    /// Polls the supervisor, if present, and returns an input if the disk space state has changed.
+    fn poll_disk_space(&mut self) -> Option<Input> {
+        if let Some(supervisor) = &mut self.supervisor {
+            supervisor.poll(&self.context);
+        }
+        let space = &mut self.context.space;
+        space.has_changed().unwrap_or(false).then(|| Input::Space(*space.borrow_and_update()))
+    }
+
     fn publish_status(&mut self) {
-        let (view, stale) = (&self.view, std::mem::take(&mut self.holdings_stale));
-        let held = |partition| Some(partition_status(partition, &self.node.partition_report(partition)?));
-        let holdings = stale.then(|| view.layout().partitions_of(view.me).filter_map(held).collect());
+        let (view, changed) = (&self.view, std::mem::take(&mut self.partitions_changed));
+        let report = |partition| Some(partition_status(partition, &self.node.partition_report(partition)?));
+        let partitions = changed.then(|| view.layout().partitions_of(view.me).filter_map(report).collect());
         let status = self.node.status();
-        self.fills = !status.bootstrapping.is_empty();
-        self.board.put(self.shard, status, holdings);
-        if let Some(lead) = &mut self.lead
-            && let Some((node, holdings)) = self.board.merged()
-        {
-            lead.status.send_replace(Arc::new(lead.status_source.status(view, &node, holdings)));
+        self.is_bootstrapping = !status.bootstrapping.is_empty();
+        self.context.statuses.put(self.shard, status, partitions);
+        if let Some(supervisor) = &mut self.supervisor {
+            supervisor.publish_status(&self.context, view);
         }
     }
 
     async fn close_log(&mut self) -> DriverExit {
-        if !self.appends.send(FlushRequest::Close) {
-            return DriverExit::Failed("the storage thread ended".into());
-        }
-        let closed = async {
-            while let Some(flushed) = self.flushed.recv().await {
-                match flushed {
-                    FlushResponse::Closed(Ok(())) => return DriverExit::Clean,
-                    FlushResponse::Closed(Err(why)) | FlushResponse::Poisoned(why) => return DriverExit::Poisoned(why),
-                    FlushResponse::Completed(_) | FlushResponse::ActorRotated(_) => {}
-                }
-            }
-            DriverExit::Failed("the storage thread ended".into())
-        };
-        match tokio::time::timeout(CLOSE_TIMEOUT, closed).await {
-            Ok(ended) => ended,
-            Err(_) => DriverExit::Failed("the log could not be closed in time".into()),
+        match tokio::time::timeout(CLOSE_TIMEOUT, self.storage.close_log()).await {
+            Ok(Some(Ok(()))) => DriverExit::Clean,
+            Ok(Some(Err(why))) => DriverExit::Poisoned(why),
+            Ok(None) => DriverExit::flusher_exited(),
+            Err(_) => DriverExit::Failed("timed out closing the log".into()),
         }
     }
-}
-
-/// The next page of keys that the store has made. Waits for ever where none is made. Cancel-safe.
-async fn page_made(lead: &mut Option<Lead>) -> CompletedPage {
-    match lead {
-        Some(lead) => lead.listings.recv().await,
-        None => std::future::pending().await,
-    }
-}
-
-fn take_read((shard, id, answer): CompletedRead, inputs: &mut Vec<Input>) {
-    inputs.push(Input::Store { shard, id, response: answer });
-}
-
-fn take_page((id, page): CompletedPage, inputs: &mut Vec<Input>) {
-    inputs.push(Input::Listed { id, page });
-}
-
-fn take_answers(answers: Vec<(usize, u64, StoreResponse)>, inputs: &mut Vec<Input>) {
-    inputs.extend(answers.into_iter().map(|(shard, id, answer)| Input::Store { shard, id, response: answer }));
 }
 
 #[cfg(test)]
@@ -501,57 +386,68 @@ mod tests {
     use crate::node::{LayoutReplicator, LayoutState, LayoutTimings, Sharding};
     use crate::ring::{Layout, LayoutNode, PartitionId, Partitioning};
     use crate::runtime::cluster::control_handle::control_channel;
+    use crate::runtime::cluster::snapshot::ClusterSnapshot;
     use crate::runtime::http::system_wall_clock;
     use crate::runtime::settings::Sources;
-    use crate::runtime::shard::builder::{Drivers, Parts};
+    use crate::runtime::shard::builder::{DriverParts, Drivers};
+    use crate::runtime::storage::disk::RealDisk;
+    use crate::runtime::storage::flusher::FlushRequest;
+    use crate::runtime::telemetry::metrics::Metrics;
+    use crate::runtime::telemetry::status::ClusterStatus;
     use crate::runtime::tls::certificates::{Authority, TlsFiles};
-    use crate::runtime::transport::TransportConfig;
-    use crate::store::{CodecOptions, Durability, InitialState, OpenOptions, Opened, open};
+    use crate::runtime::transport::{Transport, TransportConfig};
+    use crate::store::{CodecOptions, Durability, InitialState, OpenOptions, open};
+    use tokio::sync::watch;
     use tokio::time::sleep;
 
     const ME: NodeId = NodeId(1);
     const CLUSTER: ClusterId = ClusterId(1);
 
-    /// Long enough for a driver to come to rest, and too short for its next look then.
-    const A_WHILE: Duration = Duration::from_secs(2);
+    /// Long enough for a driver to become idle, but shorter than the idle housekeeping interval.
+    const WINDOW: Duration = Duration::from_secs(2);
 
-    /// What is around one driver that runs. The test is its storage thread, and nobody answers for the other nodes.
-    struct Scene {
+    /// The environment of a running driver. The test acts as the flusher, and the other nodes never respond.
+    struct Harness {
         requests: std::sync::mpsc::Receiver<FlushRequest>,
         flushed: mpsc::UnboundedSender<FlushResponse>,
-        asks: mpsc::Sender<MaintenanceRequest>,
+        maintenance: mpsc::Sender<MaintenanceRequest>,
         metrics: Arc<Metrics>,
     }
 
-    impl Scene {
-        /// Plays with this shard's driver, of two.
-        async fn play(shard: usize, birth: InitialState, play: impl AsyncFnOnce(Scene)) {
+    impl Harness {
+        /// Runs `test` against one driver of a node with two shards.
+        async fn run(shard: usize, initial_state: InitialState, test: impl AsyncFnOnce(Harness)) {
             let directory = tempfile::tempdir().unwrap();
-            let (members, stay) = (
+            let (cluster, lifecycle) = (
                 watch::Sender::new(Arc::new(ClusterSnapshot::initial(view()))),
                 watch::Sender::new(Lifecycle::Running),
             );
-            let Drivers { first, others, .. } = drivers(directory.path(), birth, members.subscribe(), stay.subscribe());
-            let mut all: Vec<Driver> = std::iter::once(first).chain(others).collect();
+            let Drivers { first, others, .. } =
+                drivers(directory.path(), initial_state, cluster.subscribe(), lifecycle.subscribe());
+            let mut all: Vec<ShardDriver> = std::iter::once(first).chain(others).collect();
             let driver = &mut all[shard];
-            let ((to_flusher, requests), (flushed, of_flusher)) =
+            let ((to_flusher, requests), (flushed, from_flusher)) =
                 (std::sync::mpsc::channel(), mpsc::unbounded_channel());
-            let (asks, asked) = mpsc::channel(1);
-            (driver.appends, driver.flushed, driver.asked) = (AppendQueue::new(to_flusher), of_flusher, asked);
-            let scene = Scene { requests, flushed, asks, metrics: Arc::clone(&driver.metrics) };
-            // The driver ends when these close, and the play may drop them before it is over.
-            let _open = (scene.flushed.clone(), scene.asks.clone());
-            assert!(matches!(driver.drive(play(scene)).await, DriverExit::Clean));
+            let (maintenance, receiver) = mpsc::channel(1);
+            driver.storage.replace_flusher(to_flusher, from_flusher);
+            driver.maintenance = receiver;
+            let harness = Harness { requests, flushed, maintenance, metrics: Arc::clone(&driver.context.metrics) };
+            // Keep the channels open even if the test drops its ends early, or the driver would exit.
+            let _open = (harness.flushed.clone(), harness.maintenance.clone());
+            assert!(driver.drive(test(harness)).await.is_ok());
         }
 
-        async fn tell(&self, input: Input) {
+        async fn notify(&self, input: Input) {
             assert!(
-                self.asks.send(MaintenanceRequest::Notify(Box::new(input), std::sync::mpsc::channel().0)).await.is_ok()
+                self.maintenance
+                    .send(MaintenanceRequest::Notify(Box::new(input), std::sync::mpsc::channel().0))
+                    .await
+                    .is_ok()
             );
         }
 
-        /// How often the driver looks around within [`A_WHILE`].
-        async fn looks(&self) -> u64 {
+        /// Counts the housekeeping runs during [`WINDOW`].
+        async fn housekeeping_runs(&self) -> u64 {
             let count = || {
                 let text = self.metrics.render(&ClusterStatus::default());
                 let mut lines = text.lines();
@@ -560,18 +456,18 @@ mod tests {
                 count.map_or(0, |count| count.parse().unwrap())
             };
             let before = count();
-            sleep(A_WHILE).await;
+            sleep(WINDOW).await;
             count() - before
         }
 
-        /// How many renewals are asked for within [`A_WHILE`], if each is answered so at once.
-        async fn renewals(&self, answer: fn(Actor) -> Option<Actor>) -> usize {
-            let (end, mut count) = (Instant::now() + A_WHILE, 0);
+        /// Counts the actor rotation requests during [`WINDOW`], responding to each with `respond`.
+        async fn rotations(&self, respond: fn(Actor) -> Option<Actor>) -> usize {
+            let (end, mut count) = (Instant::now() + WINDOW, 0);
             while Instant::now() < end {
                 sleep(Duration::from_millis(1)).await;
                 for request in self.requests.try_iter() {
                     if let FlushRequest::RotateActor(actor) = request {
-                        self.flushed.send(FlushResponse::ActorRotated(answer(actor))).unwrap();
+                        self.flushed.send(FlushResponse::ActorRotated(respond(actor))).unwrap();
                         count += 1;
                     }
                 }
@@ -590,9 +486,9 @@ mod tests {
             membership_address: format!("n{id}:7401"),
         };
         let layout = Layout::first(CLUSTER, Partitioning::default(), 3, (1..=3).map(node).collect()).unwrap();
-        let keeper =
+        let layouts =
             LayoutReplicator::new(ME, LayoutTimings::default(), LayoutState::new(layout.into()), Random::from_seed(1));
-        Arc::new(View::initial(ME, &keeper))
+        Arc::new(View::initial(ME, &layouts))
     }
 
     fn transport(sharding: Sharding) -> (Transport, Vec<mpsc::Receiver<Received>>) {
@@ -613,66 +509,70 @@ mod tests {
 
     fn drivers(
         directory: &std::path::Path,
-        birth: InitialState,
-        members: watch::Receiver<Arc<ClusterSnapshot>>,
-        stay: watch::Receiver<Lifecycle>,
+        initial_state: InitialState,
+        cluster: watch::Receiver<Arc<ClusterSnapshot>>,
+        lifecycle: watch::Receiver<Lifecycle>,
     ) -> Drivers {
         let disk = Arc::new(RealDisk::open(directory).unwrap());
         let (fresh_actor, durability, codec) = (Actor(7), Durability::Fsync, CodecOptions::default());
-        let options =
-            OpenOptions { fresh_actor, segment_bytes: 1 << 20, durability, boot: 1, initial_state: birth, codec };
-        let Opened { log, reader, recovered } = open(Arc::clone(&disk), options).unwrap();
+        let options = OpenOptions {
+            fresh_actor,
+            segment_bytes: 1 << 20,
+            durability,
+            boot: 1,
+            initial_state: initial_state,
+            codec,
+        };
+        let store = open(Arc::clone(&disk), options).unwrap();
         let sharding = Sharding::new(Partitioning::default(), 2);
         let (transport, received) = transport(sharding);
-        let view = Arc::clone(&members.borrow().view);
-        let parts = Parts {
+        let view = Arc::clone(&cluster.borrow().view);
+        let parts = DriverParts {
             settings: &Sources::default().read().unwrap(),
             clock: system_wall_clock,
             epoch: 1,
             sharding,
             view,
-            members,
-            stay,
+            cluster,
+            lifecycle,
             control: control_channel().0,
             transport: Arc::new(transport),
             received,
             disk,
-            log,
-            reader,
-            recovered,
+            store,
             metrics: Arc::default(),
         };
         Drivers::new(parts).unwrap()
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_renewal_without_room_is_tried_again_with_each_look_and_no_oftener() {
-        Scene::play(0, InitialState::Complete, async |scene| {
-            sleep(A_WHILE).await;
-            scene.tell(Input::Corrupted([].into())).await;
-            let tries = scene.renewals(|_| None).await;
+    async fn failed_rotation_is_retried_once_per_housekeeping_run() {
+        Harness::run(0, InitialState::Complete, async |harness| {
+            sleep(WINDOW).await;
+            harness.notify(Input::Corrupted([].into())).await;
+            let tries = harness.rotations(|_| None).await;
             assert!((9..=11).contains(&tries), "{tries}");
-            assert_eq!(scene.renewals(Some).await, 1);
+            assert_eq!(harness.rotations(Some).await, 1);
         })
         .await;
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_the_upkeep_tells_ends_a_rest() {
-        Scene::play(1, InitialState::Complete, async |scene| {
-            sleep(A_WHILE).await;
-            assert_eq!(scene.looks().await, 0);
-            scene.tell(Input::Corrupted([PartitionId(1)].into())).await;
-            assert_ne!(scene.looks().await, 0);
+    async fn maintenance_request_ends_the_idle_state() {
+        Harness::run(1, InitialState::Complete, async |harness| {
+            sleep(WINDOW).await;
+            assert_eq!(harness.housekeeping_runs().await, 0);
+            harness.notify(Input::Corrupted([PartitionId(1)].into())).await;
+            assert_ne!(harness.housekeeping_runs().await, 0);
         })
         .await;
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_shard_that_fills_does_not_rest_although_nothing_comes() {
-        Scene::play(1, InitialState::Filling, async |scene| {
-            sleep(A_WHILE).await;
-            assert!(scene.looks().await >= 9);
+    async fn bootstrapping_shard_does_not_become_idle() {
+        Harness::run(1, InitialState::Filling, async |harness| {
+            sleep(WINDOW).await;
+            assert!(harness.housekeeping_runs().await >= 9);
         })
         .await;
     }

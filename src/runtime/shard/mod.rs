@@ -5,10 +5,13 @@
 
 mod admission;
 pub(crate) mod builder;
+mod client_requests;
 mod concurrency_limiter;
+mod context;
 mod deadline_timer;
 pub(crate) mod driver;
 mod housekeeping;
 mod status_aggregator;
 mod status_builder;
+mod supervisor;
 pub(crate) mod threads;

@@ -20,7 +20,7 @@ const TRANSFER_STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// What a status is made of, beside the node's own.
 #[derive(Debug)]
 pub(super) struct StatusBuilder {
-    pub(super) members: Arc<ClusterSnapshot>,
+    members: Arc<ClusterSnapshot>,
     node: NodeStatus,
     rows: Arc<Vec<PartitionRow>>,
     rows_version: u64,
@@ -33,6 +33,11 @@ impl StatusBuilder {
         let node = NodeStatus { id: view.me, name: name.to_owned() };
         let members = Arc::new(ClusterSnapshot::initial(Arc::clone(view)));
         Self { members, node, rows, rows_version: view.layout().version }
+    }
+
+    /// Sets the cluster snapshot to report, and returns the previous one.
+    pub(super) fn replace_snapshot(&mut self, snapshot: Arc<ClusterSnapshot>) -> Arc<ClusterSnapshot> {
+        std::mem::replace(&mut self.members, snapshot)
     }
 
     /// The cluster at this instant.

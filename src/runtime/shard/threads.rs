@@ -3,7 +3,7 @@
 //! Each has a runtime of its own, with a driver and its share of the clients' connections. They end before the first
 //! shard's driver, which closes the log behind their last appends.
 
-use super::driver::{Driver, DriverExit};
+use super::driver::{DriverExit, ShardDriver};
 use crate::runtime::http::{self, AssignedConnection, HttpState};
 use crate::runtime::process::SHUTDOWN_TIMEOUT;
 use crate::runtime::process::error::ServeError;
@@ -31,8 +31,8 @@ pub(crate) struct Started {
 
 /// What one thread runs.
 pub(crate) struct ShardWork {
-    pub(crate) driver: Driver,
-    pub(crate) dealt: mpsc::Receiver<AssignedConnection>,
+    pub(crate) driver: ShardDriver,
+    pub(crate) connections: mpsc::Receiver<AssignedConnection>,
 }
 
 /// A thread's share of the signals.
@@ -51,17 +51,17 @@ impl ShardThreads {
         let (serving, all_served) = mpsc::channel(1);
         // The first failure ends the process.
         let (failed, failures) = mpsc::channel(1);
-        for ShardWork { driver, dealt } in work {
+        for ShardWork { driver, connections } in work {
             let signals = Signals {
                 stop: stopped.clone(),
                 running: running.clone(),
                 serving: serving.clone(),
                 failed: failed.clone(),
             };
-            let (state, name) = (Arc::clone(state), format!("shard-{}", driver.shard));
+            let (state, name) = (Arc::clone(state), format!("shard-{}", driver.shard()));
             let thread = std::thread::Builder::new().name(name);
             thread
-                .spawn(move || run(driver, dealt, state, signals))
+                .spawn(move || run(driver, connections, state, signals))
                 .map_err(|error| ServeError::Failed(cannot_start(&error)))?;
         }
         let threads = ShardThreads { serving: all_served, stop, running: all_ended };
@@ -82,10 +82,10 @@ impl ShardThreads {
 }
 
 /// The runtime is made on its own thread: dropped within another it would panic.
-fn run(driver: Driver, dealt: mpsc::Receiver<AssignedConnection>, state: Arc<HttpState>, signals: Signals) {
+fn run(driver: ShardDriver, connections: mpsc::Receiver<AssignedConnection>, state: Arc<HttpState>, signals: Signals) {
     match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => {
-            runtime.block_on(serve(driver, dealt, state, signals));
+            runtime.block_on(serve(driver, connections, state, signals));
             runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
         }
         Err(error) => {
@@ -99,10 +99,15 @@ fn cannot_start(error: &std::io::Error) -> String {
     format!("cannot start a shard's thread: {error}")
 }
 
-async fn serve(driver: Driver, dealt: mpsc::Receiver<AssignedConnection>, state: Arc<HttpState>, signals: Signals) {
+async fn serve(
+    driver: ShardDriver,
+    connections: mpsc::Receiver<AssignedConnection>,
+    state: Arc<HttpState>,
+    signals: Signals,
+) {
     let Signals { mut stop, running, serving, failed } = signals;
     let mut served = tokio::spawn(async move {
-        http::serve_assigned(dealt, state).await;
+        http::serve_assigned(connections, state).await;
         drop(serving);
     });
     let ended = driver.run(async move {

@@ -11,7 +11,7 @@ const MAX_PENDING_RECORDS: usize = 256;
 const MAX_PENDING_BYTES: usize = 1 << 20;
 
 /// Appends in order, and what must not overtake them.
-pub(crate) struct AppendQueue {
+pub(super) struct AppendQueue {
     flusher: Sender<FlushRequest>,
     waiting: Vec<Append>,
     bytes: usize,
@@ -19,12 +19,12 @@ pub(crate) struct AppendQueue {
 
 impl AppendQueue {
     /// With nothing in it.
-    pub(crate) fn new(flusher: Sender<FlushRequest>) -> AppendQueue {
+    pub(super) fn new(flusher: Sender<FlushRequest>) -> AppendQueue {
         AppendQueue { flusher, waiting: Vec::new(), bytes: 0 }
     }
 
     /// Adds one.
-    pub(crate) fn push(&mut self, append: Append) {
+    pub(super) fn push(&mut self, append: Append) {
         self.bytes += value_bytes(&append.record);
         self.waiting.push(append);
         if self.waiting.len() >= MAX_PENDING_RECORDS || self.bytes >= MAX_PENDING_BYTES {
@@ -33,7 +33,7 @@ impl AppendQueue {
     }
 
     /// The turn is over. A storage thread that is gone has said why; the next turn of the driver ends the process.
-    pub(crate) fn flush(&mut self) {
+    pub(super) fn flush(&mut self) {
         if !self.waiting.is_empty() {
             self.bytes = 0;
             // A copy of the right length: a row that grew anew in each turn would be moved several times.
@@ -42,7 +42,7 @@ impl AppendQueue {
     }
 
     /// Asks for something else, behind all appends so far. False if the storage thread is gone.
-    pub(crate) fn send(&mut self, request: FlushRequest) -> bool {
+    pub(super) fn send(&mut self, request: FlushRequest) -> bool {
         self.flush();
         self.flusher.send(request).is_ok()
     }

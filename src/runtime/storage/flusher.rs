@@ -3,8 +3,8 @@
 //! It flushes what is queued, and repeats: a lone write pays one fdatasync, many share one, and no timer
 //! waits for company.
 
+use super::backend::NodeDisk;
 use super::batch_yield::{BatchYield, timed_yield};
-use super::disk::RealDisk;
 use super::log_jobs::LogJobs;
 use crate::causal::Actor;
 use crate::node::StoreResponse;
@@ -24,7 +24,7 @@ const MAX_BATCH_RECORDS: usize = 4096;
 const MAX_BATCH_BYTES: usize = 16 << 20;
 
 /// Something to do with the log.
-pub(crate) type LogWork = Box<dyn FnOnce(&mut Log<RealDisk>) + Send>;
+pub(crate) type LogWork = Box<dyn FnOnce(&mut Log<NodeDisk>) + Send>;
 
 /// What the driver asks of the storage thread.
 pub(crate) enum FlushRequest {
@@ -68,7 +68,7 @@ const JOB_POLL: Duration = Duration::from_millis(20);
 /// Starts the thread that owns the log, with the way to each shard's driver. It ends after `Close`, or when the first
 /// driver is gone.
 pub(crate) fn start(
-    log: Log<RealDisk>,
+    log: Log<NodeDisk>,
     answers: Vec<UnboundedSender<FlushResponse>>,
     metrics: Arc<Metrics>,
 ) -> std::io::Result<Sender<FlushRequest>> {
@@ -82,7 +82,7 @@ pub(crate) fn start(
 
 /// The thread.
 struct Flusher {
-    log: Log<RealDisk>,
+    log: Log<NodeDisk>,
     jobs: LogJobs,
     requests: Receiver<FlushRequest>,
     shards: ShardSenders,
@@ -303,9 +303,7 @@ mod tests {
     use crate::base::{HybridTime, Key};
     use crate::causal::{Content, Dot, DotSet, Object, Version};
     use crate::ring::PartitionId;
-    use crate::store::{
-        CodecOptions, DEFAULT_SEGMENT_BYTES, Durability, InitialState, OpenOptions, OpenOutcome, Opened, open,
-    };
+    use crate::store::{CodecOptions, Durability, InitialState, OpenOptions, OpenOutcome, Opened, open};
     use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
     /// Partitions of the default cluster: what a checkpoint has to say.
@@ -332,7 +330,7 @@ mod tests {
         flushed: UnboundedReceiver<FlushResponse>,
     }
 
-    fn opened(directory: &tempfile::TempDir, segment_bytes: u32) -> Opened<RealDisk> {
+    fn opened(directory: &tempfile::TempDir, segment_bytes: u32) -> Opened<NodeDisk> {
         let options = OpenOptions {
             fresh_actor: Actor(7),
             segment_bytes,
@@ -341,7 +339,7 @@ mod tests {
             initial_state: InitialState::Complete,
             codec: CodecOptions::default(),
         };
-        open(Arc::new(RealDisk::open(directory.path()).unwrap()), options).unwrap()
+        open(Arc::new(NodeDisk::open(directory.path()).unwrap()), options).unwrap()
     }
 
     fn scene(segment_bytes: u32) -> Scene {
@@ -427,23 +425,5 @@ mod tests {
         drop(requests);
         assert!(std::iter::from_fn(|| flushed.blocking_recv()).all(|last| matches!(last, FlushResponse::Completed(_))));
         drop(directory);
-    }
-
-    #[test]
-    #[ignore = "measures; run in release"]
-    fn longest_waits_over_a_gibibyte() {
-        const VALUE_BYTES: usize = 200;
-        const AT_ONCE: u64 = 128;
-        let mut scene = scene(DEFAULT_SEGMENT_BYTES);
-        let mut waits: Vec<Duration> = Vec::new();
-        for first in (0..4_000_000).step_by(AT_ONCE as usize) {
-            let begin = Instant::now();
-            scene.append(first..first + AT_ONCE, VALUE_BYTES);
-            waits.push(begin.elapsed());
-        }
-        waits.sort();
-        let share = |share: f64| waits[((waits.len() - 1) as f64 * share) as usize];
-        let (half, most, nearly, all) = (share(0.5), share(0.999), share(0.9999), share(1.0));
-        println!("{} rounds: p50 {half:?}, p99.9 {most:?}, p99.99 {nearly:?}, longest {all:?}", waits.len());
     }
 }

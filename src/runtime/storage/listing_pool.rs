@@ -2,7 +2,7 @@
 //!
 //! The storage thread gives the snapshot, between two batches; so every append that it has answered is in it.
 
-use super::disk::RealDisk;
+use super::backend::NodeDisk;
 use super::flusher::FlushRequest;
 use crate::ring::PartitionId;
 use crate::store::{KeyLister, KeyPage, KeyQuery, KeySnapshot, ListError, Log};
@@ -38,7 +38,7 @@ pub(crate) struct ListingPool {
 /// What a thread has.
 #[derive(Clone)]
 struct Worker {
-    lister: Arc<KeyLister<RealDisk>>,
+    lister: Arc<KeyLister<NodeDisk>>,
     flusher: Sender<FlushRequest>,
     requests: Arc<Mutex<Receiver<Request>>>,
     responses: UnboundedSender<CompletedPage>,
@@ -46,7 +46,7 @@ struct Worker {
 
 impl ListingPool {
     /// Starts the threads.
-    pub(crate) fn start(disk: Arc<RealDisk>, flusher: &Sender<FlushRequest>) -> std::io::Result<ListingPool> {
+    pub(crate) fn start(disk: Arc<NodeDisk>, flusher: &Sender<FlushRequest>) -> std::io::Result<ListingPool> {
         let (requests, waiting) = channel();
         let (answered, answers) = unbounded_channel();
         let requests_waiting = Arc::new(Mutex::new(waiting));
@@ -114,7 +114,7 @@ impl Worker {
     /// The store's keys of now; none if the storage thread is gone.
     fn snapshot(&self) -> Option<KeySnapshot> {
         let (answer, answers) = sync_channel(1);
-        let work = Box::new(move |log: &mut Log<RealDisk>| {
+        let work = Box::new(move |log: &mut Log<NodeDisk>| {
             // Whoever asked waits for it.
             let _ = answer.send(log.key_snapshot());
         });

@@ -1,13 +1,13 @@
 //! The thread that makes and seals segments while the storage thread goes on with batches.
 
-use super::disk::RealDisk;
+use super::backend::NodeDisk;
 use crate::store::{AppendError, Job, Log};
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 
 /// The storage thread's ends of the channels, of which each holds one job at most. The thread ends with this value.
 pub struct LogJobs {
-    submitted: Sender<Job<RealDisk>>,
-    done: Receiver<Job<RealDisk>>,
+    submitted: Sender<Job<NodeDisk>>,
+    done: Receiver<Job<NodeDisk>>,
     under_way: bool,
 }
 
@@ -17,8 +17,8 @@ impl LogJobs {
         LogJobs::start_with(Job::run)
     }
 
-    fn start_with(run: fn(&mut Job<RealDisk>)) -> std::io::Result<LogJobs> {
-        let (handed_out, jobs) = channel::<Job<RealDisk>>();
+    fn start_with(run: fn(&mut Job<NodeDisk>)) -> std::io::Result<LogJobs> {
+        let (handed_out, jobs) = channel::<Job<NodeDisk>>();
         let (finished, done) = channel();
         std::thread::Builder::new().name("log-jobs".into()).spawn(move || {
             while let Ok(mut job) = jobs.recv() {
@@ -38,7 +38,7 @@ impl LogJobs {
 
     /// Takes over what is done, and hands out what there is to do. Waits for nothing. A job that will not come back
     /// is as good as one that failed.
-    pub fn poll(&mut self, log: &mut Log<RealDisk>) -> Result<(), AppendError> {
+    pub fn poll(&mut self, log: &mut Log<NodeDisk>) -> Result<(), AppendError> {
         match self.done.try_recv() {
             Ok(job) => {
                 self.under_way = false;
@@ -55,7 +55,7 @@ impl LogJobs {
     }
 
     /// Waits for the job under way, if there is one, and takes it over.
-    pub fn wait(&mut self, log: &mut Log<RealDisk>) -> Result<(), AppendError> {
+    pub fn wait(&mut self, log: &mut Log<NodeDisk>) -> Result<(), AppendError> {
         if !std::mem::take(&mut self.under_way) {
             return Ok(());
         }
@@ -76,7 +76,7 @@ mod tests {
     use std::sync::Arc;
 
     /// A log with a job to do.
-    fn log(directory: &tempfile::TempDir) -> Log<RealDisk> {
+    fn log(directory: &tempfile::TempDir) -> Log<NodeDisk> {
         let options = OpenOptions {
             fresh_actor: Actor(7),
             segment_bytes: 4096,
@@ -85,7 +85,7 @@ mod tests {
             initial_state: InitialState::Complete,
             codec: CodecOptions::default(),
         };
-        let mut log = open(Arc::new(RealDisk::open(directory.path()).unwrap()), options).unwrap().log;
+        let mut log = open(Arc::new(NodeDisk::open(directory.path()).unwrap()), options).unwrap().log;
         for counter in 1..=100 {
             let dots = DotSet::from(Dot { actor: Actor(7), counter });
             log.append(&[Record { partition: PartitionId(3), body: Body::Void { dots, allocated: counter } }]).unwrap();
@@ -95,7 +95,7 @@ mod tests {
 
     #[test]
     fn a_thread_that_panicked_poisons_the_log_whether_its_job_is_waited_for_or_not() {
-        type Takes = fn(&mut LogJobs, &mut Log<RealDisk>) -> Result<(), AppendError>;
+        type Takes = fn(&mut LogJobs, &mut Log<NodeDisk>) -> Result<(), AppendError>;
         let tend: Takes = |jobs, log| std::iter::repeat_with(|| jobs.poll(log)).find(Result::is_err).unwrap();
         for take in [tend, LogJobs::wait] {
             let directory = tempfile::tempdir().unwrap();

@@ -6,11 +6,13 @@
 //!          --listings--> listing pool
 //! ```
 
-pub(crate) mod append_queue;
+mod append_queue;
+pub mod backend;
 mod batch_yield;
 pub mod disk;
 pub mod encryption;
 pub(crate) mod flusher;
+pub(crate) mod handle;
 pub(crate) mod listing_pool;
 pub mod log_jobs;
 pub(crate) mod read_pool;

@@ -1,6 +1,6 @@
 //! Records that are not in memory, read on threads of their own, so that nothing else waits for the device.
 
-use super::disk::RealDisk;
+use super::backend::NodeDisk;
 use super::record_cache::RecordCache;
 use crate::node::{Reuse, StoreResponse};
 use crate::store::{ReadError, Reader, Record, RecordLocation};
@@ -34,7 +34,7 @@ struct Request {
 
 /// Answers reads, each exactly once: at once, or later.
 pub(crate) struct ReadPool {
-    reader: Reader<RealDisk>,
+    reader: Reader<NodeDisk>,
     cache: RecordCache,
     requests: Sender<Request>,
     responses: UnboundedReceiver<(Request, StoreResponse)>,
@@ -43,7 +43,7 @@ pub(crate) struct ReadPool {
 
 impl ReadPool {
     /// Starts the threads of one of so many shards. They end with this value.
-    pub(crate) fn start(reader: Reader<RealDisk>, hot: RecordCache, shards: usize) -> std::io::Result<ReadPool> {
+    pub(crate) fn start(reader: Reader<NodeDisk>, hot: RecordCache, shards: usize) -> std::io::Result<ReadPool> {
         let (requests, waiting) = channel();
         let (answered, answers) = unbounded_channel();
         let waiting = Arc::new(Mutex::new(waiting));
@@ -112,7 +112,7 @@ impl ReadPool {
 }
 
 fn run(
-    reader: &Reader<RealDisk>,
+    reader: &Reader<NodeDisk>,
     waiting: &Mutex<Receiver<Request>>,
     answered: &UnboundedSender<(Request, StoreResponse)>,
 ) {
@@ -148,7 +148,7 @@ mod tests {
 
     struct Scene {
         directory: tempfile::TempDir,
-        log: Log<RealDisk>,
+        log: Log<NodeDisk>,
         reads: ReadPool,
     }
 
@@ -167,7 +167,7 @@ mod tests {
             initial_state: InitialState::Filling,
             codec: CodecOptions::default(),
         };
-        let store = open(Arc::new(RealDisk::open(directory.path()).unwrap()), options).unwrap();
+        let store = open(Arc::new(NodeDisk::open(directory.path()).unwrap()), options).unwrap();
         Scene {
             directory,
             log: store.log,
@@ -277,56 +277,6 @@ mod tests {
             file.set_len(0).unwrap();
         }
         assert_eq!(scene.read_all(&written), 0);
-    }
-
-    /// CPU and hits of reads whose frequency falls with the rank (zipf, exponent 1), without and with a cache.
-    #[test]
-    #[ignore = "measures; run in release"]
-    fn what_a_hit_saves() {
-        const RECORDS: u64 = 400_000;
-        const READS: u32 = 2_000_000;
-        for (value_bytes, cache_bytes) in [(100, 0), (100, 8 << 20), (100, 64 << 20), (1000, 0), (1000, 64 << 20)] {
-            let mut scene = scene_with(cache_bytes, 64 << 20);
-            let mut places = Vec::new();
-            for first in (1..=RECORDS).step_by(1000) {
-                places.extend(scene.append(first..first + 1000, value_bytes).into_iter().map(|(place, _)| place));
-            }
-            let mut random = crate::base::Random::from_seed(1);
-            let mut pick =
-                || places[(RECORDS as f64).powf(random.below(1 << 30) as f64 / f64::from(1 << 30)) as usize - 1];
-            let picked: Vec<RecordLocation> = (0..READS).map(|_| pick()).collect();
-            // Once for the hits, which also warms; then once for the time. What is not in the page cache waits.
-            let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-            let read = |reads: &mut ReadPool, place| {
-                let answer =
-                    reads.begin((0, 1), place, Reuse::Likely).unwrap_or_else(|| runtime.block_on(reads.recv()).2);
-                assert!(matches!(answer, StoreResponse::Read(_)));
-            };
-            let mut hits = 0u32;
-            let empty = resident_kib();
-            for place in &picked {
-                hits += u32::from(scene.reads.cache.get(*place).is_some());
-                read(&mut scene.reads, *place);
-            }
-            let filled = resident_kib().saturating_sub(empty) >> 10;
-            let now = || rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
-            let before = now();
-            picked.iter().for_each(|place| read(&mut scene.reads, *place));
-            let after = now();
-            let ns = (after.tv_sec - before.tv_sec) * 1_000_000_000 + (after.tv_nsec - before.tv_nsec);
-            let (each, share) = (ns / i64::from(READS), 100.0 * f64::from(hits) / f64::from(READS));
-            println!(
-                "{value_bytes} B values, cache of {} MiB: {share:.0} % hits, {each} ns a read, {filled} MiB resident",
-                cache_bytes >> 20
-            );
-        }
-    }
-
-    /// Resident anonymous memory of this process.
-    fn resident_kib() -> u64 {
-        let status = std::fs::read_to_string("/proc/self/status").unwrap();
-        let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
-        line.trim().trim_end_matches(" kB").parse().unwrap()
     }
 
     #[test]

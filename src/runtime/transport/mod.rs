@@ -13,6 +13,7 @@ pub mod detector;
 mod frame;
 mod inboxes;
 mod peer;
+mod peer_names;
 mod peers;
 mod queue;
 mod quic;

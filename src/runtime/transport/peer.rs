@@ -1,6 +1,7 @@
 //! The dialling side: one task per peer dials it, for ever, and writes what waits for it.
 
 use super::frame::{FrameError, PREAMBLE_BYTES, Preamble, StreamKind};
+use super::peer_names::PeerNames;
 use super::queue::{Pushed, Queue};
 use super::quic::close::Close;
 use super::quic::counters::Counters;
@@ -41,7 +42,9 @@ pub(crate) type Links = BTreeMap<NodeId, u64>;
 pub(crate) struct Dialler {
     pub(crate) endpoint: Endpoint,
     pub(crate) client: Arc<Mutex<ClientConfig>>,
+    /// The TLS server name of the peer.
     pub(crate) name: String,
+    pub(crate) names: PeerNames,
     pub(crate) epoch: u64,
     pub(crate) counters: Arc<Counters>,
 }
@@ -163,7 +166,7 @@ impl Peer {
 
     /// What waited for a peer that cannot be reached is old by the time it can be.
     fn on_dial_failed(&self, dialler: &Dialler, address: &str, error: &DialError) {
-        tracing::debug!(peer = %self.node, address, %error, "dial failed");
+        tracing::debug!(peer = %self.node, name = dialler.names.get(self.node), address, %error, "dial failed");
         dialler.counters.failed_dials.add(1);
         dialler.counters.dropped_unreachable.add(self.foreground.clear() + self.bulk.clear());
     }
@@ -179,7 +182,7 @@ impl Peer {
         self.links.send_modify(|links| {
             links.insert(self.node, epoch);
         });
-        tracing::info!(peer = %self.node, address = %connection.remote_address(), "connected");
+        tracing::info!(peer = %self.node, name = dialler.names.get(self.node), address = %connection.remote_address(), "connected");
         let in_use = async {
             tokio::select! {
                 _ = dialler.write(connection, &self.foreground, Priority::Foreground) => {}
@@ -199,7 +202,7 @@ impl Peer {
             // Only a living process can say that it has forgotten us: no reason to wait.
             self.wake.notify_one();
         }
-        tracing::info!(peer = %self.node, ?reason, "disconnected");
+        tracing::info!(peer = %self.node, name = dialler.names.get(self.node), ?reason, "disconnected");
         Close::Redialling.close(connection);
         self.links.send_modify(|links| {
             links.remove(&self.node);

@@ -3,6 +3,7 @@
 use super::frame::Encoder;
 use super::inboxes::Inboxes;
 use super::peer::{Dialler, Links, Peer, Priority};
+use super::peer_names::PeerNames;
 use super::queue::Pushed;
 use super::quic::accept::{Acceptor, JoinHandler};
 use super::quic::close::Close;
@@ -56,6 +57,7 @@ pub struct Transport {
     client: Arc<Mutex<ClientConfig>>,
     encoder: Mutex<Encoder>,
     peers: Peers,
+    names: PeerNames,
     links: Arc<watch::Sender<Links>>,
     banned: Arc<BTreeSet<NodeId>>,
     guests: Arc<OnceLock<JoinHandler>>,
@@ -95,14 +97,15 @@ impl Transport {
         let keys = EndpointKeys { reset_key: config.reset_key, connection_key: config.connection_key };
         let opened = open(config.address, &tls, &keys, Purpose::Data)?;
         let counters = Arc::new(Counters::default());
-        let peers = Peers::default();
+        let (peers, names) = (Peers::default(), PeerNames::default());
         let known = Arc::clone(&peers);
         let heard = move |peer: NodeId, epoch| {
             if let Some(known) = lock(&known).get(&peer) {
                 known.peer.on_incoming(epoch);
             }
         };
-        let reading = StreamReader::new(epoch, max_frame_bytes, Arc::clone(&counters), inboxes, Box::new(heard));
+        let reading =
+            StreamReader::new(epoch, max_frame_bytes, Arc::clone(&counters), inboxes, names.clone(), Box::new(heard));
         let reading = Arc::new(reading);
         let serve = move |peer, connection| Arc::clone(&reading).serve(peer, connection);
         let acceptor = Acceptor::new(node, cluster, Arc::clone(&counters), tls.banned());
@@ -118,6 +121,7 @@ impl Transport {
             client: Arc::new(Mutex::new(opened.client)),
             encoder: Mutex::default(),
             peers,
+            names,
             links: Arc::new(watch::Sender::default()),
             banned,
             guests,
@@ -135,6 +139,11 @@ impl Transport {
     /// Where it listens.
     pub fn local_address(&self) -> std::io::Result<SocketAddr> {
         self.endpoint.local_addr()
+    }
+
+    /// Sets the name that log lines show for a peer.
+    pub fn set_name(&self, node: NodeId, name: &str) {
+        self.names.set(node, name);
     }
 
     /// A peer lives at `host:port`, resolved anew at each dial. Dials now and, until the peer is
@@ -235,6 +244,7 @@ impl Transport {
             endpoint: self.endpoint.clone(),
             client: Arc::clone(&self.client),
             name: node_name(node, self.cluster),
+            names: self.names.clone(),
             epoch: self.epoch,
             counters: Arc::clone(&self.counters),
         }

@@ -2,6 +2,7 @@
 
 use super::frame::{Decoder, FrameError, PREAMBLE_BYTES, Preamble, StreamKind};
 use super::inboxes::{Closed, Inboxes};
+use super::peer_names::PeerNames;
 use super::quic::close::Close;
 use super::quic::counters::Counters;
 use super::quic::limits::{BULK_RECEIVED_BYTES, FOREGROUND_RECEIVED_BYTES, HANDSHAKE_TIMEOUT, MAX_RESERVED_MESSAGES};
@@ -16,12 +17,13 @@ use tokio::time::timeout;
 
 /// What all readers of an endpoint share.
 pub(crate) struct StreamReader {
-    pub(crate) epoch: u64,
-    pub(crate) max_frame_bytes: usize,
-    pub(crate) counters: Arc<Counters>,
-    pub(crate) inboxes: Inboxes,
+    epoch: u64,
+    max_frame_bytes: usize,
+    counters: Arc<Counters>,
+    inboxes: Inboxes,
     /// Called with every epoch a peer names.
-    pub(crate) on_epoch: Box<dyn Fn(NodeId, u64) + Send + Sync>,
+    on_epoch: Box<dyn Fn(NodeId, u64) + Send + Sync>,
+    names: PeerNames,
     foreground: Arc<Semaphore>,
     bulk: Arc<Semaphore>,
 }
@@ -40,11 +42,12 @@ impl StreamReader {
         max_frame_bytes: usize,
         counters: Arc<Counters>,
         inboxes: Inboxes,
+        names: PeerNames,
         heard: Box<dyn Fn(NodeId, u64) + Send + Sync>,
     ) -> Self {
         let foreground = Arc::new(Semaphore::new(FOREGROUND_RECEIVED_BYTES));
         let bulk = Arc::new(Semaphore::new(BULK_RECEIVED_BYTES));
-        Self { epoch, max_frame_bytes, counters, inboxes, on_epoch: heard, foreground, bulk }
+        Self { epoch, max_frame_bytes, counters, inboxes, on_epoch: heard, names, foreground, bulk }
     }
 
     /// Reads a connection until it ends. Says hello first: the dialler sends nothing before that.
@@ -61,7 +64,7 @@ impl StreamReader {
                 },
                 Some(ended) = streams.join_next() => if let Ok(End::Malformed(error)) = ended {
                     self.counters.malformed.add(1);
-                    tracing::warn!(peer = %from, %error, "disconnected: what it sends is malformed");
+                    tracing::warn!(peer = %from, name = self.names.get(from), %error, "disconnected: what it sends is malformed");
                     Close::Malformed.close(&connection);
                     return;
                 },

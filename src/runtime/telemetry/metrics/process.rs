@@ -1,12 +1,12 @@
 //! What the process uses up, under the names that every Prometheus client library gives it.
 
 use super::gauge;
+use crate::runtime::process::system::{open_descriptors, resident_bytes};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
-use std::fs;
 use std::sync::atomic::AtomicU64;
 
 #[derive(Debug)]
@@ -44,12 +44,6 @@ impl ProcessMetrics {
         let seconds = clock.tv_sec as f64 + clock.tv_nsec as f64 / 1e9;
         self.cpu_seconds.inner().store(seconds.to_bits(), std::sync::atomic::Ordering::Relaxed);
         self.resident_bytes.set(gauge(resident_bytes().unwrap_or_default()));
-        self.open_files.set(gauge(fs::read_dir("/proc/self/fd").map_or(0, Iterator::count) as u64));
+        self.open_files.set(gauge(open_descriptors().unwrap_or_default()));
     }
-}
-
-fn resident_bytes() -> Option<u64> {
-    let status = fs::read_to_string("/proc/self/status").ok()?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
-    Some(line.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()? * 1024)
 }

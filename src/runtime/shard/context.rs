@@ -1,0 +1,35 @@
+//! The node-wide services that every shard driver uses.
+
+use super::status_aggregator::StatusAggregator;
+use crate::base::{Now, Time, WallTime};
+use crate::node::DiskSpace;
+use crate::runtime::cluster::control_handle::ControlHandle;
+use crate::runtime::cluster::snapshot::{ClusterSnapshot, Lifecycle};
+use crate::runtime::telemetry::metrics::Metrics;
+use crate::runtime::transport::Transport;
+use std::sync::Arc;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+/// Handles to the rest of the node. Each driver has its own clone.
+#[derive(Clone)]
+pub(super) struct ShardContext {
+    /// The origin of the core's monotonic time.
+    pub(super) started: Instant,
+    pub(super) wall_clock: fn() -> WallTime,
+    pub(super) transport: Arc<Transport>,
+    pub(super) control: ControlHandle,
+    pub(super) cluster: watch::Receiver<Arc<ClusterSnapshot>>,
+    pub(super) lifecycle: watch::Receiver<Lifecycle>,
+    pub(super) space: watch::Receiver<DiskSpace>,
+    pub(super) statuses: StatusAggregator,
+    pub(super) metrics: Arc<Metrics>,
+}
+
+impl ShardContext {
+    /// Reads the monotonic clock and the wall clock.
+    pub(super) fn now(&self) -> Now {
+        let micros = u64::try_from(self.started.elapsed().as_micros()).unwrap_or(u64::MAX);
+        Now { time: Time(micros), wall: (self.wall_clock)() }
+    }
+}

@@ -1,0 +1,100 @@
+//! The duties that exist once per node rather than once per shard.
+
+use super::context::ShardContext;
+use super::status_builder::StatusBuilder;
+use crate::causal::Actor;
+use crate::node::{ControlInput, DiskSpace, View};
+use crate::runtime::cluster::snapshot::ClusterSnapshot;
+use crate::runtime::maintenance::handle::StopOnDrop;
+use crate::runtime::storage::backend::NodeDisk;
+use crate::runtime::storage::space_monitor::SpaceMonitor;
+use crate::runtime::telemetry::status::ClusterStatus;
+use std::sync::Arc;
+use tokio::sync::watch;
+
+/// Publishes the node's status, monitors disk space, keeps peer addresses current and tracks actor rotation.
+/// The first shard's driver owns it.
+pub(super) struct NodeSupervisor {
+    status_builder: StatusBuilder,
+    status: watch::Sender<Arc<ClusterStatus>>,
+    space_monitor: SpaceMonitor<NodeDisk>,
+    space: watch::Sender<DiskSpace>,
+    /// The actor of the most recent rotation request.
+    requested_actor: Option<Actor>,
+    /// Whether that rotation failed because the disk was full.
+    rotation_failed: bool,
+    #[expect(dead_code, reason = "dropping these stops the compactor and the scrubber")]
+    maintenance: [StopOnDrop; 2],
+}
+
+impl NodeSupervisor {
+    pub(super) fn new(
+        status_builder: StatusBuilder,
+        space_monitor: SpaceMonitor<NodeDisk>,
+        space: watch::Sender<DiskSpace>,
+        maintenance: [StopOnDrop; 2],
+    ) -> Self {
+        let status = watch::Sender::default();
+        Self {
+            status_builder,
+            status,
+            space_monitor,
+            space,
+            requested_actor: None,
+            rotation_failed: false,
+            maintenance,
+        }
+    }
+
+    /// Returns a watch of the published status.
+    pub(super) fn status(&self) -> watch::Receiver<Arc<ClusterStatus>> {
+        self.status.subscribe()
+    }
+
+    /// Publishes the node's status, once every shard has reported its own.
+    pub(super) fn publish_status(&mut self, context: &ShardContext, view: &View) {
+        if let Some((node, partitions)) = context.statuses.merged() {
+            self.status.send_replace(Arc::new(self.status_builder.status(view, &node, partitions)));
+        }
+    }
+
+    /// Passes the names and addresses in a new snapshot to the transport.
+    pub(super) fn on_snapshot(&mut self, context: &ShardContext, snapshot: &Arc<ClusterSnapshot>) {
+        let previous = self.status_builder.replace_snapshot(Arc::clone(snapshot));
+        // Skip unchanged members, because setting an address also ends the peer's dial backoff.
+        for (node, member) in snapshot.members.iter().filter(|(node, new)| previous.members.get(node) != Some(new)) {
+            context.transport.set_name(*node, &member.identity.name);
+            context.transport.set_address(*node, member.identity.peer_address.clone());
+        }
+    }
+
+    /// Updates the peer metrics, and notifies all drivers if the disk space state has changed.
+    pub(super) fn poll(&mut self, context: &ShardContext) {
+        context.metrics.observe_peers(&context.transport.counters());
+        if let Some(space) = self.space_monitor.poll() {
+            self.space.send_replace(space);
+        }
+    }
+
+    pub(super) fn on_rotation_requested(&mut self, actor: Actor) {
+        self.requested_actor = Some(actor);
+    }
+
+    /// Handles the result of a rotation: the new actor, or `None` if the disk was full.
+    pub(super) fn on_rotation_result(&mut self, context: &ShardContext, actor: Option<Actor>) {
+        self.rotation_failed = actor.is_none();
+        if let Some(actor) = actor {
+            tracing::info!(%actor, "switched to a new actor");
+            context.control.report(ControlInput::ActorRotated { actor });
+        }
+    }
+
+    pub(super) fn needs_rotation_retry(&self) -> bool {
+        self.rotation_failed
+    }
+
+    /// Returns the actor of a failed rotation, once per failure.
+    pub(super) fn take_rotation_retry(&mut self) -> Option<Actor> {
+        self.requested_actor.filter(|_| std::mem::take(&mut self.rotation_failed))
+    }
+}
