@@ -165,7 +165,7 @@ fn a_bad_value_is_refused_with_its_place_and_what_is_allowed() {
         ("http_address = \"localhost:1\"", "an IP address and a port"),
         ("seeds = [\"a\"]", "each a host and a port"),
         ("[tls]\nallow_insecure_http = 1", "node.toml:6:23: tls.allow_insecure_http = 1: true or false is expected"),
-        ("[storage]\nsegment_bytes = \"64MB\"", "a size from 1MiB to 1GiB"),
+        ("[storage]\nsegment_bytes = \"64XB\"", "a size from 1MiB to 1GiB"),
         ("[storage]\ndurability = \"maybe\"", "\"fsync\" or \"os\" is expected"),
         ("[defaults]\nr = \"most\"", "\"quorum\""),
         ("[defaults]\ntimeout = 1.5", "defaults.timeout = 1.5: a duration from 1ms to 1m"),

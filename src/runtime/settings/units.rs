@@ -1,55 +1,51 @@
-//! Durations and sizes as people write them.
+//! Parsing and formatting of durations and sizes.
 
 use super::value::{Input, Setting};
 use super::{Bounds, Shape};
+use bytesize::ByteSize;
 use std::time::Duration;
 
-const DURATION_UNITS: &[(&str, u64)] = &[("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
-const SIZE_UNITS: &[(&str, u64)] = &[("B", 1), ("KiB", 1 << 10), ("MiB", 1 << 20), ("GiB", 1 << 30), ("TiB", 1 << 40)];
+/// Longer durations are rejected unparsed, because humantime panics on sums such as `u64::MAX` seconds plus `1000ms`.
+const MAX_DURATION_TEXT_BYTES: usize = 24;
 
 /// A number of bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Size(pub u64);
 
-/// Reads `500ms`, `2s`, `10m`, `1h`, `7d`, or a bare number of milliseconds.
+/// Parses a duration such as `500ms`, `2s`, `1h 30m` or `7d`, or a bare number of milliseconds.
+///
+/// Returns `None` unless the result is a whole number of milliseconds that fits in a `u64`.
 pub fn parse_duration(text: &str) -> Option<Duration> {
-    parse(text, DURATION_UNITS).map(Duration::from_millis)
+    parse_millis(text).map(Duration::from_millis)
 }
 
-/// Writes a duration of whole milliseconds in its largest whole unit: `2s`.
+/// Formats a duration, for example as `2s` or `1m 30s`.
 pub fn duration_text(duration: Duration) -> String {
-    write(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX), DURATION_UNITS)
+    humantime::format_duration(duration).to_string()
 }
 
-fn parse(text: &str, units: &[(&str, u64)]) -> Option<u64> {
-    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
-    let (number, unit) = text.split_at(digits);
-    let factor = match unit.trim_start() {
-        "" => 1,
-        unit => units.iter().find(|(name, _)| *name == unit)?.1,
-    };
-    number.parse::<u64>().ok()?.checked_mul(factor)
-}
-
-fn write(value: u64, units: &[(&str, u64)]) -> String {
-    let fitting = units.iter().rev().find(|(_, factor)| value >= *factor && value.is_multiple_of(*factor));
-    match fitting {
-        Some((unit, factor)) => format!("{}{unit}", value / factor),
-        None => value.to_string(),
+fn parse_millis(text: &str) -> Option<u64> {
+    if text.trim_end().bytes().all(|byte| byte.is_ascii_digit()) {
+        return text.trim_end().parse().ok();
     }
+    if text.len() > MAX_DURATION_TEXT_BYTES {
+        return None;
+    }
+    let duration = humantime::parse_duration(text).ok()?;
+    u64::try_from(duration.as_millis()).ok().filter(|millis| Duration::from_millis(*millis) == duration)
 }
 
 impl Setting for Duration {
     const SHAPE: Shape = Shape::Quoted;
 
     fn read(input: &Input) -> Option<Self> {
-        let ms = input.number().or_else(|| parse(input.text()?, DURATION_UNITS))?;
-        input.bounds.contains(ms).then(|| Duration::from_millis(ms))
+        let millis = input.number().or_else(|| parse_millis(input.text()?))?;
+        input.bounds.contains(millis).then(|| Duration::from_millis(millis))
     }
 
     fn allowed(bounds: Bounds) -> String {
-        let text = |ms| write(ms, DURATION_UNITS);
-        format!("a duration from {} to {} (500ms, 2s, 10m, 1h; a bare number: ms)", text(bounds.min), text(bounds.max))
+        let [min, max] = [bounds.min, bounds.max].map(|millis| duration_text(Duration::from_millis(millis)));
+        format!("a duration from {min} to {max} (such as 500ms, 2s or 10m; a bare number is milliseconds)")
     }
 }
 
@@ -57,38 +53,54 @@ impl Setting for Size {
     const SHAPE: Shape = Shape::Quoted;
 
     fn read(input: &Input) -> Option<Self> {
-        let bytes = input.number().or_else(|| parse(input.text()?, SIZE_UNITS))?;
+        let bytes = input.number().or_else(|| Some(input.text()?.parse::<ByteSize>().ok()?.as_u64()))?;
         input.bounds.contains(bytes).then_some(Size(bytes))
     }
 
     fn allowed(bounds: Bounds) -> String {
-        let text = |bytes| write(bytes, SIZE_UNITS);
-        format!("a size from {} to {} (64MiB, 1GiB; a bare number: bytes)", text(bounds.min), text(bounds.max))
+        // Nothing is lost by rounding, because all size bounds are powers of two.
+        let [min, max] = [bounds.min, bounds.max].map(|bytes| format!("{:.0}", ByteSize(bytes)).replace(' ', ""));
+        format!("a size from {min} to {max} (such as 64MiB or 1GiB; a bare number is bytes)")
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::runtime::settings::Sources;
 
     #[test]
-    fn durations_take_units_and_bare_milliseconds() {
-        let ms = |text| parse_duration(text).map(|duration| duration.as_millis());
-        assert_eq!(ms("500ms"), Some(500));
-        assert_eq!(ms("2s"), Some(2_000));
-        assert_eq!(ms("10m"), Some(600_000));
-        assert_eq!(ms("7d"), Some(604_800_000));
-        assert_eq!(ms("250"), Some(250));
-        for bad in ["", "s", "-1s", "1.5s", "2 days", "99999999999999999999", "18446744073709551615h"] {
-            assert_eq!(ms(bad), None, "{bad}");
+    fn durations_accept_units_and_bare_milliseconds() {
+        let valid =
+            [("500ms", 500), ("2 s", 2_000), ("1.5s", 1_500), ("10m", 600_000), ("7d", 604_800_000), ("250", 250)];
+        for (text, millis) in valid {
+            assert_eq!(parse_millis(text), Some(millis), "{text}");
+        }
+        let overflows = ["99999999999999999999", "18446744073709551615h", "18446744073709551615s1000ms"];
+        for text in ["", "s", "-1s", "1.5", "10us", "2 moons"].into_iter().chain(overflows) {
+            assert_eq!(parse_millis(text), None, "{text}");
         }
     }
 
     #[test]
-    fn a_value_is_written_in_its_largest_whole_unit() {
-        assert_eq!(write(90_000, DURATION_UNITS), "90s");
-        assert_eq!(write(64 << 20, SIZE_UNITS), "64MiB");
-        assert_eq!(write(1_500, SIZE_UNITS), "1500B");
-        assert_eq!(write(0, SIZE_UNITS), "0");
+    fn sizes_accept_units_and_bare_bytes() {
+        let size = |text: &str| {
+            let flags = vec![("storage-cache-bytes".into(), text.into())];
+            Sources { flags, ..Sources::default() }.read().ok().map(|settings| settings.storage.cache_bytes.0)
+        };
+        let valid =
+            [("7", 7), ("7B", 7), ("2 KiB", 2 << 10), ("64MiB", 64 << 20), ("1TiB", 1 << 40), ("5MB", 5_000_000)];
+        for (text, bytes) in valid {
+            assert_eq!(size(text), Some(bytes), "{text}");
+        }
+        for text in ["", "MiB", "-1", "2TiB", "64XB", "99999999999999999999GiB"] {
+            assert_eq!(size(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn bounds_are_shown_with_units() {
+        assert!(Size::allowed(Bounds::between(0, 64 << 20)).starts_with("a size from 0B to 64MiB "));
+        assert!(Duration::allowed(Bounds::between(10, 3_600_000)).starts_with("a duration from 10ms to 1h "));
     }
 }
