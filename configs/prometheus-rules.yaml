@@ -1,4 +1,4 @@
-# Alerts for Prometheus. `job="dunlin"` is whatever scrapes /metrics of each node:
+# Prometheus alerting rules. They assume a job named `dunlin` that scrapes /metrics on each node:
 #
 #   scrape_configs:
 #     - job_name: dunlin
@@ -13,16 +13,16 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
-          description: The others hold writes for it and go on. Start it again, or replace it if it is lost.
+          summary: "{{ $labels.instance }} is down"
+          description: The other nodes keep serving and store hints for it. Restart it, or replace it if it is lost.
 
       - alert: DunlinNodesDown
         expr: count(up{job="dunlin"} == 0) > 1
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} nodes do not answer"
-          description: Keys whose replicas are among them may not be readable.
+          summary: "{{ $value }} nodes are down"
+          description: Keys with several replicas on these nodes may be unreadable.
 
       - alert: DunlinNotReady
         expr: dunlin_ready == 0
@@ -30,7 +30,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is not ready"
-          description: GET /readyz of the node says why.
+          description: GET /readyz on the node lists the reasons.
 
       - alert: DunlinRequestsFail
         expr: |
@@ -40,7 +40,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value | humanizePercentage }} of all requests fail"
-          description: "503: too few replicas in reach, or overload. 504: too few answers in time. 507: disks are full."
+          description: "503: too few reachable replicas, or overload. 504: the quorum timed out. 507: disks are full."
 
       - alert: DunlinSlow
         expr: |
@@ -49,24 +49,24 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "one {{ $labels.operation }} in a hundred takes more than {{ $value | humanizeDuration }}"
+          summary: "p99 latency of {{ $labels.operation }} is {{ $value | humanizeDuration }}"
 
-      - alert: DunlinHintsStay
+      - alert: DunlinHintsUndelivered
         expr: dunlin_hints > 0
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has held writes for {{ $labels.target }} for over an hour"
-          description: They go when that node is back. If it is lost, declare it dead (dunlin cluster leave --dead).
+          summary: "{{ $labels.instance }} has stored hints for {{ $labels.target }} for over an hour"
+          description: Hints are delivered when that node returns. If it is lost, declare it dead (dunlin cluster leave --dead).
 
-      - alert: DunlinTransferStands
+      - alert: DunlinBootstrapStalled
         expr: dunlin_transfer_idle_seconds > 300
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has copied nothing for {{ $value | humanizeDuration }}, although it should"
-          description: dunlin cluster status at that node says what stands in the way.
+          summary: "bootstrapping on {{ $labels.instance }} has made no progress for {{ $value | humanizeDuration }}"
+          description: Run dunlin cluster status against that node to see the cause.
 
-      - alert: DunlinDiskFills
+      - alert: DunlinDiskFilling
         expr: |
           (dunlin_disk_free_bytes and predict_linear(dunlin_disk_free_bytes[6h], 86400) < 0)
             or dunlin_disk_free_bytes < 1e9
@@ -74,48 +74,48 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the disk of {{ $labels.instance }} is full, or will be within a day"
-          description: "{{ $value | humanize1024 }}B are free. At storage.reserve_bytes puts are refused; deletes still go."
+          description: "{{ $value | humanize1024 }}B are free. Below storage.reserve_bytes, puts are refused but deletes still work."
 
-      - alert: DunlinDamage
+      - alert: DunlinCorruption
         expr: increase(dunlin_corrupt_records_total[1d]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value | humanize }} damaged records on the disk of {{ $labels.instance }} within a day"
-          description: They are copied from the other replicas. A disk that does it again is dying.
+          summary: "{{ $value | humanize }} corrupt records on the disk of {{ $labels.instance }} within a day"
+          description: They are restored from other replicas. Replace the disk if this happens again.
 
       - alert: DunlinRestartNeeded
         expr: dunlin_corruption_needs_restart == 1
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} has met damage that only a restart repairs"
+          summary: "{{ $labels.instance }} has found corruption that only a restart can repair"
 
       - alert: DunlinCertificateExpires
         expr: dunlin_certificate_expiration_timestamp_seconds - time() < 21 * 86400
         labels: {severity: warning}
         annotations:
           summary: "the certificate {{ $labels.certificate }} of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
-          description: "peer: dunlin certs issue. http: dunlin certs http, or whoever has signed it. Nodes take new files without a restart."
+          description: "Renew a peer certificate with dunlin certs issue, and an http certificate with dunlin certs http or your own CA. Nodes load new files without a restart."
 
       - alert: DunlinChangeWaits
         expr: max(dunlin_live_layouts) > 1 and on() count(up{job="dunlin"} == 0) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: a change of the layout waits for a node that is down
-          description: "Nothing is lost, and nothing moves. Start the node, or declare it dead: dunlin cluster leave NODE --dead. If that is done, scrape it no longer."
+          summary: a layout change is waiting for a node that is down
+          description: "No data is lost, but the change cannot proceed. Start the node, or run dunlin cluster leave NODE --dead and remove it from the scrape targets."
 
       - alert: DunlinChangeUnfinished
         expr: max(dunlin_live_layouts) > 1
         for: 6h
         labels: {severity: warning}
         annotations:
-          summary: a change of the layout has been under way for six hours
-          description: "dunlin cluster layout says how far each node is and whom the change waits for; dunlin cluster status, what has come from whom. Much data takes long: repair.bootstrap_rate is the pace."
+          summary: a layout change has been running for six hours
+          description: "dunlin cluster layout shows each node's progress, and dunlin cluster status shows the data received. repair.bootstrap_rate limits the transfer speed."
 
       - alert: DunlinLayoutsDiffer
         expr: max(dunlin_layout_version) != min(dunlin_layout_version)
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: nodes do not agree about the layout
-          description: Some node cannot be reached by the others.
+          summary: nodes have different layout versions
+          description: A node is probably unreachable from the others.

@@ -1,4 +1,4 @@
-//! A process that runs out of descriptors: nothing breaks that does not need one.
+//! Tests for running out of file descriptors. They change a process-wide limit, so they need their own test binary.
 #![cfg(feature = "runtime")]
 
 use dunlin::causal::{Actor, Dot, DotSet};
@@ -11,7 +11,7 @@ use dunlin::store::{
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// The limit is the whole process's: one test at a time.
+/// Serializes the tests, because the limit applies to the whole process.
 static LIMIT: Mutex<()> = Mutex::new(());
 
 fn alone() -> MutexGuard<'static, ()> {
@@ -20,11 +20,11 @@ fn alone() -> MutexGuard<'static, ()> {
 
 fn set_soft(current: Option<u64>) {
     let limit = Rlimit { current, ..getrlimit(Resource::Nofile) };
-    setrlimit(Resource::Nofile, limit).expect("a limit may be lowered, and raised up to the hard one");
+    setrlimit(Resource::Nofile, limit).expect("the soft limit can be set up to the hard limit");
 }
 
 #[test]
-fn the_soft_limit_is_raised_to_the_hard_one() {
+fn soft_limit_is_raised_to_the_hard_limit() {
     let _alone = alone();
     let before = OpenFiles::current();
     set_soft(before.hard.map_or(Some(1 << 20), |hard| Some(hard - 1)));
@@ -44,11 +44,11 @@ fn options(actor: u64) -> OpenOptions {
 }
 
 #[test]
-fn a_log_without_a_descriptor_for_a_segment_refuses_the_batch_and_goes_on() {
+fn log_refuses_appends_without_descriptors_and_recovers() {
     let _alone = alone();
-    let directory = tempfile::tempdir().expect("a temporary directory");
-    let disk = Arc::new(RealDisk::open(directory.path()).expect("it is there"));
-    let mut store = open(disk, options(7)).expect("a new store");
+    let directory = tempfile::tempdir().expect("create a temporary directory");
+    let disk = Arc::new(RealDisk::open(directory.path()).expect("open the directory"));
+    let mut store = open(disk, options(7)).expect("create the store");
     let mut written = 0;
     let mut append = |store: &mut dunlin::store::Opened<RealDisk>| {
         let dots = DotSet::from(Dot { actor: Actor(7), counter: written + 1 });
@@ -57,19 +57,19 @@ fn a_log_without_a_descriptor_for_a_segment_refuses_the_batch_and_goes_on() {
         written += u64::from(appended.is_ok());
         appended.map(|_| written)
     };
-    append(&mut store).expect("the first segment");
+    append(&mut store).expect("append to the first segment");
     let before = OpenFiles::current();
     set_soft(Some(0));
     let refused = std::iter::repeat_with(|| append(&mut store)).take(1_000).find_map(Result::err);
     let again = append(&mut store);
     set_soft(before.soft);
-    assert_eq!(refused, Some(AppendError::Full), "the segment's end was reached");
+    assert_eq!(refused, Some(AppendError::Full), "the next segment cannot be created");
     assert_eq!(again, Err(AppendError::Full));
-    let written = append(&mut store).expect("there are descriptors again");
-    store.log.close().expect("nothing has failed");
+    let written = append(&mut store).expect("append after restoring the limit");
+    store.log.close().expect("close the log");
     drop(store.reader);
-    let disk = Arc::new(RealDisk::open(directory.path()).expect("it is there"));
-    let store = open(disk, options(8)).expect("a good store");
+    let disk = Arc::new(RealDisk::open(directory.path()).expect("open the directory"));
+    let store = open(disk, options(8)).expect("reopen the store");
     assert_eq!((store.recovered.outcome, store.recovered.findings), (OpenOutcome::SameActor, Vec::new()));
     assert_eq!(store.recovered.tables.values().map(|table| table.clock.len()).sum::<u64>(), written);
 }

@@ -1,18 +1,14 @@
-//! Floor 5: the world around a node: sockets, files, threads, clocks.
+//! The production runtime, which connects the sans-IO core to sockets, files, threads and clocks.
 //!
 //! ```text
-//!   http tasks --commands--> +--------+ <--batches-- transport (QUIC)      detector thread (QUIC)
-//!              <--outcomes-- | driver | --messages-> transport                 | members
-//!   status <-----watch------ | (Node) | <----------- views -------------------+
-//!                            +--------+ --appends--> flusher thread --answers--> driver
-//!                                |------cold reads--> reader threads --answers--> driver
-//!                                |------listings----> listing threads --pages---> driver
+//!   HTTP tasks --requests--> +-------------+ <--messages--> transport (QUIC)
+//!              <--outcomes-- | ShardDriver | <--snapshots-- control thread (membership, layouts, policies)
+//!                            +-------------+ --appends, reads, listings--> storage threads
 //! ```
 //!
-//! Each shard has a thread with a driver, its HTTP tasks, its readers; the first one has the rest, too (decision 0035).
-//!
-//! Owns: everything that waits. Must not know: how a node decides, nor the command line. Invariant:
-//! nothing here changes what a command means; it carries what the core asks for.
+//! Each shard has a thread that runs its driver and a share of the HTTP connections. The runtime makes no replication
+//! decisions: it passes inputs to the core and executes the effects that the core returns. [`server::run`] starts
+//! everything. See docs/internals/runtime.md.
 
 pub mod access;
 pub mod cluster;

@@ -151,24 +151,24 @@ fn a_relative_path_belongs_to_the_file_or_to_the_working_directory() {
 #[test]
 fn an_unknown_setting_is_refused_with_its_place_and_what_is_allowed() {
     says(&refusal("capcity = 2"), &["/etc/dunlin/node.toml:5:1:", "no setting capcity", "capacity", "data_dir"]);
-    says(&refusal("[nodes]\nname = 1"), &["node.toml:5:2:", "nodes is no section", "[node]", "[storage]"]);
-    says(&file("name = 1").load().unwrap_err().to_string(), &["node.toml:1:1:", "name is no section"]);
+    says(&refusal("[nodes]\nname = 1"), &["node.toml:5:2:", "unknown section nodes", "[node]", "[storage]"]);
+    says(&file("name = 1").load().unwrap_err().to_string(), &["node.toml:1:1:", "unknown section name"]);
     says(&refusal("node"), &["node.toml:5:"]);
 }
 
 #[test]
 fn a_bad_value_is_refused_with_its_place_and_what_is_allowed() {
     let cases = [
-        ("shards = 0", "node.toml:5:10: node.shards = 0: a number from 1 to 64 is expected"),
+        ("shards = 0", "node.toml:5:10: node.shards = 0: expected a number from 1 to 64"),
         ("shards = -1", "node.shards = -1:"),
-        ("shards = \"2\"", "node.shards = \"2\": a number"),
+        ("shards = \"2\"", "node.shards = \"2\": expected a number"),
         ("http_address = \"localhost:1\"", "an IP address and a port"),
         ("seeds = [\"a\"]", "each a host and a port"),
-        ("[tls]\nallow_insecure_http = 1", "node.toml:6:23: tls.allow_insecure_http = 1: true or false is expected"),
+        ("[tls]\nallow_insecure_http = 1", "node.toml:6:23: tls.allow_insecure_http = 1: expected true or false"),
         ("[storage]\nsegment_bytes = \"64XB\"", "a size from 1MiB to 1GiB"),
-        ("[storage]\ndurability = \"maybe\"", "\"fsync\" or \"os\" is expected"),
+        ("[storage]\ndurability = \"maybe\"", "expected \"fsync\" or \"os\""),
         ("[defaults]\nr = \"most\"", "\"quorum\""),
-        ("[defaults]\ntimeout = 1.5", "defaults.timeout = 1.5: a duration from 1ms to 1m"),
+        ("[defaults]\ntimeout = 1.5", "defaults.timeout = 1.5: expected a duration from 1ms to 1m"),
         ("[log]\nlevel = { a = 1 }", "\"info\""),
     ];
     for (text, part) in cases {
@@ -207,7 +207,7 @@ fn values_that_do_not_fit_together_are_refused() {
     says(
         &error,
         &[
-            "node.toml:2:14: cluster.partitions: 3 is no power of two",
+            "node.toml:2:14: cluster.partitions: 3 is not a power of two",
             "node.name: is required",
             "cluster.id: is required",
         ],

@@ -1,4 +1,4 @@
-//! Transport and detector endpoint over loopback: what arrives, who is refused, what survives.
+//! Tests of the data transport and the detector endpoint over loopback: delivery, authentication and reconnection.
 
 use bytes::Bytes;
 use dunlin::base::{ClusterId, HybridTime, Key, NodeId};
@@ -25,10 +25,10 @@ const A: NodeId = NodeId(0xa);
 const B: NodeId = NodeId(0xb);
 const C: NodeId = NodeId(0xc);
 
-/// Only a hung test comes to this.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// Only a hung test reaches this timeout.
+const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-struct Site {
+struct TestCluster {
     authority: Authority,
 }
 
@@ -37,7 +37,7 @@ struct Running {
     received: Receiver<Received>,
 }
 
-impl Site {
+impl TestCluster {
     fn new() -> Self {
         Self { authority: Authority::generate(CLUSTER).unwrap() }
     }
@@ -51,8 +51,8 @@ impl Site {
         config(self.tls(node), node, CLUSTER, address)
     }
 
-    /// A client without the transport's good manners, that trusts this cluster's nodes.
-    fn rude_client(&self, papers: Option<&IssuedCertificate>, protocol: &[u8]) -> quinn::Endpoint {
+    /// Returns a raw QUIC client that trusts this cluster's CA and can violate the protocol.
+    fn raw_client(&self, credentials: Option<&IssuedCertificate>, protocol: &[u8]) -> quinn::Endpoint {
         let mut roots = rustls::RootCertStore::empty();
         roots.add(CertificateDer::from_pem_slice(self.authority.certificate_pem().as_bytes()).unwrap()).unwrap();
         let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -60,11 +60,11 @@ impl Site {
             .with_protocol_versions(&[&rustls::version::TLS13])
             .unwrap()
             .with_root_certificates(roots);
-        let mut tls = match papers {
+        let mut tls = match credentials {
             None => builder.with_no_client_auth(),
-            Some(papers) => {
-                let certificate = CertificateDer::from_pem_slice(papers.certificate_pem.as_bytes()).unwrap();
-                let key = PrivateKeyDer::from_pem_slice(papers.key_pem.as_bytes()).unwrap();
+            Some(credentials) => {
+                let certificate = CertificateDer::from_pem_slice(credentials.certificate_pem.as_bytes()).unwrap();
+                let key = PrivateKeyDer::from_pem_slice(credentials.key_pem.as_bytes()).unwrap();
                 builder.with_client_auth_cert(vec![certificate], key).unwrap()
             }
         };
@@ -85,7 +85,7 @@ impl Running {
         self.transport.local_address().unwrap().to_string()
     }
 
-    fn knows(&self, node: NodeId, other: &Running) {
+    fn add_peer(&self, node: NodeId, other: &Running) {
         self.transport.set_address(node, other.address());
     }
 
@@ -99,7 +99,7 @@ impl Running {
         within(links.wait_for(|links| links.get(&node) == Some(&epoch))).await.unwrap();
     }
 
-    /// The numbers of the next `count` messages, all of which must be from `from`.
+    /// Receives at least `count` messages, all from `from`, and returns their numbers.
     async fn numbers(&mut self, from: NodeId, count: usize) -> Vec<u64> {
         let mut numbers = Vec::new();
         while numbers.len() < count {
@@ -142,7 +142,7 @@ fn started(config: TransportConfig) -> Result<Running, TransportError> {
     Transport::bind(config).map(|(transport, received)| Running { transport, received })
 }
 
-/// A port is free again once the last task of its former owner has ended.
+/// Starts a transport, retrying until the previous one has released the port.
 async fn restarted(config: impl Fn() -> TransportConfig) -> Running {
     within(async {
         loop {
@@ -156,7 +156,7 @@ async fn restarted(config: impl Fn() -> TransportConfig) -> Running {
 }
 
 async fn within<T>(future: impl Future<Output = T>) -> T {
-    timeout(PATIENCE, future).await.expect("in time")
+    timeout(TEST_TIMEOUT, future).await.expect("the test timed out")
 }
 
 fn small(number: u64) -> Message {
@@ -186,16 +186,16 @@ fn number(message: &Message) -> u64 {
     match message {
         Message::ClockQuery { session, .. } => *session,
         Message::Replicate { request, .. } => *request,
-        other => panic!("not sent: {other:?}"),
+        other => panic!("unexpected message: {other:?}"),
     }
 }
 
 #[tokio::test]
-async fn ten_thousand_messages_each_way_arrive_in_order() {
-    let site = Site::new();
-    let (mut a, mut b) = (site.start(A).await, site.start(B).await);
-    a.knows(B, &b);
-    b.knows(A, &a);
+async fn messages_arrive_in_order_in_both_directions() {
+    let cluster = TestCluster::new();
+    let (mut a, mut b) = (cluster.start(A).await, cluster.start(B).await);
+    a.add_peer(B, &b);
+    b.add_peer(A, &a);
     for number in 0..10_000 {
         a.transport.send(&[B], &small(number));
         b.transport.send(&[A], &small(number));
@@ -207,10 +207,10 @@ async fn ten_thousand_messages_each_way_arrive_in_order() {
 }
 
 #[tokio::test]
-async fn a_load_of_one_kibibyte_messages_loses_nothing_on_loopback() {
-    let site = Site::new();
-    let (a, mut b) = (site.start(A).await, site.start(B).await);
-    a.knows(B, &b);
+async fn no_messages_are_lost_under_load_on_loopback() {
+    let cluster = TestCluster::new();
+    let (a, mut b) = (cluster.start(A).await, cluster.start(B).await);
+    a.add_peer(B, &b);
     a.connected(B).await;
     for round in 0..20 {
         for number in 0..1_000 {
@@ -223,12 +223,12 @@ async fn a_load_of_one_kibibyte_messages_loses_nothing_on_loopback() {
 }
 
 #[tokio::test]
-async fn one_message_reaches_several_and_oneself_never() {
-    let site = Site::new();
-    let (mut a, mut b, mut c) = (site.start(A).await, site.start(B).await, site.start(C).await);
-    a.knows(A, &b);
-    a.knows(B, &b);
-    a.knows(C, &c);
+async fn message_reaches_all_recipients_except_the_sender() {
+    let cluster = TestCluster::new();
+    let (mut a, mut b, mut c) = (cluster.start(A).await, cluster.start(B).await, cluster.start(C).await);
+    a.add_peer(A, &b);
+    a.add_peer(B, &b);
+    a.add_peer(C, &c);
     a.transport.send(&[A, B, C], &small(5));
     assert_eq!(b.numbers(A, 1).await, [5]);
     assert_eq!(c.numbers(A, 1).await, [5]);
@@ -237,12 +237,12 @@ async fn one_message_reaches_several_and_oneself_never() {
 }
 
 #[tokio::test]
-async fn a_long_value_travels_whole_and_an_oversized_one_not_at_all() {
-    let site = Site::new();
-    let mut limited = site.config(A, loopback());
+async fn large_value_is_delivered_and_oversized_value_is_dropped() {
+    let cluster = TestCluster::new();
+    let mut limited = cluster.config(A, loopback());
     limited.max_frame_bytes = 8 << 20;
-    let (a, mut b) = (started(limited).unwrap(), site.start(B).await);
-    a.knows(B, &b);
+    let (a, mut b) = (started(limited).unwrap(), cluster.start(B).await);
+    a.add_peer(B, &b);
     a.transport.send(&[B], &with_value(1, 9 << 20));
     a.transport.send(&[B], &with_value(2, 7 << 20));
     assert_eq!(b.numbers(A, 1).await, [2]);
@@ -250,13 +250,13 @@ async fn a_long_value_travels_whole_and_an_oversized_one_not_at_all() {
 }
 
 #[tokio::test]
-async fn a_frame_above_the_receivers_limit_disconnects_its_sender_alone() {
-    let site = Site::new();
-    let mut limited = site.config(B, loopback());
+async fn oversized_frame_disconnects_only_its_sender() {
+    let cluster = TestCluster::new();
+    let mut limited = cluster.config(B, loopback());
     limited.max_frame_bytes = 1000;
-    let (a, mut b, c) = (site.start(A).await, started(limited).unwrap(), site.start(C).await);
-    a.knows(B, &b);
-    c.knows(B, &b);
+    let (a, mut b, c) = (cluster.start(A).await, started(limited).unwrap(), cluster.start(C).await);
+    a.add_peer(B, &b);
+    c.add_peer(B, &b);
     c.connected(B).await;
     a.transport.send(&[B], &small(1));
     assert_eq!(b.numbers(A, 1).await, [1]);
@@ -264,17 +264,17 @@ async fn a_frame_above_the_receivers_limit_disconnects_its_sender_alone() {
     b.counts(|counters| counters.malformed == 1).await;
     c.transport.send(&[B], &small(3));
     assert_eq!(b.numbers(C, 1).await, [3]);
-    assert_eq!(c.transport.counters().connected, 1, "never disconnected");
+    assert_eq!(c.transport.counters().connected, 1, "the other peer stayed connected");
 }
 
 #[tokio::test]
-async fn garbage_from_an_authenticated_peer_disconnects_it_and_loses_nothing_else() {
-    let site = Site::new();
-    let (mut b, c) = (site.start(B).await, site.start(C).await);
-    c.knows(B, &b);
+async fn malformed_frame_disconnects_only_its_sender() {
+    let cluster = TestCluster::new();
+    let (mut b, c) = (cluster.start(B).await, cluster.start(C).await);
+    c.add_peer(B, &b);
     c.connected(B).await;
-    let rude = site.rude_client(Some(&site.authority.issue(A).unwrap()), b"dunlin/1");
-    let dialled = rude.connect(b.transport.local_address().unwrap(), &node_name(B, CLUSTER)).unwrap();
+    let raw = cluster.raw_client(Some(&cluster.authority.issue(A).unwrap()), b"dunlin/1");
+    let dialled = raw.connect(b.transport.local_address().unwrap(), &node_name(B, CLUSTER)).unwrap();
     let connection = within(dialled).await.unwrap();
     let mut stream = connection.open_uni().await.unwrap();
     stream.write_all(&Preamble { kind: StreamKind::Foreground, epoch: 1 }.encode()).await.unwrap();
@@ -284,34 +284,34 @@ async fn garbage_from_an_authenticated_peer_disconnects_it_and_loses_nothing_els
     assert_eq!(b.transport.counters().malformed, 1);
     c.transport.send(&[B], &small(3));
     assert_eq!(b.numbers(C, 1).await, [3]);
-    assert_eq!(c.transport.counters().connected, 1, "never disconnected");
+    assert_eq!(c.transport.counters().connected, 1, "the other peer stayed connected");
 }
 
 #[tokio::test]
-async fn strangers_are_refused_and_nothing_of_theirs_is_delivered() {
-    let site = Site::new();
-    let mut b = site.start(B).await;
-    let ours = &site.authority;
+async fn unauthenticated_clients_are_refused_and_nothing_is_delivered() {
+    let cluster = TestCluster::new();
+    let mut b = cluster.start(B).await;
+    let ours = &cluster.authority;
     let other_authority = Authority::generate(CLUSTER).unwrap();
     let other_cluster = Authority::from_pem(ClusterId(0xc2), ours.certificate_pem(), &ours.key_pem()).unwrap();
-    let strangers = [
+    let clients = [
         ("without a certificate", None, "dunlin/1"),
         ("self-signed", Some(self_signed(A)), "dunlin/1"),
-        ("of another authority", Some(other_authority.issue(A).unwrap()), "dunlin/1"),
-        ("of another cluster", Some(other_cluster.issue(A).unwrap()), "dunlin/1"),
-        ("under our own name", Some(ours.issue(B).unwrap()), "dunlin/1"),
+        ("signed by another authority", Some(other_authority.issue(A).unwrap()), "dunlin/1"),
+        ("from another cluster", Some(other_cluster.issue(A).unwrap()), "dunlin/1"),
+        ("with the server's own node id", Some(ours.issue(B).unwrap()), "dunlin/1"),
         ("expired", Some(expired(ours, A)), "dunlin/1"),
-        ("a client of ours", Some(ours.issue_client("ada").unwrap()), "dunlin/1"),
-        ("for HTTPS", Some(ours.issue_http(&["localhost".to_owned()]).unwrap()), "dunlin/1"),
-        ("for the detector", Some(ours.issue(A).unwrap()), "dunlin-detector/1"),
+        ("an HTTPS client certificate", Some(ours.issue_client("ada").unwrap()), "dunlin/1"),
+        ("an HTTPS server certificate", Some(ours.issue_http(&["localhost".to_owned()]).unwrap()), "dunlin/1"),
+        ("with the detector protocol", Some(ours.issue(A).unwrap()), "dunlin-detector/1"),
     ];
-    for (who, papers, protocol) in strangers {
+    for (who, credentials, protocol) in clients {
         let refused = b.transport.counters().refused;
-        let client = site.rude_client(papers.as_ref(), protocol.as_bytes());
+        let client = cluster.raw_client(credentials.as_ref(), protocol.as_bytes());
         let dialled = client.connect(b.transport.local_address().unwrap(), &node_name(B, CLUSTER)).unwrap();
-        // In TLS 1.3 a refusal may show only after the handshake. Whatever was written by then is not read.
+        // In TLS 1.3 the refusal may come after the handshake. Data written before that must not be delivered.
         if let Ok(connection) = within(dialled).await {
-            say_something(&connection).await;
+            send_message(&connection).await;
             within(connection.closed()).await;
         }
         b.counts(|counters| counters.refused > refused).await;
@@ -320,8 +320,8 @@ async fn strangers_are_refused_and_nothing_of_theirs_is_delivered() {
     assert_eq!(b.transport.counters().received, 0);
 }
 
-/// A well-formed message, if the connection still takes it.
-async fn say_something(connection: &quinn::Connection) {
+/// Sends a valid message if the connection is still open.
+async fn send_message(connection: &quinn::Connection) {
     let Ok(mut stream) = connection.open_uni().await else { return };
     let preamble = Preamble { kind: StreamKind::Foreground, epoch: 1 }.encode();
     let _ = stream.write_all(&preamble).await;
@@ -330,7 +330,7 @@ async fn say_something(connection: &quinn::Connection) {
     let _ = stream.write_all(&body).await;
 }
 
-/// What the authority issued long ago.
+/// Returns an expired certificate signed by `authority`.
 fn expired(authority: &Authority, node: NodeId) -> IssuedCertificate {
     let issuer = KeyPair::from_pem(&authority.key_pem()).unwrap();
     let issuer = Issuer::from_ca_cert_pem(authority.certificate_pem(), issuer).unwrap();
@@ -348,10 +348,10 @@ fn self_signed(node: NodeId) -> IssuedCertificate {
 }
 
 #[tokio::test]
-async fn a_node_is_not_taken_for_another_by_whoever_dials_it() {
-    let site = Site::new();
-    let (a, mut b) = (site.start(A).await, site.start(B).await);
-    a.knows(C, &b);
+async fn dial_fails_if_the_address_belongs_to_another_node() {
+    let cluster = TestCluster::new();
+    let (a, mut b) = (cluster.start(A).await, cluster.start(B).await);
+    a.add_peer(C, &b);
     a.transport.send(&[C], &small(1));
     a.counts(|counters| counters.failed_dials >= 2 && counters.dropped_unreachable == 1).await;
     assert_eq!(a.transport.counters().connected, 0);
@@ -359,65 +359,65 @@ async fn a_node_is_not_taken_for_another_by_whoever_dials_it() {
 }
 
 #[tokio::test]
-async fn a_node_whose_certificates_are_anothers_does_not_start() {
-    let site = Site::new();
-    let mut other = site.config(A, loopback());
+async fn bind_fails_with_a_certificate_of_another_node_or_cluster() {
+    let cluster = TestCluster::new();
+    let mut other = cluster.config(A, loopback());
     other.node = B;
     assert!(matches!(started(other), Err(TransportError::Certificate(_))));
-    let mut other = site.config(A, loopback());
+    let mut other = cluster.config(A, loopback());
     other.cluster = ClusterId(0xc2);
     assert!(matches!(started(other), Err(TransportError::Certificate(_))));
 }
 
 #[tokio::test]
-async fn a_peer_that_restarts_on_its_port_is_connected_again() {
-    let site = Site::new();
-    let (a, mut b) = (site.start(A).await, site.start(B).await);
+async fn restarted_peer_is_reconnected() {
+    let cluster = TestCluster::new();
+    let (a, mut b) = (cluster.start(A).await, cluster.start(B).await);
     let address = b.transport.local_address().unwrap();
-    a.knows(B, &b);
+    a.add_peer(B, &b);
     a.transport.send(&[B], &small(1));
     assert_eq!(b.numbers(A, 1).await, [1]);
     b.transport.close().await;
-    let mut b = restarted(|| TransportConfig { epoch: 99, ..site.config(B, address) }).await;
+    let mut b = restarted(|| TransportConfig { epoch: 99, ..cluster.config(B, address) }).await;
     a.connected_to_epoch(B, 99).await;
     a.transport.send(&[B], &small(2));
     assert_eq!(b.numbers(A, 1).await, [2]);
 }
 
 #[tokio::test]
-async fn a_dial_that_reached_nobody_is_begun_anew_when_the_peer_shows_that_it_lives() {
-    let site = Site::new();
-    let a = site.start(A).await;
-    // Somebody who takes every packet and answers none: a dial to it goes on until it times out.
-    let nobody = tokio::net::UdpSocket::bind(loopback()).await.unwrap();
-    let address = nobody.local_addr().unwrap();
+async fn stale_dial_is_restarted_when_the_peer_connects() {
+    let cluster = TestCluster::new();
+    let a = cluster.start(A).await;
+    // This socket never responds, so a dial to it continues until it times out.
+    let black_hole = tokio::net::UdpSocket::bind(loopback()).await.unwrap();
+    let address = black_hole.local_addr().unwrap();
     a.transport.set_address(B, address.to_string());
     let mut packet = [0; 2048];
-    within(nobody.recv_from(&mut packet)).await.unwrap();
-    drop(nobody);
-    let mut b = restarted(|| site.config(B, address)).await;
+    within(black_hole.recv_from(&mut packet)).await.unwrap();
+    drop(black_hole);
+    let mut b = restarted(|| cluster.config(B, address)).await;
     a.transport.send(&[B], &small(1));
-    b.knows(A, &a);
+    b.add_peer(A, &a);
     assert_eq!(b.numbers(A, 1).await, [1]);
     assert_eq!(a.transport.counters().abandoned_dials, 1);
 }
 
 #[tokio::test]
-async fn a_peer_that_was_killed_resets_its_earlier_connections() {
-    let site = Site::new();
-    let a = site.start(A).await;
-    let doomed = site.config(B, loopback());
-    let (tell_address, address) = tokio::sync::oneshot::channel();
+async fn killed_peer_resets_its_old_connections_after_restart() {
+    let cluster = TestCluster::new();
+    let a = cluster.start(A).await;
+    let doomed = cluster.config(B, loopback());
+    let (address_tx, address) = tokio::sync::oneshot::channel();
     let (kill, killed) = tokio::sync::oneshot::channel::<()>();
     let life = std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let running = runtime.block_on(async {
             let running = started(doomed).unwrap();
-            tell_address.send(running.transport.local_address().unwrap()).unwrap();
+            address_tx.send(running.transport.local_address().unwrap()).unwrap();
             killed.await.unwrap();
             running
         });
-        // The runtime first: what says goodbye never gets to run.
+        // Drop the runtime first, so that the connection close is never sent.
         drop(runtime);
         drop(running);
     });
@@ -427,77 +427,80 @@ async fn a_peer_that_was_killed_resets_its_earlier_connections() {
     kill.send(()).unwrap();
     let death = Instant::now();
     life.join().unwrap();
-    let mut b = restarted(|| TransportConfig { epoch: 99, ..site.config(B, address) }).await;
+    let mut b = restarted(|| TransportConfig { epoch: 99, ..cluster.config(B, address) }).await;
     a.transport.send(&[B], &small(1));
     a.connected_to_epoch(B, 99).await;
     let resets = a.transport.counters().resets;
-    assert!(resets == 1 || death.elapsed() >= IDLE_TIMEOUT, "what is noticed sooner is noticed by the reset");
+    assert!(
+        resets == 1 || death.elapsed() >= IDLE_TIMEOUT,
+        "only a reset can detect the restart before the idle timeout"
+    );
     a.transport.send(&[B], &small(2));
     while b.numbers(A, 1).await != [2] {}
 }
 
 #[tokio::test]
-async fn who_has_stood_still_writes_nothing_to_a_connection_that_its_peer_has_given_up() {
-    let site = Site::new();
-    let a = site.start(A).await;
-    let awake = site.config(B, loopback());
-    let (tell_address, address) = tokio::sync::oneshot::channel();
-    let first_heard = tokio::task::spawn_blocking(move || {
+async fn suspended_node_reconnects_before_sending() {
+    let cluster = TestCluster::new();
+    let a = cluster.start(A).await;
+    let awake = cluster.config(B, loopback());
+    let (address_tx, address) = tokio::sync::oneshot::channel();
+    let first_received = tokio::task::spawn_blocking(move || {
         tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
             let mut b = started(awake).unwrap();
-            tell_address.send(b.address()).unwrap();
+            address_tx.send(b.address()).unwrap();
             b.numbers(A, 1).await[0]
         })
     });
     a.transport.set_address(B, address.await.unwrap());
     a.connected(B).await;
-    // All of A runs on this thread.
+    // This suspends all of A, which runs on this thread.
     std::thread::sleep(IDLE_TIMEOUT + 2 * KEEP_ALIVE);
     a.transport.send(&[B], &small(1));
     a.counts(|counters| counters.connected >= 2).await;
     a.transport.send(&[B], &small(2));
-    assert_eq!(first_heard.await.unwrap(), 1);
+    assert_eq!(first_received.await.unwrap(), 1);
 }
 
 #[tokio::test]
-async fn a_peer_that_moved_is_dialled_where_it_is_now() {
-    let site = Site::new();
-    let (a, b) = (site.start(A).await, site.start(B).await);
-    a.knows(B, &b);
+async fn moved_peer_is_dialed_at_its_new_address() {
+    let cluster = TestCluster::new();
+    let (a, b) = (cluster.start(A).await, cluster.start(B).await);
+    a.add_peer(B, &b);
     a.connected(B).await;
-    let moved = started(TransportConfig { epoch: 99, ..site.config(B, loopback()) }).unwrap();
-    a.knows(B, &moved);
+    let moved = started(TransportConfig { epoch: 99, ..cluster.config(B, loopback()) }).unwrap();
+    a.add_peer(B, &moved);
     a.connected_to_epoch(B, 99).await;
 }
 
 #[tokio::test]
-async fn a_kick_dials_anew() {
-    let site = Site::new();
-    let (a, b) = (site.start(A).await, site.start(B).await);
-    a.knows(B, &b);
+async fn reconnect_opens_a_new_connection() {
+    let cluster = TestCluster::new();
+    let (a, b) = (cluster.start(A).await, cluster.start(B).await);
+    a.add_peer(B, &b);
     a.connected(B).await;
     a.transport.reconnect(B);
     a.counts(|counters| counters.connected == 2).await;
 }
 
 #[tokio::test]
-async fn certificates_are_replaced_without_a_restart_and_only_by_ones_own() {
-    let site = Site::new();
-    let (mut a, b) = (site.start(A).await, site.start(B).await);
-    assert!(a.transport.replace_tls(&site.tls(B)).is_err());
-    let renewed = Site::new();
+async fn certificates_can_be_replaced_only_with_the_same_identity() {
+    let cluster = TestCluster::new();
+    let (mut a, b) = (cluster.start(A).await, cluster.start(B).await);
+    assert!(a.transport.replace_tls(&cluster.tls(B)).is_err());
+    let renewed = TestCluster::new();
     a.transport.replace_tls(&renewed.tls(A)).unwrap();
     b.transport.replace_tls(&renewed.tls(B)).unwrap();
-    b.knows(A, &a);
+    b.add_peer(A, &a);
     b.transport.send(&[A], &small(1));
     assert_eq!(a.numbers(B, 1).await, [1]);
 }
 
 #[tokio::test]
-async fn a_forgotten_peer_is_sent_nothing() {
-    let site = Site::new();
-    let (a, b) = (site.start(A).await, site.start(B).await);
-    a.knows(B, &b);
+async fn removed_peer_is_sent_nothing() {
+    let cluster = TestCluster::new();
+    let (a, b) = (cluster.start(A).await, cluster.start(B).await);
+    a.add_peer(B, &b);
     a.connected(B).await;
     a.transport.remove_peer(B);
     a.transport.send(&[B], &small(1));
@@ -506,10 +509,10 @@ async fn a_forgotten_peer_is_sent_nothing() {
 }
 
 #[tokio::test]
-async fn a_node_that_does_not_read_holds_its_peers_up_and_costs_them_a_bounded_queue() {
-    let site = Site::new();
-    let (a, mut b) = (site.start(A).await, site.start(B).await);
-    a.knows(B, &b);
+async fn slow_receiver_applies_backpressure_with_a_bounded_send_queue() {
+    let cluster = TestCluster::new();
+    let (a, mut b) = (cluster.start(A).await, cluster.start(B).await);
+    a.add_peer(B, &b);
     a.connected(B).await;
     within(async {
         while a.transport.counters().dropped_full == 0 {
@@ -520,39 +523,39 @@ async fn a_node_that_does_not_read_holds_its_peers_up_and_costs_them_a_bounded_q
         }
     })
     .await;
-    // It reads again, and what was kept comes.
+    // Once the receiver reads again, the queued messages arrive.
     assert_eq!(b.numbers(A, 100).await[..100], [1; 100]);
 }
 
-fn detector(site: &Site, node: NodeId) -> DetectorEndpoint {
-    DetectorEndpoint::bind(CLUSTER, loopback(), &site.tls(node), [1; 64], 1).unwrap()
+fn detector(cluster: &TestCluster, node: NodeId) -> DetectorEndpoint {
+    DetectorEndpoint::bind(CLUSTER, loopback(), &cluster.tls(node), [1; 64], 1).unwrap()
 }
 
 #[tokio::test]
-async fn detectors_exchange_datagrams_of_1100_bytes_and_full_syncs() {
-    let site = Site::new();
-    let (mut a, mut b) = (detector(&site, A), detector(&site, B));
+async fn detectors_exchange_maximum_size_datagrams_and_full_syncs() {
+    let cluster = TestCluster::new();
+    let (mut a, mut b) = (detector(&cluster, A), detector(&cluster, B));
     let (at_a, at_b) = (a.local_address().unwrap().to_string(), b.local_address().unwrap().to_string());
     let datagram = Bytes::from(vec![3; 1100]);
     a.send(at_b.clone(), datagram.clone());
     assert_eq!(
-        within(b.heard()).await,
+        within(b.recv()).await,
         Some(DetectorPacket::Datagram { sender: A, from: at_a.clone(), bytes: datagram.clone() })
     );
     b.send(at_a.clone(), datagram.clone());
     assert_eq!(
-        within(a.heard()).await,
+        within(a.recv()).await,
         Some(DetectorPacket::Datagram { sender: B, from: at_b.clone(), bytes: datagram })
     );
     let whole = Bytes::from(vec![4; dunlin::membership::MAX_FULL_SYNC_BYTES]);
     a.send_full_sync(at_b, whole.clone());
-    assert_eq!(within(b.heard()).await, Some(DetectorPacket::FullSync { sender: A, from: at_a, bytes: whole }));
+    assert_eq!(within(b.recv()).await, Some(DetectorPacket::FullSync { sender: A, from: at_a, bytes: whole }));
 }
 
 #[tokio::test]
-async fn a_detector_sends_nothing_too_long_and_keeps_only_the_latest_while_it_dials() {
-    let site = Site::new();
-    let (a, mut b) = (detector(&site, A), detector(&site, B));
+async fn detector_drops_oversized_datagrams_and_keeps_the_newest_while_dialing() {
+    let cluster = TestCluster::new();
+    let (a, mut b) = (detector(&cluster, A), detector(&cluster, B));
     let at_b = b.local_address().unwrap().to_string();
     a.send(at_b.clone(), Bytes::from(vec![0; 1101]));
     assert_eq!(a.counters().dropped_too_long, 1);
@@ -561,23 +564,23 @@ async fn a_detector_sends_nothing_too_long_and_keeps_only_the_latest_while_it_di
     }
     assert_eq!(a.counters().dropped_full, 4);
     for number in 4..20u8 {
-        let heard = within(b.heard()).await;
+        let heard = within(b.recv()).await;
         assert!(matches!(heard, Some(DetectorPacket::Datagram { bytes, .. }) if bytes[..] == [number]));
     }
 }
 
 #[tokio::test]
-async fn a_detector_refuses_strangers_and_gives_up_on_the_dead() {
-    let site = Site::new();
-    let (a, stranger) = (detector(&site, A), detector(&Site::new(), B));
-    stranger.send(a.local_address().unwrap().to_string(), Bytes::from_static(b"hello"));
+async fn detector_refuses_other_authorities_and_drops_undeliverable_packets() {
+    let cluster = TestCluster::new();
+    let (a, outsider) = (detector(&cluster, A), detector(&TestCluster::new(), B));
+    outsider.send(a.local_address().unwrap().to_string(), Bytes::from_static(b"hello"));
     within(async {
-        while stranger.counters().dropped_unreachable == 0 {
+        while outsider.counters().dropped_unreachable == 0 {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     })
     .await;
-    assert_eq!(stranger.counters().connected, 0);
+    assert_eq!(outsider.counters().connected, 0);
     assert_eq!(a.counters().received, 0);
     a.close().await;
 }

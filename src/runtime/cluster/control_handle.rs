@@ -1,4 +1,4 @@
-//! The way from drivers and operators to the node's control, which runs on a thread of its own.
+//! The channel from shard drivers and admin requests to the control thread.
 
 use crate::node::{ApplyError, ControlInput, TransferMode};
 use crate::policy::PolicyError;
@@ -6,58 +6,57 @@ use crate::ring::Layout;
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 
-/// Messages about layouts and policies that may wait for the control: some rounds of gossip of a large cluster. Further ones are
-/// lost, as the network loses them.
+/// Queue capacity, enough for several gossip rounds of a large cluster. Further peer messages are dropped.
 const MAX_WAITING_MESSAGES: usize = 256;
 
-/// What is put to the control.
+/// A request to the control thread.
 #[derive(Debug)]
 pub(crate) enum ControlRequest {
-    /// Something has happened.
+    /// An input that needs no response.
     Input(ControlInput),
-    /// An operator wants this layout.
+    /// Commits a new layout.
     Apply {
-        /// Planned from this version.
+        /// The layout version that the change was planned from.
         expected: u64,
-        /// The next.
+        /// The proposed layout.
         layout: Arc<Layout>,
-        /// Who is told how it ended.
-        answer: oneshot::Sender<Result<(), ApplyError>>,
+        /// Receives the result.
+        response: oneshot::Sender<Result<(), ApplyError>>,
     },
-    /// An operator stops transfers, or lets them go on.
-    Order {
-        /// Which of the two.
-        order: TransferMode,
-        /// Who is told that it is durable.
-        answer: oneshot::Sender<Result<(), ApplyError>>,
+    /// Pauses or resumes data transfers.
+    SetTransfers {
+        /// The requested state.
+        mode: TransferMode,
+        /// Receives the result once the change is durable.
+        response: oneshot::Sender<Result<(), ApplyError>>,
     },
-    /// An operator sets a policy, or removes one.
+    /// Sets or removes a policy.
     SetPolicy {
-        /// Its name.
+        /// The policy's name.
         name: String,
-        /// None removes it.
+        /// The new value, or `None` to remove the policy.
         value: Option<String>,
-        /// Who is told how it ended.
-        answer: oneshot::Sender<Result<(), PolicyError>>,
+        /// Receives the result.
+        response: oneshot::Sender<Result<(), PolicyError>>,
     },
 }
 
-/// The sender's end. Cheap to clone.
+/// The sending side of the channel. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct ControlHandle {
     messages: mpsc::Sender<ControlRequest>,
-    /// Never lost: each shard reports a revision once. There are few of them, so that the queue stays short.
+    /// Unbounded because each shard reports a revision only once, so a report must not be dropped. Reports are rare.
     reports: mpsc::UnboundedSender<ControlInput>,
 }
 
-/// The control's end.
+/// The receiving side, owned by the control thread.
 #[derive(Debug)]
 pub(crate) struct ControlInbox {
     messages: mpsc::Receiver<ControlRequest>,
     reports: mpsc::UnboundedReceiver<ControlInput>,
 }
 
-/// Both ends.
+/// Creates the channel to the control thread.
 pub(crate) fn control_channel() -> (ControlHandle, ControlInbox) {
     let (to_messages, messages) = mpsc::channel(MAX_WAITING_MESSAGES);
     let (to_reports, reports) = mpsc::unbounded_channel();
@@ -65,42 +64,42 @@ pub(crate) fn control_channel() -> (ControlHandle, ControlInbox) {
 }
 
 impl ControlHandle {
-    /// A peer's message.
+    /// Forwards a message from a peer.
     pub(crate) fn message(&self, message: ControlInput) {
-        // Best effort, like every message.
+        // Peer messages are best effort, so a full queue drops them.
         let _ = self.messages.try_send(ControlRequest::Input(message));
     }
 
-    /// A shard's report.
+    /// Sends a report from a shard.
     pub(crate) fn report(&self, input: ControlInput) {
-        // A control that is gone has ended the process.
+        // If the control thread has exited, the node is already stopping.
         let _ = self.reports.send(input);
     }
 
-    /// An operator stops transfers, or lets them go on; none if the control is gone.
-    pub(crate) async fn set_transfers(&self, order: TransferMode) -> Option<Result<(), ApplyError>> {
-        let (answer, answered) = oneshot::channel();
-        self.messages.send(ControlRequest::Order { order, answer }).await.ok()?;
-        answered.await.ok()
+    /// Pauses or resumes data transfers. Returns `None` if the control thread has exited.
+    pub(crate) async fn set_transfers(&self, mode: TransferMode) -> Option<Result<(), ApplyError>> {
+        let (response, receiver) = oneshot::channel();
+        self.messages.send(ControlRequest::SetTransfers { mode, response }).await.ok()?;
+        receiver.await.ok()
     }
 
-    /// An operator's change; none if the control is gone or has too much to do.
+    /// Proposes `layout` as the successor of version `expected`. Returns `None` if the control thread has exited.
     pub(crate) async fn apply(&self, expected: u64, layout: Layout) -> Option<Result<(), ApplyError>> {
-        let (answer, answered) = oneshot::channel();
-        self.messages.send(ControlRequest::Apply { expected, layout: Arc::new(layout), answer }).await.ok()?;
-        answered.await.ok()
+        let (response, receiver) = oneshot::channel();
+        self.messages.send(ControlRequest::Apply { expected, layout: Arc::new(layout), response }).await.ok()?;
+        receiver.await.ok()
     }
 
-    /// A policy is set, or removed; none if the control is gone.
+    /// Sets a policy, or removes it if `value` is `None`. Returns `None` if the control thread has exited.
     pub(crate) async fn set_policy(&self, name: String, value: Option<String>) -> Option<Result<(), PolicyError>> {
-        let (answer, answered) = oneshot::channel();
-        self.messages.send(ControlRequest::SetPolicy { name, value, answer }).await.ok()?;
-        answered.await.ok()
+        let (response, receiver) = oneshot::channel();
+        self.messages.send(ControlRequest::SetPolicy { name, value, response }).await.ok()?;
+        receiver.await.ok()
     }
 }
 
 impl ControlInbox {
-    /// The next thing; none once nobody can send any more.
+    /// Waits for the next request. Returns `None` once all senders are dropped.
     pub(crate) async fn next(&mut self) -> Option<ControlRequest> {
         tokio::select! {
             Some(report) = self.reports.recv() => Some(ControlRequest::Input(report)),

@@ -1,4 +1,4 @@
-//! Where operators change the layout: what is staged at this node, what it means, and the way to put it in force.
+//! The admin service for layout changes: staging, planning and applying them.
 
 use super::control_handle::ControlHandle;
 use super::snapshot::ClusterSnapshot;
@@ -16,158 +16,159 @@ use serde::{Deserialize, Serialize};
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::watch;
 
-/// One node's desk. What is staged lies there until it is applied, aborted or the node restarts; other nodes know nothing of
-/// it. Two operators at two desks do not get in each other's way before one of them applies: the other is told then.
+/// Handles layout changes requested at this node.
+///
+/// Staged changes are local and in memory, and last until they are applied or aborted. Operators can stage changes at
+/// different nodes independently. Once one of them applies, the others get a version conflict.
 #[derive(Debug)]
 pub struct LayoutService {
     control: ControlHandle,
     members: watch::Receiver<Arc<ClusterSnapshot>>,
-    /// What this node holds, to judge sizes by.
+    /// Provides the partition sizes for transfer estimates.
     status: watch::Receiver<Arc<ClusterStatus>>,
     bootstrap_bytes_per_second: u64,
-    /// R and W of requests that do not say.
+    /// The default R and W.
     quorums: [Quorum; 2],
     staged: Mutex<Option<StagedChanges>>,
 }
 
-/// What an operator asks for: nodes by name or id.
+/// A layout change requested by an operator. Nodes are given by name or id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "change", rename_all = "lowercase", deny_unknown_fields)]
 pub enum ChangeRequest {
-    /// A member that owns nothing becomes an owner.
+    /// Adds a member to the layout, so that it owns partitions.
     Join {
-        /// Which.
+        /// The node to add.
         node: String,
-        /// Where it stands; what it says of itself without this.
+        /// Its zone. Defaults to the zone that the node advertises.
         zone: Option<String>,
-        /// Its share; what it says of itself without this.
+        /// Its capacity. Defaults to the capacity that the node advertises.
         capacity: Option<u32>,
     },
-    /// An owner gives up all it has.
+    /// Removes a node from the layout.
     Leave {
-        /// Which.
+        /// The node to remove.
         node: String,
-        /// It never comes back: nobody waits for it.
+        /// Declares the node permanently lost, so that the change does not wait for it.
         #[serde(default)]
         dead: bool,
     },
-    /// A member takes an owner's place.
+    /// Gives the partitions of one node to a member that is not yet in the layout.
     Replace {
-        /// Who goes.
+        /// The node to remove.
         node: String,
-        /// Who comes.
+        /// The replacement node.
         by: String,
-        /// The old one never comes back: nobody waits for it.
+        /// Declares the old node permanently lost, so that the change does not wait for it.
         #[serde(default)]
         dead: bool,
     },
-    /// An owner's share.
+    /// Changes a node's capacity.
     Weight {
-        /// Whose.
+        /// The node to change.
         node: String,
-        /// At least 1.
+        /// The new capacity, at least 1.
         capacity: u32,
     },
-    /// Where an owner stands.
+    /// Changes a node's zone.
     Zone {
-        /// Which.
+        /// The node to change.
         node: String,
-        /// Where.
+        /// The new zone.
         zone: String,
     },
-    /// N.
+    /// Changes the replication factor N.
     Replicas {
-        /// How many.
+        /// The new number of replicas.
         replicas: usize,
     },
 }
 
-/// The layouts as this node knows them.
+/// This node's view of the layouts.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct LayoutReport {
-    /// The newest.
+    /// The newest layout.
     pub layout: Layout,
-    /// The versions that writes go to.
+    /// The layout versions that receive writes.
     pub live: Vec<u64>,
-    /// The version that reads go by.
+    /// The layout version used for reads.
     pub reading: u64,
-    /// The version that every node has acknowledged.
+    /// The newest version that every node has acknowledged.
     pub settled: u64,
-    /// Whether data are transferred.
+    /// Whether data transfers are running or paused.
     pub transfers: TransferMode,
-    /// How far each node has come.
+    /// The progress of each node.
     pub nodes: Vec<NodeProgress>,
-    /// What is staged here.
+    /// The changes staged at this node.
     pub staged: Option<StagedChanges>,
 }
 
-/// How far a node has come with the layouts.
+/// A node's progress through a layout change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeProgress {
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// It routes by this version.
+    /// The newest version that the node routes writes by.
     pub acknowledged: u64,
-    /// Its data of this version are complete.
+    /// The newest version for which the node has all its data.
     pub synced: u64,
-    /// It reads by this version.
+    /// The version that the node uses for reads.
     pub sync_acknowledged: u64,
-    /// Does it answer?
+    /// Whether the node is reachable.
     pub up: bool,
 }
 
-/// Why a request of an operator is not done.
+/// The reason that a layout request failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LayoutServiceError {
-    /// No such node.
-    #[error("there is no node {name:?}; there are {known}")]
+    /// No node has the given name or id.
+    #[error("unknown node {name:?}; candidates: {known}")]
     Unknown {
-        /// As asked for.
+        /// The name or id in the request.
         name: String,
-        /// Those that could have been meant.
+        /// The valid names, separated by commas.
         known: String,
     },
-    /// The node asked is to be declared dead.
-    #[error("{0:?} is the node that you ask, so it is not dead; let it leave, or ask another node")]
+    /// The request declares the node that handles it dead.
+    #[error(
+        "{0:?} is handling this request, so it is not dead; let it leave normally, or send the request to another \
+     node"
+    )]
     Alive(String),
-    /// The change is impossible.
+    /// The change is invalid.
     #[error(transparent)]
     Change(#[from] ChangeError),
-    /// It is not in force.
+    /// The change could not be committed.
     #[error(transparent)]
     Apply(#[from] ApplyError),
-    /// The node has no room for its layouts; nothing was done.
-    #[error("this node cannot keep the layouts ({0}); nothing was done, ask another")]
+    /// The node cannot save its layouts, so the request was not attempted.
+    #[error("this node cannot save the layouts ({0}); nothing was changed, try another node")]
     DiskFull(String),
-    /// It has run out of room in the middle.
-    #[error("this node has no room for the layouts; what was asked may take effect when it has. Look at another node")]
+    /// The disk became full while the request was in progress.
+    #[error(
+        "this node has no disk space to save the layouts; the request may still take effect once it has. Check the \
+     layout on another node"
+    )]
     Stalled,
-    /// The node is ending.
-    #[error("this node is ending; ask another")]
+    /// The node is shutting down.
+    #[error("this node is shutting down; try another node")]
     ShuttingDown,
 }
 
 impl LayoutService {
-    /// With nothing on it. What this node holds, sizes are judged by.
+    /// Creates the service with no staged changes.
     pub(crate) fn new(
         control: ControlHandle,
         members: watch::Receiver<Arc<ClusterSnapshot>>,
         status: watch::Receiver<Arc<ClusterStatus>>,
         settings: &Settings,
     ) -> LayoutService {
-        let (fill_bytes_per_second, defaults) = (settings.repair.bootstrap_rate.0, &settings.defaults);
+        let (bootstrap_bytes_per_second, defaults) = (settings.repair.bootstrap_rate.0, &settings.defaults);
         let quorums = [defaults.r, defaults.w];
-        LayoutService {
-            control,
-            members,
-            status,
-            bootstrap_bytes_per_second: fill_bytes_per_second,
-            quorums,
-            staged: Mutex::new(None),
-        }
+        LayoutService { control, members, status, bootstrap_bytes_per_second, quorums, staged: Mutex::new(None) }
     }
 
-    /// The layouts as they are.
+    /// Returns the current layouts and the progress of each node.
     pub fn report(&self) -> LayoutReport {
         let members = self.members();
         let layouts = &members.view.layouts;
@@ -182,7 +183,7 @@ impl LayoutService {
         }
     }
 
-    /// Adds a change to those that are staged.
+    /// Stages a change in addition to those already staged.
     pub fn stage(&self, request: &ChangeRequest) -> Result<(), LayoutServiceError> {
         let members = self.members();
         let layout = members.view.layouts.newest();
@@ -196,17 +197,17 @@ impl LayoutService {
             ));
         }
         let mut staged = self.staged();
-        // What was staged on an older version is void, and is said to be when it is looked at.
+        // Changes staged on an older layout version are stale, and using them returns an error.
         staged.get_or_insert_with(|| StagedChanges::on(layout)).stage(layout, change)?;
         Ok(())
     }
 
-    /// Forgets what is staged.
+    /// Discards the staged changes.
     pub fn abort(&self) {
         *self.staged() = None;
     }
 
-    /// What the staged changes mean.
+    /// Returns the effects of the staged changes, including the estimated data transfer.
     pub fn plan(&self) -> Result<ChangePlan, LayoutServiceError> {
         let (layout, next) = self.planned()?;
         let members = self.members();
@@ -225,7 +226,8 @@ impl LayoutService {
         Ok(ChangePlan::of(&layout, &next, &now))
     }
 
-    /// Puts them in force, if the version that they were staged on still is. The number of the new version.
+    /// Commits the staged changes and returns the new layout version. Fails if the layout has changed since they were
+    /// staged.
     pub async fn apply(&self) -> Result<u64, LayoutServiceError> {
         let (layout, next) = self.planned()?;
         let version = next.version;
@@ -234,7 +236,7 @@ impl LayoutService {
         Ok(version)
     }
 
-    /// Stops the transfers of changes in the whole cluster, or lets them go on.
+    /// Pauses or resumes the data transfers of layout changes in the whole cluster.
     pub async fn set_transfers(&self, transfers: TransferMode) -> Result<(), LayoutServiceError> {
         unless_disk_full(self.members.clone(), self.control.set_transfers(transfers)).await
     }
@@ -250,28 +252,29 @@ impl LayoutService {
         Arc::clone(&self.members.borrow())
     }
 
-    /// Whoever panicked with the desk in hand has left it as it was: every change of it is one assignment.
+    /// Ignores lock poisoning, because every update is a single assignment.
     fn staged(&self) -> std::sync::MutexGuard<'_, Option<StagedChanges>> {
         self.staged.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// The control answers when its layouts are durable, and no operator is to wait for a full disk.
+/// Waits for the control thread's response, but fails as soon as the disk is full. The response comes only once the
+/// layouts are durable, which could take indefinitely.
 async fn unless_disk_full(
     mut members: watch::Receiver<Arc<ClusterSnapshot>>,
-    asking: impl Future<Output = Option<Result<(), ApplyError>>>,
+    pending: impl Future<Output = Option<Result<(), ApplyError>>>,
 ) -> Result<(), LayoutServiceError> {
     if let Some(why) = members.borrow().persist_stall.clone() {
         return Err(LayoutServiceError::DiskFull(why));
     }
     tokio::select! {
         biased;
-        answer = asking => Ok(answer.ok_or(LayoutServiceError::ShuttingDown)??),
+        response = pending => Ok(response.ok_or(LayoutServiceError::ShuttingDown)??),
         Ok(_) = members.wait_for(|members| members.persist_stall.is_some()) => Err(LayoutServiceError::Stalled),
     }
 }
 
-/// How many copies a quorum is of any N, as a plan wants it; none for a majority.
+/// Converts a quorum to the copy count used in plans, or `None` for a majority.
 fn quorum_size(quorum: Quorum) -> Option<usize> {
     match quorum {
         Quorum::Majority => None,
@@ -315,7 +318,7 @@ fn change_of(
     })
 }
 
-/// A node that has left with the change before, and is still waited for.
+/// Finds a node that an unfinished change has removed and is still waiting for.
 fn leaving(members: &ClusterSnapshot, name: &str) -> Option<NodeId> {
     let layouts = &members.view.layouts;
     let older = layouts.versions.iter().flat_map(|layout| &layout.nodes);
@@ -323,7 +326,7 @@ fn leaving(members: &ClusterSnapshot, name: &str) -> Option<NodeId> {
     gone.find(|node| node.name == name || Some(node.id) == name.parse().ok()).map(|node| node.id)
 }
 
-/// A node of the layout.
+/// Finds a node of the layout by name or id.
 fn owner(layout: &Layout, name: &str) -> Result<NodeId, LayoutServiceError> {
     let found = layout.node_named(name).or_else(|| name.parse().ok().and_then(|id| layout.node(id)));
     found.map(|node| node.id).ok_or_else(|| {
@@ -333,13 +336,13 @@ fn owner(layout: &Layout, name: &str) -> Result<NodeId, LayoutServiceError> {
     })
 }
 
-/// A member that is not in the layout, as it says of itself.
+/// Finds a member by name or id, preferring members outside the layout, and returns its advertised identity.
 fn unassigned_member(members: &ClusterSnapshot, layout: &Layout, name: &str) -> Result<LayoutNode, LayoutServiceError> {
     let id = name.parse::<NodeId>().ok();
     let all: Vec<&Identity> = members.members.values().map(|member| &*member.identity).collect();
     let fits = |identity: &Identity| identity.name == name || Some(identity.node) == id;
     let outside: Vec<&Identity> = all.iter().copied().filter(|identity| layout.node(identity.node).is_none()).collect();
-    // One that is in the layout is refused by name when it is staged.
+    // A node that is already in the layout is accepted here, so that staging can report a specific error.
     let found = outside.iter().chain(&all).copied().find(|identity| fits(identity));
     let identity = found.ok_or_else(|| {
         let known: Vec<&str> = outside.iter().map(|identity| identity.name.as_str()).collect();
@@ -363,15 +366,15 @@ mod tests {
     use crate::node::{LayoutReplicator, LayoutTimings, View};
 
     #[tokio::test]
-    async fn no_operator_waits_for_a_full_disk() {
+    async fn request_fails_instead_of_waiting_on_a_full_disk() {
         let state = serde_json::from_str(include_str!("../../../tests/golden/layouts-2.json")).unwrap();
-        let keeper = LayoutReplicator::new(NodeId(1), LayoutTimings::default(), state, Random::from_seed(1));
-        let (tell, members) =
-            watch::channel(Arc::new(ClusterSnapshot::initial(Arc::new(View::initial(NodeId(1), &keeper)))));
+        let replicator = LayoutReplicator::new(NodeId(1), LayoutTimings::default(), state, Random::from_seed(1));
+        let (sender, members) =
+            watch::channel(Arc::new(ClusterSnapshot::initial(Arc::new(View::initial(NodeId(1), &replicator)))));
         let done = || async { Some(Ok(())) };
         assert!(unless_disk_full(members.clone(), done()).await.is_ok());
         let fills_the_disk = async {
-            tell.send_modify(|members| Arc::make_mut(members).persist_stall = Some("full".into()));
+            sender.send_modify(|members| Arc::make_mut(members).persist_stall = Some("full".into()));
             std::future::pending().await
         };
         assert!(matches!(unless_disk_full(members.clone(), fills_the_disk).await, Err(LayoutServiceError::Stalled)));

@@ -1,7 +1,7 @@
 //! Access to the cluster state from the rest of the node.
 //!
-//! The control thread (`runtime::control`) owns membership, layouts and policies. Other threads read the snapshots that it
-//! publishes and send it requests through a handle.
+//! The control thread (`runtime::control`) owns membership, layouts and policies. Other threads read the snapshots that
+//! it publishes and send it requests through a handle.
 
 pub(crate) mod control_handle;
 pub mod layout_service;

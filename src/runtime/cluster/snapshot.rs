@@ -9,37 +9,37 @@ use crate::runtime::process::error::ServeError;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// How long the node has to do with the others.
+/// The node's shutdown phase.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Lifecycle {
-    /// It is a member.
+    /// The node is a normal member.
     Running,
-    /// It says goodbye: nobody asks it for anything new.
+    /// The node is announcing its departure, so that peers stop sending it new requests.
     Leaving,
-    /// Nobody here needs to know of the others any more.
+    /// The shard drivers have exited, and the control thread may exit too.
     Stopped,
 }
 
-/// Everyone known, as one snapshot.
+/// An immutable snapshot of membership, layouts and policies.
 #[derive(Debug, Clone)]
 pub(crate) struct ClusterSnapshot {
     pub(crate) members: MemberTable,
-    /// What requests are routed by.
+    /// The layouts and peer states used to route requests.
     pub(crate) view: Arc<View>,
-    /// How far the nodes of the live layouts have come.
+    /// The layout change progress of each node in the live layouts.
     pub(crate) trackers: BTreeMap<NodeId, LayoutTracker>,
-    /// Why this node must stop, if it must.
+    /// The error that requires this node to stop, if any.
     pub(crate) halted: Option<ServeError>,
-    /// Why it cannot keep the layouts for now, if it cannot.
+    /// The error that currently prevents saving the layouts, if any.
     pub(crate) persist_stall: Option<String>,
-    /// Whom the cluster lets in, as far as this node knows.
+    /// This node's copy of the policies.
     pub(crate) policies: Arc<Policies>,
-    /// Does it know anybody, or for certain that the cluster does not?
+    /// Whether the node can authenticate clients: it has users or tokens, or has confirmed with a peer that none exist.
     pub(crate) credentials_synced: bool,
 }
 
 impl ClusterSnapshot {
-    /// Nobody is known yet.
+    /// Returns the snapshot used at startup, before any member is known.
     pub(crate) fn initial(view: Arc<View>) -> Self {
         let knows_clients = view.layout().nodes.iter().all(|node| node.id == view.me);
         Self {

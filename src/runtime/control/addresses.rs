@@ -1,5 +1,6 @@
-//! The file `addresses`: where nodes have moved to since the layout was agreed on. Without it, a node that moves last would call only at
-//! places that the others have left.
+//! Persists the addresses of nodes that have moved since the layout was committed.
+//!
+//! Without this file, the last node to move would only dial addresses that all other nodes have left.
 
 use crate::base::NodeId;
 use crate::membership::MemberTable;
@@ -16,23 +17,23 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Between two writes: a node that moves again and again must not keep the others' disks busy.
+/// Minimum interval between writes, so that a node that keeps moving does not cause constant disk writes on its peers.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Then a full disk may have room again.
+/// Delay before retrying a failed write, for example on a full disk.
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(60);
 
-/// Membership addresses other than the layout's.
+/// Membership addresses that differ from those in the layout.
 type Moved = BTreeMap<NodeId, String>;
 
-/// Where the others may be: as they were last seen, and as the layout says. The file is an aid: without it a node has its other seeds.
+/// Returns seed addresses for the other nodes: the saved addresses first, then those in the layout.
 pub(super) fn last_addresses(directory: &Path, me: NodeId, layout: &Layout) -> Vec<String> {
     let others = layout.nodes.iter().filter(|node| node.id != me);
     let agreed = others.map(|node| node.membership_address.clone());
     load(directory).into_values().chain(agreed).collect()
 }
 
-/// Keeps the file true for as long as there is news of the members.
+/// Keeps the file up to date until the control thread exits.
 pub(super) async fn persist_addresses(directory: PathBuf, mut members: watch::Receiver<Arc<ClusterSnapshot>>) {
     let mut written = load(&directory);
     loop {
@@ -44,29 +45,30 @@ pub(super) async fn persist_addresses(directory: PathBuf, mut members: watch::Re
         if moved == written {
             match members.changed().await {
                 Ok(()) => continue,
-                // The node has left.
+                // The control thread has exited.
                 Err(_) => return,
             }
         }
-        let (place, text) = (directory.clone(), serialize(&moved));
-        let writing = tokio::task::spawn_blocking(move || write_durably(&place, ADDRESSES_FILE, text.as_bytes()));
+        let (target, text) = (directory.clone(), serialize(&moved));
+        let writing = tokio::task::spawn_blocking(move || write_durably(&target, ADDRESSES_FILE, text.as_bytes()));
         let pause = match writing.await {
             Ok(Ok(())) => {
                 written = moved;
                 PAUSE
             }
             Ok(Err(error)) => {
-                tracing::warn!(%error, "the others' new addresses are not kept");
+                tracing::warn!(%error, "cannot save the new addresses of other nodes");
                 PAUSE_AFTER_FAILURE
             }
-            // The process ends.
+            // The process is exiting.
             Err(_) => return,
         };
         tokio::time::sleep(pause).await;
     }
 }
 
-/// Other nodes of the layout that take part elsewhere than it says. Of those not heard of yet, what was known `before` holds.
+/// Returns the other nodes whose membership address differs from the layout. Nodes that are not in `members` yet keep
+/// their entry from `before`.
 fn moved(me: NodeId, layout: &Layout, members: &MemberTable, before: &Moved) -> Moved {
     let last = |node| members.get(node).map(|member| &member.identity.membership_address).or(before.get(node));
     let others = layout.nodes.iter().filter(|node| node.id != me);
@@ -80,7 +82,7 @@ fn load(directory: &Path) -> Moved {
         Ok(text) => parse(&text),
         Err(error) if error.kind() == ErrorKind::NotFound => Moved::new(),
         Err(error) => {
-            tracing::warn!(error = %ServeError::from_io(&path, &error), "the others' last addresses are not known");
+            tracing::warn!(error = %ServeError::from_io(&path, &error), "cannot load the saved addresses of other nodes");
             Moved::new()
         }
     }
@@ -90,7 +92,7 @@ fn serialize(moved: &Moved) -> String {
     moved.iter().map(|(node, address)| format!("{node} {address}\n")).collect()
 }
 
-/// Lines that say something else are passed over: a wrong address is only one more to call at in vain.
+/// Parses the file, skipping malformed lines. The addresses are only extra seeds, so errors are harmless.
 fn parse(text: &str) -> Moved {
     let lines = text.lines().filter_map(|line| line.split_once(' '));
     lines.filter_map(|(node, address)| Some((node.parse().ok()?, address.to_owned()))).collect()
@@ -101,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_and_nonsense_passed_over() {
+    fn addresses_round_trip_and_malformed_lines_are_skipped() {
         let moved = Moved::from([(NodeId(1), "localhost:7401".into()), (NodeId(7), "[::1]:9".into())]);
         let text = serialize(&moved);
         assert_eq!(parse(&text), moved);

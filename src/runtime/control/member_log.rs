@@ -1,16 +1,16 @@
-//! What the log says of the members.
+//! Rate-limited logging of membership changes.
 
 use crate::base::{NodeId, Time};
 use crate::membership::{MemberEvent, MemberTable};
 use std::time::Duration;
 
-/// Most changes told of in one period. A link that comes and goes, or a hundred nodes that meet, would else fill the log.
+/// Maximum routine events logged per period, so that a flapping link or a large cluster starting up does not flood the
+/// log.
 const MAX_PER_PERIOD: u32 = 50;
 
-/// How long a period lasts.
 const PERIOD: Duration = Duration::from_secs(10);
 
-/// Writes changes of members to the log, and of too many only how many there were: `/cluster` and the metrics show how things are.
+/// Logs membership events. Routine events beyond the rate limit are only counted.
 #[derive(Debug, Default)]
 pub(super) struct MemberLog {
     period_began: Time,
@@ -18,7 +18,7 @@ pub(super) struct MemberLog {
 }
 
 impl MemberLog {
-    /// Writes what there is to be said of this event.
+    /// Logs an event unless it is routine and exceeds the rate limit.
     pub(super) fn log(&mut self, event: &MemberEvent, members: &MemberTable) {
         if is_routine(event) {
             self.changes += 1;
@@ -29,20 +29,20 @@ impl MemberLog {
         write(event, members);
     }
 
-    /// To be called at every turn: says how many changes were not told of, once their period is over.
+    /// Starts a new period if the current one is over, and logs how many events were suppressed. Call this regularly.
     pub(super) fn end_period(&mut self, now: Time) {
         if now.since(self.period_began) < PERIOD {
             return;
         }
-        let untold = self.changes.saturating_sub(MAX_PER_PERIOD);
-        if untold > 0 {
-            tracing::warn!(untold, "more members have changed than are told of one by one");
+        let suppressed = self.changes.saturating_sub(MAX_PER_PERIOD);
+        if suppressed > 0 {
+            tracing::warn!(suppressed, "too many membership changes; some were not logged");
         }
         *self = Self { period_began: now, changes: 0 };
     }
 }
 
-/// All but what an operator may have to act on.
+/// Returns false for events that may need an operator's attention.
 fn is_routine(event: &MemberEvent) -> bool {
     !matches!(event, MemberEvent::Down(_) | MemberEvent::IdentityLost | MemberEvent::Conflict { .. })
 }
@@ -60,11 +60,13 @@ fn write(event: &MemberEvent, members: &MemberTable) {
         MemberEvent::Suspect(node) => tracing::info!(%node, name = name(node), "member suspected"),
         MemberEvent::Down(node) => tracing::warn!(%node, name = name(node), "member down"),
         MemberEvent::Left(node) => tracing::info!(%node, name = name(node), "member left"),
-        MemberEvent::IdentityChanged(node) => tracing::info!(%node, name = name(node), "member changed its identity"),
-        MemberEvent::Conflict { node, held, heard, .. } => {
-            tracing::error!(%node, name = name(node), ?held, ?heard, "two processes under one identity");
+        MemberEvent::IdentityChanged(node) => {
+            tracing::info!(%node, name = name(node), "member changed its advertised identity")
         }
-        MemberEvent::IdentityLost => tracing::error!("this node's identity is taken by another process"),
+        MemberEvent::Conflict { node, held, heard, .. } => {
+            tracing::error!(%node, name = name(node), known = ?held, received = ?heard, "two processes are using the same node identity");
+        }
+        MemberEvent::IdentityLost => tracing::error!("another process has taken over this node's identity"),
     }
 }
 
@@ -74,7 +76,7 @@ mod tests {
     use std::io::Write;
     use std::sync::{Arc, Mutex, PoisonError};
 
-    /// What the log has got.
+    /// Captures log output.
     #[derive(Clone, Default)]
     struct Page(Arc<Mutex<Vec<u8>>>);
 
@@ -89,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_flapping_member_so_much_is_told_and_the_rest_counted() {
+    fn routine_events_beyond_the_limit_are_only_counted() {
         let page = Page::default();
         let writer = page.clone();
         let subscriber = tracing_subscriber::fmt().with_ansi(false).with_writer(move || writer.clone()).finish();
@@ -103,6 +105,6 @@ mod tests {
         let page = String::from_utf8_lossy(&page.0.lock().unwrap_or_else(PoisonError::into_inner)).into_owned();
         let lines = |text| page.lines().filter(|line| line.contains(text)).count();
         assert_eq!(lines("member suspected"), MAX_PER_PERIOD as usize);
-        assert_eq!((lines("member down"), lines("untold=7"), lines("member alive")), (1, 1, 1), "{page}");
+        assert_eq!((lines("member down"), lines("suppressed=7"), lines("member alive")), (1, 1, 1), "{page}");
     }
 }

@@ -1,4 +1,4 @@
-//! The thread of [`Control`]: its own runtime, socket and endpoint, so that load cannot starve the detector.
+//! The event loop of the control thread, which drives [`Control`].
 
 use super::member_log::{MemberLog, name_of};
 use crate::base::{NodeId, Now, Time, WallTime};
@@ -22,10 +22,10 @@ use std::time::{Duration, Instant};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 
-/// How long a node that leaves goes on telling so, and finishing what others have asked of it.
+/// How long a leaving node keeps announcing its departure and finishing requests from peers.
 pub(crate) const LEAVE_GRACE: Duration = Duration::from_secs(1);
 
-/// A file on its way to the disk, if one is.
+/// A file write in progress, if any.
 type Saving = Option<JoinHandle<Result<(), String>>>;
 
 /// The control thread's handles to the rest of the node.
@@ -53,7 +53,7 @@ pub(super) struct ControlTask {
     directory: PathBuf,
     saving_layouts: Saving,
     saving_policies: Saving,
-    shortage: PersistStall,
+    persist_stall: PersistStall,
     /// Pending layout requests by request number.
     layout_requests: BTreeMap<u64, oneshot::Sender<Result<(), ApplyError>>>,
     /// Pending policy writes by request number.
@@ -77,7 +77,7 @@ impl ControlTask {
             directory,
             saving_layouts: None,
             saving_policies: None,
-            shortage: watch::Sender::new(None),
+            persist_stall: watch::Sender::new(None),
             layout_requests: BTreeMap::new(),
             policy_requests: BTreeMap::new(),
             last_request: 0,
@@ -85,36 +85,36 @@ impl ControlTask {
         }
     }
 
-    /// Runs as long as the node stays.
+    /// Runs until the node shuts down.
     pub(super) async fn run(mut self) {
         let started = Instant::now();
-        let (mut effects, mut shortage) = (Vec::new(), self.shortage.subscribe());
+        let (mut effects, mut persist_stall) = (Vec::new(), self.persist_stall.subscribe());
         let links = self.context.links.borrow_and_update().clone();
         self.handle(started, ControlInput::Links(links), &mut effects);
-        // Of a node that is alone there is never any other news.
+        // Publish once now, because a single-node cluster may never have another change.
         self.publish();
         loop {
-            // Never is far away.
             let due = started + Duration::from_micros(self.control.deadline().0);
             let next = tokio::select! {
                 _ = self.context.lifecycle.wait_for(|lifecycle| *lifecycle >= Lifecycle::Leaving) => break,
-                heard = self.endpoint.heard() => match heard {
-                    Some(heard) => Next::Input(heard.into()),
+                packet = self.endpoint.recv() => match packet {
+                    Some(packet) => Next::Input(packet.into()),
                     None => break,
                 },
                 changed = self.context.links.changed() => match changed {
                     Ok(()) => Next::Input(ControlInput::Links(self.context.links.borrow_and_update().clone())),
-                    // The transport is gone, and with it the node.
+                    // The transport has closed, so the node is stopping.
                     Err(_) => break,
                 },
-                asked = self.context.inbox.next() => match asked {
-                    Some(asked) => Next::Asked(asked),
+                request = self.context.inbox.next() => match request {
+                    Some(request) => Next::Request(request),
                     None => break,
                 },
                 next = saved(&mut self.saving_layouts, ControlInput::Persisted) => next,
                 next = saved(&mut self.saving_policies, ControlInput::Policies(PolicyInput::Persisted)) => next,
-                Ok(()) = shortage.changed() => Next::Publish,
-                // A new timer each time: nearly every deadline is of a ping that is answered, and must not wake the thread.
+                Ok(()) = persist_stall.changed() => Next::Publish,
+                // Use a new timer each time. Most deadlines belong to pings that get a response, and a stale timer
+                // would wake the thread.
                 () = tokio::time::sleep_until(due.into()) => {
                     self.context.metrics.observe_lag("membership", due.elapsed());
                     Next::Input(ControlInput::Detector(DetectorInput::Tick))
@@ -122,16 +122,16 @@ impl ControlTask {
             };
             let input = match next {
                 Next::Input(input) => input,
-                Next::Asked(asked) => self.take(asked),
+                Next::Request(request) => self.take(request),
                 Next::Publish => {
                     self.publish();
                     continue;
                 }
                 Next::Failed(why) => {
-                    // Nothing more may be said that rests on what was not kept.
+                    // Stop handling input, because any message sent now could depend on state that was not saved.
                     self.halted = Some(ServeError::Failed(why));
                     self.publish();
-                    // Whoever would stop it may be gone already.
+                    // An error means that the server has already exited.
                     let _ = self.context.lifecycle.wait_for(|lifecycle| *lifecycle >= Lifecycle::Leaving).await;
                     break;
                 }
@@ -139,62 +139,63 @@ impl ControlTask {
             self.handle(started, input, &mut effects);
         }
         self.handle(started, ControlInput::Detector(DetectorInput::Leave), &mut effects);
-        self.say_goodbye(started, &mut effects).await;
-        // Until then the drivers route by what it has told them. Whoever would say so may be gone already. Who ends unasked ends
-        // at once: its end is how the drivers learn that the node cannot go on.
+        self.announce_leave(started, &mut effects).await;
+        // During a requested shutdown, keep the snapshot channel open until the drivers have exited. Otherwise exit
+        // now: the closed channel signals the failure to the drivers.
         if *self.context.lifecycle.borrow() >= Lifecycle::Leaving {
             let _ = self.context.lifecycle.wait_for(|lifecycle| *lifecycle == Lifecycle::Stopped).await;
         }
     }
 
-    async fn say_goodbye(&mut self, started: Instant, effects: &mut Vec<ControlEffect>) {
-        let farewell = async {
-            while let Some(heard) = self.endpoint.heard().await {
-                self.handle(started, heard.into(), effects);
+    async fn announce_leave(&mut self, started: Instant, effects: &mut Vec<ControlEffect>) {
+        let gossip = async {
+            while let Some(packet) = self.endpoint.recv().await {
+                self.handle(started, packet.into(), effects);
             }
         };
-        // The time is up for everyone alike; whoever did not hear will find out.
-        let _ = tokio::time::timeout(LEAVE_GRACE, farewell).await;
+        // Peers that miss the announcement will detect the departure by probing.
+        let _ = tokio::time::timeout(LEAVE_GRACE, gossip).await;
     }
 
-    fn take(&mut self, asked: ControlRequest) -> ControlInput {
-        match asked {
+    fn take(&mut self, request: ControlRequest) -> ControlInput {
+        match request {
             ControlRequest::Input(input) => input,
-            ControlRequest::Apply { expected, layout, answer } => {
-                ControlInput::Apply { request: self.awaited(answer), expected, layout }
+            ControlRequest::Apply { expected, layout, response } => {
+                ControlInput::Apply { request: self.register(response), expected, layout }
             }
-            ControlRequest::SetPolicy { name, value, answer } => {
+            ControlRequest::SetPolicy { name, value, response } => {
                 self.last_request += 1;
-                self.policy_requests.insert(self.last_request, answer);
+                self.policy_requests.insert(self.last_request, response);
                 ControlInput::Policies(PolicyInput::Write { request: self.last_request, name, value })
             }
-            ControlRequest::Order { order, answer } => {
-                ControlInput::SetTransfers { request: self.awaited(answer), mode: order }
+            ControlRequest::SetTransfers { mode, response } => {
+                ControlInput::SetTransfers { request: self.register(response), mode }
             }
         }
     }
 
-    /// The number under which an operator is answered.
-    fn awaited(&mut self, answer: oneshot::Sender<Result<(), ApplyError>>) -> u64 {
+    /// Registers a pending layout request and returns its request number.
+    fn register(&mut self, response: oneshot::Sender<Result<(), ApplyError>>) -> u64 {
         self.last_request += 1;
-        self.layout_requests.insert(self.last_request, answer);
+        self.layout_requests.insert(self.last_request, response);
         self.last_request
     }
 
-    fn answer(&mut self, request: u64, result: Result<(), ApplyError>) {
+    fn respond(&mut self, request: u64, result: Result<(), ApplyError>) {
         if let Some(client) = self.layout_requests.remove(&request) {
-            // One who has gone away will look at the layout.
+            // The client may have disconnected.
             let _ = client.send(result);
         }
     }
 
-    /// Off this thread: a disk that takes its time must not make the node look dead.
+    /// Saves the layouts on another thread, so that a slow disk does not make the node look dead.
     fn persist(&mut self, state: LayoutState) {
         self.saving_layouts =
-            Some(tokio::spawn(save_layouts_with_retry(self.directory.clone(), state, self.shortage.clone())));
+            Some(tokio::spawn(save_layouts_with_retry(self.directory.clone(), state, self.persist_stall.clone())));
     }
 
-    /// A full disk is not waited for: meanwhile the node would let in whom the cluster has shut out.
+    /// Saves the policies. A full disk is fatal here, because a node that waited would keep accepting revoked
+    /// credentials.
     fn persist_policies(&mut self, policies: Arc<Policies>) {
         let directory = self.directory.clone();
         self.saving_policies = Some(tokio::task::spawn_blocking(move || {
@@ -206,15 +207,15 @@ impl ControlTask {
         let now = now(started, self.context.wall_clock);
         self.control.handle(now, input, effects);
         self.log.end_period(now.time);
-        let mut news = false;
+        let mut needs_publish = false;
         for effect in effects.drain(..) {
             match effect {
                 ControlEffect::SendDatagram { to, bytes } => self.endpoint.send(to, bytes),
                 ControlEffect::SendFullSync { to, bytes } => self.endpoint.send_full_sync(to, bytes),
                 ControlEffect::IdentityRejected(error) => {
-                    tracing::error!(%error, "the node's own identity cannot be gossiped")
+                    tracing::error!(%error, "cannot gossip this node's identity")
                 }
-                ControlEffect::View(_) => news = true,
+                ControlEffect::View(_) => needs_publish = true,
                 ControlEffect::SendLayout { to, message } => {
                     self.context.transport.send(&to, &Message::Layout(message))
                 }
@@ -224,35 +225,35 @@ impl ControlTask {
                 }
                 ControlEffect::PersistPolicies(policies) => self.persist_policies(policies),
                 ControlEffect::Policies(policies) => {
-                    tracing::info!(entries = policies.iter().count(), "the cluster's policies have changed");
+                    tracing::info!(entries = policies.iter().count(), "policies updated");
                     self.context.authenticator.publish(&policies);
-                    news = true;
+                    needs_publish = true;
                 }
                 ControlEffect::PoliciesSynced => {
                     self.context.authenticator.mark_synchronized();
-                    news = true;
+                    needs_publish = true;
                 }
                 ControlEffect::PolicyWritten { request, result } => {
                     if let Some(client) = self.policy_requests.remove(&request) {
-                        // One who has gone away will look at the policies.
+                        // The client may have disconnected.
                         let _ = client.send(result);
                     }
                 }
-                ControlEffect::Applied { request, result } => self.answer(request, result),
-                ControlEffect::TransfersSet { request } => self.answer(request, Ok(())),
-                ControlEffect::LayoutEvent(notice) => {
-                    log_layout(notice, self.control.members());
-                    self.halted = self.halted.take().or(removed(notice));
-                    news = true;
+                ControlEffect::Applied { request, result } => self.respond(request, result),
+                ControlEffect::TransfersSet { request } => self.respond(request, Ok(())),
+                ControlEffect::LayoutEvent(layout_event) => {
+                    log_layout(layout_event, self.control.members());
+                    self.halted = self.halted.take().or(removed(layout_event));
+                    needs_publish = true;
                 }
                 ControlEffect::Members(events) => {
                     events.iter().for_each(|event| self.log.log(event, self.control.members()));
                     self.halted = self.halted.take().or(events.iter().find_map(fatal));
-                    news = true;
+                    needs_publish = true;
                 }
             }
         }
-        if news {
+        if needs_publish {
             self.publish();
         }
     }
@@ -264,7 +265,7 @@ impl ControlTask {
             view,
             trackers: self.control.trackers(),
             halted: self.halted.clone(),
-            persist_stall: self.shortage.borrow().clone(),
+            persist_stall: self.persist_stall.borrow().clone(),
             policies: Arc::clone(self.control.policies()),
             credentials_synced: self.control.policies_synced()
                 || self.context.authenticator.rules().requires_authentication,
@@ -273,47 +274,46 @@ impl ControlTask {
 }
 
 impl From<DetectorPacket> for ControlInput {
-    fn from(heard: DetectorPacket) -> Self {
-        ControlInput::Detector(match heard {
+    fn from(packet: DetectorPacket) -> Self {
+        ControlInput::Detector(match packet {
             DetectorPacket::Datagram { sender, from, bytes } => DetectorInput::Datagram { sender, from, bytes },
             DetectorPacket::FullSync { sender, from, bytes } => DetectorInput::FullSync { sender, from, bytes },
         })
     }
 }
 
-/// What the thread has woken up for.
+/// The reason that the event loop woke up.
 enum Next {
     Input(ControlInput),
-    Asked(ControlRequest),
-    /// A shortage has begun or ended.
+    Request(ControlRequest),
+    /// Saving the layouts has stalled or recovered.
     Publish,
-    /// Layouts or policies could not be kept.
+    /// The layouts or policies could not be saved.
     Failed(String),
 }
 
-/// `persisted` when a file on its way to the disk has come there; never while none is on its way.
+/// Waits for the pending write and yields `persisted` as the next input. Never completes if no write is pending.
 async fn saved(saving: &mut Saving, persisted: ControlInput) -> Next {
     let Some(task) = saving else { return std::future::pending().await };
-    let saved =
-        task.await.unwrap_or_else(|error| Err(format!("what the cluster has agreed on cannot be kept: {error}")));
+    let saved = task.await.unwrap_or_else(|error| Err(format!("cannot save the cluster state: {error}")));
     *saving = None;
     saved.map_or_else(Next::Failed, |()| Next::Input(persisted))
 }
 
-fn log_layout(notice: LayoutEvent, members: &MemberTable) {
-    match notice {
+fn log_layout(layout_event: LayoutEvent, members: &MemberTable) {
+    match layout_event {
         LayoutEvent::Adopted { version } => tracing::info!(version, "layout adopted"),
         LayoutEvent::ReadsSwitched { version } => {
-            tracing::info!(version, "reads go by this layout: its data is complete")
+            tracing::info!(version, "data transfer complete; reads now use this layout")
         }
-        LayoutEvent::Ended { version } => tracing::info!(version, "layout ended"),
+        LayoutEvent::Ended { version } => tracing::info!(version, "layout retired"),
         LayoutEvent::Conflict { from, version } => {
-            tracing::error!(node = %from, name = name_of(members, from), version, "a node has another layout under the same number; nothing is taken from it");
+            tracing::error!(node = %from, name = name_of(members, from), version, "a peer has a different layout with the same version; ignoring its layouts");
         }
         LayoutEvent::Removed { version } => tracing::error!(version, "this node was declared dead"),
         LayoutEvent::RolledBack => {
             tracing::error!(
-                "other nodes remember more of this node's layouts than it does: its disk was lost, or set back"
+                "peers have newer layout state for this node than its disk has; the disk was lost or rolled back"
             );
         }
     }
@@ -323,21 +323,21 @@ fn now(started: Instant, wall_clock: fn() -> WallTime) -> Now {
     Now { time: Time(u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX)), wall: wall_clock() }
 }
 
-fn removed(notice: LayoutEvent) -> Option<ServeError> {
-    let LayoutEvent::Removed { version } = notice else { return None };
+fn removed(layout_event: LayoutEvent) -> Option<ServeError> {
+    let LayoutEvent::Removed { version } = layout_event else { return None };
     Some(ServeError::Refused(format!(
-        "this node was declared dead, and the cluster goes on without it (layout {version}). Its data are as they \
-         were. To come back it joins as a new node: set its data directory aside, and begin with an empty one and a ticket \
-         of `dunlin cluster invite`, under a name that no node of the layout has"
+        "this node was declared dead and removed from the cluster in layout {version}. Its data is untouched. \
+         To rejoin, move the data directory aside and join as a new node, with an unused name and a ticket from \
+         `dunlin cluster invite`"
     )))
 }
 
 fn fatal(event: &MemberEvent) -> Option<ServeError> {
     match event {
         MemberEvent::IdentityLost => Some(ServeError::IdentityTaken(
-            "another process runs under this node's identity, and it goes on; \
-             a copied directory must not be started beside its original. Stop one of the two; to make a further node, \
-             begin with an empty directory and a ticket of `dunlin cluster invite`"
+            "another process is running with this node's identity. A copied data directory must not run \
+             alongside the original, so stop one of them. To add a node, join with an empty directory and a \
+             ticket from `dunlin cluster invite`"
                 .into(),
         )),
         _ => None,

@@ -1,4 +1,4 @@
-//! Who this node is, from its files: layout, certificate's name, secrets that stay with the directory.
+//! Loads a node's identity from its data directory, and initializes the directory on the first start.
 
 use super::join_files::is_join_file;
 use super::layouts::{LAYOUTS_FILE, load_layouts};
@@ -19,29 +19,29 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The layout in force, kept with the data: the configured file is read only by an empty directory.
+/// The node's initial layout. It is copied from `cluster.layout_file` on the first start, after which that setting is
+/// ignored.
 const LAYOUT_FILE: &str = "layout.json";
 
-/// The mark of a new cluster's directories; the store takes it away when it is made.
+/// Marks a data directory as part of a new cluster. The store removes the file when it is created.
 const GENESIS_FILE: &str = "genesis";
 
-/// Whose directory it is.
+/// The ids of the node and cluster that own the directory.
 const NODE_FILE: &str = "node";
 
-/// Keys of the QUIC endpoints: a restarted node must be able to reset the connections of its past.
+/// Keys of the QUIC endpoints. They are persistent so that a restarted node can reset its old connections.
 const ENDPOINT_SECRET_FILE: &str = "endpoint-secret";
 
-/// SWIM's number of the last start.
+/// The SWIM incarnation number of the last start.
 const INCARNATION_FILE: &str = "incarnation";
 
-/// What a backup has of these files. The others are made anew: a secret that nobody else knows, a number that
-/// the clock gives, and where the others were.
+/// The files that a backup includes. The endpoint secret, incarnation and addresses are regenerated after a restore.
 pub(crate) const BACKED_UP_FILES: [&str; 4] = [NODE_FILE, LAYOUT_FILE, LAYOUTS_FILE, POLICIES_FILE];
 
-/// Bytes of the endpoints' secret: 64 for the reset key, 8 for connection ids.
+/// Size of the endpoint secret: 64 bytes for the reset key and 8 for connection ids.
 const ENDPOINT_SECRET_BYTES: usize = 72;
 
-/// Is this the name of a file that is made here, or half-made?
+/// Returns whether the runtime creates a file with this name, including temporary `.new` files.
 pub(crate) fn is_own_file(name: &FileName) -> bool {
     let name = name.0.strip_suffix(".new").unwrap_or(&name.0);
     let own = [
@@ -57,43 +57,43 @@ pub(crate) fn is_own_file(name: &FileName) -> bool {
     own.contains(&name) || is_join_file(name)
 }
 
-/// What a node is, beside its data.
+/// The persistent state of a node outside its store.
 pub(crate) struct NodeIdentity {
     pub(crate) node: NodeId,
-    /// The newest that it knows.
+    /// The newest known layout.
     pub(crate) layout: Layout,
     pub(crate) layouts: LayoutState,
     pub(crate) prior_membership: PriorMembership,
     pub(crate) policies: Policies,
     pub(crate) reset_key: [u8; 64],
     pub(crate) connection_key: u64,
-    /// Higher than at any start before.
+    /// Higher than at any previous start.
     pub(crate) incarnation: u64,
 }
 
-/// Can a node with an empty directory have been in its cluster before?
+/// Whether a node with an empty data directory may have been a member of its cluster before.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum PriorMembership {
-    /// The cluster is new, or the node has an id that was drawn for it when it joined.
+    /// The cluster is new, or the node got a fresh id when it joined.
     None,
-    /// It takes the place that the first layout names, in a cluster that is not new.
+    /// The node uses an id from the initial layout of an existing cluster.
     Possible,
 }
 
 impl NodeIdentity {
-    /// Reads the directory, making on its first start what it lacks.
+    /// Reads the data directory, creating any missing files on the first start.
     pub(crate) fn load(settings: &Settings, wall: WallTime) -> Result<NodeIdentity, ServeError> {
         let directory = &settings.node.data_dir;
         create_data_dir(directory)?;
-        let (born, first) = layout(settings, directory)?;
-        let layouts = load_layouts(directory)?.unwrap_or_else(|| LayoutState::new(Arc::new(born)));
+        let (initial, first) = layout(settings, directory)?;
+        let layouts = load_layouts(directory)?.unwrap_or_else(|| LayoutState::new(Arc::new(initial)));
         let policies = load_policies(directory)?;
         let layout = Layout::clone(layouts.newest());
         check(settings, &layout)?;
         let node = node_of(settings, &layout, directory)?;
-        let forgotten = first.is_some() && !directory.join(GENESIS_FILE).exists();
-        let past = if forgotten { PriorMembership::Possible } else { PriorMembership::None };
-        if forgotten && layout.nodes.len() == 1 && !has_store(directory)? {
+        let may_have_lost_data = first.is_some() && !directory.join(GENESIS_FILE).exists();
+        let past = if may_have_lost_data { PriorMembership::Possible } else { PriorMembership::None };
+        if may_have_lost_data && layout.nodes.len() == 1 && !has_store(directory)? {
             return Err(lost_only_replica(settings, directory));
         }
         bind_to_node(directory, node, &layout)?;
@@ -115,7 +115,7 @@ impl NodeIdentity {
     }
 }
 
-/// Whose directory it is; none if it is nobody's yet.
+/// Returns the node and cluster that own the directory, or `None` if it is not initialized.
 pub(crate) fn load_node_id(directory: &Path) -> Result<Option<(NodeId, ClusterId)>, ServeError> {
     let path = directory.join(NODE_FILE);
     let text = match fs::read_to_string(&path) {
@@ -125,11 +125,11 @@ pub(crate) fn load_node_id(directory: &Path) -> Result<Option<(NodeId, ClusterId
     };
     let parsed =
         text.trim().split_once(' ').and_then(|(node, cluster)| Some((node.parse().ok()?, cluster.parse().ok()?)));
-    let unread = || ServeError::Refused(format!("{}: a node's and a cluster's id are expected", path.display()));
+    let unread = || ServeError::Refused(format!("{}: expected a node id and a cluster id", path.display()));
     parsed.map(Some).ok_or_else(unread)
 }
 
-/// Makes an empty directory that of a node which has joined, with the layout in force.
+/// Initializes the directory for a node that has just joined, with the cluster's current layout as JSON.
 pub(crate) fn save_identity(
     directory: &Path,
     (node, cluster): (NodeId, ClusterId),
@@ -139,7 +139,7 @@ pub(crate) fn save_identity(
     write_durably(directory, NODE_FILE, format!("{node} {cluster}\n").as_bytes())
 }
 
-/// Makes the data directory if it is not there yet.
+/// Creates the data directory if it does not exist.
 pub(crate) fn create_data_dir(directory: &Path) -> Result<(), ServeError> {
     fs::create_dir_all(directory).map_err(|error| match error.kind() {
         ErrorKind::AlreadyExists | ErrorKind::NotADirectory => {
@@ -149,32 +149,33 @@ pub(crate) fn create_data_dir(directory: &Path) -> Result<(), ServeError> {
     })
 }
 
-/// The kept layout, or the configured one with its text, to be kept once it is found right.
+/// Loads the saved layout or, on the first start, the configured one. The latter is returned with its text, to be saved
+/// after validation.
 fn layout(settings: &Settings, directory: &Path) -> Result<(Layout, Option<String>), ServeError> {
-    let kept = directory.join(LAYOUT_FILE);
-    let (path, text, first) = match fs::read_to_string(&kept) {
-        Ok(text) => (&kept, text, false),
+    let saved = directory.join(LAYOUT_FILE);
+    let (path, text, first) = match fs::read_to_string(&saved) {
+        Ok(text) => (&saved, text, false),
         Err(error) if error.kind() == ErrorKind::NotFound => {
             let path = &settings.cluster.layout_file;
             (path, fs::read_to_string(path).map_err(|error| no_first_layout(directory, path, &error))?, true)
         }
-        Err(error) => return Err(ServeError::from_io(&kept, &error)),
+        Err(error) => return Err(ServeError::from_io(&saved, &error)),
     };
     let layout: Layout = serde_json::from_str(&text)
-        .map_err(|error| ServeError::Refused(format!("{}: not a layout: {error}", path.display())))?;
+        .map_err(|error| ServeError::Refused(format!("{}: invalid layout: {error}", path.display())))?;
     Ok((layout, first.then_some(text)))
 }
 
-/// Without either, a node would be a cluster of one, which nobody has asked for.
+/// Explains a missing initial layout. A node never creates a single-node cluster implicitly.
 fn no_first_layout(directory: &Path, path: &Path, error: &std::io::Error) -> ServeError {
     if error.kind() != ErrorKind::NotFound {
         return ServeError::from_io(path, error);
     }
     let (directory, path) = (directory.display(), path.display());
     ServeError::Refused(format!(
-        "{directory} is empty, and there is no first layout at {path} (cluster.layout_file): no cluster is made by \
-         accident. To make one: `dunlin cluster init`; to join one: `dunlin cluster invite` there, then `dunlin serve \
-         --join TICKET` here; if this node was in a cluster, give it back its files"
+        "{directory} is empty and there is no initial layout at {path} (cluster.layout_file). To create a \
+         cluster, run `dunlin cluster init`. To join one, run `dunlin cluster invite` there, then `dunlin serve \
+         --join TICKET` here. If this node was already in a cluster, restore its files"
     ))
 }
 
@@ -184,38 +185,40 @@ fn has_store(directory: &Path) -> Result<bool, ServeError> {
     Ok(entries.iter().any(|entry| is_store_file(&FileName(entry.file_name().to_string_lossy().into_owned()))))
 }
 
-/// It would serve nothing to clients who have written much, and take writes that the other nodes, if there are any by now, never
-/// get.
+/// Explains why the only node of an initial layout cannot start without its data. It would report existing keys as
+/// absent, and accept writes that any nodes added since would never receive.
 fn lost_only_replica(settings: &Settings, directory: &Path) -> ServeError {
     let (directory, name) = (directory.display(), &settings.node.name);
     ServeError::Refused(format!(
-        "{directory} has no data, and the cluster of {name:?} is not new: its first layout has no other node to copy the data from. Put \
-         back the directory, or a backup of it. If the cluster has other nodes by now, join it with a ticket under another name \
-         (`dunlin cluster invite` there), then `dunlin cluster replace`. To begin with nothing: `dunlin cluster init`; \
-         if node.data_dir is not the directory that it made, copy the file `genesis` from there"
+        "{directory} has no data, but {name:?} belongs to an existing cluster whose initial layout has no other \
+         node to copy data from. Restore the directory or a backup of it. If the cluster now has other nodes, \
+         join under a new name with a ticket from `dunlin cluster invite`, then run `dunlin cluster replace`. \
+         To start empty, run `dunlin cluster init`; if node.data_dir is not the directory that it created, copy \
+         the file `genesis` from there"
     ))
 }
 
-/// A directory is one node's: under another name its partitions would count as complete, and be empty.
+/// Records or verifies the directory's owner. Another node that used the directory would treat partitions as complete
+/// although it has none of their data.
 fn bind_to_node(directory: &Path, node: NodeId, layout: &Layout) -> Result<(), ServeError> {
     let path = directory.join(NODE_FILE);
-    let ours = format!("{node} {}\n", layout.cluster);
+    let expected = format!("{node} {}\n", layout.cluster);
     match fs::read_to_string(&path) {
-        Ok(text) if text == ours => Ok(()),
+        Ok(text) if text == expected => Ok(()),
         Ok(text) => Err(ServeError::Refused(format!(
-            "{}: this data directory is that of node {}; node.name makes this node {node}. If it shall take that \
-             node's place, join under a name of its own and use `dunlin cluster replace`",
+            "{}: this data directory belongs to node {}, but node.name selects node {node}. To replace a node, \
+             join under a new name and run `dunlin cluster replace`",
             directory.display(),
             text.trim()
         ))),
-        Err(error) if error.kind() == ErrorKind::NotFound => write_durably(directory, NODE_FILE, ours.as_bytes()),
+        Err(error) if error.kind() == ErrorKind::NotFound => write_durably(directory, NODE_FILE, expected.as_bytes()),
         Err(error) => Err(ServeError::from_io(&path, &error)),
     }
 }
 
 fn check(settings: &Settings, layout: &Layout) -> Result<(), ServeError> {
     let disagree = |what: &str, configured: String, layout: String| {
-        Err(ServeError::Refused(format!("cluster.{what} is {configured} in the settings and {layout} in the layout")))
+        Err(ServeError::Refused(format!("cluster.{what} is {configured} in the settings but {layout} in the layout")))
     };
     let cluster = &settings.cluster;
     if cluster.id != layout.cluster {
@@ -224,15 +227,15 @@ fn check(settings: &Settings, layout: &Layout) -> Result<(), ServeError> {
     if cluster.partitions != layout.partitioning.count() {
         return disagree("partitions", cluster.partitions.to_string(), layout.partitioning.count().to_string());
     }
-    // Later ones may have another number, by `dunlin cluster` and not by the settings.
+    // Later layouts may change the replica count through `dunlin cluster`, regardless of the settings.
     if layout.version == 1 && cluster.replicas as usize != layout.replicas {
         return disagree("replicas", cluster.replicas.to_string(), layout.replicas.to_string());
     }
     Ok(())
 }
 
-/// The node that the layout has under this name; or the one whose directory it is, if the layout has it not: one that
-/// has joined and owns nothing yet, or no more.
+/// Returns the id of the layout's node named `node.name`. Falls back to the directory's owner if that node is not in
+/// the layout, because it has only just joined or has left.
 fn node_of(settings: &Settings, layout: &Layout, directory: &Path) -> Result<NodeId, ServeError> {
     let name = &settings.node.name;
     let node = match (layout.node_named(name), load_node_id(directory)?) {
@@ -241,23 +244,23 @@ fn node_of(settings: &Settings, layout: &Layout, directory: &Path) -> Result<Nod
         (None, Some((node, _))) => {
             let called = layout.node(node).map_or("", |node| &node.name);
             return Err(ServeError::Refused(format!(
-                "{}: this data directory is that of node {node}, which the layout calls {called:?}; node.name is {name:?}",
+                "{}: this data directory belongs to node {called:?} ({node}), but node.name is {name:?}",
                 directory.display()
             )));
         }
         (None, None) => {
             let names: Vec<&str> = layout.nodes.iter().map(|node| node.name.as_str()).collect();
             return Err(ServeError::Refused(format!(
-                "node.name {name:?} is not in the layout; it has {}. A further node joins with a ticket of `dunlin \
-                 cluster invite`",
+                "node.name {name:?} is not in the layout, which contains {}. To add a node, join with a ticket \
+                 from `dunlin cluster invite`",
                 names.join(", ")
             )));
         }
     };
     if settings.cluster.banned.contains(&node) {
         return Err(ServeError::Refused(format!(
-            "node {node} is banned: its id is in cluster.banned. To let it back in, take the id off that list on all nodes; \
-             to use the machine for a new node, empty the data directory and join with a ticket"
+            "node {node} is banned by cluster.banned. To readmit it, remove its id from that setting on all \
+             nodes. To reuse the machine as a new node, empty the data directory and join with a ticket"
         )));
     }
     Ok(node)
@@ -278,15 +281,13 @@ fn endpoint_secret(directory: &Path) -> Result<([u8; 64], u64), ServeError> {
     let split = bytes.split_first_chunk::<64>().and_then(|(reset, rest)| Some((*reset, rest.first_chunk::<8>()?)));
     let (reset, connection) = split.ok_or_else(|| {
         let path = path.display();
-        ServeError::Refused(format!(
-            "{path}: {ENDPOINT_SECRET_BYTES} bytes are expected; remove it to have it made anew"
-        ))
+        ServeError::Refused(format!("{path}: expected {ENDPOINT_SECRET_BYTES} bytes; delete the file to regenerate it"))
     })?;
     Ok((reset, u64::from_le_bytes(*connection)))
 }
 
-/// Above the last start's number, and above those it has refuted with since: the wall clock sees to
-/// that as long as it runs forward, and the detector refutes what it hears otherwise.
+/// Saves and returns an incarnation number above that of the previous start. Using the wall clock also puts it above
+/// the numbers used in refutations since then. If the clock went backwards, the failure detector refutes again.
 fn next_incarnation(directory: &Path, wall: WallTime) -> Result<u64, ServeError> {
     let path = directory.join(INCARNATION_FILE);
     let before = match fs::read_to_string(&path) {
@@ -299,7 +300,7 @@ fn next_incarnation(directory: &Path, wall: WallTime) -> Result<u64, ServeError>
     Ok(incarnation)
 }
 
-/// Replaces a file as a whole, so that a crash leaves the old or the new one.
+/// Replaces a file atomically and durably. A crash leaves either the old or the new contents.
 pub(crate) fn write_durably(directory: &Path, name: &str, bytes: &[u8]) -> Result<(), ServeError> {
     let (path, scratch) = (directory.join(name), directory.join(format!("{name}.new")));
     let written = || -> std::io::Result<()> {
@@ -318,7 +319,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_start_has_a_higher_incarnation_whatever_the_wall_clock_says() {
+    fn incarnation_increases_even_if_the_clock_goes_backwards() {
         let directory = tempfile::tempdir().unwrap();
         let start = |wall| next_incarnation(directory.path(), WallTime(wall)).unwrap();
         assert_eq!([1_000, 1_000, 7, 5_000].map(start), [1_000, 1_001, 1_002, 5_000]);

@@ -1,4 +1,4 @@
-//! The file `layouts.json`: the layouts that are live, and what was promised about the next.
+//! The file `layouts.json`, which holds the live layouts and the Paxos acceptor state for the next one.
 
 use super::identity::{NodeIdentity, PriorMembership, write_durably};
 use crate::node::{DiskLoss, LayoutState};
@@ -11,19 +11,19 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Written when the first layout changes. From then on `layout.json` is of history.
+/// Created at the first layout change. From then on it takes precedence over `layout.json`.
 pub(crate) const LAYOUTS_FILE: &str = "layouts.json";
 
-/// Of the file. A promise that a later program has kept in a way that this one does not know must not be forgotten.
+/// The file's format version. Newer formats are rejected, because they may hold Paxos promises that this version would
+/// ignore.
 const FORMAT: u32 = 2;
 
-/// Between two tries on a full disk. They end when there is room, or with the process.
+/// Interval between attempts to save while the disk is full.
 const PAUSE_WHILE_FULL: Duration = Duration::from_secs(1);
 
-/// Why the layouts cannot be kept for now, if they cannot.
+/// The error that currently prevents saving the layouts, if any.
 pub(crate) type PersistStall = watch::Sender<Option<String>>;
 
-/// The file, as it is written.
 #[derive(Serialize)]
 struct LayoutsFile<'a> {
     format: u32,
@@ -31,13 +31,13 @@ struct LayoutsFile<'a> {
     state: &'a LayoutState,
 }
 
-/// Parsed first, so that an unsupported format is reported as such.
+/// The part of the file that is parsed first, to check the format version.
 #[derive(Deserialize)]
 struct FormatHeader {
     format: u32,
 }
 
-/// The layouts of this directory; none if its first one has never changed.
+/// Loads the layout state, or returns `None` if the file does not exist.
 pub(crate) fn load_layouts(directory: &Path) -> Result<Option<LayoutState>, ServeError> {
     let path = directory.join(LAYOUTS_FILE);
     let text = match fs::read_to_string(&path) {
@@ -49,8 +49,10 @@ pub(crate) fn load_layouts(directory: &Path) -> Result<Option<LayoutState>, Serv
     Ok(Some(layouts))
 }
 
-/// What the node begins with. It may once have known more if its store is a backup's, or a new one in a cluster that is not; such a store has
-/// an actor of the last epoch. What follows is durable before anything is done by it.
+/// Returns the layout state to start with, after accounting for state that the node may have lost.
+///
+/// State may be lost if the store was restored from a backup, or is new in an existing cluster. Such a store has a
+/// provisional actor. The result is saved before the node acts on it.
 pub(crate) fn layouts_after_recovery(
     directory: &Path,
     identity: &NodeIdentity,
@@ -70,40 +72,40 @@ pub(crate) fn layouts_after_recovery(
     Ok(layouts)
 }
 
-/// Makes the layouts durable, as soon as the disk has room. Until then the node serves by those before (decision 0069).
-/// Meanwhile `shortage` says what is lacking.
+/// Saves the layout state, retrying for as long as the disk is full. In the meantime the node keeps using the previous
+/// layouts, and the error is published in `stall`.
 pub(crate) async fn save_layouts_with_retry(
     directory: PathBuf,
     layouts: LayoutState,
-    shortage: PersistStall,
+    stall: PersistStall,
 ) -> Result<(), String> {
-    retry_while_full(move || save_layouts(&directory, &layouts), &shortage).await
+    retry_while_full(move || save_layouts(&directory, &layouts), &stall).await
 }
 
-/// Each try writes a whole new file, so that none rests on a sync that has failed.
+/// Each attempt writes a new file, so that none depends on a failed fsync.
 async fn retry_while_full(
-    keep: impl Fn() -> Result<(), ServeError> + Clone + Send + 'static,
-    shortage: &PersistStall,
+    save: impl Fn() -> Result<(), ServeError> + Clone + Send + 'static,
+    stall: &PersistStall,
 ) -> Result<(), String> {
     loop {
-        match tokio::task::spawn_blocking(keep.clone()).await.map_err(|error| error.to_string())? {
+        match tokio::task::spawn_blocking(save.clone()).await.map_err(|error| error.to_string())? {
             Ok(()) => break,
-            Err(ServeError::Exhausted(_)) if shortage.borrow().is_some() => {}
+            Err(ServeError::Exhausted(_)) if stall.borrow().is_some() => {}
             Err(ServeError::Exhausted(why)) => {
-                tracing::error!(why, "the layouts cannot be kept: changes of the layout wait for this node");
-                shortage.send_replace(Some(why));
+                tracing::error!(why, "cannot save the layouts; layout changes are blocked until this node can");
+                stall.send_replace(Some(why));
             }
             Err(error) => return Err(error.to_string()),
         }
         tokio::time::sleep(PAUSE_WHILE_FULL).await;
     }
-    if shortage.send_if_modified(|why| why.take().is_some()) {
-        tracing::info!("the layouts are kept again");
+    if stall.send_if_modified(|why| why.take().is_some()) {
+        tracing::info!("saved the layouts; layout changes can continue");
     }
     Ok(())
 }
 
-/// Makes the layouts durable in place of those before.
+/// Atomically replaces the saved layout state.
 fn save_layouts(directory: &Path, layouts: &LayoutState) -> Result<(), ServeError> {
     let text = serialize(layouts).map_err(|error| ServeError::Failed(error.to_string()))?;
     write_durably(directory, LAYOUTS_FILE, text.as_bytes())
@@ -114,10 +116,10 @@ fn serialize(layouts: &LayoutState) -> serde_json::Result<String> {
 }
 
 fn parse(text: &str) -> Result<LayoutState, String> {
-    let not_layouts = |error| format!("not the layouts of a node: {error}");
+    let not_layouts = |error| format!("invalid layouts file: {error}");
     let FormatHeader { format } = serde_json::from_str(text).map_err(not_layouts)?;
     if format != FORMAT {
-        return Err(format!("format {format}; this program knows format {FORMAT}: a later one has written it"));
+        return Err(format!("unsupported format {format}; this version supports format {FORMAT}"));
     }
     serde_json::from_str(text).map_err(not_layouts)
 }
@@ -127,11 +129,11 @@ mod tests {
     use super::*;
     use crate::causal::Actor;
 
-    /// Kept as they were first written: every later program reads them.
+    /// A file in the released format, which all later versions must be able to read.
     const GOLDEN: &str = include_str!("../../../tests/golden/layouts-2.json");
 
     #[test]
-    fn a_file_of_any_format_says_what_it_said() {
+    fn golden_file_round_trips() {
         let state = parse(GOLDEN).unwrap();
         let versions: Vec<u64> = state.versions().iter().map(|layout| layout.version).collect();
         assert_eq!(versions, [1, 2]);
@@ -140,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_lost_disk_had_is_missed_until_it_is_settled_for_its_store() {
+    fn disk_loss_state_round_trips() {
         let state = parse(GOLDEN).unwrap().after_loss(DiskLoss::Empty).checked_for(Actor(9));
         let text = serialize(&state).unwrap();
         let read = parse(&text).unwrap();
@@ -149,24 +151,24 @@ mod tests {
     }
 
     #[test]
-    fn a_later_format_is_told_from_nonsense() {
+    fn newer_format_and_invalid_file_give_different_errors() {
         let later = GOLDEN.replacen("\"format\":2", "\"format\":4", 1);
-        assert!(parse(&later).unwrap_err().contains("format 4; this program knows format 2"));
-        assert!(parse("{}").unwrap_err().contains("not the layouts of a node"));
+        assert!(parse(&later).unwrap_err().contains("unsupported format 4"));
+        assert!(parse("{}").unwrap_err().contains("invalid layouts file"));
     }
 
     #[tokio::test]
-    async fn a_full_disk_is_waited_for_and_a_failed_one_is_not() {
+    async fn save_is_retried_on_a_full_disk_but_not_on_an_io_error() {
         use rustix::io::Errno;
         use std::sync::{Arc, Mutex};
-        for (errno, is_kept) in [(Errno::NOSPC, true), (Errno::IO, false)] {
+        for (errno, is_saved) in [(Errno::NOSPC, true), (Errno::IO, false)] {
             let failure = ServeError::from_io(Path::new(LAYOUTS_FILE), &errno.into());
             let tries = Arc::new(Mutex::new(vec![Ok(()), Err(failure)]));
             let left = Arc::clone(&tries);
-            let (shortage, told) = watch::channel(None);
-            let kept = retry_while_full(move || tries.lock().unwrap().pop().unwrap(), &shortage).await;
-            assert_eq!((told.has_changed().unwrap(), told.borrow().is_none()), (is_kept, true), "{errno}");
-            assert_eq!((kept.is_ok(), left.lock().unwrap().is_empty()), (is_kept, is_kept), "{errno}");
+            let (stall, watcher) = watch::channel(None);
+            let result = retry_while_full(move || tries.lock().unwrap().pop().unwrap(), &stall).await;
+            assert_eq!((watcher.has_changed().unwrap(), watcher.borrow().is_none()), (is_saved, true), "{errno}");
+            assert_eq!((result.is_ok(), left.lock().unwrap().is_empty()), (is_saved, is_saved), "{errno}");
         }
     }
 }

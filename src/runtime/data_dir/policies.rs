@@ -1,4 +1,4 @@
-//! The file `policies.json`: the cluster's policies, as this node last had them.
+//! The file `policies.json`, which holds this node's copy of the cluster's policies.
 
 use super::identity::write_durably;
 use crate::policy::Policies;
@@ -8,13 +8,12 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
 
-/// Written when the first policy is set. Readable by the node alone: passwords could be guessed at by it.
+/// Created when the first policy is set. Only the owner can read it, because it contains password hashes.
 pub(crate) const POLICIES_FILE: &str = "policies.json";
 
-/// Of the file.
+/// The file's format version.
 const FORMAT: u32 = 1;
 
-/// The file, as it is written.
 #[derive(Serialize)]
 struct PoliciesFile<'a> {
     format: u32,
@@ -22,13 +21,13 @@ struct PoliciesFile<'a> {
     policies: &'a Policies,
 }
 
-/// What is read first.
+/// The part of the file that is parsed first, to check the format version.
 #[derive(Deserialize)]
 struct FormatHeader {
     format: u32,
 }
 
-/// The policies of this directory; none if it never had any.
+/// Loads the policies. A missing file counts as empty.
 pub(crate) fn load_policies(directory: &Path) -> Result<Policies, ServeError> {
     let path = directory.join(POLICIES_FILE);
     let text = match fs::read_to_string(&path) {
@@ -39,7 +38,7 @@ pub(crate) fn load_policies(directory: &Path) -> Result<Policies, ServeError> {
     parse(&text).map_err(|why| ServeError::Refused(format!("{}: {why}", path.display())))
 }
 
-/// Makes the policies durable in place of those before.
+/// Atomically replaces the saved policies.
 pub(crate) fn save_policies(directory: &Path, policies: &Policies) -> Result<(), ServeError> {
     let text = serialize(policies).map_err(|error| ServeError::Failed(error.to_string()))?;
     write_durably(directory, POLICIES_FILE, text.as_bytes())
@@ -50,10 +49,10 @@ fn serialize(policies: &Policies) -> serde_json::Result<String> {
 }
 
 fn parse(text: &str) -> Result<Policies, String> {
-    let not_policies = |error| format!("not the policies of a cluster: {error}");
+    let not_policies = |error| format!("invalid policies file: {error}");
     let FormatHeader { format } = serde_json::from_str(text).map_err(not_policies)?;
     if format != FORMAT {
-        return Err(format!("format {format}; this program knows format {FORMAT}: a later one has written it"));
+        return Err(format!("unsupported format {format}; this version supports format {FORMAT}"));
     }
     serde_json::from_str(text).map_err(not_policies)
 }
@@ -62,11 +61,11 @@ fn parse(text: &str) -> Result<Policies, String> {
 mod tests {
     use super::*;
 
-    /// Kept as it was first written: every later program reads it.
+    /// A file in the released format, which all later versions must be able to read.
     const GOLDEN: &str = include_str!("../../../tests/golden/policies-1.json");
 
     #[test]
-    fn a_file_of_format_1_says_what_it_said() {
+    fn golden_file_round_trips() {
         let policies = parse(GOLDEN).unwrap();
         assert_eq!(policies.get("namespace/logs/"), Some(r#"{"ttl_ms":600000}"#));
         assert_eq!((policies.get("token/a1"), policies.version("token/a1").is_some()), (None, true));
@@ -74,14 +73,14 @@ mod tests {
     }
 
     #[test]
-    fn a_later_format_is_told_from_nonsense() {
+    fn newer_format_and_invalid_file_give_different_errors() {
         let later = GOLDEN.replacen("\"format\":1", "\"format\":2", 1);
-        assert!(parse(&later).unwrap_err().contains("format 2; this program knows format 1"));
-        assert!(parse("{}").unwrap_err().contains("not the policies of a cluster"));
+        assert!(parse(&later).unwrap_err().contains("unsupported format 2; this version supports format 1"));
+        assert!(parse("{}").unwrap_err().contains("invalid policies file"));
     }
 
     #[test]
-    fn what_is_kept_is_found_again_and_readable_by_its_owner_alone() {
+    fn saved_policies_are_reloaded_and_readable_only_by_the_owner() {
         use std::os::unix::fs::PermissionsExt;
         let directory = tempfile::tempdir().unwrap();
         assert_eq!(load_policies(directory.path()).unwrap(), Policies::default());

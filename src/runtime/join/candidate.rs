@@ -1,4 +1,4 @@
-//! A node that is not one yet: what it draws, whom it asks, what it keeps of the answer.
+//! The joining node: generates an identity, requests admission and saves the response.
 
 use super::client::{JoinClient, JoinClientError};
 use super::message::{Admission, JoinRequest, JoinResponse};
@@ -23,25 +23,25 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Wait before the second try.
+/// Delay before the first retry.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(500);
 
-/// Longest wait between tries.
+/// Maximum delay between retries.
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
 
-/// Seeds a joined node keeps: enough that some answer.
+/// Maximum number of seeds saved in the joined settings.
 const MAX_SEEDS: usize = 16;
 
-/// What a data directory is to a ticket.
+/// The state of a data directory before joining.
 pub enum Prepared {
-    /// Its node has joined this cluster before: the ticket is not needed any more.
+    /// The node has already joined this cluster and does not need the ticket.
     Member,
-    /// It is empty, or its node was interrupted while it asked.
+    /// The directory was empty, or an earlier join was interrupted.
     Candidate(Box<Candidate>),
 }
 
-/// A node that has drawn its id and its key, durably, and asks to be let in: interrupted at any time, it asks again
-/// as the same one.
+/// A node that is about to join. Its id and key are already durable, so an interrupted join is retried with the same
+/// identity.
 pub struct Candidate {
     directory: PathBuf,
     ticket: Ticket,
@@ -49,27 +49,29 @@ pub struct Candidate {
     key: KeyPair,
 }
 
-/// Looks at the data directory, and makes it a candidate's if it is empty.
+/// Inspects the data directory, and generates a node id and key if it is empty.
+///
+/// Fails if the directory holds other files or belongs to another cluster, or if the ticket has expired.
 pub fn prepare(directory: &Path, ticket: &Ticket) -> Result<Prepared, ServeError> {
     identity::create_data_dir(directory)?;
     let cluster = ticket.invitation.cluster;
     if load_joined_settings(directory).map_err(|error| ServeError::from_io(directory, &error))?.is_some() {
         return match identity::load_node_id(directory)? {
-            Some((_, kept)) if kept != cluster => Err(ServeError::Refused(format!(
-                "{}: its node has joined cluster {kept}, and the ticket is for cluster {cluster}; a node of another \
-                 cluster begins with an empty data directory",
+            Some((_, joined)) if joined != cluster => Err(ServeError::Refused(format!(
+                "{}: this node has joined cluster {joined}, but the ticket is for cluster {cluster}; joining \
+                 another cluster requires an empty data directory",
                 directory.display()
             ))),
             _ => Ok(Prepared::Member),
         };
     }
-    let asking = directory.join(JOINING_FILE);
-    let node = match fs::read_to_string(&asking) {
+    let marker = directory.join(JOINING_FILE);
+    let node = match fs::read_to_string(&marker) {
         Ok(text) => Some(text.trim().parse().map_err(|error| {
-            ServeError::Refused(format!("{}: {error}; empty the data directory and join again", asking.display()))
+            ServeError::Refused(format!("{}: {error}; empty the data directory and join again", marker.display()))
         })?),
         Err(error) if error.kind() == ErrorKind::NotFound => None,
-        Err(error) => return Err(ServeError::from_io(&asking, &error)),
+        Err(error) => return Err(ServeError::from_io(&marker, &error)),
     };
     if node.is_none() {
         must_be_empty(directory)?;
@@ -92,8 +94,8 @@ fn must_be_empty(directory: &Path) -> Result<(), ServeError> {
     let mut names = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
     match names.find(|name| !is_ignorable(&FileName(name.clone()))) {
         Some(name) => Err(ServeError::Refused(format!(
-            "{}: not empty, it has {name}; a node joins with an empty data directory. If this is a node of the cluster \
-             already, start it without --join",
+            "{}: not empty (found {name}); joining requires an empty data directory. If this node is already a \
+             member, start it without --join",
             directory.display()
         ))),
         None => Ok(()),
@@ -104,7 +106,7 @@ fn key(directory: &Path) -> Result<KeyPair, ServeError> {
     let path = directory.join(KEY_FILE);
     let broken = |error: rcgen::Error| {
         let path = path.display();
-        ServeError::Refused(format!("{path}: no key: {error}; empty the data directory and join again"))
+        ServeError::Refused(format!("{path}: invalid key: {error}; empty the data directory and join again"))
     };
     match fs::read_to_string(&path) {
         Ok(text) => KeyPair::from_pem(&text).map_err(broken),
@@ -118,8 +120,8 @@ fn key(directory: &Path) -> Result<KeyPair, ServeError> {
 }
 
 impl Candidate {
-    /// What its settings are beneath the configuration file, as long as nobody has answered: enough to check all
-    /// others before anybody is asked.
+    /// Returns the path and text of provisional joined settings, so that the configuration can be validated before the
+    /// issuer is contacted.
     pub fn settings(&self) -> (PathBuf, String) {
         let invitation = &self.ticket.invitation;
         let name = if invitation.name.is_empty() { self.default_name() } else { invitation.name.clone() };
@@ -131,40 +133,40 @@ impl Candidate {
         (self.directory.join(SETTINGS_FILE), file_with("", &given))
     }
 
-    /// For nodes that nobody names.
+    /// Returns the name to use if neither the ticket nor the settings give one.
     fn default_name(&self) -> String {
         format!("node-{}", self.node.to_string().chars().take(8).collect::<String>())
     }
 
-    /// Asks until there is an answer, and keeps what it says. Can be dropped at any time.
+    /// Requests admission, retrying until the ticket expires, and saves the response. Cancel-safe.
     pub async fn join(&self, settings: &Settings) -> Result<(), ServeError> {
         self.check(settings)?;
         let failed = |error: JoinClientError| ServeError::Failed(error.to_string());
-        let inquiry = JoinClient::new(&self.ticket, settings.node.peer_address.ip()).map_err(failed)?;
+        let client = JoinClient::new(&self.ticket, settings.node.peer_address.ip()).map_err(failed)?;
         let request = self.request(settings)?;
         let address = &self.ticket.issuer_address;
         let mut back_off = INITIAL_BACKOFF;
         let admission = loop {
-            let reason = match inquiry.send(&request).await {
+            let reason = match client.send(&request).await {
                 Ok(JoinResponse::Admitted(admission)) => break admission,
-                Ok(JoinResponse::Refused(words)) => {
+                Ok(JoinResponse::Refused(message)) => {
                     return Err(ServeError::Refused(format!(
-                        "{address} does not let this node in: {}",
-                        JoinResponse::sanitize(&words)
+                        "{address} refused the join request: {}",
+                        JoinResponse::sanitize(&message)
                     )));
                 }
-                Ok(JoinResponse::Later(words)) => JoinResponse::sanitize(&words),
+                Ok(JoinResponse::Later(message)) => JoinResponse::sanitize(&message),
                 Err(error @ (JoinClientError::WrongCluster | JoinClientError::NotAnIssuer)) => {
                     return Err(self.wrong_issuer(&error));
                 }
                 Err(error) => error.to_string(),
             };
             self.ticket.check_expiry().map_err(|error| ServeError::Refused(error.to_string()))?;
-            tracing::warn!(address, reason, "asked to join; asking again in {back_off:?}");
+            tracing::warn!(address, reason, "join request failed; retrying in {back_off:?}");
             tokio::time::sleep(back_off).await;
             back_off = (back_off * 2).min(MAX_BACKOFF);
         };
-        inquiry.close().await;
+        client.close().await;
         self.persist(&admission, settings)?;
         tracing::info!(node = %self.node, name = settings.node.name, cluster = %self.ticket.invitation.cluster, "joined");
         Ok(())
@@ -175,13 +177,13 @@ impl Candidate {
         let (configured, cluster) = (settings.cluster.id, invitation.cluster);
         if configured != cluster {
             return Err(ServeError::Refused(format!(
-                "cluster.id is {configured} in the settings, and the ticket is for cluster {cluster}"
+                "cluster.id is {configured} in the settings, but the ticket is for cluster {cluster}"
             )));
         }
         let (name, expected) = (&settings.node.name, &invitation.name);
         if !expected.is_empty() && name != expected {
             return Err(ServeError::Refused(format!(
-                "node.name is {name:?} in the settings, and the ticket is for a node named {expected:?}"
+                "node.name is {name:?} in the settings, but the ticket is for a node named {expected:?}"
             )));
         }
         Ok(())
@@ -189,7 +191,8 @@ impl Candidate {
 
     fn request(&self, settings: &Settings) -> Result<JoinRequest, ServeError> {
         let signing = CertificateParams::default().serialize_request(&self.key);
-        let signing = signing.map_err(|error| ServeError::Failed(format!("cannot ask for a certificate: {error}")))?;
+        let signing = signing
+            .map_err(|error| ServeError::Failed(format!("cannot create a certificate signing request: {error}")))?;
         Ok(JoinRequest {
             invitation: self.ticket.invitation.clone(),
             secret: self.ticket.secret(),
@@ -203,36 +206,40 @@ impl Candidate {
         let (address, cluster) = (&self.ticket.issuer_address, self.ticket.invitation.cluster);
         let advice = match error {
             JoinClientError::NotAnIssuer => {
-                "set it and restart that node, or get a ticket for another one: dunlin cluster invite --issuer NAME"
+                "set it and restart that node, or get a ticket for another issuer with `dunlin cluster invite \
+                 --issuer NAME`"
             }
-            _ => "the ticket is another cluster's, or its node has moved: get a new one with `dunlin cluster invite`",
+            _ => {
+                "the ticket is for another cluster or its issuer has moved; get a new one with `dunlin cluster \
+             invite`"
+            }
         };
-        ServeError::Refused(format!("{address}, which the ticket names for cluster {cluster}: {error}; {advice}"))
+        ServeError::Refused(format!("cannot join cluster {cluster} through {address}: {error}; {advice}"))
     }
 
-    /// Writes down what the node begins with, the settings last: then it has joined.
+    /// Validates the admission and saves its files. The settings file is written last and marks the join as complete.
     fn persist(&self, admission: &Admission, settings: &Settings) -> Result<(), ServeError> {
-        let unfit = |what: String| ServeError::Failed(format!("the answer cannot be used: {what}"));
+        let invalid = |what: String| ServeError::Failed(format!("invalid join response: {what}"));
         let cluster = self.ticket.invitation.cluster;
-        let layout: Layout = serde_json::from_str(&admission.layout).map_err(|error| unfit(error.to_string()))?;
+        let layout: Layout = serde_json::from_str(&admission.layout).map_err(|error| invalid(error.to_string()))?;
         if layout.cluster != cluster {
-            return Err(unfit(format!("its layout is of cluster {}", layout.cluster)));
+            return Err(invalid(format!("the layout belongs to cluster {}", layout.cluster)));
         }
         let Admission { certificate, authorities, token_secrets, .. } = admission;
         let tls = TlsFiles::from_pem(authorities, certificate, &self.key.serialize_pem());
-        let tls = tls.map_err(|error| unfit(error.to_string()))?;
+        let tls = tls.map_err(|error| invalid(error.to_string()))?;
         let checked = tls.check(self.node, cluster).and_then(|()| tls.check_signed());
-        checked.map_err(|error| unfit(error.to_string()))?;
+        checked.map_err(|error| invalid(error.to_string()))?;
         if !tls.trusts(&self.ticket.authority) {
-            return Err(unfit("it does not list the ticket's authority".into()));
+            return Err(invalid("the ticket's certificate authority is missing".into()));
         }
         let is_secret = |secret: &ByteBuf| secret.len() == 32;
         if !(1..=SECRET_FILES.len()).contains(&token_secrets.len()) || !token_secrets.iter().all(is_secret) {
-            return Err(unfit("one or two secrets of 32 bytes are expected".into()));
+            return Err(invalid("expected one or two secrets of 32 bytes".into()));
         }
         let directory = &self.directory;
         identity::save_identity(directory, (self.node, cluster), &admission.layout)?;
-        // Else it would let in everybody until it hears of them.
+        // Without the policies, the node would accept unauthenticated clients until it synchronizes.
         save_policies(directory, &admission.policies)?;
         write_durably(directory, AUTHORITY_FILE, authorities.as_bytes())?;
         write_durably(directory, CERTIFICATE_FILE, certificate.as_bytes())?;
@@ -240,13 +247,12 @@ impl Candidate {
             write_durably(directory, name, secret)?;
         }
         write_durably(directory, SETTINGS_FILE, self.joined_settings(admission, &layout, settings).as_bytes())?;
-        // Left behind it does no harm: the settings are there.
+        // A failure is harmless, because the settings file takes precedence.
         let _ = fs::remove_file(directory.join(JOINING_FILE));
         Ok(())
     }
 
-    /// What holds for the node wherever its configuration file says nothing else: who it is, and where it was told to
-    /// listen when it joined.
+    /// Returns the text of `joined.toml`: the node's identity and the addresses it was configured with when it joined.
     fn joined_settings(&self, admission: &Admission, layout: &Layout, settings: &Settings) -> String {
         let mut seeds: Vec<&str> = Vec::new();
         for seed in admission.seeds.iter().chain(&self.ticket.seeds).filter(|seed| seed.parse::<HostPort>().is_ok()) {
@@ -272,10 +278,11 @@ impl Candidate {
         ];
         given.extend(settings.node.advertise_address.iter().map(|at| ("node.advertise_address", at.to_string())));
         given.extend(settings.membership.address.iter().map(|at| ("membership.address", at.to_string())));
-        let seals = settings.cluster.actor_gc == ActorGcMode::Automatic;
-        given.extend(seals.then(|| ("cluster.actor_gc", "automatic".into())));
+        let gc_enabled = settings.cluster.actor_gc == ActorGcMode::Automatic;
+        given.extend(gc_enabled.then(|| ("cluster.actor_gc", "automatic".into())));
         let heading = format!(
-            "Node {} ({}) as it joined cluster {}. A configuration file, variables and flags count before this.",
+            "Settings with which node {} ({}) joined cluster {}. The configuration file, environment and flags \
+             override them.",
             settings.node.name, self.node, layout.cluster
         );
         file_with(&heading, &given)
@@ -297,12 +304,12 @@ mod tests {
     fn candidate(directory: &Path) -> Box<Candidate> {
         match prepare(directory, &ticket(invitation(1))).unwrap() {
             Prepared::Candidate(candidate) => candidate,
-            Prepared::Member => panic!("it has not joined"),
+            Prepared::Member => panic!("the node has not joined yet"),
         }
     }
 
     #[test]
-    fn an_interrupted_candidate_is_the_same_one_again() {
+    fn interrupted_join_keeps_the_same_identity() {
         let directory = tempfile::tempdir().unwrap();
         let first = candidate(directory.path());
         let again = candidate(directory.path());
@@ -312,24 +319,24 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_with_something_in_it_is_refused_by_name() {
+    fn non_empty_directory_is_refused_and_the_file_is_named() {
         let directory = tempfile::tempdir().unwrap();
         fs::write(directory.path().join("identity"), "").unwrap();
-        let words = prepare(directory.path(), &ticket(invitation(1))).err().unwrap().to_string();
-        assert!(words.contains("it has identity") && words.contains("without --join"), "{words}");
+        let message = prepare(directory.path(), &ticket(invitation(1))).err().unwrap().to_string();
+        assert!(message.contains("found identity") && message.contains("without --join"), "{message}");
     }
 
     #[test]
-    fn an_expired_ticket_leaves_no_trace() {
+    fn expired_ticket_creates_no_files() {
         let directory = tempfile::tempdir().unwrap();
         let late = ticket(Invitation { expires: 1, ..invitation(1) });
-        let words = prepare(directory.path(), &late).err().unwrap().to_string();
-        assert!(words.contains("expired") && words.contains("dunlin cluster invite"), "{words}");
+        let message = prepare(directory.path(), &late).err().unwrap().to_string();
+        assert!(message.contains("expired") && message.contains("dunlin cluster invite"), "{message}");
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0);
     }
 
     #[test]
-    fn a_nameless_ticket_leaves_the_name_to_the_node() {
+    fn ticket_without_a_name_uses_a_default_name() {
         let directory = tempfile::tempdir().unwrap();
         let ticket = ticket(Invitation { name: String::new(), ..invitation(1) });
         let Prepared::Candidate(candidate) = prepare(directory.path(), &ticket).unwrap() else { panic!() };

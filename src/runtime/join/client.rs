@@ -1,4 +1,4 @@
-//! The candidate's side of the exchange: dial the issuer, ask, read the answer.
+//! The joining node's side of the join protocol.
 
 use super::message::{JOIN_TIMEOUT, JoinRequest, JoinResponse, MAX_RESPONSE_BYTES, decode, encode};
 use super::pinned_verifier::PinnedVerifier;
@@ -12,7 +12,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use tokio::time::timeout;
 
-/// A socket and how it asks.
+/// A QUIC client that sends join requests to the issuer named in a ticket.
 pub(super) struct JoinClient {
     endpoint: Endpoint,
     client: ClientConfig,
@@ -21,30 +21,32 @@ pub(super) struct JoinClient {
     name: String,
 }
 
-/// Why there is no answer.
+/// The reason that a join request got no response.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum JoinClientError {
-    /// Somebody else lives there.
-    #[error("it is not a node of the ticket's cluster")]
+    /// The server's certificate is not signed by the ticket's CA.
+    #[error("the server is not a node of the ticket's cluster")]
     WrongCluster,
-    /// It lets nobody in.
-    #[error("it lets no nodes in: tls.authority_key is not set there")]
+    /// The server does not accept join requests.
+    #[error("the server does not accept join requests because its tls.authority_key is not set")]
     NotAnIssuer,
-    /// It cannot be dialled.
-    #[error("it cannot be reached: {0}")]
+    /// The server cannot be reached.
+    #[error("the server cannot be reached: {0}")]
     Dial(DialError),
-    /// The connection was lost, or what came was no answer.
-    #[error("no answer came: {0}")]
+    /// The connection was lost, or the response was malformed.
+    #[error("no response: {0}")]
     NoResponse(String),
-    /// No socket, no TLS.
+    /// The local socket or TLS configuration cannot be created.
     #[error("{0}")]
     Local(String),
 }
 
 impl JoinClient {
-    /// Opens a socket on this address, that peers will reach the node at. Needs a tokio runtime.
+    /// Binds a socket to `from`, the IP address at which peers will reach this node. Must be called within a tokio
+    /// runtime.
     pub(super) fn new(ticket: &Ticket, from: IpAddr) -> Result<Self, JoinClientError> {
-        let local = |error: &dyn std::fmt::Display| JoinClientError::Local(format!("cannot ask: {error}"));
+        let local =
+            |error: &dyn std::fmt::Display| JoinClientError::Local(format!("cannot create the join client: {error}"));
         let pinned = PinnedVerifier::new(ticket.authority);
         let mut tls = rustls::ClientConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&rustls::version::TLS13])
@@ -62,7 +64,7 @@ impl JoinClient {
         Ok(Self { endpoint, client, pinned, address: ticket.issuer_address.clone(), name })
     }
 
-    /// Asks once. The issuer's name is resolved anew each time.
+    /// Sends one request. The issuer's address is resolved on each call.
     pub(super) async fn send(&self, request: &JoinRequest) -> Result<JoinResponse, JoinClientError> {
         let connection = match dial(&self.endpoint, &self.client, &self.address, &self.name).await {
             Ok(connection) => connection,
@@ -76,25 +78,25 @@ impl JoinClient {
         connection.close(VarInt::from_u32(0), b"done");
         match reply {
             Ok(Ok(reply)) => Ok(reply),
-            Ok(Err(words)) => Err(JoinClientError::NoResponse(words)),
-            Err(_) => Err(JoinClientError::NoResponse(format!("it took longer than {JOIN_TIMEOUT:?}"))),
+            Ok(Err(message)) => Err(JoinClientError::NoResponse(message)),
+            Err(_) => Err(JoinClientError::NoResponse(format!("timed out after {JOIN_TIMEOUT:?}"))),
         }
     }
 
-    /// Tells the issuer that it is over.
+    /// Closes the connection and waits briefly for the issuer to be notified.
     pub(super) async fn close(self) {
         self.endpoint.close(VarInt::from_u32(0), b"done");
-        // An issuer that does not hear of it finds out by itself.
+        // An issuer that misses the notification will time out.
         let _ = timeout(crate::runtime::transport::limits::CLOSE_TIMEOUT, self.endpoint.wait_idle()).await;
     }
 }
 
 async fn round_trip(connection: &Connection, request: &JoinRequest) -> Result<JoinResponse, String> {
-    let mut question = connection.open_uni().await.map_err(|error| error.to_string())?;
-    question.write_all(&encode(request)).await.map_err(|error| error.to_string())?;
-    // Fails only for a stream that is closed, which the answer's absence tells.
-    let _ = question.finish();
-    let mut answer = connection.accept_uni().await.map_err(|error| error.to_string())?;
-    let bytes = answer.read_to_end(MAX_RESPONSE_BYTES).await.map_err(|error| error.to_string())?;
-    decode(&bytes).ok_or_else(|| "what came is no answer".into())
+    let mut outgoing = connection.open_uni().await.map_err(|error| error.to_string())?;
+    outgoing.write_all(&encode(request)).await.map_err(|error| error.to_string())?;
+    // Fails only if the stream is closed, in which case reading the response fails too.
+    let _ = outgoing.finish();
+    let mut incoming = connection.accept_uni().await.map_err(|error| error.to_string())?;
+    let bytes = incoming.read_to_end(MAX_RESPONSE_BYTES).await.map_err(|error| error.to_string())?;
+    decode(&bytes).ok_or_else(|| "malformed response".into())
 }

@@ -1,4 +1,4 @@
-//! What is said on a connection of the join protocol: one request, one reply, each a stream of its own.
+//! Messages of the join protocol. A connection carries one request and one response, each on its own stream.
 
 use super::ticket::Invitation;
 use crate::base::NodeId;
@@ -9,81 +9,82 @@ use serde_bytes::ByteBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The format of both messages: their first byte. Another one is refused.
+/// The format version, which is the first byte of each message. Other versions are rejected.
 const FORMAT: u8 = 1;
 
-/// Longest request: an invitation, a signing request, two names; below 1 KiB.
+/// Maximum request size. A real request is below 1 KiB.
 pub(super) const MAX_REQUEST_BYTES: usize = 8 << 10;
 
-/// Longest reply: the largest layout, 65,536 partitions of 512 nodes, takes 6 MiB; policies at most 5.
+/// Maximum response size. The largest layout (65,536 partitions, 512 nodes) takes 6 MiB, and policies take at most 5
+/// MiB.
 pub(super) const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
-/// For the whole exchange, on both sides: some round trips and a write to the issuer's disk.
+/// Timeout for a whole request on either side. It covers a few round trips and a write to the issuer's disk.
 pub(super) const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Longest refusal that is shown.
+/// Text from the other side is truncated to this length before it is displayed.
 const MAX_REFUSAL_CHARACTERS: usize = 1000;
 
-/// Let me in.
+/// A request to join the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct JoinRequest {
     pub(super) invitation: Invitation,
-    /// The ticket's.
+    /// The ticket's secret.
     pub(super) secret: [u8; 32],
-    /// The id the node has drawn.
+    /// The random id that the joining node has generated.
     pub(super) node: NodeId,
-    /// What it will be called.
+    /// The joining node's name.
     pub(super) name: String,
-    /// PKCS #10, DER: proves that the node has the key.
+    /// A PKCS #10 request in DER, which proves that the node has the private key.
     pub(super) signing_request: ByteBuf,
 }
 
-/// What comes of it.
+/// The issuer's response.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum JoinResponse {
-    /// Come in.
+    /// The node is admitted.
     #[serde(rename = "a")]
     Admitted(Box<Admission>),
-    /// No, and asking again does not help.
+    /// The request is refused permanently.
     #[serde(rename = "r")]
     Refused(String),
-    /// Not now.
+    /// The request failed temporarily and may be retried.
     #[serde(rename = "l")]
     Later(String),
 }
 
-/// What a new node begins with.
+/// The credentials and cluster state that a new node starts with.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Admission {
-    /// PEM.
+    /// The node's certificate (PEM).
     pub(super) certificate: String,
-    /// PEM; two while one replaces the other.
+    /// The CA certificates (PEM). There are two during a CA rotation.
     pub(super) authorities: String,
-    /// What context tokens are authenticated with, as `cluster.secret_file` lists it.
+    /// The secrets that sign context tokens, in the order of `cluster.secret_file`.
     pub(super) token_secrets: Vec<ByteBuf>,
-    /// The layout in force, as JSON.
+    /// The current layout as JSON.
     pub(super) layout: String,
-    /// Membership addresses of nodes that are up.
+    /// Membership addresses of reachable nodes.
     pub(super) seeds: Vec<String>,
-    /// Whom the cluster lets in, among others.
+    /// The cluster's policies, including users and tokens.
     pub(super) policies: Arc<Policies>,
 }
 
 impl JoinResponse {
-    /// A refusal as it may be shown: without what moves a terminal's cursor.
-    pub(super) fn sanitize(words: &str) -> String {
-        words.chars().filter(|character| !character.is_control()).take(MAX_REFUSAL_CHARACTERS).collect()
+    /// Truncates untrusted text and removes control characters, so that it is safe to print.
+    pub(super) fn sanitize(text: &str) -> String {
+        text.chars().filter(|character| !character.is_control()).take(MAX_REFUSAL_CHARACTERS).collect()
     }
 }
 
-/// As bytes.
+/// Encodes a message as the format byte followed by MessagePack.
 pub(super) fn encode<T: Serialize>(message: &T) -> Vec<u8> {
     let mut bytes = vec![FORMAT];
-    bytes.extend(rmp_serde::to_vec(message).expect("a Vec takes every byte and no length is unknown"));
+    bytes.extend(rmp_serde::to_vec(message).expect("serializing to a Vec cannot fail"));
     bytes
 }
 
-/// From bytes; none if they are no such message.
+/// Decodes a message. Returns `None` if it is malformed or has another format version.
 pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     let (&FORMAT, body) = bytes.split_first()? else { return None };
     rmp_serde::from_slice(body).ok()
@@ -101,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_survives_its_bytes_and_a_request_is_short() {
+    fn messages_round_trip_and_requests_are_small() {
         let bytes = encode(&request());
         assert!(bytes.len() < MAX_REQUEST_BYTES / 2);
         assert_eq!(decode::<JoinRequest>(&bytes), Some(request()));
@@ -111,17 +112,16 @@ mod tests {
     }
 
     proptest! {
-        /// Rule: no bytes panic the decoder, not even a real message with some bytes changed.
         #[test]
-        fn garbage_never_panics(
+        fn decoding_arbitrary_bytes_never_panics(
             garbage in proptest::collection::vec(any::<u8>(), 0..1200),
             changes in proptest::collection::vec((any::<usize>(), any::<u8>()), 0..8),
         ) {
             let _ = (decode::<JoinRequest>(&garbage), decode::<JoinResponse>(&garbage));
             let mut bytes = encode(&request());
-            for (place, byte) in changes {
-                let place = place % bytes.len();
-                bytes[place] = byte;
+            for (index, byte) in changes {
+                let index = index % bytes.len();
+                bytes[index] = byte;
             }
             let _ = decode::<JoinRequest>(&bytes);
         }

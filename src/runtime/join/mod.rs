@@ -1,15 +1,14 @@
-//! How a node with an empty directory becomes a member: a ticket, one question, one answer.
+//! The join protocol, which turns a node with an empty data directory into a cluster member.
 //!
 //! ```text
-//!   operator: cluster invite --ticket--> operator: serve --join TICKET
-//!                                         Candidate --request, over TLS pinned to the ticket--> Desk (the issuer)
-//!                                                   <--certificate, secrets, layout------------ Book: used tickets
+//!   dunlin cluster invite --ticket--> dunlin serve --join TICKET
+//!                                       Candidate --request (TLS pinned to the ticket's CA)--> JoinServer (issuer)
+//!                                                 <--certificate, secrets, layout, policies---
 //! ```
 //!
-//! Owns: tickets, the exchange (docs/wire-protocol.md has it byte by byte), the issuer's list of used
-//! tickets, the files a joined node begins with. Must not know: placement; a joined node owns nothing until the
-//! layout says so. Invariant: a ticket lets in one node, once, before it expires (decision 0042); nothing
-//! is believed of the other side before the pinned authority, or the ticket's secret, has proved it.
+//! A ticket admits one node, once, before it expires. The joining node authenticates the issuer by the CA fingerprint
+//! in the ticket, and the issuer authenticates the node by the ticket's secret. A joined node owns no partitions until
+//! a layout change assigns it some. See docs/internals/wire-protocol.md for the message formats.
 
 mod candidate;
 mod client;

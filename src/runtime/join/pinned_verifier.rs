@@ -1,4 +1,4 @@
-//! TLS for who knows of a cluster no more than its authority's fingerprint.
+//! TLS server verification for a client that has only the fingerprint of the cluster's CA.
 
 use crate::runtime::tls::certificates::{fingerprint, provider};
 use rustls::client::WebPkiServerVerifier;
@@ -9,8 +9,8 @@ use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, Sign
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Believes a node whose certificate is signed by the authority with this fingerprint, which the node shows beside
-/// its own, and that is the one it is dialled as.
+/// Accepts a server if its chain includes the CA with the pinned fingerprint, that CA signed its certificate, and the
+/// certificate matches the server name.
 #[derive(Debug)]
 pub(super) struct PinnedVerifier {
     authority: [u8; 32],
@@ -23,7 +23,7 @@ impl PinnedVerifier {
         Arc::new(Self { authority, provider: provider(), mismatch: AtomicBool::new(false) })
     }
 
-    /// Was there somebody without that authority?
+    /// Returns whether a server has presented a chain without the pinned CA.
     pub(super) fn saw_other_authority(&self) -> bool {
         self.mismatch.load(Ordering::Relaxed)
     }
@@ -56,7 +56,7 @@ impl ServerCertVerifier for PinnedVerifier {
         _: &CertificateDer<'_>,
         _: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        Err(Error::General("TLS 1.2 is not spoken here".into()))
+        Err(Error::General("TLS 1.2 is not supported".into()))
     }
 
     fn verify_tls13_signature(

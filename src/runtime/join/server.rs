@@ -1,4 +1,5 @@
-//! The issuer's side of the exchange: a node that has the authority's key, and lets in who brings a ticket for it.
+//! The issuer's side of the join protocol. An issuer is a node that has the CA key and admits nodes with a valid
+//! ticket.
 
 use super::message::{Admission, JOIN_TIMEOUT, JoinRequest, JoinResponse, MAX_REQUEST_BYTES, decode, encode};
 use super::ticket::unix_seconds;
@@ -18,14 +19,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 
-/// Exchanges at a time; who comes beyond is refused and asks again. Nodes join one by one, and whoever comes here has
-/// proved nothing yet.
+/// Maximum concurrent join requests. Further clients are refused and retry. The limit is low because these clients are
+/// unauthenticated.
 const MAX_CONCURRENT_JOINS: usize = 4;
 
-/// Seeds a new node is told.
+/// Maximum number of seeds sent to a new node.
 const MAX_SEEDS: usize = 16;
 
-/// One for a node that has the authority's key.
+/// Serves join requests on a node that has the CA key.
 pub(crate) struct JoinServer {
     node: NodeId,
     cluster: ClusterId,
@@ -38,7 +39,7 @@ pub(crate) struct JoinServer {
     permits: Semaphore,
 }
 
-/// Why somebody is not let in.
+/// The reason that a join request was denied, permanently or temporarily.
 enum Denial {
     Refused(String),
     Later(String),
@@ -54,7 +55,7 @@ impl From<RedeemError> for Denial {
 }
 
 impl JoinServer {
-    /// None if the settings name no authority's key.
+    /// Creates the server, or returns `None` if `tls.authority_key` is not set.
     pub(crate) fn open(
         settings: &Settings,
         (node, cluster): (NodeId, ClusterId),
@@ -65,7 +66,7 @@ impl JoinServer {
         let authority = Authority::from_pem(cluster, &authorities, &key).map_err(|error| {
             let (key, ca) = (key_file.display(), settings.tls.ca.display());
             ServeError::Refused(format!(
-                "tls.authority_key {key}: not the key of the first certificate in {ca}: {error}"
+                "tls.authority_key {key} does not match the first certificate in {ca}: {error}"
             ))
         })?;
         Ok(Some(Arc::new(JoinServer {
@@ -81,21 +82,21 @@ impl JoinServer {
         })))
     }
 
-    /// As the transport hands guests on.
+    /// Returns the handler that the transport calls for each join connection.
     pub(crate) fn handler(self: Arc<Self>) -> JoinHandler {
         Box::new(move |connection| Box::pin(Arc::clone(&self).serve(connection)))
     }
 
-    /// One exchange, within bounds of time, number and bytes.
+    /// Serves one request, with limits on duration, concurrency and size.
     async fn serve(self: Arc<Self>, connection: Connection) {
         let from = connection.remote_address();
-        let Ok(_seat) = self.permits.try_acquire() else { return Close::Refused.close(&connection) };
-        // What is sent beyond is not even taken in.
+        let Ok(_permit) = self.permits.try_acquire() else { return Close::Refused.close(&connection) };
+        // Limit how much an unauthenticated client can make this node buffer.
         connection.set_receive_window(VarInt::from_u32(2 * MAX_REQUEST_BYTES as u32));
         match timeout(JOIN_TIMEOUT, Arc::clone(&self).serve_request(&connection)).await {
             Ok(Ok(())) => Close::Idle.close(&connection),
-            Ok(Err(words)) => {
-                tracing::debug!(%from, words, "a request to join ended early");
+            Ok(Err(reason)) => {
+                tracing::debug!(%from, reason, "join request aborted");
                 Close::Malformed.close(&connection);
             }
             Err(_) => Close::Idle.close(&connection),
@@ -103,19 +104,19 @@ impl JoinServer {
     }
 
     async fn serve_request(self: Arc<Self>, connection: &Connection) -> Result<(), String> {
-        let mut question = connection.accept_uni().await.map_err(|error| error.to_string())?;
-        let bytes = question.read_to_end(MAX_REQUEST_BYTES).await.map_err(|error| error.to_string())?;
-        let request: JoinRequest = decode(&bytes).ok_or("no request")?;
+        let mut incoming = connection.accept_uni().await.map_err(|error| error.to_string())?;
+        let bytes = incoming.read_to_end(MAX_REQUEST_BYTES).await.map_err(|error| error.to_string())?;
+        let request: JoinRequest = decode(&bytes).ok_or("malformed request")?;
         let from = connection.remote_address();
-        // Signing computes, and the book is synced: not on the thread that serves peers.
+        // Signing and fsync must not block the thread that serves peers.
         let considered = tokio::task::spawn_blocking(move || encode(&self.respond(&request, &from.to_string())));
         let reply = considered.await.map_err(|error| error.to_string())?;
-        let mut answer = connection.open_uni().await.map_err(|error| error.to_string())?;
-        answer.write_all(&reply).await.map_err(|error| error.to_string())?;
-        // Fails only for a stream that is closed.
-        let _ = answer.finish();
-        // The other side closes once it has read everything.
-        let _ = answer.stopped().await;
+        let mut outgoing = connection.open_uni().await.map_err(|error| error.to_string())?;
+        outgoing.write_all(&reply).await.map_err(|error| error.to_string())?;
+        // Fails only if the stream is already closed.
+        let _ = outgoing.finish();
+        // Wait until the client has read the response.
+        let _ = outgoing.stopped().await;
         Ok(())
     }
 
@@ -123,37 +124,37 @@ impl JoinServer {
         let JoinRequest { node, name, invitation, .. } = request;
         match self.admit(request, unix_seconds()) {
             Ok(admission) => {
-                tracing::info!(%node, name = JoinResponse::sanitize(name), from, "let in with a ticket");
+                tracing::info!(%node, name = JoinResponse::sanitize(name), from, "admitted a node with a ticket");
                 JoinResponse::Admitted(Box::new(admission))
             }
-            Err(Denial::Refused(words)) => {
-                tracing::warn!(%node, name = JoinResponse::sanitize(name), from, number = invitation.number, "not let in: {words}");
-                JoinResponse::Refused(words)
+            Err(Denial::Refused(reason)) => {
+                tracing::warn!(%node, name = JoinResponse::sanitize(name), from, number = invitation.number, "join request refused: {reason}");
+                JoinResponse::Refused(reason)
             }
-            Err(Denial::Later(words)) => {
-                tracing::warn!(%node, name = JoinResponse::sanitize(name), from, "not let in for now: {words}");
-                JoinResponse::Later(words)
+            Err(Denial::Later(reason)) => {
+                tracing::warn!(%node, name = JoinResponse::sanitize(name), from, "join request deferred: {reason}");
+                JoinResponse::Later(reason)
             }
         }
     }
 
     fn admit(&self, request: &JoinRequest, now: u64) -> Result<Admission, Denial> {
         self.check_ticket(request, now)?;
-        let unsigned = |error| Denial::Refused(format!("the signing request cannot be used: {error}"));
+        let unsigned = |error| Denial::Refused(format!("invalid certificate signing request: {error}"));
         let signed = self.authority.sign(request.node, &request.signing_request).map_err(unsigned)?;
-        let mut book = self.used_tickets.lock().unwrap_or_else(PoisonError::into_inner);
-        book.check(&request.invitation, request.node, signed.key_hash)?;
+        let mut tickets = self.used_tickets.lock().unwrap_or_else(PoisonError::into_inner);
+        tickets.check(&request.invitation, request.node, signed.key_hash)?;
         let members = self.members.borrow().clone();
         self.check_name(request, &members)?;
         self.check_id(request, &members)?;
         let token_secrets = self.token_secrets.iter().map(|path| fs::read(path).map(ByteBuf::from));
         let token_secrets = token_secrets
             .collect::<Result<Vec<_>, _>>()
-            .map_err(|error| Denial::Later(format!("the issuer cannot read its secret: {error}")))?;
+            .map_err(|error| Denial::Later(format!("the issuer cannot read its token secret: {error}")))?;
         let layout = serde_json::to_string(&**members.view.layout())
-            .map_err(|error| Denial::Later(format!("the issuer cannot write its layout: {error}")))?;
-        book.redeem(&request.invitation, request.node, &request.name, signed.key_hash, now)?;
-        drop(book);
+            .map_err(|error| Denial::Later(format!("the issuer cannot serialize its layout: {error}")))?;
+        tickets.redeem(&request.invitation, request.node, &request.name, signed.key_hash, now)?;
+        drop(tickets);
         let authorities = self.authorities.clone();
         Ok(Admission {
             certificate: signed.certificate_pem,
@@ -169,16 +170,19 @@ impl JoinServer {
         let invitation = &request.invitation;
         if invitation.cluster != self.cluster {
             let (theirs, ours) = (invitation.cluster, self.cluster);
-            return refused(format!("this ticket is for cluster {theirs}, and this is a node of cluster {ours}"));
+            return refused(format!(
+                "this ticket is for cluster {theirs}, but the contacted node belongs to cluster {ours}"
+            ));
         }
         if invitation.issuer != self.node {
             let (issuer, me) = (invitation.issuer, self.node);
-            return refused(format!("this ticket is to be used at node {issuer}, and this is node {me}"));
+            return refused(format!("this ticket must be redeemed at node {issuer}, but the contacted node is {me}"));
         }
-        // Compares in constant time.
+        // `blake3::Hash` compares in constant time.
         if blake3::Hash::from(invitation.secret(&self.authority)) != request.secret {
             return refused(
-                "this ticket was not made with this cluster's authority key; get one with `dunlin cluster invite`"
+                "this ticket was not issued with this cluster's authority key; get one with `dunlin cluster \
+                 invite`"
                     .into(),
             );
         }
@@ -189,23 +193,24 @@ impl JoinServer {
         Ok(())
     }
 
-    /// A name is one node's: under its old name a wiped node would look as if it had its data.
+    /// Checks that the name is valid and unused. A wiped node that rejoined under its old name would appear to still
+    /// have its data.
     fn check_name(&self, request: &JoinRequest, members: &ClusterSnapshot) -> Result<(), Denial> {
         let JoinRequest { name, node, invitation, .. } = request;
         if !is_name(name) {
-            return refused(format!("{:?} is no name for a node", JoinResponse::sanitize(name)));
+            return refused(format!("{:?} is not a valid node name", JoinResponse::sanitize(name)));
         }
         if !invitation.name.is_empty() && invitation.name != *name {
             let expected = &invitation.name;
-            return refused(format!("this ticket is for a node named {expected:?}, and node.name is {name:?}"));
+            return refused(format!("this ticket is for a node named {expected:?}, but node.name is {name:?}"));
         }
         let mut owners = layouts(members).into_iter().filter_map(|layout| layout.node_named(name));
         if let Some(owner) = owners.find(|owner| owner.id != *node) {
             let id = owner.id;
             return refused(format!(
-                "{name:?} is node {id} in the layout, and this is another one. If that node is lost for good, join \
-                 under a new name and put this node in its place with `dunlin cluster replace`; if only its data is \
-                 lost, give it back its own files (node.toml, certificate.pem, key.pem) and start it without a ticket"
+                "{name:?} is already node {id} in the layout. If that node is permanently lost, join under a \
+                 new name and run `dunlin cluster replace`. If only its data is lost, restore its node.toml, \
+                 certificate.pem and key.pem and start it without a ticket"
             ));
         }
         let others = members.members.values().filter(|member| member.identity.node != *node);
@@ -219,25 +224,25 @@ impl JoinServer {
         }
     }
 
-    /// An id is drawn by chance: one that is known belongs to a copy.
+    /// Checks that the id is new. Ids are random, so a known id means that the directory was copied or reused.
     fn check_id(&self, request: &JoinRequest, members: &ClusterSnapshot) -> Result<(), Denial> {
         let node = request.node;
-        let advice = "empty the data directory and join again, so that the node draws a new id";
+        let advice = "empty the data directory and join again to generate a new id";
         if self.banned.contains(&node) {
             return refused(format!("node {node} is banned (cluster.banned); {advice}"));
         }
         if node == self.node || layouts(members).iter().any(|layout| layout.node(node).is_some()) {
-            return refused(format!("there is a node {node} in the layout; {advice}"));
+            return refused(format!("node {node} is already in the layout; {advice}"));
         }
         Ok(())
     }
 }
 
-fn refused(words: String) -> Result<(), Denial> {
-    Err(Denial::Refused(words))
+fn refused(reason: String) -> Result<(), Denial> {
+    Err(Denial::Refused(reason))
 }
 
-/// While the layout changes there are two that count: whose data is complete, and who owns it next.
+/// Returns the layout used for reads and the newest layout. They differ during a layout change.
 fn layouts(members: &ClusterSnapshot) -> [&Layout; 2] {
     [members.view.layout(), members.view.layouts.newest()]
 }
@@ -276,7 +281,7 @@ mod tests {
         Layout::first(CLUSTER, Partitioning::new(8).unwrap(), 1, vec![node]).unwrap()
     }
 
-    fn desk(directory: &Path) -> JoinServer {
+    fn server(directory: &Path) -> JoinServer {
         let layouts = Arc::new(LiveLayouts::single(Arc::new(layout())));
         let view = Arc::new(View {
             me: ISSUER,
@@ -301,10 +306,10 @@ mod tests {
         }
     }
 
-    fn request(desk: &JoinServer, invitation: Invitation, key: &KeyPair) -> JoinRequest {
+    fn request(server: &JoinServer, invitation: Invitation, key: &KeyPair) -> JoinRequest {
         let signing_request = CertificateParams::default().serialize_request(key).unwrap();
         JoinRequest {
-            secret: invitation.secret(&desk.authority),
+            secret: invitation.secret(&server.authority),
             node: NodeId(9),
             name: invitation.name.clone(),
             signing_request: ByteBuf::from(signing_request.der().to_vec()),
@@ -312,68 +317,82 @@ mod tests {
         }
     }
 
-    /// What it says to a request that comes now, or then.
-    fn said(desk: &JoinServer, request: &JoinRequest, now: u64) -> String {
-        match desk.admit(request, now) {
+    /// Returns the outcome of `request` at time `now` as text.
+    fn outcome(server: &JoinServer, request: &JoinRequest, now: u64) -> String {
+        match server.admit(request, now) {
             Ok(admission) => format!("admitted under layout {}", admission.layout.len()),
-            Err(Denial::Refused(words)) => words,
-            Err(Denial::Later(words)) => format!("later: {words}"),
+            Err(Denial::Refused(reason)) => reason,
+            Err(Denial::Later(reason)) => format!("later: {reason}"),
         }
     }
 
     #[test]
-    fn whoever_is_let_in_is_told_whom_the_cluster_knows() {
+    fn admission_includes_the_policies() {
         let directory = tempfile::tempdir().unwrap();
-        let mut desk = desk(directory.path());
+        let mut server = server(directory.path());
         let mut policies = Policies::default();
         policies.write(WallTime(1), ISSUER, "user/root", Some("{}".into())).unwrap();
-        let members =
-            ClusterSnapshot { policies: Arc::new(policies.clone()), ..ClusterSnapshot::clone(&desk.members.borrow()) };
-        desk.members = watch::channel(Arc::new(members)).1;
-        let request = request(&desk, invitation(1), &KeyPair::generate().unwrap());
-        let admission = desk.admit(&request, unix_seconds()).ok().unwrap();
+        let members = ClusterSnapshot {
+            policies: Arc::new(policies.clone()),
+            ..ClusterSnapshot::clone(&server.members.borrow())
+        };
+        server.members = watch::channel(Arc::new(members)).1;
+        let request = request(&server, invitation(1), &KeyPair::generate().unwrap());
+        let admission = server.admit(&request, unix_seconds()).ok().unwrap();
         assert_eq!(*admission.policies, policies);
     }
 
     #[test]
-    fn only_an_unaltered_ticket_of_this_issuer_is_taken_and_in_time() {
+    fn only_unmodified_unexpired_tickets_of_this_issuer_are_accepted() {
         let directory = tempfile::tempdir().unwrap();
-        let (desk, key, now) = (desk(directory.path()), KeyPair::generate().unwrap(), unix_seconds());
-        let good = || request(&desk, invitation(1), &key);
+        let (server, key, now) = (server(directory.path()), KeyPair::generate().unwrap(), unix_seconds());
+        let good = || request(&server, invitation(1), &key);
         let altered = |invitation: Invitation| JoinRequest { name: invitation.name.clone(), invitation, ..good() };
-        let renewed = |invitation: Invitation| request(&desk, invitation, &key);
+        let renewed = |invitation: Invitation| request(&server, invitation, &key);
         let late = invitation(1).expires + 1;
         let refusals = [
-            (altered(Invitation { expires: u64::MAX, ..invitation(1) }), now, "not made with this cluster's authority"),
-            (altered(Invitation { name: "e".into(), ..invitation(1) }), now, "not made with this cluster's authority"),
-            (JoinRequest { secret: [0; 32], ..good() }, now, "not made with this cluster's authority"),
+            (
+                altered(Invitation { expires: u64::MAX, ..invitation(1) }),
+                now,
+                "not issued with this cluster's authority",
+            ),
+            (
+                altered(Invitation { name: "e".into(), ..invitation(1) }),
+                now,
+                "not issued with this cluster's authority",
+            ),
+            (JoinRequest { secret: [0; 32], ..good() }, now, "not issued with this cluster's authority"),
             (good(), late, "this ticket expired 1 s ago; get a new one"),
             (renewed(Invitation { cluster: ClusterId(2), ..invitation(1) }), now, "this ticket is for cluster"),
-            (renewed(Invitation { issuer: NodeId(8), ..invitation(1) }), now, "is to be used at node 0000000000000008"),
-            (JoinRequest { name: "e".into(), ..good() }, now, "for a node named \"d\", and node.name is \"e\""),
+            (
+                renewed(Invitation { issuer: NodeId(8), ..invitation(1) }),
+                now,
+                "must be redeemed at node 0000000000000008",
+            ),
+            (JoinRequest { name: "e".into(), ..good() }, now, "for a node named \"d\", but node.name is \"e\""),
             (
                 renewed(Invitation { name: "a".into(), ..invitation(1) }),
                 now,
-                "\"a\" is node 0000000000000007 in the layout",
+                "\"a\" is already node 0000000000000007 in the layout",
             ),
-            (renewed(Invitation { name: "../x".into(), ..invitation(1) }), now, "is no name for a node"),
+            (renewed(Invitation { name: "../x".into(), ..invitation(1) }), now, "is not a valid node name"),
             (JoinRequest { node: NodeId(13), ..good() }, now, "node 000000000000000d is banned"),
-            (JoinRequest { node: ISSUER, ..good() }, now, "there is a node 0000000000000007"),
+            (JoinRequest { node: ISSUER, ..good() }, now, "node 0000000000000007 is already in the layout"),
             (
                 JoinRequest { signing_request: ByteBuf::from(vec![0x30; 80]), ..good() },
                 now,
-                "the signing request cannot be used",
+                "invalid certificate signing request",
             ),
         ];
         for (request, at, expected) in refusals {
-            let words = said(&desk, &request, at);
-            assert!(words.contains(expected), "{expected:?} is missing in: {words}");
+            let reason = outcome(&server, &request, at);
+            assert!(reason.contains(expected), "{expected:?} is missing in: {reason}");
         }
-        // None of these has used it up; and its node is answered again, another one is not.
+        // The refused requests did not consume the ticket. The same node may retry, but another key is refused.
         for _ in 0..2 {
-            assert!(said(&desk, &good(), now).starts_with("admitted"));
+            assert!(outcome(&server, &good(), now).starts_with("admitted"));
         }
-        let other = request(&desk, invitation(1), &KeyPair::generate().unwrap());
-        assert!(said(&desk, &other, now).contains("used already"));
+        let other = request(&server, invitation(1), &KeyPair::generate().unwrap());
+        assert!(outcome(&server, &other, now).contains("already used"));
     }
 }

@@ -1,4 +1,4 @@
-//! The ticket: one line that an operator carries from a cluster to a new node.
+//! Join tickets: one line of text that an operator copies from a cluster to a new node.
 
 use crate::base::{ClusterId, NodeId};
 use crate::runtime::tls::certificates::{Authority, CertificateError};
@@ -8,85 +8,88 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// The first byte of every ticket.
+/// The format version, which is the first byte of a ticket.
 const FORMAT: u8 = 1;
 
-/// Enough to find a cut or mistyped line; the secret is what proves.
+/// The checksum only detects truncation and typos. The secret authenticates the ticket.
 const CHECKSUM_BYTES: usize = 4;
 
-/// Longest line that is looked at: a ticket has some 400 characters.
+/// Longer input is rejected. A ticket has about 400 characters.
 const MAX_TICKET_CHARACTERS: usize = 4096;
 
-/// What the secrets of invitations are derived for.
+/// Key derivation context for ticket secrets.
 const SECRET_CONTEXT: &str = "dunlin 1 secret of an authority's invitations";
 
-/// What an operator has granted: one node, once, until then.
+/// Permission for one node to join a cluster, once, before an expiry time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Invitation {
-    /// Random: tells it from all others.
+    /// A random id for this invitation.
     pub number: u64,
-    /// The cluster that is joined.
+    /// The cluster to join.
     pub cluster: ClusterId,
-    /// The one node that may take it: so it is used once, although no two nodes agree on anything.
+    /// The only node that can redeem the invitation. This enforces single use without consensus.
     pub issuer: NodeId,
-    /// What the node must be called; empty: its own affair.
+    /// The name that the joining node must have, or empty to allow any name.
     pub name: String,
-    /// The zone it gets unless its settings name one.
+    /// The joining node's zone, unless its settings specify one.
     pub zone: String,
-    /// Until when, in seconds since 1970.
+    /// Expiry time in Unix seconds.
     pub expires: u64,
 }
 
-/// An invitation with everything a node needs that knows nothing else.
+/// An invitation, plus everything a new node needs to reach and authenticate the cluster.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ticket {
-    /// What is granted.
+    /// The invitation that the ticket grants.
     pub invitation: Invitation,
-    /// Proves that who has the authority's key has granted it. Known to whoever has the ticket.
+    /// A MAC of the invitation, keyed with a secret derived from the CA key.
     secret: [u8; 32],
-    /// Fingerprint of the cluster's authority.
+    /// Fingerprint of the cluster's CA.
     pub(super) authority: [u8; 32],
-    /// Where the issuer is dialled, `host:port`: its data endpoint.
+    /// The issuer's peer address, as `host:port`.
     pub issuer_address: String,
     /// Membership addresses of some nodes.
     pub seeds: Vec<String>,
 }
 
-/// Why a text is no ticket.
+/// The reason that a ticket is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TicketError {
-    /// Nothing like one.
-    #[error("this is no ticket; `dunlin cluster invite` prints one")]
+    /// The text does not look like a ticket.
+    #[error("this is not a ticket; create one with `dunlin cluster invite`")]
     NoTicket,
-    /// Of another version.
-    #[error("this ticket has format {0}, this version knows {FORMAT}; make it with the version that the nodes run")]
-    OtherFormat(u8),
-    /// Cut or altered.
-    #[error("this ticket is cut or altered; copy the whole line that `dunlin cluster invite` printed")]
-    Corrupt,
-    /// Its time is over.
+    /// The ticket has an unsupported format version.
     #[error(
-        "this ticket expired {0} s ago by this machine's clock; get a new one with `dunlin cluster invite`, or correct \
-         the clock"
+        "this ticket has format {0}, but this version supports format {FORMAT}; create it with the version that the \
+     nodes run"
+    )]
+    OtherFormat(u8),
+    /// The ticket is truncated or modified.
+    #[error("this ticket is truncated or modified; copy the whole line that `dunlin cluster invite` printed")]
+    Corrupt,
+    /// The ticket expired this many seconds ago.
+    #[error(
+        "this ticket expired {0} s ago according to this machine's clock; get a new one with `dunlin cluster \
+         invite`, or correct the clock"
     )]
     Expired(u64),
 }
 
 impl Invitation {
-    /// Has its time passed?
+    /// Returns whether the invitation has expired at Unix time `now`.
     pub(super) fn is_expired(&self, now: u64) -> bool {
         now > self.expires
     }
 
-    /// What proves it, to who has the authority's key.
+    /// Computes the MAC that authenticates this invitation.
     pub(super) fn secret(&self, authority: &Authority) -> [u8; 32] {
-        let bytes = rmp_serde::to_vec(self).expect("a Vec takes every byte and no length is unknown");
+        let bytes = rmp_serde::to_vec(self).expect("serializing to a Vec cannot fail");
         *blake3::keyed_hash(&authority.derived_secret(SECRET_CONTEXT), &bytes).as_bytes()
     }
 }
 
 impl Ticket {
-    /// Grants what the invitation says.
+    /// Creates a ticket for `invitation`, authenticated with the CA's key.
     pub fn new(
         authority: &Authority,
         invitation: Invitation,
@@ -97,7 +100,7 @@ impl Ticket {
         Ok(Self { invitation, secret, authority: fingerprint, issuer_address, seeds })
     }
 
-    /// Reads the line. Says nothing of its time.
+    /// Parses a ticket, ignoring surrounding whitespace. Does not check expiry.
     pub fn parse(text: &str) -> Result<Self, TicketError> {
         let text = text.trim();
         if text.is_empty() || text.len() > MAX_TICKET_CHARACTERS {
@@ -107,7 +110,7 @@ impl Ticket {
         if !text.bytes().all(is_digit) {
             return Err(TicketError::NoTicket);
         }
-        // A line that was cut may end within a group of digits.
+        // A truncated ticket may end in the middle of a Base64 group.
         let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| TicketError::Corrupt)?;
         match bytes.first() {
             Some(&FORMAT) => {}
@@ -121,7 +124,7 @@ impl Ticket {
         rmp_serde::from_slice(content.get(1..).unwrap_or_default()).map_err(|_| TicketError::Corrupt)
     }
 
-    /// Is there still time?
+    /// Fails if the ticket has expired according to the local clock.
     pub fn check_expiry(&self) -> Result<(), TicketError> {
         let now = unix_seconds();
         match self.invitation.is_expired(now) {
@@ -135,7 +138,7 @@ impl Ticket {
     }
 }
 
-/// The line.
+/// Formats the ticket as URL-safe Base64, including its secret.
 impl fmt::Display for Ticket {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut bytes = vec![FORMAT];
@@ -145,7 +148,7 @@ impl fmt::Display for Ticket {
     }
 }
 
-/// Without the secret: this is for logs.
+/// Omits the secret, so that the output is safe to log.
 impl fmt::Debug for Ticket {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { invitation, issuer_address, seeds, .. } = self;
@@ -162,7 +165,7 @@ fn checksum(content: &[u8]) -> [u8; CHECKSUM_BYTES] {
     hash.first_chunk().copied().unwrap_or_default()
 }
 
-/// The wall clock, as tickets count.
+/// Returns the current time in Unix seconds.
 pub(super) fn unix_seconds() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO).as_secs()
 }
@@ -185,13 +188,13 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_ticket_survives_its_line_and_white_space_around() {
+    fn ticket_round_trips_and_ignores_surrounding_whitespace() {
         let ticket = ticket();
         assert_eq!(Ticket::parse(&format!(" {ticket}\n")), Ok(ticket));
     }
 
     #[test]
-    fn a_bad_line_is_told_apart() {
+    fn invalid_tickets_give_specific_errors() {
         let ticket = ticket();
         let line = ticket.to_string();
         for text in ["", "hello, world", "serve --join", &"A".repeat(MAX_TICKET_CHARACTERS + 1)] {
@@ -208,7 +211,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_ticket_in_a_log_keeps_its_secret() {
+    fn debug_output_omits_the_secret() {
         let ticket = ticket();
         let shown = format!("{ticket:?}");
         assert!(
@@ -217,7 +220,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn whoever_alters_an_invitation_cannot_prove_it() {
+    fn secret_depends_on_the_invitation_and_the_authority() {
         let (one, two) = (Authority::generate(CLUSTER).unwrap(), Authority::generate(CLUSTER).unwrap());
         let secret = invitation(1).secret(&one);
         let again = Authority::from_pem(CLUSTER, one.certificate_pem(), &one.key_pem()).unwrap();
@@ -228,9 +231,8 @@ pub(super) mod tests {
     }
 
     proptest! {
-        /// Rule: no text panics the reader.
         #[test]
-        fn garbage_never_panics(text in "\\PC{0,200}", bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
+        fn parsing_arbitrary_text_never_panics(text in "\\PC{0,200}", bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
             let _ = Ticket::parse(&text);
             let mut framed = vec![FORMAT];
             framed.extend(&bytes);

@@ -1,4 +1,4 @@
-//! The issuer's book: which invitations were used, and by whom.
+//! The issuer's persistent record of used tickets.
 
 use super::ticket::Invitation;
 use crate::base::NodeId;
@@ -11,59 +11,60 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-/// Most entries: each was made by an operator, and goes when its invitation has expired.
+/// Maximum number of entries. Each one requires a ticket from an operator, and is removed some time after the ticket
+/// expires.
 const MAX_ENTRIES: usize = 4096;
 
-/// An entry stays so much longer than its invitation: the clock may be set back.
+/// How long an entry is kept after its ticket expires, in case the clock is set back.
 const RETENTION_SECONDS: u64 = 7 * 24 * 3600;
 
-/// Kept in the issuer's data directory, so that no restart makes a ticket valid again.
+/// The used tickets, saved in the issuer's data directory so that a restart does not make them valid again.
 pub(super) struct UsedTickets {
     directory: PathBuf,
     entries: BTreeMap<u64, Entry>,
 }
 
-/// One used invitation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Entry {
     node: NodeId,
     name: String,
-    /// Of the public key.
+    /// Hash of the joining node's public key.
     key_hash: [u8; 32],
     expires: u64,
 }
 
-/// Why an invitation cannot be used.
+/// The reason that a ticket cannot be redeemed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum RedeemError {
-    /// By another node, or under another key.
+    /// The ticket was used by another node or with another key.
     #[error(
-        "this ticket was used already, by node {node} ({name:?}); a ticket lets in one node. Get a new one with \
-         `dunlin cluster invite`; if you did not use it yourself, ban that node (cluster.banned)"
+        "this ticket was already used by node {name:?} ({node}), and each ticket admits one node. Get a new one \
+         with `dunlin cluster invite`. If you do not recognize that node, add it to cluster.banned"
     )]
     Used {
-        /// By whom.
+        /// The node that used the ticket.
         node: NodeId,
-        /// Under which name.
+        /// That node's name.
         name: String,
     },
-    /// Too many are open.
-    #[error("{MAX_ENTRIES} tickets were used in the last days; more are not counted, so none is taken")]
+    /// The list of used tickets is full.
+    #[error("{MAX_ENTRIES} tickets were used recently, which is the limit; try again later")]
     Full,
-    /// It cannot be written down.
-    #[error("the issuer cannot write the ticket down: {0}")]
+    /// The list of used tickets cannot be saved.
+    #[error("the issuer cannot record the ticket as used: {0}")]
     Persist(#[from] ServeError),
 }
 
 impl UsedTickets {
-    /// Reads it; an absent one is empty.
+    /// Loads the list. A missing file counts as empty.
     pub(super) fn open(directory: &Path) -> Result<UsedTickets, ServeError> {
         let path = directory.join(USED_TICKETS_FILE);
         let entries = match fs::read(&path) {
             Ok(bytes) => serde_json::from_slice(&bytes).map_err(|error| {
                 let path = path.display();
                 ServeError::Refused(format!(
-                    "{path}: not a list of used tickets: {error}; once all tickets given out have expired, remove it"
+                    "{path}: invalid list of used tickets: {error}; delete the file once all issued tickets \
+                     have expired"
                 ))
             })?,
             Err(error) if error.kind() == ErrorKind::NotFound => BTreeMap::new(),
@@ -72,7 +73,7 @@ impl UsedTickets {
         Ok(UsedTickets { directory: directory.into(), entries })
     }
 
-    /// Is it unused, or this node's?
+    /// Succeeds if the invitation is unused, or was used by this node with this key.
     pub(super) fn check(&self, invitation: &Invitation, node: NodeId, key_hash: [u8; 32]) -> Result<(), RedeemError> {
         match self.entries.get(&invitation.number) {
             Some(entry) if (entry.node, entry.key_hash) != (node, key_hash) => {
@@ -82,8 +83,8 @@ impl UsedTickets {
         }
     }
 
-    /// Uses an invitation, durably, for the node with this key; again for the same one as often as it asks: its
-    /// answer may have been lost.
+    /// Durably marks an invitation as used. The same node and key may redeem it again, because the response may have
+    /// been lost.
     pub(super) fn redeem(
         &mut self,
         invitation: &Invitation,
@@ -103,7 +104,7 @@ impl UsedTickets {
         }
         let entry = Entry { node, name: name.into(), key_hash, expires: invitation.expires };
         entries.insert(invitation.number, entry);
-        let bytes = serde_json::to_vec(&entries).expect("numbers and texts are JSON");
+        let bytes = serde_json::to_vec(&entries).expect("entries serialize to JSON");
         write_durably(&self.directory, USED_TICKETS_FILE, &bytes)?;
         self.entries = entries;
         Ok(())
@@ -117,40 +118,40 @@ mod tests {
     use crate::runtime::join::ticket::unix_seconds;
 
     #[test]
-    fn an_invitation_is_used_once_also_after_a_restart_and_answered_again_to_the_same_key() {
+    fn invitation_is_bound_to_its_first_node_and_key_across_restarts() {
         let directory = tempfile::tempdir().unwrap();
         let now = unix_seconds();
-        let mut book = UsedTickets::open(directory.path()).unwrap();
-        book.redeem(&invitation(1), NodeId(9), "d", [1; 32], now).unwrap();
-        let mut book = UsedTickets::open(directory.path()).unwrap();
-        book.redeem(&invitation(1), NodeId(9), "d", [1; 32], now).unwrap();
+        let mut tickets = UsedTickets::open(directory.path()).unwrap();
+        tickets.redeem(&invitation(1), NodeId(9), "d", [1; 32], now).unwrap();
+        let mut tickets = UsedTickets::open(directory.path()).unwrap();
+        tickets.redeem(&invitation(1), NodeId(9), "d", [1; 32], now).unwrap();
         for (node, key) in [(NodeId(9), [2; 32]), (NodeId(8), [1; 32])] {
-            let words = book.redeem(&invitation(1), node, "e", key, now).unwrap_err().to_string();
-            assert!(words.contains("used already, by node 0000000000000009 (\"d\")"), "{words}");
+            let message = tickets.redeem(&invitation(1), node, "e", key, now).unwrap_err().to_string();
+            assert!(message.contains("already used by node \"d\" (0000000000000009)"), "{message}");
         }
-        book.redeem(&invitation(2), NodeId(8), "e", [2; 32], now).unwrap();
+        tickets.redeem(&invitation(2), NodeId(8), "e", [2; 32], now).unwrap();
     }
 
     #[test]
-    fn the_book_forgets_what_has_long_expired_and_has_an_end() {
+    fn list_is_bounded_and_drops_long_expired_entries() {
         let directory = tempfile::tempdir().unwrap();
         let now = unix_seconds();
-        let mut book = UsedTickets::open(directory.path()).unwrap();
+        let mut tickets = UsedTickets::open(directory.path()).unwrap();
         let entry = |expires| Entry { node: NodeId(1), name: "x".into(), key_hash: [0; 32], expires };
-        book.entries = (0..MAX_ENTRIES as u64).map(|number| (number, entry(now))).collect();
-        let refused = book.redeem(&invitation(u64::MAX), NodeId(9), "d", [1; 32], now);
+        tickets.entries = (0..MAX_ENTRIES as u64).map(|number| (number, entry(now))).collect();
+        let refused = tickets.redeem(&invitation(u64::MAX), NodeId(9), "d", [1; 32], now);
         assert!(matches!(refused, Err(RedeemError::Full)));
         let later = now + RETENTION_SECONDS + 1;
-        book.redeem(&invitation(u64::MAX), NodeId(9), "d", [1; 32], later).unwrap();
-        assert_eq!(book.entries.len(), 1);
+        tickets.redeem(&invitation(u64::MAX), NodeId(9), "d", [1; 32], later).unwrap();
+        assert_eq!(tickets.entries.len(), 1);
     }
 
     #[test]
-    fn a_ticket_that_cannot_be_written_down_is_not_used() {
+    fn ticket_stays_unused_if_saving_fails() {
         let directory = tempfile::tempdir().unwrap();
-        let mut book = UsedTickets::open(directory.path()).unwrap();
+        let mut tickets = UsedTickets::open(directory.path()).unwrap();
         drop(directory);
-        let refused = book.redeem(&invitation(1), NodeId(9), "d", [1; 32], unix_seconds());
-        assert!(matches!(refused, Err(RedeemError::Persist(_))) && book.entries.is_empty());
+        let refused = tickets.redeem(&invitation(1), NodeId(9), "d", [1; 32], unix_seconds());
+        assert!(matches!(refused, Err(RedeemError::Persist(_))) && tickets.entries.is_empty());
     }
 }

@@ -1,4 +1,4 @@
-//! Backing up a data directory, whether its node runs or not (docs/backup.md).
+//! Backs up the data directory of a running or stopped node. See docs/guide/backup.md.
 
 use crate::runtime::data_dir::identity::BACKED_UP_FILES;
 use crate::runtime::data_dir::join_files::JOINED_FILES;
@@ -10,8 +10,9 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
-/// Makes a backup of the data directory `data` in `to`, which is made if it is not there, with those above it, and must be
-/// empty. Files are linked where both are on one file system, and copied otherwise. All of it is durable when this returns.
+/// Backs up the data directory `data` into `to`, which must be empty and is created if necessary.
+///
+/// Files are hard-linked where possible and copied otherwise. The backup is durable when this function returns.
 pub fn back_up(data: &Path, to: &Path) -> Result<BackupSummary, BackupError> {
     let source = RealDisk::open_read_only(data)?;
     make(data, to).map_err(|error| failure("make", to, &error))?;
@@ -21,17 +22,19 @@ pub fn back_up(data: &Path, to: &Path) -> Result<BackupSummary, BackupError> {
     store::back_up(&source, &target, &beside, &mut |name| link(&source, &target, name))
 }
 
-/// Nobody but its owner reads a backup: it holds what the node does.
+/// Creates the target directory with owner-only permissions, because a backup contains the node's secrets.
 fn make(data: &Path, to: &Path) -> io::Result<()> {
-    // A relative name goes on from here.
     let to = std::path::absolute(to)?;
     let missing: Vec<&Path> = to.ancestors().take_while(|directory| !directory.exists()).collect();
     if missing.iter().any(|directory| directory.file_name().is_none()) {
-        return Err(io::Error::new(ErrorKind::InvalidInput, "name it without .. after a directory that is not there"));
+        return Err(io::Error::new(
+            ErrorKind::InvalidInput,
+            "the path must not contain .. after a directory that does not exist",
+        ));
     }
     let there = to.ancestors().find(|directory| directory.exists()).unwrap_or(Path::new("/"));
     if fs::canonicalize(there)?.starts_with(fs::canonicalize(data)?) {
-        return Err(io::Error::new(ErrorKind::InvalidInput, "it lies in the data directory"));
+        return Err(io::Error::new(ErrorKind::InvalidInput, "the target is inside the data directory"));
     }
     for directory in missing.into_iter().rev() {
         DirBuilder::new().mode(0o700).create(directory)?;
@@ -47,7 +50,8 @@ fn link(source: &RealDisk, target: &RealDisk, name: &FileName) -> Result<Linked,
             Err(failure("link", &target.path().join(&name.0), &error))
         }
         Err(error) if error.kind() == ErrorKind::NotFound => Err(failure("link", Path::new(&name.0), &error)),
-        // Another file system, one without links, somebody else's file, a file with too many names: it can be read.
+        // Copying may still work: the link may have crossed file systems, be unsupported or forbidden, or exceed the
+        // link limit.
         Err(_) => Ok(Linked::No),
     }
 }

@@ -1,49 +1,49 @@
-//! How fast compaction copies: as fast as it may while nobody is served, else no faster than it has to.
+//! Throttles compaction: full speed on an idle node, and only as fast as necessary while clients are active.
 
 use crate::node::DiskSpace;
 use crate::replication::Clients;
 use std::time::{Duration, Instant};
 
-/// Bytes copied for each that is written, while clients are served. Each record is copied about 2.3 times
-/// (docs/decisions/0024): with this compaction gains on what makes garbage. Records below 256 bytes count for more
-/// than that, since each is looked at: there more garbage stays.
+/// Bytes compacted per byte written while clients are active. A record is copied about 2.3 times, so this rate keeps
+/// ahead of new garbage. Records below 256 bytes are charged more than their size, so they leave more garbage behind.
 const COPIED_PER_WRITTEN: u64 = 4;
 
-/// The part of the highest rate that is taken in any case, so that garbage of the past goes, too.
+/// Compaction may always use the maximum rate divided by this, so that old garbage is also reclaimed.
 const MIN_RATE_DIVISOR: u64 = 8;
 
-/// Over which it is measured what is written: that comes in bursts, and asking ends a batch.
+/// Period over which the write rate is measured. It is long because writes come in bursts and each sample ends a
+/// flusher batch.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The device is left to others so many times as long as it took to free a file: a write needs it for two syncs in a row, on
-/// two nodes that free the same segments at the same time. At 30 ms for 64 MiB that still frees 500 MiB/s.
+/// After freeing a file, compaction pauses for this multiple of the time it took. A write needs two consecutive fsyncs,
+/// on two nodes that free the same segments at the same time. At 30 ms per 64 MiB this still frees 500 MiB/s.
 const PAUSE_FACTOR_AFTER_FREEING: u32 = 3;
 
-/// Longest pause behind a freed file: what took longer was held up by something else.
+/// Longest pause after freeing a file. A very slow free was probably delayed by something else.
 const MAX_PAUSE_AFTER_FREEING: Duration = Duration::from_secs(1);
 
-/// The rate of each step.
+/// Computes the pauses between compaction steps.
 #[derive(Debug)]
 pub(super) struct CompactionThrottle {
     max_rate: u64,
-    /// When the log was asked last, and what had been written then.
+    /// Time of the last sample and the total bytes written by then.
     last_sample: (Instant, u64),
-    /// For each second since the time before that.
+    /// Write rate between the last two samples.
     written_per_second: u64,
 }
 
 impl CompactionThrottle {
-    /// At most so many bytes a second; nothing is written yet.
-    pub(super) fn new(most: u64, now: Instant) -> Self {
-        Self { max_rate: most, last_sample: (now, 0), written_per_second: 0 }
+    /// Creates a throttle with the given maximum rate in bytes per second.
+    pub(super) fn new(max_rate: u64, now: Instant) -> Self {
+        Self { max_rate, last_sample: (now, 0), written_per_second: 0 }
     }
 
-    /// Is it time to ask the log again?
+    /// Returns whether it is time to sample the write rate again.
     pub(super) fn is_due(&self, now: Instant) -> bool {
         now.saturating_duration_since(self.last_sample.0) >= SAMPLE_INTERVAL
     }
 
-    /// So many bytes have been written in all.
+    /// Records the total number of bytes written to the log so far.
     pub(super) fn record_sample(&mut self, now: Instant, written: u64) {
         let (then, before) = self.last_sample;
         let seconds = now.saturating_duration_since(then).as_secs_f64().max(0.001);
@@ -51,7 +51,8 @@ impl CompactionThrottle {
         self.last_sample = (now, written);
     }
 
-    /// How long to wait behind a step that cost so many bytes. Where space is short, puts wait for it.
+    /// Returns the pause after a step that cost `spent` bytes. Uses the maximum rate when disk space is low, because
+    /// puts then depend on compaction.
     pub(super) fn pause(&self, spent: u64, clients: Clients, space: DiskSpace) -> Duration {
         let needed = self.written_per_second.saturating_mul(COPIED_PER_WRITTEN);
         let rate = match (clients, space) {
@@ -61,8 +62,8 @@ impl CompactionThrottle {
         Duration::from_secs_f64(spent as f64 / rate.max(1) as f64)
     }
 
-    /// How long to wait behind a file whose space took so long to free: also without clients, for the first to come would wait for
-    /// all of them. Not at all where puts wait for space.
+    /// Returns the pause after freeing a file, or zero when disk space is low. The pause also applies on an idle node,
+    /// where the first request would otherwise wait for all frees.
     pub(super) fn pause_after_freeing(took: Duration, space: DiskSpace) -> Duration {
         match space {
             DiskSpace::Available => took.saturating_mul(PAUSE_FACTOR_AFTER_FREEING).min(MAX_PAUSE_AFTER_FREEING),
@@ -75,32 +76,32 @@ impl CompactionThrottle {
 mod tests {
     use super::*;
 
-    /// Megabytes a second after ten seconds in which so many were written.
+    /// Returns the compaction rate in MB/s after `written` MB were written in ten seconds.
     fn rate_after(written: u64, clients: Clients, space: DiskSpace) -> u64 {
         let begun = Instant::now();
-        let mut pace = CompactionThrottle::new(32_000_000, begun);
-        assert!(!pace.is_due(begun));
+        let mut throttle = CompactionThrottle::new(32_000_000, begun);
+        assert!(!throttle.is_due(begun));
         let now = begun + SAMPLE_INTERVAL;
-        assert!(pace.is_due(now));
-        pace.record_sample(now, written * 1_000_000);
-        assert!(!pace.is_due(now));
-        (1.0 / pace.pause(1_000_000, clients, space).as_secs_f64()).round() as u64
+        assert!(throttle.is_due(now));
+        throttle.record_sample(now, written * 1_000_000);
+        assert!(!throttle.is_due(now));
+        (1.0 / throttle.pause(1_000_000, clients, space).as_secs_f64()).round() as u64
     }
 
     #[test]
-    fn beside_clients_it_follows_what_is_written() {
+    fn rate_follows_the_write_rate_while_clients_are_active() {
         let rate = |written| rate_after(written, Clients::Active, DiskSpace::Available);
         assert_eq!([0, 5, 30, 300].map(rate), [4, 4, 12, 32]);
     }
 
     #[test]
-    fn it_goes_at_full_speed_where_nobody_is_served_or_puts_wait_for_space() {
+    fn rate_is_maximal_when_idle_or_low_on_space() {
         assert_eq!(rate_after(30, Clients::Idle, DiskSpace::Available), 32);
         assert_eq!(rate_after(0, Clients::Active, DiskSpace::ReserveOnly), 32);
     }
 
     #[test]
-    fn freeing_leaves_the_device_most_of_the_time_unless_puts_wait_for_space() {
+    fn freeing_a_file_is_followed_by_a_pause_unless_low_on_space() {
         let pause_ms = |took_ms, space| CompactionThrottle::pause_after_freeing(Duration::from_millis(took_ms), space);
         assert_eq!([0, 30, 60_000].map(|took_ms| pause_ms(took_ms, DiskSpace::Available).as_millis()), [0, 90, 1_000]);
         assert_eq!(pause_ms(30, DiskSpace::ReserveOnly), Duration::ZERO);

@@ -1,5 +1,7 @@
-//! What the threads have in common that look after the log. They own nothing: the log is changed on the storage
-//! thread, between two batches; the shards are asked and told by their drivers.
+//! The interface through which the compactor and the scrubber reach the log and the shards.
+//!
+//! These threads own no shared state. Log operations run on the flusher between two batches, and shard operations run
+//! on the drivers.
 
 use crate::node::{Input, Sharding};
 use crate::runtime::storage::backend::NodeDisk;
@@ -9,18 +11,18 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, sync_channel};
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// Questions on their way to one driver: each thread waits for the answer to its own.
+/// Queue capacity per driver. Each of the two threads has at most one request pending.
 const MAX_PENDING: usize = 2;
 
-/// What a thread wants of a driver, and where it waits for the answer.
+/// A request from a maintenance thread to a shard driver, with the channel for the response.
 pub(crate) enum MaintenanceRequest {
-    /// Which of these records are current?
+    /// Checks which of these records are still live.
     CheckLive(Vec<RecordRef>, Sender<Vec<bool>>),
-    /// Tell the node. Answered when it has been, and what it then wants of the log is on its way.
+    /// Passes an input to the shard. The response is sent once the resulting appends have been submitted.
     Notify(Box<Input>, Sender<()>),
 }
 
-/// The way to the drivers, one for each shard in their order.
+/// The request channels to the drivers, indexed by shard.
 #[derive(Clone)]
 pub(crate) struct MaintenanceSenders {
     drivers: Vec<mpsc::Sender<MaintenanceRequest>>,
@@ -29,80 +31,81 @@ pub(crate) struct MaintenanceSenders {
 
 impl MaintenanceSenders {
     pub(crate) fn new(sharding: Sharding) -> (MaintenanceSenders, Vec<mpsc::Receiver<MaintenanceRequest>>) {
-        let (drivers, asked) = (0..sharding.shards()).map(|_| mpsc::channel(MAX_PENDING)).unzip();
-        (MaintenanceSenders { drivers, sharding }, asked)
+        let (drivers, requests) = (0..sharding.shards()).map(|_| mpsc::channel(MAX_PENDING)).unzip();
+        (MaintenanceSenders { drivers, sharding }, requests)
     }
 }
 
-/// A thread's ends of its channels.
+/// A maintenance thread's connection to the flusher and the drivers. All methods block.
 pub(crate) struct MaintenanceHandle {
     flusher: Sender<FlushRequest>,
     shards: MaintenanceSenders,
     stop: Receiver<()>,
 }
 
-/// The thread ends with this value.
+/// Stops a maintenance thread when dropped.
 pub(crate) struct StopOnDrop {
-    #[expect(dead_code, reason = "its end ends the thread")]
+    #[expect(dead_code, reason = "dropping the sender stops the thread")]
     stop: Sender<()>,
 }
 
-/// The other side is gone: the node ends.
+/// The node is shutting down.
 pub(crate) struct Stopped;
 
 impl MaintenanceHandle {
-    pub(crate) fn new(flusher: Sender<FlushRequest>, asks: MaintenanceSenders) -> (MaintenanceHandle, StopOnDrop) {
+    pub(crate) fn new(flusher: Sender<FlushRequest>, shards: MaintenanceSenders) -> (MaintenanceHandle, StopOnDrop) {
         let (stop, stopped) = std::sync::mpsc::channel();
-        (MaintenanceHandle { flusher, shards: asks, stop: stopped }, StopOnDrop { stop })
+        (MaintenanceHandle { flusher, shards, stop: stopped }, StopOnDrop { stop })
     }
 
-    /// Which of these are current; no answers if a driver is gone, and then all count as current.
-    pub(crate) fn check_live(&self, questions: &[RecordRef]) -> Vec<bool> {
-        let mut current = vec![true; questions.len()];
+    /// Returns whether each record is live. Returns an empty list if a driver has exited, in which case all must be
+    /// treated as live.
+    pub(crate) fn check_live(&self, queries: &[RecordRef]) -> Vec<bool> {
+        let mut current = vec![true; queries.len()];
         for (shard, driver) in self.shards.drivers.iter().enumerate() {
-            let own = |at: &usize| questions.get(*at).is_some_and(|q| self.shards.sharding.of(q.partition) == shard);
-            let places: Vec<usize> = (0..questions.len()).filter(own).collect();
-            let own: Vec<RecordRef> = places.iter().filter_map(|at| questions.get(*at).cloned()).collect();
-            let (answer, answers) = std::sync::mpsc::channel();
+            let own = |at: &usize| queries.get(*at).is_some_and(|q| self.shards.sharding.of(q.partition) == shard);
+            let indices: Vec<usize> = (0..queries.len()).filter(own).collect();
+            let own: Vec<RecordRef> = indices.iter().filter_map(|at| queries.get(*at).cloned()).collect();
+            let (response, responses) = std::sync::mpsc::channel();
             if own.is_empty() {
                 continue;
             }
-            if driver.blocking_send(MaintenanceRequest::CheckLive(own, answer)).is_err() {
+            if driver.blocking_send(MaintenanceRequest::CheckLive(own, response)).is_err() {
                 return Vec::new();
             }
-            let Ok(answers) = answers.recv() else { return Vec::new() };
-            for (at, answer) in places.into_iter().zip(answers) {
+            let Ok(responses) = responses.recv() else { return Vec::new() };
+            for (at, response) in indices.into_iter().zip(responses) {
                 if let Some(slot) = current.get_mut(at) {
-                    *slot = answer;
+                    *slot = response;
                 }
             }
         }
         current
     }
 
-    /// Tells every shard, one after the other, and waits until all know. The first is told last: what it asks for,
-    /// like a new actor after damage, comes behind what the others have asked for.
+    /// Passes `input` to every shard in turn and waits until each has handled it. The first shard is last, so that its
+    /// requests, such as an actor rotation after corruption, follow the appends of the others.
     pub(crate) fn notify(&self, input: &Input) -> Result<(), Stopped> {
         for driver in self.shards.drivers.iter().rev() {
-            let (answer, answers) = std::sync::mpsc::channel();
-            driver.blocking_send(MaintenanceRequest::Notify(Box::new(input.clone()), answer)).map_err(|_| Stopped)?;
-            answers.recv().map_err(|_| Stopped)?;
+            let (response, responses) = std::sync::mpsc::channel();
+            driver.blocking_send(MaintenanceRequest::Notify(Box::new(input.clone()), response)).map_err(|_| Stopped)?;
+            responses.recv().map_err(|_| Stopped)?;
         }
         Ok(())
     }
 
-    /// Does something with the log on the storage thread, and waits for it.
+    /// Runs `work` on the flusher thread and returns its result.
     pub(crate) fn with_log<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut Log<NodeDisk>) -> T + Send + 'static,
     ) -> Result<T, Stopped> {
-        let (answer, answers) = sync_channel(1);
+        let (response, responses) = sync_channel(1);
         let work = Box::new(move |log: &mut Log<NodeDisk>| {
-            // Nobody waits any more only if this thread has ended.
-            let _ = answer.send(work(log));
+            // Fails only if the calling thread has exited.
+            let _ = response.send(work(log));
         });
         self.flusher.send(FlushRequest::WithLog(work)).map_err(|_| Stopped)?;
-        answers.recv().map_err(|_| Stopped)
+        responses.recv().map_err(|_| Stopped)
     }
 
     pub(crate) fn wait(&self, how_long: Duration) -> Result<(), Stopped> {
@@ -120,8 +123,8 @@ mod tests {
     use crate::ring::{PartitionId, Partitioning};
     use crate::store::{RecordLocation, RecordOwner};
 
-    /// The answer to each is whether its number is even.
-    fn question(number: u32) -> RecordRef {
+    /// The test drivers report a record as live if its number is even.
+    fn query(number: u32) -> RecordRef {
         let holder = RecordOwner::Key(Key::new(number.to_string()).unwrap());
         RecordRef {
             partition: PartitionId(number / 2),
@@ -130,47 +133,49 @@ mod tests {
         }
     }
 
-    fn upkeep() -> (MaintenanceHandle, StopOnDrop, Vec<mpsc::Receiver<MaintenanceRequest>>) {
-        let (asks, asked) = MaintenanceSenders::new(Sharding::new(Partitioning::default(), 2));
-        let (upkeep, stop) = MaintenanceHandle::new(std::sync::mpsc::channel().0, asks);
-        (upkeep, stop, asked)
+    fn handle() -> (MaintenanceHandle, StopOnDrop, Vec<mpsc::Receiver<MaintenanceRequest>>) {
+        let (shards, requests) = MaintenanceSenders::new(Sharding::new(Partitioning::default(), 2));
+        let (handle, stop) = MaintenanceHandle::new(std::sync::mpsc::channel().0, shards);
+        (handle, stop, requests)
     }
 
     #[test]
-    fn each_shard_is_asked_about_its_own_and_the_answers_are_in_the_questions_order() {
-        let (upkeep, _stop, asked) = upkeep();
+    fn each_shard_checks_its_own_records_and_results_keep_their_order() {
+        let (handle, _stop, requests) = handle();
         std::thread::scope(|scope| {
-            for (shard, mut asked) in asked.into_iter().enumerate() {
+            for (shard, mut requests) in requests.into_iter().enumerate() {
                 scope.spawn(move || {
-                    let Some(MaintenanceRequest::CheckLive(questions, answer)) = asked.blocking_recv() else {
-                        panic!("not asked")
+                    let Some(MaintenanceRequest::CheckLive(queries, response)) = requests.blocking_recv() else {
+                        panic!("expected a liveness check")
                     };
-                    assert!(questions.iter().all(|question| question.partition.0 as usize % 2 == shard));
-                    answer.send(questions.iter().map(|question| question.location.offset % 2 == 0).collect()).unwrap();
+                    assert!(queries.iter().all(|query| query.partition.0 as usize % 2 == shard));
+                    response.send(queries.iter().map(|query| query.location.offset % 2 == 0).collect()).unwrap();
                 });
             }
             let numbers = [5, 0, 2, 7, 1, 6, 3];
-            let current = upkeep.check_live(&numbers.map(question));
+            let current = handle.check_live(&numbers.map(query));
             assert_eq!(current, numbers.map(|number| number % 2 == 0));
         });
     }
 
     #[test]
-    fn the_first_shard_is_told_last_and_one_that_is_gone_ends_it() {
-        let (upkeep, _stop, asked) = upkeep();
+    fn first_shard_is_notified_last_and_an_exited_driver_is_an_error() {
+        let (handle, _stop, requests) = handle();
         let order = std::sync::Mutex::new(Vec::new());
         std::thread::scope(|scope| {
-            for (shard, mut asked) in asked.into_iter().enumerate() {
+            for (shard, mut requests) in requests.into_iter().enumerate() {
                 let order = &order;
                 scope.spawn(move || {
-                    let Some(MaintenanceRequest::Notify(_, answer)) = asked.blocking_recv() else { panic!("not told") };
+                    let Some(MaintenanceRequest::Notify(_, response)) = requests.blocking_recv() else {
+                        panic!("expected a notification")
+                    };
                     order.lock().unwrap().push(shard);
-                    answer.send(()).unwrap();
+                    response.send(()).unwrap();
                 });
             }
-            assert!(upkeep.notify(&Input::Tick).is_ok());
+            assert!(handle.notify(&Input::Tick).is_ok());
         });
         assert_eq!(*order.lock().unwrap(), [1, 0]);
-        assert!(upkeep.notify(&Input::Tick).is_err() && upkeep.check_live(&[question(1)]).is_empty());
+        assert!(handle.notify(&Input::Tick).is_err() && handle.check_live(&[query(1)]).is_empty());
     }
 }

@@ -1,5 +1,6 @@
-//! The scrub thread: it goes round all sealed segments at a pace, looks at once where a reader has met damage, and
-//! has what is lost repaired from the other replicas while clients are served (docs/damage.md).
+//! The scrubber thread, which verifies sealed segments in the background and repairs corruption from other replicas.
+//!
+//! Segments in which a reader has found corruption are verified first. See docs/internals/corruption.md.
 
 use super::handle::{MaintenanceHandle, Stopped};
 use crate::node::Input;
@@ -10,48 +11,47 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Between two looks whether a reader has met damage.
+/// Interval between checks for corruption reported by readers.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Verified in one step, then the pace is kept.
+/// Bytes verified between pauses.
 const STEP_BYTES: usize = 1 << 20;
 
-/// At least so fast goes what looks at a segment in which a reader has met damage: until then its keys fail here.
+/// Minimum rate for verifying a segment with reported corruption. Reads of the affected keys fail on this node until it
+/// is done.
 const URGENT_BYTES_PER_SECOND: u64 = 64 << 20;
 
-/// Between two tries to take lost records out: a clock is void after one sync, unless the disk is full.
+/// Interval between attempts to discard corrupt records. One fsync is normally enough, unless the disk is full.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// Lost records told at once: bounds what the node does in one turn.
+/// Maximum records per message to the drivers, which bounds the work of one turn.
 const MAX_BATCH: usize = 1024;
 
-/// A round is begun so long after the one before at the earliest: a small log is not read all the time.
+/// Minimum pause between scrub passes, so that a small log is not read continuously.
 const MIN_ROUND_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Starts the thread. It verifies about `bytes_per_second`; with 0 only what readers have met.
+/// Starts the scrubber thread at about `bytes_per_second`. With 0 it only verifies segments that readers have reported.
 pub(crate) fn start(
-    upkeep: MaintenanceHandle,
+    handle: MaintenanceHandle,
     reader: Reader<NodeDisk>,
     bytes_per_second: u64,
     metrics: Arc<Metrics>,
 ) -> std::io::Result<()> {
-    let scrubber = Scrubber { upkeep, reader, bytes_per_second, metrics };
+    let scrubber = Scrubber { handle, reader, bytes_per_second, metrics };
     std::thread::Builder::new().name("scrubber".into()).spawn(move || {
-        // The node ends: so does this.
+        // `run` returns only when the node shuts down.
         let _ = scrubber.run();
     })?;
     Ok(())
 }
 
-/// The thread.
 struct Scrubber {
-    upkeep: MaintenanceHandle,
+    handle: MaintenanceHandle,
     reader: Reader<NodeDisk>,
     bytes_per_second: u64,
     metrics: Arc<Metrics>,
 }
 
-/// Was a segment examined?
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ScrubResult {
     Done,
@@ -60,24 +60,24 @@ enum ScrubResult {
 
 impl Scrubber {
     fn run(self) -> Result<(), Stopped> {
-        let mut behind = 0;
-        let mut rested = MIN_ROUND_INTERVAL;
+        let mut last_scrubbed = 0;
+        let mut waited = MIN_ROUND_INTERVAL;
         loop {
             self.scrub_suspects()?;
-            self.upkeep.wait(POLL_INTERVAL)?;
-            rested += POLL_INTERVAL;
-            if self.bytes_per_second == 0 || rested < MIN_ROUND_INTERVAL {
+            self.handle.wait(POLL_INTERVAL)?;
+            waited += POLL_INTERVAL;
+            if self.bytes_per_second == 0 || waited < MIN_ROUND_INTERVAL {
                 continue;
             }
-            match self.upkeep.with_log(move |log| log.next_sealed_after(behind))? {
+            match self.handle.with_log(move |log| log.next_sealed_after(last_scrubbed))? {
                 Some(segment) => {
                     if self.scrub_segment(segment, self.bytes_per_second)? == ScrubResult::Done {
-                        behind = segment;
+                        last_scrubbed = segment;
                     }
                 }
                 None => {
                     self.metrics.scrubbed_round();
-                    (behind, rested) = (0, Duration::ZERO);
+                    (last_scrubbed, waited) = (0, Duration::ZERO);
                 }
             }
         }
@@ -91,47 +91,47 @@ impl Scrubber {
     }
 
     fn scrub_segment(&self, segment: u32, bytes_per_second: u64) -> Result<ScrubResult, Stopped> {
-        let Some(mut examination) = self.upkeep.with_log(move |log| log.begin_scrub(segment))? else {
-            // Not sealed yet, compacted away, or about to count. A full disk or a failed one says so elsewhere.
-            self.upkeep.with_log(move |log| drop(log.force_seal(segment)))?;
+        let Some(mut scrub) = self.handle.with_log(move |log| log.begin_scrub(segment))? else {
+            // The segment is not sealed yet, was compacted away, or is not installed yet. Disk errors are reported by
+            // the flusher.
+            self.handle.with_log(move |log| drop(log.force_seal(segment)))?;
             return Ok(ScrubResult::Skipped);
         };
-        let pace = Duration::from_secs_f64(STEP_BYTES as f64 / bytes_per_second.max(1) as f64);
-        let examined = loop {
-            match examination.step(STEP_BYTES) {
+        let pause = Duration::from_secs_f64(STEP_BYTES as f64 / bytes_per_second.max(1) as f64);
+        let result = loop {
+            match scrub.step(STEP_BYTES) {
                 Ok(ScrubProgress::More) => {}
-                Ok(examined) => break examined,
+                Ok(result) => break result,
                 Err(error) => {
-                    tracing::warn!(segment, %error, "a segment could not be verified");
+                    tracing::warn!(segment, %error, "cannot verify a segment");
                     return Ok(ScrubResult::Skipped);
                 }
             }
             self.metrics.scrubbed(STEP_BYTES as u64);
-            // A segment of many steps must not keep others waiting that a reader has met.
-            self.upkeep.wait(pace)?;
+            self.handle.wait(pause)?;
         };
-        self.handle_result(examination, examined)?;
+        self.handle_result(scrub, result)?;
         Ok(ScrubResult::Done)
     }
 
-    fn handle_result(&self, examination: SegmentScrub<NodeDisk>, examined: ScrubProgress) -> Result<(), Stopped> {
-        let segment = examination.segment();
-        match examined {
-            ScrubProgress::More | ScrubProgress::Intact => self.settle(examination, CorruptRecords::default()),
+    fn handle_result(&self, scrub: SegmentScrub<NodeDisk>, result: ScrubProgress) -> Result<(), Stopped> {
+        let segment = scrub.segment();
+        match result {
+            ScrubProgress::More | ScrubProgress::Intact => self.settle(scrub, CorruptRecords::default()),
             ScrubProgress::KeyFileRebuilt => {
                 self.metrics.count_corrupt(1);
                 self.metrics.count_repaired(1);
-                tracing::warn!(segment, "a damaged key file was written anew");
-                self.settle(examination, CorruptRecords::default())
+                tracing::warn!(segment, "rebuilt a corrupt key file");
+                self.settle(scrub, CorruptRecords::default())
             }
-            ScrubProgress::Corrupt(damage) => self.repair(examination, damage),
+            ScrubProgress::Corrupt(corruption) => self.repair(scrub, corruption),
             ScrubProgress::NeedsRecovery => {
-                if self.upkeep.with_log(move |log| log.begin_scrub(segment).is_some())? {
+                if self.handle.with_log(move |log| log.begin_scrub(segment).is_some())? {
                     self.reader.defer_to_recovery(segment);
                     self.metrics.restart_needed();
                     tracing::error!(
                         segment,
-                        "records and the key file beside are damaged: a restart repairs this node"
+                        "a segment and its key file are both corrupt; restart this node to repair it"
                     );
                 }
                 Ok(())
@@ -139,48 +139,52 @@ impl Scrubber {
         }
     }
 
-    /// Has what counts of the damage replaced, and waits until nothing of it does.
-    fn repair(&self, examination: SegmentScrub<NodeDisk>, damage: CorruptRecords) -> Result<(), Stopped> {
-        let (segment, count) = (examination.segment(), damage.count() as u64);
+    /// Has the shards discard the corrupt records that are still live, and waits until none is.
+    fn repair(&self, scrub: SegmentScrub<NodeDisk>, corruption: CorruptRecords) -> Result<(), Stopped> {
+        let (segment, count) = (scrub.segment(), corruption.count() as u64);
         self.metrics.count_corrupt(count);
-        let mut counting = self.live_records(damage.records.clone());
-        tracing::error!(segment, records = count, counting = counting.len(), "damaged records found");
-        if !counting.is_empty() {
-            let partitions: BTreeSet<_> = counting.iter().filter_map(LostRecord::corrupt_partition).collect();
-            self.upkeep.notify(&Input::Corrupted(partitions))?;
+        let mut live = self.live_records(corruption.records.clone());
+        tracing::error!(segment, records = count, live = live.len(), "found corrupt records");
+        if !live.is_empty() {
+            let partitions: BTreeSet<_> = live.iter().filter_map(LostRecord::corrupt_partition).collect();
+            self.handle.notify(&Input::Corrupted(partitions))?;
         }
-        while !counting.is_empty() {
-            for told in counting.chunks(MAX_BATCH) {
-                self.upkeep.notify(&Input::Lost(told.to_vec()))?;
+        while !live.is_empty() {
+            for chunk in live.chunks(MAX_BATCH) {
+                self.handle.notify(&Input::Lost(chunk.to_vec()))?;
             }
-            // Behind what the node has just appended.
-            self.upkeep.with_log(|_| ())?;
-            counting = self.live_records(counting);
-            if !counting.is_empty() {
-                self.upkeep.wait(RETRY)?;
+            // Wait until the shards' resulting appends are durable.
+            self.handle.with_log(|_| ())?;
+            live = self.live_records(live);
+            if !live.is_empty() {
+                self.handle.wait(RETRY)?;
             }
         }
-        self.upkeep.with_log(move |log| log.prioritize_compaction(segment))?;
-        self.settle(examination, damage)?;
+        self.handle.with_log(move |log| log.prioritize_compaction(segment))?;
+        self.settle(scrub, corruption)?;
         self.metrics.count_repaired(count);
-        tracing::warn!(segment, records = count, "damaged records do not count any more; their partitions fill");
+        tracing::warn!(
+            segment,
+            records = count,
+            "discarded corrupt records; their partitions will bootstrap from other replicas"
+        );
         Ok(())
     }
 
     fn live_records(&self, records: Vec<LostRecord>) -> Vec<LostRecord> {
-        let questions: Vec<RecordRef> = records.iter().map(RecordRef::from).collect();
-        let mut current = Vec::with_capacity(questions.len());
-        for asked in questions.chunks(MAX_BATCH) {
-            let mut answers = self.upkeep.check_live(asked);
-            // What is not answered counts as current.
-            answers.resize(asked.len(), true);
-            current.extend(answers);
+        let queries: Vec<RecordRef> = records.iter().map(RecordRef::from).collect();
+        let mut current = Vec::with_capacity(queries.len());
+        for chunk in queries.chunks(MAX_BATCH) {
+            let mut responses = self.handle.check_live(chunk);
+            // Records without a response count as live.
+            responses.resize(chunk.len(), true);
+            current.extend(responses);
         }
         records.into_iter().zip(current).filter_map(|(record, current)| current.then_some(record)).collect()
     }
 
-    /// If the disk is full the marker stays; the next look at the segment settles it.
-    fn settle(&self, examination: SegmentScrub<NodeDisk>, damage: CorruptRecords) -> Result<(), Stopped> {
-        self.upkeep.with_log(move |log| drop(log.resolve_corruption(&examination, &damage)))
+    /// Records that the segment was handled. On a full disk the corruption marker stays until the segment's next scrub.
+    fn settle(&self, scrub: SegmentScrub<NodeDisk>, corruption: CorruptRecords) -> Result<(), Stopped> {
+        self.handle.with_log(move |log| drop(log.resolve_corruption(&scrub, &corruption)))
     }
 }

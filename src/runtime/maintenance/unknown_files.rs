@@ -1,21 +1,21 @@
-//! Files in the data directory that are nobody's.
+//! Reports unrecognized files in the data directory.
 
 use crate::runtime::data_dir::identity;
 use crate::runtime::storage::backend::NodeDisk;
 use crate::store::{Disk, FileName, is_store_file};
 
-/// Most names told: an operator looks at the directory after the first.
+/// Maximum number of file names in the log line.
 const MAX_NAMED: usize = 10;
 
-/// Tells of files that no part of a node has made. They are left alone: an operator's note, what a file system keeps
-/// at its root, a later version's file that it knows how to do without.
+/// Logs the files that neither the store nor the runtime creates. They are not removed, because they may belong to an
+/// operator, the file system or a newer version.
 pub(crate) fn report(disk: &NodeDisk) {
     let names = unknown(disk.list().unwrap_or_default());
     if names.is_empty() {
         return;
     }
     let named = names.iter().take(MAX_NAMED).map(|name| name.0.as_str()).collect::<Vec<_>>().join(", ");
-    tracing::info!(count = names.len(), names = named, "unknown files in the data directory are left alone");
+    tracing::info!(count = names.len(), names = named, "ignoring unknown files in the data directory");
 }
 
 fn unknown(names: Vec<FileName>) -> Vec<FileName> {
@@ -27,7 +27,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_no_part_of_a_node_makes_is_unknown() {
+    fn only_files_not_created_by_the_node_are_unknown() {
         let names =
             ["identity", "node", "layout.json.new", "endpoint-secret", "incarnation", "notes.txt", "lost+found"];
         let left = unknown(names.into_iter().map(|name| FileName(name.into())).collect());

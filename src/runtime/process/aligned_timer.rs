@@ -1,13 +1,12 @@
-//! Periods that end together, so that tasks which wait for them share one wake-up (decision 0080).
+//! Periodic timers aligned to a common origin, so that several periodic tasks share one wake-up.
 
 use std::sync::LazyLock;
 use std::time::Duration;
 use tokio::time::{Instant, Sleep};
 
-/// What all periods are counted from.
 static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
 
-/// Waits until the next multiple of `period`: at most that long.
+/// Sleeps until the next multiple of `period`.
 pub(crate) fn next_tick(period: Duration) -> Sleep {
     let (first, now) = (*ORIGIN, Instant::now());
     tokio::time::sleep_until(now + until_next_multiple(period, now - first))
@@ -23,7 +22,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whenever_a_wait_begins_it_ends_at_the_next_multiple() {
+    fn sleep_ends_at_the_next_multiple_of_the_period() {
         let rest =
             |elapsed_ms| until_next_multiple(Duration::from_secs(2), Duration::from_millis(elapsed_ms)).as_millis();
         assert_eq!([0, 1, 1_999, 2_000, 7_500].map(rest), [2_000, 1_999, 1, 2_000, 500]);

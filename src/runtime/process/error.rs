@@ -1,4 +1,4 @@
-//! Why a node does not start, or ends.
+//! Errors that prevent a node from starting or make it stop.
 
 use crate::store::{DiskErrorKind, OpenError, ReadError};
 use rustix::io::Errno;
@@ -7,22 +7,22 @@ use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::path::Path;
 
-/// Why a node ended other than by being asked to.
+/// The reason that a node failed to start or stopped unexpectedly.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ServeError {
-    /// Files or addresses the settings name cannot be used: starting again does not help.
+    /// The settings, or the files or addresses they name, are unusable. Restarting does not help.
     #[error("{0}")]
     Refused(String),
-    /// A failed fsync: nothing is known about un-synced writes (PROTOCOL R17).
+    /// A write or fsync failed, so the state of unsynced writes is unknown (fsync rule).
     #[error("the store is poisoned: {0}")]
     StorePoisoned(String),
-    /// Another process has this node's identity: the two must not go on side by side.
-    #[error("the node's identity is taken: {0}")]
+    /// Another process is running with this node's identity.
+    #[error("duplicate node identity: {0}")]
     IdentityTaken(String),
-    /// No space or no descriptor for a file: that passes.
+    /// The disk is full or the process has no free file descriptors. The condition may be temporary.
     #[error("{0}")]
     Exhausted(String),
-    /// Anything else.
+    /// Any other failure.
     #[error("{0}")]
     Failed(String),
 }
@@ -38,52 +38,52 @@ impl ServeError {
         ServeError::Refused("membership.address must be set if the peer port is 65535".into())
     }
 
-    /// A file or directory cannot be read or written. Whether starting again may help is the system's word: it does
-    /// after a failed disk or with more descriptors, not without permission.
+    /// Converts an I/O error on `path`. Errors that a restart cannot fix, such as missing permissions, become
+    /// `Refused`.
     pub(crate) fn from_io(path: &Path, error: &io::Error) -> ServeError {
         let kind = kind_of(error);
-        let said = format!("{}: {error}{}", path.display(), advice(kind));
+        let message = format!("{}: {error}{}", path.display(), advice(kind));
         let wrong_name = matches!(
             error.kind(),
             ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::IsADirectory | ErrorKind::InvalidData
         );
         match kind {
-            DiskErrorKind::Full | DiskErrorKind::TooManyOpenFiles => ServeError::Exhausted(said),
-            DiskErrorKind::Refused => ServeError::Refused(said),
-            _ if wrong_name => ServeError::Refused(said),
-            _ => ServeError::Failed(said),
+            DiskErrorKind::Full | DiskErrorKind::TooManyOpenFiles => ServeError::Exhausted(message),
+            DiskErrorKind::Refused => ServeError::Refused(message),
+            _ if wrong_name => ServeError::Refused(message),
+            _ => ServeError::Failed(message),
         }
     }
 
-    /// The store cannot be opened.
+    /// Converts an error from opening the store in `directory`.
     pub(crate) fn from_store(directory: &Path, error: &OpenError) -> ServeError {
         let kind = match error {
             OpenError::Disk(error) | OpenError::Read(ReadError::Disk(error)) => Some(error.kind),
             _ => None,
         };
-        let said = format!("{}: {error}{}", directory.display(), kind.map_or("", advice));
+        let message = format!("{}: {error}{}", directory.display(), kind.map_or("", advice));
         match (error, kind) {
             (OpenError::Disk(_) | OpenError::Read(_), kind) if kind != Some(DiskErrorKind::Refused) => {
-                ServeError::Failed(said)
+                ServeError::Failed(message)
             }
-            _ => ServeError::Refused(said),
+            _ => ServeError::Refused(message),
         }
     }
 }
 
-/// What an operator can do about it, behind the system's words.
+/// Returns a remedy to append to the operating system's error message.
 fn advice(kind: DiskErrorKind) -> &'static str {
     match kind {
         DiskErrorKind::Refused => {
-            "; the node's user has to own the data directory and its files, on a file system that is not read-only"
+            "; the node's user must own the data directory and its files, and the file system must be writable"
         }
-        DiskErrorKind::TooManyOpenFiles => "; raise the limit on open files (ulimit -Hn, LimitNOFILE=)",
-        DiskErrorKind::Full => "; make room there, for a segment at least",
+        DiskErrorKind::TooManyOpenFiles => "; raise the open file limit (ulimit -Hn, LimitNOFILE=)",
+        DiskErrorKind::Full => "; free up space for at least one segment",
         DiskErrorKind::NotFound | DiskErrorKind::Locked | DiskErrorKind::Failed => "",
     }
 }
 
-/// What an error of the system is to the store.
+/// Classifies an I/O error.
 pub(crate) fn kind_of(error: &io::Error) -> DiskErrorKind {
     let number = error.raw_os_error().map(Errno::from_raw_os_error);
     match error.kind() {
@@ -101,15 +101,15 @@ mod tests {
     use crate::store::DiskError;
 
     #[test]
-    fn only_what_the_operator_has_to_mend_is_refused() {
+    fn only_errors_that_need_an_operator_are_refused() {
         let refused = |errno: Errno| {
             let error = io::Error::from(errno);
             let of_file = ServeError::from_io(Path::new("/d/node"), &error);
             let disk =
                 DiskError { kind: kind_of(&error), operation: "open", file: "f".into(), detail: error.to_string() };
             let of_store = ServeError::from_store(Path::new("/d"), &OpenError::Disk(disk));
-            let said = of_store.to_string();
-            assert!(said.starts_with("/d: open f: ") && said.contains(&error.to_string()), "{said}");
+            let message = of_store.to_string();
+            assert!(message.starts_with("/d: open f: ") && message.contains(&error.to_string()), "{message}");
             (matches!(of_file, ServeError::Refused(_)), matches!(of_store, ServeError::Refused(_)))
         };
         for errno in [Errno::ACCESS, Errno::PERM, Errno::ROFS] {
@@ -118,12 +118,12 @@ mod tests {
         for errno in [Errno::IO, Errno::MFILE, Errno::NOSPC] {
             assert_eq!(refused(errno), (false, false), "{errno}");
         }
-        // A file that the settings name may be missing for good, one of the store's only by a fault.
+        // A missing configured file is an operator error, whereas a missing store file is a fault.
         assert_eq!(refused(Errno::NOENT), (true, false));
     }
 
     #[test]
-    fn a_later_version_s_file_is_refused() {
+    fn file_from_a_newer_version_is_refused() {
         let error = OpenError::UnknownFormat { file: "identity".into(), format: 99 };
         assert!(matches!(ServeError::from_store(Path::new("/d"), &error), ServeError::Refused(_)));
     }

@@ -8,6 +8,6 @@ pub(crate) mod system;
 
 use std::time::Duration;
 
-/// How long threads that wait for the system may hold a process at its end: a name server that does not
-/// answer may take half a minute, and nobody wants to know any more.
+/// How long shutdown waits for remaining tasks. It is short because a blocked DNS lookup could otherwise delay the exit
+/// by half a minute.
 pub const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(200);

@@ -1,36 +1,36 @@
-//! Ports that are chosen now and bound later, by a node that is another process.
+//! Reserves ports that a node in another process will bind later.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 
-/// Numbers tried for one UDP port. Of the thousands that the kernel picks from, few are in use.
+/// Number of attempts to find a port that is also free for UDP.
 const MAX_UDP_TRIES: usize = 32;
 
-/// A port of 127.0.0.1 that a node can bind, and that the kernel gives to nobody who asks for any TCP port: as long as this
-/// value lives and for a minute more (`TIME_WAIT`), in which a stopped cluster can start again.
+/// A port on 127.0.0.1 that a node can bind, but that the kernel does not assign as an ephemeral TCP port.
 ///
-/// It is a connection that was accepted on the port, without the listener.
+/// The reservation is a connection that was accepted on the port, with the listener closed. It lasts until a minute
+/// after this value is dropped (`TIME_WAIT`), which lets a stopped cluster restart on the same ports.
 #[derive(Debug)]
 pub struct ReservedPort {
     address: SocketAddr,
-    /// The accepted end comes first: the one that is closed first lingers.
-    #[expect(dead_code, reason = "their end frees the port")]
+    /// The accepted end is dropped first, so that it is the one that enters `TIME_WAIT`.
+    #[expect(dead_code, reason = "held to keep the port reserved")]
     ends: [TcpStream; 2],
 }
 
 impl ReservedPort {
-    /// This port; with 0 the kernel picks. Fails if somebody listens there.
+    /// Reserves `port`, or a port chosen by the kernel if it is 0. Fails if the port has a listener.
     pub fn at(port: u16) -> io::Result<ReservedPort> {
         ReservedPort::of(TcpListener::bind((Ipv4Addr::LOCALHOST, port))?)
     }
 
-    /// That of a listener on 127.0.0.1. Fails if the system has no socket or port left.
-    #[expect(clippy::needless_pass_by_value, reason = "while it listens no node can")]
+    /// Reserves the port of a listener on 127.0.0.1 and closes the listener.
+    #[expect(clippy::needless_pass_by_value, reason = "the listener must be closed before a node can bind the port")]
     pub fn of(listener: TcpListener) -> io::Result<ReservedPort> {
         let address = listener.local_addr()?;
         let dialled = TcpStream::connect(address)?;
         loop {
-            // A client that waits for the node may have come first.
+            // A client that is waiting for the node may have connected first.
             let (accepted, from) = listener.accept()?;
             if from == dialled.local_addr()? {
                 return Ok(ReservedPort { address, ends: [accepted, dialled] });
@@ -38,8 +38,8 @@ impl ReservedPort {
         }
     }
 
-    /// One that the kernel picks and that is free for UDP as well. UDP knows no reservations: this keeps off other local
-    /// clusters, which choose in the same way, and no other program.
+    /// Reserves a port that is currently also free for UDP. UDP ports cannot be reserved, so this only prevents
+    /// conflicts with other users of this function.
     pub fn for_udp() -> io::Result<ReservedPort> {
         for _ in 0..MAX_UDP_TRIES {
             let port = ReservedPort::at(0)?;
@@ -51,7 +51,7 @@ impl ReservedPort {
         Err(io::ErrorKind::AddrInUse.into())
     }
 
-    /// Which it is.
+    /// Returns the reserved address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
@@ -61,9 +61,10 @@ impl ReservedPort {
 mod tests {
     use super::*;
 
-    /// The kernel picks among some 7,000 ports: were these not reserved, it would pick one of each kind some 20 times.
+    /// The kernel chooses among about 7,000 ports. Without the reservation it would pick about 20 held and 20 released
+    /// ones.
     #[test]
-    fn the_kernel_picks_no_port_that_is_reserved_or_just_was() {
+    fn kernel_skips_reserved_and_recently_released_ports() {
         let mut reserved: Vec<ReservedPort> = (0..100).map(|_| ReservedPort::for_udp().unwrap()).collect();
         let addresses: Vec<SocketAddr> = reserved.iter().map(ReservedPort::address).collect();
         reserved.truncate(50);
@@ -74,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_can_listen_there_and_then_nobody_can_reserve_it() {
+    fn node_can_bind_a_reserved_port_which_prevents_new_reservations() {
         let port = ReservedPort::at(0).unwrap();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build().unwrap();
         let _entered = runtime.enter();
@@ -83,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_that_came_first_is_not_kept_waiting() {
+    fn client_that_connected_first_is_disconnected() {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         client.set_read_timeout(Some(std::time::Duration::from_secs(60))).unwrap();

@@ -1,70 +1,74 @@
-//! What is written from the table: the example file, the reference page, the files of new nodes.
+//! Generates text from the settings table: the example file, the reference page and the configuration files of new
+//! nodes.
 
 use super::{SECTIONS, SETTING_SPECS, SettingSpec};
 use std::fmt::Write;
 
-/// Width of the comments in the example file.
+/// Line width of the comments in the example file.
 const LINE_CHARACTERS: usize = 118;
 
-/// `configs/node.toml`: every knob with its default, what it is, what is allowed, when to change it.
+/// Returns the contents of `configs/node.toml`, which documents every setting and sets it to its default.
 pub fn example_file() -> String {
     let mut file = String::from(
-        "# Every setting of a Dunlin node, at its default. A real file holds only what differs; `dunlin cluster init`\n\
-         # writes one for each node. Each setting is also a flag, --section-key, and a variable, DUNLIN_SECTION_KEY:\n\
-         # a flag wins over a variable, that over this file. Relative paths are relative to this file's directory.\n\
-         # Written from src/runtime/settings/table.rs; docs/configuration.md is the same as a page.\n",
+        "# All settings of a Dunlin node, with their defaults. A real file needs only the settings that differ, and\n\
+         # `dunlin cluster init` writes one for each node. Every setting is also available as a flag (--section-key) and\n\
+         # as an environment variable (DUNLIN_SECTION_KEY). Flags override variables, which override this file.\n\
+         # Relative paths are resolved against this file's directory.\n\
+         #\n\
+         # Generated from src/runtime/settings/table.rs. See also docs/reference/configuration.md.\n",
     );
     for (section, about) in SECTIONS {
         file.push_str(&format!("\n#{about}\n[{section}]\n"));
-        for knob in of_section(section) {
-            for paragraph in [knob.doc.trim().into(), format!("Allowed: {}.", knob.allowed()), change(knob)] {
+        for spec in of_section(section) {
+            for paragraph in [format!("{} {}", spec.doc, spec.change), format!("Allowed: {}.", spec.allowed())] {
                 comment(&mut file, &paragraph);
             }
-            file.push_str(&format!("{} = {}\n\n", knob.key, knob.default_literal()));
+            file.push_str(&format!("{} = {}\n\n", spec.key, spec.default_literal()));
         }
         file.pop();
     }
     file
 }
 
-/// `docs/configuration.md`: the same as a page.
+/// Returns the Markdown reference page for the settings.
 pub fn reference_page() -> String {
     let mut page = String::from(
         "# Configuration\n\n\
-         `dunlin serve --config FILE` reads one TOML file. Every setting is also a flag and a variable of the environment:\n\n\
-         | in the file | flag | variable |\n|---|---|---|\n\
+         `dunlin serve --config FILE` reads one TOML file. Every setting is also available as a flag and as an environment\n\
+         variable:\n\n\
+         | File | Flag | Variable |\n|---|---|---|\n\
          | `[node]` `data_dir = \"/srv/dunlin\"` | `--node-data-dir /srv/dunlin` | `DUNLIN_NODE_DATA_DIR=/srv/dunlin` |\n\n\
-         A flag wins over a variable, a variable over the file, the file over the default. Lists are written with commas in\n\
-         flags and variables. Durations are `500ms`, `2s`, `10m`, `1h` or a bare number of milliseconds; sizes are `64KiB`,\n\
-         `1MiB`, `2GiB` or a bare number of bytes. Relative paths in the file are relative to the file's directory, those in\n\
-         flags and variables to the working directory.\n\n\
-         A node refuses to start (exit status 2) with a section or setting it does not know, with a value that is not\n\
-         allowed, or with values that do not fit together. It names file, line and column, and what is allowed, for\n\
-         everything it finds wrong. Variables that look like settings and are none are warned about.\n\n\
-         This page is written from the same table as the program and [configs/node.toml](../configs/node.toml).\n\
-         After changing the table: `DUNLIN_BLESS=1 cargo test --test configs`.\n",
+         Flags override variables, which override the file. In flags and variables, lists are comma-separated. Durations\n\
+         are written as `500ms`, `2s`, `10m` or `1h`, or as a number of milliseconds. Sizes are written as `64KiB`, `1MiB`\n\
+         or `2GiB` (`MB` and `GB` are decimal), or as a number of bytes. Relative paths in the file are resolved against\n\
+         the file's directory, and those in flags and variables against the working directory.\n\n\
+         A node exits with status 2 if a section or setting is unknown, a value is invalid, or two values conflict. It\n\
+         reports each problem with its file, line and column, and the allowed values. An environment variable that looks\n\
+         like a setting but matches none causes a warning.\n\n\
+         This page and `configs/node.toml` are generated from `src/runtime/settings/table.rs`. To regenerate them, run\n\
+         `DUNLIN_BLESS=1 cargo test --test integration configs`.\n",
     );
     for (section, about) in SECTIONS {
         page.push_str(&format!("\n## [{section}]\n\n{}\n\n", about.trim()));
-        page.push_str("| setting | default | allowed | what it is, and when to change it |\n|---|---|---|---|\n");
-        for knob in of_section(section) {
-            let (key, default, doc) = (knob.key, knob.default_literal(), knob.doc.trim());
-            let row = format!("| `{key}` | `{default}` | {} | {doc} *{}* |\n", knob.allowed(), change(knob));
+        page.push_str("| Setting | Default | Allowed values | Description |\n|---|---|---|---|\n");
+        for spec in of_section(section) {
+            let (key, default, doc) = (spec.key, spec.default_literal(), spec.doc.trim());
+            let row = format!("| `{key}` | `{default}` | {} | {doc} {} |\n", spec.allowed(), spec.change);
             page.push_str(&row);
         }
     }
     page
 }
 
-/// A file that sets only these knobs, given as `(section.key, value as in a flag)`. Names that are no
-/// knob are left out.
+/// Returns a configuration file that sets only the `given` pairs of `section.key` and value in flag syntax. Unknown
+/// names are skipped.
 pub fn file_with(heading: &str, given: &[(&str, String)]) -> String {
     let mut file = String::new();
     heading.lines().for_each(|line| file.push_str(&format!("# {line}\n")));
     for (section, _) in SECTIONS {
         let lines: Vec<String> = of_section(section)
-            .filter_map(|knob| given.iter().find(|(name, _)| *name == knob.name()).map(|(_, value)| (knob, value)))
-            .map(|(knob, value)| format!("{} = {}\n", knob.key, knob.literal(value)))
+            .filter_map(|spec| given.iter().find(|(name, _)| *name == spec.name()).map(|(_, value)| (spec, value)))
+            .map(|(spec, value)| format!("{} = {}\n", spec.key, spec.literal(value)))
             .collect();
         if !lines.is_empty() {
             // Writing to a String cannot fail.
@@ -75,11 +79,7 @@ pub fn file_with(heading: &str, given: &[(&str, String)]) -> String {
 }
 
 fn of_section<'a>(section: &'a str) -> impl Iterator<Item = &'static SettingSpec> + 'a {
-    SETTING_SPECS.iter().filter(move |knob| knob.section == section)
-}
-
-fn change(knob: &SettingSpec) -> String {
-    format!("Change: {}", knob.change)
+    SETTING_SPECS.iter().filter(move |spec| spec.section == section)
 }
 
 fn comment(file: &mut String, paragraph: &str) {

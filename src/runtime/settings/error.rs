@@ -1,48 +1,48 @@
-//! What is wrong with the settings, and where.
+//! Errors in the settings, with the location of each.
 
 use std::fmt;
 use std::path::PathBuf;
 
-/// Why a node does not start with these settings: everything that is wrong, not only the first.
+/// The reason that the settings cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SettingsError {
-    /// The file cannot be read.
+    /// The configuration file cannot be read.
     #[error("cannot read {file}: {detail}", file = file.display())]
     Unreadable {
-        /// The file.
+        /// The file's path.
         file: PathBuf,
-        /// The operating system's words.
+        /// The operating system's error message.
         detail: String,
     },
-    /// Something in the file, a flag or a variable is wrong.
+    /// All problems found in the file, flags and environment variables.
     #[error("{}", .0.iter().map(Problem::to_string).collect::<Vec<_>>().join("\n"))]
     Refused(Vec<Problem>),
 }
 
-/// One thing that is wrong. Shown as `file:line:column: text`, or with the flag or variable in front.
+/// One invalid setting. Displayed as `file:line:column: message`, or prefixed with the flag or variable name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
     pub(super) origin: Origin,
     pub(super) text: String,
 }
 
-/// Where a value comes from.
+/// The source of a value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Origin {
-    /// A place in the file; both numbers count from 1.
+    /// A position in a file.
     File {
-        /// The file.
+        /// The file's path.
         file: PathBuf,
-        /// Line.
+        /// The line, starting at 1.
         line: usize,
-        /// Column, in characters.
+        /// The column in characters, starting at 1.
         column: usize,
     },
-    /// A variable of the environment.
+    /// An environment variable.
     Variable(String),
-    /// A flag, without dashes.
+    /// A flag, without leading dashes.
     Flag(String),
-    /// Nobody gave it.
+    /// The default value.
     Default,
 }
 

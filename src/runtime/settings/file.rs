@@ -1,4 +1,4 @@
-//! The configuration file: TOML, with the place of every value kept for messages.
+//! Parses the TOML configuration file, keeping the position of each value for error messages.
 
 use super::error::{Origin, Problem};
 use super::value::{Raw, Values};
@@ -7,23 +7,25 @@ use std::ops::Range;
 use std::path::Path;
 use toml::de::{DeTable, DeValue};
 
-/// A file's text, with what is needed to point into it.
+/// A configuration file, and the directory that its relative paths are resolved against.
 struct SourceFile<'a> {
     file: &'a Path,
     text: &'a str,
     base: &'a Path,
 }
 
-/// Gives `values` every knob the text sets. What no knob takes is a problem.
+/// Adds the settings in `text` to `values`. Syntax errors and unknown sections or keys are recorded as problems.
 pub(super) fn read(file: &Path, text: &str, base: &Path, values: &mut Values) {
-    let page = SourceFile { file, text, base };
+    let source = SourceFile { file, text, base };
     match DeTable::parse(text) {
         Ok(table) => table.get_ref().iter().for_each(|(section, contents)| match contents.get_ref() {
-            DeValue::Table(knobs) if is_section(section.get_ref()) => page.section(section.get_ref(), knobs, values),
-            _ => values.problems.push(page.unknown_section(section.get_ref(), section.span())),
+            DeValue::Table(entries) if is_section(section.get_ref()) => {
+                source.section(section.get_ref(), entries, values)
+            }
+            _ => values.problems.push(source.unknown_section(section.get_ref(), section.span())),
         }),
         Err(error) => {
-            let origin = page.origin(error.span().unwrap_or_default());
+            let origin = source.origin(error.span().unwrap_or_default());
             values.problems.push(Problem { origin, text: error.message().trim_end().into() });
         }
     }
@@ -32,8 +34,8 @@ pub(super) fn read(file: &Path, text: &str, base: &Path, values: &mut Values) {
 impl SourceFile<'_> {
     fn section(&self, section: &str, contents: &DeTable, values: &mut Values) {
         for (key, value) in contents {
-            match SETTING_SPECS.iter().find(|knob| knob.section == section && knob.key == key.get_ref().as_ref()) {
-                Some(knob) => values.set(knob, raw(value.get_ref()), self.origin(value.span()), self.base),
+            match SETTING_SPECS.iter().find(|spec| spec.section == section && spec.key == key.get_ref().as_ref()) {
+                Some(spec) => values.set(spec, raw(value.get_ref()), self.origin(value.span()), self.base),
                 None => values.problems.push(self.unknown_key(section, key.get_ref(), key.span())),
             }
         }
@@ -41,13 +43,13 @@ impl SourceFile<'_> {
 
     fn unknown_section(&self, name: &str, span: Range<usize>) -> Problem {
         let allowed: Vec<String> = SECTIONS.iter().map(|(section, _)| format!("[{section}]")).collect();
-        let text = format!("{name} is no section of this file; allowed: {}", allowed.join(" "));
+        let text = format!("unknown section {name}; allowed: {}", allowed.join(" "));
         Problem { origin: self.origin(span), text }
     }
 
     fn unknown_key(&self, section: &str, key: &str, span: Range<usize>) -> Problem {
         let allowed: Vec<&str> =
-            SETTING_SPECS.iter().filter(|knob| knob.section == section).map(|knob| knob.key).collect();
+            SETTING_SPECS.iter().filter(|spec| spec.section == section).map(|spec| spec.key).collect();
         let text = format!("[{section}] has no setting {key}; allowed: {}", allowed.join(", "));
         Problem { origin: self.origin(span), text }
     }

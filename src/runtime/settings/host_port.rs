@@ -1,47 +1,47 @@
-//! Where to reach somebody: a host by name or address, and a port.
+//! Network addresses of the form `host:port`.
 
 use crate::membership::MAX_ADDRESS_BYTES;
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
 use std::str::FromStr;
 
-/// Longest host: members tell each other addresses of limited length, and a port takes six characters.
+/// Maximum host length. Addresses in gossip have a size limit, and the port takes up to six bytes of it.
 const MAX_HOST_BYTES: usize = MAX_ADDRESS_BYTES - 6;
 
-/// A host and a port, not yet resolved. An IPv6 address stands in brackets.
+/// An unresolved host name or IP address, and a port. IPv6 addresses are written in brackets.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HostPort {
     host: String,
     port: u16,
 }
 
-/// The text is not `host:port`.
+/// The text is not a valid `host:port`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not host:port, with a port from 1 to 65535 and an IPv6 address in brackets")]
+#[error("{0:?} is not host:port; the port must be 1 to 65535 and an IPv6 address must be in brackets")]
 pub struct HostPortError(String);
 
 impl HostPort {
-    /// The host as written, without brackets.
+    /// Returns the host, without brackets.
     pub fn host(&self) -> &str {
         &self.host
     }
 
-    /// The port, never 0.
+    /// Returns the port, which is never 0.
     pub fn port(&self) -> u16 {
         self.port
     }
 
-    /// The host, if it is an address and no name.
+    /// Returns the host if it is an IP address.
     pub fn ip(&self) -> Option<IpAddr> {
         self.host.parse().ok()
     }
 
-    /// The same host, one port up; none above 65535.
+    /// Returns the same host with the next port, or `None` if the port is 65535.
     pub fn next_port(&self) -> Option<Self> {
         Some(Self { host: self.host.clone(), port: self.port.checked_add(1)? })
     }
 
-    /// The same host, another port; none for port 0.
+    /// Returns the same host with `port`, or `None` if `port` is 0.
     pub fn with_port(&self, port: u16) -> Option<Self> {
         (port != 0).then(|| Self { host: self.host.clone(), port })
     }
@@ -80,21 +80,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_host_and_port_survives_its_text_form() {
+    fn host_port_round_trips() {
         for text in ["db1.example.org:7400", "10.0.0.1:1", "[::1]:65535"] {
             assert_eq!(text.parse::<HostPort>().unwrap().to_string(), text);
         }
     }
 
     #[test]
-    fn what_is_no_host_and_port_is_refused() {
+    fn invalid_host_port_is_rejected() {
         for text in ["", "a", ":1", "a:0", "a:65536", "a:+1", "::1:7400", "[a]:1", "a b:1", "http://a:1"] {
             assert!(text.parse::<HostPort>().is_err(), "{text}");
         }
     }
 
     #[test]
-    fn the_last_port_has_no_successor() {
+    fn highest_port_has_no_next_port() {
         let at = |port: u16| format!("a:{port}").parse::<HostPort>().unwrap();
         assert_eq!(at(7400).next_port(), Some(at(7401)));
         assert_eq!(at(65535).next_port(), None);

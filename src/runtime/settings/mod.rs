@@ -1,16 +1,13 @@
-//! Settings of a node: one table, and everything that is read from it.
+//! A node's settings: their definition, parsing and validation.
 //!
 //! ```text
-//!   flag --node-name  >  variable DUNLIN_NODE_NAME  >  [node] name in the file  >  default in the table
+//!   flag --node-name  >  variable DUNLIN_NODE_NAME  >  [node] name in the file  >  default
 //! ```
 //!
-//! Owns: the table of knobs ([`SETTING_SPECS`]), the typed [`Settings`] made by the same table, reading them
-//! from their sources, and the documents written from it. Must not know: the command line's library,
-//! what a setting is used for. Invariant: a name, unit, default or bound stands in `table.rs` and nowhere
-//! else; `configs/node.toml` and `docs/configuration.md` are written from it (tests/configs.rs compares).
+//! Every setting is defined once, in `table.rs`. The typed [`Settings`], the command-line flags, `configs/node.toml`
+//! and docs/reference/configuration.md are generated from that table.
 
 mod check;
-mod conversions;
 mod document;
 mod error;
 mod file;

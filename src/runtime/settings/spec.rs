@@ -1,92 +1,90 @@
-//! A knob: everything there is to say about one setting.
+//! The description of a setting, and the macro that generates the settings types from the table.
 
-/// One setting, as the table states it.
+/// The name, documentation, default and bounds of one setting.
 #[derive(Debug)]
 pub struct SettingSpec {
-    /// The table of the file it stands in.
+    /// The TOML section.
     pub section: &'static str,
-    /// Its name there.
+    /// The key within the section.
     pub key: &'static str,
-    /// What it is.
+    /// What the setting does.
     pub doc: &'static str,
-    /// When to change it.
+    /// Advice on when to change it.
     pub change: &'static str,
-    /// The default, written as in a flag.
+    /// The default value, in flag syntax.
     pub default: &'static str,
-    /// How it is written in the file.
+    /// The TOML syntax of its values.
     pub shape: Shape,
     pub(super) bounds: Bounds,
     pub(super) allowed: fn(Bounds) -> String,
 }
 
-/// How a value is written in a file.
+/// The TOML syntax of a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Shape {
-    /// A number, or `true` and `false`.
+    /// A number or boolean.
     Plain,
-    /// A text in quotes.
+    /// A quoted string.
     Quoted,
-    /// Texts in quotes, in brackets.
+    /// An array of quoted strings.
     List,
 }
 
-/// The least and the most of a value: of a number itself, of a duration in milliseconds, of a size in
-/// bytes, of a text
-/// in bytes, of a list in items.
+/// Inclusive bounds on a value: in milliseconds for durations, bytes for sizes and strings, and items for lists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bounds {
-    /// Smallest allowed.
+    /// The smallest allowed value.
     pub min: u64,
-    /// Largest allowed.
+    /// The largest allowed value.
     pub max: u64,
 }
 
 impl Bounds {
-    /// For kinds that bound themselves.
+    /// No bounds beyond those of the type.
     pub const NONE: Bounds = Bounds { min: 0, max: u64::MAX };
 
-    /// `least` to `most`, both allowed.
+    /// Creates inclusive bounds.
     pub const fn between(least: u64, most: u64) -> Self {
         Self { min: least, max: most }
     }
 
-    /// Is it within?
+    /// Returns whether `value` is within the bounds.
     pub fn contains(self, value: u64) -> bool {
         (self.min..=self.max).contains(&value)
     }
 }
 
 impl SettingSpec {
-    /// What a value may be, with unit and bounds.
+    /// Describes the allowed values, including units and bounds.
     pub fn allowed(&self) -> String {
         (self.allowed)(self.bounds)
     }
 
-    /// `section.key`, as messages name it.
+    /// Returns the full name, `section.key`.
     pub fn name(&self) -> String {
         format!("{}.{}", self.section, self.key)
     }
 
-    /// The flag, without its dashes: `section-key`.
+    /// Returns the flag name without leading dashes, `section-key`.
     pub fn flag(&self) -> String {
         format!("{}-{}", self.section, self.key).replace('_', "-")
     }
 
-    /// The environment variable: `DUNLIN_SECTION_KEY`.
+    /// Returns the environment variable name, `DUNLIN_SECTION_KEY`.
     pub fn variable(&self) -> String {
         format!("DUNLIN_{}_{}", self.section, self.key).to_uppercase()
     }
 
-    /// The default as it is written in a file.
+    /// Returns the default value in TOML syntax.
     pub fn default_literal(&self) -> String {
         self.literal(self.default)
     }
 
-    /// A value, given as in a flag, as it is written in a file.
+    /// Converts a value from flag syntax to TOML syntax.
     pub fn literal(&self, bare: &str) -> String {
         let quoted = |text: &str| toml::Value::from(text).to_string();
         match self.shape {
-            // A file's numbers begin with no zero, unlike those of a flag.
+            // TOML does not allow leading zeros, but flags do.
             Shape::Plain => bare.parse::<u64>().map_or_else(|_| bare.into(), |number| number.to_string()),
             Shape::Quoted => quoted(bare),
             Shape::List => {
@@ -97,14 +95,14 @@ impl SettingSpec {
     }
 }
 
-/// The items of a list as a flag or a variable gives it: between commas.
+/// Splits a comma-separated list from a flag or environment variable.
 pub(super) fn list_items(bare: &str) -> impl Iterator<Item = &str> {
     bare.split(',').map(str::trim).filter(|item| !item.is_empty())
 }
 
-/// Makes, from one table: a struct per section, [`super::Settings`], [`super::SETTING_SPECS`], and the reading.
+/// Generates a struct per section, [`super::Settings`], [`super::SETTING_SPECS`] and the code that reads them.
 ///
-/// A line reads: `/// doc`, `key: type = default as in a flag, bounds; "when to change it"`.
+/// Each entry is a doc comment followed by `key: type = "default in flag syntax", bounds; "when to change it"`.
 macro_rules! settings {
     ($(
         $(#[doc = $section_doc:literal])+
@@ -118,14 +116,14 @@ macro_rules! settings {
             pub struct $struct { $( $(#[doc = $doc])+ pub $key: $type, )+ }
         )+
 
-        /// All settings of a node, checked.
+        /// All settings of a node.
         #[derive(Debug, Clone, PartialEq, Eq)]
         pub struct Settings { $( $(#[doc = $section_doc])+ pub $section: $struct, )+ }
 
-        /// Every section: its name and what it is about.
+        /// The name and description of each section.
         pub const SECTIONS: &[(&str, &str)] = &[$( (stringify!($section), concat!($($section_doc),+)), )+];
 
-        /// Every knob there is, in the order of the file.
+        /// All settings, in the order of the table.
         pub const SETTING_SPECS: &[SettingSpec] = &[$($(
             SettingSpec {
                 section: stringify!($section),
@@ -140,10 +138,10 @@ macro_rules! settings {
         )+)+];
 
         impl Settings {
-            /// Takes every knob from `values`, which keeps what is wrong with it.
+            /// Builds the settings from `values`, recording invalid values there as problems.
             pub(super) fn take(values: &mut Values) -> Self {
-                let mut knobs = SETTING_SPECS.iter();
-                $( let $section = $struct { $( $key: values.take::<$type>(knobs.next()), )+ }; )+
+                let mut specs = SETTING_SPECS.iter();
+                $( let $section = $struct { $( $key: values.take::<$type>(specs.next()), )+ }; )+
                 Self { $( $section, )+ }
             }
         }

@@ -1,13 +1,13 @@
-//! The table: every setting there is, with type, unit, default, bounds, meaning and when to change it.
+//! The definition of every setting: its type, default, bounds, description and tuning advice.
 
 use super::spec::{Bounds, SettingSpec, settings};
 use super::value::{Setting, Values};
 use super::{HostPort, LogFormat, LogLevel, Size};
 use crate::base::limits::{MAX_OPEN_COMMANDS, MAX_TIMEOUT_MS, MAX_VALUE_BYTES};
 use crate::base::{ClusterId, NodeId};
-use crate::membership::{MAX_NAME_BYTES, MAX_ZONE_BYTES};
-use crate::node::ActorGcMode;
-use crate::replication::{MAX_PAGE_KEYS, Quorum, Sloppiness};
+use crate::membership::{DetectorConfig, Lifeguard, MAX_NAME_BYTES, MAX_ZONE_BYTES};
+use crate::node::{ActorGcMode, NodeConfig};
+use crate::replication::{Explain, MAX_PAGE_KEYS, Options, Quorum, Sloppiness};
 use crate::ring::{MAX_REPLICAS, Partitioning};
 use crate::store::{CompressionRules, Durability};
 use std::net::SocketAddr;
@@ -20,245 +20,278 @@ pub const DEFAULT_MAX_BATCH_OPERATIONS: usize = 1000;
 /// Largest allowed value of `limits.max_batch_operations`. All operations of a batch are held in memory at once.
 pub const MAX_BATCH_OPERATIONS: usize = 10_000;
 
-/// Most nodes that are kept out: for every connection they are looked through.
+/// Maximum number of banned nodes. The list is checked for every connection.
 const MAX_BANNED: u64 = 1024;
 
-/// Most prefixes with a compression of their own: for every record written they are looked through.
+/// Maximum number of compression rules. They are searched for every record written.
 const MAX_COMPRESSION_RULES: u64 = 64;
 
 settings! {
-    /// Who the node is, where it keeps its data, where it listens.
+    /// The node's identity, data directory and listen addresses.
     node: Node {
-        /// The node's name, as the layout has it. Unique in the cluster: up to 64 letters, digits, `-`, `_` and `.`,
-        /// beginning with a letter or digit. Required.
+        /// The node's name in the layout. Required, and unique in the cluster. Up to 64 letters, digits, `-`, `_` and
+        /// `.`, starting with a letter or digit.
         name: String = "", Bounds::between(0, MAX_NAME_BYTES as u64);
-        "Never after the node has joined."
-        /// Directory of the log. One node has it alone; it is locked.
+        "Do not change it after the node has joined."
+        /// The data directory. The node locks it for exclusive use.
         data_dir: PathBuf = "data", Bounds::NONE;
-        "To keep data on a disk of its own."
-        /// Where clients are listened to, by HTTP. Port 0: the kernel picks one.
+        "Set it to keep the data on a dedicated disk."
+        /// The address of the HTTP API. With port 0 the kernel chooses a port.
         http_address: SocketAddr = "127.0.0.1:8101", Bounds::NONE;
-        "To be reached from other machines: see tls.http_certificate first."
-        /// Where peers are listened to, by QUIC (UDP).
+        "Change it to accept clients from other machines, after setting tls.http_certificate."
+        /// The address for QUIC (UDP) traffic from other nodes.
         peer_address: SocketAddr = "127.0.0.1:7400", Bounds::NONE;
-        "To be reached from other machines. A new port needs a change of the layout too."
-        /// Where peers are told to reach this node, and clients at its host if http_address is 0.0.0.0 or [::]. Empty: peer_address.
+        "Change it to accept peers from other machines. A new port also requires a layout change."
+        /// The address that other nodes use to reach this node. Its host is also advertised to clients if http_address
+        /// is 0.0.0.0 or [::]. Defaults to peer_address.
         advertise_address: Option<HostPort> = "", Bounds::NONE;
-        "When peer_address is 0.0.0.0, [::] or behind address translation."
-        /// What fails together with this node: rack, room, region. Equal texts are one zone.
+        "Set it if peer_address is 0.0.0.0 or [::], or behind NAT."
+        /// The node's failure domain, such as a rack or region. Nodes with the same value are in the same zone.
         zone: String = "", Bounds::between(0, MAX_ZONE_BYTES as u64);
-        "As soon as there are two rooms: copies are spread over zones before anything else."
-        /// Weight of the node's share of the data; only the proportions between nodes matter.
+        "Set it if the cluster spans several failure domains. Replicas are spread across zones first."
+        /// The relative weight of this node's share of the data.
         capacity: u32 = "1", Bounds::between(1, 1_000_000);
-        "When disks differ in size, for instance to the number of GiB."
-        /// Membership addresses of some other nodes, tried for ever until they answer.
+        "Set it if disks differ in size, for example to the size in GiB."
+        /// Membership addresses of some other nodes. They are retried until they respond.
         seeds: Vec<HostPort> = "", Bounds::between(0, 64);
-        "When all others have moved to new addresses while this node was away."
-        /// Parts a node's work is divided into, each on a thread of its own.
+        "Set it if all other nodes changed their addresses while this node was down."
+        /// The number of shards. Each shard handles part of the partitions on its own thread.
         shards: u32 = "1", Bounds::between(1, 64);
-        "When one processor is full and a measurement shows a gain."
-        /// File for the process number, removed at a clean end. Empty: none.
+        "Raise it if one core is saturated and a benchmark shows a gain."
+        /// The file to write the process id to. It is removed on a clean shutdown. Empty disables it.
         pid_file: Option<PathBuf> = "", Bounds::NONE;
-        "When a service manager or a script needs it."
+        "Set it if a service manager or script needs it."
     }
 
-    /// What all nodes of the cluster have in common.
+    /// Settings that are shared by all nodes of the cluster.
     cluster: Cluster {
-        /// The cluster's number, as `dunlin cluster init` made it: nodes of another are refused. Required.
+        /// The cluster id generated by `dunlin cluster init`. Required. Nodes of other clusters are refused.
         id: ClusterId = "00000000000000000000000000000000", Bounds::NONE;
-        "Never."
-        /// Slices of the hash space, a power of two. Peers that differ are refused.
+        "Never change it."
+        /// The number of partitions of the key space, a power of two. It must match the layout.
         partitions: u32 = "1024", Bounds::between(1, Partitioning::MAX_COUNT as u64);
-        "Only before the cluster is made: ten or more for each node it may ever have."
-        /// Copies of everything (N).
+        "Choose it before creating the cluster: at least ten per node at the largest planned size."
+        /// The replication factor (N).
         replicas: u32 = "3", Bounds::between(1, MAX_REPLICAS as u64);
-        "Only before the cluster is made; later by a change of the layout."
-        /// The first layout. Read only when the data directory is empty.
+        "Choose it before creating the cluster. Afterwards it can only be changed by a layout change."
+        /// The initial layout. It is read only if the data directory is empty.
         layout_file: PathBuf = "layout.json", Bounds::NONE;
-        "Not usually."
-        /// 32 bytes that authenticate context tokens, the same on all nodes. With two files the first one seals, both open.
+        "Rarely needs changing."
+        /// Files with the 32-byte secret that signs context tokens, identical on all nodes. With two files, the first
+        /// signs new tokens and both are accepted.
         secret_file: Vec<PathBuf> = "secret", Bounds::between(1, 2);
-        "To rotate the secret: list old and new, then new and old, then new alone, each on all nodes in turn."
-        /// Ids of nodes that are not let in, although they have certificates of this cluster.
+        "To rotate the secret, roll out [old, new], then [new, old], then [new] to all nodes."
+        /// Ids of nodes that are refused even though they have a valid certificate.
         banned: Vec<NodeId> = "", Bounds::between(0, MAX_BANNED);
-        "When a node's disk or key is lost to somebody else. List it on all nodes and restart them in turn."
-        /// Whether clocks and tokens forget disks and nodes that are gone, once there are sixteen; else they keep some twenty bytes of each. The same on all nodes. automatic: a cluster restored from backups takes writes only once all its nodes have come back or been declared dead.
+        "Add a node whose disk or key was compromised. Set it on all nodes and restart them one at a time."
+        /// Whether to remove retired actors (replaced disks and nodes) from clocks and context tokens once sixteen have
+        /// accumulated. Otherwise each one permanently adds about 20 bytes. Must be the same on all nodes. With
+        /// automatic, a cluster restored from backups accepts writes only after every node has returned or been
+        /// declared dead.
         actor_gc: ActorGcMode = "never", Bounds::NONE;
-        "automatic where nodes and disks are replaced all the time; needs storage.durability = fsync. Back to never only once no backup is older than that."
+        "Use automatic if nodes or disks are replaced often; it requires storage.durability = fsync. After \
+         switching back to never, do not restore backups from before the switch."
     }
 
-    /// What a request that does not say otherwise gets.
+    /// Defaults for requests that do not set these options.
     defaults: Defaults {
-        /// Replicas a read waits for, and a write without context asks first.
+        /// The number of replicas that a read waits for (R). A write without a context first reads from as many.
         r: Quorum = "quorum", Bounds::between(1, MAX_REPLICAS as u64);
-        "one: fastest, may miss the latest write. r + w must exceed replicas to read one's own writes."
-        /// Durable copies a write waits for.
+        "one is fastest but may miss the latest write. Read-your-writes requires r + w > replicas."
+        /// The number of durable copies that a write waits for (W).
         w: Quorum = "quorum", Bounds::between(1, MAX_REPLICAS as u64);
-        "one: survives no lost disk. all: every replica must be up."
-        /// May other nodes stand in for replicas that cannot be reached?
+        "With one, losing a single disk can lose writes. With all, every replica must be up."
+        /// Whether fallback nodes may replace unreachable replicas in a quorum (sloppy quorum).
         sloppy: Sloppiness = "true", Bounds::NONE;
-        "false: prefers an error to a write that only stand-ins hold."
-        /// How long a request may take.
+        "Set it to false to fail requests instead of counting fallback nodes."
+        /// The request timeout.
         timeout: Duration = "2s", Bounds::between(1, MAX_TIMEOUT_MS);
-        "When clients are far away or values large."
+        "Raise it for distant clients or large values."
     }
 
-    /// The log on disk.
+    /// The on-disk log.
     storage: Storage {
-        /// When a write counts as kept: after fdatasync, or once the operating system has it.
+        /// When a write is acknowledged: after fdatasync (fsync), or once the operating system has it (os).
         durability: Durability = "fsync", Bounds::NONE;
-        "os: only for data that may be lost in a power failure."
-        /// Size of a segment of the log. A record that does not fit gets a longer segment.
+        "Use os only for data that may be lost in a power failure."
+        /// The size of a log segment. A larger record gets a segment big enough to hold it.
         segment_bytes: Size = "64MiB", Bounds::between(1 << 20, 1 << 30);
-        "Smaller on small disks: a segment is the unit of reclaiming space."
-        /// How records are compressed, where that saves an eighth: lz4 costs little, zstd saves more. Of several prefixes that fit a key the longest counts. A namespace that has a compression goes before it.
+        "Lower it on small disks, because space is reclaimed one segment at a time."
+        /// The compression algorithm for records: lz4 is fast, and zstd compresses better. A record is stored
+        /// compressed only if that saves at least an eighth. The longest matching prefix applies, and a namespace's
+        /// compression overrides this setting.
         compression: CompressionRules = "none", Bounds::between(1, MAX_COMPRESSION_RULES);
-        "When values are text and the disk is smaller than the processors are idle. What is there follows as compaction copies it."
-        /// Key of encryption at rest: a file of 32 bytes, or of 64 hexadecimal digits, readable by the node alone. With two the first is in force, the second the one before. Empty: nothing is encrypted, unless DUNLIN_STORAGE_ENCRYPTION_KEY holds a key (or two) in digits.
+        "Enable it if values compress well and disk space is scarcer than CPU. Existing records are converted \
+         as they are compacted."
+        /// Key files for encryption at rest, each with 32 raw bytes or 64 hexadecimal digits and readable only by the
+        /// node. With two files, the first is the current key and the second the previous one. If empty, data is
+        /// encrypted only if DUNLIN_STORAGE_ENCRYPTION_KEY holds one or two hexadecimal keys.
         encryption_key_file: Vec<PathBuf> = "", Bounds::between(0, 2);
-        "To encrypt: what is there follows as compaction copies it. To replace the key: see docs/operations.md. Without the key the directory is lost."
-        /// Bytes that compaction copies in a second, at most; while clients come no more than it must. 0: superseded records are never taken away.
+        "Set it to encrypt data; existing records are converted as they are compacted. See \
+         docs/guide/security.md for key rotation. Losing the key loses the data."
+        /// The maximum compaction rate in bytes per second. While clients are active, compaction runs only as fast as
+        /// necessary. 0 disables compaction, so space is never reclaimed.
         compaction: Size = "32MiB", Bounds::between(0, 1 << 40);
-        "Larger if space is not given back as fast as it is used; smaller on slow disks."
-        /// Bytes that the scrub verifies in a second, at most. 0: damage is found only when it is read.
+        "Raise it if space is reclaimed more slowly than it is used. Lower it on slow disks."
+        /// The maximum scrub rate in bytes per second. With 0, corruption is detected only when a record is read.
         scrub: Size = "8MiB", Bounds::between(0, 1 << 40);
-        "Larger so that a round (all data once) takes less time: 8MiB verify 0.7 TB a day."
-        /// Memory for records that are read often. 0: none; reads then cost a system call each, no disk access while the page cache has them.
+        "Raise it to shorten a full pass. 8MiB verifies 0.7 TB per day."
+        /// Memory for caching frequently read records and recent key versions. With 0, every read costs a system call,
+        /// but can still be served from the page cache.
         cache_bytes: Size = "24MiB", Bounds::between(0, 1 << 40);
-        "Larger where few keys get most reads; see the hits in dunlin_cache_hits_total."
-        /// Free space at which puts are refused (507); deletes, repair and compaction go on. Puts are taken again with an eighth more.
+        "Raise it if a few keys get most reads. Watch dunlin_cache_hits_total."
+        /// Puts are refused (507) when free disk space falls below this size, and accepted again once it is an eighth
+        /// above. Deletes, repair and compaction continue.
         reserve_bytes: Size = "256MiB", Bounds::between(0, 1 << 40);
-        "At least two segments. Larger where other programs write to the same disk."
+        "Keep it at two segments or more. Raise it if other programs write to the same disk."
     }
 
-    /// Who is alive.
+    /// Membership and failure detection (SWIM).
     membership: Membership {
-        /// Where membership is listened to (UDP). Empty: the peer address, one port up.
+        /// The UDP address for membership traffic. Defaults to peer_address with the next port.
         address: Option<SocketAddr> = "", Bounds::NONE;
-        "When that port is taken."
-        /// A neighbour silent for so long is pinged; in clusters of more than four nodes, somewhat later. Choose all other timings with it.
+        "Set it if that port is in use."
+        /// A neighbor is pinged after being silent for this long, or somewhat longer in clusters of more than four
+        /// nodes. Adjust the other membership timings together with it.
         probe_interval: Duration = "500ms", Bounds::between(10, 60_000);
-        "Longer over slow lines: failures are found later, fewer healthy nodes are condemned."
-        /// Neighbours that have their turn in one interval.
+        "Raise it on slow networks. Failures are then detected later, with fewer false positives."
+        /// The number of neighbors probed per interval.
         probes_per_round: u32 = "2", Bounds::between(1, 16);
-        "More to find failures sooner in large clusters, for as many more packets."
-        /// After half of it a silent neighbour is pinged again, after all of it by others too, after twice as long it is suspect. Well above a round trip, below half of probe_interval.
+        "Raise it to detect failures sooner in large clusters, at the cost of more packets."
+        /// An unanswered ping is repeated after half this time and sent through other members after the full time.
+        /// After twice this time the neighbor is suspected. Keep it well above the round-trip time and below half of
+        /// probe_interval.
         ping_timeout: Duration = "200ms", Bounds::between(1, 60_000);
-        "When round trips take more than 50 ms."
-        /// Other members asked to ping one that did not answer.
+        "Raise it if round trips take more than 50 ms."
+        /// The number of other members that ping an unresponsive neighbor on this node's behalf.
         indirect_probes: u32 = "3", Bounds::between(0, 16);
-        "More where single links fail often."
-        /// Probe intervals a suspect has to refute.
+        "Raise it if individual links often fail."
+        /// The number of probe intervals that a suspected member has to refute the suspicion.
         suspicion_multiplier: u32 = "2", Bounds::between(1, 100);
-        "Higher if slow nodes are condemned wrongly."
-        /// How often the whole state is exchanged with one member.
+        "Raise it if slow nodes are wrongly marked down."
+        /// The interval between exchanges of the full membership state with one member.
         full_sync_interval: Duration = "10s", Bounds::between(100, 3_600_000);
-        "Longer in clusters of hundreds of nodes."
-        /// First pause before a member that is down, or a silent seed, is tried again; it doubles.
+        "Raise it in clusters of hundreds of nodes."
+        /// The initial delay before retrying a member that is down or a seed that has not responded. It doubles after
+        /// each attempt.
         retry_base: Duration = "500ms", Bounds::between(10, 600_000);
-        "Not usually."
-        /// Longest such pause: how late a healed partition may be noticed.
+        "Rarely needs changing."
+        /// The maximum delay between those retries. It bounds how late a healed network partition is noticed.
         retry_cap: Duration = "5s", Bounds::between(10, 3_600_000);
-        "Longer if many nodes are away for long."
+        "Raise it if many nodes stay down for long periods."
     }
 
-    /// Making replicas equal again.
+    /// Anti-entropy, hinted handoff and bootstrapping.
     repair: Repair {
-        /// Between two comparisons with another replica.
+        /// The interval between anti-entropy rounds.
         anti_entropy_interval: Duration = "1s", Bounds::between(10, 3_600_000);
-        "Longer to spare the network; replicas then stay different for longer after a failure."
-        /// Between two looks at the held writes that can be handed over.
+        "Raise it to reduce network traffic. Replicas then take longer to converge after a failure."
+        /// The interval between attempts to deliver stored hints.
         hint_drain_interval: Duration = "250ms", Bounds::between(10, 3_600_000);
-        "Longer to spare nodes that have just come back."
-        /// Bytes that new, moved and damaged replicas take in a second while clients come; sixteen times as much without them. Twice as much is taken to repair the others, and given to nodes that come back, of what was held for them.
+        "Raise it to reduce the load on nodes that have just come back."
+        /// The rate in bytes per second at which new, moved or corrupt replicas are copied while clients are active. An
+        /// idle node copies sixteen times as fast. Anti-entropy and hint delivery may use twice this rate.
         bootstrap_rate: Size = "8MiB", Bounds::between(1 << 10, 1 << 40);
-        "Larger to be done sooner when a change of the layout may be felt; smaller when it must not. A key counts 24 KiB besides its bytes."
-        /// Bytes of writes held for other nodes, each with 400 for its memory. At the limit another node is asked.
+        "Raise it to finish layout changes sooner, or lower it to protect client latency. Each key counts as 24 \
+         KiB in addition to its size."
+        /// The maximum size of the hints stored for other nodes, counting 400 bytes of memory per hint. At the limit,
+        /// writes use another fallback node.
         hint_bytes: Size = "256MiB", Bounds::between(0, 1 << 40);
-        "Larger to bridge longer failures under heavy load; they are on disk and in memory by their keys."
+        "Raise it to cover longer outages under heavy load. Hints are stored on disk, and their keys in memory."
     }
 
-    /// What the node takes from clients.
+    /// Limits on client requests.
     limits: Limits {
-        /// Largest value of a key. Written, sent and cached whole.
+        /// The maximum size of a value. Values are written, sent and cached whole. Must be the same on all nodes.
         max_value_bytes: Size = "1MiB", Bounds::between(1 << 10, MAX_VALUE_BYTES as u64);
-        "Larger only for few keys: large values delay small ones. The same on all nodes."
-        /// Open connections of clients. Further ones are refused (503).
+        "Raise it only if large values are rare, because they delay small ones."
+        /// The maximum number of client connections. Further connections are refused (503).
         max_connections: u32 = "10240", Bounds::between(1, 1_000_000);
-        "With the limit of open files (ulimit -n), which must be higher."
-        /// Commands that each shard works on at once. Further ones wait, for half of their time-out at most; then they are refused (503).
+        "Raise it together with the open file limit (ulimit -n), which must be higher."
+        /// The maximum number of requests that each shard works on at once. Further requests are queued for up to half
+        /// their timeout and then refused (503).
         max_requests_in_flight: u32 = "256", Bounds::between(1, MAX_OPEN_COMMANDS as u64);
-        "Larger when replicas are far apart: in one round trip a shard does no more than that."
-        /// Longest head of a request: its path and headers. Longer ones are refused (431). Clients count on 32 KiB.
+        "Raise it if replicas are far apart, because a shard completes at most this many requests per round trip."
+        /// The maximum size of a request's path and headers. Larger requests are refused (431). Clients rely on at
+        /// least 32 KiB.
         max_header_bytes: Size = "32KiB", Bounds::between(32 << 10, 1 << 20);
-        "Larger when a proxy adds much to requests."
-        /// Bytes of bodies held at once, of all requests together. What does not fit is refused (503). One value and one batch always fit.
+        "Raise it if a proxy adds large headers."
+        /// The maximum total size of the request bodies held in memory. Requests beyond it are refused (503). One value
+        /// or one batch always fits.
         max_held_body_bytes: Size = "256MiB", Bounds::between(1 << 20, 1 << 40);
-        "Smaller on machines with little memory; larger for many large values at once."
-        /// Operations of a batch. Clients count on 1000.
+        "Lower it on machines with little memory. Raise it for many concurrent large values."
+        /// The maximum number of operations in a batch. Clients rely on at least 1000. Must be the same on all nodes.
         max_batch_operations: u32 = "1000", Bounds::between(DEFAULT_MAX_BATCH_OPERATIONS as u64, MAX_BATCH_OPERATIONS as u64);
-        "Larger for loads of many tiny values. The same on all nodes."
-        /// Longest body of a batch. Clients count on 16 MiB.
+        "Raise it for bulk loads of very small values."
+        /// The maximum size of a batch request. Clients rely on at least 16 MiB. Must be the same on all nodes.
         max_batch_bytes: Size = "16MiB", Bounds::between(16 << 20, 1 << 30);
-        "Larger for batches of large values; each is held whole. The same on all nodes."
-        /// Keys of one page of a listing. Clients count on 1000.
+        "Raise it for batches of large values. Each batch is held in memory whole."
+        /// The maximum number of keys in one page of a listing. Clients rely on at least 1000. Must be the same on all
+        /// nodes.
         max_page_keys: u32 = "1000", Bounds::between(MAX_PAGE_KEYS as u64, 100_000);
-        "Larger to list with fewer requests; a stream needs no pages. The same on all nodes."
-        /// Listings at once; each may hold 40 MiB of values. Further ones are refused (503).
+        "Raise it to list keys with fewer requests. Streamed listings do not need pages."
+        /// The maximum number of concurrent listings, each of which may hold 40 MiB of values. Further listings are
+        /// refused (503).
         max_listings: u32 = "16", Bounds::between(1, 10_000);
-        "Larger when many clients list at once and there is memory for it."
-        /// How long a client may take to send a request's head, and to idle before the next.
+        "Raise it if many clients list keys at once and there is enough memory."
+        /// The time limit for a client to send the request headers. It is also the idle timeout between requests.
         header_timeout: Duration = "30s", Bounds::between(10, 3_600_000);
-        "Shorter when idle connections use up max_connections."
-        /// How long a client may take to send a request's body.
+        "Lower it if idle connections use up max_connections."
+        /// The time limit for a client to send a request body.
         body_timeout: Duration = "30s", Bounds::between(10, 3_600_000);
-        "Longer for large values over slow lines."
-        /// How long a client may leave an answer unread.
+        "Raise it for large values on slow networks."
+        /// The time limit for a client to read a response.
         write_timeout: Duration = "30s", Bounds::between(10, 3_600_000);
-        "Longer for large values over slow lines."
+        "Raise it for large values on slow networks."
     }
 
-    /// Certificates between peers, and what may be done without.
+    /// TLS between nodes and for clients.
     tls: Tls {
-        /// The cluster's authority (PEM).
+        /// The certificate of the cluster's certificate authority (PEM).
         ca: PathBuf = "ca.pem", Bounds::NONE;
-        "Not usually."
-        /// This node's certificate (PEM).
+        "Rarely needs changing."
+        /// This node's certificate for connections between nodes (PEM).
         certificate: PathBuf = "certificate.pem", Bounds::NONE;
-        "Not usually: `dunlin certs issue` replaces it."
-        /// The certificate's key (PEM). Readable by the node alone.
+        "Rarely needs changing. `dunlin certs issue` replaces the file."
+        /// The private key of that certificate (PEM). Only the node should be able to read it.
         key: PathBuf = "key.pem", Bounds::NONE;
-        "To keep it on a file system of its own."
-        /// The authority's key (PEM): with it this node lets in nodes that bring a ticket. Empty: it lets in none.
+        "Set it to keep the key on a separate file system."
+        /// The private key of the certificate authority (PEM). If set, this node admits new nodes that present a join
+        /// ticket.
         authority_key: Option<PathBuf> = "", Bounds::NONE;
-        "To have another node let nodes in, or none: whoever has this key can make nodes. `dunlin cluster init` sets it on one node."
-        /// The certificate that clients see, with those between it and its authority (PEM). With it HTTP is HTTPS. New contents are taken within seconds. Empty: plain HTTP.
+        "Set it to let another node admit new nodes. Anyone with this key can add nodes. `dunlin cluster init` \
+         sets it on one node."
+        /// The certificate chain for HTTPS (PEM). Changes to the file take effect within seconds. If empty, the node
+        /// serves plain HTTP.
         http_certificate: Option<PathBuf> = "", Bounds::NONE;
-        "To be reached from other machines."
-        /// Its key (PEM). Readable by the node alone.
+        "Set it before accepting clients from other machines."
+        /// The private key for HTTPS (PEM). Only the node should be able to read it.
         http_key: Option<PathBuf> = "", Bounds::NONE;
-        "Together with http_certificate."
-        /// Authorities of clients' certificates (PEM): who shows one is the user of its common name. Then nobody is let in unknown. Empty: none are asked for.
+        "Set it together with http_certificate."
+        /// The certificate authorities for client certificates (PEM). A client certificate authenticates the user in
+        /// its common name. If set, anonymous clients are refused. If empty, client certificates are not requested.
         http_client_ca: Option<PathBuf> = "", Bounds::NONE;
-        "To let programs in by certificates."
-        /// Serve HTTP without TLS on an address that is not loopback; and as long as the cluster has neither users nor tokens, serve everybody.
+        "Set it to authenticate programs by certificate."
+        /// Allows plain HTTP on a non-loopback address. It also allows anonymous access there until the cluster has a
+        /// user or token.
         allow_insecure_http: bool = "false", Bounds::NONE;
-        "Only where everyone who can reach the address may read and write everything, or behind a proxy that sees to both."
+        "Enable it only on a fully trusted network, or behind a proxy that provides TLS and authentication."
     }
 
-    /// What the node tells about itself, on standard error.
+    /// Logging to standard error.
     log: Log {
-        /// The least severe event that is logged.
+        /// The minimum severity of logged events.
         level: LogLevel = "info", Bounds::NONE;
-        "debug to look for a cause; trace costs speed."
-        /// How a line looks: for people, or one JSON object.
+        "Use debug to diagnose problems. trace slows the node down."
+        /// The log format: human-readable text, or one JSON object per line.
         format: LogFormat = "text", Bounds::NONE;
-        "json when a program reads it."
+        "Use json for log collectors."
     }
 }
 
 impl Settings {
-    /// Where membership listens. None if that would be port 65536; a checked setting never is.
+    /// Returns the membership listen address. Returns `None` if it would need port 65536, which validated settings
+    /// never do.
     pub fn membership_address(&self) -> Option<SocketAddr> {
         let after = |mut address: SocketAddr| {
             let port = if address.port() == 0 { Some(0) } else { address.port().checked_add(1) };
@@ -268,13 +301,13 @@ impl Settings {
         self.membership.address.or_else(|| after(self.node.peer_address))
     }
 
-    /// Where peers are told to reach this node's data endpoint, `host:port`.
+    /// Returns the `host:port` at which peers reach this node's data endpoint.
     pub fn advertised_address(&self) -> String {
         self.node.advertise_address.as_ref().map_or_else(|| self.node.peer_address.to_string(), HostPort::to_string)
     }
 
-    /// Where clients are told to reach this node, which listens for them at `bound`: on every address of its machine that is
-    /// the host that peers are told.
+    /// Returns the address at which clients reach this node, given the HTTP listener's address. A wildcard IP is
+    /// replaced with the host advertised to peers.
     pub fn advertised_http_address(&self, bound: SocketAddr) -> String {
         if !bound.ip().is_unspecified() {
             return bound.to_string();
@@ -286,13 +319,112 @@ impl Settings {
         }
     }
 
-    /// Where peers are told to reach this node's membership endpoint: the advertised host, with the port
-    /// membership listens on.
+    /// Returns the `host:port` at which peers reach this node's membership endpoint.
     pub fn advertised_membership_address(&self) -> Option<String> {
         let listens = self.membership_address()?;
         match &self.node.advertise_address {
             Some(advertised) => advertised.with_port(listens.port()).map(|address| address.to_string()),
             None => Some(listens.to_string()),
         }
+    }
+}
+
+impl Defaults {
+    /// Returns the default options for requests.
+    pub fn options(&self) -> Options {
+        let timeout_ms = u64::try_from(self.timeout.as_millis()).unwrap_or(u64::MAX);
+        Options { r: self.r, w: self.w, sloppiness: self.sloppy, timeout_ms, explain: Explain::No }
+    }
+}
+
+impl Membership {
+    /// Returns the failure detector's configuration. `first_incarnation` must exceed that of all previous starts.
+    pub fn detector(&self, first_incarnation: u64) -> DetectorConfig {
+        DetectorConfig {
+            lifeguard: Lifeguard::On,
+            first_incarnation,
+            probe_interval: self.probe_interval,
+            probes_per_round: self.probes_per_round as usize,
+            ping_timeout: self.ping_timeout,
+            indirect_probes: self.indirect_probes as usize,
+            suspicion_multiplier: self.suspicion_multiplier,
+            full_sync_interval: self.full_sync_interval,
+            retry_base: self.retry_base,
+            retry_cap: self.retry_cap,
+        }
+    }
+}
+
+impl Repair {
+    /// Returns the core's configuration, with defaults for the values that are not in this section.
+    pub fn timings(&self) -> NodeConfig {
+        NodeConfig {
+            anti_entropy_interval: self.anti_entropy_interval,
+            hint_interval: self.hint_drain_interval,
+            bootstrap_bytes_per_second: self.bootstrap_rate.0,
+            hint_bytes: self.hint_bytes.0,
+            ..NodeConfig::default()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::Sources;
+    use super::*;
+    use crate::runtime::http::HttpLimits;
+    use crate::store::DEFAULT_SEGMENT_BYTES;
+
+    fn defaults() -> Settings {
+        Sources::default().read().unwrap()
+    }
+
+    /// Returns a flag value for this setting whose number, length or item count is `size`.
+    fn flag_of(spec: &SettingSpec, size: u64) -> String {
+        let items = |item: fn(u64) -> String| (0..size).map(item).collect::<Vec<_>>().join(",");
+        match spec.name().as_str() {
+            "node.name" | "node.zone" => "x".repeat(size as usize),
+            "node.seeds" => items(|number| format!("a:{}", number + 1)),
+            "cluster.secret_file" | "storage.encryption_key_file" => items(|number| number.to_string()),
+            "cluster.banned" => items(|number| format!("{number:016x}")),
+            "storage.compression" => items(|number| format!("{number}=lz4")),
+            _ => size.to_string(),
+        }
+    }
+
+    #[test]
+    fn every_setting_enforces_its_bounds_and_takes_effect() {
+        let parts = |settings: &Settings| {
+            (
+                HttpLimits::from(&settings.limits),
+                settings.repair.timings(),
+                settings.membership.detector(1),
+                settings.defaults.options(),
+            )
+        };
+        let bounded: Vec<_> = SETTING_SPECS.iter().filter(|spec| spec.bounds != Bounds::NONE).collect();
+        assert!(bounded.len() > 30);
+        for spec in bounded {
+            let Bounds { min: least, max: most } = spec.bounds;
+            let below = least.checked_sub(1);
+            for size in below.into_iter().chain([least, least + 1, most - 1, most, most + 1]) {
+                let flags = vec![(spec.flag(), flag_of(spec, size))];
+                let read = Sources { flags, ..Sources::default() }.read();
+                assert_eq!(read.is_ok(), spec.bounds.contains(size), "{} = {size}", spec.name());
+                if size == most && ["limits", "repair", "membership", "defaults"].contains(&spec.section) {
+                    assert_ne!(parts(&read.unwrap()), parts(&defaults()), "{}", spec.name());
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn defaults_match_the_component_defaults() {
+        let settings = defaults();
+        assert_eq!(settings.defaults.options(), Options::default());
+        assert_eq!(HttpLimits::from(&settings.limits), HttpLimits::default());
+        assert_eq!(settings.membership.detector(1), DetectorConfig::default());
+        assert_eq!(settings.repair.timings(), NodeConfig::default());
+        assert_eq!(settings.storage.segment_bytes.0, u64::from(DEFAULT_SEGMENT_BYTES));
     }
 }

@@ -1,4 +1,4 @@
-//! The kinds of values that belong to Dunlin itself.
+//! Parsing of the Dunlin-specific setting types.
 
 use super::host_port::HostPort;
 use super::spec::list_items;
@@ -10,31 +10,31 @@ use crate::replication::{Quorum, Sloppiness};
 use crate::store::{Compression, CompressionRules, Durability};
 use std::net::SocketAddr;
 
-/// The least severe event that is logged.
+/// The minimum severity of logged events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogLevel {
-    /// What needs an operator.
+    /// Problems that need an operator.
     Error,
-    /// What may need one.
+    /// Problems that may need an operator.
     Warn,
-    /// What an operator wants to know.
+    /// Normal operational events.
     Info,
-    /// What a developer wants to know.
+    /// Details for diagnosing problems.
     Debug,
-    /// Everything.
+    /// All events.
     Trace,
 }
 
-/// How a log line looks.
+/// The format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
-/// A kind with a few named values.
+/// A type whose values are chosen by name.
 trait Choice: Copy + 'static {
     const CHOICES: &'static [(&'static str, Self)];
 }
@@ -81,7 +81,7 @@ impl<T: Choice> Setting for T {
 impl Setting for CompressionRules {
     const SHAPE: Shape = Shape::Quoted;
 
-    /// One for all keys, or one for each of several prefixes: a table of the file, or `prefix=name` between commas.
+    /// Reads one algorithm for all keys, or one per prefix as a TOML table or as comma-separated `prefix=name` pairs.
     fn read(input: &Input) -> Option<Self> {
         let rules: Vec<(&str, &str)> = match (input.table(), input.text()) {
             (Some(table), _) => table.collect::<Option<_>>()?,
@@ -100,7 +100,8 @@ impl Setting for CompressionRules {
     fn allowed(bounds: Bounds) -> String {
         let most = bounds.max;
         format!(
-            "{}, or up to {most} of them by key prefix: {{ \"\" = \"lz4\", \"logs/\" = \"zstd\" }}, as a flag =lz4,logs/=zstd",
+            "{}, or a table of up to {most} key prefixes such as {{ \"\" = \"lz4\", \"logs/\" = \"zstd\" }} (as \
+             a flag: =lz4,logs/=zstd)",
             Compression::allowed(bounds)
         )
     }

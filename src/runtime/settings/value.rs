@@ -1,4 +1,4 @@
-//! From what a source says to a typed value.
+//! Converts raw values from files, flags and environment variables into typed values.
 
 use super::error::{Origin, Problem};
 use super::spec::{SettingSpec, list_items};
@@ -6,54 +6,53 @@ use super::{Bounds, Shape};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-/// Longest part of a bad value that a message repeats.
+/// Invalid values are truncated to this length in error messages.
 const MAX_SHOWN_CHARACTERS: usize = 80;
 
-/// A type a knob can have.
+/// A type that a setting can have.
 pub(super) trait Setting: Sized {
-    /// How it is written in a file.
+    /// The type's TOML syntax.
     const SHAPE: Shape;
-    /// Reads it; none if the input is not allowed.
+    /// Parses a value. Returns `None` if it is invalid or out of bounds.
     fn read(input: &Input) -> Option<Self>;
-    /// What is allowed, for messages and documents.
+    /// Describes the allowed values, for error messages and documentation.
     fn allowed(bounds: Bounds) -> String;
 }
 
-/// A value as its source gives it.
+/// A value before it is parsed.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Raw {
-    /// From a flag, a variable or the table of defaults: the kind is not written down.
+    /// Untyped text from a flag, an environment variable or a default.
     Bare(String),
-    /// A text of the file.
+    /// A TOML string.
     Text(String),
-    /// A number of the file.
+    /// A non-negative TOML integer.
     Number(u64),
-    /// `true` or `false` in the file.
+    /// A TOML boolean.
     Bool(bool),
-    /// A list of the file.
+    /// A TOML array.
     List(Vec<Raw>),
-    /// A table of the file, below a section.
+    /// A TOML table within a section.
     Table(Vec<(String, Raw)>),
-    /// Something no knob takes, as it is written.
+    /// A TOML value that no setting accepts, as text for the error message.
     Unsupported(String),
 }
 
-/// What a [`Setting`] reads from.
+/// A raw value and the context needed to parse it.
 pub(super) struct Input<'a> {
     raw: &'a Raw,
-    /// The knob's bounds.
+    /// The setting's bounds.
     pub(super) bounds: Bounds,
-    /// What a relative path is relative to.
+    /// The directory that relative paths are resolved against.
     pub(super) base: &'a Path,
 }
 
-/// All values given, by knob, with what was wrong with them.
+/// The raw values by setting name, and the problems found so far.
 #[derive(Debug, Default)]
 pub(super) struct Values {
     given: BTreeMap<String, Given>,
-    /// Base of the paths among the defaults.
+    /// The directory that relative default paths are resolved against.
     default_base: PathBuf,
-    /// What is wrong so far.
     pub(super) problems: Vec<Problem>,
 }
 
@@ -65,40 +64,40 @@ struct Given {
 }
 
 impl Values {
-    /// None given; relative paths among the defaults are relative to `base`.
+    /// Creates an empty set in which relative default paths are resolved against `base`.
     pub(super) fn with_base(base: &Path) -> Self {
         Self { default_base: base.into(), ..Self::default() }
     }
 
-    /// Gives a value; a later one wins.
-    pub(super) fn set(&mut self, knob: &SettingSpec, raw: Raw, origin: Origin, base: &Path) {
-        self.given.insert(knob.name(), Given { raw, origin, base: base.into() });
+    /// Sets a value, replacing any earlier one.
+    pub(super) fn set(&mut self, spec: &SettingSpec, raw: Raw, origin: Origin, base: &Path) {
+        self.given.insert(spec.name(), Given { raw, origin, base: base.into() });
     }
 
-    /// Where the value of `section.key` comes from.
+    /// Returns the source of the setting `name`.
     pub(super) fn origin(&self, name: &str) -> Origin {
         self.given.get(name).map_or(Origin::Default, |given| given.origin.clone())
     }
 
-    /// The knob's value. If what is given is not allowed, that is noted and the default stands in.
-    pub(super) fn take<T: Setting>(&mut self, knob: Option<&SettingSpec>) -> T {
-        let knob = knob.expect("the table that made the structs made the knobs, in the same order");
-        if let Some(given) = self.given.get(&knob.name()) {
-            let input = Input { raw: &given.raw, bounds: knob.bounds, base: &given.base };
+    /// Parses a setting. For an invalid value, records a problem and returns the default.
+    pub(super) fn take<T: Setting>(&mut self, spec: Option<&SettingSpec>) -> T {
+        let spec = spec.expect("the macro generates one spec per field, in the same order");
+        if let Some(given) = self.given.get(&spec.name()) {
+            let input = Input { raw: &given.raw, bounds: spec.bounds, base: &given.base };
             if let Some(value) = T::read(&input) {
                 return value;
             }
-            let text = format!("{} = {}: {} is expected", knob.name(), given.raw.shown(), knob.allowed());
+            let text = format!("{} = {}: expected {}", spec.name(), given.raw.shown(), spec.allowed());
             self.problems.push(Problem { origin: given.origin.clone(), text });
         }
-        let raw = Raw::Bare(knob.default.into());
-        let input = Input { raw: &raw, bounds: knob.bounds, base: &self.default_base };
-        T::read(&input).expect("every default is allowed: tests/configs.rs reads them all")
+        let raw = Raw::Bare(spec.default.into());
+        let input = Input { raw: &raw, bounds: spec.bounds, base: &self.default_base };
+        T::read(&input).expect("defaults are valid, which the configuration tests check")
     }
 }
 
 impl Input<'_> {
-    /// The text, if it is one.
+    /// Returns the value if it is a string.
     pub(super) fn text(&self) -> Option<&str> {
         match self.raw {
             Raw::Bare(text) | Raw::Text(text) => Some(text),
@@ -106,7 +105,7 @@ impl Input<'_> {
         }
     }
 
-    /// The number, if it is one.
+    /// Returns the value if it is a number.
     pub(super) fn number(&self) -> Option<u64> {
         match self.raw {
             Raw::Number(number) => Some(*number),
@@ -115,7 +114,7 @@ impl Input<'_> {
         }
     }
 
-    /// The names and texts of a table; none for what is no text.
+    /// Returns the entries if the value is a table. Entries that are not strings are `None`.
     pub(super) fn table(&self) -> Option<impl Iterator<Item = Option<(&str, &str)>>> {
         let Raw::Table(entries) = self.raw else { return None };
         Some(entries.iter().map(|(name, raw)| match raw {
@@ -132,7 +131,7 @@ impl Input<'_> {
         }
     }
 
-    /// The items: of a list, between commas, or the one text there is.
+    /// Returns the items of an array or a comma-separated list. A TOML string counts as one item.
     fn items(&self) -> Option<Vec<Raw>> {
         match self.raw {
             Raw::List(items) => Some(items.clone()),
@@ -196,7 +195,7 @@ impl Setting for String {
     }
 
     fn allowed(bounds: Bounds) -> String {
-        format!("a text of {} to {} bytes", bounds.min, bounds.max)
+        format!("a string of {} to {} bytes", bounds.min, bounds.max)
     }
 }
 

@@ -1,4 +1,4 @@
-//! Commands that wait until their shard has got on with what it has begun.
+//! Admission control: queues or sheds client requests while a shard is at its concurrency limit.
 
 use super::concurrency_limiter::ConcurrencyLimiter;
 use crate::base::Time;
@@ -7,18 +7,19 @@ use crate::runtime::http::CoreRequest;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Most that wait; further ones are shed. More than clients are usually connected.
+/// Maximum queue length, chosen above the usual number of client connections. Further requests are shed.
 const MAX_WAITING: usize = 16_384;
 
-/// How long a shard counts as overloaded after somebody has waited in vain: several times as long as it takes to work off its places.
-/// Nothing else prolongs that: slow commands keep nobody out unless they fill all places (docs/decisions/0061, "Price").
+/// How long a shard counts as overloaded after a request has expired in the queue. This is several times the time
+/// needed to finish the requests in flight. Only such an expiry extends the period, so slow requests alone do not cause
+/// shedding.
 const OVERLOADED_FOR: Duration = Duration::from_secs(2);
 
-/// Those that wait, by when they are given up: whoever has less time comes first, and equals as they came.
+/// Requests waiting to start, ordered by queue deadline and then by arrival.
 #[derive(Debug)]
 pub(super) struct AdmissionQueue {
-    /// Each command needs the shard's thread some ten times, and each time waits for all that is ready to run: beyond a few
-    /// hundred, more of them only make every one slower (docs/decisions/0061).
+    /// A request needs the shard's thread about ten times, and waits behind all runnable work each time. More than a
+    /// few hundred concurrent requests only increase latency.
     limiter: ConcurrencyLimiter,
     waiting: BTreeMap<(Time, u64), QueuedRequest>,
     arrivals: u64,
@@ -32,18 +33,21 @@ struct QueuedRequest {
 }
 
 impl AdmissionQueue {
-    /// For a shard that works on at most so many commands at once.
-    pub(super) fn new(max_under_way: usize) -> Self {
+    /// Creates a queue for a shard that runs at most the given number of requests concurrently.
+    pub(super) fn new(max_in_flight: usize) -> Self {
         Self {
-            limiter: ConcurrencyLimiter::new(max_under_way),
+            limiter: ConcurrencyLimiter::new(max_in_flight),
             waiting: BTreeMap::new(),
             arrivals: 0,
             overloaded_until: Time(0),
         }
     }
 
-    /// A command that may begin at once comes back; others wait, at most half of their time-out, or less while the work itself
-    /// takes long. An overloaded shard does not begin one that it would hardly end in time: that would be in doubt, and delay the others.
+    /// Returns the request if it can start now, and otherwise queues or sheds it.
+    ///
+    /// A request is queued for at most half its timeout, or less while latency is high. An overloaded shard sheds
+    /// requests that are unlikely to finish in time, because their outcome would be unknown and they would delay other
+    /// requests.
     pub(super) fn admit(&mut self, mut request: CoreRequest, now: Time) -> Option<CoreRequest> {
         let timeout = Duration::from_millis(request.0.options_mut().timeout_ms);
         let is_overloaded = now < self.overloaded_until && self.limiter.is_busy();
@@ -54,36 +58,37 @@ impl AdmissionQueue {
         if self.waiting.is_empty() && self.limiter.has_capacity() {
             return Some(request);
         }
-        let patience = timeout.saturating_sub(self.limiter.min_timeout()).min(timeout / 2);
+        let max_wait = timeout.saturating_sub(self.limiter.min_timeout()).min(timeout / 2);
         self.arrivals += 1;
-        self.waiting.insert((now + patience, self.arrivals), QueuedRequest { request, since: now });
+        self.waiting.insert((now + max_wait, self.arrivals), QueuedRequest { request, since: now });
         None
     }
 
-    /// The next that may begin, with what is left of its time. Whoever has gone away is passed over.
+    /// Returns the next request that can start, with the queueing time deducted from its timeout. Skips cancelled
+    /// requests.
     pub(super) fn next(&mut self, now: Time) -> Option<CoreRequest> {
         if !self.limiter.has_capacity() {
             return None;
         }
         let mut in_order = std::iter::from_fn(|| self.waiting.pop_first());
-        let (_, QueuedRequest { request: (mut asked, answer), since }) =
-            in_order.find(|(_, held)| !held.request.1.is_closed())?;
-        let options = asked.options_mut();
+        let (_, QueuedRequest { request: (mut operation, client_tx), since }) =
+            in_order.find(|(_, queued)| !queued.request.1.is_closed())?;
+        let options = operation.options_mut();
         options.timeout_ms = options.timeout_ms.saturating_sub(now.since(since).as_millis() as u64);
-        Some((asked, answer))
+        Some((operation, client_tx))
     }
 
-    /// A command begins. Numbers ascend.
+    /// Records that a request has started. Request numbers must increase.
     pub(super) fn on_start(&mut self, number: u64, now: Time) {
         self.limiter.acquire(number, now);
     }
 
-    /// A command was answered.
+    /// Records that a request has finished.
     pub(super) fn on_finish(&mut self, number: u64, now: Time) {
         self.limiter.release(number, now);
     }
 
-    /// Sheds those that have waited too long: nothing was written. Looks for places that have become free.
+    /// Releases the slots of stalled requests and sheds queued requests whose deadline has passed.
     pub(super) fn advance(&mut self, now: Time) {
         self.limiter.release_stalled(now);
         while let Some(first) = self.waiting.first_entry().filter(|first| first.key().0 <= now) {
@@ -92,36 +97,37 @@ impl AdmissionQueue {
         }
     }
 
-    /// Forgets those whose clients have gone away: their values are counted nowhere any more.
+    /// Drops queued requests whose clients have disconnected, because their values no longer count towards any memory
+    /// limit.
     pub(super) fn remove_cancelled(&mut self) {
-        self.waiting.retain(|_, held| !held.request.1.is_closed());
+        self.waiting.retain(|_, queued| !queued.request.1.is_closed());
     }
 
-    /// May the next one begin now?
+    /// Returns whether a queued request can start now.
     pub(super) fn is_ready(&self) -> bool {
         !self.waiting.is_empty() && self.limiter.has_capacity()
     }
 
-    /// When to call [`Backlog::advance`] at the latest.
+    /// Returns the latest time at which to call [`Self::advance`].
     pub(super) fn deadline(&self) -> Time {
         let given_up = self.waiting.first_key_value().map(|((due, _), _)| *due);
         given_up.map_or(Time::NEVER, |due| self.limiter.next_release().map_or(due, |free| due.min(free)))
     }
 
-    /// How many are under way and how many wait.
+    /// Returns the numbers of requests in flight and in the queue.
     pub(super) fn counts(&self) -> (usize, usize) {
         (self.limiter.taken(), self.waiting.len())
     }
 
-    /// Takes out all that wait, when the shard ends.
+    /// Removes and returns all queued requests.
     pub(super) fn take_all(&mut self) -> impl Iterator<Item = CoreRequest> {
-        std::mem::take(&mut self.waiting).into_values().map(|held| held.request)
+        std::mem::take(&mut self.waiting).into_values().map(|queued| queued.request)
     }
 }
 
-fn shed((_, answer): CoreRequest) {
-    // A client that has gone away is no failure.
-    let _ = answer.send(Outcome::Failed(Failure::Overloaded));
+fn shed((_, client_tx): CoreRequest) {
+    // The client may have disconnected.
+    let _ = client_tx.send(Outcome::Failed(Failure::Overloaded));
 }
 
 #[cfg(test)]
@@ -138,97 +144,97 @@ mod tests {
         NOW + Duration::from_millis(ms)
     }
 
-    /// A client that waits so long for `key`.
+    /// Returns a GET request for `key` and the receiver for its outcome.
     fn client(key: &str, timeout_ms: u64) -> (CoreRequest, oneshot::Receiver<Outcome>) {
         let options = Options { timeout_ms, ..Options::default() };
         let command = Command { key: Key::new(key).unwrap(), operation: Operation::Get, options };
-        let (answer, outcome) = oneshot::channel();
-        ((ClientRequest::Command(command), answer), outcome)
+        let (client_tx, outcome) = oneshot::channel();
+        ((ClientRequest::Command(command), client_tx), outcome)
     }
 
-    fn begun(request: Option<CoreRequest>) -> Option<(String, u64)> {
+    fn started(request: Option<CoreRequest>) -> Option<(String, u64)> {
         match request?.0 {
             ClientRequest::Command(command) => Some((command.key.to_string(), command.options.timeout_ms)),
             ClientRequest::List(_) => None,
         }
     }
 
-    /// With one place, which is taken.
+    /// Returns a queue whose only slot is occupied.
     fn full() -> AdmissionQueue {
-        let mut backlog = AdmissionQueue::new(1);
+        let mut queue = AdmissionQueue::new(1);
         let (request, _outcome) = client("first", 2_000);
-        assert!(backlog.admit(request, NOW).is_some(), "nobody waits for a free place");
-        backlog.on_start(1, NOW);
-        backlog
+        assert!(queue.admit(request, NOW).is_some(), "a request starts immediately if a slot is free");
+        queue.on_start(1, NOW);
+        queue
     }
 
     #[test]
-    fn whoever_has_less_time_comes_first_with_what_is_left_of_it() {
-        let (mut backlog, mut outcomes) = (full(), Vec::new());
-        for (key, timeout_ms) in [("a", 2_000), ("gone", 2_000), ("b", 2_000), ("hasty", 1_000)] {
+    fn earliest_deadline_starts_first_with_its_remaining_timeout() {
+        let (mut queue, mut outcomes) = (full(), Vec::new());
+        for (key, timeout_ms) in [("a", 2_000), ("gone", 2_000), ("b", 2_000), ("short", 1_000)] {
             let (request, outcome) = client(key, timeout_ms);
-            assert!(backlog.admit(request, NOW).is_none());
+            assert!(queue.admit(request, NOW).is_none());
             outcomes.extend((key != "gone").then_some(outcome));
         }
-        assert!(!backlog.is_ready() && backlog.next(after(50)).is_none());
-        backlog.on_finish(1, after(50));
-        assert_eq!(backlog.deadline(), after(500));
-        let order: Vec<_> = std::iter::from_fn(|| begun(backlog.next(after(50)))).collect();
-        assert_eq!(order, [("hasty".into(), 950), ("a".into(), 1_950), ("b".into(), 1_950)]);
-        assert_eq!((backlog.is_ready(), backlog.deadline()), (false, Time::NEVER));
+        assert!(!queue.is_ready() && queue.next(after(50)).is_none());
+        queue.on_finish(1, after(50));
+        assert_eq!(queue.deadline(), after(500));
+        let order: Vec<_> = std::iter::from_fn(|| started(queue.next(after(50)))).collect();
+        assert_eq!(order, [("short".into(), 950), ("a".into(), 1_950), ("b".into(), 1_950)]);
+        assert_eq!((queue.is_ready(), queue.deadline()), (false, Time::NEVER));
     }
 
     #[test]
-    fn whoever_has_waited_for_half_of_its_time_is_shed() {
-        let mut backlog = full();
-        let ((hasty, mut of_hasty), (patient, _of_patient)) = (client("hasty", 100), client("patient", 300));
-        assert!(backlog.admit(hasty, NOW).or(backlog.admit(patient, NOW)).is_none());
-        backlog.advance(after(49));
-        assert!(of_hasty.try_recv().is_err());
-        backlog.advance(after(50));
-        assert_eq!(of_hasty.try_recv(), Ok(Outcome::Failed(Failure::Overloaded)));
-        assert_eq!(backlog.deadline(), after(100), "then the first one must be waiting for others");
-        backlog.advance(after(100));
-        assert_eq!(begun(backlog.next(after(100))), Some(("patient".into(), 200)));
+    fn request_is_shed_after_half_its_timeout() {
+        let mut queue = full();
+        let ((short, mut short_outcome), (long, _long_outcome)) = (client("short", 100), client("long", 300));
+        assert!(queue.admit(short, NOW).or(queue.admit(long, NOW)).is_none());
+        queue.advance(after(49));
+        assert!(short_outcome.try_recv().is_err());
+        queue.advance(after(50));
+        assert_eq!(short_outcome.try_recv(), Ok(Outcome::Failed(Failure::Overloaded)));
+        assert_eq!(queue.deadline(), after(100), "the first request counts as stalled by then");
+        queue.advance(after(100));
+        assert_eq!(started(queue.next(after(100))), Some(("long".into(), 200)));
     }
 
     #[test]
-    fn whoever_has_too_little_time_is_refused_a_free_place_only_in_an_overload() {
+    fn short_timeout_is_shed_despite_free_slot_only_during_overload() {
         let begins =
-            |backlog: &mut AdmissionQueue, timeout_ms, now| backlog.admit(client("k", timeout_ms).0, now).is_some();
-        let mut backlog = AdmissionQueue::new(8);
+            |queue: &mut AdmissionQueue, timeout_ms, now| queue.admit(client("k", timeout_ms).0, now).is_some();
+        let mut queue = AdmissionQueue::new(8);
         for number in 0..400 {
-            backlog.on_start(number, NOW);
-            backlog.on_finish(number, after(300));
+            queue.on_start(number, NOW);
+            queue.on_finish(number, after(300));
         }
         for number in 400..408 {
-            assert!(begins(&mut backlog, 500, NOW), "slow, and nobody has waited in vain");
-            backlog.on_start(number, NOW);
+            assert!(begins(&mut queue, 500, NOW), "high latency alone does not cause shedding");
+            queue.on_start(number, NOW);
         }
-        assert!(!begins(&mut backlog, 500, NOW));
-        backlog.advance(NOW);
-        (403..408).for_each(|number| backlog.on_finish(number, after(300)));
+        assert!(!begins(&mut queue, 500, NOW));
+        queue.advance(NOW);
+        (403..408).for_each(|number| queue.on_finish(number, after(300)));
 
-        let (hasty, mut outcome) = client("hasty", 500);
-        assert!(backlog.admit(hasty, after(1_999)).is_none());
+        let (short, mut outcome) = client("short", 500);
+        assert!(queue.admit(short, after(1_999)).is_none());
         assert_eq!(outcome.try_recv(), Ok(Outcome::Failed(Failure::Overloaded)));
-        assert!(begins(&mut backlog, 2_000, after(1_999)), "time enough");
-        assert!(begins(&mut backlog, 500, after(2_000)), "such a refusal does not prolong it");
-        backlog.on_finish(402, after(300));
-        assert!(begins(&mut backlog, 500, after(300)), "so few do not hold each other up");
+        assert!(begins(&mut queue, 2_000, after(1_999)), "the timeout is long enough");
+        assert!(begins(&mut queue, 500, after(2_000)), "shedding does not extend the overload period");
+        queue.on_finish(402, after(300));
+        assert!(begins(&mut queue, 500, after(300)), "few requests are in flight");
     }
 
     #[test]
-    fn a_full_one_sheds_the_newcomer_unless_others_have_gone() {
-        let mut backlog = full();
+    fn full_queue_sheds_new_requests_and_drops_cancelled_ones() {
+        let mut queue = full();
         for _ in 0..MAX_WAITING {
-            assert!(backlog.admit(client("k", 1_000).0, NOW).is_none());
+            assert!(queue.admit(client("k", 1_000).0, NOW).is_none());
         }
         let (request, mut outcome) = client("k", 1_000);
-        assert!(backlog.admit(request, NOW).is_none());
+        assert!(queue.admit(request, NOW).is_none());
         assert_eq!(outcome.try_recv(), Ok(Outcome::Failed(Failure::Overloaded)));
-        assert_eq!(backlog.counts(), (1, MAX_WAITING));
-        backlog.remove_cancelled();
-        assert_eq!((backlog.counts(), backlog.take_all().count()), ((1, 0), 0));
+        assert_eq!(queue.counts(), (1, MAX_WAITING));
+        queue.remove_cancelled();
+        assert_eq!((queue.counts(), queue.take_all().count()), ((1, 0), 0));
     }
 }

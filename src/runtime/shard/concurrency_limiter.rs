@@ -1,33 +1,34 @@
-//! Which commands keep a shard busy: all that are under way, but not those that wait for others.
+//! Limits the number of requests that a shard works on concurrently.
 
 use crate::base::Time;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Whoever is under way so many times as long as usual waits for something else than the shard, a peer or a disk that hangs, and
-/// must not keep the others from beginning.
+/// A request that takes this many times the median latency is stalled on a peer or disk. It loses its slot, so that it
+/// does not block other requests.
 const STALL_FACTOR: u32 = 10;
 
-/// Nobody waits for others before this: on a busy machine everything takes as long now and then.
+/// No request counts as stalled before this, because a busy machine causes such delays occasionally.
 const MIN_STALL_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// A longer or shorter time than usual moves the usual one by this part: it follows within a hundred answers.
+/// Each sample moves the median estimate by one part in this many, so it adapts within about a hundred responses.
 const MEDIAN_STEP_DIVISOR: u32 = 16;
 
-/// This part of the places is open to all, however long commands take: the shard stays at work, and learns when they get faster.
+/// The shard is not busy until more than one in this many slots is taken. Requests with any timeout are admitted below
+/// that, so the latency estimate can recover.
 const BUSY_DIVISOR: usize = 4;
 
-/// A limited number of places, by the numbers of the commands that have them.
+/// A fixed number of slots, keyed by the numbers of the requests that hold them.
 #[derive(Debug)]
 pub(super) struct ConcurrencyLimiter {
     limit: usize,
     taken: BTreeMap<u64, Time>,
-    /// As many take longer as take less.
+    /// Running estimate of the median latency.
     median_latency: Duration,
 }
 
 impl ConcurrencyLimiter {
-    /// So many.
+    /// Creates a limiter with `limit` slots.
     pub(super) fn new(limit: usize) -> Self {
         Self { limit, taken: BTreeMap::new(), median_latency: Duration::ZERO }
     }
@@ -44,24 +45,24 @@ impl ConcurrencyLimiter {
         self.taken.len()
     }
 
-    /// How long a command has to be given, so that hardly any is left in doubt: most take a quarter of it at most.
+    /// Returns the shortest timeout that a request is very likely to meet: four times the median latency.
     pub(super) fn min_timeout(&self) -> Duration {
         self.median_latency * 4
     }
 
-    /// A command begins. Numbers ascend.
+    /// Takes a slot for a request. Request numbers must increase.
     pub(super) fn acquire(&mut self, number: u64, now: Time) {
         self.taken.insert(number, now);
     }
 
-    /// A command has ended.
+    /// Releases a finished request's slot and records its latency.
     pub(super) fn release(&mut self, number: u64, now: Time) {
         if let Some(since) = self.taken.remove(&number) {
             self.record_latency(now.since(since));
         }
     }
 
-    /// Gives back the places of those that only wait for others.
+    /// Releases the slots of stalled requests.
     pub(super) fn release_stalled(&mut self, now: Time) {
         while self.next_release().is_some_and(|due| due <= now)
             && let Some((_, since)) = self.taken.pop_first()
@@ -70,7 +71,7 @@ impl ConcurrencyLimiter {
         }
     }
 
-    /// When the next place is free, whatever becomes of its command.
+    /// Returns when the oldest request will count as stalled.
     pub(super) fn next_release(&self) -> Option<Time> {
         self.taken.first_key_value().map(|(_, since)| *since + self.stall_timeout())
     }
@@ -95,46 +96,46 @@ mod tests {
 
     const MS: u64 = 1_000;
 
-    /// Each takes so many milliseconds, one after the other. Returns the next number and when it is.
-    fn run(places: &mut ConcurrencyLimiter, from: u64, count: u64, took_ms: u64) -> (u64, Time) {
+    /// Runs `count` requests of `took_ms` each in sequence. Returns the next request number and the time.
+    fn run(limiter: &mut ConcurrencyLimiter, from: u64, count: u64, took_ms: u64) -> (u64, Time) {
         for number in from..from + count {
-            places.acquire(number, Time(number * 1_000 * MS));
-            places.release(number, Time((number * 1_000 + took_ms) * MS));
+            limiter.acquire(number, Time(number * 1_000 * MS));
+            limiter.release(number, Time((number * 1_000 + took_ms) * MS));
         }
         (from + count, Time((from + count) * 1_000 * MS))
     }
 
     #[test]
-    fn whoever_hangs_gives_its_place_back_before_the_others_would_wait() {
-        let mut places = ConcurrencyLimiter::new(1);
-        let (next, now) = run(&mut places, 0, 100, 2);
-        places.acquire(next, now);
-        places.release_stalled(now + Duration::from_millis(99));
-        assert!(!places.has_capacity());
-        assert_eq!(places.next_release(), Some(now + Duration::from_millis(100)));
-        places.release_stalled(now + Duration::from_millis(100));
-        assert!(places.has_capacity());
-        places.release(next, now + Duration::from_secs(2));
+    fn stalled_request_loses_its_slot() {
+        let mut limiter = ConcurrencyLimiter::new(1);
+        let (next, now) = run(&mut limiter, 0, 100, 2);
+        limiter.acquire(next, now);
+        limiter.release_stalled(now + Duration::from_millis(99));
+        assert!(!limiter.has_capacity());
+        assert_eq!(limiter.next_release(), Some(now + Duration::from_millis(100)));
+        limiter.release_stalled(now + Duration::from_millis(100));
+        assert!(limiter.has_capacity());
+        limiter.release(next, now + Duration::from_secs(2));
     }
 
     #[test]
-    fn what_all_take_is_not_long() {
-        let mut places = ConcurrencyLimiter::new(1);
-        let (next, now) = run(&mut places, 0, 400, 90);
-        places.acquire(next, now);
-        places.release_stalled(now + Duration::from_millis(500));
+    fn stall_timeout_adapts_to_the_median_latency() {
+        let mut limiter = ConcurrencyLimiter::new(1);
+        let (next, now) = run(&mut limiter, 0, 400, 90);
+        limiter.acquire(next, now);
+        limiter.release_stalled(now + Duration::from_millis(500));
         assert!(
-            !places.has_capacity() && places.min_timeout() > Duration::from_millis(300),
+            !limiter.has_capacity() && limiter.min_timeout() > Duration::from_millis(300),
             "{:?}",
-            places.median_latency
+            limiter.median_latency
         );
-        // They all become slower at once: it is learned from those that lose their places, too.
+        // If all requests slow down at once, the estimate also learns from those that lose their slots.
         for number in next + 1..next + 400 {
-            places.acquire(number, now);
-            places.release_stalled(now + Duration::from_secs(2));
+            limiter.acquire(number, now);
+            limiter.release_stalled(now + Duration::from_secs(2));
         }
-        places.acquire(next + 400, now);
-        places.release_stalled(now + Duration::from_secs(2));
-        assert!(!places.has_capacity(), "{:?}", places.median_latency);
+        limiter.acquire(next + 400, now);
+        limiter.release_stalled(now + Duration::from_secs(2));
+        assert!(!limiter.has_capacity(), "{:?}", limiter.median_latency);
     }
 }

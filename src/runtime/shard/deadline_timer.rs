@@ -1,23 +1,25 @@
-//! A timer for a deadline that moves all the time.
+//! A timer for a deadline that changes frequently.
 
 use std::pin::Pin;
 use std::time::Duration;
 use tokio::time::{Instant, Sleep};
 
-/// How far ahead a deadline is set that never comes.
+/// Longest sleep. Later deadlines are capped to it.
 const MAX_SLEEP: Duration = Duration::from_secs(3600);
 
-/// Rings at its deadline or before. Deadlines move back more often than they come: a timer made or moved for each
-/// would wake its runtime's thread for nothing, so one that is early is left to ring, and is set anew then.
+/// A timer that fires at or before its deadline.
+///
+/// Deadlines are postponed far more often than they expire, and moving a tokio timer each time would wake the thread
+/// needlessly. A timer that is set too early is therefore left to fire and is reset afterwards.
 pub(super) struct DeadlineTimer(Pin<Box<Sleep>>);
 
 impl DeadlineTimer {
-    /// One that rings in an hour. Must be called within a tokio runtime.
+    /// Creates a timer. Must be called within a tokio runtime.
     pub(super) fn new() -> Self {
         Self(Box::pin(tokio::time::sleep(MAX_SLEEP)))
     }
 
-    /// Waits until `due`, or until an earlier deadline that it was given before. Cancel-safe.
+    /// Waits until `due` or until an earlier deadline from a previous call. Cancel-safe.
     pub(super) async fn wait_until(&mut self, due: Instant) {
         let due = due.min(Instant::now() + MAX_SLEEP);
         if due < self.0.deadline() || self.0.is_elapsed() {
@@ -36,42 +38,42 @@ mod tests {
     }
 
     #[test]
-    fn a_deadline_that_comes_nearer_is_kept() {
+    fn earlier_deadline_resets_the_timer() {
         run(async {
-            let (mut alarm, begin) = (DeadlineTimer::new(), Instant::now());
+            let (mut timer, begin) = (DeadlineTimer::new(), Instant::now());
             let due = begin + Duration::from_millis(20);
-            alarm.wait_until(due).await;
+            timer.wait_until(due).await;
             assert!(Instant::now() >= due && begin.elapsed() < MAX_SLEEP);
         });
     }
 
     #[test]
-    fn one_that_has_rung_early_is_set_anew() {
+    fn timer_is_reset_after_firing_early() {
         run(async {
-            let (mut alarm, begin) = (DeadlineTimer::new(), Instant::now());
+            let (mut timer, begin) = (DeadlineTimer::new(), Instant::now());
             let (soon, late) = (begin + Duration::from_millis(10), begin + Duration::from_millis(40));
             tokio::select! {
                 biased;
-                () = alarm.wait_until(soon) => panic!("too soon"),
+                () = timer.wait_until(soon) => panic!("fired too early"),
                 () = std::future::ready(()) => {}
             }
-            let mut rings = 0;
+            let mut fired = 0;
             while Instant::now() < late {
-                alarm.wait_until(late).await;
-                rings += 1;
+                timer.wait_until(late).await;
+                fired += 1;
             }
-            assert!((1..=2).contains(&rings), "{rings}");
+            assert!((1..=2).contains(&fired), "{fired}");
         });
     }
 
     #[test]
-    fn a_deadline_beyond_all_time_is_none() {
+    fn very_distant_deadline_does_not_fire() {
         run(async {
-            let mut alarm = DeadlineTimer::new();
+            let mut timer = DeadlineTimer::new();
             let far = Instant::now() + Duration::from_secs(1 << 40);
             tokio::select! {
                 biased;
-                () = alarm.wait_until(far) => panic!("it rang"),
+                () = timer.wait_until(far) => panic!("the timer fired"),
                 () = std::future::ready(()) => {}
             }
         });

@@ -1,6 +1,7 @@
 //! The event loop of one shard.
 //!
-//! Each turn of the loop collects the inputs that are ready, passes them to the core, and executes the resulting effects.
+//! Each turn of the loop collects the inputs that are ready, passes them to the core, and executes the resulting
+//! effects.
 
 use super::client_requests::ClientRequests;
 use super::context::ShardContext;
@@ -336,7 +337,8 @@ impl ShardDriver {
         inputs.extend(self.poll_disk_space());
     }
 
-    /// Speeds up housekeeping if the coming turn is not routine. While housekeeping is slow, also checks the disk space.
+    /// Speeds up housekeeping if the coming turn is not routine. While housekeeping is slow, also checks the disk
+    /// space.
     fn track_activity(&mut self, housekeeping: &mut HousekeepingTimer, inputs: &mut Vec<Input>) {
         if housekeeping.is_idle() {
             // Insert at the front, so that the first put after an idle period sees the current state.
@@ -515,14 +517,7 @@ mod tests {
     ) -> Drivers {
         let disk = Arc::new(RealDisk::open(directory).unwrap());
         let (fresh_actor, durability, codec) = (Actor(7), Durability::Fsync, CodecOptions::default());
-        let options = OpenOptions {
-            fresh_actor,
-            segment_bytes: 1 << 20,
-            durability,
-            boot: 1,
-            initial_state: initial_state,
-            codec,
-        };
+        let options = OpenOptions { fresh_actor, segment_bytes: 1 << 20, durability, boot: 1, initial_state, codec };
         let store = open(Arc::clone(&disk), options).unwrap();
         let sharding = Sharding::new(Partitioning::default(), 2);
         let (transport, received) = transport(sharding);

@@ -1,17 +1,17 @@
-//! When a driver looks around: often while something happens, seldom while nothing does (decision 0080).
+//! Schedules a driver's periodic housekeeping: often while the shard is active, rarely while it is idle.
 
 use crate::node::{Input, StoreResponse};
 use crate::replication::Message;
 use std::time::Duration;
 use tokio::time::{Interval, MissedTickBehavior};
 
-/// How old the status that HTTP shows may be.
+/// Interval while active. This bounds the age of the status served over HTTP.
 const INTERVAL: Duration = Duration::from_millis(200);
 
-/// Between two looks at a node to which nothing happens: they find nothing, unless something was missed.
+/// Interval while idle. These runs are only a safety net for missed changes.
 const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Whatever stirs it is followed by a look within [`INTERVAL`].
+/// A timer that fires within [`INTERVAL`] of any activity.
 pub(super) struct HousekeepingTimer {
     due: Interval,
     state: State,
@@ -19,23 +19,23 @@ pub(super) struct HousekeepingTimer {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
-    /// Something has happened since the last look.
+    /// There was activity since the last tick.
     Active,
-    /// Nothing has.
+    /// There was no activity since the last tick.
     Quiet,
-    /// Nor before it.
+    /// There was no activity in the interval before the last tick either.
     Idle,
 }
 
 impl HousekeepingTimer {
-    /// A look is due at once. Must be called within the runtime that waits for it.
+    /// Creates a timer whose first tick is immediate. Must be called within the runtime that polls it.
     pub(super) fn new() -> Self {
         let mut due = tokio::time::interval(INTERVAL);
         due.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self { due, state: State::Active }
     }
 
-    /// Waits for the next look; says how late it is. Cancel-safe.
+    /// Waits for the next tick and returns how late it fired. Cancel-safe.
     pub(super) async fn due(&mut self) -> Duration {
         let late = self.due.tick().await.elapsed();
         self.state = if self.state == State::Active { State::Quiet } else { State::Idle };
@@ -45,7 +45,7 @@ impl HousekeepingTimer {
         late
     }
 
-    /// Something happens that a look might find.
+    /// Records activity, which switches the timer to the short interval.
     pub(super) fn mark_active(&mut self) {
         if self.is_idle() {
             self.due.reset();
@@ -53,13 +53,14 @@ impl HousekeepingTimer {
         self.state = State::Active;
     }
 
-    /// Is the next look far away?
+    /// Returns whether the timer is using the long interval.
     pub(super) fn is_idle(&self) -> bool {
         self.state == State::Idle
     }
 }
 
-/// Does it come to a node that nobody uses, too? Whatever follows from it and changes the status comes as another input.
+/// Returns whether an input also occurs on an idle node and so does not count as activity. Any status change that it
+/// causes involves another input that does count.
 pub(super) fn is_routine(input: &Input) -> bool {
     match input {
         Input::Tick | Input::Store { response: StoreResponse::Read(_), .. } => true,
@@ -76,32 +77,32 @@ mod tests {
     use super::*;
     use tokio::time::Instant;
 
-    async fn pause(lookout: &mut HousekeepingTimer) -> Duration {
+    async fn pause(timer: &mut HousekeepingTimer) -> Duration {
         let begin = Instant::now();
-        lookout.due().await;
+        timer.due().await;
         begin.elapsed()
     }
 
     #[tokio::test(start_paused = true)]
-    async fn looks_are_seldom_until_something_happens() {
-        let mut lookout = HousekeepingTimer::new();
+    async fn ticks_are_rare_until_there_is_activity() {
+        let mut timer = HousekeepingTimer::new();
         for expected in [Duration::ZERO, INTERVAL, IDLE_INTERVAL, IDLE_INTERVAL] {
-            assert_eq!(pause(&mut lookout).await, expected);
+            assert_eq!(pause(&mut timer).await, expected);
         }
         for _ in 0..3 {
-            lookout.mark_active();
-            assert_eq!(pause(&mut lookout).await, INTERVAL);
+            timer.mark_active();
+            assert_eq!(pause(&mut timer).await, INTERVAL);
         }
-        assert_eq!([pause(&mut lookout).await, pause(&mut lookout).await], [INTERVAL, IDLE_INTERVAL]);
+        assert_eq!([pause(&mut timer).await, pause(&mut timer).await], [INTERVAL, IDLE_INTERVAL]);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_happens_all_the_time_puts_no_look_off() {
-        let mut lookout = HousekeepingTimer::new();
-        lookout.due().await;
-        lookout.mark_active();
+    async fn continuous_activity_does_not_delay_a_tick() {
+        let mut timer = HousekeepingTimer::new();
+        timer.due().await;
+        timer.mark_active();
         tokio::time::advance(INTERVAL / 2).await;
-        lookout.mark_active();
-        assert_eq!(pause(&mut lookout).await, INTERVAL / 2);
+        timer.mark_active();
+        assert_eq!(pause(&mut timer).await, INTERVAL / 2);
     }
 }

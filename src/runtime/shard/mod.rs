@@ -1,7 +1,7 @@
 //! Shard drivers, which connect the sans-IO core to the network and the disk.
 //!
-//! A node divides its partitions among one or more shards. Each shard runs on its own thread, together with its share of
-//! the HTTP connections. The driver of the first shard also performs the node-wide duties.
+//! A node divides its partitions among one or more shards. Each shard runs on its own thread, together with its share
+//! of the HTTP connections. The driver of the first shard also performs the node-wide duties.
 
 mod admission;
 pub(crate) mod builder;

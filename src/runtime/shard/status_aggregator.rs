@@ -1,64 +1,64 @@
-//! What each shard shows of itself, put together.
+//! Merges the status of all shards into the status of the node.
 
 use crate::node::NodeStatus;
 use crate::runtime::telemetry::status::PartitionStatus;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::Notify;
 
-/// Where the shards' drivers leave what they show; the first shows the whole. Cheap to clone.
+/// Every shard driver publishes its status here, and the supervisor reads the merged result. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(super) struct StatusAggregator {
-    board: Arc<Mutex<Board>>,
+    state: Arc<Mutex<State>>,
     notify: Arc<Notify>,
 }
 
 #[derive(Debug)]
-struct Board {
-    /// By shard; none before a shard has shown anything.
+struct State {
+    /// Indexed by shard. `None` until the shard has published.
     parts: Vec<Option<Part>>,
-    /// All that is held, by partition.
-    holdings: Arc<Vec<PartitionStatus>>,
-    holdings_stale: bool,
+    /// The partitions of all shards, sorted by number.
+    partitions: Arc<Vec<PartitionStatus>>,
+    partitions_changed: bool,
 }
 
 #[derive(Debug, Default)]
 struct Part {
     node: NodeStatus,
-    holdings: Vec<PartitionStatus>,
+    partitions: Vec<PartitionStatus>,
 }
 
 impl StatusAggregator {
     pub(super) fn new(shards: usize) -> StatusAggregator {
         let parts = (0..shards).map(|_| None).collect();
-        let board = Board { parts, holdings: Arc::default(), holdings_stale: true };
-        StatusAggregator { board: Arc::new(Mutex::new(board)), notify: Arc::default() }
+        let state = State { parts, partitions: Arc::default(), partitions_changed: true };
+        StatusAggregator { state: Arc::new(Mutex::new(state)), notify: Arc::default() }
     }
 
-    /// A shard shows itself; `holdings` if they may have changed.
-    pub(super) fn put(&self, shard: usize, node: NodeStatus, holdings: Option<Vec<PartitionStatus>>) {
-        let mut board = self.board.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(slot) = board.parts.get_mut(shard) else { return };
-        if slot.as_ref().is_none_or(|part| part.node != node) || holdings.is_some() {
+    /// Publishes a shard's status. Pass `partitions` only if its partitions may have changed.
+    pub(super) fn put(&self, shard: usize, node: NodeStatus, partitions: Option<Vec<PartitionStatus>>) {
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(slot) = state.parts.get_mut(shard) else { return };
+        if slot.as_ref().is_none_or(|part| part.node != node) || partitions.is_some() {
             self.notify.notify_one();
         }
         let part = slot.get_or_insert_default();
         part.node = node;
-        if let Some(holdings) = holdings {
-            part.holdings = holdings;
-            board.holdings_stale = true;
+        if let Some(partitions) = partitions {
+            part.partitions = partitions;
+            state.partitions_changed = true;
         }
     }
 
-    /// Waits until a shard has shown something new. For one waiter. Cancel-safe.
+    /// Waits until a shard publishes a change. Supports one waiter. Cancel-safe.
     pub(super) async fn changed(&self) {
         self.notify.notified().await;
     }
 
-    /// The node as a whole; none before every shard has shown itself.
+    /// Returns the merged status, or `None` until every shard has published.
     pub(super) fn merged(&self) -> Option<(NodeStatus, Arc<Vec<PartitionStatus>>)> {
-        let mut board = self.board.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let mut node = NodeStatus::default();
-        for part in &board.parts {
+        for part in &state.parts {
             let part = &part.as_ref()?.node;
             for (target, (count, bytes)) in &part.hints {
                 let held = node.hints.entry(*target).or_default();
@@ -73,13 +73,13 @@ impl StatusAggregator {
             node.keys += part.keys;
         }
         node.bootstrapping.sort_unstable();
-        if std::mem::take(&mut board.holdings_stale) {
-            let all = board.parts.iter().flatten().flat_map(|part| part.holdings.iter().cloned());
+        if std::mem::take(&mut state.partitions_changed) {
+            let all = state.parts.iter().flatten().flat_map(|part| part.partitions.iter().cloned());
             let mut all: Vec<PartitionStatus> = all.collect();
-            all.sort_by_key(|holding| holding.partition);
-            board.holdings = Arc::new(all);
+            all.sort_by_key(|status| status.partition);
+            state.partitions = Arc::new(all);
         }
-        Some((node, Arc::clone(&board.holdings)))
+        Some((node, Arc::clone(&state.partitions)))
     }
 }
 
@@ -95,36 +95,36 @@ mod tests {
     }
 
     #[test]
-    fn the_whole_is_shown_once_every_shard_has_shown_itself() {
-        let board = StatusAggregator::new(2);
-        let part = |keys, filling: u32| NodeStatus {
+    fn merged_status_requires_every_shard() {
+        let state = StatusAggregator::new(2);
+        let part = |keys, bootstrapping: u32| NodeStatus {
             hints: [(NodeId(7), (1, 10))].into(),
-            bootstrapping: vec![PartitionId(filling)],
+            bootstrapping: vec![PartitionId(bootstrapping)],
             residual_contexts: 1,
             keys,
             ..NodeStatus::default()
         };
-        board.put(1, part(3, 1), Some(vec![held(1), held(3)]));
-        assert_eq!(board.merged(), None);
-        board.put(0, part(4, 0), Some(vec![held(0), held(2)]));
-        let (node, holdings) = board.merged().unwrap();
+        state.put(1, part(3, 1), Some(vec![held(1), held(3)]));
+        assert_eq!(state.merged(), None);
+        state.put(0, part(4, 0), Some(vec![held(0), held(2)]));
+        let (node, partitions) = state.merged().unwrap();
         assert_eq!((node.keys, node.residual_contexts, node.hints[&NodeId(7)]), (7, 2, (2, 20)));
         assert_eq!(node.bootstrapping, [PartitionId(0), PartitionId(1)]);
-        assert_eq!(holdings.iter().map(|holding| holding.partition).collect::<Vec<_>>(), [0, 1, 2, 3]);
-        board.put(1, part(5, 1), None);
-        let (node, unchanged) = board.merged().unwrap();
-        assert_eq!((node.keys, Arc::ptr_eq(&holdings, &unchanged)), (9, true));
+        assert_eq!(partitions.iter().map(|status| status.partition).collect::<Vec<_>>(), [0, 1, 2, 3]);
+        state.put(1, part(5, 1), None);
+        let (node, unchanged) = state.merged().unwrap();
+        assert_eq!((node.keys, Arc::ptr_eq(&partitions, &unchanged)), (9, true));
     }
 
     #[test]
-    fn whoever_shows_the_whole_is_woken_by_news_alone() {
-        let board = StatusAggregator::new(2);
-        let is_news = |node: &NodeStatus, holdings| {
-            board.put(1, node.clone(), holdings);
-            board.changed().now_or_never().is_some()
+    fn waiter_is_woken_only_by_changes() {
+        let state = StatusAggregator::new(2);
+        let wakes = |node: &NodeStatus, partitions| {
+            state.put(1, node.clone(), partitions);
+            state.changed().now_or_never().is_some()
         };
         let (empty, one) = (NodeStatus::default(), NodeStatus { keys: 1, ..NodeStatus::default() });
-        assert_eq!([&empty, &empty, &one, &one].map(|node| is_news(node, None)), [true, false, true, false]);
-        assert!(is_news(&one, Some(vec![held(1)])));
+        assert_eq!([&empty, &empty, &one, &one].map(|node| wakes(node, None)), [true, false, true, false]);
+        assert!(wakes(&one, Some(vec![held(1)])));
     }
 }

@@ -13,11 +13,11 @@ use crate::runtime::telemetry::status::{
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Copies without progress for so long are a reason not to be ready: a source that is down is noticed within ten
-/// seconds, and others are asked.
+/// A node is not ready if bootstrapping makes no progress for this long. A failed source is normally detected and
+/// replaced within ten seconds.
 const TRANSFER_STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What a status is made of, beside the node's own.
+/// Combines the shards' status with the cluster snapshot.
 #[derive(Debug)]
 pub(super) struct StatusBuilder {
     members: Arc<ClusterSnapshot>,
@@ -27,7 +27,7 @@ pub(super) struct StatusBuilder {
 }
 
 impl StatusBuilder {
-    /// The layout's rows are made once for each version: they are long.
+    /// Creates a builder. The placement table is large, so it is cached per layout version.
     pub(super) fn new(view: &Arc<View>, name: &str) -> Self {
         let rows = rows_of(view);
         let node = NodeStatus { id: view.me, name: name.to_owned() };
@@ -40,7 +40,7 @@ impl StatusBuilder {
         std::mem::replace(&mut self.members, snapshot)
     }
 
-    /// The cluster at this instant.
+    /// Builds the current status.
     pub(super) fn status(
         &mut self,
         view: &View,
@@ -78,26 +78,26 @@ impl StatusBuilder {
         }
     }
 
-    /// Why clients should be sent elsewhere: too few nodes for a quorum, or data still to be copied.
+    /// Returns the reasons why the node is not ready to serve clients.
     fn reasons(&self, view: &View, node: &crate::node::NodeStatus, transfers: &[TransferStatus]) -> Vec<String> {
         let mut reasons = Vec::new();
         let (up, all) = (view.layout().nodes.iter().filter(|n| view.is_up(n.id)).count(), view.layout().nodes.len());
         let needed = view.layout().copies() / 2 + 1;
         if up < needed {
-            reasons.push(format!("{up} of {all} nodes can be reached, a quorum needs {needed}"));
+            reasons.push(format!("{up} of {all} nodes are reachable, but a quorum needs {needed}"));
         }
         if view.layouts.freshness == LayoutFreshness::Unknown {
-            reasons.push("its disk is new or restored, and no other node has told yet which layout holds".into());
+            reasons.push("the disk is new or restored, and no peer has confirmed the current layout yet".into());
         }
         if !self.members.credentials_synced {
-            reasons.push("no other node has told yet whom the cluster lets in".into());
+            reasons.push("users and tokens are not synchronized yet".into());
         }
-        reasons.extend(self.members.persist_stall.iter().map(|why| format!("the layouts cannot be kept: {why}")));
-        // What a later layout brings is asked of nobody yet.
-        let filling =
+        reasons.extend(self.members.persist_stall.iter().map(|why| format!("cannot save the layouts: {why}")));
+        // Partitions gained in a newer layout do not affect readiness, because they are not read yet.
+        let bootstrapping =
             node.bootstrapping.iter().filter(|partition| view.layout().is_primary(**partition, view.me)).count();
-        if filling > 0 {
-            reasons.push(format!("{filling} partitions are being copied from other replicas"));
+        if bootstrapping > 0 {
+            reasons.push(format!("{bootstrapping} partitions are bootstrapping from other replicas"));
         }
         if node.transfer_idle >= TRANSFER_STALL_TIMEOUT {
             reasons.push(stalled(node.transfer_idle, transfers));
@@ -120,12 +120,12 @@ impl StatusBuilder {
     }
 }
 
-/// What stands in the way of copies that do not come on, as far as it is known.
+/// Describes a stalled bootstrap, including the last error from each source.
 fn stalled(idle: Duration, transfers: &[TransferStatus]) -> String {
     let errors = transfers.iter().filter_map(|of| Some(format!("{}: {}", of.owner, of.last_error.as_ref()?)));
     let errors: Vec<String> = errors.collect();
-    let why = if errors.is_empty() { "no other replica offers its data".into() } else { errors.join("; ") };
-    format!("nothing has been copied from other replicas for {} s ({why})", idle.as_secs())
+    let why = if errors.is_empty() { "no other replica is available as a source".into() } else { errors.join("; ") };
+    format!("bootstrapping has made no progress for {} s ({why})", idle.as_secs())
 }
 
 fn rows_of(view: &View) -> Arc<Vec<PartitionRow>> {
@@ -137,7 +137,7 @@ fn rows_of(view: &View) -> Arc<Vec<PartitionRow>> {
     Arc::new(layout.partitioning.all().map(row).collect())
 }
 
-/// A partition's report as it is shown.
+/// Summarizes a partition report from the core.
 pub(super) fn partition_status(partition: PartitionId, report: &PartitionReport) -> PartitionStatus {
     PartitionStatus {
         partition: partition.0,
@@ -181,22 +181,22 @@ mod tests {
     use crate::node::{LayoutReplicator, LayoutTimings};
 
     #[test]
-    fn a_stalled_transfer_is_told_with_what_its_sources_said() {
+    fn stalled_transfer_message_includes_source_errors() {
         let failed = TransferStatus { owner: "b".into(), last_error: Some("it is down".into()), ..Default::default() };
-        let told = stalled(Duration::from_secs(75), &[TransferStatus::default(), failed]);
-        assert_eq!(told, "nothing has been copied from other replicas for 75 s (b: it is down)");
+        let message = stalled(Duration::from_secs(75), &[TransferStatus::default(), failed]);
+        assert_eq!(message, "bootstrapping has made no progress for 75 s (b: it is down)");
         assert!(stalled(Duration::from_secs(60), &[]).contains("no other replica"));
     }
 
     #[test]
-    fn a_transfer_without_progress_for_a_minute_is_a_reason_not_to_be_ready() {
+    fn transfer_stalled_for_a_minute_makes_the_node_not_ready() {
         let state = serde_json::from_str(include_str!("../../../tests/golden/layouts-2.json")).unwrap();
-        let keeper = LayoutReplicator::new(NodeId(1), LayoutTimings::default(), state, Random::from_seed(1));
-        let view = Arc::new(View::initial(NodeId(1), &keeper));
+        let replicator = LayoutReplicator::new(NodeId(1), LayoutTimings::default(), state, Random::from_seed(1));
+        let view = Arc::new(View::initial(NodeId(1), &replicator));
         let alarms = |seconds| {
             let node = crate::node::NodeStatus { transfer_idle: Duration::from_secs(seconds), ..Default::default() };
             let status = StatusBuilder::new(&view, "a").status(&view, &node, Arc::default());
-            status.reasons.iter().any(|reason| reason.starts_with("nothing has been copied"))
+            status.reasons.iter().any(|reason| reason.starts_with("bootstrapping has made no progress"))
         };
         assert_eq!([0, 59, 60].map(alarms), [false, false, true]);
     }

@@ -1,7 +1,7 @@
-//! The threads of the shards after the first, which runs where the node does.
+//! Runs each shard except the first on its own thread. The first shard runs on the main thread.
 //!
-//! Each has a runtime of its own, with a driver and its share of the clients' connections. They end before the first
-//! shard's driver, which closes the log behind their last appends.
+//! Each thread has its own async runtime with a driver and a share of the client connections. These drivers exit before
+//! the first shard's driver, which closes the log after their last appends.
 
 use super::driver::{DriverExit, ShardDriver};
 use crate::runtime::http::{self, AssignedConnection, HttpState};
@@ -11,31 +11,31 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
 
-/// The threads.
+/// A handle for shutting down the shard threads.
 pub(crate) struct ShardThreads {
-    /// Held by each thread's HTTP until its connections are closed.
+    /// Closes once every thread has closed its client connections.
     serving: mpsc::Receiver<Infallible>,
     stop: watch::Sender<bool>,
-    /// Held by each driver until it ends.
+    /// Closes once every driver has exited.
     running: mpsc::Receiver<Infallible>,
 }
 
-/// What the first shard's thread gets of the others.
+/// The result of starting the shard threads.
 pub(crate) struct Started {
     pub(crate) threads: ShardThreads,
-    /// For its own HTTP to hold until its connections are closed.
+    /// The main thread's HTTP server holds this until its connections are closed.
     pub(crate) serving: mpsc::Sender<Infallible>,
-    /// Why a thread ended that nobody has stopped.
+    /// Receives the reason if a driver exits unexpectedly.
     pub(crate) failures: mpsc::Receiver<DriverExit>,
 }
 
-/// What one thread runs.
+/// A shard's driver and the channel on which it receives client connections.
 pub(crate) struct ShardWork {
     pub(crate) driver: ShardDriver,
     pub(crate) connections: mpsc::Receiver<AssignedConnection>,
 }
 
-/// A thread's share of the signals.
+/// One thread's ends of the shutdown channels.
 struct Signals {
     stop: watch::Receiver<bool>,
     running: mpsc::Sender<Infallible>,
@@ -44,12 +44,12 @@ struct Signals {
 }
 
 impl ShardThreads {
-    /// Starts them.
+    /// Starts one thread per item of `work`.
     pub(crate) fn start(work: Vec<ShardWork>, state: &Arc<HttpState>) -> Result<Started, ServeError> {
         let (stop, stopped) = watch::channel(false);
         let (running, all_ended) = mpsc::channel(1);
         let (serving, all_served) = mpsc::channel(1);
-        // The first failure ends the process.
+        // Capacity 1 is enough, because the first failure stops the node.
         let (failed, failures) = mpsc::channel(1);
         for ShardWork { driver, connections } in work {
             let signals = Signals {
@@ -68,20 +68,20 @@ impl ShardThreads {
         Ok(Started { threads, serving, failures })
     }
 
-    /// Until every client's connection is closed, on whatever thread.
+    /// Waits until all client connections on all threads are closed.
     pub(crate) async fn served(mut self) -> Self {
         self.serving.recv().await;
         self
     }
 
-    /// Ends the drivers.
+    /// Stops the drivers and waits for them to exit.
     pub(crate) async fn end(mut self) {
         self.stop.send_replace(true);
         self.running.recv().await;
     }
 }
 
-/// The runtime is made on its own thread: dropped within another it would panic.
+/// The runtime is created on its own thread, because dropping it inside another runtime would panic.
 fn run(driver: ShardDriver, connections: mpsc::Receiver<AssignedConnection>, state: Arc<HttpState>, signals: Signals) {
     match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => {
@@ -89,14 +89,14 @@ fn run(driver: ShardDriver, connections: mpsc::Receiver<AssignedConnection>, sta
             runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
         }
         Err(error) => {
-            // Whoever was first is enough.
+            // Only the first failure is reported.
             let _ = signals.failed.try_send(DriverExit::Failed(cannot_start(&error)));
         }
     }
 }
 
 fn cannot_start(error: &std::io::Error) -> String {
-    format!("cannot start a shard's thread: {error}")
+    format!("cannot start a shard thread: {error}")
 }
 
 async fn serve(
@@ -111,16 +111,16 @@ async fn serve(
         drop(serving);
     });
     let ended = driver.run(async move {
-        // A main thread that is gone stops this one, too.
+        // Also stop if the main thread has dropped the sender.
         let _ = stop.wait_for(|stop| *stop).await;
     });
     match ended.await {
         DriverExit::Clean => {}
-        // Whoever was first is enough.
+        // Only the first failure is reported.
         why => drop(failed.try_send(why)),
     }
     drop(running);
-    // The answers just given are still to be written.
+    // Give the last responses time to be written.
     if tokio::time::timeout(SHUTDOWN_TIMEOUT, &mut served).await.is_err() {
         served.abort();
     }

@@ -1,16 +1,18 @@
-//! The driver's end of the way to the storage thread. What one turn appends goes together: a thread that is woken by
-//! the first record of many would sync that one alone, and the others would wait for the next sync.
+//! Buffers a driver's appends and sends them to the flusher once per turn.
+//!
+//! Sent one by one, the first record would wake the flusher and be synced alone, and the rest would wait for a second
+//! fsync.
 
 use super::flusher::{Append, FlushRequest, value_bytes};
 use std::sync::mpsc::Sender;
 
-/// Most records that wait for the end of a turn: a long turn need not be over before the disk has something to do.
+/// Number of buffered records that triggers an early flush, so that the disk has work during a long turn.
 const MAX_PENDING_RECORDS: usize = 256;
 
-/// Most bytes of values that do.
+/// Total size of buffered values that triggers an early flush.
 const MAX_PENDING_BYTES: usize = 1 << 20;
 
-/// Appends in order, and what must not overtake them.
+/// An ordered queue of appends and other requests for the flusher.
 pub(super) struct AppendQueue {
     flusher: Sender<FlushRequest>,
     waiting: Vec<Append>,
@@ -18,12 +20,11 @@ pub(super) struct AppendQueue {
 }
 
 impl AppendQueue {
-    /// With nothing in it.
     pub(super) fn new(flusher: Sender<FlushRequest>) -> AppendQueue {
         AppendQueue { flusher, waiting: Vec::new(), bytes: 0 }
     }
 
-    /// Adds one.
+    /// Buffers an append, and flushes the buffer if it is full.
     pub(super) fn push(&mut self, append: Append) {
         self.bytes += value_bytes(&append.record);
         self.waiting.push(append);
@@ -32,16 +33,16 @@ impl AppendQueue {
         }
     }
 
-    /// The turn is over. A storage thread that is gone has said why; the next turn of the driver ends the process.
+    /// Sends the buffered appends. A send error is ignored, because a flusher that has exited has already reported why.
     pub(super) fn flush(&mut self) {
         if !self.waiting.is_empty() {
             self.bytes = 0;
-            // A copy of the right length: a row that grew anew in each turn would be moved several times.
+            // `drain` keeps the buffer's capacity for the next turn.
             let _ = self.flusher.send(FlushRequest::Appends(self.waiting.drain(..).collect()));
         }
     }
 
-    /// Asks for something else, behind all appends so far. False if the storage thread is gone.
+    /// Sends `request` after all buffered appends. Returns false if the flusher has exited.
     pub(super) fn send(&mut self, request: FlushRequest) -> bool {
         self.flush();
         self.flusher.send(request).is_ok()
@@ -71,8 +72,8 @@ mod tests {
         Append { shard: 0, id, record: Record { partition: PartitionId(0), body } }
     }
 
-    /// The ids of each request that has come; none for one that is not appends.
-    fn come(requests: &Receiver<FlushRequest>) -> Vec<Vec<u64>> {
+    /// Returns the append ids of each received request. Other kinds of request give an empty list.
+    fn received(requests: &Receiver<FlushRequest>) -> Vec<Vec<u64>> {
         let ids = |request| match request {
             FlushRequest::Appends(appends) => appends.iter().map(|append| append.id).collect(),
             _ => Vec::new(),
@@ -81,27 +82,27 @@ mod tests {
     }
 
     #[test]
-    fn what_one_turn_appends_goes_together_and_nothing_overtakes_it() {
+    fn appends_of_one_turn_are_sent_together_and_in_order() {
         let (sender, requests) = channel();
         let mut queue = AppendQueue::new(sender);
         (1..=3).for_each(|id| queue.push(append(id, 10)));
-        assert!(come(&requests).is_empty());
+        assert!(received(&requests).is_empty());
         assert!(queue.send(FlushRequest::Resume { shard: 0 }));
         queue.push(append(4, 10));
         queue.flush();
         queue.flush();
-        assert_eq!(come(&requests), [vec![1, 2, 3], vec![], vec![4]]);
+        assert_eq!(received(&requests), [vec![1, 2, 3], vec![], vec![4]]);
         drop(requests);
         assert!(!queue.send(FlushRequest::Close));
     }
 
     #[test]
-    fn a_long_turn_hands_over_before_it_ends() {
+    fn full_buffer_is_flushed_before_the_turn_ends() {
         let (sender, requests) = channel();
         let mut queue = AppendQueue::new(sender);
         (0..MAX_PENDING_RECORDS as u64 + 1).for_each(|id| queue.push(append(id, 10)));
-        assert_eq!(come(&requests).iter().map(Vec::len).collect::<Vec<_>>(), [MAX_PENDING_RECORDS]);
+        assert_eq!(received(&requests).iter().map(Vec::len).collect::<Vec<_>>(), [MAX_PENDING_RECORDS]);
         queue.push(append(1, MAX_PENDING_BYTES));
-        assert_eq!(come(&requests).iter().map(Vec::len).collect::<Vec<_>>(), [2]);
+        assert_eq!(received(&requests).iter().map(Vec::len).collect::<Vec<_>>(), [2]);
     }
 }

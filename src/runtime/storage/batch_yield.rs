@@ -1,27 +1,29 @@
-//! Whether the storage thread lets others run before it gathers a batch (decision 0082).
+//! Decides whether the flusher yields the CPU before it collects a batch.
 
 use std::time::{Duration, Instant};
 
-/// A node's own threads soon wait for something. Who keeps the core for longer computes, and would do so each time: Linux gives
-/// it a slice of 1.4 ms or more.
+/// A yield this long means that a CPU-bound process got the core. Linux gives such a process at least 1.4 ms, whereas
+/// the node's own threads block sooner.
 const LONG_YIELD: Duration = Duration::from_millis(1);
 
-/// What long yields may add to a batch on average: a quarter of a quick sync.
+/// Acceptable average delay per batch from long yields: a quarter of a fast fsync.
 const LOSS_PER_BATCH: Duration = Duration::from_micros(30);
 
-/// A process that was stopped during a yield has learnt nothing about its neighbours. Some seconds of a busy node.
+/// Longest pause, a few seconds on a busy node. Limits the effect of a yield during which the process was suspended.
 const MAX_PAUSE_BATCHES: u32 = 4096;
 
-/// Whoever has more to hand over and waits for this core does so first: one sync for all of it. But the core goes to anybody, so
-/// beside a process that computes every sync would wait for the end of its slice.
+/// Adaptive yielding before each batch.
+///
+/// Yielding lets drivers on the same core submit more appends, which then share one fsync. Next to a CPU-bound process,
+/// however, every fsync would wait for a full time slice, so yielding pauses after a long yield.
 #[derive(Default)]
 pub(super) struct BatchYield {
-    /// So many go without. Not a time: where writes are seldom it would be over before each.
+    /// Number of upcoming batches that skip the yield. A time limit would expire between batches when writes are rare.
     pause_batches: u32,
 }
 
 impl BatchYield {
-    /// Before a batch: calls `timed_yield`, unless that has taken long of late.
+    /// Calls `timed_yield` unless a recent yield took too long.
     pub(super) fn offer(&mut self, timed_yield: impl FnOnce() -> Duration) {
         if self.pause_batches > 0 {
             self.pause_batches -= 1;
@@ -34,7 +36,7 @@ impl BatchYield {
     }
 }
 
-/// Lets other threads have this core; returns for how long they took it.
+/// Yields the CPU and returns how long the yield took.
 pub(super) fn timed_yield() -> Duration {
     let begun = Instant::now();
     std::thread::yield_now();
@@ -45,7 +47,7 @@ pub(super) fn timed_yield() -> Duration {
 mod tests {
     use super::*;
 
-    /// How many of so many batches follow a yield, if each yield takes so long.
+    /// Returns how many of `batches` batches are preceded by a yield, if every yield takes `each`.
     fn yields(batches: u32, each: Duration) -> u32 {
         let (mut batch_yield, mut count) = (BatchYield::default(), 0);
         for _ in 0..batches {
@@ -58,17 +60,17 @@ mod tests {
     }
 
     #[test]
-    fn short_yields_come_before_every_batch() {
+    fn short_yields_happen_before_every_batch() {
         assert_eq!(yields(10_000, Duration::from_micros(900)), 10_000);
     }
 
     #[test]
-    fn a_neighbour_that_computes_holds_up_one_batch_in_a_hundred() {
+    fn cpu_bound_process_delays_one_batch_in_a_hundred() {
         assert_eq!(yields(10_000, Duration::from_millis(3)), 100);
     }
 
     #[test]
-    fn a_standstill_does_not_end_the_yields_for_long() {
+    fn pause_after_a_very_long_yield_is_capped() {
         let minute = Duration::from_secs(60);
         assert_eq!((yields(MAX_PAUSE_BATCHES + 1, minute), yields(MAX_PAUSE_BATCHES + 2, minute)), (1, 2));
     }

@@ -1,4 +1,4 @@
-//! The store's disk on a real file system.
+//! The store's [`Disk`] trait implemented on a real file system.
 
 use crate::runtime::process::error::kind_of;
 use crate::store::{Disk, DiskError, DiskErrorKind, FileName};
@@ -11,27 +11,27 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
-/// Reads above this look at the file's length first, so that a generous limit costs no memory.
+/// Longer reads check the file length first, so that an oversized request does not allocate an oversized buffer.
 const PLAIN_READ_BYTES: usize = 1 << 20;
 
-/// Zeros written at once where the file system cannot reserve space.
+/// Chunk size for writing zeros on file systems without `fallocate`.
 const ZERO_BYTES: usize = 1 << 20;
 
-/// How long others have the device to themselves between two MiB that nobody waits for: as long as it takes to write one, at 200 MiB/s. So a segment
-/// of 64 MiB is zeroed in two thirds of a second. A log that fills half a one sooner does without zeros now and then.
+/// Pause after each MiB of background writing, equal to the time to write it at 200 MiB/s. Zeroing a 64 MiB segment
+/// then takes about 0.7 s. A log that fills half a segment faster than that sometimes uses segments that are not
+/// zeroed.
 const BACKGROUND_WRITE_PAUSE: Duration = Duration::from_millis(5);
 
-/// A data directory. The lock taken with [`Disk::lock`] lasts as long as this value.
+/// A data directory. The lock taken by [`Disk::lock`] is held until this value is dropped.
 #[derive(Debug)]
 pub struct RealDisk {
     path: PathBuf,
     directory: File,
     access: Access,
-    /// Does the file system say what is in the page cache?
+    /// Whether the file system supports `RWF_NOWAIT` reads.
     supports_nowait: AtomicBool,
 }
 
-/// What files are opened for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Access {
     ReadWrite,
@@ -46,18 +46,17 @@ pub struct RealFile {
 }
 
 impl RealDisk {
-    /// Opens a directory that exists.
+    /// Opens an existing directory for reading and writing.
     pub fn open(path: impl Into<PathBuf>) -> Result<Self, DiskError> {
         RealDisk::open_for(Access::ReadWrite, path.into())
     }
 
-    /// The same, to look at files that are there and no more: of a file system that is read-only, or of a node that
-    /// runs.
+    /// Opens an existing directory for reading only. Works on a read-only file system and while a node is running.
     pub fn open_read_only(path: impl Into<PathBuf>) -> Result<Self, DiskError> {
         RealDisk::open_for(Access::Read, path.into())
     }
 
-    /// Does another process have this directory's lock? One that is not there is nobody's.
+    /// Returns whether another process holds the lock on the directory. Returns false if the directory does not exist.
     pub fn is_locked(path: &Path) -> bool {
         let locked = RealDisk::open_read_only(path).and_then(|disk| disk.lock());
         locked.is_err_and(|error| error.kind == DiskErrorKind::Locked)
@@ -68,7 +67,7 @@ impl RealDisk {
         Ok(RealDisk { path, directory, access, supports_nowait: AtomicBool::new(true) })
     }
 
-    /// The directory.
+    /// Returns the directory's path.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -92,7 +91,7 @@ impl Disk for RealDisk {
     type File = RealFile;
 
     fn create(&self, name: &FileName) -> Result<RealFile, DiskError> {
-        // Secrets lie beside the data, and in a backup, too.
+        // Owner-only, because the data directory and its backups contain secrets.
         let file = OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(self.path_of(name));
         let file = file.map_err(|error| failure("create", &name.0, &error))?;
         Ok(RealFile { file, name: name.0.clone() })
@@ -111,7 +110,7 @@ impl Disk for RealDisk {
             result => result.map_err(io::Error::from),
         };
         if reserved.is_err() {
-            // What was reserved of it would only fill the disk further; the error that counts is the first.
+            // Release any partial allocation. The original error is the one to report.
             let _ = file.file.set_len(0);
         }
         file.check("allocate", reserved)
@@ -141,7 +140,7 @@ impl Disk for RealDisk {
         Ok(bytes)
     }
 
-    /// By `RWF_NOWAIT`. A file system that does not know it is read plainly: its reads may wait.
+    /// Reads with `RWF_NOWAIT`. Falls back to a blocking read if the file system does not support the flag.
     fn read_cached(&self, file: &RealFile, offset: u64, length: usize) -> Result<Option<Vec<u8>>, DiskError> {
         if !self.supports_nowait.load(Ordering::Relaxed) {
             return self.read_at(file, offset, length).map(Some);
@@ -150,7 +149,8 @@ impl Disk for RealDisk {
         let read = preadv2(&file.file, &mut [IoSliceMut::new(&mut bytes)], offset, ReadWriteFlags::NOWAIT);
         match read {
             Ok(read) if read == length => Ok(Some(bytes)),
-            // Part of it is at hand, or the end of the file is near: whoever may wait finds out.
+            // The range is only partly cached or extends past the end of the file. The caller falls back to a blocking
+            // read.
             Ok(_) | Err(Errno::AGAIN | Errno::INTR) => Ok(None),
             Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => {
                 self.supports_nowait.store(false, Ordering::Relaxed);
@@ -175,7 +175,7 @@ impl Disk for RealDisk {
     fn list(&self) -> Result<Vec<FileName>, DiskError> {
         let mut names = Vec::new();
         for entry in self.in_directory("list", fs::read_dir(&self.path))? {
-            // A name that is not text is not one of ours.
+            // The store never creates names that are not UTF-8.
             names.extend(self.in_directory("list", entry)?.file_name().into_string().ok().map(FileName));
         }
         names.sort();
@@ -210,15 +210,15 @@ impl Disk for RealDisk {
         }
     }
 
-    /// Inode and birth time: a copied or restored directory differs in one of them. Where the file
-    /// system knows no birth time, the inode alone has to do.
+    /// Hashes the directory's inode and creation time, at least one of which changes on a copy or restore. Uses only
+    /// the inode if the file system has no creation time.
     fn directory_id(&self) -> Result<u64, DiskError> {
         let metadata = self.in_directory("stat", self.directory.metadata())?;
-        let born = metadata.created().ok().and_then(|born| born.duration_since(UNIX_EPOCH).ok());
-        let born = born.map_or(0, |born| born.as_nanos());
+        let created_at = metadata.created().ok().and_then(|created_at| created_at.duration_since(UNIX_EPOCH).ok());
+        let created_at = created_at.map_or(0, |created_at| created_at.as_nanos());
         let mut hasher = xxhash_rust::xxh3::Xxh3::new();
         hasher.update(&metadata.ino().to_le_bytes());
-        hasher.update(&born.to_le_bytes());
+        hasher.update(&created_at.to_le_bytes());
         Ok(hasher.digest())
     }
 }
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn a_store_comes_back_whether_or_not_it_was_closed() {
+    fn store_recovers_after_clean_and_unclean_shutdown() {
         let directory = tempfile::tempdir().unwrap();
         fs::write(directory.path().join("genesis"), "").unwrap();
         let mut expected = Vec::new();
@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_may_move_to_a_thread_and_a_reader_be_shared() {
+    fn log_is_send_and_reader_is_sync() {
         fn moves<T: Send>() {}
         fn shared<T: Clone + Send + Sync>() {}
         moves::<crate::store::Log<RealDisk>>();
@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_is_held_by_one_process_at_a_time() {
+    fn directory_lock_is_exclusive() {
         let directory = tempfile::tempdir().unwrap();
         let held = open(disk(directory.path()), options(1)).unwrap();
         assert_eq!(open(disk(directory.path()), options(2)).err(), Some(OpenError::Locked));
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copied_directory_gets_a_new_actor_and_fills_again() {
+    fn copied_directory_gets_a_new_actor_and_bootstraps() {
         let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let mut store = open(disk(from.path()), options(7)).unwrap();
         store.log.append(&[record(1)]).unwrap();
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_is_only_looked_at_opens_files_that_cannot_be_written() {
+    fn read_only_disk_rejects_writes() {
         let directory = tempfile::tempdir().unwrap();
         fs::write(directory.path().join("a"), "abc").unwrap();
         let disk = RealDisk::open_read_only(directory.path()).unwrap();
@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn the_system_calls_keep_to_the_contract() {
+    fn real_disk_follows_the_disk_contract() {
         let directory = tempfile::tempdir().unwrap();
         let disk = RealDisk::open(directory.path()).unwrap();
         let name = |text: &str| FileName(text.into());
@@ -361,13 +361,13 @@ mod tests {
         assert_eq!(disk.directory_id().unwrap(), RealDisk::open(directory.path()).unwrap().directory_id().unwrap());
     }
 
-    /// Where the first piece of a file begins that was never written, as far as the file system tells.
+    /// Returns the offset of the first hole in a file.
     fn unwritten_from(path: &Path) -> u64 {
         rustix::fs::seek(File::open(path).unwrap(), rustix::fs::SeekFrom::Hole(0)).unwrap()
     }
 
     #[test]
-    fn the_space_of_segments_is_written_before_it_is_used() {
+    fn segments_are_zeroed_before_use() {
         let directory = tempfile::tempdir().unwrap();
         let options = OpenOptions { segment_bytes: 1 << 20, ..options(7) };
         let mut log = open(disk(directory.path()), options).unwrap().log;
@@ -380,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn zeros_are_not_waited_for_and_a_log_that_outruns_them_does_without() {
+    fn zeroing_is_skipped_when_the_log_grows_too_fast() {
         let directory = tempfile::tempdir().unwrap();
         let options = OpenOptions { segment_bytes: 2 << 20, ..options(7) };
         let mut log = open(disk(directory.path()), options).unwrap().log;
@@ -395,7 +395,7 @@ mod tests {
         let unwritten = unwritten_from(&directory.path().join("segment-00000002.new"));
         assert!((1 << 20..2 << 20).contains(&unwritten), "{unwritten}");
         log.finish_job(job).unwrap();
-        // From the third on no job is done until the batch that needs it.
+        // From the third segment on, no job runs until a batch needs its segment.
         while append(&mut log, 1000) < 3 {}
         append(&mut log, 20_000);
         let mut job = log.next_job().unwrap();

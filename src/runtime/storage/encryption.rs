@@ -1,40 +1,43 @@
-//! The operator's keys for encryption at rest: from files, or from the environment.
+//! Loads the keys for encryption at rest from files or from the environment.
 
 pub use crate::runtime::settings::KEY_VARIABLE;
 use crate::store::{Encryption, SecretKey};
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
-/// Most keys: the one in force, and the one before while it is replaced.
+/// The current key, plus the previous key during a rotation.
 const MAX_KEYS: usize = 2;
 
-/// A key file's group or anybody may read it. Not refused: secrets that a container is given are often so.
+/// Mode bits that make a key file readable by its group or by everyone. This only causes a warning, because container
+/// secrets are often mounted that way.
 const READABLE_BY_OTHERS: u32 = 0o044;
 
-/// What is wrong with a key.
+/// An error in loading the encryption keys.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EncryptionKeyError {
-    /// A file cannot be read.
+    /// A key file cannot be read.
     #[error("storage.encryption_key_file: cannot read {}: {detail}", file.display())]
     Unreadable {
-        /// The file.
+        /// The file's path.
         file: PathBuf,
-        /// The operating system's words.
+        /// The operating system's error message.
         detail: String,
     },
-    /// A file holds something else.
-    #[error("storage.encryption_key_file: {} holds no key; 32 random bytes (not text) or 64 hexadecimal digits are expected", .0.display())]
+    /// A file does not contain a valid key.
+    #[error("storage.encryption_key_file: {} does not contain a key; expected 32 random bytes (not text) or 64 \
+     hexadecimal digits", .0.display())]
     BadFile(PathBuf),
-    /// The variable holds something else. What it holds is not repeated.
-    #[error("environment variable {KEY_VARIABLE}: one or two keys of 64 hexadecimal digits are expected")]
+    /// The environment variable is malformed. Its value is secret and is left out of the message.
+    #[error("environment variable {KEY_VARIABLE}: expected one or two keys of 64 hexadecimal digits")]
     BadVariable,
-    /// Both are given.
-    #[error("both storage.encryption_key_file and {KEY_VARIABLE} are given; one of them is to say the key")]
+    /// Both the setting and the environment variable are set.
+    #[error("both storage.encryption_key_file and {KEY_VARIABLE} are set; use only one of them")]
     ConflictingSources,
 }
 
-/// The keys in these files, or in the variable; none if neither is given. A variable that holds nothing is wrong: a
-/// secret that was not filled in must not make a new directory a plain one.
+/// Loads the keys from `files` or from `variable`. Returns `None` if neither is given.
+///
+/// An empty variable is an error, so that a missing secret cannot silently create an unencrypted data directory.
 pub fn encryption(files: &[PathBuf], variable: Option<&str>) -> Result<Option<Encryption>, EncryptionKeyError> {
     let master_keys = match (files.is_empty(), variable) {
         (true, None) => return Ok(None),
@@ -45,13 +48,13 @@ pub fn encryption(files: &[PathBuf], variable: Option<&str>) -> Result<Option<En
     Ok(Some(Encryption { master_keys, fresh_data_key: SecretKey::new(rand::random()) }))
 }
 
-/// The variable of this process; what is not text comes as something that is no key.
+/// Returns the value of [`KEY_VARIABLE`]. Invalid UTF-8 is replaced, so it fails to parse later.
 pub fn key_variable() -> Option<String> {
     std::env::var_os(KEY_VARIABLE).map(|text| text.to_string_lossy().into_owned())
 }
 
 fn keys_from_variable(text: &str) -> Result<Vec<SecretKey>, EncryptionKeyError> {
-    // 32 digits would be 32 bytes, too.
+    // Check the length, because 32 digits would be accepted as a raw 32-byte key.
     let key =
         |text: &str| Some(text).filter(|text| text.len() == 64).and_then(|text| SecretKey::parse(text.as_bytes()));
     let keys: Option<Vec<SecretKey>> = text.split(',').map(|text| key(text.trim())).collect();
@@ -65,7 +68,7 @@ fn key_from_file(file: &PathBuf) -> Result<SecretKey, EncryptionKeyError> {
     let mode = std::fs::metadata(file).map_err(unreadable)?.permissions().mode();
     if mode & READABLE_BY_OTHERS != 0 {
         let (file, mode) = (file.display(), format!("{:04o}", mode & 0o7777));
-        tracing::warn!(%file, mode, "the encryption key can be read by others than its owner; chmod 600 {file}");
+        tracing::warn!(%file, mode, "the encryption key file is readable by other users; run chmod 600 {file}");
     }
     SecretKey::parse(&bytes).ok_or_else(|| EncryptionKeyError::BadFile(file.clone()))
 }
@@ -75,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_come_from_files_or_from_the_variable() {
+    fn keys_are_loaded_from_files_or_the_environment() {
         let directory = tempfile::tempdir().unwrap();
         let file = |name: &str, bytes: &[u8]| {
             let path = directory.path().join(name);

@@ -1,7 +1,7 @@
-//! The storage thread: many appends, one fdatasync.
+//! The flusher thread, which owns the log and implements group commit.
 //!
-//! It flushes what is queued, and repeats: a lone write pays one fdatasync, many share one, and no timer
-//! waits for company.
+//! It writes all queued appends, calls fdatasync once, and repeats. There is no batching delay: a single write pays for
+//! one fdatasync, and concurrent writes share one.
 
 use super::backend::NodeDisk;
 use super::batch_yield::{BatchYield, timed_yield};
@@ -16,27 +16,27 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc::UnboundedSender;
 
-/// Most records in one write, but for those of the last request in it: bounds the time until the first of them is answered.
+/// A batch is closed once it has this many records, which bounds the latency of its first record.
 const MAX_BATCH_RECORDS: usize = 4096;
 
-/// Most bytes in one write, but for the last request's: well below a segment, so that a backlog of large records is written in
-/// pieces instead of being refused as too long.
+/// A batch is closed once its values reach this size. The limit is well below the segment size, so that a backlog of
+/// large records is split instead of being rejected as too long.
 const MAX_BATCH_BYTES: usize = 16 << 20;
 
-/// Something to do with the log.
+/// A closure that runs on the flusher thread with exclusive access to the log.
 pub(crate) type LogWork = Box<dyn FnOnce(&mut Log<NodeDisk>) + Send>;
 
-/// What the driver asks of the storage thread.
+/// A request to the flusher.
 pub(crate) enum FlushRequest {
-    /// Make these durable.
+    /// Makes these records durable.
     Appends(Vec<Append>),
-    /// The shard has noted its failed appends; those after this are new.
+    /// The shard has handled its failed appends, so its later appends are accepted again.
     Resume { shard: usize },
-    /// Go on under this actor.
+    /// Switches to this actor.
     RotateActor(Actor),
-    /// Do this with the log, between two batches.
+    /// Runs a closure between two batches.
     WithLog(LogWork),
-    /// A clean end.
+    /// Closes the log cleanly and exits.
     Close,
 }
 
@@ -48,53 +48,53 @@ pub(crate) struct Append {
     pub(crate) record: Record,
 }
 
-/// What it says back.
+/// A message from the flusher to a shard driver.
 #[derive(Debug)]
 pub(crate) enum FlushResponse {
-    /// Answers, in the order of the requests.
+    /// Append results as (shard, append id, result), in request order.
     Completed(Vec<(usize, u64, StoreResponse)>),
-    /// Behind the answers to all appends before the request: the actor now, or none if the disk is full.
+    /// The new actor, or `None` if the disk is full. Sent after the results of all earlier appends.
     ActorRotated(Option<Actor>),
-    /// A write or fdatasync failed: nothing is known any more, and the process must end (PROTOCOL R17).
+    /// A write or fdatasync failed. The state of the log is unknown and the process must exit (fsync rule).
     Poisoned(String),
-    /// The log is closed.
+    /// The result of closing the log.
     Closed(Result<(), String>),
 }
 
-/// How soon after it was done a job is noticed while there is nothing to flush. Its thread does not wake this one:
-/// a sender of its own would keep both alive behind a driver that is gone.
+/// How often an idle flusher polls a running log job. The job thread cannot wake the flusher, because holding a sender
+/// would keep both threads alive after the drivers have exited.
 const JOB_POLL: Duration = Duration::from_millis(20);
 
-/// Starts the thread that owns the log, with the way to each shard's driver. It ends after `Close`, or when the first
-/// driver is gone.
+/// Starts the flusher thread with one response channel per shard. The thread exits after `Close` or once the first
+/// shard's driver has exited.
 pub(crate) fn start(
     log: Log<NodeDisk>,
-    answers: Vec<UnboundedSender<FlushResponse>>,
+    results: Vec<UnboundedSender<FlushResponse>>,
     metrics: Arc<Metrics>,
 ) -> std::io::Result<Sender<FlushRequest>> {
     let (sender, requests) = channel();
-    let answers = ShardSenders(answers);
+    let results = ShardSenders(results);
     let flusher =
-        Flusher { log, jobs: LogJobs::start()?, requests, shards: answers, failing: BTreeSet::new(), metrics };
+        Flusher { log, jobs: LogJobs::start()?, requests, shards: results, failing: BTreeSet::new(), metrics };
     std::thread::Builder::new().name("flusher".into()).spawn(move || flusher.run())?;
     Ok(sender)
 }
 
-/// The thread.
 struct Flusher {
     log: Log<NodeDisk>,
     jobs: LogJobs,
     requests: Receiver<FlushRequest>,
     shards: ShardSenders,
-    /// Shards whose appends fail until they resume: what they built on is lost (PROTOCOL R3).
+    /// Shards with a failed append. Their later appends may depend on it, so they also fail until the shard resumes
+    /// (failed-append rule).
     failing: BTreeSet<usize>,
     metrics: Arc<Metrics>,
 }
 
-/// What is done in one go: the appends that are queued, and what ended their queue.
+/// The appends of one group commit, and the request that ended the batch, if any.
 #[derive(Default)]
 struct Batch {
-    /// Whose the appends are; the records beside.
+    /// The shard and append id of each entry in `records`.
     owners: Vec<(usize, u64)>,
     records: Vec<Record>,
     bytes: usize,
@@ -102,24 +102,24 @@ struct Batch {
     barrier: Option<Barrier>,
 }
 
-/// What comes after the appends before it.
+/// A request that runs after all earlier appends.
 enum Barrier {
     WithLog(LogWork),
     RotateActor(Actor),
     Close,
 }
 
-/// Why the thread ends.
+/// The reason that the flusher exits.
 enum Exit {
-    /// It was asked to: the log is to be closed.
+    /// `Close` was requested.
     Closing,
-    /// The driver is gone, or has been told that nothing more is possible.
+    /// The driver has exited, or the log is poisoned.
     Stopped,
 }
 
 impl Flusher {
     fn run(mut self) {
-        // Recovery may have left something to do.
+        // Recovery may have left a job to run.
         let mut going = self.poll_jobs();
         let mut batch_yield = BatchYield::default();
         while going.is_ok() {
@@ -130,7 +130,7 @@ impl Flusher {
             });
         }
         if let Err(Exit::Closing) = going {
-            // A job that is lost costs the next opening a scan.
+            // Finish the running job, or the next startup has to scan its segment.
             let sealed = self.jobs.wait(&mut self.log);
             let closed = sealed.map_err(|error| error.to_string());
             let closed = closed.and_then(|()| self.log.close().map_err(|error| error.to_string()));
@@ -138,9 +138,9 @@ impl Flusher {
         }
     }
 
-    /// The next request. Jobs are looked after while there is none.
+    /// Waits for the next request, polling the log job in the meantime.
     fn next(&mut self) -> Result<FlushRequest, Exit> {
-        while self.jobs.under_way() {
+        while self.jobs.is_running() {
             match self.requests.recv_timeout(JOB_POLL) {
                 Ok(request) => return Ok(request),
                 Err(RecvTimeoutError::Timeout) => self.poll_jobs()?,
@@ -150,7 +150,7 @@ impl Flusher {
         self.requests.recv().map_err(|_| Exit::Stopped)
     }
 
-    /// The appends that are queued, up to the limits.
+    /// Collects queued appends into a batch, up to the batch limits.
     fn gather(&mut self, first: FlushRequest) -> Batch {
         let mut batch = Batch::default();
         let mut next = Ok(first);
@@ -190,7 +190,7 @@ impl Flusher {
         let mut done = self.flush(batch).or_else(|error| self.poisoned(&error))?;
         done.extend(refused);
         self.shards.send_results(done)?;
-        // After the answers to all appends before it: whoever asks the node afterwards finds them taken in.
+        // The results are sent first, so that a caller that queries a shard after the barrier finds them applied.
         match last {
             Some(Barrier::WithLog(work)) => {
                 work(&mut self.log);
@@ -209,7 +209,7 @@ impl Flusher {
         if batch.records.is_empty() {
             return Ok(Vec::new());
         }
-        while self.jobs.under_way() && self.log.is_behind() {
+        while self.jobs.is_running() && self.log.is_behind() {
             self.jobs.wait(&mut self.log)?;
             self.jobs.poll(&mut self.log)?;
         }
@@ -246,29 +246,29 @@ impl Flusher {
             AppendError::Poisoned(error) => error.to_string(),
             AppendError::Full => error.to_string(),
         };
-        // The driver may be gone already.
+        // The drivers may already have exited.
         let _ = self.shards.send_all(|| FlushResponse::Poisoned(why.clone()));
         Err(Exit::Stopped)
     }
 }
 
-/// The way to the drivers, one for each shard in their order. The first is the last to end.
+/// The response channels, indexed by shard. The first shard's driver is the last to exit.
 struct ShardSenders(Vec<UnboundedSender<FlushResponse>>);
 
 impl ShardSenders {
-    /// To each shard its own.
+    /// Sends each shard its own results. Fails if the first shard's driver has exited.
     fn send_results(&self, done: Vec<(usize, u64, StoreResponse)>) -> Result<(), Exit> {
         if let [only] = self.0.as_slice() {
             return only.send(FlushResponse::Completed(done)).map_err(|_| Exit::Stopped);
         }
         let mut sorted: Vec<Vec<_>> = self.0.iter().map(|_| Vec::new()).collect();
-        for answer in done {
-            if let Some(own) = sorted.get_mut(answer.0) {
-                own.push(answer);
+        for result in done {
+            if let Some(own) = sorted.get_mut(result.0) {
+                own.push(result);
             }
         }
         for (driver, own) in self.0.iter().zip(sorted).filter(|(_, own)| !own.is_empty()) {
-            // One that has ended wants no answers.
+            // This driver may already have exited.
             let _ = driver.send(FlushResponse::Completed(own));
         }
         if self.0.first().is_none_or(UnboundedSender::is_closed) { Err(Exit::Stopped) } else { Ok(()) }
@@ -276,7 +276,7 @@ impl ShardSenders {
 
     fn send_all(&self, what: impl Fn() -> FlushResponse) -> Result<(), Exit> {
         for driver in self.0.iter().skip(1) {
-            // One that has ended wants to know nothing.
+            // This driver may already have exited.
             let _ = driver.send(what());
         }
         self.send_first(what())
@@ -287,7 +287,7 @@ impl ShardSenders {
     }
 }
 
-/// What makes a record long: the values of its versions.
+/// Returns the total size of a record's values, which approximates the size of the record.
 pub(crate) fn value_bytes(record: &Record) -> usize {
     let versions = match &record.body {
         Body::Object { object, .. } => &object.versions,
@@ -306,7 +306,7 @@ mod tests {
     use crate::store::{CodecOptions, Durability, InitialState, OpenOptions, OpenOutcome, Opened, open};
     use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
-    /// Partitions of the default cluster: what a checkpoint has to say.
+    /// The default partition count, which determines the size of a checkpoint.
     const PARTITIONS: u64 = 1024;
 
     fn record(number: u64, length: usize) -> Record {
@@ -324,7 +324,7 @@ mod tests {
         Record { partition: PartitionId((number % PARTITIONS) as u32), body }
     }
 
-    struct Scene {
+    struct Harness {
         directory: tempfile::TempDir,
         requests: Sender<FlushRequest>,
         flushed: UnboundedReceiver<FlushResponse>,
@@ -342,15 +342,15 @@ mod tests {
         open(Arc::new(NodeDisk::open(directory.path()).unwrap()), options).unwrap()
     }
 
-    fn scene(segment_bytes: u32) -> Scene {
+    fn harness(segment_bytes: u32) -> Harness {
         let directory = tempfile::tempdir().unwrap();
         let log = opened(&directory, segment_bytes).log;
-        let (answers, flushed) = unbounded_channel();
-        Scene { directory, requests: start(log, vec![answers], Arc::default()).unwrap(), flushed }
+        let (results, flushed) = unbounded_channel();
+        Harness { directory, requests: start(log, vec![results], Arc::default()).unwrap(), flushed }
     }
 
-    impl Scene {
-        /// Appends records, all at once, and waits until each is answered.
+    impl Harness {
+        /// Submits all records and waits for their results.
         fn append(&mut self, numbers: std::ops::Range<u64>, length: usize) {
             let mut open = 0;
             for id in numbers {
@@ -360,7 +360,7 @@ mod tests {
             }
             while open > 0 {
                 match self.flushed.blocking_recv() {
-                    Some(FlushResponse::Completed(answers)) => open -= answers.len(),
+                    Some(FlushResponse::Completed(results)) => open -= results.len(),
                     other => panic!("{other:?}"),
                 }
             }
@@ -368,17 +368,17 @@ mod tests {
     }
 
     #[test]
-    fn segments_are_sealed_beside_the_batches_and_all_is_there_after_a_clean_end() {
+    fn segments_are_sealed_in_the_background_and_recovered_after_close() {
         const RECORDS: u64 = 3000;
-        let mut scene = scene(1 << 16);
+        let mut harness = harness(1 << 16);
         for first in (0..RECORDS).step_by(50) {
-            scene.append(first..first + 50, 300);
+            harness.append(first..first + 50, 300);
         }
-        scene.requests.send(FlushRequest::Close).unwrap();
-        let closed = std::iter::from_fn(|| scene.flushed.blocking_recv()).last();
+        harness.requests.send(FlushRequest::Close).unwrap();
+        let closed = std::iter::from_fn(|| harness.flushed.blocking_recv()).last();
         assert!(matches!(closed, Some(FlushResponse::Closed(Ok(())))), "{closed:?}");
         let left = |end: &str| {
-            let names = std::fs::read_dir(scene.directory.path()).unwrap().map(|entry| entry.unwrap().file_name());
+            let names = std::fs::read_dir(harness.directory.path()).unwrap().map(|entry| entry.unwrap().file_name());
             names.filter(|name| name.to_str().unwrap().ends_with(end)).count()
         };
         assert!(
@@ -388,40 +388,40 @@ mod tests {
             left(".idx")
         );
         assert_eq!(left(".new"), 0);
-        let Opened { recovered, .. } = opened(&scene.directory, 1 << 16);
+        let Opened { recovered, .. } = opened(&harness.directory, 1 << 16);
         assert_eq!((recovered.outcome, &recovered.findings), (OpenOutcome::SameActor, &vec![]));
         assert_eq!(recovered.tables.values().map(|table| table.index.len()).sum::<usize>(), RECORDS as usize);
     }
 
     #[test]
-    fn each_shard_hears_of_its_own_and_only_the_first_is_waited_for() {
+    fn results_go_to_their_shard_and_only_the_first_shard_is_required() {
         let ((first, mut of_first), (other, mut of_other)) = (unbounded_channel(), unbounded_channel());
-        let answers = ShardSenders(vec![first, other]);
+        let results = ShardSenders(vec![first, other]);
         let failed = |shard, id| (shard, id, StoreResponse::AppendFailed);
         let ids = |flushed: Option<FlushResponse>| match flushed {
-            Some(FlushResponse::Completed(answers)) => answers.iter().map(|(shard, id, _)| (*shard, *id)).collect(),
+            Some(FlushResponse::Completed(results)) => results.iter().map(|(shard, id, _)| (*shard, *id)).collect(),
             other => panic!("{other:?}"),
         };
-        assert!(answers.send_results(vec![failed(1, 1), failed(0, 2), failed(1, 3)]).is_ok());
+        assert!(results.send_results(vec![failed(1, 1), failed(0, 2), failed(1, 3)]).is_ok());
         let (first, other): (Vec<_>, Vec<_>) = (ids(of_first.try_recv().ok()), ids(of_other.try_recv().ok()));
         assert_eq!((first, other), (vec![(0, 2)], vec![(1, 1), (1, 3)]));
         drop(of_other);
         assert!(
-            answers.send_results(vec![failed(1, 4)]).is_ok()
-                && answers.send_all(|| FlushResponse::ActorRotated(None)).is_ok()
+            results.send_results(vec![failed(1, 4)]).is_ok()
+                && results.send_all(|| FlushResponse::ActorRotated(None)).is_ok()
         );
         drop(of_first);
         assert!(
-            answers.send_results(vec![failed(1, 5)]).is_err()
-                && answers.send_all(|| FlushResponse::ActorRotated(None)).is_err()
+            results.send_results(vec![failed(1, 5)]).is_err()
+                && results.send_all(|| FlushResponse::ActorRotated(None)).is_err()
         );
     }
 
     #[test]
-    fn a_driver_that_is_gone_ends_the_thread_even_while_a_job_is_under_way() {
-        let mut scene = scene(1 << 16);
-        scene.append(0..400, 300);
-        let Scene { directory, requests, mut flushed } = scene;
+    fn flusher_exits_when_the_driver_is_dropped_during_a_job() {
+        let mut harness = harness(1 << 16);
+        harness.append(0..400, 300);
+        let Harness { directory, requests, mut flushed } = harness;
         drop(requests);
         assert!(std::iter::from_fn(|| flushed.blocking_recv()).all(|last| matches!(last, FlushResponse::Completed(_))));
         drop(directory);

@@ -1,6 +1,7 @@
-//! Listing threads: pages of keys are made beside the driver and the storage thread.
+//! A thread pool that builds pages of keys for listing requests.
 //!
-//! The storage thread gives the snapshot, between two batches; so every append that it has answered is in it.
+//! Each page is built from a snapshot that the flusher takes between two batches, so it includes every acknowledged
+//! append.
 
 use super::backend::NodeDisk;
 use super::flusher::FlushRequest;
@@ -11,17 +12,17 @@ use std::sync::mpsc::{Receiver, Sender, channel, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
-/// Threads: one waits for the device or the storage thread while the other merges.
+/// With two threads, one can merge keys while the other waits for the disk or the flusher.
 const THREADS: usize = 2;
 
-/// How often a page is begun again because compaction has taken a segment away. A compaction copies a whole segment,
-/// and a page takes milliseconds: even one such time is rare.
+/// Maximum attempts per page. A page is retried when compaction removes one of its segments, which is rare because a
+/// page takes only milliseconds.
 const MAX_ATTEMPTS: usize = 4;
 
-/// An answered request: its number, and the page if there is one.
+/// A finished listing: the request id and the page, or `None` on failure.
 pub(crate) type CompletedPage = (u64, Option<KeyPage>);
 
-/// A page to be made. As many wait as the node lets be under way.
+/// A request for one page. The core limits how many are pending.
 #[derive(Debug)]
 struct Request {
     id: u64,
@@ -29,13 +30,12 @@ struct Request {
     partitions: BTreeSet<PartitionId>,
 }
 
-/// The driver's ends of the threads' channels. The threads end with this value.
+/// A handle to the listing threads. They exit when it is dropped.
 pub(crate) struct ListingPool {
     requests: Sender<Request>,
     responses: UnboundedReceiver<CompletedPage>,
 }
 
-/// What a thread has.
 #[derive(Clone)]
 struct Worker {
     lister: Arc<KeyLister<NodeDisk>>,
@@ -45,10 +45,10 @@ struct Worker {
 }
 
 impl ListingPool {
-    /// Starts the threads.
+    /// Starts the listing threads.
     pub(crate) fn start(disk: Arc<NodeDisk>, flusher: &Sender<FlushRequest>) -> std::io::Result<ListingPool> {
         let (requests, waiting) = channel();
-        let (answered, answers) = unbounded_channel();
+        let (sender, responses) = unbounded_channel();
         let requests_waiting = Arc::new(Mutex::new(waiting));
         let lister = Arc::new(KeyLister::new(disk));
         for number in 0..THREADS {
@@ -56,28 +56,28 @@ impl ListingPool {
                 lister: Arc::clone(&lister),
                 flusher: flusher.clone(),
                 requests: Arc::clone(&requests_waiting),
-                responses: answered.clone(),
+                responses: sender.clone(),
             };
             std::thread::Builder::new().name(format!("listings-{number}")).spawn(move || worker.run())?;
         }
-        Ok(ListingPool { requests, responses: answers })
+        Ok(ListingPool { requests, responses })
     }
 
-    /// Begins a page; the answer comes by [`Self::answered`].
+    /// Starts building a page. [`Self::recv`] returns the result.
     pub(crate) fn begin(&self, id: u64, query: KeyQuery, partitions: Vec<PartitionId>) {
-        // Threads that are gone have ended with the process.
+        // The threads exit only at shutdown.
         let _ = self.requests.send(Request { id, query, partitions: partitions.into_iter().collect() });
     }
 
-    /// The next answer. Waits for ever if none is due. Cancel-safe.
+    /// Waits for the next finished page, forever if none is pending. Cancel-safe.
     pub(crate) async fn recv(&mut self) -> CompletedPage {
         match self.responses.recv().await {
-            Some(answer) => answer,
+            Some(response) => response,
             None => std::future::pending().await,
         }
     }
 
-    /// The next of the answers that are here.
+    /// Returns the next finished page without waiting.
     pub(crate) fn try_recv(&mut self) -> Option<CompletedPage> {
         self.responses.try_recv().ok()
     }
@@ -86,7 +86,7 @@ impl ListingPool {
 impl Worker {
     fn run(self) {
         loop {
-            // One thread waits for a request, the other for its turn to.
+            // One thread waits on the channel while the other waits on the mutex.
             let next = self.requests.lock().unwrap_or_else(PoisonError::into_inner).recv();
             let Ok(request) = next else { return };
             let page = self.page(&request);
@@ -102,23 +102,23 @@ impl Worker {
                 Ok(page) => return Some(page),
                 Err(ListError::Stale) => {}
                 Err(error) => {
-                    tracing::error!(%error, "keys could not be listed");
+                    tracing::error!(%error, "cannot list keys");
                     return None;
                 }
             }
         }
-        tracing::warn!("a page was given up: its segments were compacted away each time");
+        tracing::warn!("listing failed because compaction removed its segments on every attempt");
         None
     }
 
-    /// The store's keys of now; none if the storage thread is gone.
+    /// Takes a snapshot of the store's keys. Returns `None` if the flusher has exited.
     fn snapshot(&self) -> Option<KeySnapshot> {
-        let (answer, answers) = sync_channel(1);
+        let (response, responses) = sync_channel(1);
         let work = Box::new(move |log: &mut Log<NodeDisk>| {
-            // Whoever asked waits for it.
-            let _ = answer.send(log.key_snapshot());
+            // The receiver is waiting below, so this cannot fail.
+            let _ = response.send(log.key_snapshot());
         });
         self.flusher.send(FlushRequest::WithLog(work)).ok()?;
-        answers.recv().ok()
+        responses.recv().ok()
     }
 }

@@ -1,18 +1,18 @@
-//! The thread that makes and seals segments while the storage thread goes on with batches.
+//! A thread that creates and seals segments, so that the flusher can keep writing batches.
 
 use super::backend::NodeDisk;
 use crate::store::{AppendError, Job, Log};
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 
-/// The storage thread's ends of the channels, of which each holds one job at most. The thread ends with this value.
+/// A handle to the log job thread, which runs one job at a time and exits when the handle is dropped.
 pub struct LogJobs {
     submitted: Sender<Job<NodeDisk>>,
     done: Receiver<Job<NodeDisk>>,
-    under_way: bool,
+    is_running: bool,
 }
 
 impl LogJobs {
-    /// Starts the thread. Fails if the system has no more of them.
+    /// Starts the thread. Fails if the operating system cannot create it.
     pub fn start() -> std::io::Result<LogJobs> {
         LogJobs::start_with(Job::run)
     }
@@ -28,20 +28,20 @@ impl LogJobs {
                 }
             }
         })?;
-        Ok(LogJobs { submitted: handed_out, done, under_way: false })
+        Ok(LogJobs { submitted: handed_out, done, is_running: false })
     }
 
-    /// Is there one that may be done at any moment?
-    pub fn under_way(&self) -> bool {
-        self.under_way
+    /// Returns whether a job is running.
+    pub fn is_running(&self) -> bool {
+        self.is_running
     }
 
-    /// Takes over what is done, and hands out what there is to do. Waits for nothing. A job that will not come back
-    /// is as good as one that failed.
+    /// Applies a finished job to the log and submits the next one, without blocking. Poisons the log if the job thread
+    /// has died.
     pub fn poll(&mut self, log: &mut Log<NodeDisk>) -> Result<(), AppendError> {
         match self.done.try_recv() {
             Ok(job) => {
-                self.under_way = false;
+                self.is_running = false;
                 log.finish_job(job)?;
             }
             Err(TryRecvError::Disconnected) => return Err(log.report_job_panic()),
@@ -49,14 +49,14 @@ impl LogJobs {
         }
         if let Some(job) = log.next_job() {
             self.submitted.send(job).map_err(|_| log.report_job_panic())?;
-            self.under_way = true;
+            self.is_running = true;
         }
         Ok(())
     }
 
-    /// Waits for the job under way, if there is one, and takes it over.
+    /// Waits for the running job, if any, and applies it to the log.
     pub fn wait(&mut self, log: &mut Log<NodeDisk>) -> Result<(), AppendError> {
-        if !std::mem::take(&mut self.under_way) {
+        if !std::mem::take(&mut self.is_running) {
             return Ok(());
         }
         log.expedite_job();
@@ -75,7 +75,7 @@ mod tests {
     use crate::store::{Body, CodecOptions, Durability, InitialState, OpenOptions, Record, open};
     use std::sync::Arc;
 
-    /// A log with a job to do.
+    /// Returns a log with a pending job.
     fn log(directory: &tempfile::TempDir) -> Log<NodeDisk> {
         let options = OpenOptions {
             fresh_actor: Actor(7),
@@ -94,15 +94,15 @@ mod tests {
     }
 
     #[test]
-    fn a_thread_that_panicked_poisons_the_log_whether_its_job_is_waited_for_or_not() {
+    fn job_thread_panic_poisons_the_log_in_both_poll_and_wait() {
         type Takes = fn(&mut LogJobs, &mut Log<NodeDisk>) -> Result<(), AppendError>;
         let tend: Takes = |jobs, log| std::iter::repeat_with(|| jobs.poll(log)).find(Result::is_err).unwrap();
         for take in [tend, LogJobs::wait] {
             let directory = tempfile::tempdir().unwrap();
             let mut log = log(&directory);
-            let mut jobs = LogJobs::start_with(|_| panic!("as a defect would")).unwrap();
+            let mut jobs = LogJobs::start_with(|_| panic!("simulated bug")).unwrap();
             jobs.poll(&mut log).unwrap();
-            assert!(jobs.under_way());
+            assert!(jobs.is_running());
             assert!(matches!(take(&mut jobs, &mut log), Err(AppendError::Poisoned(_))));
             assert!(log.failure().is_some() && directory.path().join("poisoned").exists());
         }

@@ -1,4 +1,4 @@
-//! Records that are not in memory, read on threads of their own, so that nothing else waits for the device.
+//! Reads records from the log. Reads that would block on the disk run on a thread pool.
 
 use super::backend::NodeDisk;
 use super::record_cache::RecordCache;
@@ -8,31 +8,29 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
-/// Threads that wait for the device, of all shards together, at least one for each: enough that a solid-state disk
-/// reads several at a time, few enough to cost nothing while there is nothing to read.
+/// Total number of reader threads, though each shard gets at least one. Enough to keep an SSD busy with parallel reads.
 const THREADS: usize = 4;
 
-/// Reads under way of one shard. A thousand at 50 us each on four threads are over in about 13 ms. Beyond, the driver
-/// reads by itself: it then waits as long as the device needs, and whoever asks it waits with it.
+/// Maximum pending reads per shard, about 13 ms of work at 50 us per read. Beyond that the driver reads synchronously,
+/// which applies backpressure to clients.
 const MAX_IN_FLIGHT: usize = 1024;
 
-/// Longer records go to a thread even if they are in memory: copying and checking one takes as long as
-/// reading a short one from the device.
+/// Longer records go to the pool even if they are in the page cache, because copying and verifying one takes as long as
+/// a short disk read.
 const INLINE_BYTES: u32 = 256 << 10;
 
-/// An answered read: the shard, the read's number, the record.
+/// A completed read: shard, read id and result.
 pub(crate) type CompletedRead = (usize, u64, StoreResponse);
 
-/// A read for one of the threads.
 #[derive(Debug)]
 struct Request {
     shard: usize,
     id: u64,
-    place: RecordLocation,
+    location: RecordLocation,
     reuse: Reuse,
 }
 
-/// Answers reads, each exactly once: at once, or later.
+/// A shard's record cache and reader threads. Every read completes exactly once, either immediately or later.
 pub(crate) struct ReadPool {
     reader: Reader<NodeDisk>,
     cache: RecordCache,
@@ -42,96 +40,96 @@ pub(crate) struct ReadPool {
 }
 
 impl ReadPool {
-    /// Starts the threads of one of so many shards. They end with this value.
-    pub(crate) fn start(reader: Reader<NodeDisk>, hot: RecordCache, shards: usize) -> std::io::Result<ReadPool> {
+    /// Starts the reader threads for one of `shards` shards. They exit when the pool is dropped.
+    pub(crate) fn start(reader: Reader<NodeDisk>, cache: RecordCache, shards: usize) -> std::io::Result<ReadPool> {
         let (requests, waiting) = channel();
-        let (answered, answers) = unbounded_channel();
+        let (sender, responses) = unbounded_channel();
         let waiting = Arc::new(Mutex::new(waiting));
         for number in 0..(THREADS / shards.max(1)).max(1) {
-            let (reader, waiting, answered) = (reader.clone(), Arc::clone(&waiting), answered.clone());
+            let (reader, waiting, sender) = (reader.clone(), Arc::clone(&waiting), sender.clone());
             let thread = std::thread::Builder::new().name(format!("cold-reads-{number}"));
-            thread.spawn(move || run(&reader, &waiting, &answered))?;
+            thread.spawn(move || run(&reader, &waiting, &sender))?;
         }
-        Ok(ReadPool { reader, cache: hot, requests, responses: answers, in_flight: 0 })
+        Ok(ReadPool { reader, cache, requests, responses, in_flight: 0 })
     }
 
-    /// As [`HotCache::lend`].
+    /// Keeps the record cache `bytes` below its configured size, as far as possible.
     pub(crate) fn shrink_cache_by(&mut self, bytes: u64) {
         self.cache.shrink_by(bytes);
     }
 
-    /// Begins a read. The answer, if the record is in memory; else it comes by [`Self::answered`].
+    /// Starts a read. Returns the result if it is available immediately; otherwise [`Self::recv`] returns it later.
     pub(crate) fn begin(
         &mut self,
         (shard, id): (usize, u64),
-        place: RecordLocation,
+        location: RecordLocation,
         reuse: Reuse,
     ) -> Option<StoreResponse> {
-        if let Some(record) = self.cache.get(place) {
+        if let Some(record) = self.cache.get(location) {
             return Some(StoreResponse::Read(record));
         }
-        if place.length <= INLINE_BYTES
-            && let Some(read) = self.reader.read_cached(place).transpose()
+        if location.length <= INLINE_BYTES
+            && let Some(read) = self.reader.read_cached(location).transpose()
         {
-            return Some(self.cache_result(place, reuse, answer(read)));
+            return Some(self.cache_result(location, reuse, response(read)));
         }
-        if self.in_flight < MAX_IN_FLIGHT && self.requests.send(Request { shard, id, place, reuse }).is_ok() {
+        if self.in_flight < MAX_IN_FLIGHT && self.requests.send(Request { shard, id, location, reuse }).is_ok() {
             self.in_flight += 1;
             return None;
         }
-        let read = answer(self.reader.read(place));
-        Some(self.cache_result(place, reuse, read))
+        let read = response(self.reader.read(location));
+        Some(self.cache_result(location, reuse, read))
     }
 
-    /// Shows the cache what was read, if it may be read again.
-    fn cache_result(&mut self, place: RecordLocation, reuse: Reuse, answer: StoreResponse) -> StoreResponse {
-        if let (StoreResponse::Read(record), Reuse::Likely) = (&answer, reuse) {
-            self.cache.admit(place, record);
+    /// Adds the record to the cache if it is likely to be read again.
+    fn cache_result(&mut self, location: RecordLocation, reuse: Reuse, response: StoreResponse) -> StoreResponse {
+        if let (StoreResponse::Read(record), Reuse::Likely) = (&response, reuse) {
+            self.cache.admit(location, record);
         }
-        answer
+        response
     }
 
-    fn complete(&mut self, (request, answer): (Request, StoreResponse)) -> CompletedRead {
+    fn complete(&mut self, (request, response): (Request, StoreResponse)) -> CompletedRead {
         self.in_flight -= 1;
-        (request.shard, request.id, self.cache_result(request.place, request.reuse, answer))
+        (request.shard, request.id, self.cache_result(request.location, request.reuse, response))
     }
 
-    /// The next of the answers that come later. Waits for ever if none is due. Cancel-safe.
+    /// Waits for the next completed read, forever if none is pending. Cancel-safe.
     pub(crate) async fn recv(&mut self) -> CompletedRead {
         match self.responses.recv().await {
-            Some(answer) => self.complete(answer),
+            Some(response) => self.complete(response),
             None => std::future::pending().await,
         }
     }
 
-    /// The next of the answers that are here.
+    /// Returns the next completed read without waiting.
     pub(crate) fn try_recv(&mut self) -> Option<CompletedRead> {
-        let answer = self.responses.try_recv().ok()?;
-        Some(self.complete(answer))
+        let response = self.responses.try_recv().ok()?;
+        Some(self.complete(response))
     }
 }
 
 fn run(
     reader: &Reader<NodeDisk>,
     waiting: &Mutex<Receiver<Request>>,
-    answered: &UnboundedSender<(Request, StoreResponse)>,
+    sender: &UnboundedSender<(Request, StoreResponse)>,
 ) {
     loop {
-        // One thread waits for a request, the others for their turn to.
+        // One thread waits on the channel while the others wait on the mutex.
         let next = waiting.lock().unwrap_or_else(PoisonError::into_inner).recv();
         let Ok(request) = next else { return };
-        let read = answer(reader.read(request.place));
-        if answered.send((request, read)).is_err() {
+        let read = response(reader.read(request.location));
+        if sender.send((request, read)).is_err() {
             return;
         }
     }
 }
 
-fn answer(read: Result<Record, ReadError>) -> StoreResponse {
+fn response(read: Result<Record, ReadError>) -> StoreResponse {
     match read {
         Ok(record) => StoreResponse::Read(Arc::new(record)),
         Err(error) => {
-            tracing::error!(%error, "a record could not be read");
+            tracing::error!(%error, "cannot read a record");
             StoreResponse::ReadFailed
         }
     }
@@ -146,18 +144,17 @@ mod tests {
     use crate::store::{Body, CodecOptions, Durability, InitialState, Log, OpenOptions, Sequence, open};
     use std::collections::BTreeMap;
 
-    struct Scene {
+    struct Harness {
         directory: tempfile::TempDir,
         log: Log<NodeDisk>,
         reads: ReadPool,
     }
 
-    fn scene() -> Scene {
-        scene_with(0, 1 << 20)
+    fn harness() -> Harness {
+        harness_with(0, 1 << 20)
     }
 
-    /// With so many bytes for hot records, and segments of so many.
-    fn scene_with(cache_bytes: u64, segment_bytes: u32) -> Scene {
+    fn harness_with(cache_bytes: u64, segment_bytes: u32) -> Harness {
         let directory = tempfile::tempdir().unwrap();
         let options = OpenOptions {
             fresh_actor: Actor(7),
@@ -168,7 +165,7 @@ mod tests {
             codec: CodecOptions::default(),
         };
         let store = open(Arc::new(NodeDisk::open(directory.path()).unwrap()), options).unwrap();
-        Scene {
+        Harness {
             directory,
             log: store.log,
             reads: ReadPool::start(store.reader, RecordCache::new(cache_bytes, Arc::default()), 1).unwrap(),
@@ -190,113 +187,114 @@ mod tests {
         Record { partition: PartitionId(0), body }
     }
 
-    /// What was read; none after an error.
-    fn found(answer: StoreResponse) -> Option<Record> {
-        match answer {
+    /// Returns the record, or `None` if the read failed.
+    fn found(response: StoreResponse) -> Option<Record> {
+        match response {
             StoreResponse::Read(record) => Some(Arc::unwrap_or_clone(record)),
             StoreResponse::ReadFailed => None,
-            other => panic!("no answer to a read: {other:?}"),
+            other => panic!("not a read result: {other:?}"),
         }
     }
 
-    impl Scene {
+    impl Harness {
         fn append(&mut self, counters: std::ops::Range<u64>, length: usize) -> Vec<(RecordLocation, Record)> {
             let records: Vec<Record> = counters.map(|counter| record(counter, length)).collect();
-            let places: Vec<(RecordLocation, Sequence)> = self.log.append(&records).unwrap();
-            places.into_iter().map(|(place, _)| place).zip(records).collect()
+            let locations: Vec<(RecordLocation, Sequence)> = self.log.append(&records).unwrap();
+            locations.into_iter().map(|(location, _)| location).zip(records).collect()
         }
 
-        /// Reads all of them at once: each must be answered once, with what was written. How many of the
-        /// answers came later.
+        /// Reads all records concurrently and checks that each read completes once with the written contents. Returns
+        /// the number of reads that went to the pool.
         fn read_all(&mut self, written: &[(RecordLocation, Record)]) -> usize {
-            let mut answers: BTreeMap<u64, Option<Record>> = BTreeMap::new();
-            for (id, (place, _)) in (0u64..).zip(written) {
-                answers.extend(self.reads.begin((3, id), *place, Reuse::Likely).map(|answer| (id, found(answer))));
+            let mut responses: BTreeMap<u64, Option<Record>> = BTreeMap::new();
+            for (id, (location, _)) in (0u64..).zip(written) {
+                responses
+                    .extend(self.reads.begin((3, id), *location, Reuse::Likely).map(|response| (id, found(response))));
             }
-            let later = written.len() - answers.len();
+            let later = written.len() - responses.len();
             let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
             for _ in 0..later {
-                let (shard, id, answer) = runtime.block_on(self.reads.recv());
-                assert_eq!((shard, answers.insert(id, found(answer))), (3, None));
+                let (shard, id, response) = runtime.block_on(self.reads.recv());
+                assert_eq!((shard, responses.insert(id, found(response))), (3, None));
             }
             assert!(self.reads.in_flight == 0 && self.reads.try_recv().is_none());
             for (id, (_, record)) in (0u64..).zip(written) {
-                assert_eq!(answers[&id].as_ref(), Some(record));
+                assert_eq!(responses[&id].as_ref(), Some(record));
             }
             later
         }
     }
 
     #[test]
-    fn what_was_just_written_is_answered_at_once() {
-        let mut scene = scene();
-        let written = scene.append(1..50, 100);
-        assert_eq!(scene.read_all(&written), 0);
+    fn recently_written_record_is_read_immediately() {
+        let mut harness = harness();
+        let written = harness.append(1..50, 100);
+        assert_eq!(harness.read_all(&written), 0);
     }
 
     #[test]
-    fn a_long_record_is_read_elsewhere() {
-        let mut scene = scene();
-        let written = scene.append(1..4, INLINE_BYTES as usize);
-        assert_eq!(scene.read_all(&written), 3);
+    fn long_record_is_read_on_the_pool() {
+        let mut harness = harness();
+        let written = harness.append(1..4, INLINE_BYTES as usize);
+        assert_eq!(harness.read_all(&written), 3);
     }
 
     #[test]
-    fn reads_are_answered_once_wherever_the_bytes_are() {
-        let mut scene = scene();
-        let written = scene.append(1..2_000, 1_000);
-        // Out of the page cache, if this file system lets go of it; then as they are by then.
-        for entry in std::fs::read_dir(scene.directory.path()).unwrap() {
+    fn every_read_completes_once_whether_cached_or_not() {
+        let mut harness = harness();
+        let written = harness.append(1..2_000, 1_000);
+        // Evict the files from the page cache, if the file system allows it.
+        for entry in std::fs::read_dir(harness.directory.path()).unwrap() {
             let file = std::fs::File::open(entry.unwrap().path()).unwrap();
             rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed).unwrap();
         }
-        let later = scene.read_all(&written);
+        let later = harness.read_all(&written);
         assert!(later <= MAX_IN_FLIGHT);
-        scene.read_all(&written);
+        harness.read_all(&written);
     }
 
     #[test]
-    fn what_is_about_to_be_replaced_pushes_nothing_out() {
-        let mut scene = scene_with(64 << 20, 1 << 20);
-        let (place, _) = scene.append(1..2, 100)[0];
-        assert!(scene.reads.begin((0, 1), place, Reuse::Unlikely).is_some());
-        assert_eq!(scene.reads.cache.get(place), None);
-        assert!(scene.reads.begin((0, 2), place, Reuse::Likely).is_some());
-        assert!(scene.reads.cache.get(place).is_some());
+    fn record_unlikely_to_be_reused_is_not_cached() {
+        let mut harness = harness_with(64 << 20, 1 << 20);
+        let (location, _) = harness.append(1..2, 100)[0];
+        assert!(harness.reads.begin((0, 1), location, Reuse::Unlikely).is_some());
+        assert_eq!(harness.reads.cache.get(location), None);
+        assert!(harness.reads.begin((0, 2), location, Reuse::Likely).is_some());
+        assert!(harness.reads.cache.get(location).is_some());
     }
 
     #[test]
-    fn what_was_read_once_is_answered_from_memory_wherever_it_was_read() {
-        let mut scene = scene_with(64 << 20, 1 << 20);
-        let short = scene.append(1..50, 100);
-        let long = scene.append(50..53, 150 << 10);
+    fn second_read_is_served_from_the_cache() {
+        let mut harness = harness_with(64 << 20, 1 << 20);
+        let short = harness.append(1..50, 100);
+        let long = harness.append(50..53, 150 << 10);
         let written: Vec<_> = short.into_iter().chain(long).collect();
-        scene.read_all(&written);
-        for entry in std::fs::read_dir(scene.directory.path()).unwrap() {
+        harness.read_all(&written);
+        for entry in std::fs::read_dir(harness.directory.path()).unwrap() {
             let file = std::fs::File::options().write(true).open(entry.unwrap().path()).unwrap();
             file.set_len(0).unwrap();
         }
-        assert_eq!(scene.read_all(&written), 0);
+        assert_eq!(harness.read_all(&written), 0);
     }
 
     #[test]
-    fn beyond_the_limit_the_driver_reads_by_itself() {
-        let mut scene = scene();
-        let written = scene.append(1..3, INLINE_BYTES as usize);
-        scene.reads.in_flight = MAX_IN_FLIGHT;
-        let read = scene.reads.begin((0, 1), written[0].0, Reuse::Likely);
+    fn read_is_synchronous_when_the_pool_is_full() {
+        let mut harness = harness();
+        let written = harness.append(1..3, INLINE_BYTES as usize);
+        harness.reads.in_flight = MAX_IN_FLIGHT;
+        let read = harness.reads.begin((0, 1), written[0].0, Reuse::Likely);
         assert_eq!(read.and_then(found).as_ref(), Some(&written[0].1));
     }
 
     #[test]
-    fn what_cannot_be_read_is_an_error_and_never_nothing() {
-        let mut scene = scene();
-        let (place, _) = scene.append(1..2, 100)[0];
-        let elsewhere = RecordLocation { offset: place.offset + 8, ..place };
-        assert!(matches!(scene.reads.begin((0, 1), elsewhere, Reuse::Likely), Some(StoreResponse::ReadFailed)));
-        let nowhere = RecordLocation { segment: 99, ..place };
-        assert!(scene.reads.begin((0, 2), nowhere, Reuse::Likely).is_none());
+    fn unreadable_record_is_reported_as_a_failure() {
+        let mut harness = harness();
+        let (location, _) = harness.append(1..2, 100)[0];
+        let elsewhere = RecordLocation { offset: location.offset + 8, ..location };
+        assert!(matches!(harness.reads.begin((0, 1), elsewhere, Reuse::Likely), Some(StoreResponse::ReadFailed)));
+        let nowhere = RecordLocation { segment: 99, ..location };
+        assert!(harness.reads.begin((0, 2), nowhere, Reuse::Likely).is_none());
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-        assert!(matches!(runtime.block_on(scene.reads.recv()), (0, 2, StoreResponse::ReadFailed)));
+        assert!(matches!(runtime.block_on(harness.reads.recv()), (0, 2, StoreResponse::ReadFailed)));
     }
 }

@@ -1,8 +1,8 @@
-//! Hot records in memory: a hit costs no system call and no checksum.
+//! An in-memory cache of frequently read records. A hit avoids a system call and a checksum.
 //!
-//! A record is kept under its place. What lies at a place never changes, and no segment number is used twice in the
-//! life of a process, so that nothing here can be out of date: a record that was superseded, or that compaction has
-//! moved, is not asked for at that place any more, and soon goes.
+//! Records are keyed by their location in the log. The data at a location never changes, and a process never reuses a
+//! segment number, so no invalidation is needed. A superseded or relocated record is simply no longer requested and
+//! gets evicted.
 
 use crate::causal::bytes_of_all;
 use crate::node::NodeConfig;
@@ -13,73 +13,72 @@ use quick_cache::unsync::{Cache, DefaultLifecycle};
 use std::sync::Arc;
 use xxhash_rust::xxh3::Xxh3DefaultBuilder;
 
-/// What a decoded record takes in memory besides the bytes of its frame: structures, counters, the cache's own slots. A
-/// generous estimate, measured with values of 100 bytes.
+/// Memory used by a decoded record in addition to its frame size. A generous estimate, measured with 100-byte values.
 const DECODED_OVERHEAD_BYTES: u64 = 450;
 
-/// The same of a packed one: the cache's slot, and a share of those for records that it remembers to have had.
+/// Memory used by a packed record in addition to its bytes: its cache slot and a share of the cache's ghost entries.
 const PACKED_OVERHEAD_BYTES: u64 = 80;
 
-/// Records up to this are kept packed: beyond, copying the value at each hit costs more than the room is worth.
+/// Records up to this size are stored packed. For larger ones, copying the value on each hit costs more than the saved
+/// memory is worth.
 const MAX_PACKED_BYTES: u32 = 1 << 10;
 
-/// Of so many bytes of a frame one more is gone: an allocator rounds lengths up, and leaves gaps where records of all lengths
-/// come and go. Without it the values of 32 to 2,048 bytes of `chaos` took a fourteenth more than the cache may.
+/// One byte in this many is added for allocator rounding and fragmentation. Without it, values of 32 to 2,048 bytes
+/// exceeded the cache size by 7%.
 const FRAGMENTATION_DIVISOR: u64 = 8;
 
-/// Longer records are not kept: one would push out hundreds of others, and to read it again is cheap by the byte.
+/// Larger records are not cached. Each would evict hundreds of others, and is cheap per byte to read again.
 const MAX_RECORD_BYTES: u32 = 256 << 10;
 
-/// Of so many bytes of `storage.cache_bytes` one is for heads: what a node remembers of keys written lately is a cache as well. Of the
-/// usual 24 MiB that is enough for all heads of 1,024 partitions.
+/// The version cache gets at most `storage.cache_bytes` divided by this. With the default of 24 MiB, that is its full
+/// size for 1,024 partitions.
 const VERSION_CACHE_DIVISOR: u64 = 3;
 
-/// What a head takes (`node::Timings::heads`).
+/// Memory used by one entry of the version cache.
 const VERSION_ENTRY_BYTES: u64 = 64;
 
-/// The cache lends its room in so many parts: it is not resized for every hint.
+/// The cache is resized in steps of its size divided by this, so that it is not resized for every hint.
 const RESIZE_STEPS: u64 = 16;
 
-/// So many of them it never lends: the hottest records are few, and the others cost a system call.
+/// The cache never shrinks below this many steps, which keeps the hottest records.
 const MIN_STEPS: u64 = 4;
 
-/// Segment and offset: the length that an index has of a record is rounded.
+/// Segment and offset. The length is left out because the index stores it rounded.
 type Address = (u32, u32);
 
-/// Records by the frequency of their reads, within a number of bytes.
+/// A size-bounded cache that keeps the most frequently read records.
 pub(crate) struct RecordCache {
-    /// None: there is to be no cache.
+    /// `None` if caching is disabled.
     records: Option<Cache<Address, CachedRecord, ByBytes, Xxh3DefaultBuilder>>,
-    /// Its room while it lends none.
+    /// The configured capacity, before any shrinking.
     bytes: u64,
-    /// What the metrics have been told of its size: they show the sum of all caches.
+    /// The size last reported to the metrics, which show the sum over all shards.
     reported_bytes: u64,
     metrics: Arc<Metrics>,
 }
 
-/// What the memory of `storage.cache_bytes` is used for.
+/// The division of `storage.cache_bytes` between the record cache and the version cache.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct CacheBudget {
-    /// Bytes for hot records, of all shards.
+    /// Total size of the record caches of all shards.
     pub(crate) records_bytes: u64,
-    /// Heads of each partition.
+    /// Number of version cache entries per partition.
     pub(crate) versions: usize,
 }
 
 impl CacheBudget {
-    /// Of so many bytes on a node with so many partitions.
+    /// Divides `cache_bytes` for a cluster with `partitions` partitions.
     pub(crate) fn of(cache_bytes: u64, partitions: u64) -> CacheBudget {
-        let head_bytes = VERSION_ENTRY_BYTES * partitions.max(1);
-        let heads =
-            (cache_bytes / VERSION_CACHE_DIVISOR / head_bytes).min(NodeConfig::default().cached_versions as u64);
-        CacheBudget { records_bytes: cache_bytes - heads * head_bytes, versions: heads as usize }
+        let entry_bytes = VERSION_ENTRY_BYTES * partitions.max(1);
+        let versions =
+            (cache_bytes / VERSION_CACHE_DIVISOR / entry_bytes).min(NodeConfig::default().cached_versions as u64);
+        CacheBudget { records_bytes: cache_bytes - versions * entry_bytes, versions: versions as usize }
     }
 }
 
-/// A record as it is kept.
 enum CachedRecord {
     Packed(PackedRecord),
-    /// With its length.
+    /// The record and its size in bytes.
     Decoded(u32, Arc<Record>),
 }
 
@@ -97,12 +96,12 @@ impl CachedRecord {
     }
 }
 
-/// A record weighs what it takes in memory.
+/// Weighs a record by its estimated memory use.
 struct ByBytes;
 
 impl Weighter<Address, CachedRecord> for ByBytes {
-    fn weight(&self, _: &Address, held: &CachedRecord) -> u64 {
-        let (bytes, overhead) = match held {
+    fn weight(&self, _: &Address, cached: &CachedRecord) -> u64 {
+        let (bytes, overhead) = match cached {
             CachedRecord::Packed(packed) => (packed.bytes() as u64, PACKED_OVERHEAD_BYTES),
             CachedRecord::Decoded(bytes, _) => (u64::from(*bytes), DECODED_OVERHEAD_BYTES),
         };
@@ -111,7 +110,7 @@ impl Weighter<Address, CachedRecord> for ByBytes {
 }
 
 impl RecordCache {
-    /// Holds at most so many bytes; nothing with 0.
+    /// Creates a cache of at most `bytes` bytes. 0 disables caching.
     pub(crate) fn new(bytes: u64, metrics: Arc<Metrics>) -> RecordCache {
         let records = (bytes > 0).then(|| {
             let records = usize::try_from(bytes / DECODED_OVERHEAD_BYTES).unwrap_or(usize::MAX);
@@ -120,30 +119,30 @@ impl RecordCache {
         RecordCache { records, bytes, reported_bytes: 0, metrics }
     }
 
-    /// So much memory is needed for something else now: the cache is smaller by that, as far as it can be.
+    /// Sets the capacity to `bytes` below the configured size, but to no less than a quarter of it.
     pub(crate) fn shrink_by(&mut self, bytes: u64) {
-        let part_bytes = self.bytes / RESIZE_STEPS;
-        let lent_parts = bytes.checked_div(part_bytes).unwrap_or(0).min(RESIZE_STEPS - MIN_STEPS);
-        let left_bytes = self.bytes - lent_parts * part_bytes;
+        let step_bytes = self.bytes / RESIZE_STEPS;
+        let steps = bytes.checked_div(step_bytes).unwrap_or(0).min(RESIZE_STEPS - MIN_STEPS);
+        let left_bytes = self.bytes - steps * step_bytes;
         if let Some(records) = self.records.as_mut().filter(|records| records.capacity() != left_bytes) {
             records.set_capacity(left_bytes);
             self.report_size();
         }
     }
 
-    /// The record at a place, if it is here.
-    pub(crate) fn get(&self, place: RecordLocation) -> Option<Arc<Record>> {
-        let found = self.records.as_ref()?.get(&(place.segment, place.offset)).map(CachedRecord::record);
+    /// Returns the record at a location if it is cached.
+    pub(crate) fn get(&self, location: RecordLocation) -> Option<Arc<Record>> {
+        let found = self.records.as_ref()?.get(&(location.segment, location.offset)).map(CachedRecord::record);
         self.metrics.count_cache_lookup(if found.is_some() { Lookup::Hit } else { Lookup::Miss });
         found
     }
 
-    /// A record was read: it stays for as long as it is read more often than others.
-    pub(crate) fn admit(&mut self, place: RecordLocation, record: &Arc<Record>) {
-        // A compressed frame is shorter than what it holds.
-        let bytes = place.length.max(content_bytes(record).try_into().unwrap_or(u32::MAX));
+    /// Offers a record that was just read to the cache.
+    pub(crate) fn admit(&mut self, location: RecordLocation, record: &Arc<Record>) {
+        // A compressed frame is smaller than the decoded record.
+        let bytes = location.length.max(content_bytes(record).try_into().unwrap_or(u32::MAX));
         let Some(records) = self.records.as_mut().filter(|_| bytes <= MAX_RECORD_BYTES) else { return };
-        records.insert((place.segment, place.offset), CachedRecord::of(bytes, record));
+        records.insert((location.segment, location.offset), CachedRecord::of(bytes, record));
         self.report_size();
     }
 
@@ -153,7 +152,7 @@ impl RecordCache {
     }
 }
 
-/// Key, values, types and metadata of an object; nothing else is read again and again.
+/// Returns the size of an object's key and versions, or 0 for other records, which are not read repeatedly.
 fn content_bytes(record: &Record) -> usize {
     match &record.body {
         Body::Object { key, object, .. } => key.as_bytes().len() + bytes_of_all(&object.versions),
@@ -168,7 +167,7 @@ mod tests {
     use crate::causal::{Actor, Content, Dot, Object, Version};
     use crate::ring::PartitionId;
 
-    fn place(number: u32) -> RecordLocation {
+    fn location(number: u32) -> RecordLocation {
         RecordLocation { segment: 1 + number / 1000, offset: 8 * (number % 1000), length: 200 }
     }
 
@@ -177,61 +176,61 @@ mod tests {
     }
 
     #[test]
-    fn heads_have_a_third_of_the_cache_and_never_more_than_they_use() {
+    fn version_cache_gets_a_third_up_to_its_maximum_size() {
         let shares = |mebibytes: u64| {
-            let CacheBudget { records_bytes, versions: heads } = CacheBudget::of(mebibytes << 20, 1024);
-            (records_bytes >> 20, heads)
+            let CacheBudget { records_bytes, versions } = CacheBudget::of(mebibytes << 20, 1024);
+            (records_bytes >> 20, versions)
         };
         assert_eq!([shares(0), shares(12), shares(24), shares(1024)], [(0, 0), (8, 64), (16, 128), (1016, 128)]);
     }
 
     #[test]
-    fn a_record_is_found_at_its_place_whatever_length_is_asked_for() {
+    fn lookup_ignores_the_record_length() {
         let mut cache = RecordCache::new(1 << 20, Arc::default());
-        cache.admit(place(7), &record(7));
-        assert_eq!(cache.get(RecordLocation { length: 248, ..place(7) }), Some(record(7)));
-        assert_eq!((cache.get(place(8)), cache.get(RecordLocation { segment: 9, ..place(7) })), (None, None));
+        cache.admit(location(7), &record(7));
+        assert_eq!(cache.get(RecordLocation { length: 248, ..location(7) }), Some(record(7)));
+        assert_eq!((cache.get(location(8)), cache.get(RecordLocation { segment: 9, ..location(7) })), (None, None));
     }
 
     #[test]
-    fn a_cache_of_no_bytes_holds_nothing() {
+    fn zero_sized_cache_stores_nothing() {
         let mut cache = RecordCache::new(0, Arc::default());
-        cache.admit(place(7), &record(7));
-        assert_eq!(cache.get(place(7)), None);
+        cache.admit(location(7), &record(7));
+        assert_eq!(cache.get(location(7)), None);
     }
 
     #[test]
-    fn it_never_holds_more_than_its_bytes_and_no_long_record() {
+    fn cache_respects_its_capacity_and_skips_large_records() {
         const BYTES: u64 = 60_000;
         let mut cache = RecordCache::new(BYTES, Arc::default());
         for number in 0..1000 {
-            cache.admit(place(number), &record(number));
+            cache.admit(location(number), &record(number));
             assert!(cache.records.as_ref().unwrap().weight() <= BYTES);
         }
         assert!(cache.records.as_ref().unwrap().weight() > BYTES / 2);
-        let long = RecordLocation { length: MAX_RECORD_BYTES + 8, ..place(1000) };
+        let long = RecordLocation { length: MAX_RECORD_BYTES + 8, ..location(1000) };
         cache.admit(long, &record(0));
         assert_eq!(cache.get(long), None);
     }
 
     #[test]
-    fn what_is_read_again_and_again_outlives_what_is_read_once() {
+    fn frequently_read_records_survive_a_scan() {
         let mut cache = RecordCache::new(60_000, Arc::default());
         let read = |cache: &mut RecordCache, number| {
-            if cache.get(place(number)).is_none() {
-                cache.admit(place(number), &record(number));
+            if cache.get(location(number)).is_none() {
+                cache.admit(location(number), &record(number));
             }
         };
         for number in 100..5000 {
             read(&mut cache, number % 20);
             read(&mut cache, number);
         }
-        let kept = (0..20).filter(|number| cache.get(place(*number)).is_some()).count();
-        assert!(kept >= 18, "{kept} of the 20 hot records are left");
+        let kept = (0..20).filter(|number| cache.get(location(*number)).is_some()).count();
+        assert!(kept >= 18, "only {kept} of the 20 hot records are cached");
     }
 
     #[test]
-    fn a_record_weighs_what_it_holds_whatever_its_frame() {
+    fn weight_reflects_the_decoded_size() {
         for (length, weights) in [(100, 100..250), (100_000, 100_000..120_000)] {
             let (value, content_type) = (vec![0; length].into(), String::new());
             let content =
@@ -241,20 +240,20 @@ mod tests {
             let body = Body::Object { key: Key::new("k").unwrap(), object, dots: dot.into(), allocated: None };
             let record = Arc::new(Record { partition: PartitionId(0), body });
             let mut cache = RecordCache::new(1 << 20, Arc::default());
-            cache.admit(place(0), &record);
-            assert_eq!(cache.get(place(0)), Some(record));
+            cache.admit(location(0), &record);
+            assert_eq!(cache.get(location(0)), Some(record));
             assert!(weights.contains(&cache.reported_bytes), "{length}: {}", cache.reported_bytes);
         }
     }
 
     #[test]
-    fn it_lends_up_to_three_quarters_of_its_room_and_takes_them_back() {
+    fn cache_shrinks_by_up_to_three_quarters_and_grows_back() {
         let mut cache = RecordCache::new(160_000, Arc::default());
-        for (lent, left) in [(0, 160_000), (50_000, 110_000), (u64::MAX, 40_000), (0, 160_000)] {
-            cache.shrink_by(lent);
-            assert!(cache.reported_bytes <= left, "at once");
-            (0..1000).for_each(|number| cache.admit(place(number), &record(number)));
-            assert!((left - 1_000..=left).contains(&cache.reported_bytes), "{lent}: {}", cache.reported_bytes);
+        for (shrink, left) in [(0, 160_000), (50_000, 110_000), (u64::MAX, 40_000), (0, 160_000)] {
+            cache.shrink_by(shrink);
+            assert!(cache.reported_bytes <= left, "the cache shrinks immediately");
+            (0..1000).for_each(|number| cache.admit(location(number), &record(number)));
+            assert!((left - 1_000..=left).contains(&cache.reported_bytes), "{shrink}: {}", cache.reported_bytes);
         }
     }
 }

@@ -1,15 +1,15 @@
-//! Watches the room on the disk, so that puts are refused before it is full.
+//! Monitors free disk space, so that puts are refused before the disk is full.
 
 use crate::node::DiskSpace;
 use crate::runtime::telemetry::metrics::Metrics;
 use crate::store::Disk;
 use std::sync::Arc;
 
-/// Puts are taken again when this much more than the reserve is free, as a share of it: a disk at the edge must
-/// not change its mind with every segment.
+/// Puts resume once free space exceeds the reserve by one part in this many, so that the state does not flap with every
+/// segment.
 const HYSTERESIS_DIVISOR: u64 = 8;
 
-/// Compares free space with the reserve.
+/// Compares the free disk space with the configured reserve.
 pub(crate) struct SpaceMonitor<D> {
     disk: Arc<D>,
     reserve_bytes: u64,
@@ -18,15 +18,18 @@ pub(crate) struct SpaceMonitor<D> {
 }
 
 impl<D: Disk> SpaceMonitor<D> {
-    /// `reserve_bytes` are kept free of puts; 0 keeps none.
+    /// Creates a monitor that reports low space below `reserve_bytes`. 0 disables the reserve.
     pub(crate) fn new(disk: Arc<D>, reserve_bytes: u64, metrics: Arc<Metrics>) -> Self {
         Self { disk, reserve_bytes, space: DiskSpace::Available, metrics }
     }
 
-    /// What there is room for, if that has changed. A file system that does not say keeps its last answer.
+    /// Checks the free space and returns the new state if it has changed. On an error the previous state is kept.
     pub(crate) fn poll(&mut self) -> Option<DiskSpace> {
-        let (free, _) =
-            self.disk.free_space().inspect_err(|error| tracing::warn!(%error, "free space unknown")).ok()?;
+        let (free, _) = self
+            .disk
+            .free_space()
+            .inspect_err(|error| tracing::warn!(%error, "cannot determine the free disk space"))
+            .ok()?;
         self.metrics.disk_free(free);
         let wanted = match self.space {
             DiskSpace::Available => self.reserve_bytes,
@@ -38,9 +41,13 @@ impl<D: Disk> SpaceMonitor<D> {
         }
         match space {
             DiskSpace::ReserveOnly => {
-                tracing::error!(free, reserve = self.reserve_bytes, "disk reserve reached: puts are refused")
+                tracing::error!(
+                    free,
+                    reserve = self.reserve_bytes,
+                    "free disk space is below storage.reserve_bytes; refusing puts"
+                )
             }
-            DiskSpace::Available => tracing::info!(free, "disk has room again: puts are taken"),
+            DiskSpace::Available => tracing::info!(free, "free disk space has recovered; accepting puts"),
         }
         self.space = space;
         Some(space)
@@ -53,7 +60,7 @@ mod tests {
     use crate::store::{DiskError, FileName};
     use std::sync::atomic::{AtomicU64, Ordering};
 
-    /// A disk that only says how much of it is free.
+    /// A disk that only reports its free space.
     struct Free(AtomicU64);
 
     impl Disk for Free {
@@ -103,17 +110,17 @@ mod tests {
     }
 
     #[test]
-    fn puts_stop_at_the_reserve_and_go_on_well_above_it() {
+    fn puts_stop_at_the_reserve_and_resume_with_hysteresis() {
         let disk = Arc::new(Free(AtomicU64::new(1000)));
         let mut watch = SpaceMonitor::new(disk.clone(), 800, Arc::new(Metrics::new()));
-        let looks = [
+        let polls = [
             (1000, None),
             (800, None),
             (799, Some(DiskSpace::ReserveOnly)),
             (850, None),
             (900, Some(DiskSpace::Available)),
         ];
-        for (free, expected) in looks {
+        for (free, expected) in polls {
             disk.0.store(free, Ordering::Relaxed);
             assert_eq!(watch.poll(), expected, "{free} bytes free");
         }

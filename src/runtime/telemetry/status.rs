@@ -1,4 +1,4 @@
-//! What a node shows of itself and of the cluster as it sees it.
+//! The status that a node reports about itself and the cluster.
 
 use crate::base::{Key, NodeId};
 use crate::causal::Actor;
@@ -6,188 +6,189 @@ use serde::{Serialize, Serializer};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// One instant of the cluster in the eyes of this node. The driver replaces it as a whole.
+/// A snapshot of the cluster as seen by this node.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct ClusterStatus {
     /// This node.
     pub node: NodeStatus,
-    /// Every member known, this node among them.
+    /// All known members, including this node.
     pub members: Vec<MemberStatus>,
-    /// Version of the layout in force.
+    /// The version of the current layout.
     pub layout_version: u64,
-    /// Versions that writes go to: more than one while a change is under way.
+    /// The number of layout versions that receive writes, which is above 1 during a layout change.
     #[serde(skip)]
     pub live_layouts: usize,
-    /// P.
+    /// The number of partitions.
     pub partitions: u32,
-    /// N.
+    /// The replication factor N.
     pub replicas: usize,
-    /// Hints held, per node they are for.
+    /// The hints stored on this node, per target node.
     pub hints: Vec<HintStatus>,
-    /// Partitions this node does not yet hold completely (PROTOCOL R6).
+    /// The partitions that this node is still bootstrapping (complete-replica rule).
     pub partitions_filling: Vec<u32>,
-    /// What other nodes have sent for such partitions since this process began, by node.
+    /// The data received for bootstrapping since this process started, per source node.
     pub transfers: Vec<TransferStatus>,
-    /// For how many seconds nothing has come of them, although something should.
+    /// Seconds since a pending bootstrap transfer last made progress.
     pub transfer_idle_seconds: u64,
-    /// May clients be sent here?
+    /// Whether the node is ready to serve clients.
     pub ready: bool,
-    /// If not ready: why, one sentence each.
+    /// The reasons why the node is not ready.
     pub reasons: Vec<String>,
-    /// The layout's table, by partition. Its length is a power of two.
+    /// The replica placement, indexed by partition. The length is a power of two.
     #[serde(skip)]
     pub rows: Arc<Vec<PartitionRow>>,
-    /// What this node holds, by partition it is a primary of.
+    /// The state of each partition for which this node is a primary.
     #[serde(skip)]
     pub holdings: Arc<Vec<PartitionStatus>>,
-    /// Which node wrote under which actor, by name, as far as gossip has told.
+    /// The name of the node that owns each actor, as far as known from gossip.
     #[serde(skip)]
     pub actors: Arc<BTreeMap<Actor, String>>,
 }
 
-/// A node by id and name.
+/// A node's id and name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct NodeStatus {
-    /// Its identity.
+    /// The node's id.
     #[serde(serialize_with = "as_text")]
     pub id: NodeId,
-    /// Its configured name.
+    /// The node's name.
     pub name: String,
 }
 
-/// One member.
+/// A cluster member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct MemberStatus {
-    /// Its configured name.
+    /// The member's name.
     pub name: String,
-    /// Its identity.
+    /// The member's id.
     #[serde(serialize_with = "as_text")]
     pub id: NodeId,
-    /// What this node believes of it.
+    /// The member's state according to this node's failure detector.
     pub state: MemberState,
-    /// SWIM's number, raised by the member alone.
+    /// The SWIM incarnation number, which only the member itself increases.
     pub incarnation: u64,
-    /// Where it can be reached.
+    /// The member's advertised addresses.
     pub addresses: MemberAddresses,
-    /// Its zone; empty if it has none.
+    /// The member's zone, or empty.
     pub zone: String,
-    /// Its share of the data, relative to the others.
+    /// The relative weight of the member's share of the data.
     pub capacity: u64,
-    /// The program's version it runs.
+    /// The Dunlin version that the member runs.
     pub version: String,
 }
 
-/// What is believed of a member.
+/// A member's state according to the failure detector.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum MemberState {
-    /// It answers.
+    /// The member responds to probes.
     Alive,
-    /// It does not, and may yet refute.
+    /// The member has missed probes, but can still refute the suspicion.
     Suspect,
-    /// It did not refute in time.
+    /// The member did not refute the suspicion in time.
     Down,
-    /// It said goodbye.
+    /// The member announced that it was shutting down.
     Left,
 }
 
-/// A member's addresses, as `host:port`; empty if unknown.
+/// A member's addresses as `host:port`. Unknown addresses are empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct MemberAddresses {
-    /// For replication.
+    /// The address for replication traffic.
     pub peer: String,
-    /// For SWIM.
+    /// The address for membership traffic.
     pub membership: String,
-    /// For clients.
+    /// The address of the HTTP API.
     pub http: String,
 }
 
-/// Hints held for one node.
+/// The hints stored for one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct HintStatus {
-    /// Whom they are for.
+    /// The node that the hints are for.
     #[serde(serialize_with = "as_text")]
     pub target: NodeId,
-    /// How many.
+    /// The number of hints.
     pub count: u64,
-    /// Their size in the log, in bytes.
+    /// The size of the hints in the log, in bytes.
     pub bytes: u64,
 }
 
-/// What one node has sent for partitions that are copied here.
+/// The bootstrap data received from one node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct TransferStatus {
-    /// Its name.
+    /// The source node's name.
     pub owner: String,
-    /// Copies that are whole.
+    /// The number of partitions fully copied.
     pub copies: u64,
-    /// Objects, all told.
+    /// The number of objects received.
     pub objects: u64,
-    /// Their keys and values.
+    /// The size of the keys and values received, in bytes.
     pub bytes: u64,
-    /// Copies that were begun again.
+    /// The number of partition copies that were restarted.
     pub retries: u64,
-    /// Why the last of them had to be.
+    /// The reason for the most recent restart.
     pub last_error: Option<String>,
 }
 
-/// One row of the layout's table.
+/// The nodes responsible for one partition.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PartitionRow {
-    /// The N replicas, first in its share first.
+    /// The N primary replicas, in preference order.
     pub primaries: Vec<NodeId>,
-    /// Who stands in, in ring order.
+    /// The fallback nodes, in preference order.
     pub fallbacks: Vec<NodeId>,
 }
 
-/// One partition as this node holds it durably.
+/// The durable state of one partition on this node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct PartitionStatus {
-    /// Which.
+    /// The partition number.
     pub partition: u32,
-    /// Hash of its clock, shown in hex.
+    /// A hash of the partition's clock, serialized as hexadecimal.
     #[serde(serialize_with = "as_hex")]
     pub clock: u64,
-    /// Hash of its keys and live dots, shown in hex.
+    /// A hash of the partition's keys and live dots, serialized as hexadecimal.
     #[serde(serialize_with = "as_hex")]
     pub data: u64,
-    /// Does it count towards R (PROTOCOL R6)?
+    /// Whether this replica counts towards R (complete-replica rule).
     pub complete: bool,
-    /// Keys that have seen writes which the clock has not.
+    /// The number of keys with a residual context, which covers writes that the clock does not.
     pub leftovers: usize,
-    /// Stretches of writes that the clock lacks.
+    /// The number of ranges of writes missing from the clock.
     pub gaps: usize,
-    /// Keys.
+    /// The number of keys.
     pub keys: usize,
-    /// Their records in the log.
+    /// The size of the live records in the log, in bytes.
     pub bytes: u64,
 }
 
-/// A node of a preference list, with whether it can be reached.
+/// A node in a preference list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct PreferredNode {
-    /// Its configured name; its id if the name is unknown.
+    /// The node's name, or its id if the name is unknown.
     pub name: String,
-    /// Its identity.
+    /// The node's id.
     #[serde(serialize_with = "as_text")]
     pub id: NodeId,
-    /// Does this node think it worth asking?
+    /// Whether the node is alive or only suspected.
     pub up: bool,
 }
 
 impl ClusterStatus {
-    /// The partition of a key: the top bits of its hash. None before there is a table.
+    /// Returns the partition of a key, which is the top bits of its hash. Returns `None` before the first status is
+    /// published.
     pub fn partition_of(&self, key: &Key) -> Option<usize> {
         let bits = self.rows.len().checked_ilog2()?;
         Some(key.hash64().checked_shr(u64::BITS - bits).unwrap_or(0) as usize)
     }
 
-    /// These nodes with name and state.
+    /// Returns the name and reachability of each of `nodes`.
     pub fn preferred(&self, nodes: &[NodeId]) -> Vec<PreferredNode> {
         nodes.iter().map(|id| self.preferred_node(*id)).collect()
     }
 
-    /// A member's name; its id if it is not known.
+    /// Returns a member's name, or its id if the member is unknown.
     pub fn name_of(&self, id: NodeId) -> String {
         self.member(id).map_or_else(|| id.to_string(), |member| member.name.clone())
     }
@@ -210,10 +211,10 @@ impl Default for NodeStatus {
 }
 
 impl MemberState {
-    /// Every state.
+    /// All states.
     pub const ALL: [MemberState; 4] = [MemberState::Alive, MemberState::Suspect, MemberState::Down, MemberState::Left];
 
-    /// Its name in JSON and metrics.
+    /// Returns the state's name as used in JSON and metrics.
     pub fn name(self) -> &'static str {
         match self {
             MemberState::Alive => "alive",
@@ -228,7 +229,7 @@ fn as_hex<S: Serializer>(number: &u64, serializer: S) -> Result<S::Ok, S::Error>
     serializer.collect_str(&format_args!("{number:016x}"))
 }
 
-/// Identities are text in JSON: a 64-bit number does not survive many readers.
+/// Serializes an id as a string, because many JSON parsers cannot represent 64-bit integers.
 fn as_text<S: Serializer>(id: &NodeId, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.collect_str(id)
 }
@@ -242,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_keys_partition_is_the_top_bits_of_its_hash() {
+    fn partition_is_the_top_bits_of_the_key_hash() {
         let key = Key::new("a").unwrap();
         assert_eq!(status(0).partition_of(&key), None);
         assert_eq!(status(1).partition_of(&key), Some(0));
@@ -250,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn suspicion_alone_keeps_a_member_up() {
+    fn suspected_member_counts_as_up() {
         let members = MemberState::ALL.iter().zip(1u64..).map(|(state, id)| MemberStatus {
             name: format!("n{id}"),
             id: NodeId(id),

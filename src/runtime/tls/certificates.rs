@@ -1,4 +1,4 @@
-//! Who a peer is: the cluster's authority, the nodes' certificates, and mutual TLS made of them.
+//! The cluster's certificate authority (CA), node certificates, and the mutual TLS configuration built from them.
 
 use crate::base::{ClusterId, NodeId};
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
@@ -18,29 +18,29 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// Clocks of new machines may be behind by this much.
+/// Certificates are backdated by this much to tolerate clocks that are behind.
 const SKEW: Duration = Duration::from_secs(24 * 3600);
 
-/// Twenty years: an authority outlives its cluster's disks. Nodes have the same until they renew by themselves.
+/// Validity of all certificates: 20 years, because nodes do not renew them automatically.
 const VALIDITY: Duration = Duration::from_secs(20 * 365 * 24 * 3600);
 
-/// A cluster's authority: its certificate, its key. Whoever has the key can add nodes.
+/// A cluster's certificate authority. Anyone who has its private key can add nodes to the cluster.
 pub struct Authority {
     cluster: ClusterId,
     certificate_pem: String,
     issuer: Issuer<'static, KeyPair>,
 }
 
-/// A node's certificate and key.
+/// A certificate and its private key.
 #[derive(Clone)]
 pub struct IssuedCertificate {
     /// The certificate (PEM).
     pub certificate_pem: String,
-    /// Its key (PEM, PKCS #8). A secret.
+    /// The private key (PEM, PKCS #8).
     pub key_pem: String,
 }
 
-/// A node's TLS material: one side of mutual TLS, for dialling and for being dialled, and whom it lets in.
+/// A node's trusted CAs, certificate and key, used for both outgoing and incoming connections.
 #[derive(Clone)]
 pub struct TlsFiles {
     roots: Arc<RootCertStore>,
@@ -51,67 +51,67 @@ pub struct TlsFiles {
     banned: Arc<BTreeSet<NodeId>>,
 }
 
-/// What becomes of who has no certificate.
+/// How to treat clients without a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum AnonymousPolicy {
     Refused,
-    /// They may ask to join, by this protocol and no other.
+    /// They may connect with this ALPN protocol only.
     AllowedFor(&'static [u8]),
 }
 
-/// A certificate made for a key that its maker has not seen.
+/// A certificate issued for a signing request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct SignedCertificate {
     /// The certificate (PEM).
     pub(crate) certificate_pem: String,
-    /// Hash of the public key: the same key asks again.
+    /// Hash of the public key, used to recognize a retried request.
     pub(crate) key_hash: [u8; 32],
 }
 
-/// A certificate cannot be made, read or used.
+/// An error in creating, reading or using a certificate.
 #[derive(Debug, thiserror::Error)]
 pub enum CertificateError {
-    /// Making or parsing one failed.
+    /// Generating or parsing a certificate failed.
     #[error("certificate: {0}")]
     Generate(#[from] rcgen::Error),
-    /// The text holds no such PEM section, or a broken one.
+    /// A PEM section is missing or malformed.
     #[error("PEM: {0}")]
     Pem(#[from] rustls::pki_types::pem::Error),
-    /// TLS refuses it.
+    /// rustls rejected the certificate or key.
     #[error("TLS: {0}")]
     Tls(#[from] rustls::Error),
-    /// The authorities cannot be used for verifying.
+    /// The CA certificates cannot be used for verification.
     #[error("certificate authorities: {0}")]
     Verifier(#[from] rustls::server::VerifierBuilderError),
     /// A file cannot be read.
     #[error("{path}: {error}")]
     File {
-        /// Which.
+        /// The file's path.
         path: String,
-        /// Why.
+        /// The I/O error.
         error: std::io::Error,
     },
-    /// Another authority signed it.
+    /// The certificate was signed by another CA.
     #[error("the certificate is not signed by this cluster's authority")]
     UnknownIssuer,
-    /// The key is not the certificate's.
-    #[error("the key does not belong to the certificate")]
+    /// The private key does not match the certificate.
+    #[error("the private key does not match the certificate")]
     KeyMismatch,
     /// The certificate names no node, or more than one.
-    #[error("the certificate is not that of one node of one cluster")]
+    #[error("the certificate must name exactly one node of one cluster")]
     NoNodeIdentity,
-    /// The certificate is another node's or another cluster's.
+    /// The certificate belongs to another node or cluster.
     #[error("the certificate is not for node {node} of cluster {cluster}")]
     WrongName {
-        /// The node it should be for.
+        /// The expected node.
         node: NodeId,
-        /// The cluster it should be for.
+        /// The expected cluster.
         cluster: ClusterId,
     },
 }
 
 impl Authority {
-    /// A new authority for this cluster (ECDSA P-256, valid for 20 years).
+    /// Generates a CA for `cluster` (ECDSA P-256, valid for 20 years).
     pub fn generate(cluster: ClusterId) -> Result<Self, CertificateError> {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, cluster_name(cluster));
@@ -123,7 +123,7 @@ impl Authority {
         Ok(Self { cluster, certificate_pem, issuer: Issuer::new(params, key) })
     }
 
-    /// The authority whose certificate and key these are.
+    /// Loads a CA from its certificate and private key. Fails if they do not match.
     pub fn from_pem(cluster: ClusterId, certificate_pem: &str, key_pem: &str) -> Result<Self, CertificateError> {
         let key = KeyPair::from_pem(key_pem)?;
         let der = CertificateDer::from_pem_slice(certificate_pem.as_bytes())?;
@@ -137,21 +137,22 @@ impl Authority {
         Ok(Self { cluster, certificate_pem: certificate_pem.into(), issuer })
     }
 
-    /// A new key and certificate for a node: for serving and for dialling, valid for 20 years.
+    /// Issues a key and certificate for `node`, valid for both server and client authentication.
     pub fn issue(&self, node: NodeId) -> Result<IssuedCertificate, CertificateError> {
         let key = KeyPair::generate()?;
         let certificate_pem = self.params(node)?.signed_by(&key, &self.issuer)?.pem();
         Ok(IssuedCertificate { certificate_pem, key_pem: key.serialize_pem() })
     }
 
-    /// A new key and certificate for HTTPS at these names and addresses. It names no node, so no peer takes it for one.
+    /// Issues a key and HTTPS server certificate for these DNS names and IP addresses. It does not name a node, so
+    /// peers reject it.
     pub fn issue_http(&self, names: &[String]) -> Result<IssuedCertificate, CertificateError> {
         let mut params = CertificateParams::new(names)?;
         params.distinguished_name.push(DnType::CommonName, names.first().map_or("", String::as_str));
         self.issue_for(params, ExtendedKeyUsagePurpose::ServerAuth)
     }
 
-    /// A new key and certificate by which a client of HTTPS proves that it is this user. It names no node either.
+    /// Issues a key and HTTPS client certificate for `user`. It does not name a node, so peers reject it.
     pub fn issue_client(&self, user: &str) -> Result<IssuedCertificate, CertificateError> {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, user);
@@ -171,8 +172,8 @@ impl Authority {
         Ok(IssuedCertificate { certificate_pem, key_pem: key.serialize_pem() })
     }
 
-    /// A certificate for the node whose signing request (DER) this is. Only the key is taken from it, which it
-    /// proves to have; what the certificate says is said here.
+    /// Issues a certificate for `node` from a DER signing request. Only the public key is taken from the request, after
+    /// its signature has been verified.
     pub(crate) fn sign(&self, node: NodeId, request: &[u8]) -> Result<SignedCertificate, CertificateError> {
         let request = CertificateSigningRequestParams::from_der(&CertificateSigningRequestDer::from(request))?;
         let key_hash = *blake3::hash(request.public_key.der_bytes()).as_bytes();
@@ -190,30 +191,30 @@ impl Authority {
         Ok(valid_from_now(params))
     }
 
-    /// What only who has the authority's key can know, for this one use.
+    /// Derives a secret for the purpose `context` from the CA's private key.
     pub(crate) fn derived_secret(&self, context: &str) -> [u8; 32] {
         blake3::derive_key(context, self.issuer.key().serialized_der())
     }
 
-    /// Which authority it is.
+    /// Returns the fingerprint of the CA certificate.
     pub(crate) fn fingerprint(&self) -> Result<[u8; 32], CertificateError> {
         Ok(fingerprint(&CertificateDer::from_pem_slice(self.certificate_pem.as_bytes())?))
     }
 
-    /// Its certificate (PEM).
+    /// Returns the CA certificate (PEM).
     pub fn certificate_pem(&self) -> &str {
         &self.certificate_pem
     }
 
-    /// Its key (PEM, PKCS #8). A secret.
+    /// Returns the CA's private key (PEM, PKCS #8).
     pub fn key_pem(&self) -> String {
         self.issuer.key().serialize_pem()
     }
 }
 
 impl TlsFiles {
-    /// Reads PEM files: the authorities whose nodes are let in (two while one replaces the other), this
-    /// node's certificate, its key.
+    /// Loads the trusted CAs, the node's certificate and its key from PEM files. `ca` holds two certificates during a
+    /// CA rotation.
     pub fn load(ca: &Path, certificate: &Path, key: &Path) -> Result<Self, CertificateError> {
         let read = |path: &Path| {
             std::fs::read_to_string(path)
@@ -222,39 +223,39 @@ impl TlsFiles {
         Self::from_pem(&read(ca)?, &read(certificate)?, &read(key)?)
     }
 
-    /// From the same as text. Fails also if key and certificate do not fit together, so that a node finds
-    /// out at its start and not at its first peer.
+    /// Like [`Self::load`], but from PEM text. Fails if the key does not match the certificate, so that the error
+    /// appears at startup rather than on the first connection.
     pub fn from_pem(ca: &str, certificate: &str, key: &str) -> Result<Self, CertificateError> {
         let authorities = CertificateDer::pem_slice_iter(ca.as_bytes()).collect::<Result<Vec<_>, _>>()?;
         let mut roots = RootCertStore::empty();
         authorities.iter().try_for_each(|root| roots.add(root.clone()))?;
         let chain = CertificateDer::pem_slice_iter(certificate.as_bytes()).collect::<Result<Vec<_>, _>>()?;
         let key = Arc::new(PrivateKeyDer::from_pem_slice(key.as_bytes())?);
-        let (roots, strangers, banned) = (Arc::new(roots), AnonymousPolicy::Refused, Arc::default());
-        let tls = Self { roots, authorities, chain, key, anonymous: strangers, banned };
+        let (roots, anonymous, banned) = (Arc::new(roots), AnonymousPolicy::Refused, Arc::default());
+        let tls = Self { roots, authorities, chain, key, anonymous, banned };
         tls.client(b"")?;
         tls.server(b"")?;
         Ok(tls)
     }
 
-    /// Whose certificate it is; fails if it is not that of one node of one cluster.
+    /// Returns the node named by the certificate. Fails unless it names exactly one.
     pub fn node(&self) -> Result<NodeId, CertificateError> {
         self.identity().map(|(node, _)| node)
     }
 
-    /// Of which cluster it is.
+    /// Returns the cluster named by the certificate. Fails unless it names exactly one node.
     pub fn cluster(&self) -> Result<ClusterId, CertificateError> {
         self.identity().map(|(_, cluster)| cluster)
     }
 
-    /// The same, but nodes of these ids are not let in, whatever their certificates say.
+    /// Rejects these nodes even if their certificates are valid.
     pub fn with_banned(mut self, nodes: impl IntoIterator<Item = NodeId>) -> Self {
         self.banned = Arc::new(nodes.into_iter().collect());
         self
     }
 
-    /// The same, but who has no certificate is let in to speak this protocol, and no other; the authority is shown
-    /// to everybody, so that who knows only its fingerprint can tell whom it speaks to.
+    /// Accepts clients without a certificate, for the ALPN `protocol` only. The server then includes the CA in its
+    /// chain, so that a client can verify it with only the CA's fingerprint.
     pub(crate) fn allowing_anonymous(mut self, protocol: &'static [u8]) -> Self {
         self.anonymous = AnonymousPolicy::AllowedFor(protocol);
         self
@@ -264,8 +265,8 @@ impl TlsFiles {
         &self.banned
     }
 
-    /// Has an authority of this cluster signed it? Peers would find out, and tell only in their logs. Whether it
-    /// is still valid is for them to say: this machine's clock may be wrong.
+    /// Checks that a trusted CA signed the node's certificate. Otherwise the problem would appear only in the peers'
+    /// logs. Expiry is left to the peers, because the local clock may be wrong.
     pub(crate) fn check_signed(&self) -> Result<(), CertificateError> {
         let (Some(leaf), (node, cluster)) = (self.chain.first(), self.identity()?) else { return Ok(()) };
         let verifier = WebPkiServerVerifier::builder_with_provider(Arc::clone(&self.roots), provider()).build()?;
@@ -279,12 +280,12 @@ impl TlsFiles {
         }
     }
 
-    /// When this node's certificate expires, and when the authority that is good for longest, in seconds since 1970.
+    /// Returns the expiry times of the node's certificate and of the longest-lived CA, in Unix seconds.
     pub(crate) fn expiries(&self) -> [Option<i64>; 2] {
         [self.chain.iter().filter_map(expires_at).min(), self.authorities.iter().filter_map(expires_at).max()]
     }
 
-    /// Is the authority of this fingerprint among those whose nodes are let in?
+    /// Returns whether the CA with this fingerprint is trusted.
     pub(crate) fn trusts(&self, authority: &[u8; 32]) -> bool {
         self.authorities.iter().any(|certificate| fingerprint(certificate) == *authority)
     }
@@ -297,7 +298,8 @@ impl TlsFiles {
         if self.identity()? == (node, cluster) { Ok(()) } else { Err(CertificateError::WrongName { node, cluster }) }
     }
 
-    /// For dialling: TLS 1.3, this protocol, no resumption (every connection proves anew who it is).
+    /// Returns the configuration for outgoing connections: TLS 1.3 without session resumption, so that every connection
+    /// is authenticated.
     pub(crate) fn client(&self, protocol: &[u8]) -> Result<Arc<QuicClientConfig>, CertificateError> {
         let mut config = rustls::ClientConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&rustls::version::TLS13])?
@@ -308,8 +310,8 @@ impl TlsFiles {
         Ok(Arc::new(QuicClientConfig::try_from(config).map_err(no_initial_suite)?))
     }
 
-    /// For being dialled: the same, and a certificate of the authority is demanded; where strangers may ask, by
-    /// whoever takes the connection.
+    /// Returns the configuration for incoming connections. If anonymous clients are allowed, the client certificate is
+    /// optional and the code that accepts the connection must check it.
     pub(crate) fn server(&self, protocol: &[u8]) -> Result<Arc<QuicServerConfig>, CertificateError> {
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(&self.roots), provider());
         let (mut protocols, mut chain) = (vec![protocol.to_vec()], self.chain.clone());
@@ -332,17 +334,17 @@ impl TlsFiles {
     }
 }
 
-/// The name a node is dialled by.
+/// Returns the TLS server name of a node.
 pub fn node_name(node: NodeId, cluster: ClusterId) -> String {
     format!("{node}.{}", cluster_name(cluster))
 }
 
-/// The name a seed is dialled by, whose id is not known yet.
+/// Returns the TLS server name shared by all nodes of a cluster, used when the peer's id is not known yet.
 pub fn cluster_name(cluster: ClusterId) -> String {
     format!("{cluster}.dunlin")
 }
 
-/// Which node of which cluster a certificate speaks for: none if it names no node, or more than one.
+/// Returns the node and cluster that a certificate names, or `None` unless it names exactly one node.
 pub fn identity_of(certificate: &CertificateDer<'_>) -> Option<(NodeId, ClusterId)> {
     let parsed = webpki::EndEntityCert::try_from(certificate).ok()?;
     let mut identities = parsed.valid_dns_names().filter_map(|name| {
@@ -353,13 +355,13 @@ pub fn identity_of(certificate: &CertificateDer<'_>) -> Option<(NodeId, ClusterI
     identities.next().is_none().then_some(identity)
 }
 
-/// When a certificate expires, in seconds since 1970.
+/// Returns the expiry time of a certificate in Unix seconds.
 pub(crate) fn expires_at(certificate: &CertificateDer<'_>) -> Option<i64> {
     let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
     Some(parsed.validity().not_after.timestamp())
 }
 
-/// Which certificate it is.
+/// Returns the BLAKE3 hash of a certificate.
 pub(crate) fn fingerprint(certificate: &CertificateDer<'_>) -> [u8; 32] {
     *blake3::hash(certificate).as_bytes()
 }
@@ -372,7 +374,8 @@ fn valid_from_now(mut params: CertificateParams) -> CertificateParams {
     params
 }
 
-/// ring with only the suites of TLS 1.3, AES-128 first: ChaCha20 costs 22 % more where there is AES in hardware.
+/// Returns the ring provider restricted to TLS 1.3. AES-128 comes first, because ChaCha20 costs 22% more on CPUs with
+/// AES instructions.
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     let mut provider = rustls::crypto::ring::default_provider();
     provider.cipher_suites.retain(|suite| suite.tls13().is_some());
@@ -381,7 +384,7 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
 }
 
 fn no_initial_suite(_: quinn::crypto::rustls::NoInitialCipherSuite) -> CertificateError {
-    rustls::Error::General("no initial cipher suite of QUIC".into()).into()
+    rustls::Error::General("the initial QUIC cipher suite is unavailable".into()).into()
 }
 
 #[cfg(test)]
@@ -399,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_names_its_node_in_its_cluster() {
+    fn certificate_names_its_node_and_cluster() {
         let authority = Authority::generate(CLUSTER).unwrap();
         let issued = authority.issue(NodeId(7)).unwrap();
         assert_eq!(identity_of(&der(&issued)), Some((NodeId(7), CLUSTER)));
@@ -413,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_of_two_nodes_is_nobodys() {
+    fn certificate_naming_two_nodes_has_no_identity() {
         let names = vec![node_name(NodeId(1), CLUSTER), node_name(NodeId(2), CLUSTER)];
         let key = KeyPair::generate().unwrap();
         let certificate = CertificateParams::new(names).unwrap().self_signed(&key).unwrap();
@@ -421,14 +424,14 @@ mod tests {
     }
 
     #[test]
-    fn an_authority_survives_its_files() {
+    fn authority_round_trips_through_pem() {
         let first = Authority::generate(CLUSTER).unwrap();
         let again = Authority::from_pem(CLUSTER, first.certificate_pem(), &first.key_pem()).unwrap();
         assert!(tls(&first, &again.issue(NodeId(7)).unwrap()).is_ok());
     }
 
     #[test]
-    fn a_certificate_of_another_authority_is_noticed() {
+    fn certificate_from_another_authority_is_detected() {
         let (one, two) = (Authority::generate(CLUSTER).unwrap(), Authority::generate(CLUSTER).unwrap());
         assert!(tls(&one, &one.issue(NodeId(7)).unwrap()).unwrap().check_signed().is_ok());
         let foreign = tls(&one, &two.issue(NodeId(7)).unwrap()).unwrap().check_signed();
@@ -436,11 +439,11 @@ mod tests {
     }
 
     #[test]
-    fn a_request_gets_a_certificate_for_its_key_and_nothing_else_it_asks_for() {
+    fn only_the_public_key_is_taken_from_a_signing_request() {
         let authority = Authority::generate(CLUSTER).unwrap();
         let key = KeyPair::generate().unwrap();
-        let asked = CertificateParams::new(vec![node_name(NodeId(1), CLUSTER)]).unwrap();
-        let request = asked.serialize_request(&key).unwrap();
+        let requested = CertificateParams::new(vec![node_name(NodeId(1), CLUSTER)]).unwrap();
+        let request = requested.serialize_request(&key).unwrap();
         let signed = authority.sign(NodeId(7), request.der()).unwrap();
         let issued = IssuedCertificate { certificate_pem: signed.certificate_pem, key_pem: key.serialize_pem() };
         assert_eq!(tls(&authority, &issued).unwrap().node().unwrap(), NodeId(7));
@@ -450,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_is_anothers_is_refused_at_once() {
+    fn mismatched_key_is_rejected_on_load() {
         let (one, two) = (Authority::generate(CLUSTER).unwrap(), Authority::generate(CLUSTER).unwrap());
         let mixed = Authority::from_pem(CLUSTER, one.certificate_pem(), &two.key_pem());
         assert!(matches!(mixed, Err(CertificateError::KeyMismatch)));

@@ -1,36 +1,39 @@
-//! New certificates between nodes, taken while the node runs.
+//! Reloads the peer certificates when their files change.
 
 use crate::runtime::process::aligned_timer::next_tick;
 use crate::runtime::process::error::ServeError;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Between two looks at the files: a certificate is replaced days before it expires, a leaked key at once.
+/// Interval between checks of the files. It is short so that a leaked key can be replaced quickly.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The files of a node's certificate (PEM).
+/// Watches a node's PEM files for changes.
 pub(crate) struct CertificateWatcher {
-    /// Authorities, certificate, key.
+    /// The CA, certificate and key files.
     files: [PathBuf; 3],
-    /// What they held when they were last taken.
+    /// Digest of the files at the last successful load.
     loaded_digest: blake3::Hash,
 }
 
 impl CertificateWatcher {
-    /// To be made before the files are first read: what changes meanwhile is seen then.
+    /// Creates a watcher. Call this before the files are first loaded, so that no change is missed.
     pub(crate) fn new(files: [&PathBuf; 3]) -> Self {
         let files = files.map(Clone::clone);
         let known = digest(&files);
         Self { files, loaded_digest: known }
     }
 
-    /// Calls `renew` whenever the files have changed, for as long as it is polled, and again until it succeeds: half of a
-    /// replacement does not fit together. Each failure is told once.
+    /// Calls `renew` whenever the files change. Never returns.
+    ///
+    /// Retries until `renew` succeeds, because a partly replaced set of files is inconsistent. Each failure is logged
+    /// once.
     pub(crate) async fn run(mut self, renew: impl Fn() -> Result<(), ServeError>) {
-        let mut told = None;
+        let mut logged = None;
         loop {
             next_tick(RELOAD_INTERVAL).await;
-            // Three small files: a disk that takes long over them has stopped the node already.
+            // Blocking reads are acceptable: the files are small, and a disk that stalls on them has already stalled
+            // the node.
             let found = digest(&self.files);
             if found == self.loaded_digest {
                 continue;
@@ -38,11 +41,11 @@ impl CertificateWatcher {
             match renew() {
                 Ok(()) => {
                     self.loaded_digest = found;
-                    tracing::info!("new certificates are in use between nodes");
+                    tracing::info!("reloaded the peer certificates");
                 }
-                Err(error) if told != Some(found) => {
-                    told = Some(found);
-                    tracing::error!(%error, "new certificates are not used yet; the old ones stay");
+                Err(error) if logged != Some(found) => {
+                    logged = Some(found);
+                    tracing::error!(%error, "cannot load the new peer certificates; keeping the old ones");
                 }
                 Err(_) => {}
             }
@@ -50,7 +53,7 @@ impl CertificateWatcher {
     }
 }
 
-/// A file that cannot be read counts as empty: it is told of when it is loaded.
+/// Hashes the files. An unreadable file counts as empty; the error is reported when the file is loaded.
 fn digest(files: &[PathBuf]) -> blake3::Hash {
     let mut hasher = blake3::Hasher::new();
     for file in files {

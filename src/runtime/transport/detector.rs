@@ -1,7 +1,7 @@
-//! The failure detector's own socket: small datagrams that data traffic cannot hold up.
+//! The failure detector's QUIC endpoint. It has its own socket, so that data traffic cannot delay probes.
 //!
-//! Two nodes share one connection, whoever dialled it: an answer goes back the way the question came. Nothing keeps
-//! it open but use.
+//! Two nodes share one connection, regardless of which of them dialed. There are no keep-alives, so unused connections
+//! time out.
 
 use super::{
     Acceptor, Close, Counters, DialError, EndpointKeys, Purpose, TransportCounters, TransportError, advice, configs,
@@ -20,38 +20,39 @@ use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::timeout;
 
-/// Addresses with a connection or a dial under way. Beyond, the one unused for longest makes room: a node has some ten
-/// neighbours, and calls on others only while they are down.
+/// Maximum number of addresses tracked. The least recently used one is evicted. A node regularly probes about ten
+/// neighbors, and contacts other nodes only while they are down.
 const MAX_CONTACTS: usize = 256;
 
-/// Datagrams that wait for a dial to end. The oldest goes first: a ping is worth less with every second.
+/// Datagrams queued per address during a dial. The oldest is dropped first, because a stale ping has little value.
 const PENDING_DATAGRAMS: usize = 16;
 
-/// Full syncs that wait for a dial to end: a newer one says all that an older one did.
+/// Full syncs queued per address during a dial. A newer one supersedes an older one.
 const PENDING_FULL_SYNCS: usize = 1;
 
-/// After so long a name is looked up again, whether or not somebody is there: it may mean another node by now. One that
-/// means the whole cluster leads to others each time, so that parts which know nothing else of each other meet.
+/// A host name is resolved again after this long, even while connected, because it may now refer to another node. A
+/// name that resolves to the whole cluster leads to a different node each time, which lets isolated groups of nodes
+/// find each other.
 const DNS_TTL: Duration = Duration::from_secs(60);
 
-/// What may wait for the detector; further datagrams are dropped, as any network might.
+/// Capacity of the receive queue. Further packets are dropped.
 const RECEIVE_QUEUE: usize = 1024;
 
-/// Sending or receiving one full sync.
+/// Timeout for sending or receiving one full sync.
 const FULL_SYNC_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The detector's endpoint. Sending never waits; everything is best effort.
+/// The failure detector's endpoint. Sending is best effort and never blocks.
 pub struct DetectorEndpoint {
     network: Arc<Network>,
-    heard: mpsc::Receiver<DetectorPacket>,
+    packets: mpsc::Receiver<DetectorPacket>,
     accepting: AbortHandle,
 }
 
-/// How an endpoint proves who it is.
+/// A handle for replacing the certificates of a [`DetectorEndpoint`].
 pub struct DetectorCertificates(Arc<Network>);
 
 impl DetectorCertificates {
-    /// New certificates, for connections from now on; those that are up stay up.
+    /// Uses `tls` for new connections. Existing connections stay open.
     pub fn replace(&self, tls: &TlsFiles) -> Result<(), CertificateError> {
         let Self(network) = self;
         tls.check(network.node, network.cluster)?;
@@ -62,37 +63,36 @@ impl DetectorCertificates {
     }
 }
 
-/// Something another node of the cluster said. `from` is where an answer reaches it: its endpoint dials
-/// from the socket it listens on.
+/// A packet from another node of the cluster. Responses can be sent to `from`, because nodes dial from the socket they
+/// listen on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DetectorPacket {
-    /// In a datagram.
+    /// A packet received as a QUIC datagram.
     Datagram {
-        /// Who sent it, by its certificate.
+        /// The sender, as authenticated by its certificate.
         sender: NodeId,
         /// The sender's `host:port`.
         from: String,
-        /// At most [`MAX_DATAGRAM_BYTES`], anything at all.
+        /// The unvalidated payload, at most [`MAX_DATAGRAM_BYTES`].
         bytes: Bytes,
     },
-    /// Over a stream of its own.
+    /// A full membership state received on its own stream.
     FullSync {
-        /// Who sent it, by its certificate.
+        /// The sender, as authenticated by its certificate.
         sender: NodeId,
         /// The sender's `host:port`.
         from: String,
-        /// At most [`MAX_FULL_SYNC_BYTES`], anything at all.
+        /// The unvalidated payload, at most [`MAX_FULL_SYNC_BYTES`].
         bytes: Bytes,
     },
 }
 
-/// What is to be said.
 enum Payload {
     Datagram(Bytes),
     FullSync(Bytes),
 }
 
-/// What those who dial, speak and listen share.
+/// State shared by the endpoint's tasks.
 struct Network {
     endpoint: Endpoint,
     client: Mutex<ClientConfig>,
@@ -102,32 +102,32 @@ struct Network {
     banned: Arc<BTreeSet<NodeId>>,
     counters: Arc<Counters>,
     contacts: Mutex<Contacts>,
-    /// Held by those who accept: what is heard ends with them.
-    heard: mpsc::WeakSender<DetectorPacket>,
+    /// Weak, so that the receive channel closes when the accept and listen tasks end.
+    packets: mpsc::WeakSender<DetectorPacket>,
 }
 
-/// The addresses spoken to of late.
+/// The recently contacted addresses.
 #[derive(Default)]
 struct Contacts {
     by_address: BTreeMap<String, Contact>,
-    /// Counts the sends.
+    /// Logical clock for LRU eviction.
     clock: u64,
 }
 
 #[derive(Default)]
 struct Contact {
     connection: Option<Connection>,
-    /// When that was found by a name.
+    /// When the address was last resolved, if it is a host name.
     looked_up: Option<Instant>,
     dialling: Option<AbortHandle>,
     full_sync: Option<AbortHandle>,
     waiting: PendingPayloads,
-    /// What its operator was last told of why it is refused.
+    /// The refusal that was last logged for this address.
     logged_advice: Option<&'static str>,
     last_used: u64,
 }
 
-/// What waits for a dial.
+/// Payloads queued until a dial completes.
 #[derive(Default)]
 struct PendingPayloads {
     datagrams: VecDeque<Bytes>,
@@ -135,8 +135,9 @@ struct PendingPayloads {
 }
 
 impl DetectorEndpoint {
-    /// Opens the socket and listens. `tls` names this node; the keys are random and come from the data
-    /// directory, the same at every start. Must be called within a tokio runtime.
+    /// Binds the socket and starts accepting connections. Must be called within a tokio runtime.
+    ///
+    /// `tls` identifies this node. The two keys are random and must stay the same across restarts.
     pub fn bind(
         cluster: ClusterId,
         address: SocketAddr,
@@ -147,7 +148,7 @@ impl DetectorEndpoint {
         let node = tls.node()?;
         tls.check(node, cluster)?;
         let opened = open(address, tls, &EndpointKeys { reset_key, connection_key }, Purpose::Detection)?;
-        let (sender, heard) = mpsc::channel(RECEIVE_QUEUE);
+        let (sender, packets) = mpsc::channel(RECEIVE_QUEUE);
         let network = Arc::new(Network {
             endpoint: opened.endpoint,
             client: Mutex::new(opened.client),
@@ -157,49 +158,49 @@ impl DetectorEndpoint {
             banned: Arc::clone(tls.banned()),
             counters: Arc::default(),
             contacts: Mutex::default(),
-            heard: sender.downgrade(),
+            packets: sender.downgrade(),
         });
         let listener = Arc::clone(&network);
         let serve = move |peer, connection| Arc::clone(&listener).listen(peer, connection, sender.clone());
         let acceptor = Acceptor::new(node, cluster, Arc::clone(&network.counters), tls.banned());
         let accepting = tokio::spawn(acceptor.run(network.endpoint.clone(), serve)).abort_handle();
-        Ok(Self { network, heard, accepting })
+        Ok(Self { network, packets, accepting })
     }
 
-    /// What comes next; none once the endpoint is closed. Cancel-safe.
-    pub async fn heard(&mut self) -> Option<DetectorPacket> {
-        self.heard.recv().await
+    /// Waits for the next packet. Returns `None` once the endpoint is closed. Cancel-safe.
+    pub async fn recv(&mut self) -> Option<DetectorPacket> {
+        self.packets.recv().await
     }
 
-    /// Where it listens.
+    /// Returns the address that the socket is bound to.
     pub fn local_address(&self) -> std::io::Result<SocketAddr> {
         self.network.endpoint.local_addr()
     }
 
-    /// By which it is given new certificates, from any thread.
+    /// Returns a handle for replacing the certificates from any thread.
     pub fn certificates(&self) -> DetectorCertificates {
         DetectorCertificates(Arc::clone(&self.network))
     }
 
-    /// Sends a datagram of at most [`MAX_DATAGRAM_BYTES`] to `host:port`; dials first if it must.
+    /// Sends a datagram of at most [`MAX_DATAGRAM_BYTES`] to `host:port`, dialing first if necessary.
     pub fn send(&self, address: String, bytes: Bytes) {
         self.network.send(address, Payload::Datagram(bytes));
     }
 
-    /// Sends one message of at most [`MAX_FULL_SYNC_BYTES`] over a stream of its own.
+    /// Sends a message of at most [`MAX_FULL_SYNC_BYTES`] to `host:port` on its own stream.
     pub fn send_full_sync(&self, address: String, bytes: Bytes) {
         self.network.send(address, Payload::FullSync(bytes));
     }
 
-    /// What it has counted.
+    /// Returns a snapshot of the endpoint's counters.
     pub fn counters(&self) -> TransportCounters {
         self.network.counters.snapshot()
     }
 
-    /// Tells the peers and closes.
+    /// Closes all connections and waits briefly for the peers to be notified.
     pub async fn close(self) {
         self.stop();
-        // A peer that does not hear of it finds out by itself.
+        // A peer that misses the notification will time out.
         let _ = timeout(limits::CLOSE_TIMEOUT, self.network.endpoint.wait_idle()).await;
     }
 
@@ -226,7 +227,7 @@ impl Payload {
 }
 
 impl Contacts {
-    /// The contact at an address; the one unused for longest makes room for a new one.
+    /// Returns the contact for `address`, creating it if necessary and evicting the least recently used one.
     fn at(&mut self, address: &str) -> &mut Contact {
         self.clock += 1;
         let now = self.clock;
@@ -245,15 +246,15 @@ impl Contacts {
 }
 
 impl Contact {
-    /// The connection, if it stands.
+    /// Returns the connection if it is open.
     fn connection(&self) -> Option<&Connection> {
         self.connection.as_ref().filter(|connection| connection.close_reason().is_none())
     }
 
-    /// Never waits: datagrams go to QUIC's own bounded buffer, a full sync to a task, one at a time.
-    fn send(&mut self, said: Payload, counters: &Counters) {
+    /// Sends without blocking. Datagrams go to QUIC's bounded buffer. A full sync is sent by a task, one at a time.
+    fn send(&mut self, payload: Payload, counters: &Counters) {
         let Some(connection) = self.connection() else { return counters.dropped_unreachable.add(1) };
-        match said {
+        match payload {
             Payload::Datagram(bytes) => match connection.send_datagram(bytes) {
                 Ok(()) => counters.sent.add(1),
                 Err(_) => counters.dropped_unreachable.add(1),
@@ -268,7 +269,7 @@ impl Contact {
         }
     }
 
-    /// From now on it is spoken to over this connection.
+    /// Switches to `connection` and sends the queued payloads.
     fn connect(&mut self, connection: &Connection, counters: &Counters) {
         self.connection = Some(connection.clone());
         let waiting = std::mem::take(&mut self.waiting);
@@ -282,9 +283,9 @@ impl Contact {
 }
 
 impl PendingPayloads {
-    /// Keeps the newest; returns how many older ones made room.
-    fn push(&mut self, said: Payload) -> u64 {
-        let (queue, bytes, limit) = match said {
+    /// Queues a payload. Returns how many older payloads were dropped to make room.
+    fn push(&mut self, payload: Payload) -> u64 {
+        let (queue, bytes, limit) = match payload {
             Payload::Datagram(bytes) => (&mut self.datagrams, bytes, PENDING_DATAGRAMS),
             Payload::FullSync(bytes) => (&mut self.full_syncs, bytes, PENDING_FULL_SYNCS),
         };
@@ -296,25 +297,25 @@ impl PendingPayloads {
 }
 
 impl Network {
-    fn send(self: &Arc<Self>, address: String, said: Payload) {
-        if said.is_too_long() {
+    fn send(self: &Arc<Self>, address: String, payload: Payload) {
+        if payload.is_too_long() {
             return self.counters.dropped_too_long.add(1);
         }
         let mut contacts = lock(&self.contacts);
         let contact = contacts.at(&address);
-        let stands = contact.connection().is_some();
-        if stands {
-            contact.send(said, &self.counters);
+        let is_connected = contact.connection().is_some();
+        if is_connected {
+            contact.send(payload, &self.counters);
         } else {
-            self.counters.dropped_full.add(contact.waiting.push(said));
+            self.counters.dropped_full.add(contact.waiting.push(payload));
         }
-        let holds = stands && contact.looked_up.is_none_or(|at| at.elapsed() < DNS_TTL);
-        if !holds && contact.dialling.as_ref().is_none_or(AbortHandle::is_finished) {
+        let is_fresh = is_connected && contact.looked_up.is_none_or(|at| at.elapsed() < DNS_TTL);
+        if !is_fresh && contact.dialling.as_ref().is_none_or(AbortHandle::is_finished) {
             contact.dialling = Some(tokio::spawn(Arc::clone(self).connect(address)).abort_handle());
         }
     }
 
-    /// Finds a connection for what is to be said to an address.
+    /// Resolves `address`, connects to it and sends its queued payloads.
     async fn connect(self: Arc<Self>, address: String) {
         let found = match resolve(&self.endpoint, &address).await {
             Ok(found) => self.connect_to_any(&address, found).await,
@@ -325,9 +326,9 @@ impl Network {
             Err(error) => error,
         };
         match self.connection_to(&address) {
-            // Name servers fail, too.
+            // A DNS failure must not break a working connection.
             Some(held) => {
-                tracing::debug!(address, %error, "looked up in vain; the connection there is kept");
+                tracing::debug!(address, %error, "lookup failed; keeping the existing connection");
                 self.on_connected(&address, &held);
             }
             None => self.on_dial_failed(&address, &error),
@@ -345,8 +346,8 @@ impl Network {
         lock(&self.contacts).by_address.get(address)?.connection().cloned()
     }
 
-    /// A connection to one of these that is there and not this node itself. Whoever is spoken to already costs no
-    /// handshake, and while something waits it is sent there.
+    /// Returns a connection to any reachable address in `found` other than this node. If `name` has no connection yet,
+    /// an address that is already connected is preferred, which saves a handshake.
     async fn connect_to_any(self: &Arc<Self>, name: &str, found: Vec<SocketAddr>) -> Result<Connection, DialError> {
         let known = |remote: &SocketAddr| self.connection_to(&canonical(*remote));
         if self.connection_to(name).is_none()
@@ -367,7 +368,7 @@ impl Network {
         Err(last)
     }
 
-    /// Dials a node and listens to it.
+    /// Dials `remote`, checks its identity and starts listening on the connection.
     async fn dial(self: &Arc<Self>, name: &str, remote: SocketAddr) -> Result<Connection, DialError> {
         let client = lock(&self.client).clone();
         let connection = dial_at(&self.endpoint, &client, remote, &self.name).await?;
@@ -383,7 +384,7 @@ impl Network {
     }
 
     fn register(self: &Arc<Self>, name: &str, peer: NodeId, connection: Connection) -> Connection {
-        // An answer goes to where the peer is seen, whatever name led there.
+        // Responses go to the peer's socket address, so register the connection under that address too.
         let seen = canonical(connection.remote_address());
         lock(&self.contacts).at(&seen).connect(&connection, &self.counters);
         tokio::spawn(Arc::clone(self).listen_to_dialled(name.into(), peer, connection.clone()));
@@ -396,7 +397,7 @@ impl Network {
             self.counters.failed_dials.add(1);
         }
         let mut contacts = lock(&self.contacts);
-        // Made anew, it would drive another one out.
+        // Do not recreate an evicted contact, which would evict another one.
         let Some(contact) = contacts.by_address.get_mut(address) else { return };
         let old = std::mem::take(&mut contact.waiting);
         self.counters.dropped_unreachable.add((old.datagrams.len() + old.full_syncs.len()) as u64);
@@ -406,18 +407,18 @@ impl Network {
     }
 
     async fn listen_to_dialled(self: Arc<Self>, address: String, peer: NodeId, connection: Connection) {
-        let Some(heard) = self.heard.upgrade() else { return };
-        Arc::clone(&self).listen(peer, connection.clone(), heard).await;
+        let Some(packets) = self.packets.upgrade() else { return };
+        Arc::clone(&self).listen(peer, connection.clone(), packets).await;
         if let Some(contact) = lock(&self.contacts).by_address.get_mut(&address) {
             log_refusal_once(&mut contact.logged_advice, &address, connection.close_reason().as_ref());
         }
     }
 
-    /// Passes on what a peer says, until the connection ends.
-    async fn listen(self: Arc<Self>, sender: NodeId, connection: Connection, heard: mpsc::Sender<DetectorPacket>) {
+    /// Forwards a peer's packets to the receive queue until the connection closes.
+    async fn listen(self: Arc<Self>, sender: NodeId, connection: Connection, packets: mpsc::Sender<DetectorPacket>) {
         let mut syncs = JoinSet::new();
         loop {
-            let said = tokio::select! {
+            let payload = tokio::select! {
                 datagram = connection.read_datagram() => datagram.map(Payload::Datagram),
                 stream = connection.accept_uni() => match stream {
                     Ok(stream) => {
@@ -434,14 +435,14 @@ impl Network {
                     }
                 },
             };
-            let Ok(said) = said else { return };
-            if said.is_too_long() {
+            let Ok(payload) = payload else { return };
+            if payload.is_too_long() {
                 self.counters.malformed.add(1);
                 return Close::Malformed.close(&connection);
             }
             let from = canonical(connection.remote_address());
             self.prefer_connection(&connection, &from);
-            let passed = heard.try_send(match said {
+            let passed = packets.try_send(match payload {
                 Payload::Datagram(bytes) => DetectorPacket::Datagram { sender, from, bytes },
                 Payload::FullSync(bytes) => DetectorPacket::FullSync { sender, from, bytes },
             });
@@ -452,8 +453,8 @@ impl Network {
         }
     }
 
-    /// Two that dialled each other at once have two connections; whoever is spoken to over one of them stays
-    /// with it, and the other one ends unused.
+    /// Makes `connection` the one used for sending to `from`. After a simultaneous dial two nodes have two connections.
+    /// Both settle on one of them, and the other times out.
     fn prefer_connection(&self, connection: &Connection, from: &str) {
         let mut contacts = lock(&self.contacts);
         let contact = contacts.at(from);
@@ -463,11 +464,11 @@ impl Network {
     }
 }
 
-/// Whoever is refused for good hears so once for each address and reason, with what to do.
-fn log_refusal_once(told: &mut Option<&'static str>, address: &str, ended: Option<&quinn::ConnectionError>) {
+/// Logs a permanent refusal and its remedy, once per address and reason.
+fn log_refusal_once(logged: &mut Option<&'static str>, address: &str, ended: Option<&quinn::ConnectionError>) {
     let Some(advice) = ended.and_then(advice) else { return };
-    if told.replace(advice) != Some(advice) {
-        tracing::warn!(address, "refused: {advice}");
+    if logged.replace(advice) != Some(advice) {
+        tracing::warn!(address, "connection refused: {advice}");
     }
 }
 
@@ -475,32 +476,34 @@ async fn send_full_sync(connection: Connection, bytes: Bytes) {
     let sending = async {
         let mut stream = connection.open_uni().await?;
         stream.write_chunk(bytes).await?;
-        // Fails only if the peer has stopped the stream: it wants no more of it.
+        // These fail only if the peer has stopped the stream.
         let _ = stream.finish();
         let _ = stream.stopped().await;
         Ok::<(), quinn::WriteError>(())
     };
     match timeout(FULL_SYNC_TIMEOUT, sending).await {
         Ok(Ok(())) => {}
-        Ok(Err(error)) => tracing::debug!(%error, "full sync not sent"),
-        Err(_) => tracing::debug!("full sync not sent in time"),
+        Ok(Err(error)) => tracing::debug!(%error, "cannot send a full sync"),
+        Err(_) => tracing::debug!("timed out sending a full sync"),
     }
 }
 
-/// By chance, those of the first one's family first. Resolvers put the nearest first, which is the asker itself when a name
-/// means the whole cluster; but they know which family has a route.
+/// Shuffles the addresses, keeping the IP family of the first address in front. Resolvers list the nearest address
+/// first, which is this node when the name resolves to the whole cluster. Their choice of family is kept because it is
+/// known to be routable.
 fn shuffled(mut found: Vec<SocketAddr>) -> Vec<SocketAddr> {
     let of_first_family = found.first().map(SocketAddr::is_ipv4);
     found.sort_by_cached_key(|remote| (Some(remote.is_ipv4()) != of_first_family, rand::random::<u32>()));
     found
 }
 
-/// As the others write it: an IPv4 address seen by an IPv6 socket is still that IPv4 address.
+/// Formats an address, converting an IPv4-mapped IPv6 address to IPv4 so that it matches the address that peers
+/// advertise.
 fn canonical(address: SocketAddr) -> String {
     SocketAddr::new(address.ip().to_canonical(), address.port()).to_string()
 }
 
-/// The whole message; none if it is too long, too slow or cut off.
+/// Reads a whole stream. Returns `None` if it is too long, too slow or truncated.
 async fn read_full_sync(mut stream: quinn::RecvStream) -> Option<Bytes> {
     let whole = timeout(FULL_SYNC_TIMEOUT, stream.read_to_end(MAX_FULL_SYNC_BYTES)).await.ok()?;
     whole.ok().map(Bytes::from)
@@ -524,26 +527,26 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn of_those_that_share_a_name_another_one_is_met() {
+    async fn shared_name_connects_to_a_node_other_than_self() {
         let authority = Authority::generate(CLUSTER).unwrap();
         let [one, other] = [1, 2].map(|node| endpoint(&authority, node));
         let [itself, there] = [&one, &other].map(|endpoint| endpoint.local_address().unwrap());
-        let met = one.network.connect_to_any("seeds", vec![itself, there]).await.unwrap();
-        assert_eq!(peer_of(&met, CLUSTER), Some(NodeId(2)));
+        let first = one.network.connect_to_any("seeds", vec![itself, there]).await.unwrap();
+        assert_eq!(peer_of(&first, CLUSTER), Some(NodeId(2)));
         let again = one.network.connect_to_any("seeds", vec![there, itself]).await.unwrap();
-        assert_eq!(again.stable_id(), met.stable_id(), "without another handshake");
+        assert_eq!(again.stable_id(), first.stable_id(), "the connection is reused");
         let alone = one.network.connect_to_any("seeds", vec![itself]).await;
         assert!(matches!(alone, Err(DialError::OwnAddress)), "{alone:?}");
     }
 
     #[tokio::test]
-    async fn a_name_is_looked_up_again_and_whoever_is_known_there_is_not_dialled() {
+    async fn name_is_resolved_again_and_the_connection_is_reused() {
         let authority = Authority::generate(CLUSTER).unwrap();
         let [one, mut other] = [1, 2].map(|node| endpoint(&authority, node));
         let name = format!("localhost:{}", other.local_address().unwrap().port());
         for _ in 0..2 {
             one.send(name.clone(), Bytes::from_static(b"hello"));
-            assert!(matches!(other.heard().await, Some(DetectorPacket::Datagram { sender: NodeId(1), .. })));
+            assert!(matches!(other.recv().await, Some(DetectorPacket::Datagram { sender: NodeId(1), .. })));
             let mut contacts = lock(&one.network.contacts);
             let looked_up = &mut contacts.by_address.get_mut(&name).unwrap().looked_up;
             *looked_up = looked_up.unwrap().checked_sub(DNS_TTL);

@@ -1,71 +1,70 @@
-//! How a message looks on the wire: preamble of a stream, frame of a message.
+//! The wire format of a stream: a preamble followed by length-prefixed MessagePack frames.
 
 use super::quic::limits::{MAX_DEPTH, READ_BYTES, RETAINED_BUFFER_BYTES};
 use crate::replication::Message;
 use bytes::{Buf, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
-/// Version of everything in this file.
+/// The wire protocol version. Peers with another version are disconnected.
 pub const PROTOCOL_VERSION: u16 = 5;
 
-/// Bytes of a preamble.
+/// The size of a preamble in bytes.
 pub const PREAMBLE_BYTES: usize = 16;
 
-/// Bytes before a frame's body: its length.
+/// The size of a frame header, which holds the body length as a little-endian `u32`.
 pub const FRAME_HEADER_BYTES: usize = 4;
 
 const MAGIC: [u8; 4] = *b"DNLN";
 
-/// The first bytes of a stream: who speaks, what follows. Said once per stream, since neither changes
-/// while a connection lives.
+/// The first bytes of every stream, which identify the protocol, the kind of stream and the sending process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Preamble {
-    /// What the stream carries.
+    /// The kind of stream.
     pub kind: StreamKind,
-    /// The sender's process: random, new at every start.
+    /// The sender's process epoch, a random number that changes at every start.
     pub epoch: u64,
 }
 
-/// What a stream carries.
+/// The purpose of a stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StreamKind {
-    /// Messages, dialler to dialled.
+    /// Latency-sensitive messages from the dialing side.
     Foreground,
-    /// Messages that are long or can wait, dialler to dialled.
+    /// Large or background messages from the dialing side.
     Bulk,
-    /// Nothing but the preamble, dialled to dialler: "you are let in".
+    /// An empty stream from the accepting side, which confirms that the dialing side was authenticated.
     Hello,
 }
 
-/// Why bytes are not what they should be. The peer that sent them is disconnected.
+/// An error in encoding or decoding a stream. A peer that sends invalid data is disconnected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    /// The stream does not begin as ours do.
+    /// The preamble is missing or invalid.
     #[error("not a Dunlin stream")]
     BadPreamble,
-    /// The peer speaks another version.
-    #[error("protocol version {0}; {PROTOCOL_VERSION} is spoken here")]
+    /// The peer uses another protocol version.
+    #[error("unsupported protocol version {0}; this node uses version {PROTOCOL_VERSION}")]
     Version(u16),
-    /// A frame is longer than allowed, or empty.
-    #[error("a frame of {length} bytes; 1 to {limit} are allowed")]
+    /// A frame is empty or exceeds the size limit.
+    #[error("invalid frame length {length}; expected 1 to {limit} bytes")]
     Length {
-        /// What its header says.
+        /// The body length in bytes.
         length: usize,
-        /// The limit.
+        /// The maximum body length in bytes.
         limit: usize,
     },
-    /// The body is no message.
+    /// The frame body is not a valid message.
     #[error("not a message: {0}")]
     Body(String),
 }
 
-/// Turns messages into frames. Keeps its buffer. Public for the benchmarks in `tests/micro`, as is [`Decoder`].
+/// Encodes messages as frames, reusing one buffer.
 #[derive(Debug, Default)]
 pub struct Encoder {
     buffer: Vec<u8>,
 }
 
-/// Turns the bytes of a stream into messages, however they are cut.
+/// Decodes messages from a byte stream that arrives in arbitrary chunks.
 #[derive(Debug)]
 pub struct Decoder {
     buffer: BytesMut,
@@ -73,7 +72,7 @@ pub struct Decoder {
 }
 
 impl Preamble {
-    /// As bytes.
+    /// Encodes the preamble.
     pub fn encode(self) -> [u8; PREAMBLE_BYTES] {
         let mut bytes = [0; PREAMBLE_BYTES];
         let (head, epoch) = bytes.split_at_mut(8);
@@ -86,7 +85,7 @@ impl Preamble {
         bytes
     }
 
-    /// From bytes.
+    /// Decodes a preamble, checking the magic bytes, version and stream kind.
     pub fn decode(bytes: [u8; PREAMBLE_BYTES]) -> Result<Self, FrameError> {
         let mut rest = &bytes[..];
         if rest.get(..4) != Some(&MAGIC[..]) {
@@ -118,7 +117,7 @@ impl StreamKind {
 }
 
 impl Encoder {
-    /// The frame of a message, header included. Fails only for a body above `max_frame_bytes`.
+    /// Encodes a message as a frame with its header. Fails if the body exceeds `max_frame_bytes`.
     pub fn encode(&mut self, message: &Message, max_frame_bytes: usize) -> Result<Bytes, FrameError> {
         self.buffer.clear();
         self.buffer.extend_from_slice(&[0; FRAME_HEADER_BYTES]);
@@ -146,13 +145,13 @@ impl Encoder {
 }
 
 impl Decoder {
-    /// Nothing read yet. Frames above the limit are refused by their header alone.
+    /// Creates a decoder. Frames above `max_frame_bytes` are rejected as soon as their header arrives.
     pub fn new(max_frame_bytes: usize) -> Self {
         Self { buffer: BytesMut::new(), max_frame_bytes }
     }
 
-    /// Room for the next read of at most [`READ_BYTES`]. It grows with what has come, never with what a
-    /// header announces.
+    /// Returns buffer space for the next read, at most [`READ_BYTES`]. The buffer grows only with received data, never
+    /// based on the length in a header.
     pub fn room(&mut self) -> bytes::buf::Limit<&mut BytesMut> {
         if self.buffer.is_empty() && self.buffer.capacity() > RETAINED_BUFFER_BYTES {
             self.buffer = BytesMut::new();
@@ -161,7 +160,7 @@ impl Decoder {
         bytes::BufMut::limit(&mut self.buffer, READ_BYTES)
     }
 
-    /// How many whole frames are here, by their headers alone, up to `most`.
+    /// Counts the complete frames in the buffer without decoding them, up to `most`.
     pub(super) fn whole_frames(&self, most: usize) -> usize {
         let behind = std::iter::successors(Some(&*self.buffer), |bytes| {
             let (header, rest) = bytes.split_first_chunk::<FRAME_HEADER_BYTES>()?;
@@ -170,7 +169,7 @@ impl Decoder {
         behind.skip(1).take(most).count()
     }
 
-    /// The next whole message and the bytes it took; none until more bytes have come.
+    /// Returns the next message and its frame size, or `None` if no complete frame is buffered.
     pub fn next_message(&mut self) -> Result<Option<(Message, usize)>, FrameError> {
         let Some(header) = self.buffer.first_chunk::<FRAME_HEADER_BYTES>() else { return Ok(None) };
         let length = u32::from_le_bytes(*header) as usize;

@@ -1,4 +1,4 @@
-//! Where messages go: to the shards that they are for.
+//! Routes received messages to their shards.
 
 use super::received::Received;
 use crate::base::NodeId;
@@ -7,29 +7,30 @@ use crate::replication::Message;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
-/// A bounded queue for each shard, in their order.
+/// One bounded queue per shard.
 pub(crate) struct Inboxes {
     sharding: Sharding,
     queues: Vec<mpsc::Sender<Received>>,
 }
 
-/// Nobody listens any more.
+/// The receiving side has been dropped.
 pub(crate) struct Closed;
 
 impl Inboxes {
-    /// One queue of so many batches, for everything.
+    /// Creates a single queue that holds up to `batches` batches.
     pub(crate) fn one(batches: usize) -> (Inboxes, mpsc::Receiver<Received>) {
         let (queue, received) = mpsc::channel(batches);
         (Inboxes { sharding: Sharding::one(), queues: vec![queue] }, received)
     }
 
-    /// A queue of so many batches for each shard.
+    /// Creates one queue per shard, each holding up to `batches` batches.
     pub(crate) fn new(sharding: Sharding, batches: usize) -> (Inboxes, Vec<mpsc::Receiver<Received>>) {
         let (queues, received) = (0..sharding.shards()).map(|_| mpsc::channel(batches)).unzip();
         (Inboxes { sharding, queues }, received)
     }
 
-    /// Hands over messages of one peer; each shard gets its own in the order they came in. `share` is theirs together.
+    /// Delivers one peer's messages to their shards, preserving their order. The receive budget `share` is released
+    /// once all shards have handled them.
     pub(crate) async fn deliver(
         &self,
         from: NodeId,
@@ -69,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn each_shard_gets_its_own_in_their_order_and_the_share_goes_back_with_the_last() {
+    fn messages_are_routed_in_order_and_the_last_shard_releases_the_budget() {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let (inboxes, mut received) = Inboxes::new(Sharding::new(Partitioning::default(), 2), 1);
         let budget = Arc::new(Semaphore::new(10));

@@ -1,13 +1,12 @@
-//! Messages between nodes over QUIC: best effort, authenticated, bounded. docs/wire-protocol.md has the page.
+//! Messaging between nodes over QUIC with mutual TLS.
 //!
 //! ```text
-//!   node --send--> Peer: queue, bulk queue --one connection per direction--> Reader --Received--> node
-//!                        one task: dial, write                Acceptor: who are you?
+//!   Transport::send --> Peer (foreground and bulk queues) --QUIC--> Acceptor, StreamReader --Received--> shard
 //! ```
 //!
-//! Owns: the data endpoint's socket, connections, queues; how a message looks on the wire. Must not know:
-//! what messages mean, who is a member, what is up. Invariant: a message is delivered whole, once or not
-//! at all, under the identity that TLS has proved; whatever one peer does costs the others nothing.
+//! Each pair of nodes has one connection per direction. Delivery is best effort: a message arrives whole and at most
+//! once, attributed to the node that TLS authenticated. All queues are bounded, and each peer has its own send queues.
+//! See docs/internals/wire-protocol.md.
 
 pub mod detector;
 mod frame;

@@ -1,4 +1,4 @@
-//! The dialling side: one task per peer dials it, for ever, and writes what waits for it.
+//! The outgoing side of the transport. One task per peer keeps a connection open and writes the queued frames.
 
 use super::frame::{FrameError, PREAMBLE_BYTES, Preamble, StreamKind};
 use super::peer_names::PeerNames;
@@ -23,22 +23,22 @@ use std::time::{Duration, Instant};
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
-/// A peer as the sender sees it: where it is, what waits for it.
+/// A peer's address and send queues.
 pub(crate) struct Peer {
     node: NodeId,
     foreground: Queue,
     bulk: Queue,
     links: Arc<watch::Sender<Links>>,
-    /// The address. Every change, even to the same one, ends the connection and dials.
+    /// Every notification closes the connection and redials, even if the address is unchanged.
     address: watch::Sender<String>,
-    /// Ends a wait between dials, and a dial that leads nowhere.
+    /// Interrupts the backoff delay or a stale dial.
     wake: Notify,
 }
 
-/// The peers that have let us in, each with the epoch of its process.
+/// The peers with an established outgoing connection, and their process epochs.
 pub(crate) type Links = BTreeMap<NodeId, u64>;
 
-/// What a peer's task needs of its endpoint.
+/// The state that a peer's task needs in order to dial.
 pub(crate) struct Dialler {
     pub(crate) endpoint: Endpoint,
     pub(crate) client: Arc<Mutex<ClientConfig>>,
@@ -49,20 +49,20 @@ pub(crate) struct Dialler {
     pub(crate) counters: Arc<Counters>,
 }
 
-/// How urgent a frame is.
+/// Selects the stream for a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Priority {
-    /// Somebody waits.
+    /// A request is waiting for this frame.
     Foreground,
-    /// Long, or part of an exchange.
+    /// The frame is large or belongs to anti-entropy.
     Bulk,
 }
 
-/// Waits between dials, longer and longer.
+/// Exponential backoff between dials.
 struct BackOff(Duration);
 
 impl Priority {
-    /// By length and kind: a long frame must not stand in the way of short ones.
+    /// Returns `kind`, or `Bulk` for a large frame so that it does not delay small ones.
     pub(crate) fn of(frame: &Bytes, kind: Priority) -> Self {
         if frame.len() > BULK_FROM_BYTES { Priority::Bulk } else { kind }
     }
@@ -80,34 +80,35 @@ impl Peer {
         })
     }
 
-    pub(crate) fn push(&self, frame: Bytes, urgency: Priority) -> Pushed {
-        match urgency {
+    pub(crate) fn push(&self, frame: Bytes, class: Priority) -> Pushed {
+        match class {
             Priority::Foreground => self.foreground.push(frame),
             Priority::Bulk => self.bulk.push(frame),
         }
     }
 
-    /// The epoch of the process that has let us in; none while there is none.
+    /// Returns the peer's process epoch if it is connected.
     pub(crate) fn connected(&self) -> Option<u64> {
         self.links.borrow().get(&self.node).copied()
     }
 
-    /// It lives there now. Dials at once if that is news.
+    /// Sets the address and ends any backoff delay. Reconnects if the address has changed.
     pub(crate) fn set_address(&self, address: String) {
-        self.address.send_if_modified(|held| {
-            let news = *held != address;
-            *held = address;
-            news
+        self.address.send_if_modified(|current| {
+            let changed_address = *current != address;
+            *current = address;
+            changed_address
         });
         self.wake.notify_one();
     }
 
-    /// It restarted: what is connected is dead.
+    /// Drops the current connection and dials again.
     pub(crate) fn redial(&self) {
         self.address.send_modify(|_| {});
     }
 
-    /// It has dialled us, as the process of this epoch.
+    /// Handles an incoming stream from the peer. A new epoch means that the peer restarted and the outgoing connection
+    /// is dead.
     pub(crate) fn on_incoming(&self, epoch: u64) {
         match self.connected() {
             Some(connected) if connected == epoch => {}
@@ -116,7 +117,7 @@ impl Peer {
         }
     }
 
-    /// Dials and writes, for ever.
+    /// Connects and writes frames until the task is aborted.
     pub(crate) async fn run(self: Arc<Self>, dialler: Dialler) {
         let mut back_off = BackOff(INITIAL_BACKOFF);
         let mut changes = self.address.subscribe();
@@ -148,7 +149,7 @@ impl Peer {
         }
     }
 
-    /// What was heard before a dial begins says nothing against it.
+    /// Discards a wake-up from before the dial, which would otherwise make the dial look stale.
     async fn clear_wake(&self) {
         tokio::select! {
             biased;
@@ -157,14 +158,14 @@ impl Peer {
         }
     }
 
-    /// The peer lives, and a dial begun before `stale` may have spoken to nobody: its first packet is repeated
-    /// only after a while that doubles each time, and what the peer waits for would be as late.
+    /// Completes once the peer has shown signs of life and `stale` has passed. The dial may have started while the peer
+    /// was down, and restarting it is faster than waiting for QUIC's retransmission backoff.
     async fn stale_dial(&self, stale: Instant) {
         self.wake.notified().await;
         tokio::time::sleep_until(stale.into()).await;
     }
 
-    /// What waited for a peer that cannot be reached is old by the time it can be.
+    /// Drops the queued frames, which would be outdated by the time the peer is reachable.
     fn on_dial_failed(&self, dialler: &Dialler, address: &str, error: &DialError) {
         tracing::debug!(peer = %self.node, name = dialler.names.get(self.node), address, %error, "dial failed");
         dialler.counters.failed_dials.add(1);
@@ -199,7 +200,7 @@ impl Peer {
         let reason = connection.close_reason();
         if reason == Some(ConnectionError::Reset) {
             dialler.counters.resets.add(1);
-            // Only a living process can say that it has forgotten us: no reason to wait.
+            // A reset comes from a running process, so redial immediately.
             self.wake.notify_one();
         }
         tracing::info!(peer = %self.node, name = dialler.names.get(self.node), ?reason, "disconnected");
@@ -211,7 +212,8 @@ impl Peer {
 }
 
 impl Dialler {
-    /// Dials and waits for the hello: in TLS 1.3 a refused certificate shows only after the handshake.
+    /// Dials and waits for the hello stream, because in TLS 1.3 a rejected client certificate is reported only after
+    /// the handshake.
     async fn connect(&self, address: &str) -> Result<(Connection, u64), DialError> {
         let client = self.client.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let connection = dial(&self.endpoint, &client, address, &self.name).await?;
@@ -219,9 +221,9 @@ impl Dialler {
         Ok((connection, hello.epoch))
     }
 
-    /// Writes what waits, as much as there is in one write, until the stream fails.
-    async fn write(&self, connection: &Connection, queue: &Queue, urgency: Priority) -> Result<(), WriteError> {
-        let mut stream = self.open(connection, urgency).await?;
+    /// Writes queued frames in batches until the stream fails.
+    async fn write(&self, connection: &Connection, queue: &Queue, class: Priority) -> Result<(), WriteError> {
+        let mut stream = self.open(connection, class).await?;
         loop {
             let frames = queue.take(WRITE_BYTES).await;
             self.counters.sent.add(frames.len() as u64);
@@ -229,13 +231,13 @@ impl Dialler {
         }
     }
 
-    async fn open(&self, connection: &Connection, urgency: Priority) -> Result<SendStream, WriteError> {
+    async fn open(&self, connection: &Connection, class: Priority) -> Result<SendStream, WriteError> {
         let mut stream = connection.open_uni().await?;
-        let (kind, priority) = match urgency {
+        let (kind, priority) = match class {
             Priority::Foreground => (StreamKind::Foreground, 1),
             Priority::Bulk => (StreamKind::Bulk, 0),
         };
-        // Fails only for a stream that is closed, which the write below finds out.
+        // Fails only if the stream is closed, which the write below reports.
         let _ = stream.set_priority(priority);
         stream.write_all(&Preamble { kind, epoch: self.epoch }.encode()).await?;
         Ok(stream)
@@ -243,7 +245,7 @@ impl Dialler {
 }
 
 impl BackOff {
-    /// The next wait: at least half of it, the rest by chance, so that nodes do not dial in step.
+    /// Returns the next delay with up to 50% jitter, so that nodes do not dial in lockstep.
     fn next(&mut self) -> Duration {
         let full = self.0;
         self.0 = (full * 2).min(MAX_BACKOFF);
@@ -251,14 +253,14 @@ impl BackOff {
     }
 }
 
-/// Returns when this thread has not run for so long that peers have given its connections up. QUIC would go on writing to them,
-/// for what came before the standstill is read after it, as if it were new.
+/// Completes if this thread was suspended for longer than the idle timeout, so peers have closed its connections. QUIC
+/// would not notice, because it treats packets buffered before the suspension as new.
 async fn process_stalled() {
     loop {
         let awake = Instant::now();
         let is_late = || awake.elapsed() >= IDLE_TIMEOUT;
         let mut tick = pin!(next_tick(KEEP_ALIVE));
-        // A frame may wake the task before the timer does.
+        // A queued frame can wake the task before the timer does.
         poll_fn(|context| if is_late() { Poll::Ready(()) } else { tick.as_mut().poll(context) }).await;
         if is_late() {
             return;
@@ -277,7 +279,7 @@ async fn read_hello(connection: &Connection) -> Result<Preamble, DialError> {
     }
 }
 
-/// One piece for one write: a stream that consists of many small pieces is slow to send.
+/// Concatenates frames, because quinn is slow to send a stream made of many small chunks.
 fn joined(mut frames: Vec<Bytes>) -> Bytes {
     if frames.len() == 1 {
         return frames.pop().unwrap_or_default();

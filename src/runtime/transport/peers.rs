@@ -1,4 +1,4 @@
-//! The transport: every peer of this node.
+//! The data endpoint and its set of peers.
 
 use super::frame::Encoder;
 use super::inboxes::Inboxes;
@@ -25,28 +25,28 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
-/// How to open a transport.
+/// The configuration of a [`Transport`].
 pub struct TransportConfig {
-    /// Who this node is.
+    /// This node's id.
     pub node: NodeId,
-    /// Of which cluster; nodes of others are refused.
+    /// This node's cluster. Nodes of other clusters are refused.
     pub cluster: ClusterId,
-    /// Where to listen; port 0 lets the kernel choose.
+    /// The listen address. With port 0 the kernel chooses a port.
     pub address: SocketAddr,
-    /// How it proves that.
+    /// The certificates, which must name `node` and `cluster`.
     pub tls: TlsFiles,
-    /// Random, from the data directory: the same at every start.
+    /// A random key for stateless resets. It must stay the same across restarts.
     pub reset_key: [u8; 64],
-    /// Likewise.
+    /// A random key for connection ids. It must stay the same across restarts.
     pub connection_key: u64,
-    /// This process: random, new at every start.
+    /// The process epoch, a random number that must change at every start.
     pub epoch: u64,
-    /// Longest message sent or taken, in bytes of its encoding ([`super::quic::limits::max_frame_bytes`]).
-    /// Equal on all nodes, else the longest objects do not reach all.
+    /// The maximum encoded size of a message (see [`super::limits::max_frame_bytes`]). It must be the same on all
+    /// nodes, or the largest objects will not reach every replica.
     pub max_frame_bytes: usize,
 }
 
-/// The data endpoint of a node. Sending never waits; everything is best effort.
+/// A node's data endpoint. Sending is best effort and never blocks.
 pub struct Transport {
     endpoint: Endpoint,
     node: NodeId,
@@ -60,29 +60,30 @@ pub struct Transport {
     names: PeerNames,
     links: Arc<watch::Sender<Links>>,
     banned: Arc<BTreeSet<NodeId>>,
-    guests: Arc<OnceLock<JoinHandler>>,
+    join_handler: Arc<OnceLock<JoinHandler>>,
     accepting: AbortHandle,
 }
 
-/// Those that have an address. The members are who they are: as many as membership lets in.
+/// The peers with a known address. Their number is bounded by the membership limit.
 type Peers = Arc<Mutex<BTreeMap<NodeId, PeerTask>>>;
 
-/// A peer and its task.
 struct PeerTask {
     peer: Arc<Peer>,
     task: AbortHandle,
 }
 
 impl Transport {
-    /// Opens the socket and listens. Must be called within a tokio runtime, which then does all the work.
-    /// What comes is read from the receiver; while nobody reads, peers are held up and nothing is lost
-    /// but what overflows at their side.
+    /// Binds the socket and starts accepting connections. Must be called within the tokio runtime that will run the
+    /// transport.
+    ///
+    /// Messages arrive on the returned receiver. If it is not read, flow control blocks the peers, and they drop
+    /// messages once their send queues are full.
     pub fn bind(config: TransportConfig) -> Result<(Self, mpsc::Receiver<Received>), TransportError> {
         let (inboxes, received) = Inboxes::one(RECEIVED_BATCHES);
         Ok((Self::bind_with(config, inboxes)?, received))
     }
 
-    /// The same with a receiver for each shard, in their order.
+    /// Like [`Self::bind`], but returns one receiver per shard.
     pub fn bind_sharded(
         config: TransportConfig,
         sharding: Sharding,
@@ -99,17 +100,23 @@ impl Transport {
         let counters = Arc::new(Counters::default());
         let (peers, names) = (Peers::default(), PeerNames::default());
         let known = Arc::clone(&peers);
-        let heard = move |peer: NodeId, epoch| {
+        let on_epoch = move |peer: NodeId, epoch| {
             if let Some(known) = lock(&known).get(&peer) {
                 known.peer.on_incoming(epoch);
             }
         };
-        let reading =
-            StreamReader::new(epoch, max_frame_bytes, Arc::clone(&counters), inboxes, names.clone(), Box::new(heard));
-        let reading = Arc::new(reading);
-        let serve = move |peer, connection| Arc::clone(&reading).serve(peer, connection);
+        let stream_reader = StreamReader::new(
+            epoch,
+            max_frame_bytes,
+            Arc::clone(&counters),
+            inboxes,
+            names.clone(),
+            Box::new(on_epoch),
+        );
+        let stream_reader = Arc::new(stream_reader);
+        let serve = move |peer, connection| Arc::clone(&stream_reader).serve(peer, connection);
         let acceptor = Acceptor::new(node, cluster, Arc::clone(&counters), tls.banned());
-        let (banned, guests) = (Arc::clone(tls.banned()), Arc::clone(acceptor.guests()));
+        let (banned, join_handler) = (Arc::clone(tls.banned()), Arc::clone(acceptor.join_handler()));
         let accepting = tokio::spawn(acceptor.run(opened.endpoint.clone(), serve)).abort_handle();
         let transport = Self {
             endpoint: opened.endpoint,
@@ -124,19 +131,18 @@ impl Transport {
             names,
             links: Arc::new(watch::Sender::default()),
             banned,
-            guests,
+            join_handler,
             accepting,
         };
         Ok(transport)
     }
 
-    /// From now on, who has no certificate and asks for one is this one's to serve. The first call counts.
-    pub(crate) fn set_join_handler(&self, guests: JoinHandler) {
-        // A second one would be a second desk of one node: there is none.
-        let _ = self.guests.set(guests);
+    /// Sets the handler for join connections. Only the first call has an effect.
+    pub(crate) fn set_join_handler(&self, join_handler: JoinHandler) {
+        let _ = self.join_handler.set(join_handler);
     }
 
-    /// Where it listens.
+    /// Returns the address that the socket is bound to.
     pub fn local_address(&self) -> std::io::Result<SocketAddr> {
         self.endpoint.local_addr()
     }
@@ -146,9 +152,10 @@ impl Transport {
         self.names.set(node, name);
     }
 
-    /// A peer lives at `host:port`, resolved anew at each dial. Dials now and, until the peer is
-    /// forgotten, for ever. An unchanged address changes nothing but the wait before the next dial; this
-    /// node's own is passed over, and so is that of a banned one.
+    /// Sets a peer's `host:port` and keeps a connection to it until the peer is removed. The host is resolved on every
+    /// dial.
+    ///
+    /// Setting an unchanged address only ends the backoff delay. This node itself and banned nodes are ignored.
     pub fn set_address(&self, node: NodeId, address: String) {
         if node == self.node || self.banned.contains(&node) {
             return;
@@ -162,15 +169,15 @@ impl Transport {
         peers.insert(node, PeerTask { peer, task });
     }
 
-    /// This member restarted: its connection is dead, whether it shows already or not. Dials now. (A
-    /// restarted peer that dials us is noticed without this, by its epoch.)
+    /// Drops the connection to a peer and dials again. A restarted peer that dials this node is detected without this
+    /// call.
     pub fn reconnect(&self, node: NodeId) {
         if let Some(known) = lock(&self.peers).get(&node) {
             known.peer.redial();
         }
     }
 
-    /// Dials this peer no more and drops what waits for it.
+    /// Stops dialing a peer and drops its queued messages.
     pub fn remove_peer(&self, node: NodeId) {
         if let Some(known) = lock(&self.peers).remove(&node) {
             known.task.abort();
@@ -180,37 +187,36 @@ impl Transport {
         }
     }
 
-    /// Sends to each of these, best effort: the message is encoded once, waits in each receiver's
-    /// bounded queue, and is dropped, and counted, where it cannot.
+    /// Encodes `message` once and queues it for each node in `to`. Messages that cannot be queued are dropped and
+    /// counted.
     pub fn send(&self, to: &[NodeId], message: &Message) {
         let encoded = lock(&self.encoder).encode(message, self.max_frame_bytes);
         let frame = match encoded {
             Ok(frame) => frame,
             Err(error) => {
-                tracing::error!(%error, "a message cannot be sent");
+                tracing::error!(%error, "cannot encode a message; dropping it");
                 return self.counters.dropped_too_long.add(to.len() as u64);
             }
         };
-        let urgency = Priority::of(&frame, default_priority(message));
+        let priority = Priority::of(&frame, default_priority(message));
         let peers = lock(&self.peers);
-        // The last is given the frame itself: the first copy of one costs an allocation.
+        // `repeat_n` moves the frame into the last item, which avoids an allocation when there is one recipient.
         for (node, frame) in to.iter().zip(std::iter::repeat_n(frame, to.len())) {
-            self.push(peers.get(node), frame, urgency);
+            self.push(peers.get(node), frame, priority);
         }
     }
 
-    /// The peers that have let us in, each with the epoch of its process: what is sent to them now will
-    /// most likely arrive. Changes as peers come and go.
+    /// Returns a watch of the connected peers and their process epochs.
     pub fn connected(&self) -> watch::Receiver<BTreeMap<NodeId, u64>> {
         self.links.subscribe()
     }
 
-    /// What it has counted.
+    /// Returns a snapshot of the endpoint's counters.
     pub fn counters(&self) -> TransportCounters {
         self.counters.snapshot()
     }
 
-    /// New certificates, for connections from now on; those that are up stay up.
+    /// Uses `tls` for new connections. Existing connections stay open.
     pub fn replace_tls(&self, tls: &TlsFiles) -> Result<(), CertificateError> {
         tls.check(self.node, self.cluster)?;
         let (server, client) = configs(tls, Purpose::Data)?;
@@ -219,20 +225,20 @@ impl Transport {
         Ok(())
     }
 
-    /// Tells the peers and closes; what still waits is dropped.
+    /// Closes all connections and waits briefly for the peers to be notified. Queued messages are dropped.
     pub async fn close(self) {
         self.shutdown().await;
     }
 
-    /// The same for one that others hold, too: nothing is sent or taken any more.
+    /// Like [`Self::close`], for a shared transport. Nothing is sent or received afterwards.
     pub async fn shutdown(&self) {
         self.stop();
-        // A peer that does not hear of it finds out by itself.
+        // A peer that misses the notification will time out.
         let _ = timeout(CLOSE_TIMEOUT, self.endpoint.wait_idle()).await;
     }
 
-    fn push(&self, known: Option<&PeerTask>, frame: Bytes, urgency: Priority) {
-        match known.map(|known| known.peer.push(frame, urgency)) {
+    fn push(&self, known: Option<&PeerTask>, frame: Bytes, priority: Priority) {
+        match known.map(|known| known.peer.push(frame, priority)) {
             Some(Pushed::Queued) => {}
             Some(Pushed::Dropped) => self.counters.dropped_full.add(1),
             None => self.counters.dropped_unknown.add(1),
@@ -263,7 +269,7 @@ impl Drop for Transport {
     }
 }
 
-/// Objects of an exchange are many and nobody waits for one of them.
+/// Anti-entropy data uses the bulk stream, because it is large and no client is waiting for it.
 fn default_priority(message: &Message) -> Priority {
     match message {
         Message::PullResponse { .. } => Priority::Bulk,

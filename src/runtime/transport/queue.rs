@@ -1,4 +1,4 @@
-//! What waits for one stream to a peer.
+//! The send queue of one stream.
 
 use super::quic::limits::QUEUED_FRAME_BYTES;
 use bytes::Bytes;
@@ -6,8 +6,7 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
-/// Frames in order, bounded by bytes. The newest is dropped when it is full: the oldest is nearest to
-/// being sent.
+/// A FIFO queue of frames, bounded in bytes. When it is full, new frames are dropped.
 #[derive(Debug)]
 pub(crate) struct Queue {
     waiting: Mutex<Waiting>,
@@ -21,12 +20,12 @@ struct Waiting {
     bytes: usize,
 }
 
-/// What became of a frame.
+/// The result of pushing a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Pushed {
-    /// It waits.
+    /// The frame was queued.
     Queued,
-    /// The queue was full.
+    /// The frame was dropped because the queue is full.
     Dropped,
 }
 
@@ -35,7 +34,7 @@ impl Queue {
         Self { waiting: Mutex::default(), ready: Notify::new(), limit_bytes }
     }
 
-    /// Adds a frame, if there is room or nothing else waits.
+    /// Queues a frame if it fits or if the queue is empty.
     pub(crate) fn push(&self, frame: Bytes) -> Pushed {
         let mut waiting = self.lock();
         let bytes = waiting.bytes.saturating_add(cost(&frame));
@@ -49,7 +48,7 @@ impl Queue {
         Pushed::Queued
     }
 
-    /// Waits for frames and takes them, up to `max_bytes` but at least one.
+    /// Waits for frames and removes up to `max_bytes` of them, but at least one.
     pub(crate) async fn take(&self, max_bytes: usize) -> Vec<Bytes> {
         loop {
             let taken = self.take_now(max_bytes);
@@ -60,7 +59,7 @@ impl Queue {
         }
     }
 
-    /// Drops everything and says how many frames that were.
+    /// Drops all frames and returns how many there were.
     pub(crate) fn clear(&self) -> u64 {
         std::mem::take(&mut *self.lock()).frames.len() as u64
     }
@@ -94,7 +93,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn frames_leave_in_order_and_at_least_one_at_a_time() {
+    async fn take_returns_frames_in_order_and_at_least_one() {
         let queue = Queue::new(1 << 20);
         for byte in 0..5u8 {
             assert_eq!(queue.push(Bytes::from(vec![byte; 10])), Pushed::Queued);
@@ -106,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_queue_drops_the_newest_and_takes_a_giant_only_alone() {
+    fn full_queue_drops_new_frames_and_oversized_frame_needs_an_empty_queue() {
         let queue = Queue::new(100 + 2 * QUEUED_FRAME_BYTES);
         assert_eq!(queue.push(Bytes::from(vec![0; 50])), Pushed::Queued);
         assert_eq!(queue.push(Bytes::from(vec![0; 50])), Pushed::Queued);

@@ -1,4 +1,4 @@
-//! The dialled side of a connection: reads a peer's streams, decodes, hands over whole batches.
+//! The incoming side of the transport, which decodes a peer's streams and delivers the messages in batches.
 
 use super::frame::{Decoder, FrameError, PREAMBLE_BYTES, Preamble, StreamKind};
 use super::inboxes::{Closed, Inboxes};
@@ -15,24 +15,24 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// What all readers of an endpoint share.
+/// State shared by all incoming connections of an endpoint.
 pub(crate) struct StreamReader {
     epoch: u64,
     max_frame_bytes: usize,
     counters: Arc<Counters>,
     inboxes: Inboxes,
-    /// Called with every epoch a peer names.
+    /// Called with the peer's process epoch whenever it opens a stream.
     on_epoch: Box<dyn Fn(NodeId, u64) + Send + Sync>,
     names: PeerNames,
     foreground: Arc<Semaphore>,
     bulk: Arc<Semaphore>,
 }
 
-/// Why a stream is read no more.
+/// The reason that reading a stream stopped.
 enum End {
-    /// The stream or the connection ended, or nobody listens any more.
+    /// The stream, the connection or the inbox was closed.
     Closed,
-    /// The peer is mad.
+    /// The peer sent invalid data.
     Malformed(FrameError),
 }
 
@@ -43,14 +43,14 @@ impl StreamReader {
         counters: Arc<Counters>,
         inboxes: Inboxes,
         names: PeerNames,
-        heard: Box<dyn Fn(NodeId, u64) + Send + Sync>,
+        on_epoch: Box<dyn Fn(NodeId, u64) + Send + Sync>,
     ) -> Self {
         let foreground = Arc::new(Semaphore::new(FOREGROUND_RECEIVED_BYTES));
         let bulk = Arc::new(Semaphore::new(BULK_RECEIVED_BYTES));
-        Self { epoch, max_frame_bytes, counters, inboxes, on_epoch: heard, names, foreground, bulk }
+        Self { epoch, max_frame_bytes, counters, inboxes, on_epoch, names, foreground, bulk }
     }
 
-    /// Reads a connection until it ends. Says hello first: the dialler sends nothing before that.
+    /// Sends the hello that the peer is waiting for, then reads its streams until the connection closes.
     pub(crate) async fn serve(self: Arc<Self>, from: NodeId, connection: Connection) {
         if self.send_hello(&connection).await.is_err() {
             return;
@@ -64,20 +64,20 @@ impl StreamReader {
                 },
                 Some(ended) = streams.join_next() => if let Ok(End::Malformed(error)) = ended {
                     self.counters.malformed.add(1);
-                    tracing::warn!(peer = %from, name = self.names.get(from), %error, "disconnected: what it sends is malformed");
+                    tracing::warn!(peer = %from, name = self.names.get(from), %error, "disconnecting a peer that sent malformed data");
                     Close::Malformed.close(&connection);
                     return;
                 },
             }
         }
-        // The connection ended in good order: what its streams still hold is read to the end.
+        // The connection has closed. Deliver the data that its streams have already buffered.
         while streams.join_next().await.is_some() {}
     }
 
     async fn send_hello(&self, connection: &Connection) -> Result<(), quinn::WriteError> {
         let mut stream = connection.open_uni().await?;
         stream.write_all(&Preamble { kind: StreamKind::Hello, epoch: self.epoch }.encode()).await?;
-        // Fails only if the stream was reset already; then so is the connection.
+        // Fails only if the stream, and with it the connection, was already reset.
         let _ = stream.finish();
         Ok(())
     }
@@ -132,7 +132,7 @@ async fn read_preamble(stream: &mut RecvStream) -> Result<Preamble, End> {
     }
 }
 
-/// Every whole message there is, the bytes they took, and what is wrong with the next one.
+/// Decodes all complete frames. Returns the messages, their total size, and the error that stopped decoding, if any.
 fn drain(decoder: &mut Decoder) -> (Vec<Message>, usize, Option<FrameError>) {
     let (mut messages, mut total) = (Vec::with_capacity(decoder.whole_frames(MAX_RESERVED_MESSAGES)), 0);
     loop {

@@ -1,17 +1,17 @@
-//! What the transport hands to the node.
+//! A batch of received messages.
 
 use crate::base::NodeId;
 use crate::replication::Message;
 use std::sync::Arc;
 use tokio::sync::OwnedSemaphorePermit;
 
-/// Messages of one peer that came together, in the order they were sent on their stream.
+/// Messages received together on one stream, in the order they were sent.
 #[derive(Debug)]
 pub struct Received {
-    /// Who sent them, by its certificate.
+    /// The sender, as authenticated by its certificate.
     pub from: NodeId,
-    /// At least one.
+    /// The messages. Never empty.
     pub messages: Vec<Message>,
-    /// Their part of what may wait for the node in all; given back with the last batch that shares it.
+    /// This batch's part of the receive budget, released when the last batch that shares it is dropped.
     pub(crate) _share: Arc<OwnedSemaphorePermit>,
 }

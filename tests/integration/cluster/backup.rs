@@ -212,7 +212,7 @@ fn unfinished_backups_and_invalid_targets_are_rejected() {
     for inside in ["backup", "backup/of/today"] {
         let inside = back_up(&data, &data.join(inside));
         assert!(
-            inside.status.code() == Some(1) && output_text(&inside).contains("lies in the data"),
+            inside.status.code() == Some(1) && output_text(&inside).contains("inside the data"),
             "{}",
             output_text(&inside)
         );
@@ -222,7 +222,7 @@ fn unfinished_backups_and_invalid_targets_are_rejected() {
     assert!(back_up(&data, &nested).status.success() && inspect(&nested, None).status.success());
     let winding = back_up(&data, &home.path().join("none/../data"));
     assert!(
-        winding.status.code() == Some(1) && output_text(&winding).contains("without .."),
+        winding.status.code() == Some(1) && output_text(&winding).contains("must not contain .."),
         "{}",
         output_text(&winding)
     );

@@ -33,7 +33,7 @@ fn node_certificates_rotate_without_failed_requests() {
             let mut issue = dunlin();
             issue.args(["certs", "issue", "--node", name, "--dir"]).arg(cluster.home());
             assert!(issue.status().unwrap().success());
-            node.wait_for_log("new certificates are in use between nodes");
+            node.wait_for_log("reloaded the peer certificates");
         }
         over.store(true, Ordering::Relaxed);
         assert!(client.join().unwrap() > 0);

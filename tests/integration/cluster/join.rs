@@ -72,12 +72,15 @@ fn node_joins_with_a_ticket_and_serves_existing_data() {
 
     assert_refused(
         cluster.serve_until_exit("e", &["--join", &ticket]),
-        &["used already, by node", &id, "dunlin cluster invite"],
+        &["already used by node", &id, "dunlin cluster invite"],
     );
     let other_issuer = cluster.invite(&["--issuer", "b"]);
     assert_refused(cluster.serve_until_exit("f", &["--join", &other_issuer]), &["tls.authority_key", "--issuer NAME"]);
     let old_name = cluster.invite(&["--name", "b"]);
-    assert_refused(cluster.serve_until_exit("g", &["--join", &old_name]), &["\"b\" is node", "dunlin cluster replace"]);
+    assert_refused(
+        cluster.serve_until_exit("g", &["--join", &old_name]),
+        &["\"b\" is already node", "dunlin cluster replace"],
+    );
     let taken_name = cluster.invite(&["--name", "d", "--url", &three[1].url()]);
     assert_refused(cluster.serve_until_exit("h", &["--join", &taken_name]), &["alive at", "choose another name"]);
 }
@@ -116,7 +119,7 @@ fn node_rejects_requests_until_users_are_synchronized() {
     let c = cluster.serve("c", &[]);
     assert_eq!(anonymous_statuses(&c), [503, 503, 200]);
     let ready = c.send(Request::raw(Method::GET, "/readyz"));
-    assert!(String::from_utf8_lossy(&ready.body).contains("whom the cluster lets in"), "{ready:?}");
+    assert!(String::from_utf8_lossy(&ready.body).contains("users and tokens are not synchronized"), "{ready:?}");
     let a = cluster.serve("a", &[]);
     wait_for("the user to reach node c", || (anonymous_statuses(&c) == [401; 3]).then_some(()));
 
@@ -133,10 +136,13 @@ fn node_rejects_requests_until_users_are_synchronized() {
 fn invalid_ticket_is_rejected_with_a_reason() {
     let (cluster, a, port) = single_node_cluster();
     let ticket = cluster.invite(&[]);
-    assert_refused(cluster.serve_until_exit("cut", &["--join", &ticket[..ticket.len() - 7]]), &["cut or altered"]);
+    assert_refused(
+        cluster.serve_until_exit("cut", &["--join", &ticket[..ticket.len() - 7]]),
+        &["truncated or modified"],
+    );
     assert_refused(
         cluster.serve_until_exit("none", &["--join", "hello, world"]),
-        &["no ticket", "dunlin cluster invite"],
+        &["not a ticket", "dunlin cluster invite"],
     );
     let short = cluster.invite(&["--expires", "1s"]);
     let expired = wait_for("the ticket to expire", || {
@@ -170,16 +176,13 @@ fn unconfigured_node_does_not_create_a_cluster() {
     let parts = ["cluster.id", "dunlin cluster init", "--join TICKET"];
     assert_refused(cluster.serve_until_exit("empty", &[]), &parts);
     let names = ["--node-name", "x", "--cluster-id", &"7".repeat(32)];
-    assert_refused(
-        cluster.serve_until_exit("named", &names),
-        &["no cluster is made by accident", "dunlin cluster invite"],
-    );
+    assert_refused(cluster.serve_until_exit("named", &names), &["there is no initial layout", "dunlin cluster invite"]);
     // A founding node that has lost its data and its layout, but not its settings.
     let home = cluster.home().join("a");
     fs::remove_dir_all(home.join("data")).unwrap();
     fs::remove_file(home.join("layout.json")).unwrap();
     let serve = cluster.command("a").output().unwrap();
-    assert_refused(status_and_last_line(serve), &["no first layout", "give it back its files"]);
+    assert_refused(status_and_last_line(serve), &["no initial layout", "restore its files"]);
 }
 
 #[test]
@@ -189,11 +192,11 @@ fn interrupted_join_resumes_with_the_same_identity() {
     a.stop();
     let (data_dir, port) = (cluster.path("d"), free_port_pair());
     let d = cluster.serve_in(&data_dir, port, &["--join", &ticket]);
-    d.wait_for_log("asking again");
+    d.wait_for_log("retrying");
     drop(d);
     let node_id = fs::read_to_string(data_dir.join("joining")).unwrap();
     let d = cluster.serve_in(&data_dir, port, &["--join", &ticket]);
-    d.wait_for_log("asking again");
+    d.wait_for_log("retrying");
     let a = cluster.serve("a", &[]);
     a.wait_for_members(&["a", "d"]);
     assert_eq!(a.id_of("d"), node_id.trim());
@@ -252,7 +255,7 @@ fn banned_node_is_rejected_and_logs_why() {
     drop(d);
     assert_refused(
         cluster.serve_until_exit("d", &["--cluster-banned", &id]),
-        &["is banned", "take the id off that list"],
+        &["is banned", "remove its id from that setting"],
     );
 }
 
@@ -262,7 +265,7 @@ fn node_of_another_cluster_is_rejected_and_logs_why() {
     let other = Cluster::init(&[("z", free_port_pair())]);
     let seed = format!("localhost:{}", port + 1);
     let z = other.serve("z", &["--node-seeds", &seed]);
-    let message = z.wait_for_log("a node of another cluster");
+    let message = z.wait_for_log("belongs to another cluster");
     assert!(message.contains("dunlin cluster invite") && message.contains(&seed), "{message}");
     z.wait_for_members(&["z"]);
     assert_eq!((a.members().len(), z.members().len()), (1, 1));
@@ -284,7 +287,7 @@ fn one_of_two_nodes_with_the_same_identity_exits() {
     });
     assert_eq!(status, Some(11), "{message}");
     let last = message.lines().last().unwrap();
-    assert!(last.contains("identity is taken") && last.contains("dunlin cluster invite"), "{last}");
+    assert!(last.contains("duplicate node identity") && last.contains("dunlin cluster invite"), "{last}");
 }
 
 fn copy_directory(from: &Path, to: &Path) {
@@ -349,7 +352,7 @@ fn unauthenticated_connections_cannot_block_joins_for_long() {
         idle
     });
     let d = cluster.serve_in(&cluster.path("d"), free_port_pair(), &["--join", &cluster.invite(&["--name", "d"])]);
-    d.wait_for_log("asking again");
+    d.wait_for_log("retrying");
     // The slots time out even though the idle connections stay open.
     a.wait_for_members(&["a", "d"]);
     drop(idle);

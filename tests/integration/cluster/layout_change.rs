@@ -295,7 +295,7 @@ fn node_that_dies_while_leaving_is_declared_dead_and_cannot_return() {
         operate(&b, &["layout"]).contains("blocked by c, which is unreachable").then_some(())
     });
     let itself = dunlin().args(["cluster", "leave", "b", "--dead", "--url", &b.url()]).output().unwrap();
-    assert!(String::from_utf8_lossy(&itself.stderr).contains("the node that you ask"), "{itself:?}");
+    assert!(String::from_utf8_lossy(&itself.stderr).contains("is handling this request"), "{itself:?}");
     operate(&b, &["leave", "c", "--dead"]);
     operate(&b, &["apply"]);
     operate(&b, &["resume"]);
@@ -381,5 +381,5 @@ fn second_of_two_conflicting_layout_changes_is_rejected() {
     operate(&b, &["abort"]);
     let output = dunlin().args(["cluster", "leave", "z", "--url", &b.url()]).output().unwrap();
     let text = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(!output.status.success() && text.contains("there is no node \"z\"; there are a, b, c"), "{text}");
+    assert!(!output.status.success() && text.contains("unknown node \"z\"; candidates: a, b, c"), "{text}");
 }

@@ -81,14 +81,14 @@ fn sole_founding_node_does_not_start_without_its_data() {
     let node = Node::new();
     fs::remove_dir_all(node.data()).unwrap();
     let (status, message) = run_to_exit(node.serve());
-    assert!(status == Some(2) && message.contains("the cluster of \"a\" is not new"), "{status:?} {message}");
+    assert!(status == Some(2) && message.contains("\"a\" belongs to an existing cluster"), "{status:?} {message}");
     assert_eq!(fs::read_dir(node.data()).unwrap().count(), 0, "the failed start must not create files");
 }
 
 #[test]
 fn permission_error_names_the_path_and_the_remedy() {
     let node = Node::new();
-    let needed = "the node's user has to own the data directory and its files, on a file system that is not read-only";
+    let needed = "the node's user must own the data directory and its files, and the file system must be writable";
     let command = node.serve_unprivileged();
     fs::set_permissions(node.data(), Permissions::from_mode(0o555)).unwrap();
     let (status, message) = run_to_exit(command);
@@ -133,7 +133,7 @@ fn unknown_files_are_logged_and_locked_directory_is_rejected() {
         "{message}"
     );
     assert!(
-        output.status.code() == Some(2) && message.contains("another process has this data directory"),
+        output.status.code() == Some(2) && message.contains("another process has locked this data directory"),
         "{message}"
     );
     assert!(node.data().join("notes.txt").exists());
@@ -187,10 +187,10 @@ fn missing_or_wrong_encryption_key_is_rejected_without_modifying_data() {
     let refusals: [(Option<&str>, Option<&Path>, &str); 6] = [
         (None, None, "the data directory is encrypted; set storage.encryption_key_file"),
         (Some(&wrong), None, "none of the keys given (storage.encryption_key_file) opens data key 1 of the directory"),
-        (Some("0xa1"), None, "one or two keys of 64 hexadecimal digits are expected"),
-        (None, Some(&short), "holds no key; 32 random bytes (not text) or 64 hexadecimal digits are expected"),
+        (Some("0xa1"), None, "expected one or two keys of 64 hexadecimal digits"),
+        (None, Some(&short), "does not contain a key; expected 32 random bytes (not text) or 64 hexadecimal digits"),
         (None, Some(Path::new("/nowhere/key")), "cannot read /nowhere/key: No such file"),
-        (Some(&right), Some(&short), "one of them is to say the key"),
+        (Some(&right), Some(&short), "use only one of them"),
     ];
     for (variable, file, expected) in refusals {
         let mut command = node.serve();
@@ -267,16 +267,13 @@ fn certificate_or_settings_of_another_cluster_are_rejected() {
     };
     give(&["certificate.pem", "key.pem"]);
     let (status, message) = run_to_exit(node.serve());
-    assert!(
-        status == Some(2) && message.contains("tls.certificate: it is a node's of cluster"),
-        "{status:?} {message}"
-    );
+    assert!(status == Some(2) && message.contains("tls.certificate: it belongs to cluster"), "{status:?} {message}");
     // Use another cluster's settings and layout with this node's initialized data directory.
     give(&["node.toml", "layout.json", "ca.pem", "secret"]);
     let (status, message) = run_to_exit(node.serve());
     assert_eq!(status, Some(2), "{message}");
     assert!(
-        message.contains("in the settings") || message.contains("this data directory is that of node"),
+        message.contains("in the settings") || message.contains("this data directory belongs to node"),
         "{message}"
     );
 }

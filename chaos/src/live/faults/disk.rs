@@ -16,7 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const LAYOUT_GOSSIP_DELAY: Duration = Duration::from_secs(1);
 
 /// Part of the `/readyz` response of a node that cannot persist its layouts.
-const LAYOUT_PERSIST_FAILED: &str = "the layouts cannot be kept";
+const LAYOUT_PERSIST_FAILED: &str = "cannot save the layouts";
 
 /// Deletes the data directory of a killed node. Its configuration, certificate and key remain.
 pub(crate) fn wipe(harness: &mut Harness, node: usize) -> Result<(), String> {

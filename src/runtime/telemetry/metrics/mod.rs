@@ -1,4 +1,4 @@
-//! What a node counts, in the OpenMetrics text form that Prometheus reads. Names are stable.
+//! A node's metrics, exported in the OpenMetrics text format. Metric names are a stable interface.
 
 mod partitions;
 mod peers;
@@ -27,14 +27,14 @@ use std::time::Duration;
 use thread_family::{Count, Latencies, ThreadFamily};
 use transfers::TransferMetrics;
 
-/// Upper bounds in seconds: a lone read from the page cache takes 0.1 ms, a time-out is seconds.
+/// Histogram bucket bounds in seconds, from a page cache read (0.1 ms) to a request timeout.
 const LATENCY_BUCKETS: [f64; 14] =
     [0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5];
 
 /// Content type of [`Metrics::render`].
 pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// Every metric of a node. Shared: counting needs no owner.
+/// All metrics of a node. They can be updated from any thread.
 #[derive(Debug)]
 pub struct Metrics {
     registry: Registry,
@@ -71,12 +71,12 @@ pub struct Metrics {
     cache_bytes: Gauge,
 }
 
-/// How a look into the cache of hot records ended.
+/// The result of a record cache lookup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lookup {
-    /// The record was there.
+    /// The record was cached.
     Hit,
-    /// It has to be read.
+    /// The record must be read from the log.
     Miss,
 }
 
@@ -121,7 +121,7 @@ struct StateLabel {
 }
 
 impl Metrics {
-    /// All metrics at zero.
+    /// Creates and registers all metrics.
     pub fn new() -> Metrics {
         let mut metrics = Metrics {
             registry: Registry::with_prefix("dunlin"),
@@ -163,117 +163,125 @@ impl Metrics {
 
     fn register(&mut self) {
         let registry = &mut self.registry;
-        registry.register("http_requests", "HTTP requests answered", self.requests.clone());
-        registry.register("http_request_duration_seconds", "Time from head to answer", self.latency.clone());
+        registry.register("http_requests", "HTTP requests served", self.requests.clone());
+        registry.register(
+            "http_request_duration_seconds",
+            "Time from receiving the request headers to the response",
+            self.latency.clone(),
+        );
         registry.register("http_connections", "Open client connections", self.connections.clone());
-        let expiry = "When certificates expire, in seconds since 1970";
+        let expiry = "Certificate expiry time in Unix seconds";
         registry.register("certificate_expiration_timestamp_seconds", expiry, self.certificates.clone());
-        registry.register("events", "Things worth noting that the node did or met", self.events.clone());
-        registry.register("hints", "Writes held for nodes that could not be reached", self.hints.clone());
-        registry.register("hint_bytes", "Size of those writes in the log", self.hint_bytes.clone());
-        registry.register("members", "Members by state, as this node sees them", self.members.clone());
+        registry.register(
+            "events",
+            "Replication and storage events, such as read repairs and stored hints",
+            self.events.clone(),
+        );
+        registry.register("hints", "Hints stored for unreachable nodes", self.hints.clone());
+        registry.register("hint_bytes", "Size of the stored hints in the log", self.hint_bytes.clone());
+        registry.register("members", "Cluster members by state, as seen by this node", self.members.clone());
         registry.register(
             "partitions_bootstrapping",
-            "Partitions not yet held completely",
+            "Partitions that this node is still copying from other replicas",
             self.partitions_bootstrapping.clone(),
         );
         self.transfers.register(registry);
         self.holdings.register(registry);
         self.peers.register(registry);
         self.quorums.register(registry);
-        let lag = "How late a thread wakes up that was to do something at a certain time";
+        let lag = "Delay between the deadline of a timer and its thread waking up";
         registry.register("scheduler_lag_seconds", lag, self.lag.clone());
         registry.register(
             "requests_in_flight",
-            "Commands of clients that a shard works on, or that wait for it",
+            "Client requests in flight or queued, per shard",
             self.requests_in_flight.clone(),
         );
-        registry.register("flush_duration_seconds", "Time until a batch of records is durable", self.flushes.clone());
+        registry.register("flush_duration_seconds", "Time to make a batch of records durable", self.flushes.clone());
         registry.register("flushed_records", "Records made durable", self.flushed_records.clone());
-        registry.register("layout_version", "Version of the layout in force", self.layout_version.clone());
+        registry.register("layout_version", "Version of the current layout", self.layout_version.clone());
         registry.register(
             "live_layouts",
-            "Versions that writes go to: above 1 while a change is under way",
+            "Layout versions that receive writes; above 1 during a layout change",
             self.live_layouts.clone(),
         );
-        registry.register("disk_free_bytes", "Free space where the data is", self.disk_free_bytes.clone());
-        registry.register("compactions", "Compactions that gave space back", self.compactions.clone());
-        registry.register("scrub_bytes", "Bytes of the log verified in the background", self.scrub_bytes.clone());
         registry.register(
-            "scrub_rounds",
-            "How often the scrub has verified all that is sealed",
-            self.scrub_rounds.clone(),
+            "disk_free_bytes",
+            "Free space on the file system of the data directory",
+            self.disk_free_bytes.clone(),
         );
-        registry.register("corrupt_records", "Records found damaged while running", self.corrupt_records.clone());
-        let repaired = "Damaged records that do not count any more: their partitions fill from the other replicas";
+        registry.register("compactions", "Completed compactions", self.compactions.clone());
+        registry.register("scrub_bytes", "Bytes of the log verified by the scrubber", self.scrub_bytes.clone());
+        registry.register("scrub_rounds", "Completed scrub passes over all sealed segments", self.scrub_rounds.clone());
+        registry.register("corrupt_records", "Corrupt records found since startup", self.corrupt_records.clone());
+        let repaired = "Corrupt records that were discarded so that they are restored from other replicas";
         registry.register("repaired_records", repaired, self.repaired_records.clone());
-        let restart = "1 if damage was found that only a restart repairs";
+        let restart = "1 if corruption was found that only a restart can repair";
         registry.register("corruption_needs_restart", restart, self.restart_needed.clone());
-        registry.register("cache_hits", "Records found in the cache of hot ones", self.cache_hits.clone());
-        registry.register("cache_misses", "Records read from the log instead", self.cache_misses.clone());
-        registry.register("cache_bytes", "Size of the cache of hot records", self.cache_bytes.clone());
-        registry.register("ready", "1 if clients may be sent here", self.ready.clone());
+        registry.register("cache_hits", "Reads served from the record cache", self.cache_hits.clone());
+        registry.register("cache_misses", "Reads that missed the record cache", self.cache_misses.clone());
+        registry.register("cache_bytes", "Current size of the record cache", self.cache_bytes.clone());
+        registry.register("ready", "1 if the node is ready to serve clients", self.ready.clone());
     }
 
-    /// A read or write of a key has ended; `operation` is its name.
+    /// Counts the quorum outcome of a read or write.
     pub fn count_quorum(&self, operation: &'static str, outcome: &Outcome) {
         self.quorums.count(operation, outcome);
     }
 
-    /// A thread woke up so late.
+    /// Records how late a timer fired on `thread`.
     pub fn observe_lag(&self, thread: &'static str, late: Duration) {
         self.lag.get_or_create(&ThreadLabel { thread }).observe(late.as_secs_f64());
     }
 
-    /// A shard has so many commands under way, and so many that wait.
-    pub fn observe_in_flight(&self, shard: usize, (under_way, waiting): (usize, usize)) {
-        for (state, count) in [("in_flight", under_way), ("waiting", waiting)] {
+    /// Sets a shard's numbers of requests in flight and queued.
+    pub fn observe_in_flight(&self, shard: usize, (in_flight, waiting): (usize, usize)) {
+        for (state, count) in [("in_flight", in_flight), ("waiting", waiting)] {
             self.requests_in_flight.get_or_create(&InFlightLabels { shard: shard as u64, state }).set(count as i64);
         }
     }
 
-    /// So many records became durable together.
+    /// Records one group commit.
     pub fn flushed(&self, records: usize, took: Duration) {
         self.flushes.observe(took.as_secs_f64());
         self.flushed_records.inc_by(records as u64);
     }
 
-    /// What the transport has counted so far.
+    /// Updates the peer metrics from the transport's counters.
     pub fn observe_peers(&self, counters: &TransportCounters) {
         self.peers.observe(counters);
     }
 
-    /// A compaction came to its end.
+    /// Counts a completed compaction.
     pub fn compacted(&self) {
         self.compactions.inc();
     }
 
-    /// So much of the log was verified.
+    /// Counts bytes verified by the scrubber.
     pub fn scrubbed(&self, bytes: u64) {
         self.scrub_bytes.inc_by(bytes);
     }
 
-    /// All that is sealed was verified.
+    /// Counts a completed scrub pass.
     pub fn scrubbed_round(&self) {
         self.scrub_rounds.inc();
     }
 
-    /// Records were found damaged.
+    /// Counts corrupt records that were found.
     pub fn count_corrupt(&self, records: u64) {
         self.corrupt_records.inc_by(records);
     }
 
-    /// Damaged records do not count any more.
+    /// Counts corrupt records that were repaired.
     pub fn count_repaired(&self, records: u64) {
         self.repaired_records.inc_by(records);
     }
 
-    /// Damage was found that only an opening can deal with.
+    /// Flags corruption that only recovery at startup can repair.
     pub fn restart_needed(&self) {
         self.restart_needed.set(1);
     }
 
-    /// A record was looked up in the cache of hot ones.
+    /// Counts a record cache hit or miss.
     pub fn count_cache_lookup(&self, lookup: Lookup) {
         match lookup {
             Lookup::Hit => self.cache_hits.inc(),
@@ -281,49 +289,49 @@ impl Metrics {
         };
     }
 
-    /// One of the caches of hot records had so many bytes, and has so many now.
+    /// Records that one shard's record cache changed from `before` to `now` bytes.
     pub fn observe_cache_resize(&self, before: u64, now: u64) {
         self.cache_bytes.inc_by(gauge(now) - gauge(before));
     }
 
-    /// Room on the disk.
+    /// Sets the free disk space.
     pub fn disk_free(&self, bytes: u64) {
         self.disk_free_bytes.set(gauge(bytes));
     }
 
-    /// Counts an answered request.
+    /// Counts an HTTP request and records its latency.
     pub fn record(&self, operation: &'static str, status: u16, took: Duration) {
         self.requests.count(RequestLabels { operation, status });
         self.latency.observe(OperationLabel { operation }, took);
     }
 
-    /// Counts a notice of the core under its name in snake case.
-    pub fn count_event(&self, notice: NodeEvent) {
-        self.events.count(EventLabel(notice));
+    /// Counts an event from the core. The label is the event's name in snake case.
+    pub fn count_event(&self, event: NodeEvent) {
+        self.events.count(EventLabel(event));
     }
 
-    /// A client connection was opened.
+    /// Counts a new client connection as open.
     pub fn connection_opened(&self) {
         self.connections.inc();
     }
 
-    /// A client connection was closed.
+    /// Counts a client connection as closed.
     pub fn connection_closed(&self) {
         self.connections.dec();
     }
 
-    /// One of this node's certificates is good until then, in seconds since 1970; nothing is told of one without an end.
+    /// Sets the expiry time of a certificate in Unix seconds. Does nothing for `None`.
     pub fn certificate(&self, certificate: &'static str, expires_at: Option<i64>) {
         if let Some(expires_at) = expires_at {
             self.certificates.get_or_create(&CertificateLabel { certificate }).set(expires_at);
         }
     }
 
-    /// The whole text, gauges as of `status`.
+    /// Returns all metrics as text, after updating the gauges from `status`.
     pub fn render(&self, status: &ClusterStatus) -> String {
         self.observe(status);
         let mut text = String::new();
-        // Writing into a String cannot fail; an encoder that did would leave the text short of its `# EOF`.
+        // Writing to a String cannot fail. If an encoder does fail, return nothing rather than truncated output.
         let process = encode_registry(&mut text, &self.process.registry);
         if process.and_then(|()| encode(&mut text, &self.registry)).is_err() {
             text.clear();
@@ -365,7 +373,7 @@ impl EncodeLabelSet for EventLabel {
     }
 }
 
-/// Sets what somebody else has counted.
+/// Sets a counter to a total that is maintained elsewhere.
 fn total(counter: &Counter, count: u64) {
     counter.inner().store(count, Ordering::Relaxed);
 }
@@ -394,7 +402,7 @@ mod tests {
     use std::sync::Arc;
 
     #[test]
-    fn names_and_labels_are_as_documented() {
+    fn metric_names_and_labels_are_stable() {
         let metrics = Metrics::new();
         metrics.record("put", 204, Duration::from_millis(2));
         metrics.count_event(NodeEvent::HintStored);
@@ -455,7 +463,7 @@ mod tests {
     }
 
     #[test]
-    fn a_target_without_hints_disappears() {
+    fn hint_gauge_is_removed_when_a_target_has_no_hints() {
         let metrics = Metrics::new();
         let hints = vec![HintStatus { target: NodeId(7), count: 3, bytes: 99 }];
         metrics.render(&ClusterStatus { hints, ..ClusterStatus::default() });

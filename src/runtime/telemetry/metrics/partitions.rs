@@ -1,11 +1,11 @@
-//! What a node holds, and what its clocks lack.
+//! Metrics for the stored data and its causal metadata.
 
 use super::gauge;
 use crate::runtime::telemetry::status::{ClusterStatus, PartitionStatus};
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-/// Over all partitions that this node is a primary of.
+/// Totals over the partitions for which this node is a primary.
 #[derive(Debug, Default)]
 pub(super) struct PartitionMetrics {
     keys: Gauge,
@@ -16,11 +16,11 @@ pub(super) struct PartitionMetrics {
 
 impl PartitionMetrics {
     pub(super) fn register(&self, registry: &mut Registry) {
-        registry.register("keys", "Keys held here as a primary", self.keys.clone());
-        registry.register("record_bytes", "Their records in the log", self.record_bytes.clone());
-        let leftovers = "Keys that have seen writes which their partition's clock has not";
+        registry.register("keys", "Keys in the partitions for which this node is a primary", self.keys.clone());
+        registry.register("record_bytes", "Size of the live records in those partitions", self.record_bytes.clone());
+        let leftovers = "Keys whose causal context includes writes that the partition clock does not";
         registry.register("residual_contexts", leftovers, self.residual_contexts.clone());
-        let gaps = "Stretches of writes that clocks lack and exchanges will bring";
+        let gaps = "Ranges of writes missing from the partition clocks, which anti-entropy will fetch";
         registry.register("clock_gaps", gaps, self.clock_gaps.clone());
     }
 

@@ -1,4 +1,4 @@
-//! What became of messages between nodes.
+//! Metrics for messages and connections between nodes.
 
 use super::total;
 use crate::runtime::transport::TransportCounters;
@@ -12,7 +12,7 @@ struct FateLabel {
     fate: &'static str,
 }
 
-/// As the transport has counted them since it was opened.
+/// Copies of the transport's counters.
 #[derive(Debug, Default)]
 pub(super) struct PeerMetrics {
     messages: Family<FateLabel, Counter>,
@@ -21,8 +21,8 @@ pub(super) struct PeerMetrics {
 
 impl PeerMetrics {
     pub(super) fn register(&self, registry: &mut Registry) {
-        registry.register("peer_messages", "Messages between nodes, by what became of them", self.messages.clone());
-        let connections = "Connections between nodes, by what became of them";
+        registry.register("peer_messages", "Messages between nodes, by outcome", self.messages.clone());
+        let connections = "Connections between nodes, by outcome";
         registry.register("peer_connections", connections, self.connections.clone());
     }
 

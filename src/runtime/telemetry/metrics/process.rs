@@ -1,4 +1,4 @@
-//! What the process uses up, under the names that every Prometheus client library gives it.
+//! Process resource metrics, under the standard Prometheus names.
 
 use super::gauge;
 use crate::runtime::process::system::{open_descriptors, resident_bytes};
@@ -11,7 +11,7 @@ use std::sync::atomic::AtomicU64;
 
 #[derive(Debug)]
 pub(super) struct ProcessMetrics {
-    /// Without the prefix of the others.
+    /// A separate registry, because these names do not have the `dunlin` prefix.
     pub(super) registry: Registry,
     cpu_seconds: Counter<f64, AtomicU64>,
     resident_bytes: Gauge,
@@ -27,18 +27,18 @@ impl ProcessMetrics {
     pub(super) fn new() -> Self {
         let mut registry = Registry::default();
         let (cpu_seconds, resident_bytes, open_files) = (Counter::default(), Gauge::default(), Gauge::default());
-        registry.register("dunlin_build", "The program", Info::new(Build { version: env!("CARGO_PKG_VERSION") }));
-        registry.register("process_cpu_seconds", "Time on processors, of the system too", cpu_seconds.clone());
+        registry.register("dunlin_build", "Build information", Info::new(Build { version: env!("CARGO_PKG_VERSION") }));
+        registry.register("process_cpu_seconds", "User and system CPU time", cpu_seconds.clone());
         registry.register(
             "process_resident_memory_bytes",
-            "Memory in use, the page cache apart",
+            "Resident memory, excluding the page cache",
             resident_bytes.clone(),
         );
-        registry.register("process_open_fds", "Open files and sockets", open_files.clone());
+        registry.register("process_open_fds", "Open file descriptors", open_files.clone());
         Self { registry, cpu_seconds, resident_bytes, open_files }
     }
 
-    /// Stays at 0 where the system does not tell.
+    /// Updates the metrics. Values that the operating system does not provide stay at 0.
     pub(super) fn observe(&self) {
         let clock = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
         let seconds = clock.tv_sec as f64 + clock.tv_nsec as f64 / 1e9;

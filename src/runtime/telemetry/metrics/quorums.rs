@@ -1,4 +1,4 @@
-//! How requests for a quorum ended.
+//! Metrics for the outcomes of quorum reads and writes.
 
 use super::thread_family::{Count, ThreadFamily};
 use crate::replication::{Failure, Outcome};
@@ -11,13 +11,13 @@ struct QuorumLabels {
     outcome: &'static str,
 }
 
-/// By what was asked for.
+/// Counts by operation and outcome.
 #[derive(Debug, Default)]
 pub(super) struct QuorumMetrics(ThreadFamily<QuorumLabels, Count>);
 
 impl QuorumMetrics {
     pub(super) fn register(&self, registry: &mut Registry) {
-        registry.register("quorums", "Reads and writes of keys, by how their quorum came about", self.0.clone());
+        registry.register("quorums", "Quorum reads and writes, by outcome", self.0.clone());
     }
 
     pub(super) fn count(&self, operation: &'static str, outcome: &Outcome) {
@@ -27,7 +27,7 @@ impl QuorumMetrics {
     }
 }
 
-/// None if no quorum was wanted: the request itself was not possible.
+/// Returns the outcome label, or `None` if the request was invalid regardless of the quorum.
 fn name_of(outcome: &Outcome) -> Option<&'static str> {
     Some(match outcome {
         Outcome::Read(result) if result.hinted > 0 => "by_fallbacks",

@@ -1,5 +1,5 @@
-//! Metrics with labels that count requests. In a [`prometheus_client::metrics::family::Family`] each count would take a lock
-//! that all threads share (decision 0081).
+//! Labeled metrics with per-thread storage for the request path. A [`prometheus_client::metrics::family::Family`] would
+//! take a shared lock on every update.
 
 use super::LATENCY_BUCKETS;
 use prometheus_client::encoding::{EncodeLabelSet, EncodeMetric, MetricEncoder, NoLabelSet};
@@ -10,17 +10,17 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use thread_local::ThreadLocal;
 
-/// A measure for each set of labels. Each thread counts by itself, and a scrape adds up; what a thread has counted outlives it.
-/// Cheap to clone.
+/// One metric per label set. Each thread updates its own copy and a scrape sums them, including those of exited
+/// threads. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(super) struct ThreadFamily<L: Send, M: Send>(Arc<ThreadLocal<ThreadSlot<L, M>>>);
 
-/// One thread's, on cache lines of its own. Only a scrape makes it wait.
+/// One thread's values, aligned to avoid false sharing. Only a scrape contends for the lock.
 #[derive(Debug)]
 #[repr(align(128))]
 struct ThreadSlot<L, M>(Mutex<BTreeMap<L, M>>);
 
-/// What can be counted in parts.
+/// A metric whose per-thread values can be summed.
 pub(super) trait Measure: Default + Send {
     const TYPE: MetricType;
 
@@ -33,11 +33,11 @@ pub(super) trait Measure: Default + Send {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Count(u64);
 
-/// A histogram by [`LATENCY_BUCKETS`].
+/// A histogram with the bounds [`LATENCY_BUCKETS`].
 #[derive(Debug, Clone, Default)]
 pub(super) struct Latencies {
     sum: Duration,
-    /// Not cumulative; the last is of all that took longer.
+    /// Non-cumulative counts. The last one is the overflow bucket.
     counts: [u64; LATENCY_BUCKETS.len() + 1],
 }
 
@@ -48,14 +48,14 @@ impl<L: Ord + Send, M: Measure> ThreadFamily<L, M> {
 }
 
 impl<L: Ord + Send> ThreadFamily<L, Count> {
-    /// One more.
+    /// Increments the counter for `labels`.
     pub(super) fn count(&self, labels: L) {
         self.change(labels, |count| count.0 += 1);
     }
 }
 
 impl<L: Ord + Send> ThreadFamily<L, Latencies> {
-    /// One more has taken so long.
+    /// Adds a sample to the histogram for `labels`.
     pub(super) fn observe(&self, labels: L, took: Duration) {
         let seconds = took.as_secs_f64();
         let bucket = LATENCY_BUCKETS.partition_point(|bound| *bound < seconds);
@@ -135,7 +135,7 @@ mod tests {
 
     type Labels = [(&'static str, &'static str); 1];
 
-    /// In no order: the library has none.
+    /// Returns the encoded lines sorted, because the library's order is unspecified.
     fn lines(counts: impl Metric, latencies: impl Metric) -> Vec<String> {
         let (mut registry, mut text) = (Registry::default(), String::new());
         registry.register("http_requests", "", counts);
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn what_threads_have_counted_reads_as_the_librarys_does() {
+    fn output_matches_the_library_family() {
         let (counts, latencies) =
             (ThreadFamily::<Labels, Count>::default(), ThreadFamily::<Labels, Latencies>::default());
         let shared_counts = Family::<Labels, Counter>::default();
@@ -159,10 +159,11 @@ mod tests {
             );
         };
         are_alike();
-        // Threads that do not live at the same time may have one share.
+        // Keep all threads alive together, or they could reuse the same slot.
         let all_live = Barrier::new(3);
         let count = |name| {
-            // Below all bounds, between two, on one, beyond all; sums of these are exact.
+            // The samples are below, between, on and above the bucket bounds, and their sums are exact in floating
+            // point.
             for took in [0, 125, 250, 4_000].map(Duration::from_millis) {
                 counts.count([("of", name)]);
                 latencies.observe([("of", name)], took);

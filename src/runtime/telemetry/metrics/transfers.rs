@@ -1,4 +1,4 @@
-//! What came for partitions that fill.
+//! Metrics for data received while bootstrapping partitions.
 
 use super::{gauge, total};
 use crate::runtime::telemetry::status::{ClusterStatus, TransferStatus};
@@ -13,7 +13,7 @@ struct OwnerLabel {
     owner: String,
 }
 
-/// What came for partitions that fill, by the node that sent it.
+/// Bootstrap transfers by source node.
 #[derive(Debug, Default)]
 pub(super) struct TransferMetrics {
     copies: Family<OwnerLabel, Counter>,
@@ -25,11 +25,15 @@ pub(super) struct TransferMetrics {
 
 impl TransferMetrics {
     pub(super) fn register(&self, registry: &mut Registry) {
-        registry.register("transfer_copies", "Partitions copied whole from another node", self.copies.clone());
-        registry.register("transfer_objects", "Objects that came with such copies", self.objects.clone());
-        registry.register("transfer_bytes", "Keys and values that came with such copies", self.bytes.clone());
-        registry.register("transfer_retries", "Copies that were begun again", self.retries.clone());
-        let idle = "Seconds without progress of copies that should come on";
+        registry.register("transfer_copies", "Partitions fully copied from another node", self.copies.clone());
+        registry.register("transfer_objects", "Objects received while bootstrapping", self.objects.clone());
+        registry.register(
+            "transfer_bytes",
+            "Bytes of keys and values received while bootstrapping",
+            self.bytes.clone(),
+        );
+        registry.register("transfer_retries", "Partition copies that were restarted", self.retries.clone());
+        let idle = "Seconds since a pending bootstrap transfer last made progress";
         registry.register("transfer_idle_seconds", idle, self.idle_seconds.clone());
     }
 
@@ -39,7 +43,7 @@ impl TransferMetrics {
             let all =
                 [(&self.copies, copies), (&self.objects, objects), (&self.bytes, bytes), (&self.retries, retries)];
             for (family, count) in all {
-                // Counted by the node since its process began, as a counter is.
+                // The core's totals start at zero with the process, as a counter requires.
                 total(&family.get_or_create(&label), *count);
             }
         }

@@ -28,7 +28,7 @@ fn fed(decoder: &mut Decoder, bytes: &[u8]) {
 }
 
 #[test]
-fn a_message_survives_the_wire_however_it_is_cut() {
+fn message_round_trips_when_fed_byte_by_byte() {
     let (message, mut decoder) = (replicate(b"value"), Decoder::new(1 << 20));
     let frame = Encoder::default().encode(&message, 1 << 20).unwrap();
     for byte in &frame {
@@ -40,7 +40,7 @@ fn a_message_survives_the_wire_however_it_is_cut() {
 }
 
 #[test]
-fn whole_frames_are_counted_up_to_a_limit() {
+fn complete_frames_are_counted_up_to_a_limit() {
     let frame = Encoder::default().encode(&replicate(b"value"), 1 << 20).unwrap();
     let mut decoder = Decoder::new(1 << 20);
     for (byte, here) in frame.repeat(3).into_iter().zip(1..) {
@@ -52,14 +52,14 @@ fn whole_frames_are_counted_up_to_a_limit() {
 }
 
 #[test]
-fn values_travel_as_binary_and_not_as_arrays_of_numbers() {
+fn values_are_encoded_as_binary() {
     let frame = |length| Encoder::default().encode(&replicate(&vec![0xff; length]), 1 << 20).unwrap();
     assert_eq!(frame(2000).len() - frame(1000).len(), 1000);
     assert!(frame(1000).windows(3).any(|bytes| bytes == [0xc5, 0x03, 0xe8]), "bin 16 of 1000 bytes");
 }
 
 #[test]
-fn a_frame_is_refused_by_its_header_alone() {
+fn invalid_length_is_rejected_from_the_header() {
     let mut decoder = Decoder::new(100);
     fed(&mut decoder, &101u32.to_le_bytes());
     assert_eq!(decoder.next_message(), Err(FrameError::Length { length: 101, limit: 100 }));
@@ -69,7 +69,7 @@ fn a_frame_is_refused_by_its_header_alone() {
 }
 
 #[test]
-fn a_message_above_the_limit_is_not_sent() {
+fn oversized_message_is_not_encoded() {
     let mut encoder = Encoder::default();
     let exact = encoder.encode(&replicate(&[0; 500]), 1 << 20).unwrap().len() - FRAME_HEADER_BYTES;
     assert!(encoder.encode(&replicate(&[0; 500]), exact).is_ok());
@@ -77,7 +77,7 @@ fn a_message_above_the_limit_is_not_sent() {
 }
 
 #[test]
-fn garbage_and_deep_nesting_are_no_messages() {
+fn garbage_and_deep_nesting_are_rejected() {
     for body in [vec![0xc1; 9], vec![0x91; 100_000], vec![0xff], vec![0xdd, 0xff, 0xff, 0xff, 0xff]] {
         let mut decoder = Decoder::new(1 << 20);
         fed(&mut decoder, &u32::try_from(body.len()).unwrap().to_le_bytes());
@@ -87,7 +87,7 @@ fn garbage_and_deep_nesting_are_no_messages() {
 }
 
 #[test]
-fn a_preamble_survives_and_strangers_are_told_apart() {
+fn preamble_round_trips_and_invalid_ones_are_rejected() {
     let preamble = Preamble { kind: StreamKind::Bulk, epoch: 0x0102_0304_0506_0708 };
     let bytes = preamble.encode();
     assert_eq!(Preamble::decode(bytes), Ok(preamble));

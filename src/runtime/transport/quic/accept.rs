@@ -1,4 +1,4 @@
-//! The dialled side of an endpoint: lets in, once each, who can prove to be a node of this cluster.
+//! Accepts incoming connections and authenticates each peer as a node of this cluster.
 
 use super::close::Close;
 use super::counters::Counters;
@@ -18,24 +18,24 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// Accepts for one endpoint.
+/// The accept loop of one endpoint.
 pub(crate) struct Acceptor {
     node: NodeId,
     cluster: ClusterId,
     counters: Arc<Counters>,
     handshakes: Arc<Semaphore>,
-    /// The newest connection of each peer. A peer dials once at a time: an older one is abandoned.
-    /// At most [`MAX_MEMBERS`] peers.
+    /// The current connection of each peer, for at most [`MAX_MEMBERS`] peers. A new connection from a peer replaces
+    /// its old one.
     newest: Mutex<BTreeMap<NodeId, Connection>>,
     banned: Arc<BTreeSet<NodeId>>,
-    /// Who takes those that have no certificate; without one they are refused.
-    guests: Arc<OnceLock<JoinHandler>>,
+    /// The handler for join connections. Without one they are refused.
+    join_handler: Arc<OnceLock<JoinHandler>>,
 }
 
-/// Takes the connection of somebody who has no certificate and asks for one.
+/// Serves a connection from a node that wants to join and has no certificate yet.
 pub(crate) type JoinHandler = Box<dyn Fn(Connection) -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + Sync>;
 
-/// Who was let in.
+/// An accepted connection.
 enum Admitted {
     Peer(NodeId, Connection),
     Joining(Connection),
@@ -49,17 +49,17 @@ impl Acceptor {
         banned: &Arc<BTreeSet<NodeId>>,
     ) -> Arc<Self> {
         let handshakes = Arc::new(Semaphore::new(MAX_HANDSHAKES));
-        let (banned, guests) = (Arc::clone(banned), Arc::default());
-        Arc::new(Self { node, cluster, counters, handshakes, newest: Mutex::default(), banned, guests })
+        let (banned, join_handler) = (Arc::clone(banned), Arc::default());
+        Arc::new(Self { node, cluster, counters, handshakes, newest: Mutex::default(), banned, join_handler })
     }
 
-    /// Where to say who takes guests.
-    pub(crate) fn guests(&self) -> &Arc<OnceLock<JoinHandler>> {
-        &self.guests
+    /// Returns the slot for the join handler.
+    pub(crate) fn join_handler(&self) -> &Arc<OnceLock<JoinHandler>> {
+        &self.join_handler
     }
 
-    /// Accepts until the endpoint closes; `serve` has each connection, in a task of its own. All of them
-    /// end with this future.
+    /// Accepts connections until the endpoint closes, and runs `serve` for each in its own task. Dropping the future
+    /// aborts those tasks.
     pub(crate) async fn run<Serve, Served>(self: Arc<Self>, endpoint: Endpoint, serve: Serve)
     where
         Serve: Fn(NodeId, Connection) -> Served + Clone + Send + 'static,
@@ -70,7 +70,7 @@ impl Acceptor {
             while tasks.try_join_next().is_some() {}
             let free = self.handshakes.available_permits();
             if free <= MAX_HANDSHAKES - RETRY_FROM_HANDSHAKES && !incoming.remote_address_validated() {
-                // Fails only if a retry is not allowed; then the attempt is refused by dropping it.
+                // If a retry is not allowed, dropping the attempt refuses it.
                 let _ = incoming.retry();
                 continue;
             }
@@ -96,8 +96,8 @@ impl Acceptor {
     }
 
     async fn serve_join(&self, connection: Connection) {
-        match self.guests.get() {
-            Some(guests) => guests(connection).await,
+        match self.join_handler.get() {
+            Some(join_handler) => join_handler(connection).await,
             None => Close::Refused.close(&connection),
         }
     }
@@ -117,18 +117,18 @@ impl Acceptor {
         }
         let peer = peer_of(&connection, self.cluster);
         if peer == Some(self.node) {
-            // A name or a list of seeds may lead a node to itself.
-            tracing::debug!(%from, "refused: this node's own certificate");
+            // A host name or seed list can resolve to the node itself.
+            tracing::debug!(%from, "refused a connection from this node itself");
             Close::Refused.close(&connection);
             return None;
         }
         let Some(peer) = peer else {
-            tracing::warn!(%from, "refused: the certificate names no node of this cluster");
+            tracing::warn!(%from, "refused a connection: the certificate does not name a node of this cluster");
             Close::Refused.close(&connection);
             return None;
         };
         if self.banned.contains(&peer) {
-            tracing::debug!(%from, %peer, "refused: banned");
+            tracing::debug!(%from, %peer, "refused a connection from a banned node");
             Close::Banned.close(&connection);
             return None;
         }
@@ -156,13 +156,14 @@ impl Acceptor {
     }
 }
 
-/// By this protocol nothing but a request to join is heard, with a certificate or without.
+/// Returns whether the connection negotiated the join protocol. Such a connection is never treated as a peer, even with
+/// a certificate.
 fn is_join_connection(connection: &Connection) -> bool {
     let handshake = connection.handshake_data().and_then(|data| data.downcast::<HandshakeData>().ok());
     handshake.and_then(|data| data.protocol).as_deref() == Some(JOIN_PROTOCOL)
 }
 
-/// Who is at the other end, by the certificate that TLS has verified.
+/// Returns the node named by the connection's verified certificate, if it belongs to `cluster`.
 pub(crate) fn peer_of(connection: &Connection, cluster: ClusterId) -> Option<NodeId> {
     let identity = connection.peer_identity()?;
     let chain = identity.downcast::<Vec<CertificateDer<'static>>>().ok()?;

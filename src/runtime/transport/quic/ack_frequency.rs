@@ -1,18 +1,18 @@
-//! How often a peer is asked to acknowledge packets: seldom, but soon (decision 0079).
+//! QUIC acknowledgement frequency: few acknowledgements under load, each with a short maximum delay.
 
 use super::endpoint::Purpose;
 use super::limits::{MAX_ACK_DELAY, MAX_UNACKNOWLEDGED_PACKETS};
 use quinn::{AckFrequencyConfig, VarInt};
 
-/// What a connection asks for (draft-ietf-quic-ack-frequency).
+/// Returns the acknowledgement frequency to request from the peer (draft-ietf-quic-ack-frequency).
 pub(super) fn ack_frequency(purpose: Purpose) -> AckFrequencyConfig {
     let mut frequency = AckFrequencyConfig::default();
     match purpose {
-        // The two limits belong together: a congestion window of fewer packets than the one waits for the other.
+        // Tune these together: with a congestion window below the packet threshold, the sender waits for the delay.
         Purpose::Data => frequency
             .ack_eliciting_threshold(VarInt::from_u32(MAX_UNACKNOWLEDGED_PACKETS))
             .max_ack_delay(Some(MAX_ACK_DELAY)),
-        // No packet follows a probe's answer: to wait for one only costs a wake-up (decision 0080).
+        // No packet follows a probe response, so delaying the acknowledgement would only cost a wake-up.
         Purpose::Detection => frequency.ack_eliciting_threshold(VarInt::from_u32(0)),
     };
     frequency
@@ -28,7 +28,7 @@ mod tests {
     use std::sync::Arc;
     use std::time::{Duration, Instant};
 
-    /// Of either side: nothing is bound.
+    /// The address of both sides. No socket is bound.
     const ADDRESS: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 1));
 
     const STEP: Duration = Duration::from_micros(100);
@@ -41,23 +41,23 @@ mod tests {
             link.write();
             link.run(STEP);
         }
-        // quinn leaves out a packet's number now and then, and a gap is told sooner.
+        // quinn occasionally skips a packet number, and a gap is acknowledged immediately.
         let acks = link.near.connection().stats().frame_rx.acks - before;
         assert!((95..125).contains(&acks), "{acks}");
     }
 
     #[test]
-    fn a_lost_packet_that_none_follows_is_made_good_within_ten_milliseconds() {
+    fn lost_tail_packet_is_retransmitted_within_ten_milliseconds() {
         let mut link = Link::settled();
         link.write();
-        assert!(link.near.next_datagram(link.now).is_some(), "this one is lost");
+        assert!(link.near.next_datagram(link.now).is_some(), "this datagram is dropped");
         link.run(Duration::from_millis(1));
         assert_eq!(link.far.connection().stats().frame_rx.stream, 0);
         link.run(Duration::from_millis(9));
         assert!(link.far.connection().stats().frame_rx.stream > 0);
     }
 
-    /// A data connection without sockets, in a time of its own.
+    /// A data connection with simulated time and no sockets.
     struct Link {
         near: Side,
         far: Side,
@@ -71,7 +71,7 @@ mod tests {
     }
 
     impl Link {
-        /// Hands are shaken, and nothing is under way.
+        /// Returns an idle link that has completed its handshake.
         fn settled() -> Link {
             let (cluster, node, now) = (ClusterId(1), NodeId(1), Instant::now());
             let authority = Authority::generate(cluster).unwrap();
@@ -120,7 +120,7 @@ mod tests {
                     Some(DatagramEvent::NewConnection(incoming)) => {
                         other.connection = Some(other.endpoint.accept(incoming, now, &mut Vec::new(), None).unwrap().1);
                     }
-                    Some(DatagramEvent::Response(_)) | None => panic!("a datagram was not taken"),
+                    Some(DatagramEvent::Response(_)) | None => panic!("the endpoint rejected a datagram"),
                 }
             }
         }

@@ -1,28 +1,28 @@
-//! Why a connection is closed, as the other side is told.
+//! The reasons for closing a connection that are sent to the peer.
 
 use quinn::{Connection, VarInt};
 
-/// The reason and its code on the wire.
+/// An application close reason.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Close {
-    /// The node stops.
+    /// The node is shutting down.
     Stopping,
-    /// The certificate is not one of this cluster's other nodes, or there are too many peers.
+    /// The certificate does not belong to another node of this cluster, or a connection limit was reached.
     Refused,
-    /// What came was not as it should be.
+    /// The peer sent malformed data.
     Malformed,
-    /// The same peer has dialled again.
+    /// A newer connection from the same peer replaced this one.
     Replaced,
-    /// The dialler dials again: another address, or a restarted peer.
+    /// The dialing side is reconnecting, because the peer moved or restarted.
     Redialling,
-    /// Not used for a while.
+    /// The connection is no longer in use.
     Idle,
-    /// The node is on this cluster's list of banned nodes.
+    /// The peer is listed in `cluster.banned`.
     Banned,
 }
 
 impl Close {
-    /// The code on the wire; never given a new meaning.
+    /// Returns the QUIC error code. Codes are part of the wire protocol and must not be reassigned.
     pub(crate) fn code(self) -> VarInt {
         VarInt::from_u32(match self {
             Close::Stopping => 0,
@@ -35,7 +35,7 @@ impl Close {
         })
     }
 
-    /// For people.
+    /// Returns the human-readable reason phrase.
     pub(crate) fn reason(self) -> &'static [u8] {
         match self {
             Close::Stopping => b"stopping",
@@ -48,7 +48,7 @@ impl Close {
         }
     }
 
-    /// Closes.
+    /// Closes `connection` with this reason.
     pub(crate) fn close(self, connection: &Connection) {
         connection.close(self.code(), self.reason());
     }

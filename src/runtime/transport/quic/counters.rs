@@ -1,12 +1,11 @@
-//! What the transport counts, since the start.
+//! Counters for messages and connections since an endpoint was opened.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// One count.
 #[derive(Debug, Default)]
 pub(crate) struct Counter(AtomicU64);
 
-/// The live counts of one endpoint.
+/// The live counters of one endpoint.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     pub(crate) sent: Counter,
@@ -24,34 +23,34 @@ pub(crate) struct Counters {
     pub(crate) resets: Counter,
 }
 
-/// The counts at one moment.
+/// A snapshot of an endpoint's counters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct TransportCounters {
-    /// Frames (or datagrams) handed to a connection.
+    /// Frames or datagrams written to a connection.
     pub sent: u64,
-    /// Messages (or datagrams) received whole.
+    /// Complete messages or datagrams received.
     pub received: u64,
-    /// Dropped because the receiver's queue was full.
+    /// Messages dropped because the send queue for the peer was full.
     pub dropped_full: u64,
-    /// Dropped because the receiver could not be reached.
+    /// Messages dropped because the peer was unreachable.
     pub dropped_unreachable: u64,
-    /// Dropped because the receiver has no address.
+    /// Messages dropped because the peer's address is unknown.
     pub dropped_unknown: u64,
-    /// Dropped because they are above the limit.
+    /// Messages dropped because they exceed the size limit.
     pub dropped_too_long: u64,
-    /// Received and dropped because the node did not read them (datagrams only).
+    /// Detector packets dropped because the receive queue was full.
     pub dropped_unread: u64,
-    /// Connections closed because what came was not as it should be.
+    /// Connections closed because the peer sent malformed data.
     pub malformed: u64,
-    /// Incoming connections refused: too many, no certificate, another cluster's.
+    /// Incoming connections refused because of a limit or an unacceptable certificate.
     pub refused: u64,
-    /// Dials that did not end in a connection.
+    /// Dials that failed.
     pub failed_dials: u64,
-    /// Dials begun anew because the peer showed that it lives.
+    /// Dials that were restarted because the peer showed signs of life.
     pub abandoned_dials: u64,
-    /// Dials that did.
+    /// Dials that succeeded.
     pub connected: u64,
-    /// Outgoing connections that ended because the peer had restarted: its reset said so.
+    /// Outgoing connections ended by a stateless reset from a restarted peer.
     pub resets: u64,
 }
 

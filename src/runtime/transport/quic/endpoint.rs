@@ -1,4 +1,4 @@
-//! A QUIC endpoint as both the transport and the detector want it.
+//! Opens and dials QUIC endpoints.
 
 use super::ack_frequency::ack_frequency;
 use super::limits::{
@@ -20,41 +20,41 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// What who has no certificate yet speaks on the data endpoint of a node that may issue one.
+/// The ALPN protocol for join requests, which an issuer's data endpoint accepts without a client certificate.
 pub(crate) const JOIN_PROTOCOL: &[u8] = b"dunlin-join/1";
 
-/// Random, kept in the data directory. With them a restarted node can tell the peers of its earlier life
-/// that it has forgotten them; without, they would wait for the idle time-out.
+/// Random keys that persist across restarts. They let a restarted node reset its old connections, so that peers do not
+/// have to wait for the idle timeout.
 #[derive(Clone)]
 pub(crate) struct EndpointKeys {
     pub(crate) reset_key: [u8; 64],
     pub(crate) connection_key: u64,
 }
 
-/// What an endpoint is for: peers of one kind must not take the other's address for theirs.
+/// The kind of endpoint. Each kind has its own ALPN protocol, so dialing the wrong port fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// Messages.
+    /// Messages between nodes.
     Data,
-    /// Failure detection.
+    /// Failure detector traffic.
     Detection,
 }
 
-/// An open endpoint and how it dials.
+/// A bound endpoint and its configuration for outgoing connections.
 pub(crate) struct Opened {
     pub(crate) endpoint: Endpoint,
     pub(crate) client: ClientConfig,
 }
 
-/// An endpoint cannot be opened.
+/// An error in opening an endpoint.
 #[derive(Debug, thiserror::Error)]
 pub enum TransportError {
     /// The address cannot be bound.
     #[error("cannot bind {address}: {error}")]
     Bind {
-        /// The address.
+        /// The requested address.
         address: SocketAddr,
-        /// Why.
+        /// The I/O error.
         error: io::Error,
     },
     /// The certificates cannot be used.
@@ -62,24 +62,24 @@ pub enum TransportError {
     Certificate(#[from] CertificateError),
 }
 
-/// Why a dial ended without a connection.
+/// The reason that a dial failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DialError {
-    #[error("the name does not resolve: {0}")]
+    #[error("cannot resolve the host name: {0}")]
     Resolve(#[from] io::Error),
-    #[error("the name has no address of this endpoint's family")]
+    #[error("the host name has no address in this endpoint's IP family")]
     NoAddress,
     #[error(transparent)]
     Connect(#[from] quinn::ConnectError),
     #[error(transparent)]
     Connection(#[from] quinn::ConnectionError),
-    #[error("no answer in {HANDSHAKE_TIMEOUT:?}")]
+    #[error("no response within {HANDSHAKE_TIMEOUT:?}")]
     Timeout,
-    #[error("this node itself lives there")]
+    #[error("the address belongs to this node")]
     OwnAddress,
-    #[error("a banned node lives there, or one of another cluster")]
+    #[error("the address belongs to a banned node or to another cluster")]
     RejectedPeer,
-    #[error("the peer's first words are not ours: {0}")]
+    #[error("invalid hello from the peer: {0}")]
     Hello(String),
 }
 
@@ -91,7 +91,7 @@ impl Purpose {
         }
     }
 
-    /// What the reset key is derived for, so that the two endpoints of a node have different keys.
+    /// Returns the key derivation context, which gives a node's two endpoints different reset keys.
     fn key_context(self) -> &'static str {
         match self {
             Purpose::Data => "dunlin 1 reset key of the data endpoint",
@@ -99,7 +99,7 @@ impl Purpose {
         }
     }
 
-    /// What the dialler may open at a time.
+    /// Returns how many streams a peer may have open at once.
     fn accepted_streams(self) -> u32 {
         match self {
             Purpose::Data => 2,
@@ -107,7 +107,7 @@ impl Purpose {
         }
     }
 
-    /// How long a silent connection stays, and how often it speaks to stay.
+    /// Returns the idle timeout and the keep-alive interval.
     fn idle_timeout(self) -> (Duration, Option<Duration>) {
         match self {
             Purpose::Data => (IDLE_TIMEOUT, Some(KEEP_ALIVE)),
@@ -115,7 +115,7 @@ impl Purpose {
         }
     }
 
-    /// What may wait of datagrams; none on the data endpoint.
+    /// Returns the datagram buffer size, or `None` to disable datagrams.
     fn datagram_buffer_bytes(self) -> Option<usize> {
         match self {
             Purpose::Data => None,
@@ -124,7 +124,7 @@ impl Purpose {
     }
 }
 
-/// Opens an endpoint. Must be called within a tokio runtime.
+/// Binds an endpoint. Must be called within a tokio runtime.
 pub(crate) fn open(
     address: SocketAddr,
     tls: &TlsFiles,
@@ -139,7 +139,7 @@ pub(crate) fn open(
     Ok(Opened { endpoint, client })
 }
 
-/// How an endpoint is dialled and dials.
+/// Builds the configurations for incoming and outgoing connections.
 pub(crate) fn configs(tls: &TlsFiles, purpose: Purpose) -> Result<(ServerConfig, ClientConfig), CertificateError> {
     let transport = Arc::new(quic_settings(purpose));
     let mut server = ServerConfig::with_crypto(tls.server(purpose.protocol())?);
@@ -149,7 +149,7 @@ pub(crate) fn configs(tls: &TlsFiles, purpose: Purpose) -> Result<(ServerConfig,
     Ok((server, client))
 }
 
-/// What `host:port` means now, the nearest first.
+/// Resolves `host:port` to the addresses that `endpoint` can reach, in the resolver's order.
 pub(crate) async fn resolve(endpoint: &Endpoint, address: &str) -> Result<Vec<SocketAddr>, DialError> {
     let here = endpoint.local_addr()?;
     let found =
@@ -157,7 +157,7 @@ pub(crate) async fn resolve(endpoint: &Endpoint, address: &str) -> Result<Vec<So
     Ok(found.filter(|remote| remote.is_ipv4() == here.is_ipv4() || here.is_ipv6()).collect())
 }
 
-/// Dials `host:port`, resolved now; its addresses are tried in turn.
+/// Resolves `host:port` and dials its addresses in order until one succeeds.
 pub(crate) async fn dial(
     endpoint: &Endpoint,
     client: &ClientConfig,
@@ -174,7 +174,7 @@ pub(crate) async fn dial(
     Err(last)
 }
 
-/// Dials one address.
+/// Dials one socket address, expecting the TLS server name `name`.
 pub(crate) async fn dial_at(
     endpoint: &Endpoint,
     client: &ClientConfig,
@@ -196,7 +196,7 @@ fn socket(address: SocketAddr) -> io::Result<std::net::UdpSocket> {
     Ok(socket.into())
 }
 
-/// How a data endpoint is dialled by who wants to join.
+/// Returns the QUIC configuration for a join client.
 pub(crate) fn join_transport_config() -> TransportConfig {
     quic_settings(Purpose::Data)
 }
@@ -235,7 +235,7 @@ fn endpoint_config(keys: &EndpointKeys, purpose: Purpose) -> EndpointConfig {
     config
 }
 
-/// Keyed BLAKE3: as good a pseudo-random function as HMAC, and here already.
+/// Signs stateless resets with keyed BLAKE3, which is as suitable as HMAC and already a dependency.
 struct ResetKey([u8; 32]);
 
 impl HmacKey for ResetKey {
@@ -263,7 +263,7 @@ mod tests {
     use crate::runtime::tls::certificates::{Authority, node_name};
     use quinn::udp::{Transmit, UdpSocketState};
 
-    /// What quinn hands to the system at once (its `MAX_TRANSMIT_SEGMENTS`).
+    /// The number of datagrams that quinn sends in one system call (its `MAX_TRANSMIT_SEGMENTS`).
     const DATAGRAMS_AT_ONCE: usize = 10;
 
     fn loopback() -> SocketAddr {
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn the_system_takes_a_full_batch_of_the_longest_datagrams() {
+    fn kernel_accepts_a_full_batch_of_maximum_size_datagrams() {
         let socket = socket(loopback()).unwrap();
         let state = UdpSocketState::new((&socket).into()).unwrap();
         let longest = usize::from(MAX_UDP_PAYLOAD_BYTES);
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn data_endpoints_find_that_loopback_carries_long_datagrams() {
+    async fn mtu_discovery_finds_large_datagrams_on_loopback() {
         let (cluster, node) = (ClusterId(1), NodeId(1));
         let authority = Authority::generate(cluster).unwrap();
         let issued = authority.issue(node).unwrap();

@@ -1,117 +1,123 @@
-//! The transport's limits, each with its reason.
+//! Size limits and timeouts of the transport.
 
 use crate::base::limits::{MAX_SIBLINGS, MAX_VERSION_OVERHEAD_BYTES};
 use std::time::Duration;
 
-/// Longest frame when values may have so many bytes: a whole object travels in one, so every sibling at
-/// its largest, and [`FRAME_OVERHEAD_BYTES`]. A frame's header holds 32 bits.
+/// Returns the maximum frame size for a given value size limit, capped at `u32::MAX`. A frame must hold a whole object:
+/// the maximum number of siblings plus [`FRAME_OVERHEAD_BYTES`].
 pub const fn max_frame_bytes(max_value_bytes: usize) -> usize {
     let whole = max_value_bytes.saturating_mul(MAX_SIBLINGS).saturating_add(FRAME_OVERHEAD_BYTES);
     if whole > u32::MAX as usize { u32::MAX as usize } else { whole }
 }
 
-/// What a frame holds besides values: key, contexts, metadata of every sibling (64 KiB each).
+/// Allowance in a frame for the key, contexts and metadata: 64 KiB per sibling.
 pub const FRAME_OVERHEAD_BYTES: usize = MAX_SIBLINGS * MAX_VERSION_OVERHEAD_BYTES;
 
-/// Frames longer than this go by the bulk stream: some 50 packets, half a millisecond at 1 Gbit/s.
+/// Longer frames use the bulk stream. This size is about 50 packets, or 0.5 ms at 1 Gbit/s.
 pub const BULK_FROM_BYTES: usize = 64 << 10;
 
-/// What may wait for one peer in the foreground: above a second of what two cores can make.
+/// Size of the foreground send queue per peer, more than two cores produce in a second.
 pub const FOREGROUND_QUEUE_BYTES: usize = 16 << 20;
 
-/// What may wait for one peer in bulk. One longer frame is taken if nothing else waits.
+/// Size of the bulk send queue per peer. An empty queue also accepts one larger frame.
 pub const BULK_QUEUE_BYTES: usize = 32 << 20;
 
-/// What a frame in a queue costs besides its bytes (slot, allocation): so that tiny frames count too.
+/// Overhead charged per queued frame, so that many tiny frames also fill a queue.
 pub const QUEUED_FRAME_BYTES: usize = 64;
 
-/// Most a writer hands over in one write: what the congestion window takes anyway.
+/// Maximum bytes per stream write, about one congestion window.
 pub const WRITE_BYTES: usize = 256 << 10;
 
-/// Most a reader takes in before it decodes: one batch for the node.
+/// Maximum bytes read from a stream before they are decoded and delivered as one batch.
 pub const READ_BYTES: usize = 128 << 10;
 
-/// Most messages that room is made for before they are decoded: a header of four bytes may promise one, which takes hundreds.
+/// Maximum messages preallocated per batch. A 4-byte header would otherwise make the reader reserve hundreds of bytes.
 pub const MAX_RESERVED_MESSAGES: usize = 256;
 
-/// A reader's or encoder's buffer that has grown above this is given back when it is empty.
+/// Encoder and decoder buffers that have grown beyond this size are freed once they are empty.
 pub const RETAINED_BUFFER_BYTES: usize = 1 << 20;
 
-/// Batches that may wait for one shard; readers then stop, and so, by flow control, do their peers.
+/// Maximum batches queued per shard. Readers then pause, and QUIC flow control slows down the senders.
 pub const RECEIVED_BATCHES: usize = 256;
 
-/// What may wait for the node in the foreground, in bytes as received.
+/// Maximum bytes of foreground messages that are received but not yet handled.
 pub const FOREGROUND_RECEIVED_BYTES: usize = 32 << 20;
 
-/// What may wait for the node in bulk: apart, so that bulk cannot hold up the foreground.
+/// Maximum bytes of bulk messages that are received but not yet handled. The budget is separate so that bulk traffic
+/// cannot block foreground traffic.
 pub const BULK_RECEIVED_BYTES: usize = 64 << 20;
 
-/// Nesting of a message; ours go to about ten.
+/// Maximum nesting depth of a message. Valid messages reach about ten.
 pub const MAX_DEPTH: usize = 32;
 
-/// Window of one stream: 4 MiB at 10 ms is 3 Gbit/s.
+/// Flow control window of a stream. 4 MiB allows 3 Gbit/s at a round-trip time of 10 ms.
 pub const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 
-/// Window of a connection: both streams' in full, so that a stalled one leaves the other its own.
+/// Flow control window of a connection. It covers both streams, so that a stalled stream cannot block the other.
 pub const CONNECTION_WINDOW_BYTES: u32 = 2 * STREAM_WINDOW_BYTES;
 
-/// The UDP socket's buffers, each direction: what a burst of 64 peers needs. The kernel may cap it.
+/// Size of the UDP send and receive buffers, enough for a burst from 64 peers. The kernel may lower it.
 pub const SOCKET_BUFFER_BYTES: usize = 4 << 20;
 
-/// Longest datagram that is tried on the data endpoint's paths. Never above 6,550: quinn hands ten at once to the system, which
-/// takes 64 KiB, and loses all of them without a word. quinn sets 2,048 times this aside to receive, and touches 2 MiB of it.
+/// Upper bound for MTU discovery on the data endpoint.
+///
+/// It must not exceed 6,550: quinn sends ten datagrams per system call, and silently loses all of them if they total
+/// more than 64 KiB. quinn allocates 2,048 times this size for receiving, of which it touches 2 MiB.
 pub const MAX_UDP_PAYLOAD_BYTES: u16 = 6_500;
 
-/// Connections shaken hands with at a time; further ones are refused. A handshake costs a millisecond of CPU.
+/// Maximum concurrent handshakes, each of which costs about 1 ms of CPU. Further connections are refused.
 pub const MAX_HANDSHAKES: usize = 128;
 
-/// From so many handshakes on, a dialler must first prove its address (QUIC Retry).
+/// With this many handshakes in progress, a client must first validate its address with a QUIC Retry.
 pub const RETRY_FROM_HANDSHAKES: usize = 32;
 
-/// A handshake and all that belongs to it, either side.
+/// Timeout for each step of establishing a connection: name lookup, handshake and hello.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A connection that has been silent for so long is dead: detection by the detector is as fast.
+/// Idle timeout of data connections, about as long as the failure detector needs to mark a node down.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// The same between detectors, whose connections nothing but use keeps open. Longer than a process may stand still
-/// and come back, since a handshake costs more than a minute of pings; nobody waits for it, as pings find deaths.
+/// Idle timeout of detector connections, which have no keep-alives. It is long enough to survive a process pause,
+/// because a handshake costs more than a minute of pings. Failure detection does not depend on it.
 pub const DETECTOR_IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// An idle connection speaks this often, so that it stays and so that a dead peer is noticed.
+/// Keep-alive interval of data connections.
 pub const KEEP_ALIVE: Duration = Duration::from_secs(1);
 
-/// Nothing acknowledged for so long is no congestion that a window could cure: it is longer than a round trip around the world.
+/// After this long without an acknowledgement, the path is considered interrupted rather than congested. It exceeds any
+/// round-trip time on Earth.
 pub const TRICKLE_AFTER: Duration = Duration::from_millis(300);
 
-/// From then on one more datagram may go so often: 30 kB a second on Ethernet, until the idle time-out.
+/// On an interrupted path, one extra datagram may be sent per interval until the idle timeout. That is 30 kB/s on
+/// Ethernet.
 pub const TRICKLE_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Packets of a data connection that a peer takes without acknowledging them at once (QUIC's is one). An acknowledgement is a datagram
-/// of its own, and wakes the sender.
+/// Packets that a peer may receive on a data connection before it must acknowledge them (QUIC default: 1). Each
+/// acknowledgement costs a datagram and wakes the sender.
 pub const MAX_UNACKNOWLEDGED_PACKETS: u32 = 7;
 
-/// Longest that it keeps an acknowledgement back (QUIC's is 25 ms): so long a sender waits, beyond the round trip, before it misses
-/// its last packet. With 2 ms the timers cost a busy node more than the datagrams saved.
+/// Maximum acknowledgement delay (QUIC default: 25 ms). It adds to the time needed to detect the loss of a final
+/// packet. At 2 ms, the timers cost a busy node more than the saved datagrams.
 pub const MAX_ACK_DELAY: Duration = Duration::from_millis(5);
 
-/// First guess of a round trip (QUIC's is 333 ms): a lost first packet is repeated after three of these.
+/// Initial round-trip estimate (QUIC default: 333 ms). A lost first packet is retransmitted after three times this
+/// value.
 pub const INITIAL_ROUND_TRIP: Duration = Duration::from_millis(100);
 
-/// A dial so old that has led nowhere is begun anew when the peer shows that it lives: three round trips of 100 ms.
+/// A dial older than this is restarted when the peer shows signs of life. It allows for three round trips of 100 ms.
 pub const STALE_DIAL: Duration = Duration::from_millis(300);
 
-/// Wait before the second dial.
+/// Delay before the first redial.
 pub const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
 
-/// Longest wait between dials; for ever: a partition of any length heals.
+/// Maximum delay between dials. Dialing never stops, so connections recover after a network partition of any length.
 pub const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
-/// A connection that lasted so long was a good one: the back-off begins anew.
+/// A connection that lasts this long resets the backoff.
 pub const STABLE_CONNECTION_AGE: Duration = Duration::from_secs(5);
 
-/// Addresses tried per dial, when a name has several.
+/// Maximum addresses tried per dial if a host name resolves to several.
 pub const MAX_ADDRESSES_PER_DIAL: usize = 4;
 
-/// What closing waits for the peers to be told.
+/// How long closing an endpoint waits for peers to be notified.
 pub const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);

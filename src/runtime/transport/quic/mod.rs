@@ -1,4 +1,5 @@
-//! QUIC endpoint setup and connection handling, shared by the data transport, the failure detector and the join protocol.
+//! QUIC endpoint setup and connection handling, shared by the data transport, the failure detector and the join
+//! protocol.
 
 pub(crate) mod accept;
 mod ack_frequency;

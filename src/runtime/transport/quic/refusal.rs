@@ -1,42 +1,42 @@
-//! What a refused connection means, and what to do about it.
+//! Explains permanent connection refusals to operators.
 
 use super::close::Close;
 use quinn::{ConnectionError, TransportErrorCode};
 
-/// TLS: no authority that is known has signed the certificate.
+/// The TLS alert `unknown_ca`.
 const UNKNOWN_AUTHORITY: u8 = 48;
 
-/// TLS: the certificate is not valid any more, or not yet.
+/// The TLS alert `certificate_expired`, also sent for certificates that are not valid yet.
 const EXPIRED: u8 = 45;
 
-/// TLS: nobody there speaks the dialler's protocol.
+/// The TLS alert `no_application_protocol`.
 pub(crate) const NO_SUCH_PROTOCOL: u8 = 120;
 
-/// For people: why one was refused for good, and what to do. None where dialling again may help.
+/// Returns the cause of a permanent refusal and its remedy, or `None` if dialing again may succeed.
 pub(crate) fn advice(error: &ConnectionError) -> Option<&'static str> {
     if let ConnectionError::ApplicationClosed(close) = error {
         let banned = close.error_code == Close::Banned.code();
         return banned.then_some(
-            "this node is banned: its id is in cluster.banned there. If it shall come back, take its id off that list \
-             on all nodes and restart them; else empty its data directory and let it join anew under another name, \
-             with a ticket of `dunlin cluster invite`",
+            "this node is banned by the peer's cluster.banned setting. To readmit it, remove its id from that \
+             setting on all nodes and restart them. Otherwise empty its data directory and join under a new \
+             name with a ticket from `dunlin cluster invite`",
         );
     }
     match alert_of(error)? {
         UNKNOWN_AUTHORITY => Some(
-            "one of the two is a node of another cluster: their certificates are not signed by one authority. If the \
-             address is wrong, correct node.seeds; if this node shall change its cluster, empty its data directory and \
-             let it join with a ticket of `dunlin cluster invite`",
+            "the peer belongs to another cluster: the certificates are signed by different authorities. If the \
+             address is wrong, correct node.seeds. To move this node to that cluster, empty its data directory \
+             and join with a ticket from `dunlin cluster invite`",
         ),
         EXPIRED => Some(
-            "a certificate is not valid at this time: compare the clocks of both machines, then make a new certificate \
+            "a certificate has expired or is not valid yet; check the clocks of both machines, then renew it \
              with `dunlin certs issue`",
         ),
         _ => None,
     }
 }
 
-/// The TLS alert that ended a handshake, whichever side raised it.
+/// Returns the TLS alert that ended a handshake, from either side.
 pub(crate) fn alert_of(error: &ConnectionError) -> Option<u8> {
     let code = match error {
         ConnectionError::TransportError(error) => error.code,
@@ -51,14 +51,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_for_good_is_told_from_one_that_passes() {
+    fn only_permanent_refusals_give_advice() {
         let closed = |close: Close| {
             advice(&ConnectionError::ApplicationClosed(quinn::ApplicationClose {
                 error_code: close.code(),
                 reason: Default::default(),
             }))
         };
-        assert!(closed(Close::Banned).is_some_and(|words| words.contains("cluster.banned")));
+        assert!(closed(Close::Banned).is_some_and(|text| text.contains("cluster.banned")));
         assert_eq!(closed(Close::Refused), None);
         let alert = |code| {
             let error = quinn::ConnectionClose {
@@ -68,8 +68,8 @@ mod tests {
             };
             advice(&ConnectionError::ConnectionClosed(error))
         };
-        assert!(alert(UNKNOWN_AUTHORITY).is_some_and(|words| words.contains("another cluster")));
-        assert!(alert(EXPIRED).is_some_and(|words| words.contains("certs issue")));
+        assert!(alert(UNKNOWN_AUTHORITY).is_some_and(|text| text.contains("another cluster")));
+        assert!(alert(EXPIRED).is_some_and(|text| text.contains("certs issue")));
         assert_eq!((alert(NO_SUCH_PROTOCOL), advice(&ConnectionError::TimedOut)), (None, None));
     }
 }

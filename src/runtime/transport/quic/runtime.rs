@@ -1,4 +1,4 @@
-//! What quinn runs on: tokio, with timers that do not ring for a deadline that is long gone (decision 0080).
+//! A tokio runtime adapter for quinn whose timers avoid spurious wake-ups on idle connections.
 
 use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, TokioRuntime};
 use std::io;
@@ -8,15 +8,17 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 use tokio::time::{Sleep, sleep_until};
 
-/// A deadline that moves back so far is of a connection with nothing under way; those of a busy one move by microseconds.
+/// A deadline postponed by this much indicates an idle connection. On a busy one, deadlines move by microseconds.
 const IDLE_THRESHOLD: Duration = Duration::from_millis(250);
 
-/// tokio's, but for its timers.
+/// Like [`TokioRuntime`], but with different timers.
 #[derive(Debug)]
 pub(super) struct QuicRuntime;
 
-/// tokio leaves a timer that is moved back where it was, and wakes up then to move it. That is cheap while packets flow, and
-/// costs an idle connection a wake-up for each packet that was acknowledged in time.
+/// A timer that is replaced rather than reset when it is postponed a long way.
+///
+/// tokio handles a postponed timer lazily, by waking up at the old deadline. That is cheap on a busy connection, but
+/// costs an idle one a wake-up for every acknowledged packet.
 #[derive(Debug)]
 struct Timer(Pin<Box<Sleep>>);
 
@@ -39,7 +41,7 @@ impl Runtime for QuicRuntime {
 }
 
 impl AsyncTimer for Timer {
-    /// quinn polls a timer after it has moved it, so a new one gets its waker.
+    /// quinn polls the timer after every reset, so a replacement timer gets the waker.
     fn reset(mut self: Pin<&mut Self>, due: Instant) {
         if due.saturating_duration_since(self.0.deadline().into()) >= IDLE_THRESHOLD {
             self.0.set(sleep_until(due.into()));
@@ -59,7 +61,7 @@ mod tests {
     use std::future::poll_fn;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
-    /// How often a thread goes to sleep until a timer rings that was moved from 10 ms to this.
+    /// Returns how often the thread parks before a timer fires that was moved from 10 ms to `moved_to`.
     fn sleeps_until(moved_to: Duration, runtime: &dyn Runtime) -> usize {
         let sleeps = Arc::new(AtomicUsize::new(0));
         let counted = Arc::clone(&sleeps);
@@ -79,13 +81,13 @@ mod tests {
     }
 
     #[test]
-    fn a_timer_that_is_moved_far_back_wakes_its_thread_once_less() {
+    fn long_postponement_saves_one_wake_up() {
         let far = Duration::from_secs(1);
         assert_eq!(sleeps_until(far, &QuicRuntime) + 1, sleeps_until(far, &TokioRuntime));
     }
 
     #[test]
-    fn one_that_is_moved_a_little_is_tokios() {
+    fn short_postponement_behaves_like_tokio() {
         for near in [5, 20].map(Duration::from_millis) {
             assert_eq!(sleeps_until(near, &QuicRuntime), sleeps_until(near, &TokioRuntime));
         }

@@ -1,4 +1,4 @@
-//! A congestion window that lets a datagram through now and then while nothing is acknowledged (decision 0072).
+//! A congestion controller that keeps sending occasional datagrams while nothing is acknowledged.
 
 use super::limits::{TRICKLE_AFTER, TRICKLE_INTERVAL};
 use quinn::congestion::{Controller, ControllerFactory, CubicConfig};
@@ -7,18 +7,18 @@ use std::any::Any;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// Cubic, but for a path that has fallen silent.
+/// Cubic, with a window that grows slowly while the path is silent.
 ///
-/// With its window full QUIC sends only probes, each after twice as long (RFC 9002, section 6.2.1). A link that was cut for two
-/// seconds would stay unused for up to two more, while the peer is heard and counts as up.
+/// With a full window, QUIC only sends probes with exponential backoff (RFC 9002, section 6.2.1). After a two-second
+/// outage, the link could stay unused for two more seconds although the failure detector reports the peer as up.
 struct Trickle {
     cubic: Box<dyn Controller>,
     datagram_bytes: u16,
-    /// When the first packet was sent after the last acknowledgement.
+    /// When the first packet after the last acknowledgement was sent.
     unanswered_since: Option<Instant>,
 }
 
-/// Makes one for each path.
+/// Creates the controller for each path.
 pub(super) struct TrickleConfig;
 
 impl ControllerFactory for TrickleConfig {
@@ -33,7 +33,7 @@ impl Trickle {
         Trickle { cubic, datagram_bytes, unanswered_since: None }
     }
 
-    /// What may be on its way beyond Cubic's window. The idle time-out bounds it.
+    /// Returns the bytes allowed in flight beyond Cubic's window. The idle timeout bounds this value.
     fn extra_bytes(&self, now: Instant) -> u64 {
         let silence = self.unanswered_since.map(|since| now.duration_since(since)).unwrap_or_default();
         let datagrams = silence.saturating_sub(TRICKLE_AFTER).div_duration_f32(TRICKLE_INTERVAL) as u64;
@@ -87,11 +87,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn silence_opens_the_window_by_datagrams_and_an_acknowledgement_closes_it() {
+    fn window_grows_during_silence_and_resets_on_acknowledgement() {
         let start = Instant::now();
         let late = start + TRICKLE_AFTER + TRICKLE_INTERVAL * 7 / 2;
         let mut trickle = Trickle::new(start, 1200);
-        assert_eq!(trickle.extra_bytes(late), 0, "nothing was sent");
+        assert_eq!(trickle.extra_bytes(late), 0, "nothing has been sent yet");
 
         trickle.on_sent(start, 1200, 0);
         trickle.on_sent(late, 1200, 1);

@@ -177,12 +177,12 @@ impl Committer for LogCommitter {
     type Done = (Place, Sequence);
 
     fn commit(&mut self, batch: Vec<Record>) -> Vec<(Place, Sequence)> {
-        while self.jobs.under_way() && self.log.is_behind() {
+        while self.jobs.is_running() && self.log.is_behind() {
             self.jobs.wait(&mut self.log).expect("cannot seal a segment");
-            self.jobs.tend(&mut self.log).expect("cannot seal a segment");
+            self.jobs.poll(&mut self.log).expect("cannot seal a segment");
         }
         let places = self.log.append(&batch).expect("cannot append to the log");
-        self.jobs.tend(&mut self.log).expect("cannot create or seal a segment");
+        self.jobs.poll(&mut self.log).expect("cannot create or seal a segment");
         places
     }
 
