@@ -1,15 +1,13 @@
-//! The mutation gate: with one rule broken on purpose, some seed must fail.
+//! Mutation testing: enables one deliberate bug in the core at a time and runs seeds until one fails.
 //!
-//! A suite that passes proves little unless it is known to fail. Each deliberate fault of the core is
-//! switched on in turn and seeds are run until one of them notices.
+//! This shows that the simulator's faults and checkers can detect violations of each protocol rule.
 
 use super::{DunlinMachine, Report, Verbosity, run};
 use dunlin_core::base::Mutation;
 use dunlin_core::base::mutation::activate;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// Faults that no simulated cluster shows, or only one of thousands, and the test that shows each: a unit test of the core, or one of
-/// `chaos/tests/crash`.
+/// The mutations that seeds detect rarely or never, each with the unit test or crash test that detects it.
 pub const ELSEWHERE: &[(Mutation, &str)] = &[
     (Mutation::JoinOnBudget, "node::tests::mutants::a_join_after_the_first_answer_is_noticed"),
     (Mutation::ListingForgotten, "node::tests::mutants::a_listing_forgotten_before_its_join_is_noticed"),
@@ -66,41 +64,41 @@ pub const ELSEWHERE: &[(Mutation, &str)] = &[
     (Mutation::TokenNotVerified, "causal::token::tests::a_token_taken_unverified_is_noticed"),
 ];
 
-/// What became of one fault.
+/// The result of searching for a seed that detects a mutation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Hunt {
-    /// This seed noticed: the promise it saw broken, and how many seeds it took.
+    /// A seed detected the mutation.
     Caught {
         /// The first seed that failed.
         seed: u64,
-        /// How many seeds were run.
+        /// The number of seeds that were run.
         runs: u64,
-        /// What it said.
+        /// The name of the violated property, or "panic".
         property: String,
     },
-    /// None of so many seeds did.
+    /// No seed detected the mutation.
     Survived {
-        /// How many seeds were run.
+        /// The number of seeds that were run.
         runs: u64,
     },
 }
 
-/// Runs seeds `first..first + limit` with this rule broken until one fails that holds with every rule kept.
+/// Runs the seeds `first..first + limit` until one fails with `mutation` and passes without it.
 pub fn hunt(mutation: Mutation, first: u64, limit: u64) -> Hunt {
     let found = (first..first + limit).find_map(|seed| {
-        let promise = attempt(Some(mutation), seed)?;
-        attempt(None, seed).is_none().then_some((seed, promise))
+        let property = attempt(Some(mutation), seed)?;
+        attempt(None, seed).is_none().then_some((seed, property))
     });
     match found {
-        Some((seed, promise)) => Hunt::Caught { seed, runs: seed - first + 1, property: promise },
+        Some((seed, property)) => Hunt::Caught { seed, runs: seed - first + 1, property },
         None => Hunt::Survived { runs: limit },
     }
 }
 
-/// The first promise that a seed sees broken, with this rule broken or none.
+/// Runs a seed with an optional mutation. Returns the name of the first violated property.
 fn attempt(mutation: Option<Mutation>, seed: u64) -> Option<String> {
     activate(mutation);
-    // A core that panics under a fault has noticed it, too.
+    // A panic in the core also counts as detection.
     let outcome = catch_unwind(AssertUnwindSafe(|| run(seed, &DunlinMachine::build, Verbosity::Quiet)));
     activate(None);
     first_violation(outcome.ok())
@@ -108,12 +106,12 @@ fn attempt(mutation: Option<Mutation>, seed: u64) -> Option<String> {
 
 fn first_violation(report: Option<Report>) -> Option<String> {
     match report {
-        None => Some("no panic".into()),
-        Some(report) => report.violations.first().map(|broken| broken.property.to_string()),
+        None => Some("panic".into()),
+        Some(report) => report.violations.first().map(|violation| violation.property.to_string()),
     }
 }
 
-/// Where a fault is noticed if not here.
+/// Returns the test that detects `mutation`, if seeds are not expected to.
 pub fn elsewhere(mutation: Mutation) -> Option<&'static str> {
     ELSEWHERE.iter().find(|(other, _)| *other == mutation).map(|(_, place)| *place)
 }

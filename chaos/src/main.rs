@@ -1,6 +1,6 @@
-//! The command line of the chaos harness: `chaos sim`, `chaos mutants`, `chaos placement`, `chaos list`.
+//! The `chaos` command line: simulation, crash testing, mutation testing, and fault injection into real processes.
 
-#![allow(clippy::indexing_slicing, reason = "see the library's page")]
+#![allow(clippy::indexing_slicing, reason = "the harness indexes only its own tables; a panic is a harness bug")]
 
 mod mutants;
 mod sim;
@@ -20,12 +20,13 @@ use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-/// As in `dunlin`, whose part this program plays in the scenario `clocks`. Simulations allocate all the time, too.
+/// The same allocator as in `dunlin`, because this binary runs as a node in the live scenario `clocks`. It also speeds
+/// up simulations.
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 
 #[derive(Parser)]
-#[command(name = "chaos", about = "Breaks Dunlin on purpose", version)]
+#[command(name = "chaos", about = "Test Dunlin with simulated and real faults", version)]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -35,42 +36,42 @@ struct Arguments {
 enum Command {
     Sim(Box<sim::SimCommand>),
     Mutants(mutants::MutantsCommand),
-    /// Take the power from one store at every call of its disk, and judge what recovery makes of it.
+    /// Cut the power of a simulated store at every disk call and check the recovered state
     Crash {
-        /// Stop after so many different states.
+        /// Stop after this many distinct crash states
         #[arg(long, default_value_t = 300_000)]
         states: u64,
-        /// Which script to begin with.
+        /// Seed of the first workload
         #[arg(long, default_value_t = 1)]
         seed: u64,
     },
-    /// Flip every byte of a small store, one at a time, and read all of it each time.
+    /// Corrupt each byte of a small store in turn and check that no read returns wrong data
     Flips {
-        /// Which store.
+        /// Seed of the store's contents
         #[arg(long, default_value_t = 1)]
         seed: u64,
-        /// All eight bits of one byte in so many; of the others a random one.
+        /// Flip all eight bits of every Nth byte, and one random bit of the other bytes
         #[arg(long, default_value_t = 8)]
         all_bits_every: u64,
     },
-    /// Change layouts again and again at random, and measure how even, how far apart and how little moved they are.
+    /// Apply random layout changes and measure balance, zone spread and data movement
     Placement {
-        /// So many histories of each class of sizes.
+        /// Number of clusters per size class
         #[arg(long, default_value_t = 50)]
         histories: u64,
-        /// So many changes in each.
+        /// Number of changes per cluster
         #[arg(long, default_value_t = 20)]
         changes: u64,
-        /// Slices of the hash space, a power of two.
+        /// Number of partitions, a power of two
         #[arg(long, default_value_t = Partitioning::DEFAULT_COUNT)]
         partitions: u32,
-        /// Seed of the first history.
+        /// Seed of the first cluster
         #[arg(long, default_value_t = 1)]
         seed: u64,
     },
-    /// Make a golden data directory of the present formats; never over one that is there.
+    /// Create a golden data directory in the current storage format
     Golden {
-        /// A new directory.
+        /// Directory to create; it must not exist
         #[arg(long)]
         dir: PathBuf,
     },
@@ -82,7 +83,7 @@ enum Command {
     #[cfg(feature = "live")]
     #[command(hide = true)]
     Node(ClockedNode),
-    /// List the classes of faults, the promises judged, and the deliberate faults of the core.
+    /// List the live scenarios, simulator features and faults, scenario steps, checked properties and mutations
     List,
 }
 
@@ -111,21 +112,21 @@ fn main() -> ExitCode {
     }
 }
 
-/// Counts crash states; fails at the first that breaks a promise.
+/// Checks crash states until the first violation.
 fn crash(seed: u64, states: u64) -> ExitCode {
     let begun = std::time::Instant::now();
     let (judged, broken) = enumerate(seed, states);
     println!("{judged}");
     let (states, scripts, seconds) = (judged.total(), judged.scripts, begun.elapsed().as_secs_f64());
     let bad = u64::from(broken.is_some());
-    println!("{states} different states of {scripts} scripts, {bad} broken, {seconds:.1} s, from seed {seed}");
+    println!("{states} distinct states of {scripts} scripts, {bad} failed, {seconds:.1} s, from seed {seed}");
     if let Some(broken) = &broken {
         println!("script {}, after {} calls, in {}: {}", broken.seed, broken.calls, broken.step, broken.what);
     }
     if broken.is_some() { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
-/// Flips every byte of a crashed and of a closed store, and of such that are encrypted; fails at the first wrong value.
+/// Corrupts each byte of a crashed store and of a cleanly closed store, each with and without encryption.
 fn flips(seed: u64, all_bits_every: u64) -> ExitCode {
     let mut exit = ExitCode::SUCCESS;
     let coverage = Coverage { every: 1, all_bits_every: all_bits_every.max(1) };
@@ -137,7 +138,7 @@ fn flips(seed: u64, all_bits_every: u64) -> ExitCode {
         let (flips, broken) = flip(seed, leaving, secrecy, coverage);
         let bad = u64::from(broken.is_some());
         let (bits, seconds) = (flips.bits(), begun.elapsed().as_secs_f64());
-        println!("{flips}\n{leaving:?}, {secrecy:?}: {bits} flips, {bad} broken, {seconds:.1} s");
+        println!("{flips}\n{leaving:?}, {secrecy:?}: {bits} flips, {bad} failed, {seconds:.1} s");
         if let Some(broken) = broken {
             println!("{broken}");
             exit = ExitCode::FAILURE;
@@ -146,7 +147,7 @@ fn flips(seed: u64, all_bits_every: u64) -> ExitCode {
     exit
 }
 
-/// Measures one class of sizes after the other; fails if one misses a target.
+/// Measures each size class. Fails if any class misses a target.
 fn placement(histories: u64, changes: u64, partitions: u32, seed: u64) -> ExitCode {
     let mut exit = ExitCode::SUCCESS;
     let measured = |class| {
@@ -159,7 +160,7 @@ fn placement(histories: u64, changes: u64, partitions: u32, seed: u64) -> ExitCo
             Ok(report) => {
                 println!("{report}");
                 if !report.meets_targets() {
-                    println!("  MISSES A TARGET");
+                    println!("  TARGET MISSED");
                     exit = ExitCode::FAILURE;
                 }
             }
@@ -172,7 +173,7 @@ fn placement(histories: u64, changes: u64, partitions: u32, seed: u64) -> ExitCo
     exit
 }
 
-/// Writes a golden directory and what opening it gives.
+/// Writes a golden data directory, including the expected result of opening it.
 fn write_golden(directory: &Path) -> std::io::Result<()> {
     let (files, expected) = golden::make();
     std::fs::create_dir(directory)?;
@@ -188,18 +189,18 @@ fn list() -> ExitCode {
     for (scenario, what) in Scenario::listed() {
         text += &format!("live {scenario}: {what}\n");
     }
-    text += "parts of a run (chaos sim --without), and from \"crash\" on the classes of faults:\n";
+    text += "Features and, from \"crash\" on, classes of faults (chaos sim --without):\n";
     Part::all().for_each(|part| text += &format!("  {part}\n"));
-    text += "sentences of a scenario (chaos sim --scenario):\n";
+    text += "Scenario steps (chaos sim --scenario):\n";
     example_steps().for_each(|sentence| text += &format!("  {sentence}\n"));
-    text += "promises judged:\n";
+    text += "Properties that the simulator checks:\n";
     Property::ALL.iter().for_each(|(_, name, check)| text += &format!("  {name:<30} {check}\n"));
-    text += "deliberate faults of the core (chaos mutants):\n";
+    text += "Mutations (chaos mutants):\n";
     Mutation::ALL.iter().for_each(|(_, name, rule)| text += &format!("  {name:<30} {rule}\n"));
     match std::io::stdout().write_all(text.as_bytes()) {
-        // Whoever reads only the first lines has what it wanted.
+        // A broken pipe is normal, for example with `chaos list | head`.
         Err(error) if error.kind() != ErrorKind::BrokenPipe => {
-            eprintln!("chaos: cannot print it: {error}");
+            eprintln!("chaos: cannot write to standard output: {error}");
             ExitCode::FAILURE
         }
         _ => ExitCode::SUCCESS,

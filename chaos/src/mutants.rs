@@ -1,4 +1,4 @@
-//! `chaos mutants`: the mutation gate.
+//! `chaos mutants`: checks that the tests detect each deliberate bug in the core.
 
 use clap::Args;
 use clap::builder::PossibleValuesParser;
@@ -7,28 +7,28 @@ use dunlin_core::base::Mutation;
 use std::collections::BTreeSet;
 use std::process::{Command, ExitCode};
 
-/// What names of tests of the crash states begin with.
+/// The prefix that marks a crash test in the table of detecting tests.
 #[cfg(feature = "mutants")]
 const CRASH: &str = "crash: ";
 
-/// Break one rule of the core at a time: some seed must notice each.
+/// Enable one deliberate bug in the core at a time and check that a seed or a test detects it
 #[derive(Args)]
-#[cfg_attr(not(feature = "mutants"), allow(dead_code, reason = "read by the build that has the faults"))]
+#[cfg_attr(not(feature = "mutants"), allow(dead_code, reason = "the fields are read only with the `mutants` feature"))]
 pub(crate) struct MutantsCommand {
-    /// Only this one.
+    /// Test only this mutation, and only with seeds
     #[arg(long, value_parser = PossibleValuesParser::new(Mutation::ALL.iter().map(|(_, name, _)| *name)))]
     only: Option<String>,
-    /// Give up on one after so many seeds.
+    /// Maximum number of seeds per mutation
     #[arg(long, default_value_t = 2_000)]
     limit: u64,
-    /// Which seed to begin with.
+    /// First seed to run
     #[arg(long, default_value_t = 0)]
     first: u64,
 }
 
 #[cfg(feature = "mutants")]
 impl MutantsCommand {
-    /// Prints a line per deliberate fault; fails if one survives that a seed or a test should notice.
+    /// Prints one line per mutation. Fails if any mutation is not detected.
     pub(crate) fn run(&self) -> ExitCode {
         use dunlin_sim::mutants::{ELSEWHERE, Hunt, elsewhere, hunt};
 
@@ -41,42 +41,42 @@ impl MutantsCommand {
             },
         };
         let mut survivors = 0;
-        println!("{:<30} {:<24} {:>6}  caught by", "fault", "rule", "seeds");
+        println!("{:<30} {:<24} {:>6}  caught by", "mutation", "rule", "seeds");
         for (mutation, name, rule) in Mutation::ALL.iter().filter(|(_, name, _)| only.is_none_or(|only| only == *name))
         {
             let (runs, caught_by) = match elsewhere(*mutation).filter(|_| only.is_none()) {
                 Some(place) if shown.contains(place) => ("-".into(), Ok(place.to_owned())),
-                Some(place) => ("-".into(), Err(format!("{place} has not passed"))),
+                Some(place) => ("-".into(), Err(format!("{place} did not pass"))),
                 None => match hunt(*mutation, self.first, self.limit) {
-                    Hunt::Caught { seed, runs, property: promise } => {
-                        (runs.to_string(), Ok(format!("{promise} (seed {seed})")))
+                    Hunt::Caught { seed, runs, property } => {
+                        (runs.to_string(), Ok(format!("{property} (seed {seed})")))
                     }
-                    Hunt::Survived { runs } => (runs.to_string(), Err("no seed has noticed".into())),
+                    Hunt::Survived { runs } => (runs.to_string(), Err("no seed failed".into())),
                 },
             };
             survivors += u64::from(caught_by.is_err());
-            let caught_by = caught_by.unwrap_or_else(|why| format!("NOT CAUGHT: {why}"));
+            let caught_by = caught_by.unwrap_or_else(|reason| format!("NOT CAUGHT: {reason}"));
             println!("{name:<30} {rule:<24} {runs:>6}  {caught_by}");
         }
         if survivors == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
     }
 }
 
-/// Runs these tests, of the core and, behind `crash: `, of the crash states. Those that passed.
+/// Runs the named unit tests and crash tests, and returns the names of those that passed.
 #[cfg(feature = "mutants")]
 fn passed<'a>(places: impl Iterator<Item = &'a str>) -> std::io::Result<BTreeSet<&'a str>> {
     let (of_crash, of_core): (Vec<&str>, Vec<&str>) = places.partition(|place| place.starts_with(CRASH));
-    let core = &["test", "--package", "dunlin", "--lib"][..];
-    let crash = &["test", "--package", "chaos", "--test", "crash"][..];
+    let core = &["test", "--package", "dunlin-core", "--lib"][..];
+    let crash = &["test", "--package", "dunlin-sim", "--test", "simulation"][..];
     let mut passed = BTreeSet::new();
     for (tests, places) in [(core, of_core), (crash, of_crash)] {
-        let names = places.iter().map(|place| place.trim_start_matches(CRASH));
+        let names = places.iter().map(|place| place.replace(CRASH, "crash::"));
         let output =
             cargo(tests).args(["--", "--exact"]).args(names).stderr(std::process::Stdio::inherit()).output()?;
-        let said = String::from_utf8_lossy(&output.stdout);
+        let output = String::from_utf8_lossy(&output.stdout);
         let has_passed = |place: &&str| {
-            let line = format!("test {} ... ok", place.trim_start_matches(CRASH));
-            said.lines().any(|said| said == line)
+            let line = format!("test {} ... ok", place.replace(CRASH, "crash::"));
+            output.lines().any(|printed| printed == line)
         };
         passed.extend(places.into_iter().filter(has_passed));
     }
@@ -85,7 +85,7 @@ fn passed<'a>(places: impl Iterator<Item = &'a str>) -> std::io::Result<BTreeSet
 
 #[cfg(not(feature = "mutants"))]
 impl MutantsCommand {
-    /// No ordinary build carries the faults: one that does is made, and asked the same.
+    /// Builds this program with the `mutants` feature and runs it with the same arguments.
     pub(crate) fn run(&self) -> ExitCode {
         match cargo(&["run", "--package", "chaos"]).arg("--").args(std::env::args_os().skip(1)).status() {
             Ok(status) if status.success() => ExitCode::SUCCESS,
@@ -95,11 +95,11 @@ impl MutantsCommand {
     }
 }
 
-/// Cargo, for a build with the faults in it, in a directory of its own. It is to be soon there rather than fast.
-fn cargo(what: &[&str]) -> Command {
+/// Returns a cargo command with the `mutants` feature, a separate target directory, and settings for a fast build.
+fn cargo(args: &[&str]) -> Command {
     let home = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    cargo.args(what).args(["--release", "--no-default-features", "--features", "mutants"]);
+    cargo.args(args).args(["--release", "--no-default-features", "--features", "mutants"]);
     cargo.env("CARGO_PROFILE_RELEASE_LTO", "off").env("CARGO_PROFILE_RELEASE_CODEGEN_UNITS", "16");
     cargo.arg("--manifest-path").arg(format!("{home}/Cargo.toml"));
     cargo.arg("--target-dir").arg(format!("{home}/target/mutants"));
@@ -107,6 +107,6 @@ fn cargo(what: &[&str]) -> Command {
 }
 
 fn cannot_start(error: &std::io::Error) -> ExitCode {
-    eprintln!("chaos: the faults are in builds of their own, and cargo cannot be started: {error}");
+    eprintln!("chaos: cannot run cargo to build with the `mutants` feature: {error}");
     ExitCode::FAILURE
 }

@@ -1,16 +1,16 @@
-//! P6 in its sharpest form: without faults, everything succeeds.
+//! Availability: in a run without faults, every request succeeds.
 
 use super::violation::{Property, Violation};
 use dunlin_core::replication::{Failure, Outcome};
 
-/// Judges one answer of a cluster without faults.
+/// Checks one response in a run without faults.
 pub fn check_available(outcome: &Outcome) -> Option<Violation> {
     match outcome {
-        // A client's own doing.
+        // The clients cause this error themselves.
         Outcome::Failed(Failure::TooManySiblings { .. }) => None,
         Outcome::Failed(failure) => Some(Violation::new(
             Property::Availability,
-            format!("no fault is injected, yet a request failed: {failure:?}"),
+            format!("a request failed in a run without faults: {failure:?}"),
         )),
         _ => None,
     }
@@ -21,7 +21,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failure_without_a_fault_is_reported() {
+    fn failure_without_a_fault_is_reported() {
         assert!(check_available(&Outcome::Failed(Failure::NotReady)).is_some());
         assert!(check_available(&Outcome::PreconditionFailed { live_hash: 0 }).is_none());
     }

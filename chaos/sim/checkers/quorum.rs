@@ -1,9 +1,9 @@
-//! P1: a success counts as many copies as were asked for, and a strict one no hint.
+//! Durability: a successful request reached its quorum, and a strict request counted no hints.
 
 use super::violation::{Property, Violation};
 use dunlin_core::replication::{Outcome, Quorum, Sloppiness};
 
-/// Judges what a success says of itself: W and R are of the N that it names.
+/// Checks the counts in a successful response against the requested W and R, using the N in the response.
 pub fn check_quorum(outcome: &Outcome, [w, r]: [Quorum; 2], sloppiness: Sloppiness) -> Vec<Violation> {
     let (got, asked, hinted, replicas) = match outcome {
         Outcome::Read(read) => (read.responses, r, read.hinted, read.replicas),
@@ -16,17 +16,26 @@ pub fn check_quorum(outcome: &Outcome, [w, r]: [Quorum; 2], sloppiness: Sloppine
     };
     let strict = sloppiness == Sloppiness::Strict;
     let faults = [
-        (got < wanted, format!("{got} copies counted, {wanted} asked for")),
-        (strict && hinted > 0, format!("a strict request counts {hinted} hints")),
-        (strict && got > replicas, format!("{got} copies counted on {replicas} replicas")),
+        (got < wanted, format!("the response counts {got} replicas, but {wanted} were requested")),
+        (strict && hinted > 0, format!("the response to a strict request counts {hinted} hints")),
+        (
+            strict && got > replicas,
+            format!("the response to a strict request counts {got} replicas, but only {replicas} exist"),
+        ),
     ];
-    faults.into_iter().filter(|(wrong, _)| *wrong).map(|(_, what)| Violation::new(Property::Durability, what)).collect()
+    faults
+        .into_iter()
+        .filter(|(wrong, _)| *wrong)
+        .map(|(_, detail)| Violation::new(Property::Durability, detail))
+        .collect()
 }
 
-/// Judges an acknowledgement by the logs themselves: so many nodes have a durable record of the write.
+/// Checks that the number of acknowledgements does not exceed the number of nodes that have a durable record of the
+/// write.
 pub fn check_durable(acks: usize, durable_on: usize) -> Option<Violation> {
-    let what = || format!("{acks} copies counted, {durable_on} nodes have a durable record");
-    (durable_on < acks).then(|| Violation::new(Property::Durability, what()))
+    let detail =
+        || format!("the response counts {acks} acknowledgements, but only {durable_on} nodes have a durable record");
+    (durable_on < acks).then(|| Violation::new(Property::Durability, detail()))
 }
 
 #[cfg(test)]
@@ -36,14 +45,14 @@ mod tests {
     use dunlin_core::replication::ReadResult;
 
     #[test]
-    fn an_acknowledgement_ahead_of_the_logs_is_reported() {
+    fn acknowledgement_without_a_durable_record_is_reported() {
         assert_eq!(check_durable(2, 2), None);
         assert_eq!(check_durable(2, 3), None);
         assert!(check_durable(2, 1).is_some());
     }
 
     #[test]
-    fn too_few_answers_and_hints_in_a_strict_success_are_reported() {
+    fn missed_quorum_and_hints_in_a_strict_response_are_reported() {
         let read = |answers, hinted| {
             Outcome::Read(ReadResult { state: Filled::default(), responses: answers, replicas: 3, hinted })
         };

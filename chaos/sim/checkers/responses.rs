@@ -1,10 +1,10 @@
-//! Every command is answered exactly once, and in time.
+//! Checks that a running node sends exactly one response to each request, within its timeout.
 
 use super::violation::{Property, Violation};
 use dunlin_core::base::Time;
 use std::collections::BTreeMap;
 
-/// Commands that wait for their answer.
+/// The requests that are waiting for a response.
 #[derive(Debug, Default)]
 pub struct InFlightRequests {
     open: BTreeMap<u64, Open>,
@@ -16,66 +16,67 @@ struct Open {
     due: Time,
 }
 
-/// What is to be said of a command whose time is over.
+/// The state of a request at its original deadline.
 #[derive(Debug, PartialEq, Eq)]
 pub enum RequestStatus {
-    /// It was answered, or its node died.
+    /// The request got a response, or its node stopped.
     Finished,
-    /// Its node was paused meanwhile: look again then.
+    /// The node was paused, so the deadline has moved to this time.
     Extended(Time),
-    /// It should have been answered by now.
+    /// The response is overdue.
     Overdue(Violation),
 }
 
 impl InFlightRequests {
-    /// A command is sent to a node, to be answered by `due`.
+    /// Records a request to `node`, whose response is due at `due`.
     pub fn sent(&mut self, request: u64, node: usize, due: Time) {
         self.open.insert(request, Open { node, due });
     }
 
-    /// An answer comes from a node. A second one, or one that nobody asked for, is a violation.
+    /// Records a response. Returns a violation if the request is not in flight at `node`.
     pub fn responded(&mut self, request: u64, node: usize) -> Option<Violation> {
         match self.open.remove(&request) {
             Some(open) if open.node == node => None,
             other => {
-                let what = format!("node {node} answers request {request}, which waits as {other:?}");
-                Some(Violation::new(Property::SingleResponse, what))
+                let detail =
+                    format!("node {node} sent an unexpected response to request {request}, whose state is {other:?}");
+                Some(Violation::new(Property::SingleResponse, detail))
             }
         }
     }
 
-    /// A process is gone: nobody is answered by it any more. Returns the commands it leaves open.
+    /// Removes and returns the requests at a node that has stopped.
     pub fn abandon_all(&mut self, node: usize) -> Vec<u64> {
         let (gone, left) = std::mem::take(&mut self.open).into_iter().partition(|(_, open)| open.node == node);
         self.open = left;
         BTreeMap::into_keys(gone).collect()
     }
 
-    /// A process stood still for some time: its commands have that much longer.
+    /// Moves the deadlines of all requests at `node` to at least `margin` after `until`.
     pub fn extend_deadlines(&mut self, node: usize, until: Time, margin: std::time::Duration) {
         for open in self.open.values_mut().filter(|open| open.node == node) {
             open.due = open.due.max(until + margin);
         }
     }
 
-    /// Looks at a command whose time may be over.
+    /// Returns the state of `request` at the time `now`.
     pub fn status(&self, request: u64, now: Time) -> RequestStatus {
         match self.open.get(&request) {
             None => RequestStatus::Finished,
             Some(open) if open.due > now => RequestStatus::Extended(open.due),
             Some(open) => {
-                let what = format!("request {request} at node {} is open past its time-out", open.node);
-                RequestStatus::Overdue(Violation::new(Property::TimelyResponse, what))
+                let detail = format!("node {} did not respond to request {request} within its timeout", open.node);
+                RequestStatus::Overdue(Violation::new(Property::TimelyResponse, detail))
             }
         }
     }
 
-    /// How many are open.
+    /// Returns the number of requests in flight.
     pub fn len(&self) -> usize {
         self.open.len()
     }
 
-    /// None is open.
+    /// Returns whether no request is in flight.
     pub fn is_empty(&self) -> bool {
         self.open.is_empty()
     }
@@ -86,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_second_answer_and_a_missing_one_are_reported() {
+    fn duplicate_and_missing_responses_are_reported() {
         let mut requests = InFlightRequests::default();
         requests.sent(1, 0, Time(10));
         requests.sent(2, 0, Time(10));

@@ -1,4 +1,4 @@
-//! The cluster's identity and its one layout.
+//! Builds the layouts, views and identities of simulated nodes.
 
 use super::run_config::RunConfig;
 use dunlin_core::base::{ClusterId, NodeId, Random};
@@ -8,10 +8,10 @@ use dunlin_core::ring::{Layout, LayoutNode, Partitioning};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Plans the layout of a run.
-pub(crate) fn full_layout(swarm: &RunConfig, random: &mut Random) -> Arc<Layout> {
-    let partitioning = Partitioning::new(swarm.partitions).expect("the swarm draws powers of two");
-    let nodes = (0..swarm.nodes)
+/// Returns a layout that contains all nodes of a run, with random ids.
+pub(crate) fn full_layout(config: &RunConfig, random: &mut Random) -> Arc<Layout> {
+    let partitioning = Partitioning::new(config.partitions).expect("the partition count is a power of two");
+    let nodes = (0..config.nodes)
         .map(|number| LayoutNode {
             id: NodeId(random.u64()),
             name: format!("n{number}"),
@@ -22,20 +22,23 @@ pub(crate) fn full_layout(swarm: &RunConfig, random: &mut Random) -> Arc<Layout>
         })
         .collect();
     let cluster = ClusterId(u128::from(random.u64()));
-    Arc::new(Layout::first(cluster, partitioning, swarm.replicas, nodes).expect("the swarm draws possible clusters"))
+    Arc::new(
+        Layout::first(cluster, partitioning, config.replicas, nodes)
+            .expect("the configuration describes a valid cluster"),
+    )
 }
 
-/// The layout that a run begins with: of all nodes, or in runs with changes of the first so many of them.
-pub(crate) fn first_layout(swarm: &RunConfig, all: &Arc<Layout>) -> Arc<Layout> {
-    if swarm.initial_nodes >= all.nodes.len() {
+/// Returns the layout that the cluster starts with, which contains the first `config.initial_nodes` nodes of `all`.
+pub(crate) fn first_layout(config: &RunConfig, all: &Arc<Layout>) -> Arc<Layout> {
+    if config.initial_nodes >= all.nodes.len() {
         return Arc::clone(all);
     }
-    let nodes = all.nodes.iter().take(swarm.initial_nodes).cloned().collect();
-    let first = Layout::first(all.cluster, all.partitioning, swarm.replicas, nodes);
-    Arc::new(first.expect("fewer nodes than in a possible layout are possible"))
+    let nodes = all.nodes.iter().take(config.initial_nodes).cloned().collect();
+    let first = Layout::first(all.cluster, all.partitioning, config.replicas, nodes);
+    Arc::new(first.expect("a subset of a valid layout is valid"))
 }
 
-/// What a node believes when it takes these processes, by the node's number, for up. Others are down.
+/// Returns the view of node `me`. `up` holds the boot number of each node that it considers up.
 pub(crate) fn view_of(layout: &Arc<Layout>, me: usize, up: &[Option<u64>]) -> Arc<View> {
     let state = |number: usize| match up.get(number) {
         Some(Some(epoch)) => PeerState::Up { boot_id: *epoch },
@@ -52,7 +55,7 @@ pub(crate) fn view_of(layout: &Arc<Layout>, me: usize, up: &[Option<u64>]) -> Ar
     })
 }
 
-/// What a node's detector says of it.
+/// Returns the identity that the failure detector of the node with index `node` gossips.
 pub fn identity_of(layout: &Layout, node: usize) -> Identity {
     let me = &layout.nodes[node];
     Identity {

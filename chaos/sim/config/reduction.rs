@@ -1,4 +1,4 @@
-//! A run made smaller: what is taken away from that which a seed draws.
+//! Restrictions that make the run of a seed smaller, for debugging and shrinking.
 
 use super::run_config::{Encoding, Fault, NetworkFaults, RunConfig, Survivors};
 use clap::Args;
@@ -9,73 +9,73 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// What is left out of a run. Written down as options of `chaos sim`, it makes the same run again.
+/// Restrictions on the configuration that a seed selects. `Display` formats them as options of `chaos sim`.
 #[derive(Args, Debug, Clone, Default, PartialEq, Eq)]
 pub struct Reduction {
-    /// Leave these parts out of each run; `chaos list` names them.
+    /// Disable these features and faults (see `chaos list`)
     #[arg(long, value_name = "PART,PART...", value_delimiter = ',')]
     pub without: Vec<Part>,
-    /// At most so many nodes, but as many as there are copies.
+    /// Maximum number of nodes; never fewer than the replication factor
     #[arg(long, value_name = "COUNT", value_parser = parse_count)]
     pub nodes: Option<usize>,
-    /// At most so many clients.
+    /// Maximum number of clients
     #[arg(long, value_name = "COUNT", value_parser = parse_count)]
     pub clients: Option<usize>,
-    /// At most so many keys.
+    /// Maximum number of keys
     #[arg(long, value_name = "COUNT", value_parser = parse_count)]
     pub keys: Option<usize>,
-    /// At most so many requests.
+    /// Maximum number of requests
     #[arg(long, value_name = "COUNT", value_parser = parse_count)]
     pub operations: Option<usize>,
-    /// End the storm after so many milliseconds of virtual time.
+    /// Maximum duration of the safety phase in virtual milliseconds
     #[arg(long, value_name = "MILLISECONDS", value_parser = parse_count)]
-    pub storm_ms: Option<usize>,
-    /// Play it with other dice: the same cluster, load and faults, at other moments.
+    pub duration_ms: Option<usize>,
+    /// Keep the seed's configuration, but use a different random schedule
     #[arg(long, value_name = "NUMBER", default_value_t = 0, hide_default_value = true)]
-    pub dice: u64,
+    pub schedule: u64,
 }
 
-/// A part of a run that it can do without.
+/// A feature or a class of faults that can be disabled in a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Part {
-    /// Every class of faults.
+    /// All classes of faults.
     Faults,
-    /// Whatever the network does for the whole of a run.
+    /// Message loss, duplication, replay and long delays throughout the run.
     NetworkFaults,
-    /// Changes of the layout.
+    /// Layout changes.
     LayoutChanges,
-    /// Nodes that die for good while the layout changes.
+    /// Permanent node failures during layout changes.
     Deaths,
-    /// Seals of dead actors.
+    /// Requests for actor GC.
     ActorGc,
-    /// Changes of policies.
+    /// Policy changes.
     PolicyChanges,
-    /// Compaction and the log's own jobs.
+    /// Compaction and the log's background jobs.
     Compaction,
-    /// The scrub.
+    /// Scrubbing of sealed segments.
     Scrub,
-    /// Clients that list keys.
+    /// Listing requests.
     Listings,
-    /// Values that expire.
+    /// Values with a TTL.
     Expiry,
-    /// Deletes.
+    /// Delete requests.
     Deletes,
-    /// Whatever makes values longer than their number.
+    /// Padding that makes values larger.
     Padding,
-    /// A limit of hints that is reached.
+    /// A hint size limit that is low enough to be reached.
     HintLimit,
-    /// Messages encoded as on the wire.
+    /// Wire encoding of messages.
     Encoding,
-    /// Acknowledgements that wait for no disk.
+    /// Acknowledgements before fsync.
     UnsyncedWrites,
-    /// Nodes that do not come back from the storm.
+    /// Nodes that stay down in the liveness phase.
     MissingNodes,
     /// One class of faults.
     Fault(Fault),
 }
 
 impl Part {
-    /// Everything that can be left out, the largest parts first.
+    /// Returns all parts, starting with those that simplify a run the most.
     pub fn all() -> impl Iterator<Item = Part> {
         let parts = [
             Part::Faults,
@@ -98,29 +98,29 @@ impl Part {
         parts.into_iter().chain(Fault::ALL.map(Part::Fault))
     }
 
-    fn disable(self, swarm: &mut RunConfig) {
+    fn disable(self, config: &mut RunConfig) {
         match self {
-            Part::Faults => swarm.faults.clear(),
-            Part::NetworkFaults => swarm.network = NetworkFaults::NONE,
+            Part::Faults => config.faults.clear(),
+            Part::NetworkFaults => config.network = NetworkFaults::NONE,
             Part::LayoutChanges => {
-                (swarm.layout_changes, swarm.deaths) = (None, false);
-                (swarm.initial_nodes, swarm.max_replicas) = (swarm.nodes, swarm.replicas);
+                (config.layout_changes, config.deaths) = (None, false);
+                (config.initial_nodes, config.max_replicas) = (config.nodes, config.replicas);
             }
-            Part::Deaths => swarm.deaths = false,
-            Part::ActorGc => swarm.actor_gc_requests = None,
-            Part::PolicyChanges => swarm.policy_changes = None,
-            Part::Compaction => swarm.compaction = None,
-            Part::Scrub => swarm.scrub = None,
-            Part::Listings => swarm.listings = 0.0,
-            Part::Expiry => swarm.expiring = 0.0,
-            Part::Deletes => swarm.deletes = 0.0,
-            Part::Padding => swarm.padding = 0,
-            Part::HintLimit => swarm.hint_bytes = NodeConfig::default().hint_bytes,
-            Part::Encoding => swarm.encoding = Encoding::Direct,
-            Part::UnsyncedWrites => swarm.durability = Durability::Fsync,
-            Part::MissingNodes => swarm.survivors = Survivors::All,
+            Part::Deaths => config.deaths = false,
+            Part::ActorGc => config.actor_gc_requests = None,
+            Part::PolicyChanges => config.policy_changes = None,
+            Part::Compaction => config.compaction = None,
+            Part::Scrub => config.scrub = None,
+            Part::Listings => config.listings = 0.0,
+            Part::Expiry => config.expiring = 0.0,
+            Part::Deletes => config.deletes = 0.0,
+            Part::Padding => config.padding = 0,
+            Part::HintLimit => config.hint_bytes = NodeConfig::default().hint_bytes,
+            Part::Encoding => config.encoding = Encoding::Direct,
+            Part::UnsyncedWrites => config.durability = Durability::Fsync,
+            Part::MissingNodes => config.survivors = Survivors::All,
             Part::Fault(fault) => {
-                swarm.faults.remove(&fault);
+                config.faults.remove(&fault);
             }
         }
     }
@@ -145,36 +145,36 @@ impl FromStr for Part {
 
     fn from_str(name: &str) -> Result<Self, String> {
         let known = || Part::all().map(|part| part.to_string()).collect::<Vec<_>>().join(", ");
-        Part::all().find(|part| part.to_string() == name).ok_or_else(|| format!("none of {}", known()))
+        Part::all().find(|part| part.to_string() == name).ok_or_else(|| format!("expected one of: {}", known()))
     }
 }
 
 impl Reduction {
-    /// Load alone, and changes of the layout if the seed has any: no fault, and a fair network.
+    /// Returns a reduction that disables all faults. The workload and the operators remain.
     pub fn without_faults() -> Self {
         Self { without: vec![Part::Faults, Part::NetworkFaults, Part::Scrub, Part::MissingNodes], ..Self::default() }
     }
 
-    /// What is left of that which this randomness draws. The run goes on with it.
+    /// Draws a configuration and applies the restrictions. The run must continue with `random`.
     pub fn draw(&self, random: &mut Random) -> RunConfig {
-        let mut swarm = RunConfig::draw(random);
-        self.without.iter().for_each(|part| part.disable(&mut swarm));
+        let mut config = RunConfig::draw(random);
+        self.without.iter().for_each(|part| part.disable(&mut config));
         let at_most = |drawn: usize, most: Option<usize>| most.map_or(drawn, |most| drawn.min(most));
-        swarm.nodes = at_most(swarm.nodes, self.nodes).max(swarm.max_replicas);
-        swarm.initial_nodes = swarm.initial_nodes.min(swarm.nodes);
-        swarm.clients = at_most(swarm.clients, self.clients);
-        swarm.keys = at_most(swarm.keys, self.keys);
-        swarm.operations = at_most(swarm.operations, self.operations);
-        if let Some(longest) = self.storm_ms {
-            swarm.max_safety_phase = swarm.max_safety_phase.min(Duration::from_millis(longest as u64));
+        config.nodes = at_most(config.nodes, self.nodes).max(config.max_replicas);
+        config.initial_nodes = config.initial_nodes.min(config.nodes);
+        config.clients = at_most(config.clients, self.clients);
+        config.keys = at_most(config.keys, self.keys);
+        config.operations = at_most(config.operations, self.operations);
+        if let Some(longest) = self.duration_ms {
+            config.max_safety_phase = config.max_safety_phase.min(Duration::from_millis(longest as u64));
         }
-        (0..self.dice).for_each(|_| *random = random.fork());
-        swarm
+        (0..self.schedule).for_each(|_| *random = random.fork());
+        config
     }
 }
 
 impl fmt::Display for Reduction {
-    /// As options, each with a space before it.
+    /// Writes a space before each option.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if !self.without.is_empty() {
             let parts: Vec<String> = self.without.iter().map(Part::to_string).collect();
@@ -185,8 +185,8 @@ impl fmt::Display for Reduction {
             ("clients", self.clients),
             ("keys", self.keys),
             ("operations", self.operations),
-            ("storm-ms", self.storm_ms),
-            ("dice", usize::try_from(self.dice).ok().filter(|dice| *dice > 0)),
+            ("duration-ms", self.duration_ms),
+            ("schedule", usize::try_from(self.schedule).ok().filter(|schedule| *schedule > 0)),
         ];
         let given = limits.into_iter().filter_map(|(name, limit)| Some((name, limit?)));
         given.into_iter().try_for_each(|(name, limit)| write!(f, " --{name} {limit}"))
@@ -195,7 +195,7 @@ impl fmt::Display for Reduction {
 
 fn parse_count(text: &str) -> Result<usize, String> {
     match text.parse() {
-        Ok(0) => Err("at least 1".into()),
+        Ok(0) => Err("must be at least 1".into()),
         Ok(count) => Ok(count),
         Err(error) => Err(format!("{error}")),
     }
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn every_part_has_a_name_and_is_drawn_by_some_seed() {
+    fn every_part_parses_from_its_name_and_affects_some_seed() {
         for part in Part::all() {
             assert_eq!(part.to_string().parse(), Ok(part));
             let without = Reduction { without: vec![part], ..Reduction::default() };
@@ -220,23 +220,25 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_is_a_possible_run() {
+    fn reduced_configuration_is_valid() {
         let reduction = Reduction { nodes: Some(1), clients: Some(1), keys: Some(2), ..Reduction::default() };
-        for swarm in (0..300).map(|seed| draw(&reduction, seed)) {
-            assert!(swarm.nodes >= swarm.max_replicas && (swarm.replicas..=swarm.nodes).contains(&swarm.initial_nodes));
-            assert!(swarm.clients == 1 && swarm.keys <= 2);
+        for config in (0..300).map(|seed| draw(&reduction, seed)) {
+            assert!(
+                config.nodes >= config.max_replicas && (config.replicas..=config.nodes).contains(&config.initial_nodes)
+            );
+            assert!(config.clients == 1 && config.keys <= 2);
         }
     }
 
     #[test]
-    fn it_is_written_as_options() {
+    fn reduction_is_displayed_as_options() {
         let reduction = Reduction {
             without: vec![Part::Fault(Fault::SyncError), Part::LayoutChanges],
             keys: Some(1),
-            dice: 3,
+            schedule: 3,
             ..Reduction::default()
         };
-        assert_eq!(reduction.to_string(), " --without sync-error,layout-changes --keys 1 --dice 3");
+        assert_eq!(reduction.to_string(), " --without sync-error,layout-changes --keys 1 --schedule 3");
         assert_eq!(Reduction::default().to_string(), "");
     }
 }

@@ -1,4 +1,4 @@
-//! What a seed draws: a cluster, a load, and a subset of faults with their rates.
+//! The configuration that a seed selects: a cluster, a workload, and a subset of faults with their rates.
 
 use crate::oracle::FRAME_BYTES;
 use dunlin_core::base::Random;
@@ -8,41 +8,41 @@ use dunlin_core::store::Durability;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// One class of faults. A run has a random subset of them.
+/// A class of faults. Each run injects a random subset of the classes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
-    /// A process and its machine stop; un-synced writes are kept, dropped or torn.
+    /// A process exits. If the power fails too, unsynced writes are kept, dropped or torn.
     Crash,
-    /// The disk stops obeying in mid-write, and the machine with it.
+    /// The power fails during a disk call.
     PowerCut,
-    /// A process stands still and goes on with stale beliefs.
+    /// A process pauses and later resumes with a stale view.
     Pause,
-    /// A disk is lost; the node comes back with an empty one.
+    /// A node loses its disk, and restarts with an empty disk or a backup.
     DiskLoss,
-    /// One sync fails: nobody knows what is on the disk.
+    /// A sync or a directory operation fails, which leaves the contents of the disk unknown.
     SyncError,
-    /// Bits of a stopped machine's disk flip.
+    /// Stored bits flip, a block is overwritten, or a file disappears.
     Corruption,
-    /// Links are cut: one node, halves, random, a bridge, a ring, one way.
+    /// Links are cut: around one node, between two halves, in one direction, at random, or to form a bridge or a ring.
     Partition,
-    /// One link delays everything for a while.
+    /// One link temporarily holds back all messages.
     SlowLink,
-    /// One kind of message is lost everywhere for a while.
+    /// All messages of one kind are temporarily dropped.
     DropMessageKind,
-    /// A node believes something wrong of another.
+    /// The scripted failure detector reports the wrong state of a peer.
     WrongDetection,
-    /// A wall clock jumps, once or forth and back, or stands still.
+    /// A wall clock jumps, freezes, or jumps back and forth.
     ClockJump,
-    /// A disk is full for a while.
+    /// A disk is temporarily full.
     DiskFull,
-    /// Reads of a disk fail now and then for a while.
+    /// A share of a disk's reads temporarily fails.
     ReadErrors,
-    /// A disk answers slowly for a while.
+    /// A disk temporarily has high latency.
     SlowDisk,
 }
 
 impl Fault {
-    /// Every class.
+    /// All classes of faults.
     pub const ALL: [Fault; 14] = [
         Fault::Crash,
         Fault::PowerCut,
@@ -61,143 +61,144 @@ impl Fault {
     ];
 }
 
-/// How bad the network is for the whole of a run.
+/// The network faults that apply throughout the safety phase.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct NetworkFaults {
-    /// Messages lost, as a share.
+    /// Share of the messages that are lost.
     pub loss: f64,
-    /// Messages delivered twice.
+    /// Share of the messages that are delivered twice.
     pub duplication: f64,
-    /// Messages delivered again much later.
+    /// Share of the messages that are delivered again much later.
     pub replay: f64,
-    /// Messages delayed by up to [`LONGEST_DELAY`].
+    /// Share of the messages that are delayed by up to [`MAX_DELAY`].
     pub tail: f64,
-    /// The usual delay, at most.
+    /// The maximum delay of the other messages.
     pub delay: Duration,
 }
 
-/// The longest delay of a message that is not replayed: beyond every patience of the core.
+/// The maximum extra delay of a message that is not replayed. It exceeds every timeout of the core.
 pub(crate) const MAX_DELAY: Duration = Duration::from_secs(10);
 
-/// Whether messages pass through their encoding.
+/// Whether messages are serialized in transit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Encoding {
-    /// Handed over as they are.
+    /// Messages are passed as values.
     Direct,
-    /// Encoded and decoded, as on the wire.
+    /// Messages are encoded and decoded as on the wire.
     Wire,
 }
 
-/// Where a node's beliefs about the others come from.
+/// The source of each node's view of its peers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Detection {
-    /// The world tells them, wrongly now and then.
+    /// The simulator sets the views, and sometimes makes them wrong.
     Scripted,
-    /// Every node runs its failure detector, whose messages suffer as all others do.
+    /// Each node runs the real control plane, including the failure detector, over the faulty network.
     Real,
 }
 
-/// Who comes back when the storm is over.
+/// The nodes that take part in the liveness phase.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Survivors {
-    /// Every node.
+    /// All nodes.
     All,
-    /// Just enough of them that each partition has a majority of its owners.
+    /// A minimal set of nodes that has a majority of the primaries of each partition.
     Quorum,
 }
 
-/// A run whose clients get no further than this goes on to its end: enough is seen.
+/// The safety phase ends after this time even if the clients have not finished.
 const MAX_SAFETY_PHASE: Duration = Duration::from_secs(600);
 
-/// Longest fillers of large values: a tenth of what clients may send by default, and all of it.
+/// The maximum padding in runs with large values: about a tenth of the default size limit, or all of it.
 const LARGE_PADDINGS: [usize; 2] = [100_000, DEFAULT_MAX_VALUE_BYTES - FRAME_BYTES];
 
-/// Requests of a run with large values: the simulated disks copy each byte several times.
+/// The number of requests in runs with large values. It is low because the simulated disk copies each byte several
+/// times.
 const LARGE_OPERATIONS: usize = 100;
 
-/// Some tens of pages a second.
+/// A bootstrap rate in bytes per second that allows a few dozen pages per second.
 const SLOW_BOOTSTRAP_RATE: u64 = 1 << 20;
 
-/// Everything a run is made of.
+/// The parameters of one run.
 #[derive(Debug, Clone, PartialEq)]
 pub struct RunConfig {
-    /// How many nodes.
+    /// The number of nodes, including spares.
     pub nodes: usize,
-    /// N.
+    /// The initial replication factor N.
     pub replicas: usize,
-    /// Partitions of the hash space, a power of two.
+    /// The number of partitions, a power of two.
     pub partitions: u32,
-    /// Shards per node.
+    /// The number of shards per node.
     pub shards: usize,
-    /// How many keys clients use.
+    /// The number of keys that clients use.
     pub keys: usize,
-    /// Skew of keys: 0 is uniform; above, low keys are used more.
+    /// The skew of the key distribution. Zero is uniform, and higher values favor the first keys.
     pub skew: f64,
-    /// How many clients, each with one request at a time.
+    /// The number of clients. Each has at most one request in flight.
     pub clients: usize,
-    /// Requests in all.
+    /// The total number of requests.
     pub operations: usize,
-    /// A client's pause between two requests, at most.
+    /// The maximum pause between two requests of a client.
     pub think_time: Duration,
-    /// Share of requests that are strict.
+    /// Share of the requests that use strict quorums.
     pub strict: f64,
-    /// Share of writes without token.
+    /// Share of the writes that have no token.
     pub plain: f64,
-    /// Share of writes that are deletes.
+    /// Share of the writes that are deletes.
     pub deletes: f64,
-    /// Share of puts that expire.
+    /// Share of the puts that have a TTL.
     pub expiring: f64,
-    /// Share of requests that are reads.
+    /// Share of the single-key requests that are reads.
     pub reads: f64,
-    /// Share of requests that list keys.
+    /// Share of the requests that list keys.
     pub listings: f64,
-    /// Share of requests with a quorum other than the majority.
+    /// Share of the quorums that are drawn at random instead of being a majority.
     pub other_quorums: f64,
-    /// Longest filler of a value in bytes.
+    /// The maximum padding of a value in bytes.
     pub padding: usize,
-    /// Objects in one page of a listing, and recent dots remembered: few, so that listings have several pages.
+    /// The number of objects per anti-entropy page. Small values make a full sync take several pages.
     pub page_objects: usize,
-    /// Beyond these, an exchange lists.
+    /// The number of recent dots that a replica tracks. Anti-entropy falls back to a full sync for older dots.
     pub recent_dots: usize,
-    /// Segment size of the stores in bytes.
+    /// The size of a log segment in bytes.
     pub segment_bytes: u32,
-    /// The network.
+    /// The network faults.
     pub network: NetworkFaults,
-    /// Encoded or not.
+    /// Whether messages are serialized.
     pub encoding: Encoding,
-    /// How failures are noticed.
+    /// The kind of failure detector.
     pub detection: Detection,
-    /// Longest time from an append to its flush.
+    /// The maximum latency of a disk operation without faults.
     pub flush_delay: Duration,
-    /// Mean time between two steps of maintenance; none in runs without.
+    /// The mean time between two compaction steps, or `None` to disable compaction.
     pub compaction: Option<Duration>,
-    /// Mean time between two steps of the scrub; none in runs without.
+    /// The mean time between two scrub steps, or `None` to disable scrubbing.
     pub scrub: Option<Duration>,
-    /// Mean time between two changes of the layout; none in runs without.
+    /// The mean time between two layout changes, or `None` if the layout is fixed.
     pub layout_changes: Option<Duration>,
-    /// Mean time between two requests to seal dead actors; none in runs without.
+    /// The mean time between two requests for actor GC, or `None` if there are none.
     pub actor_gc_requests: Option<Duration>,
     /// The actor GC mode of all nodes.
     pub actor_gc: ActorGcMode,
-    /// Do nodes die for good meanwhile?
+    /// Whether nodes fail permanently during layout changes.
     pub deaths: bool,
-    /// Mean time between two changes of a policy; none in runs without.
+    /// The mean time between two policy changes, or `None` if there are none.
     pub policy_changes: Option<Duration>,
-    /// The most that N becomes by such changes; N itself where none changes it.
+    /// The largest replication factor that a layout change may set. It equals `replicas` if the factor is fixed.
     pub max_replicas: usize,
-    /// Nodes in the first layout; the others are members without partitions.
+    /// The number of nodes in the first layout. The others start as spares without partitions.
     pub initial_nodes: usize,
-    /// Which faults there are.
+    /// The classes of faults to inject.
     pub faults: BTreeSet<Fault>,
-    /// Mean time between two faults.
+    /// The mean time between two faults.
     pub fault_interval: Duration,
-    /// How many bytes of hints a node holds.
+    /// The maximum size of the hints on a node in bytes.
     pub hint_bytes: u64,
-    /// What an acknowledgement means.
+    /// Whether appends wait for fsync.
     pub durability: Durability,
-    /// Who comes back from the storm.
+    /// The nodes that take part in the liveness phase.
     pub survivors: Survivors,
-    /// The storm ends by then, wherever the clients are.
+    /// The maximum duration of the safety phase.
     pub max_safety_phase: Duration,
 }
 
@@ -229,12 +230,12 @@ impl RunConfig {
         }
     }
 
-    /// What this seed draws.
+    /// Draws a configuration. Optional features use forked streams, so that each is independent of the others.
     pub fn draw(random: &mut Random) -> Self {
         let nodes = pick(random, &[1, 3, 3, 3, 3, 3, 4, 4, 5, 5, 5, 6, 7, 9]);
         let replicas = pick(random, &[1, 2, 3, 3, 3, 3, 3, 3, 3, 4, 5]).min(nodes);
         let faults = Self::draw_faults(random);
-        let mut swarm = Self {
+        let mut config = Self {
             nodes,
             replicas,
             partitions: pick(random, &[1, 1, 2, 4, 8, 16]),
@@ -275,23 +276,22 @@ impl RunConfig {
             survivors: Survivors::All,
             max_safety_phase: MAX_SAFETY_PHASE,
         };
-        swarm.draw_compaction(&mut random.clone());
-        swarm.draw_scrub(&mut random.clone().fork());
-        swarm.draw_listings(random.clone().fork());
-        swarm.draw_layout_changes(random.clone().fork().fork());
-        swarm.draw_actor_gc(random.clone().fork().fork().fork());
-        swarm.draw_policy_changes(random.clone().fork().fork().fork().fork());
-        swarm.draw_expiry(random.clone().fork().fork().fork().fork().fork());
-        let mut beside = random.clone().fork().fork().fork().fork().fork().fork();
-        swarm.draw_survivors(&mut beside);
-        swarm.draw_durability(&mut beside.fork());
-        swarm.draw_large_values(&mut beside.fork());
-        swarm.draw_hint_bytes(&mut beside.fork());
-        swarm
+        config.draw_compaction(&mut random.clone());
+        config.draw_scrub(&mut random.clone().fork());
+        config.draw_listings(random.clone().fork());
+        config.draw_layout_changes(random.clone().fork().fork());
+        config.draw_actor_gc(random.clone().fork().fork().fork());
+        config.draw_policy_changes(random.clone().fork().fork().fork().fork());
+        config.draw_expiry(random.clone().fork().fork().fork().fork().fork());
+        let mut fork = random.clone().fork().fork().fork().fork().fork().fork();
+        config.draw_survivors(&mut fork);
+        config.draw_durability(&mut fork.fork());
+        config.draw_large_values(&mut fork.fork());
+        config.draw_hint_bytes(&mut fork.fork());
+        config
     }
 
-    /// Half of the runs compact, and have segments small enough for it. Drawn beside the stream of the others, so
-    /// that a seed without is what it was before there was compaction.
+    /// Enables compaction in half of the runs, with segments that are small enough to be compacted.
     fn draw_compaction(&mut self, random: &mut Random) {
         self.compaction = pick(random, &[None, None, Some(20), Some(200)]).map(Duration::from_millis);
         if self.compaction.is_some() {
@@ -299,27 +299,29 @@ impl RunConfig {
         }
     }
 
-    /// Most runs with rot scrub; in the others every opening after rot is told to verify. Small segments, so that
-    /// something is sealed.
+    /// Enables scrubbing in most runs with corruption, with segments that are small enough to be sealed. In the other
+    /// runs, recovery verifies every record after a corruption.
     fn draw_scrub(&mut self, random: &mut Random) {
         if self.faults.contains(&Fault::Corruption) {
             self.scrub = pick(random, &[None, Some(2), Some(20), Some(200)]).map(Duration::from_millis);
         }
         if self.scrub.is_some() {
-            // Many keys, or little of what is sealed would still count when it rots.
+            // With few keys, almost all records in sealed segments would be obsolete by the time they are corrupted.
             self.keys = self.keys.max(pick(random, &[20, 40, 80]));
             self.operations = self.operations.max(300);
             self.segment_bytes = pick(random, &[4 << 10, 4 << 10, 8 << 10]);
         }
     }
 
-    /// Two runs of five list keys, too. Drawn beside the stream of the others, for the same reason.
+    /// Enables listings in two runs out of five.
     fn draw_listings(&mut self, mut random: Random) {
         self.listings = pick(&mut random, &[0.0, 0.0, 0.0, 0.1, 0.3]);
     }
 
-    /// A quarter of the runs that have a node to spare change their layout. They have real detectors, whose control
-    /// keeps the layouts. Where N changes, no disk is lost or damaged: there may be one copy of everything.
+    /// Enables layout changes in a quarter of the runs that have more nodes than replicas.
+    ///
+    /// Layout changes need the real control plane. If N changes too, no disk is lost or corrupted, because N may drop
+    /// to 1.
     fn draw_layout_changes(&mut self, mut random: Random) {
         if self.nodes <= self.replicas || !random.chance(0.25) {
             return;
@@ -335,8 +337,7 @@ impl RunConfig {
         self.deaths = self.replicas >= 3 && !self.changes_replicas() && random.chance(0.4);
     }
 
-    /// Half of the runs with real detectors seal dead actors. A disk that is lost there is the store's alone: the node
-    /// keeps its layouts.
+    /// Enables requests for actor GC in half of the runs with the real control plane.
     fn draw_actor_gc(&mut self, mut random: Random) {
         let mean = pick(&mut random, &[None, None, None, Some(1_000), Some(3_000), Some(10_000)]);
         if self.detection == Detection::Real {
@@ -344,20 +345,20 @@ impl RunConfig {
         }
     }
 
-    /// Half of the runs with real detectors, whose control keeps the policies, change some.
+    /// Enables policy changes in half of the runs with the real control plane.
     fn draw_policy_changes(&mut self, mut random: Random) {
         if self.detection == Detection::Real {
             self.policy_changes = pick(&mut random, &[None, None, Some(200), Some(3_000)]).map(Duration::from_millis);
         }
     }
 
-    /// A third of the runs have values that expire. Drawn beside the stream of the others, for the same reason.
+    /// Enables TTLs in a third of the runs.
     fn draw_expiry(&mut self, mut random: Random) {
         self.expiring = pick(&mut random, &[0.0, 0.0, 0.0, 0.0, 0.2, 0.6]);
     }
 
-    /// Half of the runs with faults go on with a core of the nodes. Not where layouts change or are sealed: that takes every node that
-    /// nobody has declared dead.
+    /// Keeps only a quorum of the nodes in half of the runs with faults. Layout changes and actor GC rule this out,
+    /// because they wait for every node that is not declared dead.
     fn draw_survivors(&mut self, random: &mut Random) {
         let drawn = pick(random, &[Survivors::All, Survivors::Quorum]);
         if !self.faults.is_empty() && self.layout_changes.is_none() && self.actor_gc_requests.is_none() {
@@ -365,15 +366,15 @@ impl RunConfig {
         }
     }
 
-    /// In one run of eight nobody waits for the disk. Not where N changes: there may be one copy of everything. Nor where dead actors
-    /// are sealed: that takes stores which forget nothing (docs/decisions/0063).
+    /// Disables fsync in one run out of eight. Runs in which N may drop to 1 need fsync, and so does actor GC
+    /// (docs/internals/actor-gc.md).
     fn draw_durability(&mut self, random: &mut Random) {
         if random.chance(0.125) && !self.changes_replicas() && self.actor_gc_requests.is_none() {
             self.durability = Durability::Os;
         }
     }
 
-    /// One run of forty has values above 9 kB.
+    /// Enables values above 9 kB in one run out of 40.
     fn draw_large_values(&mut self, random: &mut Random) {
         if random.chance(0.025) {
             self.padding = pick(random, &LARGE_PADDINGS);
@@ -381,45 +382,46 @@ impl RunConfig {
         }
     }
 
-    /// In a tenth of the runs nodes hold so few hints that they refuse some.
+    /// Lowers the hint limit in one run out of ten, so that nodes reject some hints.
     fn draw_hint_bytes(&mut self, random: &mut Random) {
         if random.chance(0.1) {
             self.hint_bytes = pick(random, &[1_000, 4_000, 20_000]);
         }
     }
 
-    /// Is N changed, too?
+    /// Returns whether layout changes may change the replication factor.
     pub fn changes_replicas(&self) -> bool {
         self.max_replicas > self.replicas
     }
 
-    /// A tenth of the runs are calm; the others have each class with a chance of their own.
+    /// Draws a probability, which is zero in one run out of ten, and enables each class of faults with it.
     fn draw_faults(random: &mut Random) -> BTreeSet<Fault> {
         let share = pick(random, &[0.0, 0.1, 0.2, 0.2, 0.3, 0.3, 0.4, 0.4, 0.6, 0.8]);
         Fault::ALL.into_iter().filter(|_| random.chance(share)).collect()
     }
 
-    /// The core's, as this run has them.
+    /// Returns the configuration of the core for this run.
     pub fn node_config(&self) -> NodeConfig {
         let (page_objects, recent_dots) = (self.page_objects, self.recent_dots);
-        // Where pages are short, filling has to wait for its turn, too.
-        let fill_bytes_per_second =
+        // With one object per page, a bootstrap also reaches its rate limit.
+        let bootstrap_bytes_per_second =
             if page_objects == 1 { SLOW_BOOTSTRAP_RATE } else { NodeConfig::default().bootstrap_bytes_per_second };
-        // Where few dots are remembered, hardly a head is: writes read what they supersede, as they do where many keys are written.
-        let heads = recent_dots.saturating_sub(2).min(NodeConfig::default().cached_versions);
-        let (sealing, hint_bytes) = (self.actor_gc, self.hint_bytes);
+        // With few recent dots, the version cache is tiny too. Writes then read the stored object, as they do with many
+        // keys.
+        let cached_versions = recent_dots.saturating_sub(2).min(NodeConfig::default().cached_versions);
+
         NodeConfig {
             page_objects,
             recent_dots,
-            cached_versions: heads,
-            bootstrap_bytes_per_second: fill_bytes_per_second,
-            actor_gc: sealing,
-            hint_bytes,
+            cached_versions,
+            bootstrap_bytes_per_second,
+            actor_gc: self.actor_gc,
+            hint_bytes: self.hint_bytes,
             ..NodeConfig::default()
         }
     }
 
-    /// No fault at all: everything must succeed.
+    /// Returns whether the run has no faults and no cluster changes, so that every request must succeed.
     pub fn is_fault_free(&self) -> bool {
         let everyone_stays = self.layout_changes.is_none() && self.survivors == Survivors::All;
         self.faults.is_empty()
@@ -430,12 +432,12 @@ impl RunConfig {
 }
 
 impl NetworkFaults {
-    /// Nothing lost, nothing late.
+    /// A network without loss, duplication or long delays.
     pub const NONE: NetworkFaults =
         NetworkFaults { loss: 0.0, duplication: 0.0, replay: 0.0, tail: 0.0, delay: Duration::from_millis(2) };
 
-    fn draw(random: &mut Random, foul: f64) -> Self {
-        if !random.chance(foul) {
+    fn draw(random: &mut Random, probability: f64) -> Self {
+        if !random.chance(probability) {
             return Self::NONE;
         }
         Self {
@@ -457,19 +459,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_always_draws_the_same() {
+    fn same_seed_draws_the_same_configuration() {
         let draw = |seed| format!("{:?}", RunConfig::draw(&mut Random::from_seed(seed)));
         assert_eq!(draw(5), draw(5));
         assert_ne!(draw(5), draw(6));
     }
 
     #[test]
-    fn every_fault_is_drawn_by_some_seed_and_some_seeds_are_calm() {
+    fn every_fault_is_drawn_and_some_seeds_are_fault_free() {
         let draws: Vec<RunConfig> = (0..200).map(|seed| RunConfig::draw(&mut Random::from_seed(seed))).collect();
         for fault in Fault::ALL {
-            assert!(draws.iter().any(|swarm| swarm.faults.contains(&fault)), "{fault:?}");
+            assert!(draws.iter().any(|config| config.faults.contains(&fault)), "{fault:?}");
         }
         assert!(draws.iter().any(RunConfig::is_fault_free));
-        assert!(draws.iter().all(|swarm| swarm.replicas <= swarm.nodes && swarm.partitions.is_power_of_two()));
+        assert!(draws.iter().all(|config| config.replicas <= config.nodes && config.partitions.is_power_of_two()));
     }
 }

@@ -1,54 +1,53 @@
-//! What one run is about.
+//! The parameters of a failure detector simulation.
 
 use dunlin_core::membership::Lifeguard;
 use std::time::Duration;
 
-/// A cluster and what befalls it.
+/// A cluster and the faults to inject into it.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Case {
-    /// How many nodes.
+    /// The number of nodes.
     pub nodes: u32,
-    /// How long it is watched, after [`WARM_UP`].
+    /// The duration of the measurement, after a warm-up of 30 seconds.
     pub length: Duration,
-    /// The share of packets that are lost.
+    /// Share of the packets that are lost, from 0 to 1.
     pub loss: f64,
-    /// The share of nodes that stand still again and again, always the same ones; at least one node if
-    /// it is not zero.
+    /// Share of the nodes that stall repeatedly, from 0 to 1. The number of nodes is rounded up.
     pub stalling: f64,
-    /// How long they stand still at most; at least [`SHORTEST_STALL`].
+    /// The maximum duration of a stall.
     pub longest_stall: Duration,
-    /// How messages travel.
+    /// The connection model.
     pub connections: Connections,
-    /// Is Lifeguard on?
+    /// Whether the Lifeguard extensions to SWIM are enabled.
     pub lifeguard: Lifeguard,
-    /// A healthy node dies so often.
+    /// The time between two crashes of healthy nodes.
     pub death_every: Duration,
-    /// Decides everything else.
+    /// The seed of all random choices.
     pub seed: u64,
 }
 
-/// How messages travel.
+/// The connection model.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Connections {
-    /// As the transport has them: one for both directions, dialled when needed.
+    /// One connection per pair of nodes, opened on demand as in the real transport
     Dialled,
-    /// As if there were always one: what detectors do when handshakes do not disturb them.
+    /// Connections always exist, so handshakes have no effect
     Standing,
 }
 
-/// Before this nothing is counted: detectors that start at once probe in step at first.
+/// Results are discarded during this time, because detectors that start together probe in lockstep at first.
 pub(super) const WARM_UP: Duration = Duration::from_secs(30);
 
-/// A stall lasts for this long at least, unless the longest is shorter.
+/// The minimum duration of a stall, unless the maximum is shorter.
 pub(super) const SHORTEST_STALL: Duration = Duration::from_secs(1);
 
-/// Between two stalls of a node, from and to.
+/// The minimum and maximum time between two stalls of a node.
 pub(super) const BETWEEN_STALLS: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(30));
 
-/// A dead node starts again after this; whoever has not heard of its death by then missed it.
+/// A crashed node restarts after this time. The crash counts as missed unless all nodes have detected it by then.
 pub(super) const DEAD_FOR: Duration = Duration::from_secs(60);
 
-/// Nobody dies who has just begun: others may not have heard of it, and would have nothing to learn.
+/// A node does not crash until it has run for this long, so that its peers have learned of its restart.
 pub(super) const LIVES_FOR: Duration = Duration::from_secs(10);
 
 impl Default for Case {
@@ -68,7 +67,7 @@ impl Default for Case {
 }
 
 impl Case {
-    /// How many nodes stall.
+    /// Returns the number of nodes that stall.
     pub fn stalling_nodes(&self) -> u32 {
         (f64::from(self.nodes) * self.stalling).ceil() as u32
     }

@@ -1,4 +1,4 @@
-//! The command `chaos detector`.
+//! The `chaos detector` command.
 
 use super::case::{Case, Connections};
 use super::results::TABLE_HEADER;
@@ -9,50 +9,49 @@ use dunlin_core::membership::Lifeguard;
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// A healed network counts as not healed after this.
+/// The cluster must converge within this time after a partition ends.
 const HEAL_LIMIT: Duration = Duration::from_secs(600);
 
-/// How exactly the time of healing is measured.
+/// The resolution of the measured convergence time.
 const HEAL_STEP: Duration = Duration::from_millis(500);
 
-/// Watch failure detectors alone: how soon deaths are known, what that costs, who is condemned falsely.
+/// Simulate only the failure detector and measure detection time, traffic and false positives
 #[derive(Debug, Args)]
 pub struct DetectorCommand {
-    /// How many nodes.
+    /// Number of nodes
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(2..=16_384))]
     nodes: u32,
-    /// Virtual hours.
+    /// Duration in virtual hours
     #[arg(long, default_value_t = 1.0)]
     hours: f64,
-    /// Percent of packets lost.
+    /// Packet loss in percent
     #[arg(long, default_value_t = 0.0)]
     loss: f64,
-    /// Percent of nodes that stand still again and again.
+    /// Percentage of nodes that stall repeatedly
     #[arg(long, default_value_t = 0.0)]
     stall: f64,
-    /// For how many seconds at most; at least for one.
+    /// Maximum duration of a stall in seconds
     #[arg(long, default_value_t = 5.0)]
     stall_seconds: f64,
-    /// Lifeguard, or plain SWIM.
+    /// Use the Lifeguard extensions, or plain SWIM
     #[arg(long, value_enum, default_value_t = Switch::On)]
     lifeguard: Switch,
-    /// Dialled as the transport does it, or always there.
+    /// Connection model
     #[arg(long, value_enum, default_value_t = Connections::Dialled)]
     connections: Connections,
-    /// A healthy node dies every so many seconds.
+    /// Seconds between two crashes of healthy nodes
     #[arg(long, default_value_t = 60.0)]
     death_every: f64,
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Instead: divide the network in halves for so many seconds, and tell how long healing takes.
+    /// Partition the network into halves for this many seconds and measure the time to converge afterwards
     #[arg(long, conflicts_with = "table")]
     partition: Option<f64>,
-    /// Run the whole set of loss and stalls, each without and with Lifeguard.
+    /// Run a standard set of loss and stall rates, each without and with Lifeguard
     #[arg(long, conflicts_with_all = ["loss", "stall", "stall_seconds", "lifeguard"])]
     table: bool,
 }
 
-/// On or off.
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum Switch {
     On,
@@ -60,7 +59,7 @@ enum Switch {
 }
 
 impl DetectorCommand {
-    /// Runs it.
+    /// Runs the simulation and prints the results.
     pub fn run(&self) -> ExitCode {
         if self.table {
             println!("{TABLE_HEADER}");
@@ -95,7 +94,7 @@ impl DetectorCommand {
     }
 
     fn run_partition(&self, length: Duration) -> ExitCode {
-        // Nobody dies meanwhile: who is down is on the other side.
+        // Disable crashes, so that only the partition makes nodes appear down.
         let mut world = World::new(Case { death_every: length + HEAL_LIMIT * 2, ..self.case() });
         world.partition(self.nodes / 2);
         world.run(length);
@@ -106,12 +105,12 @@ impl DetectorCommand {
             took += HEAL_STEP;
         }
         let nodes = self.nodes;
-        println!("{nodes} nodes, halves apart for {length:?}: all alive to all after {took:?}");
+        println!("{nodes} nodes, partitioned for {length:?}: converged {took:?} after the partition ended");
         if world.has_converged() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
     }
 }
 
-/// Runs one case; of a long one, says every hour how it goes.
+/// Runs one case, and prints intermediate results after each virtual hour.
 fn run_case(case: Case) {
     const HOUR: Duration = Duration::from_secs(3600);
     let mut left = case.length;

@@ -1,4 +1,4 @@
-//! One node: its detector, its process, what waits for it.
+//! One node of the failure detector simulation.
 
 use super::links::Links;
 use bytes::Bytes;
@@ -6,40 +6,34 @@ use dunlin_core::base::Time;
 use dunlin_core::membership::{Detector, DetectorInput};
 use std::collections::VecDeque;
 
-/// As `runtime::transport::detector::RECEIVED`: what a process that stands still finds when it goes on; the rest is
-/// dropped.
+/// The number of messages that queue up for a stalled process, as in the runtime. Further messages are dropped.
 const MAX_QUEUED: usize = 1024;
 
-/// One node.
 #[derive(Debug)]
 pub(super) struct Host {
     pub(super) detector: Detector,
     pub(super) process: Process,
     pub(super) links: Links,
-    /// Which process this is; another has other connections.
+    /// The number of restarts. A new process has new connections.
     pub(super) generation: u32,
-    /// Where it listens.
     pub(super) address: String,
-    /// When it began.
+    /// The start time of the process.
     pub(super) since: Time,
-    /// When the queue will wake it.
+    /// The time of the next scheduled tick.
     pub(super) tick: Time,
     pub(super) incarnation: u64,
     waiting: VecDeque<(u32, Packet)>,
 }
 
-/// What a process does.
+/// The state of a node's process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Process {
-    /// It runs.
     Running,
-    /// It stands still.
     Stalled,
-    /// It is gone.
     Dead,
 }
 
-/// A message under way.
+/// A message in transit.
 #[derive(Debug, Clone)]
 pub(super) enum Packet {
     Datagram(Bytes),
@@ -47,13 +41,13 @@ pub(super) enum Packet {
 }
 
 impl Host {
-    /// A process that begins now.
-    pub(super) fn new(detector: Detector, address: String, incarnation: u64, life: u32, now: Time) -> Self {
+    /// Creates a host whose process starts at `now`.
+    pub(super) fn new(detector: Detector, address: String, incarnation: u64, generation: u32, now: Time) -> Self {
         Self {
             detector,
             process: Process::Running,
             links: Links::default(),
-            generation: life,
+            generation,
             address,
             since: now,
             tick: Time::NEVER,
@@ -62,26 +56,26 @@ impl Host {
         }
     }
 
-    /// It is not dead, whether or not it stands still.
+    /// Returns whether the process is running or stalled.
     pub(super) fn is_alive(&self) -> bool {
         self.process != Process::Dead
     }
 
-    /// Keeps a message until the process goes on.
-    pub(super) fn enqueue(&mut self, from: u32, post: Packet) {
+    /// Queues a message until the process resumes.
+    pub(super) fn enqueue(&mut self, from: u32, packet: Packet) {
         if self.waiting.len() < MAX_QUEUED {
-            self.waiting.push_back((from, post));
+            self.waiting.push_back((from, packet));
         }
     }
 
-    /// What was kept.
+    /// Removes and returns the queued messages.
     pub(super) fn take_waiting(&mut self) -> VecDeque<(u32, Packet)> {
         std::mem::take(&mut self.waiting)
     }
 }
 
 impl Packet {
-    /// As the detector of the receiver takes it.
+    /// Converts the packet to an input for the receiver's detector.
     pub(super) fn input(self, sender: dunlin_core::base::NodeId, from: String) -> DetectorInput {
         match self {
             Packet::Datagram(bytes) => DetectorInput::Datagram { sender, from, bytes },

@@ -1,58 +1,64 @@
-//! The connections of one node, as `runtime::transport::detector` has them: one for both directions, dialled when there is
-//! something to say, given up when nothing was heard for a while.
+//! Models the runtime's gossip connections: one per pair of nodes, opened on demand and closed when idle.
 
 use dunlin_core::base::Time;
 use std::time::Duration;
 
-/// As `transport::limits::DETECTOR_IDLE_TIMEOUT`.
+/// The idle timeout of the runtime's gossip connections.
 const IDLE: Duration = Duration::from_secs(15);
 
-/// As `transport::limits::HANDSHAKE_TIMEOUT`: so long a dial goes on that nobody answers.
+/// The handshake timeout of the runtime's transport.
 pub(super) const DIAL_LIMIT: Duration = Duration::from_secs(2);
 
-/// The connections to nodes of higher numbers: the others are with those of lower ones.
+/// The connections of one node to nodes with higher indexes. Each connection is stored at its lower node.
 #[derive(Debug, Default)]
 pub(super) struct Links(Vec<Link>);
 
 #[derive(Debug)]
 struct Link {
     peer: u32,
-    /// Which processes speak over it.
+    /// The processes that opened the connection.
     generations: Generations,
-    /// The handshake is over; never, if nobody answers.
+    /// The time at which the handshake completes, or `Time::NEVER` if it fails.
     ready: Time,
     last_used: Time,
 }
 
-/// The process of the lower node and that of the higher one.
+/// The generations of the lower and the higher node's processes.
 pub(super) type Generations = (u32, u32);
 
-/// What becomes of a message.
+/// The state of the connection for one message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Route {
-    /// It can leave then.
+    /// The message can be sent from this time on.
     From(Time),
-    /// It is lost: nobody answers, or who answers has forgotten the connection, and says so.
+    /// The message is lost, because the peer is unreachable or has restarted.
     Lost,
-    /// There is no connection.
+    /// There is no connection, so the sender must open one.
     None,
 }
 
 impl Links {
-    /// A message for or from `peer` is to be sent.
-    pub(super) fn find(&mut self, peer: u32, lives: Generations, speaker: Sender, hearer: Peer, now: Time) -> Route {
+    /// Looks up the connection for a message to or from `peer`, and closes it if it is idle or stale.
+    pub(super) fn find(
+        &mut self,
+        peer: u32,
+        generations: Generations,
+        sender: Sender,
+        receiver: Peer,
+        now: Time,
+    ) -> Route {
         let Some(place) = self.0.iter().position(|link| link.peer == peer) else { return Route::None };
         let link = &mut self.0[place];
         let limit = if link.ready == Time::NEVER { DIAL_LIMIT } else { IDLE };
-        let (own_restarted, other_restarted) = match speaker {
-            Sender::Lower => (link.generations.0 != lives.0, link.generations.1 != lives.1),
-            Sender::Higher => (link.generations.1 != lives.1, link.generations.0 != lives.0),
+        let (own_restarted, other_restarted) = match sender {
+            Sender::Lower => (link.generations.0 != generations.0, link.generations.1 != generations.1),
+            Sender::Higher => (link.generations.1 != generations.1, link.generations.0 != generations.0),
         };
         if now.since(link.last_used) > limit || own_restarted {
             self.0.swap_remove(place);
             return Route::None;
         }
-        if link.ready == Time::NEVER || hearer == Peer::Unreachable {
+        if link.ready == Time::NEVER || receiver == Peer::Unreachable {
             return Route::Lost;
         }
         if other_restarted {
@@ -63,23 +69,23 @@ impl Links {
         Route::From(link.ready)
     }
 
-    /// A new connection, usable from `ready` on.
-    pub(super) fn dial(&mut self, peer: u32, lives: Generations, now: Time, ready: Time) {
+    /// Adds a connection whose handshake completes at `ready`.
+    pub(super) fn dial(&mut self, peer: u32, generations: Generations, now: Time, ready: Time) {
         self.0.retain(|link| now.since(link.last_used) <= IDLE);
-        self.0.push(Link { peer, generations: lives, ready, last_used: now });
+        self.0.push(Link { peer, generations, ready, last_used: now });
     }
 }
 
-/// Would it hear a message?
+/// Whether a message can reach its receiver.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Peer {
-    /// Yes, now or when it goes on.
+    /// The receiver is running or stalled.
     Reachable,
-    /// It is dead or cut off.
+    /// The receiver has crashed or is in another partition.
     Unreachable,
 }
 
-/// Which of the two speaks.
+/// The end of a connection that sends a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Sender {
     Lower,
@@ -90,14 +96,13 @@ pub(super) enum Sender {
 mod tests {
     use super::*;
 
-    /// Rule: a connection serves both directions until it is silent for too long; who restarted has none, and its
-    /// peer learns that by losing one message.
+    /// A connection works in both directions until it is idle or one end restarts.
     #[test]
-    fn a_restart_costs_its_peer_one_message() {
+    fn restart_costs_the_peer_one_message() {
         let (mut links, now) = (Links::default(), Time(0));
         links.dial(7, (0, 0), now, now);
-        for speaker in [Sender::Lower, Sender::Higher] {
-            assert_eq!(links.find(7, (0, 0), speaker, Peer::Reachable, now), Route::From(now));
+        for sender in [Sender::Lower, Sender::Higher] {
+            assert_eq!(links.find(7, (0, 0), sender, Peer::Reachable, now), Route::From(now));
         }
         assert_eq!(links.find(7, (0, 1), Sender::Lower, Peer::Reachable, now), Route::Lost);
         assert_eq!(links.find(7, (0, 1), Sender::Lower, Peer::Reachable, now), Route::None);
@@ -107,9 +112,8 @@ mod tests {
         assert_eq!(links.find(7, (1, 1), Sender::Lower, Peer::Reachable, now + IDLE * 2), Route::None);
     }
 
-    /// Rule: while nobody answers a dial, messages are lost without another one.
     #[test]
-    fn a_vain_dial_takes_its_time() {
+    fn messages_are_lost_until_a_failed_dial_times_out() {
         let (mut links, now) = (Links::default(), Time(0));
         links.dial(7, (0, 0), now, Time::NEVER);
         assert_eq!(links.find(7, (0, 0), Sender::Lower, Peer::Unreachable, now + DIAL_LIMIT), Route::Lost);

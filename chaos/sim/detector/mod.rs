@@ -1,15 +1,7 @@
-//! The failure detector alone: up to ten thousand of them in one thread, in virtual time, from one seed.
+//! Simulates only the failure detector, with up to 16,384 nodes in one thread and in virtual time.
 //!
-//! ```text
-//!  Case --> World: Queue ---> Host (a detector, its process, its Links)
-//!             |  ^    |
-//!     deaths -+  |    +---> Wire (loss, delay, handshakes, bytes)
-//!     stalls ----+    +---> Ledger (who knew of which death when, who was condemned falsely) --> Figures
-//! ```
-//!
-//! Owns: time, the network's faults and its price in bytes, deaths, stalls, and the count of what
-//! detectors got right and wrong. Must not know: how a detector comes to its verdicts. Invariant: the
-//! same case gives the same figures.
+//! A [`World`] runs a [`Case`] with packet loss, stalls and crashes. It produces [`Results`]: detection times, false
+//! positives and estimated traffic. The same case always gives the same results.
 
 mod case;
 mod command;

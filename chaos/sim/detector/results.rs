@@ -1,4 +1,4 @@
-//! What a run found.
+//! The results of a failure detector simulation.
 
 use super::case::Case;
 use super::detection_log::DetectionLog;
@@ -6,61 +6,61 @@ use super::wire::Traffic;
 use std::fmt;
 use std::time::Duration;
 
-/// The figures of one run.
+/// The measurements of one run. `Display` prints them as a row of a Markdown table.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Results {
-    /// What was run.
+    /// The parameters of the run.
     pub case: Case,
-    /// How long, in virtual time.
+    /// The measured virtual time.
     pub length: Duration,
-    /// How many deaths became known to all who ran.
+    /// The number of crashes that all running nodes detected.
     pub deaths: usize,
-    /// The median time until then.
+    /// The median time until all running nodes had detected a crash.
     pub median: Duration,
-    /// The 99th percentile: with fewer than a hundred deaths, the worst.
+    /// The 99th percentile of that time. With fewer than 100 crashes, this is the maximum.
     pub p99: Duration,
-    /// Deaths not known by all when the node started again.
+    /// The number of crashes that some node had not detected when the crashed node restarted.
     pub missed: u64,
-    /// Living nodes that somebody held down, counted once for each incarnation.
+    /// The number of times that a live node was declared down, counted once per incarnation.
     pub false_deaths: u64,
-    /// Those of nodes that never stalled.
+    /// The part of `false_deaths` that affected nodes that never stall.
     pub healthy_false_deaths: u64,
-    /// Living nodes that were suspected, counted likewise.
+    /// The number of times that a live node was suspected, counted once per incarnation.
     pub false_suspicions: u64,
-    /// What went over the network.
+    /// The total network traffic.
     pub traffic: Traffic,
 }
 
 impl Results {
-    pub(super) fn new(case: &Case, length: Duration, ledger: &DetectionLog, traffic: Traffic) -> Self {
-        let times = ledger.detection_times();
-        let healthy = ledger.false_deaths().filter(|node| *node >= case.stalling_nodes()).count();
+    pub(super) fn new(case: &Case, length: Duration, detections: &DetectionLog, traffic: Traffic) -> Self {
+        let times = detections.detection_times();
+        let healthy = detections.false_deaths().filter(|node| *node >= case.stalling_nodes()).count();
         Self {
             case: case.clone(),
             length,
             deaths: times.len(),
             median: percentile(&times, 50),
             p99: percentile(&times, 99),
-            missed: ledger.missed(),
-            false_deaths: ledger.false_deaths().count() as u64,
+            missed: detections.missed(),
+            false_deaths: detections.false_deaths().count() as u64,
             healthy_false_deaths: healthy as u64,
-            false_suspicions: ledger.false_suspicions(),
+            false_suspicions: detections.false_suspicions(),
             traffic,
         }
     }
 
-    /// Of something counted: how much for each node in each second.
+    /// Converts a total to a rate per node and second.
     pub fn rate(&self, count: u64) -> f64 {
         count as f64 / f64::from(self.case.nodes) / self.length.as_secs_f64()
     }
 
-    /// Of something counted: how much in an hour, in the whole cluster.
+    /// Converts a total to a rate per hour for the whole cluster.
     pub fn hourly(&self, count: u64) -> f64 {
         count as f64 * 3600.0 / self.length.as_secs_f64()
     }
 }
 
-/// The smallest time that so many percent do not exceed.
+/// Returns the nearest-rank percentile.
 fn percentile(sorted: &[Duration], percent: usize) -> Duration {
     let rank = (sorted.len() * percent).div_ceil(100);
     sorted.get(rank.saturating_sub(1)).copied().unwrap_or_default()
@@ -93,6 +93,6 @@ impl fmt::Display for Results {
     }
 }
 
-/// The heads of the columns that [`Figures`] shows.
-pub(super) const TABLE_HEADER: &str = "| nodes | loss % | stalling % | up to s | Lifeguard | watched s | deaths | known by all p50 s | p99 s | missed | false deaths/h | of healthy/h | false suspicions/h | messages/node/s | payload B/node/s | with headers and acks | handshakes B/node/s |
+/// The header of the table whose rows [`Results`] prints.
+pub(super) const TABLE_HEADER: &str = "| nodes | loss % | stalling % | max stall s | Lifeguard | duration s | crashes | detection p50 s | p99 s | missed | false deaths/h | of healthy nodes/h | false suspicions/h | messages/node/s | payload B/node/s | with headers and ACKs | handshakes B/node/s |
 |---|---|---|---|---|---|---|---|---|---|---|---|---|---|---|---|---|";

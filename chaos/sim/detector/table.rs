@@ -1,13 +1,13 @@
-//! The whole set of cases whose figures are in docs/membership.md.
+//! The standard set of cases for `chaos detector --table`.
 
 use super::case::Case;
 use dunlin_core::membership::Lifeguard;
 use std::time::Duration;
 
-/// Loss and share of stalling nodes, in percent, and their longest stall in seconds.
+/// Packet loss in percent, stalling nodes in percent, and the maximum stall in seconds.
 const FAULTS: [(u32, u32, u64); 6] = [(0, 0, 5), (5, 0, 5), (20, 0, 5), (5, 1, 5), (5, 1, 10), (5, 10, 10)];
 
-/// The cluster of `case` under all troubles, each without and with Lifeguard.
+/// Returns `case` with each combination of faults, first without and then with Lifeguard.
 pub(super) fn cases(case: &Case) -> impl Iterator<Item = Case> {
     FAULTS.into_iter().flat_map(move |(loss, stalling, longest)| {
         [Lifeguard::Off, Lifeguard::On].map(|lifeguard| Case {

@@ -1,54 +1,54 @@
-//! What messages cost and how long they take. The sizes are estimates from the formats, not measured.
+//! Models the size and latency of messages. The sizes are estimated from the protocol formats.
 
 use super::links::DIAL_LIMIT;
 use dunlin_core::base::Random;
 use std::time::Duration;
 
-/// Around a datagram: IPv4 20, UDP 8, QUIC's short header 1 + 8 + 2, its tag 16, the frame's head 3.
+/// Bytes per datagram: IPv4 20, UDP 8, QUIC short header 11, AEAD tag 16, frame header 3.
 const DATAGRAM_OVERHEAD: u64 = 58;
 
-/// A packet that only acknowledges: the same without a frame, and 6 for the ranges. Counted for every message,
-/// although that of a ping rides on the answer.
+/// The size of an ACK-only packet: the same headers without a frame, plus 6 bytes of ranges. One is counted per
+/// message, although the ACK of a ping travels with its response.
 const ACKNOWLEDGEMENT: u64 = 61;
 
-/// Most that a packet of a stream carries.
+/// The maximum payload of a stream packet.
 const STREAM_PACKET: u64 = 1_140;
 
-/// A handshake in which both show certificates, all packets of both ways: three of full size, the client's
-/// last one, and what confirms it.
+/// The total bytes of a mutual TLS handshake in both directions: three full packets, the client's last packet and its
+/// ACK.
 const HANDSHAKE: u64 = 5_000;
 
-/// Packets of a handshake that each cost a timeout when lost.
+/// The number of handshake packets whose loss causes a retransmission timeout.
 const HANDSHAKE_PACKETS: i32 = 4;
 
-/// As three times `transport::limits::INITIAL_ROUND_TRIP`.
+/// The first retransmission timeout, which is three times the transport's initial round-trip estimate.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// One way, from and to.
+/// The minimum and maximum one-way delay in microseconds.
 const DELAY: (u64, u64) = (200, 10_000);
 
-/// All bytes that went over the network.
+/// Totals of the network traffic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Traffic {
-    /// Messages of detectors, datagrams and full syncs.
+    /// The number of datagrams and full syncs.
     pub messages: u64,
-    /// Their own bytes.
+    /// The payload bytes of these messages.
     pub payload: u64,
-    /// With all headers and acknowledgements.
+    /// Their bytes including all headers and acknowledgements.
     pub packets: u64,
-    /// Handshakes begun.
+    /// The number of handshakes started.
     pub handshakes: u64,
 }
 
 impl Traffic {
-    /// Counts a datagram.
+    /// Counts a datagram with `bytes` of payload.
     pub(super) fn datagram(&mut self, bytes: usize) {
         self.messages += 1;
         self.payload += bytes as u64;
         self.packets += bytes as u64 + DATAGRAM_OVERHEAD + ACKNOWLEDGEMENT;
     }
 
-    /// Counts a message over a stream.
+    /// Counts a stream message with `bytes` of payload.
     pub(super) fn stream(&mut self, bytes: usize) {
         let bytes = bytes as u64;
         self.messages += 1;
@@ -56,18 +56,18 @@ impl Traffic {
         self.packets += bytes + bytes.div_ceil(STREAM_PACKET) * (DATAGRAM_OVERHEAD + ACKNOWLEDGEMENT);
     }
 
-    /// The bytes of all handshakes.
+    /// Returns the total bytes of all handshakes.
     pub fn handshake_bytes(&self) -> u64 {
         self.handshakes * HANDSHAKE
     }
 }
 
-/// One way through the network.
+/// Draws a one-way delay.
 pub(super) fn delay(random: &mut Random) -> Duration {
     Duration::from_micros(random.between(DELAY.0, DELAY.1))
 }
 
-/// How long a handshake takes; none if it is given up.
+/// Draws the duration of a handshake. Returns `None` if it times out.
 pub(super) fn handshake(random: &mut Random, loss: f64) -> Option<Duration> {
     let mut took = delay(random) + delay(random);
     let mut timeout = HANDSHAKE_TIMEOUT;
@@ -81,7 +81,7 @@ pub(super) fn handshake(random: &mut Random, loss: f64) -> Option<Duration> {
     Some(took)
 }
 
-/// How much longer a stream takes that loses a packet.
+/// Draws the delay of a stream message, including retransmissions.
 pub(super) fn stream_delay(random: &mut Random, loss: f64) -> Duration {
     let mut took = delay(random);
     while random.chance(loss) {

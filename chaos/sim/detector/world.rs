@@ -1,4 +1,4 @@
-//! The cluster in virtual time.
+//! The main loop of the failure detector simulation.
 
 use super::case::{BETWEEN_STALLS, Case, Connections, DEAD_FOR, LIVES_FOR, SHORTEST_STALL, WARM_UP};
 use super::detection_log::DetectionLog;
@@ -14,10 +14,10 @@ use dunlin_core::membership::{
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// A wall-clock incarnation, for the size of its encoding.
+/// A realistic wall-clock incarnation, so that its encoding has a realistic size.
 const FIRST_INCARNATION: u64 = 1_700_000_000_000;
 
-/// All nodes and everything under way.
+/// A simulated cluster of failure detectors.
 #[derive(Debug)]
 pub struct World {
     case: Case,
@@ -25,20 +25,20 @@ pub struct World {
     begun: Time,
     random: Random,
     hosts: Vec<Host>,
-    /// What every process knows when it begins: one table, shared by all until they differ.
+    /// The member table with which every process starts. All detectors share it until they modify it.
     known: MemberTable,
     queue: Queue<Event>,
-    /// Who does not run, dead or standing still.
+    /// The nodes that have crashed or are stalled.
     absent: BTreeSet<u32>,
-    /// Of two nodes in different groups neither hears the other.
+    /// The side of the partition that each node is on.
     side: Vec<Side>,
     detections: DetectionLog,
     traffic: Traffic,
-    /// Of the last input; kept for its memory.
+    /// A buffer that is reused for each input.
     effects: Vec<DetectorEffect>,
 }
 
-/// Which part of a divided network.
+/// A side of a network partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Side {
     One,
@@ -48,7 +48,7 @@ pub(super) enum Side {
 #[derive(Debug)]
 enum Event {
     Tick { node: u32 },
-    Arrive { from: u32, to: u32, post: Packet },
+    Arrive { from: u32, to: u32, packet: Packet },
     Stall { node: u32 },
     Resume { node: u32 },
     Death,
@@ -56,7 +56,7 @@ enum Event {
 }
 
 impl World {
-    /// A cluster in which everyone knows everyone, after the warm-up.
+    /// Creates a cluster in which all nodes have each other as members, and runs the warm-up.
     pub fn new(case: Case) -> Self {
         let nodes = case.nodes as usize;
         let mut world = World {
@@ -88,34 +88,34 @@ impl World {
         world
     }
 
-    /// Lets time pass.
+    /// Runs the simulation for `duration` of virtual time.
     pub fn run(&mut self, duration: Duration) {
         let end = self.now + duration;
-        while let Some((at, happening)) = self.queue.pop(end) {
+        while let Some((at, event)) = self.queue.pop(end) {
             self.now = self.now.max(at);
-            self.dispatch(happening);
+            self.dispatch(event);
         }
         self.now = end;
     }
 
-    /// What was found so far.
+    /// Returns the results since the end of the warm-up.
     pub fn results(&self) -> Results {
         Results::new(&self.case, self.now.since(self.begun), &self.detections, self.traffic)
     }
 
-    /// Divides the network: so many nodes on one side, and nothing passes.
+    /// Partitions the network between the first `one` nodes and the rest.
     pub fn partition(&mut self, one: u32) {
         for (node, side) in self.side.iter_mut().enumerate() {
             *side = if node < one as usize { Side::One } else { Side::Other };
         }
     }
 
-    /// The network is whole again.
+    /// Ends the partition.
     pub fn heal(&mut self) {
         self.side.fill(Side::One);
     }
 
-    /// Does everyone who runs hold all who run alive?
+    /// Returns whether every running node considers every running node alive.
     pub fn has_converged(&self) -> bool {
         let running: Vec<usize> =
             (0..self.hosts.len()).filter(|node| self.hosts[*node].process == Process::Running).collect();
@@ -126,7 +126,7 @@ impl World {
         })
     }
 
-    /// Does anyone hold a living node down?
+    /// Returns whether any running node considers a live node down.
     pub fn has_false_positive(&self) -> bool {
         self.hosts.iter().filter(|host| host.process == Process::Running).any(|host| {
             let down = host.detector.members().values().filter(|member| member.state == MemberState::Down);
@@ -134,7 +134,7 @@ impl World {
         })
     }
 
-    fn boot(&mut self, node: u32, incarnation: u64, life: u32) -> Host {
+    fn boot(&mut self, node: u32, incarnation: u64, generation: u32) -> Host {
         let config = DetectorConfig {
             first_incarnation: incarnation,
             lifeguard: self.case.lifeguard,
@@ -142,15 +142,15 @@ impl World {
         };
         let me = Identity::clone(&member(node).identity);
         let mut detector =
-            Detector::new(config, me, Vec::new(), self.random.fork()).expect("the texts of `member` are short");
+            Detector::new(config, me, Vec::new(), self.random.fork()).expect("simulated names are short");
         detector.preload(self.known.clone());
-        Host::new(detector, address(node), incarnation, life, self.now)
+        Host::new(detector, address(node), incarnation, generation, self.now)
     }
 
-    fn dispatch(&mut self, happening: Event) {
-        match happening {
+    fn dispatch(&mut self, event: Event) {
+        match event {
             Event::Tick { node } => self.tick(node),
-            Event::Arrive { from, to, post } => self.arrive(from, to, post),
+            Event::Arrive { from, to, packet } => self.arrive(from, to, packet),
             Event::Stall { node } => self.stall(node),
             Event::Resume { node } => self.resume(node),
             Event::Death => self.kill_random_node(),
@@ -183,13 +183,13 @@ impl World {
         }
     }
 
-    fn arrive(&mut self, from: u32, to: u32, post: Packet) {
+    fn arrive(&mut self, from: u32, to: u32, packet: Packet) {
         if self.side[from as usize] != self.side[to as usize] {
             return;
         }
         match self.hosts[to as usize].process {
-            Process::Running => self.handle(to, post.input(id(from), self.hosts[from as usize].address.clone())),
-            Process::Stalled => self.hosts[to as usize].enqueue(from, post),
+            Process::Running => self.handle(to, packet.input(id(from), self.hosts[from as usize].address.clone())),
+            Process::Stalled => self.hosts[to as usize].enqueue(from, packet),
             Process::Dead => {}
         }
     }
@@ -216,35 +216,35 @@ impl World {
         self.plan_tick(node);
     }
 
-    fn send(&mut self, from: u32, to: u32, post: Packet) {
+    fn send(&mut self, from: u32, to: u32, packet: Packet) {
         let Some(ready) = self.connect(from, to) else { return };
-        let way = match &post {
+        let way = match &packet {
             Packet::Datagram(_) if self.random.chance(self.case.loss) => return,
             Packet::Datagram(_) => delay(&mut self.random),
             Packet::FullSync(_) => stream_delay(&mut self.random, self.case.loss),
         };
-        self.at(ready.max(self.now) + way, Event::Arrive { from, to, post });
+        self.at(ready.max(self.now) + way, Event::Arrive { from, to, packet });
     }
 
-    /// When a message can leave; never if nobody hears it.
+    /// Returns the time at which a message can be sent, or `None` if it is lost.
     fn connect(&mut self, from: u32, to: u32) -> Option<Time> {
         if self.case.connections == Connections::Standing {
             return Some(self.now);
         }
         let (low, high) = (from.min(to), from.max(to));
-        let speaker = if from == low { Sender::Lower } else { Sender::Higher };
-        let lives = (self.hosts[low as usize].generation, self.hosts[high as usize].generation);
-        let is_heard = self.side[from as usize] == self.side[to as usize] && self.hosts[to as usize].is_alive();
-        let hearer = if is_heard { Peer::Reachable } else { Peer::Unreachable };
-        match self.hosts[low as usize].links.find(high, lives, speaker, hearer, self.now) {
+        let sender = if from == low { Sender::Lower } else { Sender::Higher };
+        let generations = (self.hosts[low as usize].generation, self.hosts[high as usize].generation);
+        let is_reachable = self.side[from as usize] == self.side[to as usize] && self.hosts[to as usize].is_alive();
+        let receiver = if is_reachable { Peer::Reachable } else { Peer::Unreachable };
+        match self.hosts[low as usize].links.find(high, generations, sender, receiver, self.now) {
             Route::From(ready) => return Some(ready),
             Route::Lost => return None,
             Route::None => {}
         }
         self.traffic.handshakes += 1;
-        let took = handshake(&mut self.random, self.case.loss).filter(|_| is_heard);
+        let took = handshake(&mut self.random, self.case.loss).filter(|_| is_reachable);
         let ready = took.map_or(Time::NEVER, |took| self.now + took);
-        self.hosts[low as usize].links.dial(high, lives, self.now, ready);
+        self.hosts[low as usize].links.dial(high, generations, self.now, ready);
         took.map(|_| ready)
     }
 
@@ -254,7 +254,7 @@ impl World {
         let incarnation = self.hosts[observer as usize].detector.members().get(of).map_or(0, |held| held.incarnation);
         let host = &self.hosts[node as usize];
         if host.is_alive() && incarnation < host.incarnation {
-            // True of its earlier life.
+            // The event refers to an earlier process of the node, which did crash.
             return;
         }
         match event {
@@ -279,7 +279,7 @@ impl World {
         self.after(length, Event::Resume { node });
     }
 
-    /// The process finds its timers late and its messages waiting; which it looks at first is chance.
+    /// Resumes a stalled process. It handles its overdue timers before or after its queued messages, at random.
     fn resume(&mut self, node: u32) {
         let host = &mut self.hosts[node as usize];
         host.process = Process::Running;
@@ -288,15 +288,15 @@ impl World {
         if self.random.chance(0.5) {
             self.handle(node, DetectorInput::Tick);
         }
-        for (from, post) in waiting {
-            self.handle(node, post.input(id(from), self.hosts[from as usize].address.clone()));
+        for (from, packet) in waiting {
+            self.handle(node, packet.input(id(from), self.hosts[from as usize].address.clone()));
         }
         self.hosts[node as usize].tick = Time::NEVER;
         self.plan_tick(node);
         self.plan_stall(node);
     }
 
-    /// Kills a node that does not stall, and plans the next death.
+    /// Crashes a random node that never stalls, and schedules the next crash.
     fn kill_random_node(&mut self) {
         self.after(self.case.death_every, Event::Death);
         let settled = |node: &u32| {
@@ -314,21 +314,22 @@ impl World {
     }
 
     fn restart(&mut self, node: u32) {
-        let (life, incarnation) = (self.hosts[node as usize].generation + 1, self.hosts[node as usize].incarnation);
-        // As wall-clock milliseconds: above all that it refuted with.
-        let host = self.boot(node, incarnation + 1_000_000, life);
+        let (generation, incarnation) =
+            (self.hosts[node as usize].generation + 1, self.hosts[node as usize].incarnation);
+        // Like a wall-clock incarnation, this exceeds any number that the old process used to refute suspicions.
+        let host = self.boot(node, incarnation + 1_000_000, generation);
         self.hosts[node as usize] = host;
         self.absent.remove(&node);
         self.detections.restarted(node);
         self.plan_tick(node);
     }
 
-    fn after(&mut self, pause: Duration, happening: Event) {
-        self.at(self.now + pause, happening);
+    fn after(&mut self, pause: Duration, event: Event) {
+        self.at(self.now + pause, event);
     }
 
-    fn at(&mut self, at: Time, happening: Event) {
-        self.queue.push(at, happening);
+    fn at(&mut self, at: Time, event: Event) {
+        self.queue.push(at, event);
     }
 
     fn up_to(&mut self, duration: Duration) -> Duration {
@@ -336,7 +337,7 @@ impl World {
     }
 }
 
-/// Ids as large as random ones, so that they cost as many bytes.
+/// Returns an id whose encoding is as long as that of a random id.
 fn id(node: u32) -> NodeId {
     NodeId((0xd0d0_0000_0000 + u64::from(node)) << 16 | u64::from(node))
 }
@@ -349,7 +350,7 @@ fn address(node: u32) -> String {
     format!("10.20.{}.{}:7401", node >> 8, node & 0xff)
 }
 
-/// The node at an address made by [`address`].
+/// Returns the node index of an address from [`address`].
 fn node_at(address: &str) -> u32 {
     let host = address.split(':').next().unwrap_or_default();
     host.split('.').skip(2).filter_map(|part| part.parse::<u32>().ok()).fold(0, |place, part| place << 8 | part)

@@ -1,30 +1,30 @@
-//! Changes of the simulated disk that were never synced, and what a crash makes of them.
+//! Unsynced changes of the simulated disk, and the effect of a crash on them.
 
 use dunlin_core::base::Random;
 use std::collections::BTreeMap;
 
-/// What a crash keeps or loses as one: the smallest unit disks promise to write whole.
+/// The unit of atomic writes in bytes. A crash keeps or loses each sector as a whole.
 pub const SECTOR_BYTES: usize = 512;
 
-/// What a crash does to one change that was never synced.
+/// The effect of a crash on one unsynced change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CrashOutcome {
-    /// It is gone.
+    /// The change is lost.
     Dropped,
-    /// It is there.
+    /// The change is kept.
     Kept,
-    /// Some of its sectors are there; which, the seed says. Names and lengths are kept or dropped.
+    /// The seed selects the sectors that are kept. Changes of names and lengths are kept or lost as a whole.
     Torn(u64),
 }
 
-/// A change of a file's bytes.
+/// A change of a file's contents.
 #[derive(Debug, Clone)]
 pub(super) enum DataChange {
     Length(usize),
     Bytes(usize, Vec<u8>),
 }
 
-/// A change of a name.
+/// A change of the directory.
 #[derive(Debug, Clone)]
 pub(super) enum NameChange {
     Link(String, u64),
@@ -45,8 +45,8 @@ impl DataChange {
         }
     }
 
-    pub(super) fn apply_after_crash(&self, bytes: &mut Vec<u8>, fate: CrashOutcome) {
-        match (self, fate) {
+    pub(super) fn apply_after_crash(&self, bytes: &mut Vec<u8>, outcome: CrashOutcome) {
+        match (self, outcome) {
             (DataChange::Bytes(offset, new), CrashOutcome::Torn(seed)) => {
                 let mut random = Random::from_seed(seed);
                 let (mut at, end) = (*offset, offset + new.len());
@@ -59,7 +59,7 @@ impl DataChange {
                     at = stop;
                 }
             }
-            (_, fate) if survives(fate) => self.apply(bytes),
+            (_, outcome) if survives(outcome) => self.apply(bytes),
             _ => {}
         }
     }
@@ -74,7 +74,7 @@ impl NameChange {
             NameChange::Unlink(name) => {
                 names.remove(&name);
             }
-            // Atomic: after a crash there is the old name or the new one, never both, never none.
+            // A rename is atomic: after a crash, exactly one of the two names exists.
             NameChange::Rename(from, to, inode) => {
                 names.remove(&from);
                 names.insert(to, inode);
@@ -90,9 +90,9 @@ impl NameChange {
     }
 }
 
-/// Does a change that cannot be torn survive?
-pub(super) fn survives(fate: CrashOutcome) -> bool {
-    match fate {
+/// Returns whether an atomic change survives the crash.
+pub(super) fn survives(outcome: CrashOutcome) -> bool {
+    match outcome {
         CrashOutcome::Kept => true,
         CrashOutcome::Dropped => false,
         CrashOutcome::Torn(seed) => seed % 2 == 0,

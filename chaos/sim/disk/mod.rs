@@ -1,8 +1,8 @@
-//! A disk in memory that forgets at a crash what was never synced, and fails on demand.
+//! An in-memory disk that loses unsynced changes in a crash and supports fault injection.
 //!
-//! What it keeps to is the contract of [`Disk`]: after `sync` a file's bytes survive, after `sync_dir`
-//! its name does; until then a crash may keep, drop or tear each write, sector by sector, and keep or
-//! drop each change of a name, in any combination.
+//! It provides only the guarantees of [`Disk`]: a file's contents are durable after `sync`, and its name after
+//! `sync_dir`. Until then, a crash may keep, drop or tear each write sector by sector, and keep or drop each directory
+//! change, in any combination.
 
 mod change;
 
@@ -15,16 +15,16 @@ use xxhash_rust::xxh3::Xxh3;
 
 pub use change::{CrashOutcome, SECTOR_BYTES};
 
-/// Size of the simulated file system unless a test sets another.
+/// The default size of the simulated file system.
 const DEFAULT_CAPACITY_BYTES: u64 = 1 << 40;
 
-/// One simulated data directory. Shared by everything that would share the real one.
+/// A simulated data directory. It can be shared between threads.
 #[derive(Debug)]
 pub struct SimDisk {
     state: Mutex<State>,
 }
 
-/// An open file. Of no use after the crash or the end of the process that opened it.
+/// A handle to an open file. It becomes invalid when the process that opened it exits or crashes.
 #[derive(Debug, Clone)]
 pub struct SimFile {
     inode: u64,
@@ -32,22 +32,22 @@ pub struct SimFile {
     epoch: u64,
 }
 
-/// A call that changes the directory, as recorded.
+/// A recorded call that modifies the disk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Operation {
-    /// A file was made.
+    /// Creates a file.
     Create(String),
-    /// A file was given its length.
+    /// Extends a file to the given length.
     Allocate(String, u64),
-    /// Bytes were written: offset and how many.
+    /// Writes to a file, with the offset and the number of bytes.
     Write(String, u64, usize),
-    /// A file was synced.
+    /// Syncs a file.
     Sync(String),
-    /// A name was removed.
+    /// Removes a file.
     Remove(String),
-    /// A name was changed.
+    /// Renames a file from the first name to the second.
     Rename(String, String),
-    /// Names were synced.
+    /// Syncs the directory.
     SyncDirectory,
 }
 
@@ -66,7 +66,7 @@ struct State {
     recording: Option<Vec<Operation>>,
 }
 
-/// A file's bytes as processes see them, as the platter has them, and what lies between.
+/// A file: its contents in the page cache, its durable contents, and the unsynced changes between the two.
 #[derive(Debug, Clone, Default)]
 struct Inode {
     cached: Vec<u8>,
@@ -76,9 +76,9 @@ struct Inode {
 
 #[derive(Debug, Clone, Default)]
 struct Faults {
-    /// Changing calls that still work before the power goes.
+    /// The number of modifying calls that still succeed before the power fails.
     calls_until_power_loss: Option<u64>,
-    /// The first call that found no power.
+    /// The first call that failed because of the power loss.
     interrupted_call: Option<Operation>,
     failing_syncs: BTreeSet<u64>,
     failing_writes: BTreeSet<u64>,
@@ -92,8 +92,8 @@ struct Faults {
 }
 
 impl Operation {
-    /// The call and the file, if it is about names that must be there afterwards. What is to be removed may as well stay: a store
-    /// passes over that.
+    /// Returns the call and the file name if this is a directory operation that can be made to fail. Removals are
+    /// excluded because the store ignores their errors.
     fn as_directory_call(&self) -> Option<(&'static str, &str)> {
         match self {
             Operation::Create(name) => Some(("create", name)),
@@ -112,18 +112,19 @@ impl Faults {
 }
 
 impl SimDisk {
-    /// An empty directory. `directory` is what tells it from any other.
+    /// Creates an empty directory with the given directory id.
     pub fn new(directory: u64) -> Self {
         let state = State { directory, capacity: DEFAULT_CAPACITY_BYTES, ..State::default() };
         SimDisk { state: Mutex::new(state) }
     }
 
-    /// The same disk once more, un-synced changes and all: for trying several crashes from one point.
+    /// Returns an independent copy that includes the unsynced changes, so that several crashes can start from one
+    /// state.
     pub fn snapshot(&self) -> SimDisk {
         SimDisk { state: Mutex::new(self.lock_state().clone()) }
     }
 
-    /// A copy of the files, made by an operator: another directory, everything in it durable.
+    /// Returns a copy of all files in a new directory, as if an operator had copied and synced them.
     pub fn copied(&self, directory: u64) -> SimDisk {
         let copy = self.snapshot();
         {
@@ -135,8 +136,8 @@ impl SimDisk {
         copy
     }
 
-    /// The power fails: un-synced changes meet random fates, and the process is gone. A third of the
-    /// crashes keep everything or nothing, for those are the commonest in the field.
+    /// Simulates a power loss: ends the process and gives each unsynced change a random outcome. One crash in three
+    /// keeps all changes or none, because these cases are the most common in practice.
     pub fn crash(&self, random: &mut Random) {
         let style = random.below(6);
         self.crash_with(|_| match style {
@@ -150,54 +151,54 @@ impl SimDisk {
         });
     }
 
-    /// The power fails: `fate` says what becomes of each un-synced change, by its number.
-    pub fn crash_with(&self, fate: impl FnMut(usize) -> CrashOutcome) {
+    /// Simulates a power loss in which `outcome` decides the outcome of each unsynced change, by index.
+    pub fn crash_with(&self, outcome: impl FnMut(usize) -> CrashOutcome) {
         let mut state = self.lock_state();
-        state.apply_crash(fate);
+        state.apply_crash(outcome);
         state.end_process();
     }
 
-    /// How many changes a crash now could keep or lose.
+    /// Returns the number of unsynced changes.
     pub fn unsynced(&self) -> usize {
         let state = self.lock_state();
         state.unsynced_names.len() + state.inodes.values().map(|inode| inode.unsynced.len()).sum::<usize>()
     }
 
-    /// The process ends and the machine does not: the page cache keeps everything.
+    /// Ends the process without a power loss. Unsynced changes stay in the page cache.
     pub fn end_process(&self) {
         self.lock_state().end_process();
     }
 
-    /// Everything is deleted and a new, empty directory made.
+    /// Replaces the directory with an empty one that has the given id.
     pub fn wipe(&self, directory: u64) {
         let mut state = self.lock_state();
         let (epoch, capacity) = (state.epoch + 1, state.capacity);
         *state = State { directory, capacity, epoch, ..State::default() };
     }
 
-    /// After `calls` more changing calls the power is gone: everything fails, nothing has an effect.
+    /// Cuts the power after `calls` more modifying calls. All later modifying calls fail and have no effect.
     pub fn cut_power_after(&self, calls: u64) {
         let mut state = self.lock_state();
         (state.faults.calls_until_power_loss, state.faults.interrupted_call) = (Some(calls), None);
     }
 
-    /// Changing calls that will still work, if that is limited.
+    /// Returns the number of modifying calls that will still succeed, if a power loss is scheduled.
     pub fn calls_until_power_loss(&self) -> Option<u64> {
         self.lock_state().faults.calls_until_power_loss
     }
 
-    /// Is the power gone, and the process not yet ended?
+    /// Returns whether a call has failed because of a power loss and the process has not ended yet.
     pub fn is_powered_off(&self) -> bool {
         let state = self.lock_state();
         state.faults.calls_until_power_loss == Some(0) && state.faults.interrupted_call.is_some()
     }
 
-    /// The call in which the power went, if it did.
+    /// Returns the first call that failed because of a power loss.
     pub fn interrupted_call(&self) -> Option<Operation> {
         self.lock_state().faults.interrupted_call.clone()
     }
 
-    /// A hash of all names and contents: equal for directories that a process cannot tell apart.
+    /// Returns a hash of all file names and contents, as a process would read them.
     pub fn digest(&self) -> u64 {
         let state = self.lock_state();
         let mut hasher = Xxh3::new();
@@ -211,23 +212,23 @@ impl SimDisk {
         hasher.digest()
     }
 
-    /// The `nth` sync from now (0 is the next) fails, and what it should have written is lost although
-    /// it still reads back: Linux marks the pages clean.
+    /// Fails the `nth` file sync from now, where 0 is the next one. The unsynced data stays readable but never becomes
+    /// durable, as on Linux, which marks the pages clean.
     pub fn fail_sync(&self, nth: u64) {
         let mut state = self.lock_state();
         let at = state.faults.syncs + nth;
         state.faults.failing_syncs.insert(at);
     }
 
-    /// The `nth` call from now that makes, changes or syncs names fails. A sync that does loses what it should have
-    /// made durable, although the names are still seen.
+    /// Fails the `nth` create, rename or directory sync from now. After a failed directory sync, the changes stay
+    /// visible but never become durable.
     pub fn fail_directory_call(&self, nth: u64) {
         let mut state = self.lock_state();
         let at = state.faults.directory_calls + nth;
         state.faults.failing_directory_calls.insert(at);
     }
 
-    /// Will a sync, a write or a change of a name fail that was asked to and has not yet?
+    /// Returns whether an injected failure of a sync, write or directory operation has yet to occur.
     pub fn has_pending_faults(&self) -> bool {
         let faults = &self.lock_state().faults;
         [&faults.failing_syncs, &faults.failing_writes, &faults.failing_directory_calls]
@@ -235,7 +236,7 @@ impl SimDisk {
             .any(|calls| !calls.is_empty())
     }
 
-    /// Nothing will fail that has not yet.
+    /// Cancels the pending failures of syncs, writes and directory operations.
     pub fn clear_pending_faults(&self) {
         let mut state = self.lock_state();
         state.faults.failing_syncs.clear();
@@ -243,31 +244,31 @@ impl SimDisk {
         state.faults.failing_directory_calls.clear();
     }
 
-    /// The `nth` write from now fails half-way.
+    /// Fails the `nth` write from now after half of its bytes.
     pub fn fail_write(&self, nth: u64) {
         let mut state = self.lock_state();
         let at = state.faults.writes + nth;
         state.faults.failing_writes.insert(at);
     }
 
-    /// The `nth` allocation from now finds no space.
+    /// Fails the `nth` allocation from now with a disk-full error.
     pub fn fail_allocation(&self, nth: u64) {
         let mut state = self.lock_state();
         let at = state.faults.allocations + nth;
         state.faults.full_allocations.insert(at);
     }
 
-    /// Sets the size of the file system: a write or allocation that does not fit is refused.
+    /// Sets the size of the file system. Writes and allocations that exceed it fail.
     pub fn set_capacity(&self, bytes: u64) {
         self.lock_state().capacity = bytes;
     }
 
-    /// Bytes all files take.
+    /// Returns the total size of all files in bytes.
     pub fn used(&self) -> u64 {
         self.lock_state().used()
     }
 
-    /// Reads that touch the sector of this byte fail from now on.
+    /// Fails all later reads of the sector that contains `offset`.
     pub fn make_unreadable(&self, name: &str, offset: usize) {
         let mut state = self.lock_state();
         if let Some(inode) = state.names.get(name).copied() {
@@ -275,17 +276,17 @@ impl SimDisk {
         }
     }
 
-    /// Unreadable sectors can be read again.
+    /// Makes all sectors readable again.
     pub fn clear_read_errors(&self) {
         self.lock_state().faults.unreadable.clear();
     }
 
-    /// Flips one bit on the platter; false if there is no such byte.
+    /// Flips one stored bit. Returns `false` if the file or the offset does not exist.
     pub fn flip_bit(&self, name: &str, offset: usize, bit: u8) -> bool {
         self.tamper(name, |bytes| bytes.get_mut(offset).map(|byte| *byte ^= 1 << (bit % 8)).is_some())
     }
 
-    /// Overwrites bytes behind the store's back: a misdirected or a stale block.
+    /// Overwrites stored bytes, like a misdirected write. Returns `false` if the file or the range does not exist.
     pub fn overwrite(&self, name: &str, offset: usize, with: &[u8]) -> bool {
         self.tamper(name, |bytes| {
             let range = bytes.get_mut(offset..offset + with.len());
@@ -293,7 +294,7 @@ impl SimDisk {
         })
     }
 
-    /// A file is gone, name and all. All other names are as they are seen.
+    /// Removes a file durably. All other directory changes become durable as well.
     pub fn lose_file(&self, name: &str) {
         let mut state = self.lock_state();
         let changes = std::mem::take(&mut state.unsynced_names);
@@ -302,23 +303,23 @@ impl SimDisk {
         state.durable_names.remove(name);
     }
 
-    /// A file's bytes as a process would read them.
+    /// Returns the contents of a file as a process would read them.
     pub fn contents(&self, name: &str) -> Option<Vec<u8>> {
         let state = self.lock_state();
         state.names.get(name).and_then(|inode| state.inodes.get(inode)).map(|inode| inode.cached.clone())
     }
 
-    /// The names of all files.
+    /// Returns the names of all files.
     pub fn file_names(&self) -> Vec<String> {
         self.lock_state().names.keys().cloned().collect()
     }
 
-    /// From now on changing calls are listed.
+    /// Starts to record modifying calls.
     pub fn record(&self) {
         self.lock_state().recording = Some(Vec::new());
     }
 
-    /// The calls since [`SimDisk::record`].
+    /// Returns the modifying calls since [`SimDisk::record`].
     pub fn recorded(&self) -> Vec<Operation> {
         self.lock_state().recording.clone().unwrap_or_default()
     }
@@ -341,17 +342,17 @@ impl State {
         self.epoch += 1;
         self.locked = false;
         self.faults.calls_until_power_loss = None;
-        // Files without a name went with their last handle.
+        // Unlinked files disappear when their last handle is closed.
         let named: BTreeSet<u64> = self.names.values().chain(self.durable_names.values()).copied().collect();
         let in_flight: BTreeSet<u64> = self.unsynced_names.iter().filter_map(NameChange::inode).collect();
         self.inodes.retain(|inode, _| named.contains(inode) || in_flight.contains(inode));
     }
 
-    /// What the platter holds once the power is back.
-    fn apply_crash(&mut self, mut fate: impl FnMut(usize) -> CrashOutcome) {
+    /// Applies or discards each unsynced change, and drops the page cache.
+    fn apply_crash(&mut self, mut outcome: impl FnMut(usize) -> CrashOutcome) {
         let mut number = 0;
         for change in std::mem::take(&mut self.unsynced_names) {
-            if survives(fate(number)) {
+            if survives(outcome(number)) {
                 change.apply(&mut self.durable_names);
             }
             number += 1;
@@ -359,10 +360,10 @@ impl State {
         self.names = self.durable_names.clone();
         for inode in self.inodes.values_mut() {
             for change in std::mem::take(&mut inode.unsynced) {
-                change.apply_after_crash(&mut inode.durable, fate(number));
+                change.apply_after_crash(&mut inode.durable, outcome(number));
                 number += 1;
             }
-            // Most files are as they were, and comparing is cheaper than copying.
+            // Most files are unchanged, and comparing is cheaper than copying.
             if inode.cached != inode.durable {
                 inode.cached.clone_from(&inode.durable);
             }
@@ -382,18 +383,18 @@ impl State {
         self.names.values().filter_map(|inode| self.inodes.get(inode)).map(|inode| inode.cached.len() as u64).sum()
     }
 
-    /// What a file is called by now.
+    /// Returns the current name of a file, which may have been renamed since it was opened.
     fn name_of(&self, file: &SimFile) -> String {
         let named = self.names.iter().find(|(_, inode)| **inode == file.inode);
         named.map_or_else(|| file.name.clone(), |(name, _)| name.clone())
     }
 
-    /// Counts a changing call against the power left.
+    /// Records a modifying call, and fails it if a power loss or a directory fault is due.
     fn begin_call(&mut self, operation: Operation) -> Result<(), DiskError> {
         if let Some(left) = &mut self.faults.calls_until_power_loss {
             if *left == 0 {
                 self.faults.interrupted_call.get_or_insert(operation);
-                return Err(failure(DiskErrorKind::Failed, "power", "", "the power is gone"));
+                return Err(failure(DiskErrorKind::Failed, "power", "", "power loss"));
             }
             *left -= 1;
         }
@@ -412,13 +413,18 @@ impl State {
 
     fn inode(&mut self, file: &SimFile, operation: &'static str) -> Result<&mut Inode, DiskError> {
         if file.epoch != self.epoch {
-            return Err(failure(DiskErrorKind::Failed, operation, &file.name, "opened by a process that has ended"));
+            return Err(failure(
+                DiskErrorKind::Failed,
+                operation,
+                &file.name,
+                "handle belongs to a process that has exited",
+            ));
         }
         let missing = || failure(DiskErrorKind::Failed, operation, &file.name, "no such inode");
         self.inodes.get_mut(&file.inode).ok_or_else(missing)
     }
 
-    /// Is there room for a file to be `length` bytes long?
+    /// Fails if the file system has no space to extend `file` to `length` bytes.
     fn fits(&mut self, file: &SimFile, length: usize, operation: &'static str) -> Result<(), DiskError> {
         let now = self.inode(file, operation)?.cached.len();
         let more = length.saturating_sub(now) as u64;
@@ -565,7 +571,7 @@ impl Disk for SimDisk {
     fn lock(&self) -> Result<(), DiskError> {
         let mut state = self.lock_state();
         if state.locked {
-            return Err(failure(DiskErrorKind::Locked, "lock", "", "held by another process"));
+            return Err(failure(DiskErrorKind::Locked, "lock", "", "locked by another process"));
         }
         state.locked = true;
         Ok(())

@@ -1,19 +1,19 @@
-//! "Sometimes" counters: what a range of seeds has seen at least once, and how often.
+//! Named counters of notable events, for coverage assertions and reports.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Counts by name.
+/// A set of counters by name. `Display` prints one line per counter.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Counters(BTreeMap<String, u64>);
 
 impl Counters {
-    /// Counts one.
+    /// Increments the counter `name`.
     pub fn count(&mut self, name: &str) {
         self.add(name, 1);
     }
 
-    /// Counts `more`.
+    /// Adds `more` to the counter `name`.
     pub fn add(&mut self, name: &str, more: u64) {
         match self.0.get_mut(name) {
             Some(count) => *count += more,
@@ -23,19 +23,14 @@ impl Counters {
         }
     }
 
-    /// How often `name` was counted.
+    /// Returns the value of the counter `name`, which is 0 if it was never incremented.
     pub fn get(&self, name: &str) -> u64 {
         self.0.get(name).copied().unwrap_or(0)
     }
 
-    /// Adds another run's counts.
+    /// Adds all counters of `other`.
     pub fn merge(&mut self, other: &Counters) {
         other.0.iter().for_each(|(name, count)| self.add(name, *count));
-    }
-
-    /// Names of `expected` that were never counted.
-    pub fn missing<'a>(&self, expected: &[&'a str]) -> Vec<&'a str> {
-        expected.iter().copied().filter(|name| self.get(name) == 0).collect()
     }
 }
 
@@ -50,12 +45,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn counts_add_up_and_gaps_show() {
+    fn counters_add_up_and_default_to_zero() {
         let (mut a, mut b) = (Counters::default(), Counters::default());
         a.count("crash");
         b.add("crash", 2);
         a.merge(&b);
         assert_eq!(a.get("crash"), 3);
-        assert_eq!(a.missing(&["crash", "wipe"]), ["wipe"]);
+        assert_eq!(a.get("wipe"), 0);
     }
 }

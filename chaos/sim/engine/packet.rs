@@ -1,45 +1,43 @@
-//! A message on its way: as it is, or encoded as on the wire.
+//! Messages in transit, optionally in their wire encoding.
 
 use crate::config::Encoding;
 use dunlin_core::replication::Message;
 use std::rc::Rc;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// One message, shared by all its receivers.
+/// A message in transit. All its receivers share one copy.
 #[derive(Debug, Clone)]
 pub(crate) enum Packet {
-    /// As it is.
     Direct(Rc<Message>),
-    /// Encoded.
     Encoded(Rc<[u8]>),
 }
 
 impl Packet {
-    /// Packs a message; an error says that its encoding does not come back as it went in.
-    pub(crate) fn pack(message: Message, passage: Encoding) -> Result<Packet, String> {
-        if passage == Encoding::Direct {
+    /// Wraps a message. Fails if encoding and decoding do not reproduce it.
+    pub(crate) fn pack(message: Message, encoding: Encoding) -> Result<Packet, String> {
+        if encoding == Encoding::Direct {
             return Ok(Packet::Direct(Rc::new(message)));
         }
-        let bytes = rmp_serde::to_vec(&message).map_err(|error| format!("{message:?} cannot be encoded: {error}"))?;
-        let parcel = Packet::Encoded(bytes.into());
-        match parcel.unpack()? {
-            back if back == message => Ok(parcel),
-            back => Err(format!("{message:?} comes back as {back:?}")),
+        let bytes = rmp_serde::to_vec(&message).map_err(|error| format!("cannot encode {message:?}: {error}"))?;
+        let packet = Packet::Encoded(bytes.into());
+        match packet.unpack()? {
+            back if back == message => Ok(packet),
+            back => Err(format!("{message:?} was decoded as {back:?}")),
         }
     }
 
-    /// The message again.
+    /// Returns a copy of the message.
     pub(crate) fn unpack(&self) -> Result<Message, String> {
         match self {
             Packet::Direct(message) => Ok(Message::clone(message)),
             Packet::Encoded(bytes) => {
-                rmp_serde::from_slice(bytes).map_err(|error| format!("cannot be decoded: {error}"))
+                rmp_serde::from_slice(bytes).map_err(|error| format!("cannot decode a message: {error}"))
             }
         }
     }
 }
 
-/// A number that tells messages apart well enough for a trace, without encoding them.
+/// Returns a cheap hash of a message's main fields for the trace.
 pub(crate) fn fingerprint(message: &Message) -> u64 {
     let numbers: [u64; 4] = match message {
         Message::Forward { request, command, .. } => [*request, command.key.hash64(), command.options.timeout_ms, 0],
@@ -90,9 +88,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_encoding_that_is_cut_short_is_reported() {
+    fn truncated_encoding_is_reported() {
         let message = Message::ClockQuery { session: 7, clocks: Vec::new() };
-        let Ok(Packet::Encoded(bytes)) = Packet::pack(message.clone(), Encoding::Wire) else { panic!("not encoded") };
+        let Ok(Packet::Encoded(bytes)) = Packet::pack(message.clone(), Encoding::Wire) else {
+            panic!("expected an encoded packet")
+        };
         assert_eq!(Packet::Encoded(bytes.clone()).unpack(), Ok(message));
         assert!(Packet::Encoded(bytes[..bytes.len() - 1].into()).unpack().is_err());
     }

@@ -1,41 +1,41 @@
-//! What happened, as one number and as the last few lines.
+//! The trace of a run: a hash of all events, and the most recent events for failure reports.
 
 use dunlin_core::base::Time;
 use std::collections::VecDeque;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// How many events a report shows: what led to a violation is usually within one command's life.
+/// The number of entries in a failure report. It usually covers the request that led to the violation.
 const LAST_EVENTS: usize = 60;
 
-/// One event. Kept as numbers: only a failed run is ever printed.
+/// One entry of the trace. It is formatted only if it is printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct TraceEntry {
-    /// When.
+    /// The virtual time.
     pub at: Time,
-    /// Where; the highest number is "the world".
+    /// The index of the node, or [`NO_NODE`].
     pub node: usize,
-    /// What.
+    /// A label for display.
     pub kind: &'static str,
-    /// Which request, peer or the like.
+    /// A request id, a peer index or a similar number, depending on the kind.
     pub subject: u64,
-    /// Hash of the contents.
+    /// A hash or a summary of the event's contents.
     pub content: u64,
 }
 
-/// A node number that means no node.
+/// The node index of events that affect the whole cluster.
 pub(crate) const NO_NODE: usize = usize::MAX;
 
-/// Whether events are printed as they happen.
+/// Whether trace entries are printed during a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Verbosity {
-    /// Only a failure is printed.
+    /// Nothing is printed.
     #[default]
     Quiet,
-    /// Every event goes to standard output.
+    /// Every entry is printed to standard output.
     Verbose,
 }
 
-/// The trace of a run. The same seed gives the same hash.
+/// The running hash and the most recent entries of a trace.
 #[derive(Debug, Default)]
 pub(crate) struct Trace {
     hash: u64,
@@ -45,12 +45,11 @@ pub(crate) struct Trace {
 }
 
 impl Trace {
-    /// An empty trace.
-    pub(super) fn new(voice: Verbosity) -> Self {
-        Self { verbosity: voice, ..Self::default() }
+    pub(super) fn new(verbosity: Verbosity) -> Self {
+        Self { verbosity, ..Self::default() }
     }
 
-    /// Adds an event. Its label is not hashed, so rewording a label keeps the hash of every seed.
+    /// Adds an entry. Its label is not hashed, so rewording a label keeps the hash of every seed.
     pub(super) fn record(&mut self, event: TraceEntry) {
         let mut bytes = [0; 32];
         bytes[..8].copy_from_slice(&event.at.0.to_le_bytes());
@@ -68,17 +67,17 @@ impl Trace {
         self.last.push_back(event);
     }
 
-    /// The hash of everything so far.
+    /// Returns the hash of all entries so far.
     pub(crate) fn hash(&self) -> u64 {
         self.hash
     }
 
-    /// How many events.
+    /// Returns the number of entries so far.
     pub(crate) fn events(&self) -> u64 {
         self.events
     }
 
-    /// The last events, oldest first, a line each.
+    /// Returns the most recent entries as lines, oldest first.
     pub(crate) fn last_lines(&self) -> Vec<String> {
         self.last.iter().map(TraceEntry::line).collect()
     }
@@ -120,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_last_events_are_kept() {
+    fn only_the_last_entries_are_kept() {
         let mut trace = Trace::default();
         (0..500).for_each(|at| trace.record(event(at)));
         assert_eq!(trace.last_lines().len(), LAST_EVENTS);

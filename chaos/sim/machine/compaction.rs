@@ -1,5 +1,4 @@
-//! What a node of the simulator does for its store beside batches: compaction, and the log's own jobs. Every step
-//! is apart, so that anything may happen between two.
+//! Drives compaction and the log's background jobs in small steps, so that other events can occur between any two.
 
 use super::traits::JobStep;
 use dunlin_core::node::{Input, Node};
@@ -7,40 +6,39 @@ use dunlin_core::store::{
     AppendError, Compaction, CompactionError, CompactionOptions, Disk, Job, Log, Progress, RecordRef,
 };
 
-/// The step in which a job has run, and is not yet taken over.
+/// The name of the step that runs a log job.
 pub(crate) const JOB_DONE: &str = "job: done";
 
-/// The step in which the log has found nothing wrong with it.
-pub(crate) const JOB_COMMITTED: &str = "job: taken over";
+/// The name of the step in which the log accepts the result of a job.
+pub(crate) const JOB_COMMITTED: &str = "job: committed";
 
-/// Bytes copied by one step: several steps to a segment.
+/// The number of bytes to copy per step. It is small, so that a segment takes several steps.
 const BUDGET_BYTES: usize = 2048;
 
-/// Segments are compacted early: runs are short.
+/// A high threshold, so that short runs compact too.
 const LOWEST_LIVE_SHARE: f64 = 0.9;
 
-/// How far the compaction of a process is.
+/// The progress of a compaction.
 pub(super) enum CompactionState<D: Disk> {
-    /// None is under way.
     Idle,
-    /// It estimates and copies.
+    /// The compaction is choosing segments or copying their live records.
     Copying(Compaction<D>),
-    /// All is copied and durable.
+    /// The output is complete and durable.
     Copied(Compaction<D>),
-    /// The output counts; the node is told what has moved.
+    /// The output is in the manifest, and the core is receiving the new record locations.
     Installed(Compaction<D>),
-    /// The node knows.
+    /// The core has all new locations, so the old segments can be removed.
     Relocated(Compaction<D>),
 }
 
 impl<D: Disk> CompactionState<D> {
-    /// Goes one step on.
+    /// Runs one step.
     pub(super) fn step(&mut self, log: &mut Log<D>, node: &Node, seed: u64) -> JobStep {
         match std::mem::replace(self, CompactionState::Idle) {
             CompactionState::Idle => {
                 let options = CompactionOptions { seed, lowest_live_share: LOWEST_LIVE_SHARE };
                 *self = CompactionState::Copying(log.begin_compaction(options));
-                JobStep::Progress("compaction: asked for")
+                JobStep::Progress("compaction: started")
             }
             CompactionState::Copying(mut compaction) => {
                 let mut ask = |asked: &[RecordRef]| {
@@ -53,7 +51,7 @@ impl<D: Disk> CompactionState<D> {
                         *self = CompactionState::Copying(compaction);
                         JobStep::Progress(if copies { "compaction: copying" } else { "compaction: choosing" })
                     }
-                    Ok(Progress::Nothing) => JobStep::Finished("compaction: nothing worth it"),
+                    Ok(Progress::Nothing) => JobStep::Finished("compaction: no candidate"),
                     Ok(Progress::Copied) => {
                         *self = CompactionState::Copied(compaction);
                         JobStep::Progress("compaction: copied")
@@ -81,7 +79,7 @@ impl<D: Disk> CompactionState<D> {
                 Err(error) => abandon(log, compaction, error),
             },
             CompactionState::Relocated(compaction) => match log.retire(&compaction) {
-                Ok(()) if compaction.dropped_deletes() > 0 => JobStep::Finished("compaction: retired with its deletes"),
+                Ok(()) if compaction.dropped_deletes() > 0 => JobStep::Finished("compaction: retired, deletes dropped"),
                 Ok(()) => JobStep::Finished("compaction: retired"),
                 Err(AppendError::Full) => {
                     *self = CompactionState::Relocated(compaction);
@@ -93,23 +91,22 @@ impl<D: Disk> CompactionState<D> {
     }
 }
 
-/// The log's job under way.
+/// The progress of the log's current background job.
 pub(super) enum LogJobState<D: Disk> {
-    /// None.
     Idle,
-    /// It is handed out.
+    /// The log has handed out the job, which has not run yet.
     Started(Job<D>),
-    /// It is done; the log does not know yet.
+    /// The job has run, and the log has not received its result yet.
     Done(Job<D>),
 }
 
 impl<D: Disk> LogJobState<D> {
-    /// Goes one step on; nothing if there is nothing to do.
+    /// Runs one step. Returns `None` if the log has no job.
     pub(super) fn step(&mut self, log: &mut Log<D>) -> Option<JobStep> {
         match std::mem::replace(self, LogJobState::Idle) {
             LogJobState::Idle => {
                 *self = LogJobState::Started(log.next_job()?);
-                Some(JobStep::Progress("job: handed out"))
+                Some(JobStep::Progress("job: started"))
             }
             LogJobState::Started(mut job) => {
                 job.run();
@@ -123,10 +120,10 @@ impl<D: Disk> LogJobState<D> {
         }
     }
 
-    /// What a driver does before an append that would leave the log too far behind.
+    /// Runs jobs until the log can accept another append, as the runtime does.
     pub(super) fn catch_up(&mut self, log: &mut Log<D>) {
         while log.is_behind() {
-            // A job that fails poisons the log, and the append says so.
+            // A failed job poisons the log, which the next append reports.
             self.step(log);
         }
     }
@@ -134,7 +131,7 @@ impl<D: Disk> LogJobState<D> {
 
 fn abandon<D: Disk>(log: &mut Log<D>, compaction: Compaction<D>, error: CompactionError) -> JobStep {
     match log.abandon(compaction, error) {
-        Ok(()) => JobStep::Finished("compaction: given up"),
+        Ok(()) => JobStep::Finished("compaction: abandoned"),
         Err(_) => JobStep::Poisoned,
     }
 }

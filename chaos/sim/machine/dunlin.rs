@@ -1,4 +1,4 @@
-//! The real thing: the core on its store on a simulated disk.
+//! The real core and store on a simulated disk.
 
 use super::compaction::{CompactionState, LogJobState};
 use super::scrubber::Scrubber;
@@ -21,40 +21,38 @@ use dunlin_core::store::{
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// After so many cuts of the power an encrypted node gets another master key: often enough that compaction is seen to
-/// change the data key, and seldom enough that it mostly has other things to do.
+/// An encrypted node gets a new master key after this many power losses. That exercises re-encryption without letting
+/// it dominate compaction.
 const POWER_CYCLES_PER_KEY: u64 = 3;
 
-/// Of files that rot, as a whole: to a file system that was repaired, or to a hand.
+/// Share of the corruption faults that remove a whole file, as a file system repair or an operator error would.
 const SHARE_OF_LOST_FILES: f64 = 0.1;
 
-/// What a disk writes as a whole.
+/// The size of a block that a misdirected or lost write affects.
 const BLOCK_BYTES: usize = 512;
 
-/// Of the blocks that are wrong as a whole.
+/// Share of the corrupt blocks that are zeroed by a lost write, and not overwritten by a misdirected one.
 const SHARE_OF_STALE_BLOCKS: f64 = 0.3;
 
-/// A machine with one simulated disk.
+/// A machine that runs the real core and store on a [`SimDisk`].
 pub struct DunlinMachine {
     disk: Arc<SimDisk>,
-    /// What tells one directory from another.
+    /// The id of the current data directory.
     directory: u64,
-    /// How often the power was cut.
+    /// The number of power losses so far.
     power_cycles: u64,
     faults: DiskFaults,
-    /// The last backup.
     backup: Option<SimDisk>,
-    /// What the first store on it was offered.
+    /// The random actor value of the first boot.
     first_actor: Option<u64>,
-    /// What its last process was given.
     last_boot: Option<BootOptions>,
-    /// Shared with the process, which draws its read errors from it.
+    /// Share of the reads that fail. It is shared with the running process.
     read_errors: Arc<std::sync::Mutex<f64>>,
 }
 
 struct DunlinProcess {
     disk: Arc<SimDisk>,
-    /// Two segments: what a roll and a seal may take.
+    /// The size of two segments, which is enough to start a new segment and seal the old one.
     reserve_bytes: u64,
     node: Node,
     log: Log<SimDisk>,
@@ -70,7 +68,7 @@ struct DunlinProcess {
 }
 
 impl DunlinMachine {
-    /// A machine with an empty disk.
+    /// Creates a machine with an empty disk.
     pub fn new(random: &mut Random) -> Self {
         let directory = random.u64();
         Self {
@@ -85,12 +83,12 @@ impl DunlinMachine {
         }
     }
 
-    /// Flips a few bits of a file, up to its last byte that is not zero.
+    /// Draws (offset, bit) pairs to flip in a file, up to its last non-zero byte.
     fn flips(&self, name: &str, random: &mut Random) -> Vec<(usize, u8)> {
         let contents = self.disk.contents(name).unwrap_or_default();
         let length = contents.iter().rposition(|byte| *byte != 0).map_or(0, |at| at + 1);
-        // Of the data keys there are two copies, and an opening mends one by the other: a machine loses the same one
-        // each time, for without both nobody reads anything (docs/storage-format.md).
+        // The `keys` file holds two copies of the data keys, and recovery repairs one from the other. Always corrupt
+        // the same copy, because losing both makes the store unreadable (docs/internals/storage.md).
         let second = self.first_actor.is_some_and(|actor| actor.is_multiple_of(2));
         let half = contents.len() / 2;
         let (from, length) = match (name, second) {
@@ -106,23 +104,22 @@ impl DunlinMachine {
         flips.iter().filter(|(at, bit)| self.disk.flip_bit(name, *at, *bit)).count() > 0
     }
 
-    /// Some bits flip; of every fifth file a block is overwritten by another one of it, as by a disk that writes to the wrong place,
-    /// or is stale: as empty as before it was written.
+    /// Flips some bits of a file. In one case out of five, simulates a misdirected or lost write of one block instead.
     fn corrupt_file(&self, name: &str, random: &mut Random) -> bool {
         let flips = self.flips(name, random);
-        let mut beside = random.clone().fork();
+        let mut fork = random.clone().fork();
         let contents = self.disk.contents(name).unwrap_or_default();
         let blocks: Vec<&[u8]> =
             contents.chunks_exact(BLOCK_BYTES).filter(|block| block.iter().any(|b| *b != 0)).collect();
-        if name == "keys" || blocks.len() < 2 || !beside.chance(0.2) {
+        if name == "keys" || blocks.len() < 2 || !fork.chance(0.2) {
             return self.flip(name, &flips);
         }
-        let [from, to] = [(); 2].map(|()| beside.below(blocks.len() as u64) as usize);
-        let block = if beside.chance(SHARE_OF_STALE_BLOCKS) { &[0; BLOCK_BYTES] } else { blocks[from] };
+        let [from, to] = [(); 2].map(|()| fork.below(blocks.len() as u64) as usize);
+        let block = if fork.chance(SHARE_OF_STALE_BLOCKS) { &[0; BLOCK_BYTES] } else { blocks[from] };
         block != &contents[to * BLOCK_BYTES..][..BLOCK_BYTES] && self.disk.overwrite(name, to * BLOCK_BYTES, block)
     }
 
-    /// A file is gone as a whole, if that can be told from a torn write. Without the data keys nobody reads anything.
+    /// Removes a file, unless it holds the data keys or recovery could not distinguish the loss from a torn write.
     fn lose_file(&self, name: &str) -> bool {
         let (lost, known) = (Arc::new(self.disk.snapshot()), last_record(&self.disk));
         lost.lose_file(name);
@@ -133,7 +130,7 @@ impl DunlinMachine {
         noticed
     }
 
-    /// The actor a store may take; broken on purpose, the machine's first one again and again.
+    /// Returns the actor for a store that needs a new one.
     fn actor_for(&mut self, boot: &BootOptions) -> Actor {
         let first = *self.first_actor.get_or_insert(boot.actor);
         let random = if broken(Mutation::ReuseActorAfterWipe) { first } else { boot.actor };
@@ -157,7 +154,7 @@ impl DunlinMachine {
         }
     }
 
-    /// Every second node is encrypted, and gets another master key now and then.
+    /// Encrypts the nodes with even ids, and rotates their master key every few power losses.
     fn encryption(&self, boot: &BootOptions) -> Option<Encryption> {
         let key = |number: u64| SecretKey::new([number as u8; 32]);
         let master_keys = (0..=self.power_cycles / POWER_CYCLES_PER_KEY).rev().map(key).collect();
@@ -165,13 +162,13 @@ impl DunlinMachine {
         boot.node.0.is_multiple_of(2).then_some(Encryption { master_keys, fresh_data_key })
     }
 
-    /// Machines of this make, for a run.
+    /// Creates a boxed machine. Pass this function as the [`Build`](super::Build) of a run.
     pub fn build(_: NodeId, random: &mut Random) -> Box<dyn Machine> {
         Box::new(Self::new(random))
     }
 }
 
-/// The last record that the next opening would count, if it would cut the log; all of it if it would reset.
+/// Returns the last record that recovery would keep, or the maximum if recovery would reset the clocks.
 fn last_record(disk: &Arc<SimDisk>) -> Sequence {
     match inspect(disk, InspectDepth::Frames) {
         Ok(found) if !matches!(found.outcome, OpenOutcome::NewActor { reason } if reason.resets_clocks()) => found.last,
@@ -254,14 +251,14 @@ impl Machine for DunlinMachine {
             return self.lose_file(name);
         }
         let (known, before) = (last_record(&self.disk), self.disk.contents(name).unwrap_or_default());
-        let rotten = self.corrupt_file(name, random);
-        // Damage to the last answered batch cannot be told from a torn write (docs/storage-format.md, limits):
-        // the store cuts it and counts as complete. What is not promised is not done.
+        let corrupted = self.corrupt_file(name, random);
+        // Recovery cannot distinguish corruption of the last acknowledged batch from a torn write, and truncates the
+        // log (docs/internals/corruption.md). The store makes no guarantee for this case, so undo the fault.
         if last_record(&self.disk) < known {
             self.disk.overwrite(name, 0, &before);
             return false;
         }
-        rotten
+        corrupted
     }
 
     fn corrupt_sealed(&mut self, random: &mut Random) -> Vec<u32> {
@@ -271,22 +268,24 @@ impl Machine for DunlinMachine {
             name.ends_with(".idx") || key_file.is_some_and(|name| self.disk.contents(&name).is_some())
         };
         let names: Vec<String> = self.disk.file_names().iter().filter(is_sealed).cloned().collect();
-        let mut rotten = Vec::new();
+        let mut corrupted = Vec::new();
         for _ in 0..random.between(1, 4) {
             let Some(name) = random.pick(&names) else { break };
-            // A key file is mended from its segment; what that has lost, only others have.
+            // The store rebuilds a key file from its segment. Records lost from a segment must come from other
+            // replicas.
             let segment = name.replace("keys-", "segment-").replace(".idx", ".log");
             let name = if random.chance(0.8) { &segment } else { name };
             if self.corrupt_file(name, random) {
                 let number = segment.trim_start_matches("segment-").trim_end_matches(".log");
-                rotten.push(u32::from_str_radix(number, 16).expect("the store numbers its segments"));
+                corrupted.push(u32::from_str_radix(number, 16).expect("segment names contain a hexadecimal number"));
             }
         }
-        rotten
+        corrupted
     }
 
     fn verify_on_next_open(&mut self) {
-        // Refused only if it is there already, or if the disk is full: then the damage waits for the scrub.
+        // This fails only if the marker exists or the disk is full. In the latter case, the scrubber finds the
+        // corruption.
         let _ = self.disk.create(&FileName("doubted".into())).and_then(|_| self.disk.sync_dir());
     }
 
@@ -304,7 +303,7 @@ impl Machine for DunlinMachine {
             self.disk.set_capacity(if faults.full { self.disk.used() } else { u64::MAX });
         }
         match faults.calls_until_power_loss {
-            // Power does not come back to a process that was cut off: a job of it may hold the error for a while.
+            // Do not restore the power before the process exits, because a background job may still hold the error.
             _ if self.disk.is_powered_off() => {}
             Some(calls) => self.disk.cut_power_after(calls),
             None if self.faults.calls_until_power_loss.is_some() => self.disk.cut_power_after(u64::MAX),
@@ -317,7 +316,7 @@ impl Machine for DunlinMachine {
             self.disk.fail_directory_call(nth);
         }
         *self.read_errors.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = faults.read_errors;
-        // What is armed on this disk is not armed once more on another.
+        // Do not arm the same failures again on a restored disk.
         self.faults = DiskFaults { failing_sync: None, failing_directory_call: None, ..faults };
     }
 
@@ -365,7 +364,7 @@ impl Process for DunlinProcess {
     }
 
     fn maintain(&mut self, seed: u64) -> JobStep {
-        // On a thread of its own: it may come at any time between the steps of a compaction.
+        // Log jobs run on their own thread in the runtime, so they interleave with compaction.
         let step = if seed.is_multiple_of(2) { self.log_job.step(&mut self.log) } else { None };
         step.unwrap_or_else(|| self.compaction.step(&mut self.log, &self.node, seed))
     }
@@ -439,7 +438,7 @@ impl Process for DunlinProcess {
             residual_contexts: report.residual_contexts,
             keys: report.keys,
             gc_watermark: report.clock.gc_watermark(),
-            // What a node mints before it knows its time is never sealed.
+            // Provisional actors, whose epoch is unknown, are never collected.
             actors: report.clock.iter().filter(|(actor, _)| actor.epoch() < MAX_EPOCH).count(),
         })
     }

@@ -1,4 +1,4 @@
-//! What a disk says of a key, whether a process runs on it or not.
+//! Reads the durable state of a key from a simulated disk, even while a process is using the disk.
 
 use crate::disk::SimDisk;
 use dunlin_core::base::Key;
@@ -7,8 +7,11 @@ use dunlin_core::ring::PartitionId;
 use dunlin_core::store::{Body, Disk, OpenOptions, Opened, open};
 use std::sync::Arc;
 
-/// The states of a key: its record filled with the clock, then its open hints. `None` if the disk cannot be read. A copy is
-/// opened, so the run goes on as if nobody had looked. That may void a clock which a running process keeps: `clock` is that.
+/// Returns the stored object of a key, filled with the partition's clock, followed by its pending hints. Returns `None`
+/// if the disk cannot be read.
+///
+/// Recovery runs on a copy of the disk, so the run is unaffected. It may reset a clock that the running process still
+/// has, so the caller passes that clock as `clock`.
 pub(super) fn stored_states(
     disk: &SimDisk,
     options: OpenOptions,
@@ -60,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leftover_and_a_hint_outlive_the_clock_and_a_look_changes_nothing() {
+    fn residual_context_and_hint_survive_a_clock_reset_and_the_disk_is_unchanged() {
         let (disk, key) = (Arc::new(SimDisk::new(1)), Key::new("a").unwrap());
         let mut log = open(disk.clone(), options()).unwrap().log;
         let mut append = |body| drop(log.append(&[Record { partition: PARTITION, body }]).unwrap());
@@ -75,7 +78,7 @@ mod tests {
         append(Body::Hint(HintBody { targets, key: key.clone(), state, dots: dots(&[3]), allocated: None }));
         assert_eq!(contexts(&key), [dots(&[1, 2]), dots(&[3])]);
         let other = Key::new("b").unwrap();
-        assert_eq!(contexts(&other), [dots(&[1])], "of an absent key the clock speaks");
+        assert_eq!(contexts(&other), [dots(&[1])], "the context of an absent key is the clock");
 
         append(Body::Reset { clock: DotSet::EMPTY });
         let before = disk.digest();
@@ -84,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn a_running_process_keeps_the_clock_that_an_opening_would_void() {
+    fn clock_of_the_running_process_is_used_if_recovery_would_reset_it() {
         let (disk, key) = (Arc::new(SimDisk::new(1)), Key::new("a").unwrap());
         let mut log = open(disk.clone(), options()).unwrap().log;
         log.append(&[Record { partition: PARTITION, body: Body::Join { dots: dots(&[1]) } }]).unwrap();

@@ -1,8 +1,7 @@
-//! What the world needs of a machine and of the process on it.
+//! The interface between the simulator and the system under test.
 //!
-//! The world drives [`Process`] and [`Machine`] alone. `dunlin.rs` is the one implementation that
-//! matters; the tests have a toy, so that the harness itself can be tested against a store known to be
-//! right, and against stores known to be wrong.
+//! Besides the real core and store, a toy store implements these traits, so that the checkers can be tested against a
+//! correct store and against stores with known bugs.
 
 use crate::checkers::ReplicaState;
 use dunlin_core::base::{Key, NodeId, Now, Random, Time};
@@ -16,200 +15,201 @@ use std::sync::Arc;
 /// Creates the machine of one node.
 pub type Build<'a> = &'a dyn Fn(NodeId, &mut Random) -> Box<dyn Machine>;
 
-/// A machine: its disk outlives its processes.
+/// A machine with one disk, which outlives the processes that run on it.
 pub trait Machine {
-    /// Opens the disk and starts a process on it; none if the disk refuses, which stops the machine.
+    /// Opens the store and starts a process. Returns `None` if recovery fails.
     fn boot(&mut self, boot: &BootOptions) -> Option<Box<dyn Process>>;
-    /// The power is cut: what was not synced is kept, dropped or torn.
+    /// Simulates a power loss: each unsynced change is kept, dropped or torn.
     fn crash(&mut self, random: &mut Random);
-    /// The process ends, the power stays: what was written is still there.
+    /// Ends the process without a power loss. Unsynced changes stay in the page cache.
     fn end_process(&mut self);
-    /// The disk is replaced by an empty one.
+    /// Replaces the disk with an empty one.
     fn wipe(&mut self);
-    /// A backup is taken of the disk, whatever the process does; false if that cannot be now.
+    /// Backs up the disk, whether a process is running or not. Returns `false` if the backup fails.
     fn back_up(&mut self) -> bool {
         false
     }
-    /// Was a backup taken of it?
+    /// Returns whether a backup exists.
     fn has_backup(&self) -> bool {
         false
     }
-    /// The disk is replaced by the last backup of it; false if there is none.
+    /// Replaces the disk with its last backup. Returns `false` if there is none.
     fn restore(&mut self) -> bool {
         false
     }
-    /// Some bytes of a stopped machine's disk rot; false if there are none.
+    /// Corrupts a random file of a stopped machine. Returns `false` if nothing was corrupted.
     fn corrupt(&mut self, random: &mut Random) -> bool;
-    /// Some bytes rot in segments that have a key file, or in that, whether the machine runs or not. Returns their numbers.
+    /// Corrupts segments that have a key file, or their key files, even while a process is running. Returns the segment
+    /// numbers.
     fn corrupt_sealed(&mut self, _random: &mut Random) -> Vec<u32> {
         Vec::new()
     }
-    /// The next opening is told to verify every record.
+    /// Makes the next recovery verify every record.
     fn verify_on_next_open(&mut self) {}
-    /// What its disk and the clock of its process say of a key, hints included; `None` if that cannot be told.
+    /// Returns the durable states of a key, including hints, or `None` if they are unknown. `clock` is the partition's
+    /// clock in the running process.
     fn stored_states(&self, _partition: PartitionId, _key: &Key, _clock: DotSet) -> Option<Vec<Outline>> {
         None
     }
-    /// The disk's faults now.
+    /// Returns the current disk faults.
     fn faults(&self) -> DiskFaults;
 
-    /// Sets the disk's faults from now on.
+    /// Replaces the disk faults.
     fn set_faults(&mut self, faults: DiskFaults);
-    /// Will a call fail that was asked to and has not yet?
+    /// Returns whether an injected failure has yet to occur.
     fn arming(&self) -> Arming {
         Arming::Safe
     }
-    /// Is the power gone, and has the process not met it yet?
+    /// Returns whether the power has failed during a disk call and the process has not exited yet.
     fn is_powered_off(&self) -> bool {
         false
     }
-    /// No sync will fail that has not yet.
+    /// Cancels the injected failures that have not occurred yet.
     fn clear_pending_faults(&mut self) {}
 }
 
-/// What a new process is given.
+/// The parameters of a new process.
 #[derive(Debug, Clone)]
 pub struct BootOptions {
-    /// Who it is.
+    /// The id of the node.
     pub node: NodeId,
-    /// Random, another for each process.
+    /// A random number that identifies the process.
     pub epoch: u64,
-    /// The actor to take if the store needs a new one.
+    /// The random part of the actor, in case the store needs a new one.
     pub actor: u64,
-    /// How many shards.
+    /// The number of shards.
     pub shards: usize,
-    /// Seed of its randomness.
+    /// The seed of the core's random number generator.
     pub seed: u64,
-    /// What it believes at first.
+    /// The initial view of the cluster.
     pub view: Arc<View>,
-    /// What an empty disk means.
+    /// The state in which a store on an empty disk starts.
     pub empty_disk: EmptyDisk,
-    /// The core's periods and sizes.
+    /// The configuration of the core.
     pub config: NodeConfig,
-    /// Segment size in bytes.
+    /// The size of a log segment in bytes.
     pub segment_bytes: u32,
-    /// What an answered append means.
+    /// Whether appends wait for fsync.
     pub durability: Durability,
 }
 
-/// What a store makes of an empty disk.
+/// The state in which a store on an empty disk starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EmptyDisk {
-    /// The cluster is new: nothing can be missing.
+    /// The cluster is new, so no data can be missing.
     Complete,
-    /// The disk replaces a lost one.
+    /// The node joins later or has lost its disk, so it must copy data from other replicas.
     Bootstrapping,
 }
 
-/// Whether a sync or a change of a name is about to fail.
+/// Whether an injected failure of a sync or a directory operation is pending.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Arming {
-    /// None is.
+    /// No failure is pending.
     Safe,
-    /// One is, and the disk with it.
+    /// A failure is pending. The disk counts as lost when it occurs.
     Armed,
 }
 
-/// What is wrong with a disk.
+/// The faults of a disk.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct DiskFaults {
-    /// No space for another file.
+    /// The disk has no free space.
     pub full: bool,
-    /// Share of reads that fail.
+    /// Share of the reads that fail, from 0 to 1.
     pub read_errors: f64,
-    /// After so many more calls that change something, every one fails.
+    /// The number of modifying calls that succeed before the power fails.
     pub calls_until_power_loss: Option<u64>,
-    /// The sync after so many others fails. None leaves one that was asked for earlier as it is.
+    /// The number of file syncs that succeed before one fails. `None` leaves a pending failure unchanged.
     pub failing_sync: Option<u64>,
-    /// The same of calls that make, change or sync names.
+    /// Like `failing_sync`, for creates, renames and directory syncs.
     pub failing_directory_call: Option<u64>,
 }
 
-/// A node's process with its log.
+/// A running node: the core and its log.
 pub trait Process {
-    /// As `Node::handle`.
+    /// Passes an input to the core. See `Node::handle`.
     fn handle(&mut self, now: Now, input: Input, effects: &mut Vec<Effect>);
-    /// As `Node::deadline`.
+    /// Returns the time at which the core needs its next tick.
     fn deadline(&self) -> Time;
-    /// As `Log::append`.
+    /// Appends a batch of records to the log. See `Log::append`.
     fn append(&mut self, records: &[Record]) -> AppendResult;
-    /// As `Log::renew`.
+    /// Switches the log to a new actor. See `Log::rotate_actor`.
     fn rotate_actor(&mut self, _actor: Actor) -> RotationResult {
         RotationResult::Poisoned
     }
-    /// As `Log::actor`.
+    /// Returns the current actor of the log.
     fn actor(&self) -> Actor {
         Actor(0)
     }
-    /// One step of looking after the store, of bounded length: a compaction begun, gone on with, or ended.
-    /// `seed` is another one each time.
+    /// Runs one bounded step of compaction or of a log job. `seed` is a new random number for each call.
     fn maintain(&mut self, _seed: u64) -> JobStep {
         JobStep::Idle
     }
-    /// One step of the scrub, of bounded length.
+    /// Runs one bounded step of the scrubber.
     fn scrub(&mut self) -> JobStep {
         JobStep::Idle
     }
-    /// Is this segment among those that the scrub goes round?
+    /// Returns whether `segment` is sealed, so that scrub rounds visit it.
     fn is_sealed(&self, _segment: u32) -> bool {
         false
     }
-    /// How often the scrub has gone round.
+    /// Returns the number of completed scrub rounds.
     fn scrub_rounds(&self) -> u64 {
         0
     }
-    /// Why its opening took a new actor, if it did.
+    /// Returns the reason why recovery switched to a new actor, if it did.
     fn rotation_reason(&self) -> Option<RotationReason> {
         None
     }
-    /// Did its opening void all clocks?
+    /// Returns whether recovery reset all clocks.
     fn was_reset(&self) -> bool {
         false
     }
-    /// Does its store keep a segment that nobody can read, for the operator?
+    /// Returns whether the store has quarantined an unreadable segment.
     fn has_quarantined_segment(&self) -> bool {
         false
     }
-    /// As `Reader::read`; none on any error.
+    /// Reads a record. Returns `None` on any error.
     fn read(&mut self, place: RecordLocation) -> Option<Record>;
-    /// The store's keys; none if they could not be read.
+    /// Lists one page of the keys in `partitions`. Returns `None` on any error.
     fn list(&mut self, _query: &KeyQuery, _partitions: &[PartitionId]) -> Option<KeyPage> {
         None
     }
-    /// What was durable when it was opened, asked once: un-synced writes that a crash kept are among it.
+    /// Takes the dots that recovery found in each partition. They include unsynced writes that survived a crash.
     fn take_recovered(&mut self) -> Vec<(PartitionId, DotSet)> {
         Vec::new()
     }
-    /// What its disk has room for, as a driver would find it.
+    /// Returns whether the free disk space is above the reserve.
     fn space(&self) -> DiskSpace {
         DiskSpace::Available
     }
-    /// Hints it holds for these nodes.
+    /// Returns the number of hints for `targets`.
     fn hints(&mut self, targets: &BTreeSet<NodeId>) -> usize;
-    /// What it says of a partition; none if it has none.
+    /// Returns a summary of the replica of `partition`, if the node has one.
     fn replica_state(&self, partition: PartitionId) -> Option<ReplicaState>;
-    /// The durable clock of a partition.
+    /// Returns the durable clock of a partition.
     fn clock(&self, _partition: PartitionId) -> DotSet {
         DotSet::EMPTY
     }
-    /// Is it complete in every partition it owns?
+    /// Returns whether no partition is bootstrapping.
     fn is_complete(&mut self) -> bool;
 }
 
-/// What a step of maintenance has come to.
+/// The result of one step of a background job. The strings name the step in the trace and the counters.
 #[derive(Debug)]
 pub enum JobStep {
-    /// There is nothing to do for now.
+    /// The job does not run on this machine.
     Idle,
-    /// This was done, and there is more to do.
+    /// The step is done, and more steps follow.
     Progress(&'static str),
-    /// The same, and the node must hear of it.
+    /// Like `Progress`, with an input that must be passed to the core.
     Notify(&'static str, Box<Input>),
-    /// The last step of several.
+    /// The compaction or the scrub round has ended.
     Finished(&'static str),
-    /// Only another opening can repair what was found: the process is to be restarted.
+    /// Only recovery can repair the corruption that was found, so the process must restart.
     NeedsRestart(&'static str),
-    /// The process must end.
+    /// The log has failed, and the process must exit.
     Poisoned,
 }
 
@@ -222,7 +222,7 @@ impl JobStep {
         }
     }
 
-    /// What was done, if there is more to do.
+    /// Returns the name of the step if more steps follow.
     pub(crate) fn unfinished(&self) -> Option<&'static str> {
         match self {
             JobStep::Progress(step) | JobStep::Notify(step, _) => Some(step),
@@ -231,24 +231,24 @@ impl JobStep {
     }
 }
 
-/// How a renewal ended.
+/// The result of an actor rotation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RotationResult {
-    /// The actor from now on.
+    /// The log now uses this actor.
     Rotated(Actor),
-    /// No space: nothing has changed.
+    /// The disk is full, and the actor is unchanged.
     Full,
-    /// The process must end.
+    /// The log has failed, and the process must exit.
     Poisoned,
 }
 
-/// How a batch ended.
+/// The result of appending a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AppendResult {
-    /// Durable, in the batch's order.
+    /// The batch is durable. Holds the location and sequence number of each record, in order.
     Durable(Vec<(RecordLocation, Sequence)>),
-    /// Nothing of it is in the log; later batches may be.
+    /// The disk is full, and no record was appended. Later batches may succeed.
     Full,
-    /// The process must end.
+    /// The log has failed, and the process must exit.
     Poisoned,
 }

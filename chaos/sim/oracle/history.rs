@@ -1,94 +1,93 @@
-//! What must be true, from what clients were told (and, of puts that none was shown, from `claims.rs`).
+//! The history of all writes, and the requirements on reads that follow from it.
 //!
-//! Every write remembers the explicit set of writes its author had seen. Nothing here knows of dots,
-//! clocks or contexts: if the protocol's own idea of causality is wrong, the oracle does not share it.
+//! Each write records the explicit set of writes that its client had observed, and that it therefore supersedes.
 
 use super::write_set::{WriteId, WriteSet};
 use dunlin_core::base::Time;
 use std::collections::BTreeMap;
 
-/// What a write does to its key.
+/// The effect of a write on its key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WriteKind {
-    /// Leaves a value.
+    /// Stores a value.
     Put,
-    /// Leaves nothing.
+    /// Stores no value.
     Delete,
 }
 
-/// What the author of a write had seen when it wrote, and therefore superseded.
+/// The writes that a write supersedes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Seen {
-    /// With a token: exactly this, the past of what was shown included.
+    /// The write has a token, and supersedes exactly these: the writes that the client observed, and their causal past.
     Exactly(WriteSet),
-    /// Without one, acknowledged: at least this, by the answer's own account.
+    /// The write has no token and was acknowledged. According to the response's context, it supersedes at least these.
     Claimed(WriteSet),
-    /// Without one, unanswered: whatever its coordinator saw.
+    /// The write has no token and was not acknowledged. It may supersede any write that its coordinator saw.
     Unknown,
 }
 
-/// How a write ended.
+/// The outcome of a write from the client's point of view.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WriteStatus {
-    /// Not answered yet.
+    /// The client is waiting for the response.
     Pending,
-    /// Acknowledged.
+    /// The write succeeded.
     Acknowledged,
-    /// Answered: nothing was written.
+    /// The write failed, and the response guarantees that it had no effect.
     NotWritten,
-    /// Answered "unknown", or not at all.
+    /// The write may or may not have taken effect: the response reported an unknown outcome, or there was none.
     Indeterminate,
 }
 
-/// One write of the history.
+/// A write in the history.
 #[derive(Debug, Clone)]
 pub struct Write {
-    /// Number of its key.
+    /// The index of the key.
     pub key: usize,
-    /// Put or delete.
+    /// Whether this is a put or a delete.
     pub kind: WriteKind,
-    /// What it superseded.
+    /// The writes that this one supersedes.
     pub seen: Seen,
-    /// When the client sent it.
+    /// The time at which the client sent the request.
     pub invoked: Time,
-    /// When it was answered; never, if it was not.
+    /// The time of the response, or `Time::NEVER` if the write is pending or indeterminate.
     pub ended: Time,
-    /// How it ended.
+    /// The outcome.
     pub status: WriteStatus,
-    /// Durable copies it asked for.
+    /// The write quorum W.
     pub copies: usize,
-    /// Contexts its coordinator reads first, if it carries no token.
+    /// The read quorum R, from which the coordinator reads the context if the write has no token.
     pub reads: usize,
-    /// Only primaries count.
+    /// Whether only primaries count toward the quorums.
     pub strict: bool,
-    /// From then on it may be gone: its time to live is over by some clock.
+    /// The earliest time at which the value can expire on any node's clock, if it has a TTL.
     pub expires: Option<Time>,
 }
 
-/// The history of all writes of a run, and what follows from it.
+/// The history of all writes and data losses of a run.
 #[derive(Debug, Default)]
 pub struct Oracle {
     writes: Vec<Write>,
     by_key: Vec<Vec<WriteId>>,
-    /// For plain writes: see [`Oracle::excuse`].
+    /// For each plain write, the writes recorded by [`Oracle::may_supersede`].
     maybe_superseded: BTreeMap<WriteId, WriteSet>,
-    /// When a disk was lost for good.
+    /// The time of each disk loss.
     losses: Vec<Time>,
-    /// When a machine stopped that had not synced what it had acknowledged.
+    /// The time of each power loss that may have lost acknowledged but unsynced writes.
     unsynced_crashes: Vec<Time>,
-    /// Nodes that never came back.
+    /// The number of nodes that stay down in the liveness phase.
     missing: usize,
-    /// N of the layout.
+    /// The replication factor N.
     replicas: usize,
 }
 
 impl Oracle {
-    /// An empty history over `keys` keys, each on `replicas` nodes.
+    /// Creates an empty history for `keys` keys with `replicas` replicas each.
     pub fn new(keys: usize, replicas: usize) -> Self {
         Self { by_key: vec![Vec::new(); keys], replicas, ..Self::default() }
     }
 
-    /// Records a write before it is sent.
+    /// Records a write before it is sent, and returns its id.
     pub fn begin(&mut self, write: Write) -> WriteId {
         let id = WriteId(self.writes.len() as u32);
         self.by_key[write.key].push(id);
@@ -96,98 +95,100 @@ impl Oracle {
         id
     }
 
-    /// Records how a write ended.
-    pub fn end(&mut self, id: WriteId, fate: WriteStatus, at: Time) {
+    /// Records the outcome of a write.
+    pub fn end(&mut self, id: WriteId, status: WriteStatus, at: Time) {
         let write = &mut self.writes[id.0 as usize];
-        write.status = fate;
-        write.ended = if fate == WriteStatus::Indeterminate { Time::NEVER } else { at };
-        if fate == WriteStatus::Acknowledged && write.seen == Seen::Unknown {
+        write.status = status;
+        write.ended = if status == WriteStatus::Indeterminate { Time::NEVER } else { at };
+        if status == WriteStatus::Acknowledged && write.seen == Seen::Unknown {
             write.seen = Seen::Claimed(WriteSet::default());
         }
     }
 
-    /// An acknowledged write without token says that it superseded `victim`.
+    /// Records that the acknowledged plain write `id` supersedes `victim`, according to its response.
     pub fn claim(&mut self, id: WriteId, victim: WriteId) {
         if let Seen::Claimed(seen) = &mut self.writes[id.0 as usize].seen {
             seen.insert(victim);
         }
     }
 
-    /// A write without token has superseded an unacknowledged put which had superseded `victim`, as no disk knows any more
-    /// after damage (R8). So that may be gone, and need not be.
+    /// Records that the plain write `id` may or may not supersede `victim`.
+    ///
+    /// This happens if `id` supersedes an unacknowledged put that superseded `victim`, and clock resets have erased
+    /// that fact from all disks (clock-reset rule).
     pub fn may_supersede(&mut self, id: WriteId, victim: WriteId) {
         self.maybe_superseded.entry(id).or_default().insert(victim);
     }
 
-    /// A disk and everything on it is gone.
+    /// Records the loss of all data on one disk.
     pub fn lose_disk(&mut self, at: Time) {
         self.losses.push(at);
     }
 
-    /// The loss noted at `noted` takes effect only `at`. It is one loss still.
+    /// Moves the disk loss that was recorded at `noted` to the later time `at`. It still counts as one loss.
     pub fn postpone_loss(&mut self, noted: Time, at: Time) {
         if let Some(loss) = self.losses.iter_mut().find(|loss| **loss == noted) {
             *loss = at;
         }
     }
 
-    /// A machine stopped, and what it had acknowledged without a sync may be gone. It does not fill: reads count on it as before.
+    /// Records a power loss that may have lost acknowledged but unsynced writes. The node does not bootstrap
+    /// afterwards, so it still counts toward read quorums.
     pub fn forget_unsynced(&mut self, at: Time) {
         self.unsynced_crashes.push(at);
     }
 
-    /// So many nodes never come back. A majority of each key's replicas does.
+    /// Records the number of nodes that stay down. A majority of each key's replicas must remain.
     pub fn set_missing_nodes(&mut self, nodes: usize) {
         self.missing = nodes;
     }
 
-    /// May clients have been shown what is nowhere any more, although no disk was lost?
+    /// Returns whether a value that clients have observed may exist on no running node, even without a disk loss.
     pub fn has_gaps(&self) -> bool {
         !self.unsynced_crashes.is_empty() || self.missing > 0
     }
 
-    /// Was any disk lost? Then a version may have survived without the knowledge of what it superseded: it
-    /// is offered as itself alone (PROTOCOL R8).
+    /// Returns whether any disk was lost. If so, a version may have survived without its context (clock-reset rule).
     pub fn lost_any_disk(&self) -> bool {
         !self.losses.is_empty()
     }
 
-    /// A write.
+    /// Returns the write with this id. Panics if there is none.
     pub fn write(&self, id: WriteId) -> &Write {
         &self.writes[id.0 as usize]
     }
 
-    /// Does the history have this write?
+    /// Returns whether the history contains this id.
     pub fn contains(&self, id: WriteId) -> bool {
         (id.0 as usize) < self.writes.len()
     }
 
-    /// How many writes.
+    /// Returns the number of writes.
     pub fn len(&self) -> usize {
         self.writes.len()
     }
 
-    /// No write yet.
+    /// Returns whether the history contains no writes.
     pub fn is_empty(&self) -> bool {
         self.writes.is_empty()
     }
 
-    /// The writes of a key, oldest first.
+    /// Returns the writes of a key, oldest first.
     pub fn of_key(&self, key: usize) -> &[WriteId] {
         &self.by_key[key]
     }
 
-    /// How many keys.
+    /// Returns the number of keys.
     pub fn keys(&self) -> usize {
         self.by_key.len()
     }
 
-    /// N of the layout.
+    /// Returns the replication factor N.
     pub fn replicas(&self) -> usize {
         self.replicas
     }
 
-    /// What a write is known to have superseded; nothing if that is not known.
+    /// Returns the writes that `id` is known to supersede, or `None` if they are unknown.
     pub fn past(&self, id: WriteId) -> Option<&WriteSet> {
         match &self.write(id).seen {
             Seen::Exactly(seen) | Seen::Claimed(seen) => Some(seen),
@@ -195,10 +196,10 @@ impl Oracle {
         }
     }
 
-    /// What a client knows that was shown these writes: them, and what they had seen.
-    pub fn causal_past(&self, shown: &WriteSet) -> WriteSet {
-        let mut known = shown.clone();
-        for id in shown.iter().filter(|id| self.contains(*id)) {
+    /// Returns the `observed` writes and all writes that they are known to supersede.
+    pub fn causal_past(&self, observed: &WriteSet) -> WriteSet {
+        let mut known = observed.clone();
+        for id in observed.iter().filter(|id| self.contains(*id)) {
             if let Some(past) = self.past(id) {
                 known.union(past);
             }
@@ -206,9 +207,10 @@ impl Oracle {
         known
     }
 
-    /// Acknowledged, and durable on more disks than were lost since. A write that asked for fewer copies
-    /// than a majority is not promised to survive any loss: replacing a disk reads N-W+1 others with W
-    /// the smallest that is in use (PROTOCOL R6), which here is the majority.
+    /// Returns whether the write was acknowledged and more copies were requested than can have been lost since.
+    ///
+    /// A write to fewer than a majority of replicas need not survive any loss. A bootstrap reads from N - W + 1
+    /// replicas, where W is a majority (complete-replica rule).
     pub fn must_survive(&self, id: WriteId) -> bool {
         let write = self.write(id);
         let since = |times: &[Time]| times.iter().filter(|at| **at >= write.invoked).count();
@@ -217,17 +219,20 @@ impl Oracle {
         write.status == WriteStatus::Acknowledged && safe
     }
 
-    /// Copies of a write that may be on nodes which never came back: a sloppy one may be on any nodes.
+    /// Returns the number of copies that may be on nodes that stay down. The copies of a sloppy write can be on any
+    /// nodes.
     fn missing_copies(&self, write: &Write) -> usize {
         let minority = self.replicas - (self.replicas / 2 + 1);
         if write.strict { self.missing.min(minority) } else { self.missing }
     }
 
-    /// What may rightly be absent, or is there, when a key shows `shown` at `horizon`: everything shown,
-    /// everything that a delete or an expiry may have removed, and everything that these may have superseded.
-    pub fn accounted(&self, key: usize, shown: &WriteSet, horizon: Time) -> WriteSet {
-        let mut accounted = shown.clone();
-        let mut open: Vec<WriteId> = shown.iter().filter(|id| self.contains(*id)).collect();
+    /// Returns the writes that are accounted for if a key has the values `observed` at the time `horizon`.
+    ///
+    /// These are the observed writes, the deletes, the values that may have expired, and every write that one of these
+    /// may supersede, transitively.
+    pub fn accounted(&self, key: usize, observed: &WriteSet, horizon: Time) -> WriteSet {
+        let mut accounted = observed.clone();
+        let mut open: Vec<WriteId> = observed.iter().filter(|id| self.contains(*id)).collect();
         for id in self.possible(key, horizon) {
             let write = self.write(id);
             if (write.kind == WriteKind::Delete || write.expires.is_some_and(|at| at <= horizon))
@@ -241,15 +246,15 @@ impl Oracle {
                 Some(past) => past.clone(),
                 None => self.possible(key, horizon).collect(),
             };
-            if let Some(excused) = self.maybe_superseded.get(&id) {
-                victims.union(excused);
+            if let Some(possible) = self.maybe_superseded.get(&id) {
+                victims.union(possible);
             }
             open.extend(victims.iter().filter(|victim| accounted.insert(*victim)).collect::<Vec<_>>());
         }
         accounted
     }
 
-    /// Writes of a key that may have taken effect by `horizon`.
+    /// Returns the writes of a key that may have taken effect by `horizon`.
     fn possible(&self, key: usize, horizon: Time) -> impl Iterator<Item = WriteId> + '_ {
         self.of_key(key).iter().copied().filter(move |id| {
             let write = self.write(*id);
@@ -257,7 +262,8 @@ impl Oracle {
         })
     }
 
-    /// Everything that `survivors` are known to have superseded: none of it may be live beside them.
+    /// Returns the writes that `survivors` are known to supersede. None of them may be live together with its
+    /// successor.
     pub fn superseded_by(&self, survivors: impl Iterator<Item = WriteId>) -> WriteSet {
         let mut dead = WriteSet::default();
         for past in survivors.filter_map(|id| self.past(id)) {
@@ -266,8 +272,8 @@ impl Oracle {
         dead
     }
 
-    /// Acknowledged strict writes of a key that a strict read of `reads` replicas begun at `begun` must
-    /// cover.
+    /// Returns the acknowledged strict writes of a key that a strict read must cover, if it starts at `begun` with the
+    /// quorum `reads`.
     pub fn must_cover(&self, key: usize, reads: usize, begun: Time) -> impl Iterator<Item = WriteId> + '_ {
         self.of_key(key).iter().copied().filter(move |id| {
             let write = self.write(*id);
@@ -302,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn absence_is_explained_by_a_chain_that_ends_in_something_shown() {
+    fn chain_that_ends_in_an_observed_value_accounts_for_missing_values() {
         let mut oracle = Oracle::new(1, 3);
         let a = oracle.begin(put(Seen::Exactly(set(&[]))));
         let b = oracle.begin(put(Seen::Exactly(set(&[a]))));
@@ -313,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn a_delete_explains_only_what_it_had_seen() {
+    fn delete_accounts_only_for_the_writes_it_observed() {
         let mut oracle = Oracle::new(1, 3);
         let a = oracle.begin(put(Seen::Exactly(set(&[]))));
         let b = oracle.begin(put(Seen::Exactly(set(&[]))));
@@ -323,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_expired_may_be_gone_with_all_it_had_seen_and_nothing_else() {
+    fn expired_value_accounts_only_for_itself_and_its_past() {
         let mut oracle = Oracle::new(1, 3);
         let a = oracle.begin(put(Seen::Exactly(set(&[]))));
         let b = oracle.begin(Write { expires: Some(Time(5)), ..put(Seen::Exactly(set(&[a]))) });
@@ -332,11 +338,11 @@ mod tests {
         assert!(!before.contains(a) && !before.contains(b));
         let after = oracle.accounted(0, &set(&[]), Time(5));
         assert!(after.contains(a) && after.contains(b) && !after.contains(c));
-        assert!(!oracle.accounted(0, &set(&[]), Time::NEVER).contains(c), "it never expires");
+        assert!(!oracle.accounted(0, &set(&[]), Time::NEVER).contains(c), "c has no TTL");
     }
 
     #[test]
-    fn a_write_that_failed_for_certain_explains_nothing() {
+    fn rejected_write_accounts_for_nothing() {
         let mut oracle = Oracle::new(1, 3);
         let a = oracle.begin(put(Seen::Exactly(set(&[]))));
         let b = oracle.begin(Write { kind: WriteKind::Delete, ..put(Seen::Exactly(set(&[a]))) });
@@ -345,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unanswered_plain_write_that_is_shown_may_have_seen_anything_before_the_horizon() {
+    fn unacknowledged_plain_write_may_supersede_any_write_before_the_horizon() {
         let mut oracle = Oracle::new(1, 3);
         let a = oracle.begin(put(Seen::Exactly(set(&[]))));
         let b = oracle.begin(put(Seen::Unknown));
@@ -353,13 +359,13 @@ mod tests {
         let accounted = oracle.accounted(0, &set(&[b]), Time(9));
         assert!(accounted.contains(a) && !accounted.contains(late));
         oracle.end(b, WriteStatus::Acknowledged, Time(2));
-        assert!(!oracle.accounted(0, &set(&[b]), Time(9)).contains(a), "its answer did not claim a");
+        assert!(!oracle.accounted(0, &set(&[b]), Time(9)).contains(a), "the response to b does not cover a");
         oracle.claim(b, a);
         assert!(oracle.accounted(0, &set(&[b]), Time(9)).contains(a));
     }
 
     #[test]
-    fn a_lost_disk_takes_the_promise_from_writes_with_too_few_copies_only() {
+    fn disk_loss_exempts_only_writes_with_too_few_copies() {
         let mut oracle = Oracle::new(1, 3);
         let two = oracle.begin(put(Seen::Unknown));
         let one = oracle.begin(Write { copies: 1, ..put(Seen::Unknown) });
@@ -373,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn a_setback_takes_one_copy_and_the_promise_of_reads() {
+    fn unsynced_crash_costs_one_copy_and_read_your_writes() {
         let mut oracle = Oracle::new(1, 3);
         let a = oracle.begin(put(Seen::Unknown));
         oracle.end(a, WriteStatus::Acknowledged, Time(1));
@@ -384,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_minority_takes_the_promise_from_sloppy_writes_and_those_of_few_copies() {
+    fn missing_nodes_exempt_sloppy_writes_and_writes_with_few_copies() {
         let mut oracle = Oracle::new(1, 3);
         let strict = oracle.begin(put(Seen::Unknown));
         let sloppy = oracle.begin(Write { strict: false, ..put(Seen::Unknown) });
@@ -397,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn a_strict_read_must_cover_what_was_acknowledged_before_it_began() {
+    fn strict_read_must_cover_writes_acknowledged_before_it_started() {
         let mut oracle = Oracle::new(1, 3);
         let a = oracle.begin(put(Seen::Unknown));
         oracle.end(a, WriteStatus::Acknowledged, Time(10));

@@ -1,17 +1,17 @@
-//! Writes by number, and sets of them.
+//! Write ids and sets of them.
 
 use std::fmt;
 
-/// A client's write, numbered by the harness from 0. Every value carries its number.
+/// The index of a write in the history, starting at 0. Every test value contains the id of its write.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WriteId(pub u32);
 
-/// A set of writes, as bits: a run has hundreds of writes and unites such sets all the time.
+/// A set of writes. It is a bit set because the checkers compute many unions.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct WriteSet(Vec<u64>);
 
 impl WriteSet {
-    /// Adds one write; true if it was not in yet.
+    /// Adds a write. Returns whether it was new.
     pub fn insert(&mut self, write: WriteId) -> bool {
         let (word, bit) = (write.0 as usize / 64, 1 << (write.0 % 64));
         if self.0.len() <= word {
@@ -22,12 +22,12 @@ impl WriteSet {
         new
     }
 
-    /// Is this write in?
+    /// Returns whether the set contains `write`.
     pub fn contains(&self, write: WriteId) -> bool {
         self.0.get(write.0 as usize / 64).is_some_and(|word| word & (1 << (write.0 % 64)) != 0)
     }
 
-    /// Adds every write of `other`; true if that changed anything.
+    /// Adds all writes of `other`. Returns whether the set changed.
     pub fn union(&mut self, other: &WriteSet) -> bool {
         if self.0.len() < other.0.len() {
             self.0.resize(other.0.len(), 0);
@@ -40,7 +40,7 @@ impl WriteSet {
         changed
     }
 
-    /// The writes, ascending.
+    /// Returns the writes in ascending order.
     pub fn iter(&self) -> impl Iterator<Item = WriteId> + '_ {
         self.0.iter().enumerate().flat_map(|(at, word)| {
             let (base, mut word) = (at as u32 * 64, *word);
@@ -52,12 +52,12 @@ impl WriteSet {
         })
     }
 
-    /// No write at all.
+    /// Returns whether the set is empty.
     pub fn is_empty(&self) -> bool {
         self.0.iter().all(|word| *word == 0)
     }
 
-    /// How many.
+    /// Returns the number of writes.
     pub fn len(&self) -> usize {
         self.0.iter().map(|word| word.count_ones() as usize).sum()
     }
@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_write_set_is_a_set() {
+    fn insert_union_and_iteration_work_across_words() {
         let mut set: WriteSet = [WriteId(3), WriteId(200), WriteId(64)].into_iter().collect();
         assert_eq!(set.iter().collect::<Vec<_>>(), [WriteId(3), WriteId(64), WriteId(200)]);
         assert!(set.contains(WriteId(64)) && !set.contains(WriteId(65)) && !set.contains(WriteId(9_999)));

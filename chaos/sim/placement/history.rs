@@ -1,19 +1,19 @@
-//! A cluster that is changed again and again, at random.
+//! Generates random sequences of layout changes.
 
 use dunlin_core::base::{ClusterId, NodeId, Random};
 use dunlin_core::ring::{Change, ChangeError, Departure, Layout, LayoutNode, Partitioning, StagedChanges};
 use std::time::{Duration, Instant};
 
-/// How many nodes the clusters of a class have.
+/// A range of cluster sizes.
 #[derive(Debug, Clone, Copy)]
 pub struct SizeClass {
-    /// Fewest.
+    /// The minimum number of nodes.
     pub min: usize,
-    /// Most.
+    /// The maximum number of nodes.
     pub max: usize,
 }
 
-/// The classes that are told apart.
+/// The size classes that are measured separately.
 pub const SIZE_CLASSES: [SizeClass; 4] = [
     SizeClass { min: 3, max: 9 },
     SizeClass { min: 10, max: 29 },
@@ -21,9 +21,9 @@ pub const SIZE_CLASSES: [SizeClass; 4] = [
     SizeClass { min: 100, max: 300 },
 ];
 
-/// What was changed.
+/// The kind of a layout change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[allow(missing_docs, reason = "each is named for its change")]
+#[allow(missing_docs, reason = "the variants mirror `ring::Change`")]
 pub enum Kind {
     Join,
     Leave,
@@ -34,29 +34,29 @@ pub enum Kind {
     Several,
 }
 
-/// One change that was made.
+/// One applied layout change.
 pub struct Changed {
-    /// What it was.
+    /// The kind of the change.
     pub kind: Kind,
-    /// The layout in force until then.
+    /// The layout before the change.
     pub from: Layout,
-    /// The next one.
+    /// The layout after the change.
     pub to: Layout,
-    /// How long planning it took.
+    /// The time that the planner took.
     pub took: Duration,
 }
 
-/// How capacities are drawn.
+/// The distribution of node capacities.
 #[derive(Clone, Copy)]
 enum Capacities {
     Equal,
-    /// 1 to 8.
+    /// Uniform from 1 to 8.
     Uniform,
     /// A power of two from 1 to 32.
     Powers,
 }
 
-/// A cluster and the seed of what happens to it.
+/// A cluster that changes at random, as determined by a seed.
 pub struct History {
     random: Random,
     class: SizeClass,
@@ -67,7 +67,7 @@ pub struct History {
 }
 
 impl History {
-    /// A cluster of this class with its first layout.
+    /// Creates a random cluster of the given size class.
     pub fn begin(seed: u64, class: SizeClass, partitioning: Partitioning) -> Result<Self, ChangeError> {
         let mut random = Random::from_seed(seed);
         let capacities = [Capacities::Equal, Capacities::Uniform, Capacities::Powers];
@@ -81,12 +81,12 @@ impl History {
         Ok(Self { random, class, capacities, zones, layout, nodes_created: born })
     }
 
-    /// The layout in force.
+    /// Returns the current layout.
     pub fn layout(&self) -> &Layout {
         &self.layout
     }
 
-    /// Changes one thing, or a few at once.
+    /// Applies one random change or, in a quarter of the calls, two to four at once.
     pub fn change(&mut self) -> Result<Changed, ChangeError> {
         let wanted = if self.random.chance(0.25) { self.random.between(2, 4) as usize } else { 1 };
         let mut staged = StagedChanges::on(&self.layout);
@@ -96,7 +96,7 @@ impl History {
             let size = self.layout.nodes.len() + joined - left;
             let too_many = drawn == Kind::Join && size >= self.class.max;
             let too_few = drawn == Kind::Leave && size <= self.class.min;
-            // What is not possible after the others is drawn again.
+            // Draw again if the change conflicts with the size class or with the staged changes.
             if too_many || too_few || staged.stage(&self.layout, change).is_err() {
                 continue;
             }
@@ -120,7 +120,7 @@ impl History {
             10..=12 => (Kind::Replace, Change::Replace { old: node, new: self.replacement(node), declared }),
             13..=15 => {
                 let capacity = self.capacities.draw(&mut self.random);
-                // Where all are equal, now and then one is not.
+                // Give clusters with equal capacities an occasional larger node.
                 let capacity = if matches!(self.capacities, Capacities::Equal) { 2 } else { capacity };
                 (Kind::Weight, Change::Weight { node, capacity })
             }
@@ -129,7 +129,7 @@ impl History {
         }
     }
 
-    /// Mostly what it replaces over again; sometimes another machine elsewhere.
+    /// Returns a new node, usually with the same zone and capacity as `old`.
     fn replacement(&mut self, old: NodeId) -> LayoutNode {
         let (mut new, alike) = (self.new_node(), self.random.chance(0.8));
         if let Some(old) = self.layout.node(old).filter(|_| alike) {

@@ -1,8 +1,7 @@
-//! Placement through histories of changes: how even, how far apart, how little moved, how quickly planned.
+//! Measures the placement planner on random layout changes: balance, zone spread, data movement and planning time.
 //!
-//! Owns: random histories, fair shares and the least possible movement, all worked out in other ways than the planner's.
-//! Must not know: how the planner works; it sees layouts through their public face. Invariant: what is reported of a
-//! seed depends on the seed alone, but for the times.
+//! Fair shares and the minimum movement are computed with algorithms that are independent of the planner's. All results
+//! except the times depend only on the seed.
 
 mod history;
 mod optimum;

@@ -1,30 +1,30 @@
-//! The least that a change can move, whatever the planner does.
+//! Computes the minimum number of replicas that a layout change must move, as a minimum-cost flow.
 //!
-//! A fair table is a flow: each partition sends its copies through its zones (within what a zone may hold of one
-//! partition) to nodes, each node takes its share rounded down or up, and so does each zone. A copy that was not there
-//! before costs one. A flow is cheapest if and only if its residual graph has no cycle of negative cost. So the table
-//! at hand is mended by such cycles until none is left, and what it then moves is the least that any fair table moves,
-//! with whatever roundings suit best.
+//! A fair assignment is a flow from partitions through zones to nodes. Each node and each zone receives its share,
+//! rounded down or up, and each zone respects its limit per partition. A replica costs 1 if its node did not have it
+//! before. A flow has minimum cost if and only if its residual graph has no negative cycle, so canceling such cycles in
+//! the planner's assignment yields the optimum (Klein, 1967).
 //!
-//! The graph here has nodes, zones and one hub in place of partitions: a copy of some partition passing from a to b is
-//! an arc a → b, and who may take one more than it has, or one less, is joined to its zone, as zones are to the hub.
+//! The graph omits the partitions. Its vertices are the nodes, the zones and one hub. An arc from a to b means that a
+//! replica of some partition can move from node a to node b. A node that may gain or lose a replica is connected to its
+//! zone, and likewise a zone to the hub.
 
 use super::shares::{Shares, rounded_down, rounded_up};
 use dunlin_core::ring::Layout;
 
-/// What an arc between two nodes can cost, plus one.
+/// The number of possible arc costs: -1, 0 and 1.
 const COSTS: usize = 3;
 
-/// The least possible, and whether it was proved to be.
+/// The minimum movement of a layout change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Minimum {
-    /// Copies transferred by the best table found.
+    /// The number of replicas that the best assignment found moves.
     pub moves: usize,
-    /// Does no fair table transfer less?
+    /// Whether that assignment is proven to be optimal.
     pub proved: bool,
 }
 
-/// The fewest copies that any fair table of `to`'s nodes would transfer, coming from `from`.
+/// Returns the minimum number of replicas that must move from `from` to any fair assignment over the nodes of `to`.
 pub fn minimum_moves(from: &Layout, to: &Layout) -> Minimum {
     let mut flow = Flow::of(from, to);
     loop {
@@ -35,17 +35,17 @@ pub fn minimum_moves(from: &Layout, to: &Layout) -> Minimum {
     }
 }
 
-/// A table with the bounds it must keep.
+/// An assignment of replicas to nodes, with its constraints.
 struct Flow {
     shares: Shares,
     nodes: usize,
-    /// The holders of each partition.
+    /// The nodes of each partition.
     rows: Vec<Vec<usize>>,
-    /// Did the node hold the partition before? By partition, then node.
+    /// Whether a node had a partition in the old layout, indexed by partition and then by node.
     before: Vec<bool>,
     load: Vec<usize>,
     zone_load: Vec<usize>,
-    /// How many partitions stand behind each arc between nodes, by cost.
+    /// For each arc between nodes and each cost, the number of partitions that could move along it.
     counts: Vec<[u32; COSTS]>,
 }
 
@@ -75,7 +75,7 @@ impl Flow {
         flow
     }
 
-    /// Copies that are where they were not.
+    /// Returns the number of replicas on nodes that did not have them before.
     fn moved(&self) -> usize {
         let new = |(partition, row): (usize, &Vec<usize>)| row.iter().filter(|&&n| !self.had(partition, n)).count();
         self.rows.iter().enumerate().map(new).sum()
@@ -85,7 +85,7 @@ impl Flow {
         self.before[partition * self.nodes + node]
     }
 
-    /// What it costs that the partition's copy passes from one node to another; nothing if it must not.
+    /// Returns the cost of moving a partition's replica between two nodes, or `None` if the move is not allowed.
     fn cost(&self, partition: usize, from: usize, to: usize) -> Option<i32> {
         let row = &self.rows[partition];
         if !row.contains(&from) || row.contains(&to) {
@@ -108,12 +108,12 @@ impl Flow {
         }
     }
 
-    /// Nodes come first, then zones, then the hub.
+    /// Returns the vertex of the hub. The nodes are numbered first, then the zones.
     fn hub(&self) -> usize {
         self.nodes + self.shares.zones.len()
     }
 
-    /// The cheapest arc between two places of the graph.
+    /// Returns the cost of the cheapest arc between two vertices.
     fn arc(&self, from: usize, to: usize) -> Option<i32> {
         let (nodes, hub) = (self.nodes, self.hub());
         let fair = |share: f64, load: usize| (load > rounded_down(share), load < rounded_up(share));
@@ -122,7 +122,7 @@ impl Flow {
             (true, true) => {
                 (-1..).zip(&self.counts[from * nodes + to]).find(|(_, count)| **count > 0).map(|(cost, _)| cost)
             }
-            // The node keeps one more than it has.
+            // The node can take one more replica.
             (true, false) if to == nodes + self.shares.zone_of[from] => {
                 free(fair(self.shares.nodes[from], self.load[from]).1)
             }
@@ -139,8 +139,8 @@ impl Flow {
         }
     }
 
-    /// A cycle of negative cost with few steps, by Bellman and Ford from everywhere at once; the first place is also
-    /// the last.
+    /// Finds a short negative cycle with Bellman-Ford from all vertices at once. The first vertex is repeated at the
+    /// end.
     fn negative_cycle(&self) -> Option<Vec<usize>> {
         let places = self.hub() + 1;
         let arcs: Vec<(usize, usize, i32)> = (0..places)
@@ -159,7 +159,7 @@ impl Flow {
             if !better {
                 return None;
             }
-            // A cycle among the last steps is negative, and found early it is short.
+            // Any cycle in the predecessor graph is negative, and checking after each pass keeps it short.
             if let Some(cycle) = cycle_in(&before) {
                 return Some(cycle);
             }
@@ -167,9 +167,10 @@ impl Flow {
         None
     }
 
-    /// Passes one copy along every step of the cycle, or does nothing and says so. The shortest cycle can always be
-    /// turned: if it passed one partition twice, it would be two shorter ones, of which one is negative. One that is not
-    /// the shortest may fail.
+    /// Moves one replica along each arc of the cycle. Returns `false` and changes nothing if that is not possible.
+    ///
+    /// A shortest negative cycle always succeeds: if it used a partition twice, it would split into two shorter cycles,
+    /// one of which is negative. Longer cycles may fail.
     fn augment(&mut self, cycle: &[usize]) -> bool {
         let mut done: Vec<(usize, usize, usize)> = Vec::new();
         let between_nodes = cycle.windows(2).map(|step| (step[0], step[1]));
@@ -200,7 +201,7 @@ impl Flow {
     }
 }
 
-/// A cycle among these predecessors, from its first place to the same place again.
+/// Returns a cycle in the predecessor graph, with its first vertex repeated at the end.
 fn cycle_in(before: &[Option<usize>]) -> Option<Vec<usize>> {
     let mut seen = vec![usize::MAX; before.len()];
     for start in 0..before.len() {
@@ -244,10 +245,10 @@ mod tests {
     }
 
     #[test]
-    fn a_table_planned_without_regard_to_the_last_is_mended_to_the_least() {
+    fn assignment_planned_from_scratch_is_reduced_to_the_minimum() {
         let first = |nodes| Layout::first(ClusterId(1), Partitioning::new(64).unwrap(), 3, nodes).unwrap();
         let from = first(nodes(0..9));
-        // Fair, but planned as if nothing were there: this is what the bound must see through.
+        // The first layout is fair but ignores the old assignment. The minimum must be the same for both.
         let (careless, careful) = (first(nodes(0..10)), from.change(nodes(0..10), 3).unwrap());
         let least = minimum_moves(&from, &careful);
         assert_eq!(least, minimum_moves(&from, &careless));
@@ -256,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_nodes_need_no_move() {
+    fn same_nodes_need_no_moves() {
         let from = Layout::first(ClusterId(1), Partitioning::new(64).unwrap(), 3, nodes(0..7)).unwrap();
         let other = Layout::first(ClusterId(1), Partitioning::new(64).unwrap(), 3, nodes(1..8)).unwrap();
         let back = other.change(nodes(0..7), 3).unwrap();

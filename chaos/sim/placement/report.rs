@@ -1,4 +1,4 @@
-//! What was measured of one class of clusters.
+//! Measures and reports the placement quality for one size class.
 
 use super::history::{Changed, History, Kind, SizeClass};
 use super::optimum::minimum_moves;
@@ -8,23 +8,23 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-/// Copies moved in all, for each that had to be.
+/// The maximum ratio of moved replicas to the minimum possible.
 const MAX_MOVEMENT_RATIO: f64 = 1.05;
 
-/// Load of the fullest node for what its share rounded up would be.
+/// The maximum ratio of a node's load to its share, rounded up.
 const MAX_IMBALANCE: f64 = 1.05;
 
-/// What one class of clusters showed.
+/// The measurements for one size class.
 pub struct Report {
     class: SizeClass,
     histories: u64,
-    /// For each layout, the load of the fullest node for its fair share.
+    /// For each layout, the highest ratio of a node's load to its fair share.
     fullest: Vec<f64>,
-    /// The load of any node for its share rounded up, the worst.
+    /// The highest ratio of any node's load to its share, rounded up.
     worst_imbalance: f64,
-    /// How far any node is from its share, in partitions, the worst.
+    /// The largest difference between any node's load and its share, in partitions.
     worst_deviation: f64,
-    /// Nodes with less than their share rounded down, or more than it rounded up.
+    /// The number of nodes whose load is not their share rounded down or up.
     unfair: u64,
     rows: u64,
     crowded_rows: u64,
@@ -32,7 +32,7 @@ pub struct Report {
     took: Vec<Duration>,
 }
 
-/// What was moved by changes of a kind.
+/// The data movement of one kind of change.
 #[derive(Default, Clone, Copy)]
 struct Movement {
     changes: u64,
@@ -41,7 +41,7 @@ struct Movement {
     unproved: u64,
 }
 
-/// Runs histories of one class, each of so many changes, and measures every layout and every change.
+/// Applies `changes` random changes to one cluster per seed, and measures every layout and every change.
 pub fn measure(
     class: SizeClass,
     seeds: std::ops::Range<u64>,
@@ -85,14 +85,16 @@ impl Report {
         for partition in layout.partitioning.all() {
             in_zone.fill(0);
             for id in layout.primaries(partition) {
-                // A node that is not in the layout would have been refused when it was planned.
+                // The planner never assigns a partition to a node outside the layout.
                 if let Ok(place) = layout.nodes.binary_search_by_key(id, |node| node.id) {
                     load[place] += 1;
                     in_zone[shares.zone_of[place]] += 1;
                 }
             }
-            let spread =
-                in_zone.iter().zip(&shares.per_row).all(|(held, (least, most))| (least..=most).contains(&held));
+            let spread = in_zone
+                .iter()
+                .zip(&shares.per_row)
+                .all(|(held, (minimum, maximum))| (minimum..=maximum).contains(&held));
             self.rows += 1;
             self.crowded_rows += u64::from(!spread);
         }
@@ -107,16 +109,16 @@ impl Report {
     }
 
     fn record_change(&mut self, changed: &Changed) {
-        let least = minimum_moves(&changed.from, &changed.to);
+        let minimum = minimum_moves(&changed.from, &changed.to);
         let movement = self.by_kind.entry(changed.kind).or_default();
         movement.changes += 1;
         movement.moved += moves(&changed.from, &changed.to).len() as u64;
-        movement.minimum += least.moves as u64;
-        movement.unproved += u64::from(!least.proved);
+        movement.minimum += minimum.moves as u64;
+        movement.unproved += u64::from(!minimum.proved);
         self.took.push(changed.took);
     }
 
-    /// Are the targets met?
+    /// Returns whether the balance, the zone spread and the movement meet their targets.
     pub fn meets_targets(&self) -> bool {
         let all = self.movement();
         self.crowded_rows == 0
@@ -150,26 +152,26 @@ impl Movement {
 
 impl fmt::Display for Movement {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { changes, moved, minimum: least, .. } = self;
-        write!(f, "{changes:>5} changes, {moved:>8} moved, least possible {least:>8}, {:.4}", self.ratio())?;
-        if self.unproved > 0 { write!(f, " (of {} not proved)", self.unproved) } else { Ok(()) }
+        let Self { changes, moved, minimum, .. } = self;
+        write!(f, "{changes:>5} changes, {moved:>8} moved, minimum {minimum:>8}, ratio {:.4}", self.ratio())?;
+        if self.unproved > 0 { write!(f, " (minimum unproven for {} changes)", self.unproved) } else { Ok(()) }
     }
 }
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let SizeClass { min: least, max: most } = self.class;
+        let SizeClass { min: minimum, max: maximum } = self.class;
         let worst = self.fullest.iter().copied().fold(0.0, f64::max);
         let mean = self.fullest.iter().sum::<f64>() / self.fullest.len().max(1) as f64;
-        writeln!(f, "{least} to {most} nodes, {} histories, {} layouts", self.histories, self.fullest.len())?;
-        writeln!(f, "  fullest node for its fair share: worst {worst:.3}, mean {mean:.3}")?;
-        writeln!(f, "  fullest node for its share rounded up: worst {:.3}", self.worst_imbalance)?;
+        writeln!(f, "{minimum} to {maximum} nodes, {} histories, {} layouts", self.histories, self.fullest.len())?;
+        writeln!(f, "  highest load / fair share: worst {worst:.3}, mean {mean:.3}")?;
+        writeln!(f, "  highest load / share rounded up: worst {:.3}", self.worst_imbalance)?;
         writeln!(
             f,
-            "  furthest from the fair share: {:.3} partitions; nodes off by one or more: {}",
+            "  largest deviation from the fair share: {:.3} partitions; nodes off by one or more: {}",
             self.worst_deviation, self.unfair
         )?;
-        writeln!(f, "  rows not as far apart as zones allow: {} of {}", self.crowded_rows, self.rows)?;
+        writeln!(f, "  partitions with a suboptimal zone spread: {} of {}", self.crowded_rows, self.rows)?;
         for (kind, movement) in &self.by_kind {
             writeln!(f, "  {:<9}{movement}", format!("{kind:?}"))?;
         }
@@ -177,7 +179,7 @@ impl fmt::Display for Report {
         let milliseconds = |share| self.time(share).as_secs_f64() * 1e3;
         write!(
             f,
-            "  time to plan: p50 {:.1} ms, p99 {:.1} ms, max {:.1} ms",
+            "  planning time: p50 {:.1} ms, p99 {:.1} ms, max {:.1} ms",
             milliseconds(0.5),
             milliseconds(0.99),
             milliseconds(1.0)

@@ -1,25 +1,26 @@
-//! Fair shares, worked out by bisection: nothing like the planner's exact way.
+//! Computes fair shares by bisection, independently of the planner's exact algorithm.
 
 use dunlin_core::ring::Layout;
 use std::collections::BTreeMap;
 
-/// Slack for telling a whole share from one that is to be rounded.
+/// The tolerance within which a share counts as a whole number.
 const EPSILON: f64 = 1e-6;
 
-/// What would be fair in a layout: zones share all copies by capacity, then the nodes of a zone what it has.
+/// The fair shares of a layout. Replicas are divided among the zones by capacity, and then among the nodes of each
+/// zone.
 pub struct Shares {
-    /// The zone of each node, in the order of the layout's nodes.
+    /// The zone index of each node, in the order of the layout's nodes.
     pub zone_of: Vec<usize>,
-    /// Fewest and most copies of one partition in each zone: as evenly over the zones as their sizes allow.
+    /// For each zone, the minimum and maximum number of replicas of one partition in the most even spread.
     pub per_row: Vec<(usize, usize)>,
-    /// The share of each node, in partitions.
+    /// The share of each node, in replicas.
     pub nodes: Vec<f64>,
-    /// The share of each zone, in copies.
+    /// The share of each zone, in replicas.
     pub zones: Vec<f64>,
 }
 
 impl Shares {
-    /// The shares of this layout's nodes.
+    /// Computes the fair shares of `layout`.
     pub fn of(layout: &Layout) -> Self {
         let mut members: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
         for (place, node) in layout.nodes.iter().enumerate() {
@@ -50,17 +51,18 @@ impl Shares {
     }
 }
 
-/// A share rounded down, unless it is as good as whole.
+/// Rounds a share down, with a tolerance of [`EPSILON`].
 pub(super) fn rounded_down(share: f64) -> usize {
     (share + EPSILON).floor() as usize
 }
 
-/// A share rounded up, unless it is as good as whole.
+/// Rounds a share up, with a tolerance of [`EPSILON`].
 pub(super) fn rounded_up(share: f64) -> usize {
     (share - EPSILON).ceil() as usize
 }
 
-/// Divides `total` by weight, each within its bounds, by bisection on what a unit of weight gets.
+/// Divides `total` in proportion to the weights of the (weight, minimum, maximum) claims, by bisection on the amount
+/// per unit of weight.
 fn divide(total: f64, claims: &[(f64, f64, f64)]) -> Vec<f64> {
     let at = |price: f64| claims.iter().map(move |&(weight, least, most)| (weight * price).clamp(least, most));
     let (mut low, mut high) = (0.0, 1e12);

@@ -1,111 +1,126 @@
-//! What a range of seeds should have seen: one that never stored a hint has tested no hints.
+//! Coverage assertions: events that any sufficiently long range of seeds must produce.
+//!
+//! For example, a range of seeds that never stores a hint has not tested hinted handoff.
 
 use crate::engine::Counters;
+use dunlin_core::node::NodeEvent;
+use dunlin_core::store::RotationReason;
 
-/// Names of counters, by the number of seeds in any range that sees them: twenty times as many, or nearly, as it takes on average. A range misses one
-/// by chance once in ten million.
+/// Counter names, grouped by the number of seeds that must produce them. That number is about 20 times the mean, so a
+/// range misses a counter by chance about once in ten million.
 const EXPECTED: &[(u64, &[&str])] = &[
     (
         100,
         &[
-            "HintStored",
-            "HintDrained",
-            "ReadRepaired",
-            "ExchangeByDots",
-            "ExchangeByListing",
-            "ExchangeAborted",
-            "PartitionCompleted",
-            "PartitionSealed",
-            "ActorRenewed",
-            "VersionExpired",
-            "answer: three siblings",
-            "answer: outcome unknown",
-            "answer: too few replicas",
+            "response: three siblings",
+            "response: outcome unknown",
+            "response: too few replicas",
             "fault: Crash",
             "fault: PowerCut",
             "fault: Pause",
-            "fault: Wipe",
+            "fault: DiskLoss",
             "fault: SyncError",
             "fault: Partition",
             "fault: ClockJump",
             "message: Lost",
             "message: Late",
-            "message: Doubled",
+            "message: Duplicated",
             "message: Replayed",
             "disk: log poisoned",
-            "disk: reserve reached",
-            "disk: reserve left",
+            "disk: below reserve",
+            "disk: above reserve",
             "compaction: installed",
             "compaction: retired",
-            "compaction: retired with its deletes",
-            "job: taken over",
-            "detector: a living node suspected or condemned",
+            "compaction: retired, deletes dropped",
+            "job: committed",
+            "detector: false positive",
             "detector: alive again",
         ],
     ),
     (
         500,
         &[
-            "PartitionVoided",
-            "PartitionDropped",
-            "answer: disk full",
-            "fault: Rot",
+            "response: disk full",
+            "fault: Corruption",
             "partition: ring",
-            "connection: reset, with messages on their way",
-            "clock: stands still",
-            "clock: strobes",
-            "read repair: several others",
-            "fault: WrongVerdict",
-            "compaction: given up",
-            "compaction: choosing, then the process ends",
-            "compaction: copying, then the process ends",
-            "job: handed out, then the process ends",
-            "job: done, then the process ends",
+            "connection: reset with messages in transit",
+            "clock: frozen",
+            "clock: strobing",
+            "read repair: several replicas",
+            "fault: WrongDetection",
+            "compaction: abandoned",
+            "compaction: choosing, then process exit",
+            "compaction: copying, then process exit",
+            "job: started, then process exit",
+            "job: done, then process exit",
             "layout: change applied",
-            "layout: another operator was first",
-            "opening: Poisoned",
-            "opening: Damage",
-            "opening: MachineRestart",
-            "calm: a node left behind",
+            "layout: concurrent change won",
+            "liveness: node stays down",
         ],
     ),
     (
         2_500,
         &[
-            "HintRefused",
-            "layout: waits for a full disk",
-            "HintInherited",
+            "layout: write deferred by a full disk",
             "backup: restored",
-            "compaction: copied, then the process ends",
-            "compaction: installed, then the process ends",
-            "compaction: relocating, then the process ends",
-            "compaction: relocated, then the process ends",
-            "job: taken over, then the process ends",
-            "layout: change applied under a partition",
-            "layout: node died for good",
-            "layout: death declared",
-            "opening: TornTail",
-            "opening: a segment set aside",
-            "scrub: damage repaired",
+            "compaction: copied, then process exit",
+            "compaction: installed, then process exit",
+            "compaction: relocating, then process exit",
+            "compaction: relocated, then process exit",
+            "job: committed, then process exit",
+            "layout: change applied during a partition",
+            "layout: node failed permanently",
+            "layout: node declared dead",
+            "recovery: segment quarantined",
+            "scrub: corruption repaired",
         ],
     ),
     (
         10_000,
         &[
-            "answer: overloaded",
-            "layout: a dead node came back and was told",
-            "layout: node died for good during a change",
-            "scrub: a suspect",
-            "scrub: key file mended",
-            "scrub: left to an opening",
+            "response: overloaded",
+            "layout: dead node restarted and was rejected",
+            "layout: node failed permanently during a change",
+            "scrub: suspect segment",
+            "scrub: key file rebuilt",
+            "scrub: deferred to recovery",
         ],
     ),
 ];
 
-/// What so many seeds, from any range, should have seen and have not.
-pub fn missing_coverage(tally: &Counters, seeds: u64) -> Vec<&'static str> {
-    let due = EXPECTED.iter().filter(|(enough, _)| *enough <= seeds);
-    due.flat_map(|(_, names)| tally.missing(names)).collect()
+/// Like [`EXPECTED`], for the events of the core.
+const EXPECTED_EVENTS: &[(u64, NodeEvent)] = &[
+    (100, NodeEvent::HintStored),
+    (100, NodeEvent::HintDelivered),
+    (100, NodeEvent::ReadRepaired),
+    (100, NodeEvent::AntiEntropyByDots),
+    (100, NodeEvent::AntiEntropyFullSync),
+    (100, NodeEvent::AntiEntropyAborted),
+    (100, NodeEvent::PartitionCompleted),
+    (100, NodeEvent::ActorsCollected),
+    (100, NodeEvent::ActorRotated),
+    (100, NodeEvent::VersionExpired),
+    (500, NodeEvent::PartitionReset),
+    (500, NodeEvent::PartitionDropped),
+    (2_500, NodeEvent::HintRefused),
+    (2_500, NodeEvent::HintRedirected),
+];
+
+/// Like [`EXPECTED`], for the reasons why recovery switches to a new actor.
+const EXPECTED_RECOVERIES: &[(u64, RotationReason)] = &[
+    (500, RotationReason::Poisoned),
+    (500, RotationReason::Damage),
+    (500, RotationReason::MachineRestart),
+    (2_500, RotationReason::TornTail),
+];
+
+/// Returns the counters that are zero although a range of `seeds` seeds should have produced them.
+pub fn missing_coverage(counters: &Counters, seeds: u64) -> Vec<String> {
+    let names = EXPECTED.iter().flat_map(|(min, names)| names.iter().map(move |name| (*min, (*name).to_owned())));
+    let events = EXPECTED_EVENTS.iter().map(|(min, event)| (*min, format!("{event:?}")));
+    let recoveries = EXPECTED_RECOVERIES.iter().map(|(min, reason)| (*min, format!("recovery: {reason:?}")));
+    let expected = names.chain(events).chain(recoveries).filter(|(min, _)| *min <= seeds);
+    expected.map(|(_, name)| name).filter(|name| counters.get(name) == 0).collect()
 }
 
 #[cfg(test)]
@@ -113,11 +128,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_range_that_has_seen_nothing_is_reported_and_a_short_one_is_not() {
+    fn missing_counters_are_reported_only_for_long_ranges() {
         assert_eq!(missing_coverage(&Counters::default(), 99), Vec::<&str>::new());
-        let mut tally = Counters::default();
-        let all = missing_coverage(&tally, u64::MAX);
-        tally.count("HintStored");
-        assert_eq!(missing_coverage(&tally, u64::MAX).len(), all.len() - 1);
+        let mut counters = Counters::default();
+        let all = missing_coverage(&counters, u64::MAX);
+        counters.count("HintStored");
+        assert_eq!(missing_coverage(&counters, u64::MAX).len(), all.len() - 1);
     }
 }

@@ -1,40 +1,40 @@
-//! How a run ended, for people.
+//! The result of a run.
 
 use crate::checkers::Violation;
 use crate::engine::Counters;
 use std::fmt;
 use std::time::Duration;
 
-/// One run.
+/// The result of one run. `Display` prints one line if it passed, and details and a replay command if it failed.
 #[derive(Debug, Clone)]
 pub struct Report {
-    /// What it was made from.
+    /// The seed of the run.
     pub seed: u64,
-    /// What did not hold; nothing if all did.
+    /// The violations in the order in which they were found. Empty if the run passed.
     pub violations: Vec<Violation>,
-    /// Hash of the whole trace: the same for the same seed and the same program.
+    /// The hash of the whole trace. It depends only on the seed, the options and the code.
     pub trace_hash: u64,
-    /// How many events.
+    /// The number of trace entries.
     pub events: u64,
-    /// Requests that succeeded.
+    /// The number of successful requests.
     pub succeeded: u64,
-    /// What happened how often.
+    /// The number of times that each notable event occurred.
     pub counters: Counters,
-    /// The last events, a line each.
+    /// The last trace entries of a failed run, one per line.
     pub last_events: Vec<String>,
-    /// What the run was made of.
+    /// The configuration of the run, formatted for display.
     pub config: String,
-    /// Virtual time from the first request to the end of the storm, or to the violation.
+    /// The virtual time from the first request to the end of the safety phase.
     pub safety_phase: Duration,
-    /// What makes the same run again, behind `chaos sim`.
+    /// The options of `chaos sim` that reproduce the run.
     pub replay: String,
 }
 
-/// How many violations of one run are shown: the first ones tell, the others follow from them.
-const SHOWN_VIOLATIONS: usize = 5;
+/// The number of violations to print. Later ones are usually consequences of the first.
+const PRINTED_VIOLATIONS: usize = 5;
 
 impl Report {
-    /// Every promise held.
+    /// Returns whether the run had no violations.
     pub fn passed(&self) -> bool {
         self.violations.is_empty()
     }
@@ -44,15 +44,18 @@ impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Report { seed, events, succeeded, trace_hash, .. } = self;
         if self.passed() {
-            return write!(f, "seed {seed}: held; {events} events, {succeeded} successes, trace {trace_hash:016x}");
+            return write!(
+                f,
+                "seed {seed}: passed; {events} events, {succeeded} successful requests, trace {trace_hash:016x}"
+            );
         }
         writeln!(f, "{}", self.config)?;
         writeln!(f, "last events:")?;
         self.last_events.iter().try_for_each(|line| writeln!(f, "  {line}"))?;
-        writeln!(f, "seed {seed}: BROKEN after {events} events, trace {trace_hash:016x}")?;
-        for violation in self.violations.iter().take(SHOWN_VIOLATIONS) {
+        writeln!(f, "seed {seed}: FAILED after {events} events, trace {trace_hash:016x}")?;
+        for violation in self.violations.iter().take(PRINTED_VIOLATIONS) {
             writeln!(f, "  {violation}")?;
         }
-        write!(f, "replay: cargo run --release -p chaos -- sim {} --loud", self.replay)
+        write!(f, "replay: cargo run --release -p chaos -- sim {} --verbose", self.replay)
     }
 }

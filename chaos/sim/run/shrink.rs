@@ -1,7 +1,7 @@
-//! From a run that breaks a promise to a smaller one that breaks the same.
+//! Shrinks a failing run to a smaller one that violates the same property.
 //!
-//! Every part that is left out and every limit moves all that comes later, so a rare failure seldom survives it with the same
-//! dice. Each smaller run is therefore played with several.
+//! Every restriction changes the timing of later events, which usually hides a rare failure. Each candidate is
+//! therefore run with several schedules.
 
 use super::report::Report;
 use super::simulation::run_reduced;
@@ -11,18 +11,18 @@ use crate::engine::Verbosity;
 use crate::machine::Build;
 use dunlin_core::base::Random;
 
-/// The smallest run that was found.
+/// The smallest failing run found so far.
 #[derive(Debug, Clone)]
 pub struct Shrunk {
-    /// What is left out.
+    /// The restrictions that produce the run.
     pub reduction: Reduction,
-    /// How it ended.
+    /// The result of the run.
     pub report: Report,
-    /// How many runs it took to find it.
+    /// The number of runs that the search has made.
     pub runs: u64,
 }
 
-/// A size of a run.
+/// A dimension in which a run can shrink.
 #[derive(Debug, Clone, Copy)]
 enum Size {
     DurationMs,
@@ -34,19 +34,22 @@ enum Size {
 
 const SIZES: [Size; 5] = [Size::DurationMs, Size::Operations, Size::Nodes, Size::Clients, Size::Keys];
 
-/// Takes away from a run, whose reduction may be none, whatever it still breaks the same promise without. A smaller run counts as sound after
-/// `tries` throws of the dice. Each one that is found is told at once: the search may take long. None if the run breaks nothing.
+/// Searches for the smallest restriction of a run that still violates the same property. Returns `None` if the run
+/// passes.
+///
+/// A candidate is discarded after it has passed with `tries` schedules. The search can take long, so `on_progress` is
+/// called for each improvement.
 pub fn shrink(
     seed: u64,
     reduction: &Reduction,
     build: Build<'_>,
     tries: u64,
-    tell: &mut dyn FnMut(&Shrunk),
+    on_progress: &mut dyn FnMut(&Shrunk),
 ) -> Option<Shrunk> {
     let report = run_reduced(seed, reduction, build, Verbosity::Quiet);
-    let promise = report.violations.first()?.property;
+    let property = report.violations.first()?.property;
     let best = Shrunk { reduction: reduction.clone(), report, runs: 1 };
-    let mut search = Search { seed, build, tries, property: promise, best, on_progress: tell };
+    let mut search = Search { seed, build, tries, property, best, on_progress };
     while search.shrink_once() {}
     Some(search.best)
 }
@@ -61,7 +64,7 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
-    /// Tries everything once; is anything gone?
+    /// Tries every restriction once. Returns whether the run became smaller.
     fn shrink_once(&mut self) -> bool {
         let mut smaller = false;
         for size in SIZES {
@@ -77,26 +80,26 @@ impl Search<'_> {
         smaller
     }
 
-    /// To the least, by half, or by an eighth.
+    /// Tries to reduce `size` to 1, by half, or by an eighth.
     fn cut(&mut self, size: Size) -> bool {
         let now = size.of(&self.config(&self.best.reduction), &self.best.report);
         let candidates = [1, now / 2, now.saturating_sub((now / 8).max(1))];
         candidates.into_iter().filter(|smaller| (1..now).contains(smaller)).any(|smaller| {
             let mut candidate = self.best.reduction.clone();
             *size.limit(&mut candidate) = Some(smaller);
-            // As many nodes as there are copies stay.
+            // The number of nodes never drops below the replication factor, so the candidate may be unchanged.
             self.config(&candidate) != self.config(&self.best.reduction) && self.attempt(&candidate)
         })
     }
 
-    /// With the present dice first: a cut at the end leaves all before it as it was.
+    /// Tries the current schedule first, because shortening a run leaves its earlier events unchanged.
     fn attempt(&mut self, candidate: &Reduction) -> bool {
-        let present = self.best.reduction.dice;
-        for dice in std::iter::once(present).chain((0..self.tries).filter(|dice| *dice != present)) {
-            let reduction = Reduction { dice, ..candidate.clone() };
+        let present = self.best.reduction.schedule;
+        for schedule in std::iter::once(present).chain((0..self.tries).filter(|schedule| *schedule != present)) {
+            let reduction = Reduction { schedule, ..candidate.clone() };
             let report = run_reduced(self.seed, &reduction, self.build, Verbosity::Quiet);
             self.best.runs += 1;
-            if report.violations.first().is_some_and(|broken| broken.property == self.property) {
+            if report.violations.first().is_some_and(|violation| violation.property == self.property) {
                 self.best = Shrunk { reduction, report, runs: self.best.runs };
                 (self.on_progress)(&self.best);
                 return true;
@@ -111,19 +114,19 @@ impl Search<'_> {
 }
 
 impl Size {
-    fn of(self, swarm: &RunConfig, report: &Report) -> usize {
+    fn of(self, config: &RunConfig, report: &Report) -> usize {
         match self {
             Size::DurationMs => report.safety_phase.as_millis() as usize,
-            Size::Operations => swarm.operations,
-            Size::Nodes => swarm.nodes,
-            Size::Clients => swarm.clients,
-            Size::Keys => swarm.keys,
+            Size::Operations => config.operations,
+            Size::Nodes => config.nodes,
+            Size::Clients => config.clients,
+            Size::Keys => config.keys,
         }
     }
 
     fn limit(self, reduction: &mut Reduction) -> &mut Option<usize> {
         match self {
-            Size::DurationMs => &mut reduction.storm_ms,
+            Size::DurationMs => &mut reduction.duration_ms,
             Size::Operations => &mut reduction.operations,
             Size::Nodes => &mut reduction.nodes,
             Size::Clients => &mut reduction.clients,

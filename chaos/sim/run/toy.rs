@@ -1,7 +1,7 @@
-//! The harness's own control: a tiny store that keeps the promises, and the same store with one flaw.
+//! A minimal replicated store for testing the simulator itself, optionally with one known bug.
 //!
-//! Every key carries its whole context, every primary is told everything again and again: too dear to
-//! ship, too simple to be wrong. What the checkers say of it is known beforehand.
+//! Every key stores its full context, and every node periodically pushes all keys to all primaries. That is too
+//! expensive for production but easy to verify, so the expected result of each checker is known.
 
 use crate::checkers::ReplicaState;
 use crate::machine::{AppendResult, BootOptions, DiskFaults, Machine, Process};
@@ -22,27 +22,27 @@ use std::time::Duration;
 
 const PUSH: Duration = Duration::from_secs(1);
 
-/// What is wrong with a toy.
+/// A bug that can be enabled in the toy store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Flaw {
     None,
-    /// Acknowledges before anything is durable.
+    /// Writes are acknowledged before they are durable.
     RespondsEarly,
-    /// A put's token covers siblings the client has not seen.
+    /// The token of a put covers siblings that the client has not observed.
     TokenCoversAll,
-    /// Reads ask nobody else.
+    /// Reads use only the local replica.
     ReadsLocally,
-    /// A time-out is answered as "nothing written".
+    /// A write that times out is reported as not written.
     TimeoutAsNotWritten,
-    /// A write that ran out of time is not answered.
+    /// A write that times out gets no response.
     NeverResponds,
-    /// Replicas keep what they see first.
+    /// Replicas never push their keys to each other.
     NeverPushes,
-    /// A merge forgets what the other side has superseded.
+    /// A merge ignores the writes that the other side has superseded.
     ForgetsContexts,
-    /// A value loses its last byte on the disk.
+    /// Stored values lose their last byte.
     TearsValues,
-    /// A put is carried out twice.
+    /// Each write is applied twice.
     AppliesTwice,
 }
 
@@ -108,7 +108,7 @@ impl Machine for ToyMachine {
             pending: BTreeMap::new(),
             jobs: BTreeMap::new(),
             appends: BTreeMap::new(),
-            // Unique across processes: late answers to an earlier one's requests are on their way.
+            // Request ids must be unique across processes, because responses to an earlier process may still arrive.
             next: boot.epoch >> 16,
             push_at: if self.flaw == Flaw::NeverPushes { Time::NEVER } else { Time(0) },
             flaw: self.flaw,
@@ -304,7 +304,7 @@ impl Toy {
         effects.push(Effect::Append { shard: 0, id, record: Record { partition: self.partition(key), body } });
     }
 
-    /// Enough have told what they have: answer a read, or write on top of it.
+    /// Once a read quorum has responded, completes a read or starts to store a write.
     fn gathered(&mut self, number: u64, effects: &mut Vec<Effect>) {
         let replicas = self.view.layout().copies();
         let Some(job) = self.jobs.get(&number) else { return };
@@ -390,7 +390,7 @@ impl Toy {
         let Some(then) = self.appends.remove(&id) else { return };
         let (Then::Own(_, key) | Then::Replica(_, _, key)) = &then;
         let state = self.pending.get(key).cloned().unwrap_or_default();
-        // Later records of the key are on their way: what is shown must not run ahead of them.
+        // Later records of the key are not durable yet, so reads must not see their state.
         let later =
             self.appends.values().any(|then| matches!(then, Then::Own(_, k) | Then::Replica(_, _, k) if k == key));
         if !later {
@@ -483,19 +483,19 @@ mod tests {
     use crate::checkers::{Property, Violation};
     use crate::{Fault, Part, Reduction, Report, Verbosity, run_reduced, shrink};
 
-    /// The toy keeps no hints, lists no keys, keeps one layout, and does not know when a disk is lost.
+    /// Runs a seed without the features that the toy store lacks: listings, layout changes, actor GC and disk loss.
     fn toy_run(seed: u64, flaw: Flaw) -> Report {
-        run_reduced(seed, &within_its_means(), &|_, _| Box::new(ToyMachine::new(flaw)), Verbosity::Quiet)
+        run_reduced(seed, &supported_features(), &|_, _| Box::new(ToyMachine::new(flaw)), Verbosity::Quiet)
     }
 
-    fn within_its_means() -> Reduction {
+    fn supported_features() -> Reduction {
         let lost = [Fault::DiskLoss, Fault::Corruption, Fault::SyncError].map(Part::Fault);
         let without = [Part::Listings, Part::LayoutChanges, Part::ActorGc].into_iter().chain(lost).collect();
         Reduction { without, ..Reduction::default() }
     }
 
     #[test]
-    fn a_store_that_keeps_the_promises_is_not_accused() {
+    fn correct_store_passes() {
         for seed in 0..60 {
             let report = toy_run(seed, Flaw::None);
             assert!(report.passed(), "{report}");
@@ -503,7 +503,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_seed_gives_the_same_trace() {
+    fn same_seed_gives_the_same_trace() {
         for seed in 0..10 {
             assert_eq!(toy_run(seed, Flaw::None).trace_hash, toy_run(seed, Flaw::None).trace_hash);
         }
@@ -511,7 +511,7 @@ mod tests {
     }
 
     #[test]
-    fn every_flaw_is_found_within_a_hundred_seeds() {
+    fn every_flaw_is_detected_within_100_seeds() {
         let cases = [
             (Flaw::RespondsEarly, Property::Durability),
             (Flaw::TokenCoversAll, Property::NoLostUpdates),
@@ -523,26 +523,29 @@ mod tests {
             (Flaw::TearsValues, Property::Integrity),
             (Flaw::AppliesTwice, Property::ForwardOnce),
         ];
-        for (flaw, promise) in cases {
-            let broken: Vec<Violation> = (0..100).flat_map(|seed| toy_run(seed, flaw).violations).collect();
-            assert!(broken.iter().any(|broken| broken.property == promise), "{flaw:?}: {broken:?}");
+        for (flaw, property) in cases {
+            let violations: Vec<Violation> = (0..100).flat_map(|seed| toy_run(seed, flaw).violations).collect();
+            assert!(violations.iter().any(|violation| violation.property == property), "{flaw:?}: {violations:?}");
         }
     }
 
     #[test]
-    fn a_failing_seed_shrinks_to_what_the_flaw_needs() {
+    fn failing_seed_shrinks_to_a_minimal_run() {
         let flaw = Flaw::TokenCoversAll;
-        let failing = (0..100).map(|seed| toy_run(seed, flaw)).find(|report| !report.passed()).expect("see above");
+        let failing = (0..100)
+            .map(|seed| toy_run(seed, flaw))
+            .find(|report| !report.passed())
+            .expect("some seed detects the flaw");
         let build = |_, _: &mut Random| -> Box<dyn Machine> { Box::new(ToyMachine::new(flaw)) };
-        let shrunk = shrink(failing.seed, &within_its_means(), &build, 10, &mut |_| {}).expect("it fails");
+        let shrunk = shrink(failing.seed, &supported_features(), &build, 10, &mut |_| {}).expect("the seed fails");
         assert_eq!(shrunk.report.violations[0].property, failing.violations[0].property);
         let again = run_reduced(failing.seed, &shrunk.reduction, &build, Verbosity::Quiet);
         assert_eq!((again.trace_hash, &again.violations), (shrunk.report.trace_hash, &shrunk.report.violations));
-        // Two writes that have not seen each other, and a third over one of them.
+        // The flaw needs only two concurrent writes and a third one that supersedes one of them.
         let left = shrunk.reduction.draw(&mut Random::from_seed(failing.seed));
         assert!(left.faults.is_empty() && left.keys == 1 && left.operations <= 10, "{left:#?}");
         assert_eq!(
-            shrink(failing.seed, &within_its_means(), &|_, _| Box::new(ToyMachine::new(Flaw::None)), 10, &mut |_| {})
+            shrink(failing.seed, &supported_features(), &|_, _| Box::new(ToyMachine::new(Flaw::None)), 10, &mut |_| {})
                 .map(|_| ()),
             None
         );

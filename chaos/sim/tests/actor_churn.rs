@@ -1,28 +1,32 @@
-//! Dead actors leave the clocks: after a hundred lost disks and replacements clocks and tokens are as small as before.
+//! Checks that actor GC shrinks clocks and tokens to their original size after many disk and node replacements.
 
 use dunlin_core::node::ActorGcMode;
 use dunlin_sim::{ChurnReport, actor_churn};
 
 #[test]
-fn after_a_hundred_losses_clocks_and_tokens_are_as_small_as_before() {
-    let wear = actor_churn(1, 100, ActorGcMode::OnRequest);
-    println!("{wear:?}");
-    assert_eq!(wear.violations, []);
-    assert!(wear.automatic_rounds == 0 && wear.after_churn.entries > 50, "the losses leave their mark: {wear:?}");
-    is_as_good_as_new(&wear);
+fn actor_gc_restores_clock_and_token_size_after_100_losses() {
+    let report = actor_churn(1, 100, ActorGcMode::OnRequest);
+    println!("{report:?}");
+    assert_eq!(report.violations, []);
+    assert!(
+        report.automatic_rounds == 0 && report.after_churn.entries > 50,
+        "clocks must grow without actor GC: {report:?}"
+    );
+    assert_original_size(&report);
 }
 
 #[test]
-fn nodes_seal_of_themselves_when_clocks_are_full_of_the_dead() {
-    let wear = actor_churn(2, 60, ActorGcMode::Automatic);
-    println!("{wear:?}");
-    assert_eq!(wear.violations, []);
-    assert!(wear.automatic_rounds > 0, "{wear:?}");
-    is_as_good_as_new(&wear);
+fn automatic_actor_gc_starts_when_clocks_have_many_dead_actors() {
+    let report = actor_churn(2, 60, ActorGcMode::Automatic);
+    println!("{report:?}");
+    assert_eq!(report.violations, []);
+    assert!(report.automatic_rounds > 0, "{report:?}");
+    assert_original_size(&report);
 }
 
-/// One entry stands for all the dead: ten bytes, fourteen characters. Another node may have written.
-fn is_as_good_as_new(wear: &ChurnReport) {
-    assert!(wear.after_gc.entries <= wear.initial.entries + 2, "{wear:?}");
-    assert!(wear.after_gc.token_bytes <= wear.initial.token_bytes + 2 * 14, "{wear:?}");
+/// Allows two extra entries of 14 token characters each: one for the watermark, and one for a node that had not written
+/// at first.
+fn assert_original_size(report: &ChurnReport) {
+    assert!(report.after_gc.entries <= report.initial.entries + 2, "{report:?}");
+    assert!(report.after_gc.token_bytes <= report.initial.token_bytes + 2 * 14, "{report:?}");
 }

@@ -1,4 +1,4 @@
-//! A few seeds of the simulator on every run of the tests; many more by `chaos sim --seeds`.
+//! Runs a few seeds with every test run. Use `chaos sim --seeds` to run more.
 
 use dunlin_sim::{Counters, DunlinMachine, Part, Reduction, Report, Verbosity, missing_coverage, run, run_reduced};
 
@@ -73,7 +73,7 @@ const ONCE_BROKEN_WHOLE: &[(u64, &str)] = &[
 ];
 
 #[test]
-fn every_promise_holds_on_the_first_seeds() {
+fn first_60_seeds_pass() {
     for seed in 0..60 {
         let report = report(seed);
         assert!(report.passed(), "{report}");
@@ -96,7 +96,7 @@ fn every_seed_that_failed_once_holds_now() {
 }
 
 #[test]
-fn the_same_seed_gives_the_same_trace() {
+fn same_seed_gives_the_same_trace() {
     for seed in [1, 7, 11, 23] {
         assert_eq!(report(seed).trace_hash, report(seed).trace_hash);
     }
@@ -104,9 +104,9 @@ fn the_same_seed_gives_the_same_trace() {
 }
 
 #[test]
-fn the_first_seeds_see_what_the_protocol_is_for() {
-    let mut tally = Counters::default();
-    (0..60).for_each(|seed| tally.merge(&report(seed).counters));
-    // These are always the same, so they need not be as many as any others.
-    assert_eq!(missing_coverage(&tally, 100), Vec::<&str>::new(), "seen:\n{tally}");
+fn first_60_seeds_cover_the_common_protocol_paths() {
+    let mut counters = Counters::default();
+    (0..60).for_each(|seed| counters.merge(&report(seed).counters));
+    // These seeds are fixed, so they need no margin for chance and must cover as much as 100 arbitrary seeds.
+    assert_eq!(missing_coverage(&counters, 100), Vec::<&str>::new(), "seen:\n{counters}");
 }

@@ -1,7 +1,7 @@
-//! What contexts say: the only place where the harness looks into them.
+//! Tracks the dots and contexts of writes, to derive facts that the oracle cannot observe itself.
 //!
-//! A write without token supersedes what its coordinator saw, which no client can know. Its answer's
-//! context says it. What a token said is kept for [`check_exact`](super::checkers::check_exact) alone.
+//! A plain write (one without a token) supersedes the values that its coordinator saw. Only the context in its response
+//! reveals these values. The contexts of tokens are recorded only for [`check_dots`](crate::checkers::check_dots).
 
 use crate::checkers::{Lineage, Superseded, covers};
 use crate::oracle::WriteId;
@@ -9,30 +9,30 @@ use dunlin_core::causal::{Dot, DotSet, Outline};
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Dots of values and contexts of plain writes, as clients were shown them or, failing that, replicas.
+/// The dots of values and the contexts of plain writes, taken from responses and from replication messages.
 #[derive(Debug, Default)]
 pub(super) struct CausalHistory {
-    /// Per key: the dots known so far.
+    /// For each key, the known dot of each put.
     dots: BTreeMap<usize, BTreeMap<WriteId, Dot>>,
-    /// Per key: the contexts answered to plain writes.
+    /// For each key, the contexts in the responses to plain writes.
     contexts: BTreeMap<usize, Vec<(WriteId, DotSet)>>,
-    /// Per key: what writes with a token had been shown, and what that covers.
+    /// For each key, the contents of the token of each write that had one.
     sent: BTreeMap<usize, Vec<(WriteId, Superseded)>>,
-    /// Per key: plain puts as they first went to a replica, with their dots.
+    /// For each key, the dot and the first replicated state of each plain put.
     replicated: BTreeMap<usize, BTreeMap<WriteId, (Dot, Replicated)>>,
-    /// Those of them that were durable in damaged partitions alone (PROTOCOL R8).
+    /// Plain puts that were durable only on replicas whose clocks were later reset (clock-reset rule).
     orphans: BTreeSet<WriteId>,
-    /// Which running node was sent which of them with all that it had seen, before damage or after.
+    /// Pairs of a plain put and a running node that received it with its full context, before or after a reset.
     received: BTreeSet<(WriteId, usize)>,
-    /// Those that such a node has then stored.
+    /// Plain puts that such a node has stored.
     kept: BTreeSet<WriteId>,
-    /// Those that were kept before they became orphans. Who was told meanwhile is not noted, so any node may have been.
+    /// Plain puts that were in `kept` before they became orphans. Deliveries are not tracked while a put is in `kept`,
+    /// so any node may have received them.
     previously_kept: BTreeSet<WriteId>,
 }
 
 impl CausalHistory {
-    /// A value was shown or acknowledged under this dot. Returns the plain writes that claim to have
-    /// superseded it, and whether the value had another dot before.
+    /// Records the dot under which a value was read or acknowledged.
     pub(super) fn learn(&mut self, key: usize, write: WriteId, dot: Dot) -> Learned {
         match self.dots.entry(key).or_default().insert(write, dot) {
             Some(before) if before == dot => return Learned::AlreadyKnown,
@@ -45,7 +45,7 @@ impl CausalHistory {
         )
     }
 
-    /// A plain write was acknowledged with this context. Returns the known writes it claims.
+    /// Records the context in the response to a plain write. Returns the known writes that the context covers.
     pub(super) fn claim(&mut self, key: usize, write: WriteId, context: DotSet) -> Vec<WriteId> {
         let dots = self.dots.entry(key).or_default();
         let claimed = dots.iter().filter(|(other, dot)| **other != write && covers(&context, **dot));
@@ -54,12 +54,13 @@ impl CausalHistory {
         claimed
     }
 
-    /// A plain put goes to a replica. Only the first state counts: later ones may have met other writes.
+    /// Records that a plain put is sent to a replica. Only the first state is kept, because later ones may include
+    /// other writes.
     pub(super) fn replicated(&mut self, key: usize, write: WriteId, dot: Dot, state: Replicated) {
         self.replicated.entry(key).or_default().entry(write).or_insert((dot, state));
     }
 
-    /// A disk is damaged. `is_orphan` is asked about a dot of a key.
+    /// Updates the orphans after a clock reset. `is_orphan` takes a key and a dot.
     pub(super) fn mark_orphans(&mut self, is_orphan: impl Fn(usize, Dot) -> bool) {
         for (key, puts) in &self.replicated {
             for (write, _) in puts.iter().filter(|(_, (dot, _))| is_orphan(*key, *dot)) {
@@ -69,27 +70,29 @@ impl CausalHistory {
         }
     }
 
-    /// A state of a key with this context reaches a running node.
+    /// Records that a running node received a state of `key` with this context.
     pub(super) fn delivered(&mut self, node: usize, key: usize, context: &DotSet) {
         for (write, (put, first)) in self.replicated.get(&key).into_iter().flatten() {
-            let is_news = covers(context, *put) && !self.kept.contains(write);
-            if is_news && first.context.dots().all(|dot| covers(context, dot)) {
+            let is_new = covers(context, *put) && !self.kept.contains(write);
+            if is_new && first.context.dots().all(|dot| covers(context, dot)) {
                 self.received.insert((*write, node));
             }
         }
     }
 
-    /// A record of a key has become durable at a node, with the effect of these dots.
+    /// Records that a record of `key` with these dots became durable on a node.
     pub(super) fn stored(&mut self, node: usize, key: usize, dots: &DotSet) {
         let puts = self.replicated.get(&key).into_iter().flatten();
-        let was_told =
+        let was_received =
             |write: &WriteId| self.received.contains(&(*write, node)) || self.previously_kept.contains(write);
-        let kept = puts.filter(|(write, (put, _))| covers(dots, *put) && was_told(write));
+        let kept = puts.filter(|(write, (put, _))| covers(dots, *put) && was_received(write));
         self.kept.extend(kept.map(|(write, _)| *write));
     }
 
-    /// What was superseded by puts that this context names and that no client was shown. A context usually covers that, too; one
-    /// made after damage need not (PROTOCOL R8). `on_disks` gives the key's states on all disks, and is asked about orphans only.
+    /// Returns the writes superseded by puts that `context` covers but that no client has observed.
+    ///
+    /// A context normally covers these writes too, but not necessarily after a clock reset (clock-reset rule).
+    /// `on_disks` returns the key's states on all disks. It is called only for orphans.
     pub(super) fn superseded_by_unobserved(
         &self,
         key: usize,
@@ -98,11 +101,11 @@ impl CausalHistory {
     ) -> Vec<Link> {
         let Some((dots, replicated)) = self.dots.get(&key).zip(self.replicated.get(&key)) else { return Vec::new() };
         let on_disks = LazyCell::new(on_disks);
-        let nobody_knows = |dot: Dot| {
+        let is_forgotten = |dot: Dot| {
             let knows = |state: &Outline| covers(&state.context, dot) && !state.has(dot);
             !covers(context, dot) && on_disks.as_ref().is_some_and(|states| !states.iter().any(knows))
         };
-        // A floor covers also the puts that have survived nowhere.
+        // The GC watermark also covers puts that survived on no replica, so it proves nothing.
         let names = |dot: Dot| dot.actor.epoch() >= context.gc_watermark() && covers(context, dot);
         let mut links = Vec::new();
         for (between, (_, state)) in
@@ -110,19 +113,19 @@ impl CausalHistory {
         {
             let is_orphan = self.orphans.contains(between) && !self.kept.contains(between);
             for (victim, dot) in dots.iter().filter(|(_, dot)| state.supersedes(**dot)) {
-                let link = if is_orphan && nobody_knows(*dot) { Link::Forgotten } else { Link::Known };
+                let link = if is_orphan && is_forgotten(*dot) { Link::Forgotten } else { Link::Known };
                 links.push(link(*victim));
             }
         }
         links
     }
 
-    /// A write goes out with a token.
+    /// Records the token of a write.
     pub(super) fn sent(&mut self, key: usize, write: WriteId, superseded: Superseded) {
         self.sent.entry(key).or_default().push((write, superseded));
     }
 
-    /// All that is known of a key in dots.
+    /// Returns all known dots and contexts of a key.
     pub(super) fn lineage(&self, key: usize) -> Lineage {
         let dots = self.dots.get(&key).cloned().unwrap_or_default();
         let mut superseded = self.sent.get(&key).cloned().unwrap_or_default();
@@ -135,7 +138,7 @@ impl CausalHistory {
     }
 }
 
-/// A key as a coordinator has sent it.
+/// The state of a key in a coordinator's replication message.
 #[derive(Debug)]
 pub(super) struct Replicated {
     pub(super) live: DotSet,
@@ -148,23 +151,23 @@ impl Replicated {
     }
 }
 
-/// A value that a put had superseded which no client was shown.
+/// A write that was superseded by a put that no client has observed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Link {
-    /// A disk knows that, or no damage has given cause to forget it: the value must not return.
+    /// No clock reset has erased the fact, or a disk still records it. The value must not return.
     Known(WriteId),
-    /// Damage has taken that from all who knew, and no disk says otherwise: the value may be gone or not.
+    /// Clock resets have erased the fact from every disk. The value may be live or not.
     Forgotten(WriteId),
 }
 
-/// What a value's dot told.
+/// The result of recording a value's dot.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Learned {
-    /// It was known.
+    /// The dot was already recorded.
     AlreadyKnown,
-    /// The value had another dot before: one write was minted twice.
+    /// The value already has a different dot, so the write was applied twice.
     SecondDot,
-    /// New, and claimed by these plain writes.
+    /// The dot is new, and the contexts of these plain writes cover it.
     ClaimedBy(Vec<WriteId>),
 }
 
@@ -178,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn claims_are_found_whichever_comes_first() {
+    fn claim_is_found_whether_the_dot_or_the_context_comes_first() {
         let mut claims = CausalHistory::default();
         let (a, b, plain) = (WriteId(0), WriteId(1), WriteId(2));
         assert_eq!(claims.learn(0, a, dot(1)), Learned::ClaimedBy(vec![]));
@@ -189,70 +192,73 @@ mod tests {
     }
 
     #[test]
-    fn an_unshown_put_links_only_what_it_superseded_to_a_context_that_covers_it() {
+    fn unobserved_put_links_its_superseded_writes_to_covering_contexts() {
         let dots = |counters: &[u64]| counters.iter().copied().map(dot).collect::<DotSet>();
         let mut claims = CausalHistory::default();
-        let [superseded, sibling, unseen, unshown] = [1, 2, 3, 4].map(WriteId);
+        let [superseded, sibling, unseen, unobserved] = [1, 2, 3, 4].map(WriteId);
         for write in [superseded, sibling, unseen] {
             claims.learn(0, write, dot(write.0.into()));
         }
         assert_eq!(claims.superseded_by_unobserved(0, &dots(&[4]), || None), []);
-        claims.replicated(0, unshown, dot(4), Replicated { live: dots(&[2, 4]), context: dots(&[1, 2, 4]) });
-        claims.replicated(0, unshown, dot(4), Replicated { live: dots(&[4]), context: dots(&[1, 2, 3, 4]) });
+        claims.replicated(0, unobserved, dot(4), Replicated { live: dots(&[2, 4]), context: dots(&[1, 2, 4]) });
+        claims.replicated(0, unobserved, dot(4), Replicated { live: dots(&[4]), context: dots(&[1, 2, 3, 4]) });
         assert_eq!(claims.superseded_by_unobserved(0, &dots(&[4]), || None), [Link::Known(superseded)]);
         assert_eq!(claims.superseded_by_unobserved(0, &dots(&[5]), || None), []);
         assert_eq!(claims.superseded_by_unobserved(0, &DotSet::from_gc_watermark(1), || None), []);
     }
 
-    /// Seeds 14063966 and 18280425.
     #[test]
-    fn a_link_is_forgotten_only_after_damage_and_with_the_last_disk_that_knew_it() {
+    fn link_is_forgotten_only_after_a_reset_erases_it_from_all_disks() {
         let dots = |counters: &[u64]| counters.iter().copied().map(dot).collect::<DotSet>();
         let state =
             |live, seen| Outline { versions: [Version { dot: dot(live), content: () }].into(), context: dots(seen) };
         let (itself_alone, behind, knowing) = (state(2, &[2]), state(1, &[1]), state(3, &[1, 3]));
         let mut claims = CausalHistory::default();
-        let [victim, unshown] = [1, 2].map(WriteId);
+        let [victim, unobserved] = [1, 2].map(WriteId);
         let (known, forgotten) = ([Link::Known(victim)], [Link::Forgotten(victim)]);
         claims.learn(0, victim, dot(1));
-        claims.replicated(0, unshown, dot(2), Replicated { live: dots(&[2]), context: dots(&[1, 2]) });
+        claims.replicated(0, unobserved, dot(2), Replicated { live: dots(&[2]), context: dots(&[1, 2]) });
         let links = |claims: &CausalHistory, seen, states| claims.superseded_by_unobserved(0, &dots(seen), || states);
         let ignorant = vec![itself_alone.clone(), behind];
 
         claims.mark_orphans(|_, _| false);
-        assert_eq!(links(&claims, &[2], Some(ignorant.clone())), known, "a sound holder had no cause to forget");
+        assert_eq!(links(&claims, &[2], Some(ignorant.clone())), known, "no holder was reset");
         claims.mark_orphans(|_, _| true);
         assert_eq!(links(&claims, &[2], Some(ignorant.clone())), forgotten);
-        assert_eq!(links(&claims, &[2], Some(vec![itself_alone, knowing])), known, "some other state knows");
-        assert_eq!(links(&claims, &[2], None), known, "a disk that cannot be read may know");
-        assert_eq!(links(&claims, &[1, 2], Some(ignorant)), known, "the answer itself knows");
+        assert_eq!(links(&claims, &[2], Some(vec![itself_alone, knowing])), known, "another disk records the link");
+        assert_eq!(links(&claims, &[2], None), known, "an unreadable disk may record the link");
+        assert_eq!(
+            links(&claims, &[1, 2], Some(ignorant)),
+            known,
+            "the response's context covers the superseded write"
+        );
     }
 
-    /// Disks that know nothing are no excuse where a sound one was told: that would be a defect of the core.
+    /// If a healthy node received and stored the full context, then losing the link is a bug in the core.
     #[test]
-    fn an_orphan_binds_again_once_it_is_stored_with_its_context() {
+    fn orphan_is_binding_again_once_it_is_stored_with_its_context() {
         let dots = |counters: &[u64]| counters.iter().copied().map(dot).collect::<DotSet>();
         let mut claims = CausalHistory::default();
-        let [victim, unshown] = [1, 2].map(WriteId);
+        let [victim, unobserved] = [1, 2].map(WriteId);
         let (known, forgotten) = ([Link::Known(victim)], [Link::Forgotten(victim)]);
         claims.learn(0, victim, dot(1));
-        claims.replicated(0, unshown, dot(2), Replicated { live: dots(&[2]), context: dots(&[1, 2]) });
+        claims.replicated(0, unobserved, dot(2), Replicated { live: dots(&[2]), context: dots(&[1, 2]) });
         let links = |claims: &CausalHistory| claims.superseded_by_unobserved(0, &dots(&[2]), || Some(Vec::new()));
         claims.mark_orphans(|_, _| true);
         claims.delivered(1, 0, &dots(&[2]));
         claims.stored(1, 0, &dots(&[2]));
-        assert_eq!(links(&claims), forgotten, "offered as itself alone");
+        assert_eq!(links(&claims), forgotten, "the put was delivered without its context");
         claims.delivered(2, 0, &dots(&[1, 2]));
         claims.stored(2, 0, &dots(&[3]));
-        assert_eq!(links(&claims), forgotten, "its disk has failed to take it");
+        assert_eq!(links(&claims), forgotten, "the receiver has not stored the put");
         claims.stored(2, 0, &dots(&[2]));
-        assert_eq!(links(&claims), known, "it was on its way");
+        assert_eq!(links(&claims), known, "the receiver has stored the put with its context");
         claims.mark_orphans(|_, _| false);
-        assert_eq!(links(&claims), known, "another disk was hit");
+        assert_eq!(links(&claims), known, "the reset affected a different disk");
         claims.delivered(3, 0, &dots(&[1, 2]));
         claims.mark_orphans(|_, _| true);
-        assert_eq!(links(&claims), forgotten, "that disk was hit, too");
+        assert_eq!(links(&claims), forgotten, "the receiver's disk was reset too");
         claims.stored(3, 0, &dots(&[2]));
-        assert_eq!(links(&claims), known, "a slow disk has it after all");
+        assert_eq!(links(&claims), known, "a slow disk stored the put after the reset");
     }
 }

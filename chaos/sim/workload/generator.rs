@@ -1,4 +1,4 @@
-//! Clients: what they ask, what they remember, what they check in every answer.
+//! Generates requests, records them in the oracle, and checks each response against the history.
 
 use super::causal_history::{CausalHistory, Learned, Link, Replicated};
 use super::pages::{PageRequest, Pages};
@@ -18,25 +18,25 @@ use dunlin_core::store::{Body, Record};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// The states of a key on all disks; `None` if one cannot be read.
+/// Returns the states of a key on all disks, or `None` if a disk cannot be read.
 pub(super) type OnDisks<'a> = &'a dyn Fn(&Key) -> Option<Vec<Outline>>;
 
-/// How many recent contexts of a key clients pass around.
+/// The number of recent tokens per key that clients share with each other.
 const SHARED_TOKENS: usize = 6;
 
-/// Share of writes that carry a condition.
+/// Share of the writes that are conditional.
 const CONDITIONAL: f64 = 0.05;
 
-/// Of so many requests one wants an account.
+/// One request out of this many sets `explain`.
 const EXPLAINED: u64 = 16;
 
-/// Longest time to live: most are over before the run is.
+/// The maximum TTL. Most values with a TTL expire before the run ends.
 const MAX_TTL_MS: u64 = 10_000;
 
-/// The harness itself, where a client is named.
+/// The client index of the simulator's own final requests.
 pub(super) const HARNESS: usize = usize::MAX;
 
-/// How the harness asks at the end of a run.
+/// The options of the final requests.
 const FINAL_OPTIONS: Options = Options {
     r: Quorum::Majority,
     w: Quorum::Majority,
@@ -45,17 +45,17 @@ const FINAL_OPTIONS: Options = Options {
     explain: Explain::No,
 };
 
-/// A context as a client keeps it: opaque to the client, with what the oracle knows of it.
+/// A client's token, together with the writes that it covers according to the oracle.
 #[derive(Debug, Clone)]
 struct Token {
     context: DotSet,
-    /// Of what it was shown with.
+    /// The dots of the values that were returned with the token.
     live: DotSet,
     live_hash: u64,
     known: WriteSet,
 }
 
-/// A request that a client waits for.
+/// A single-key request in flight.
 #[derive(Debug, Clone)]
 struct PendingRequest {
     client: usize,
@@ -63,50 +63,48 @@ struct PendingRequest {
     write: Option<WriteId>,
     copies: usize,
     reads: usize,
-    /// W and R, as they were asked for.
+    /// The requested W and R.
     quorums: [Quorum; 2],
     strict: bool,
     begun: Time,
 }
 
-/// What a client wishes.
+/// A generated request.
 pub(super) enum ClientRequest {
-    /// Something about one key.
+    /// A read or write of one key.
     Command(Command),
-    /// A page of keys.
+    /// A listing of one page of keys.
     List(ListCommand),
 }
 
-/// All clients of a run, and their history.
+/// The state of all clients and the history of their requests.
 pub(crate) struct Workload {
     random: Random,
     config: RunConfig,
-    /// Copies of every key: N, or the nodes if there are fewer.
+    /// The replication factor, limited to the number of nodes.
     replicas: usize,
     keys: Vec<Key>,
     open: BTreeMap<u64, PendingRequest>,
-    /// Per client and key: the last token it was given.
+    /// The last token for each (client, key).
     tokens: BTreeMap<(usize, usize), Token>,
-    /// Per key: recent tokens of all clients.
+    /// For each key, the most recent tokens of all clients.
     shared: BTreeMap<usize, VecDeque<Token>>,
     causal: CausalHistory,
     pages: Pages,
-    /// What clients were told.
     oracle: Oracle,
-    /// Requests that clients have yet to send.
+    /// The number of requests that remain to be sent.
     remaining: usize,
-    /// Acknowledged writes and successful reads.
+    /// The number of successful requests.
     succeeded: u64,
 }
 
 impl Workload {
-    /// Clients of this run.
-    pub(crate) fn new(swarm: &RunConfig, replicas: usize, mut random: Random) -> Self {
-        let keys = (0..swarm.keys).map(|number| key_named(number, random.u64())).collect();
+    pub(crate) fn new(config: &RunConfig, replicas: usize, mut random: Random) -> Self {
+        let keys = (0..config.keys).map(|number| key_named(number, random.u64())).collect();
         let pages = Pages::new(random.clone().fork());
         Self {
             random,
-            config: swarm.clone(),
+            config: config.clone(),
             replicas,
             keys,
             open: BTreeMap::new(),
@@ -114,9 +112,9 @@ impl Workload {
             shared: BTreeMap::new(),
             pages,
             causal: CausalHistory::default(),
-            // Two quorums meet if together they are more than this.
-            oracle: Oracle::new(swarm.keys, replicas.max(swarm.max_replicas)),
-            remaining: swarm.operations,
+            // With the largest N, two quorums whose sum exceeds it overlap in every layout.
+            oracle: Oracle::new(config.keys, replicas.max(config.max_replicas)),
+            remaining: config.operations,
             succeeded: 0,
         }
     }
@@ -139,7 +137,7 @@ impl Workload {
         self.succeeded
     }
 
-    /// What a client asks next. A write is in the history before it is sent.
+    /// Draws the next request of `client`. A write is added to the history before it is sent.
     pub(super) fn next(&mut self, client: usize, request: u64, now: Time) -> ClientRequest {
         self.remaining = self.remaining.saturating_sub(1);
         if self.config.listings > 0.0 && self.random.chance(self.config.listings) {
@@ -150,40 +148,40 @@ impl Workload {
         let explain = if request.is_multiple_of(EXPLAINED) { Explain::Yes } else { Explain::No };
         let options = Options { explain, ..self.draw_options() };
         let is_read = self.random.chance(self.config.reads);
-        let mut asked = self.pending_request(client, key, &options, now);
-        let operation = if is_read { Operation::Get } else { self.write(&mut asked) };
-        self.open.insert(request, asked);
+        let mut pending = self.pending_request(client, key, &options, now);
+        let operation = if is_read { Operation::Get } else { self.write(&mut pending) };
+        self.open.insert(request, pending);
         ClientRequest::Command(Command { key: self.keys[key].clone(), operation, options })
     }
 
-    /// The write that an open request is for.
+    /// Returns the write of a request in flight.
     pub(crate) fn write_of(&self, request: u64) -> Option<WriteId> {
         self.open.get(&request)?.write
     }
 
-    /// The key that an open request is about.
+    /// Returns the key of a request in flight.
     pub(super) fn key_of(&self, request: u64) -> Option<&Key> {
         self.keys.get(self.open.get(&request)?.key)
     }
 
-    /// A read of everything there is of a key, for the end of a run.
+    /// Returns a strict read for the final checks.
     pub(crate) fn final_read(&mut self, key: usize, r: Quorum, request: u64, now: Time) -> Command {
         let options = Options { r, ..FINAL_OPTIONS };
         self.scripted_request(HARNESS, key, None, options, request, now)
     }
 
-    /// A put over what the last reads showed, for the end of a run.
+    /// Returns a put that supersedes the values of the final reads.
     pub(crate) fn final_write(&mut self, key: usize, request: u64, now: Time) -> Command {
         self.scripted_request(HARNESS, key, Some(WriteKind::Put), FINAL_OPTIONS, request, now)
     }
 
-    /// Gives the keys these names.
+    /// Replaces the randomly named keys.
     pub(crate) fn set_keys(&mut self, keys: Vec<Key>) {
         self.keys = keys;
     }
 
-    /// What the harness itself has a client ask: a read, or a write that takes what the client was last shown of the key for seen. A client
-    /// that was shown nothing writes without token.
+    /// Returns a read if `write` is `None`, and otherwise a write with the client's last token for the key. A client
+    /// without a token sends a plain write.
     pub(crate) fn scripted_request(
         &mut self,
         client: usize,
@@ -193,16 +191,16 @@ impl Workload {
         request: u64,
         now: Time,
     ) -> Command {
-        let mut asked = self.pending_request(client, key, &options, now);
+        let mut pending = self.pending_request(client, key, &options, now);
         let operation = match write {
             None => Operation::Get,
             Some(kind) => {
                 let token = self.tokens.get(&(client, key)).cloned();
-                let content = self.begin(&mut asked, kind, token.as_ref(), None);
+                let content = self.begin(&mut pending, kind, token.as_ref(), None);
                 Operation::Write { content, seen: token.map(|token| token.context), condition: Condition::Always }
             }
         };
-        self.open.insert(request, asked);
+        self.open.insert(request, pending);
         Command { key: self.keys[key].clone(), operation, options }
     }
 
@@ -213,8 +211,10 @@ impl Workload {
         PendingRequest { client, key, write: None, copies, reads, quorums, strict, begun }
     }
 
-    /// How many replicas a quorum is. Where N changes, a majority of any N reaches each write of a majority, and so does
-    /// "all"; of a number no more is known than that it is a majority of the largest N, or may be none.
+    /// Returns the size of a quorum for the oracle.
+    ///
+    /// If N changes, `Majority` and `All` count as a majority of the largest N, because they overlap every majority
+    /// write. An explicit count does so only if it is such a majority, and otherwise counts as 1.
     fn count(&self, quorum: Quorum) -> usize {
         let most = self.config.max_replicas;
         let count = quorum.of(most).unwrap_or(most);
@@ -246,52 +246,52 @@ impl Workload {
         }
     }
 
-    fn write(&mut self, asked: &mut PendingRequest) -> Operation {
+    fn write(&mut self, pending: &mut PendingRequest) -> Operation {
         let kind = if self.random.chance(self.config.deletes) { WriteKind::Delete } else { WriteKind::Put };
-        let token = if self.random.chance(self.config.plain) { None } else { Some(self.draw_token(asked)) };
+        let token = if self.random.chance(self.config.plain) { None } else { Some(self.draw_token(pending)) };
         let ttl_ms = if kind == WriteKind::Put { self.draw_ttl() } else { None };
-        let content = self.begin(asked, kind, token.as_ref(), ttl_ms);
+        let content = self.begin(pending, kind, token.as_ref(), ttl_ms);
         let condition = self.draw_condition(token.as_ref());
         Operation::Write { content, seen: token.map(|token| token.context), condition }
     }
 
-    /// Writes a write down, and makes its value if it is a put.
+    /// Adds a write to the history. Returns its content if it is a put.
     fn begin(
         &mut self,
-        asked: &mut PendingRequest,
+        pending: &mut PendingRequest,
         kind: WriteKind,
         token: Option<&Token>,
         ttl_ms: Option<u64>,
     ) -> Option<NewContent> {
         let write = Write {
-            key: asked.key,
+            key: pending.key,
             kind,
             seen: token.map_or(Seen::Unknown, |token| Seen::Exactly(token.known.clone())),
-            invoked: asked.begun,
+            invoked: pending.begun,
             ended: Time::NEVER,
             status: WriteStatus::Pending,
-            copies: asked.copies,
-            reads: asked.reads,
-            strict: asked.strict,
-            expires: ttl_ms.map(|ttl_ms| self.earliest_expiry(asked.begun, ttl_ms)),
+            copies: pending.copies,
+            reads: pending.reads,
+            strict: pending.strict,
+            expires: ttl_ms.map(|ttl_ms| self.earliest_expiry(pending.begun, ttl_ms)),
         };
         let id = self.oracle.begin(write);
-        asked.write = Some(id);
+        pending.write = Some(id);
         if let Some(token) = token {
             let (live, context) = (token.live.clone(), token.context.clone());
-            self.causal.sent(asked.key, id, Superseded { live, context });
+            self.causal.sent(pending.key, id, Superseded { live, context });
         }
         (kind == WriteKind::Put).then(|| self.content(id, ttl_ms))
     }
 
-    /// Mostly the client's own last token; now and then somebody else's, or an older one. A client that
-    /// has none has seen nothing.
-    fn draw_token(&mut self, asked: &PendingRequest) -> Token {
-        let shared: Vec<&Token> = self.shared.get(&asked.key).into_iter().flatten().collect();
+    /// Usually returns the client's own last token, and sometimes an older one or that of another client. A client
+    /// without a token gets an empty one.
+    fn draw_token(&mut self, pending: &PendingRequest) -> Token {
+        let shared: Vec<&Token> = self.shared.get(&pending.key).into_iter().flatten().collect();
         if !shared.is_empty() && self.random.chance(0.3) {
             return shared[self.random.below(shared.len() as u64) as usize].clone();
         }
-        let own = self.tokens.get(&(asked.client, asked.key)).cloned();
+        let own = self.tokens.get(&(pending.client, pending.key)).cloned();
         own.unwrap_or(Token { context: DotSet::EMPTY, live: DotSet::EMPTY, live_hash: 0, known: WriteSet::default() })
     }
 
@@ -311,22 +311,22 @@ impl Workload {
         expires.then(|| self.random.between(1, MAX_TTL_MS))
     }
 
-    /// When some clock may say that it is over. The coordinator's may have been late by any amount.
+    /// Returns the earliest time at which a value can expire. With clock faults, that can be immediately.
     fn earliest_expiry(&self, begun: Time, ttl_ms: u64) -> Time {
         if self.config.faults.contains(&Fault::ClockJump) { begun } else { begun + Duration::from_millis(ttl_ms) }
     }
 
     fn content(&mut self, id: WriteId, ttl_ms: Option<u64>) -> NewContent {
-        let filler = self.random.below(self.config.padding as u64 + 1) as usize;
+        let padding = self.random.below(self.config.padding as u64 + 1) as usize;
         NewContent {
-            value: value_of(id, filler),
+            value: value_of(id, padding),
             content_type: "application/octet-stream".into(),
             metadata: Vec::new(),
             ttl_ms,
         }
     }
 
-    /// Takes an answer; returns the client that goes on, and every promise it breaks.
+    /// Records and checks a response. Returns the client that sent the request, and any violations.
     pub(super) fn check_response(
         &mut self,
         request: u64,
@@ -334,60 +334,61 @@ impl Workload {
         now: Time,
         on_disks: OnDisks<'_>,
     ) -> (Option<usize>, Vec<Violation>) {
-        if let Some(asked) = self.pages.complete(request) {
-            return (Some(asked.client), self.check_page(&asked, outcome, now));
+        if let Some(pending) = self.pages.complete(request) {
+            return (Some(pending.client), self.check_page(&pending, outcome, now));
         }
-        let Some(asked) = self.open.remove(&request) else { return (None, Vec::new()) };
-        let sloppiness = if asked.strict { Sloppiness::Strict } else { Sloppiness::Sloppy };
-        let mut broken = check_quorum(&outcome, asked.quorums, sloppiness);
+        let Some(pending) = self.open.remove(&request) else { return (None, Vec::new()) };
+        let sloppiness = if pending.strict { Sloppiness::Strict } else { Sloppiness::Sloppy };
+        let mut violations = check_quorum(&outcome, pending.quorums, sloppiness);
         if self.config.is_fault_free() {
-            broken.extend(check_available(&outcome));
+            violations.extend(check_available(&outcome));
         }
         match outcome {
-            Outcome::Read(result) => broken.extend(self.check_read(&asked, &result, now)),
-            Outcome::Written(result) => broken.extend(self.check_write(&asked, result, now, on_disks)),
-            Outcome::Listed(_) | Outcome::Explained(..) => broken.push(Violation {
+            Outcome::Read(result) => violations.extend(self.check_read(&pending, &result, now)),
+            Outcome::Written(result) => violations.extend(self.check_write(&pending, result, now, on_disks)),
+            Outcome::Listed(_) | Outcome::Explained(..) => violations.push(Violation {
                 property: Property::AccurateErrors,
-                detail: "a command is answered with a page".into(),
+                detail: "the response to a single-key request is a page of keys".into(),
             }),
-            Outcome::PreconditionFailed { .. } => self.end(&asked, WriteStatus::NotWritten, now),
-            Outcome::Failed(failure) if failure.nothing_written() => self.end(&asked, WriteStatus::NotWritten, now),
-            Outcome::Failed(_) => self.end(&asked, WriteStatus::Indeterminate, now),
+            Outcome::PreconditionFailed { .. } => self.end(&pending, WriteStatus::NotWritten, now),
+            Outcome::Failed(failure) if failure.nothing_written() => self.end(&pending, WriteStatus::NotWritten, now),
+            Outcome::Failed(_) => self.end(&pending, WriteStatus::Indeterminate, now),
         }
-        (Some(asked.client), broken)
+        (Some(pending.client), violations)
     }
 
-    /// The node of a request died: nobody will answer. Returns the client that goes on.
+    /// Records that a request will get no response because its node has stopped. Returns the client that sent it.
     pub(super) fn abandoned(&mut self, request: u64, now: Time) -> Option<usize> {
-        if let Some(asked) = self.pages.complete(request) {
-            return Some(asked.client);
+        if let Some(pending) = self.pages.complete(request) {
+            return Some(pending.client);
         }
-        let asked = self.open.remove(&request)?;
-        self.end(&asked, WriteStatus::Indeterminate, now);
-        Some(asked.client)
+        let pending = self.open.remove(&request)?;
+        self.end(&pending, WriteStatus::Indeterminate, now);
+        Some(pending.client)
     }
 
-    fn end(&mut self, asked: &PendingRequest, fate: WriteStatus, now: Time) {
-        if let Some(write) = asked.write {
+    fn end(&mut self, pending: &PendingRequest, fate: WriteStatus, now: Time) {
+        if let Some(write) = pending.write {
             self.oracle.end(write, fate, now);
         }
     }
 
-    /// The values a read shows, as writes.
+    /// Checks the values of a read, and returns the writes that produced them.
     pub(crate) fn observed_values(&mut self, key: usize, result: &ReadResult) -> (WriteSet, Vec<Violation>) {
         let values = result.state.versions.iter().map(|version| version.content.value.as_ref());
-        let (writes, mut broken) = check_integrity(&self.oracle, key, values);
+        let (writes, mut violations) = check_integrity(&self.oracle, key, values);
         for version in &result.state.versions {
             let Some(write) = write_of(&version.content.value) else { continue };
             if self.oracle.contains(write) {
-                broken.extend(self.learn(key, write, version.dot));
+                violations.extend(self.learn(key, write, version.dot));
             }
         }
-        broken.extend(check_accurate_errors(&self.oracle, key, &writes));
-        (writes, broken)
+        violations.extend(check_accurate_errors(&self.oracle, key, &writes));
+        (writes, violations)
     }
 
-    /// A node sends the state that these dots have made. Of a plain put that is never answered, that is the only account.
+    /// Records a replication message. For a plain put that gets no response, it is the only evidence of the superseded
+    /// writes.
     pub(crate) fn replicated(&mut self, state: &Filled, dots: &DotSet) {
         for version in state.versions.iter().filter(|version| covers(dots, version.dot)) {
             let write = write_of(&version.content.value).filter(|write| self.oracle.contains(*write));
@@ -398,14 +399,14 @@ impl Workload {
         }
     }
 
-    /// A state of a key reaches a running node.
+    /// Records that a running node received a state of `key`.
     pub(crate) fn delivered(&mut self, node: usize, key: &Key, state: &Filled) {
         if let Some(key) = self.keys.iter().position(|known| known == key) {
             self.causal.delivered(node, key, &state.context);
         }
     }
 
-    /// A replica's answer reaches a coordinator, which may repair itself from it.
+    /// Records that a coordinator received a replica's state, which it may use for read repair.
     pub(crate) fn read_response_delivered(&mut self, node: usize, state: &Filled) {
         let mut writes = state.versions.iter().filter_map(|version| write_of(&version.content.value));
         if let Some(write) = writes.find(|write| self.oracle.contains(*write)) {
@@ -413,14 +414,14 @@ impl Workload {
         }
     }
 
-    /// A node has found these dots in its log, of the keys of one partition.
-    pub(super) fn recovered(&mut self, node: usize, dots: &DotSet, is_of_it: impl Fn(&Key) -> bool) {
-        for (number, _) in self.keys.iter().enumerate().filter(|(_, key)| is_of_it(key)) {
+    /// Records that recovery on `node` found these dots in the partition whose keys match `in_partition`.
+    pub(super) fn recovered(&mut self, node: usize, dots: &DotSet, in_partition: impl Fn(&Key) -> bool) {
+        for (number, _) in self.keys.iter().enumerate().filter(|(_, key)| in_partition(key)) {
             self.causal.stored(node, number, dots);
         }
     }
 
-    /// A record has become durable at a node.
+    /// Records that `record` has become durable on `node`.
     pub(super) fn stored(&mut self, node: usize, record: &Record) {
         let Some((key, dots)) = written_by(record) else { return };
         if let Some(key) = self.keys.iter().position(|known| known == key) {
@@ -428,12 +429,12 @@ impl Workload {
         }
     }
 
-    /// A disk has lost clocks and keeps versions. `is_orphan` is asked about a dot of a key.
+    /// Updates the orphaned puts after a clock reset. See [`CausalHistory::mark_orphans`].
     pub(super) fn mark_orphans(&mut self, is_orphan: impl Fn(&Key, Dot) -> bool) {
         self.causal.mark_orphans(|key, dot| is_orphan(&self.keys[key], dot));
     }
 
-    /// Judges in dots what is live at the end.
+    /// Checks the final values of a key against the recorded dots and contexts.
     pub(crate) fn check_dots(&self, key: usize, live: &WriteSet, context: &DotSet) -> Vec<Violation> {
         check_dots(&self.oracle, key, &self.causal.lineage(key), live, context)
     }
@@ -443,7 +444,7 @@ impl Workload {
             Learned::AlreadyKnown => None,
             Learned::SecondDot => Some(Violation {
                 property: Property::ForwardOnce,
-                detail: format!("{write:?} of key {key} was minted twice, the second time as {dot:?}"),
+                detail: format!("{write:?} of key {key} was applied twice, the second time as {dot:?}"),
             }),
             Learned::ClaimedBy(plain) => {
                 plain.into_iter().for_each(|by| self.oracle.claim(by, write));
@@ -452,64 +453,64 @@ impl Workload {
         }
     }
 
-    fn check_read(&mut self, asked: &PendingRequest, result: &ReadResult, now: Time) -> Vec<Violation> {
+    fn check_read(&mut self, pending: &PendingRequest, result: &ReadResult, now: Time) -> Vec<Violation> {
         self.succeeded += 1;
-        let (writes, mut broken) = self.observed_values(asked.key, result);
+        let (writes, mut violations) = self.observed_values(pending.key, result);
         let known = self.oracle.causal_past(&writes);
-        let PendingRequest { key, reads, strict, begun, .. } = *asked;
-        let shown = ObservedRead { key, writes, reads, strict, begun, ended: now };
-        broken.extend(check_resurrected(&self.oracle, &shown));
-        broken.extend(check_stale(&self.oracle, &shown));
+        let PendingRequest { key, reads, strict, begun, .. } = *pending;
+        let observed = ObservedRead { key, writes, reads, strict, begun, ended: now };
+        violations.extend(check_resurrected(&self.oracle, &observed));
+        violations.extend(check_stale(&self.oracle, &observed));
         if self.config.is_fault_free() {
-            broken.extend(check_siblings(&self.oracle, &shown));
+            violations.extend(check_siblings(&self.oracle, &observed));
         }
         let state = &result.state;
         let (context, live, live_hash) = (state.context.clone(), state.live_dots(), state.live_hash());
-        self.remember(asked, Token { context, live, live_hash, known });
-        broken
+        self.remember(pending, Token { context, live, live_hash, known });
+        violations
     }
 
-    /// A page shows what is absent: it is judged as a read of each such key.
-    fn check_page(&mut self, asked: &PageRequest, outcome: Outcome, now: Time) -> Vec<Violation> {
+    /// Checks a page. Each key that the page omits is checked like a read that returned no value.
+    fn check_page(&mut self, pending: &PageRequest, outcome: Outcome, now: Time) -> Vec<Violation> {
         let page = match outcome {
             Outcome::Listed(page) => page,
             other if self.config.is_fault_free() => return check_available(&other).into_iter().collect(),
             _ => return Vec::new(),
         };
         self.succeeded += 1;
-        let reads = self.count(asked.options.r);
+        let reads = self.count(pending.options.r);
         check_listing(
             &self.oracle,
             &self.keys,
-            &ObservedPage { query: &asked.query, page: &page, reads, begun: asked.begun, ended: now },
+            &ObservedPage { query: &pending.query, page: &page, reads, begun: pending.begun, ended: now },
         )
     }
 
     fn check_write(
         &mut self,
-        asked: &PendingRequest,
+        pending: &PendingRequest,
         result: WriteResult,
         now: Time,
         on_disks: OnDisks<'_>,
     ) -> Vec<Violation> {
         self.succeeded += 1;
-        let Some(id) = asked.write else {
+        let Some(id) = pending.write else {
             return vec![Violation {
                 property: Property::AccurateErrors,
-                detail: "a read is answered \"written\"".into(),
+                detail: "the response to a read is a write result".into(),
             }];
         };
         let plain = self.oracle.past(id).is_none();
         self.oracle.end(id, WriteStatus::Acknowledged, now);
         let dot = result.live.dots().next();
-        let broken = dot.and_then(|dot| self.learn(asked.key, id, dot));
+        let violation = dot.and_then(|dot| self.learn(pending.key, id, dot));
         if plain {
-            self.record_claims(asked.key, id, &result.context, on_disks);
+            self.record_claims(pending.key, id, &result.context, on_disks);
         }
         let known = self.oracle.causal_past(&[id].into_iter().collect());
         let live_hash = dunlin_core::causal::live_hash(result.live.dots());
-        self.remember(asked, Token { context: result.context, live: result.live, live_hash, known });
-        broken.into_iter().collect()
+        self.remember(pending, Token { context: result.context, live: result.live, live_hash, known });
+        violation.into_iter().collect()
     }
 
     fn record_claims(&mut self, key: usize, id: WriteId, context: &DotSet, on_disks: OnDisks<'_>) {
@@ -529,23 +530,23 @@ impl Workload {
         }
     }
 
-    /// All tokens are void: they are sealed with another secret now.
+    /// Discards all tokens, as after a change of the token secret.
     pub(crate) fn forget_tokens(&mut self) {
         self.tokens.clear();
         self.shared.clear();
     }
 
-    fn remember(&mut self, asked: &PendingRequest, token: Token) {
-        let shared = self.shared.entry(asked.key).or_default();
+    fn remember(&mut self, pending: &PendingRequest, token: Token) {
+        let shared = self.shared.entry(pending.key).or_default();
         shared.push_back(token.clone());
         if shared.len() > SHARED_TOKENS {
             shared.pop_front();
         }
-        self.tokens.insert((asked.client, asked.key), token);
+        self.tokens.insert((pending.client, pending.key), token);
     }
 }
 
-/// The key of a record, and the dots whose effect it is or whose values it holds.
+/// Returns the key of a record, and the dots that it applies or whose values it contains.
 fn written_by(record: &Record) -> Option<(&Key, DotSet)> {
     let (key, dots, versions) = match &record.body {
         Body::Object { key, object, dots, .. } => (key, dots, object.versions.as_slice()),
@@ -555,7 +556,7 @@ fn written_by(record: &Record) -> Option<(&Key, DotSet)> {
     Some((key, dots.dots().chain(versions.iter().map(|version| version.dot)).collect()))
 }
 
-/// Keys are spread by a salt, so that few keys still fall into all partitions over the seeds.
+/// Returns a key with a random suffix, so that different seeds place it in different partitions.
 fn key_named(number: usize, salt: u64) -> Key {
     Key::new(format!("key-{number}-{salt:016x}")).expect("between 1 and 1,024 bytes")
 }

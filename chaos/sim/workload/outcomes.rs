@@ -1,9 +1,8 @@
-//! Names of outcomes, for traces and counters.
+//! Names of request outcomes for the trace and the counters.
 
 use dunlin_core::replication::{Failure, Outcome};
 use dunlin_core::store::PageEnd;
 
-/// What an answer is called.
 pub(super) fn outcome_name(outcome: &Outcome) -> &'static str {
     match outcome {
         Outcome::Read(read) if read.state.versions.is_empty() => "not found",

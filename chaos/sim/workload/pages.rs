@@ -1,4 +1,4 @@
-//! Clients that list: which pages they ask for.
+//! Generates listing requests.
 
 use bytes::Bytes;
 use dunlin_core::base::{Random, Time};
@@ -6,7 +6,7 @@ use dunlin_core::replication::{ListCommand, Options};
 use dunlin_core::store::KeyQuery;
 use std::collections::BTreeMap;
 
-/// A page that a client waits for.
+/// A listing request in flight.
 #[derive(Debug, Clone)]
 pub(super) struct PageRequest {
     pub client: usize,
@@ -15,7 +15,7 @@ pub(super) struct PageRequest {
     pub begun: Time,
 }
 
-/// The pages asked for and not answered.
+/// The listing requests in flight.
 pub(super) struct Pages {
     random: Random,
     open: BTreeMap<u64, PageRequest>,
@@ -26,7 +26,7 @@ impl Pages {
         Self { random, open: BTreeMap::new() }
     }
 
-    /// A page from anywhere, mostly a short one.
+    /// Draws a query with a random prefix and start key, and usually a small limit.
     pub(super) fn next(&mut self, client: usize, request: u64, begun: Time, options: Options) -> ListCommand {
         let text = |text: &'static str| Bytes::from_static(text.as_bytes());
         let query = KeyQuery {
@@ -38,7 +38,7 @@ impl Pages {
         ListCommand { query, options }
     }
 
-    /// Is the answer to a page? Then nobody waits for it any more.
+    /// Removes and returns `request` if it is a listing in flight.
     pub(super) fn complete(&mut self, request: u64) -> Option<PageRequest> {
         self.open.remove(&request)
     }

@@ -1,4 +1,4 @@
-//! The network between nodes: messages are lost, late, doubled, replayed, cut off.
+//! The network model: loss, delay, duplication, replay and partitions.
 
 use crate::config::{MAX_DELAY, NetworkFaults};
 use dunlin_core::base::{Random, Time};
@@ -6,60 +6,59 @@ use dunlin_core::replication::Message;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A replayed message comes this late, at most: after crashes, wipes and restarts.
+/// The maximum delay of a replayed message. It is long enough to span crashes, disk losses and restarts.
 const MAX_REPLAY_DELAY: Duration = Duration::from_secs(60);
 
-/// How much a clogged link holds back, at most.
+/// The maximum time for which a slow link holds back all messages.
 const MAX_LINK_STALL: Duration = Duration::from_secs(5);
 
-/// How often something is drawn that was added later.
+/// The probability of a ring partition, and of dropping one of the [`EXTRA_KINDS`].
 const EXTRA_SHARE: f64 = 0.2;
 
-/// Among fewer nodes everyone is everyone's neighbour.
+/// In a smaller ring, every node would be connected to all others.
 const MIN_RING_NODES: usize = 4;
 
-/// Message-level network. Links are directed and keep no order.
+/// Decides when each message arrives. Links are directed, and messages may be reordered.
 pub(crate) struct Network {
     random: Random,
-    /// Draws what was added later, so that runs without it are what they were.
+    /// A separate stream for the choices that use [`EXTRA_SHARE`].
     extra_random: Random,
     faults: NetworkFaults,
-    /// Links that pass nothing.
+    /// Links that drop all messages, as (from, to).
     cuts: BTreeSet<(usize, usize)>,
-    /// Links that hold everything back until then.
+    /// Links that hold back all messages until the given time.
     slow_links: BTreeMap<(usize, usize), Time>,
-    /// A kind of message that is lost everywhere until then.
+    /// A kind of message that all links drop until the given time.
     dropped_kind: Option<(&'static str, Time)>,
 }
 
-/// Why a message did not come, or came more than once.
+/// A fault that affected one message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Anomaly {
-    /// Lost, cut off or muted.
+    /// The message was dropped.
     Lost,
-    /// Late by more than a second.
+    /// The message was delayed by more than a second.
     Late,
-    /// Twice.
+    /// The message arrives twice.
     Duplicated,
-    /// Again, much later.
+    /// The message arrives again much later.
     Replayed,
 }
 
 impl Network {
-    /// A whole network under this weather.
-    pub(super) fn new(random: Random, weather: NetworkFaults) -> Self {
-        let beside = random.clone().fork();
+    pub(super) fn new(random: Random, faults: NetworkFaults) -> Self {
+        let fork = random.clone().fork();
         Self {
             random,
-            extra_random: beside,
-            faults: weather,
+            extra_random: fork,
+            faults,
             cuts: BTreeSet::new(),
             slow_links: BTreeMap::new(),
             dropped_kind: None,
         }
     }
 
-    /// When a message sent now arrives: never, once, or more than once.
+    /// Returns the arrival times of a message that is sent now. There may be none, one or several.
     pub(super) fn route(
         &mut self,
         now: Time,
@@ -71,19 +70,19 @@ impl Network {
             return (Vec::new(), Some(Anomaly::Lost));
         }
         let first = now + self.delay(now, link);
-        let mut mishap = (first.since(now) > Duration::from_secs(1)).then_some(Anomaly::Late);
+        let mut anomaly = (first.since(now) > Duration::from_secs(1)).then_some(Anomaly::Late);
         let mut arrivals = vec![first];
         if repeatable(kind) {
             if self.random.chance(self.faults.duplication) {
                 arrivals.push(now + self.delay(now, link));
-                mishap = Some(Anomaly::Duplicated);
+                anomaly = Some(Anomaly::Duplicated);
             }
             if self.random.chance(self.faults.replay) {
                 arrivals.push(first + self.up_to(MAX_REPLAY_DELAY));
-                mishap = Some(Anomaly::Replayed);
+                anomaly = Some(Anomaly::Replayed);
             }
         }
-        (arrivals, mishap)
+        (arrivals, anomaly)
     }
 
     fn delay(&mut self, now: Time, link: (usize, usize)) -> Duration {
@@ -97,17 +96,17 @@ impl Network {
         Duration::from_micros(self.random.below(longest.as_micros() as u64 + 1))
     }
 
-    /// Can `link` pass anything?
+    /// Returns whether `link` drops all messages.
     pub(super) fn is_cut(&self, link: (usize, usize)) -> bool {
         self.cuts.contains(&link)
     }
 
-    /// Is any link cut?
+    /// Returns whether any link is cut.
     pub(super) fn is_partitioned(&self) -> bool {
         !self.cuts.is_empty()
     }
 
-    /// Cuts links in one of the usual shapes; returns the shape's name.
+    /// Partitions the network in a random shape. Returns the name of the shape.
     pub(crate) fn partition(&mut self, nodes: usize) -> &'static str {
         let shape = self.random.below(5);
         let mut order: Vec<usize> = (0..nodes).collect();
@@ -123,27 +122,27 @@ impl Network {
             0 => ("one", everyone.filter(|(a, b)| *a == first || *b == first).collect()),
             1 => ("halves", everyone.filter(|(a, b)| sides(*a, *b)).collect()),
             2 => ("bridge", everyone.filter(|(a, b)| sides(*a, *b) && *a != first && *b != first).collect()),
-            3 => ("one way", everyone.filter(|(a, b)| sides(*a, *b) && left.contains(a)).collect()),
+            3 => ("one-way", everyone.filter(|(a, b)| sides(*a, *b) && left.contains(a)).collect()),
             _ => ("random", everyone.filter(|_| random.chance(0.3)).collect()),
         };
         self.cuts.extend(cut);
         name
     }
 
-    /// Cuts these nodes off from all others.
+    /// Cuts all links between `group` and the other nodes.
     pub(crate) fn isolate(&mut self, group: &[usize], nodes: usize) {
         let everyone = (0..nodes).flat_map(|a| (0..nodes).map(move |b| (a, b)));
         self.cuts.extend(everyone.filter(|(a, b)| group.contains(a) != group.contains(b)));
     }
 
-    /// Holds one random link back until some time from now.
+    /// Holds back all messages on one random link for a random time.
     pub(crate) fn slow_down_link(&mut self, now: Time, nodes: usize) {
         let link = (self.random.below(nodes as u64) as usize, self.random.below(nodes as u64) as usize);
         let until = now + self.up_to(MAX_LINK_STALL);
         self.slow_links.insert(link, until);
     }
 
-    /// Loses every message of one random kind until then.
+    /// Drops all messages of one random kind until the given time. Returns the kind.
     pub(crate) fn drop_one_kind(&mut self, until: Time) -> &'static str {
         let mut kind = KINDS[self.random.below(KINDS.len() as u64) as usize];
         if self.extra_random.chance(EXTRA_SHARE) {
@@ -153,12 +152,12 @@ impl Network {
         kind
     }
 
-    /// Mends every link.
+    /// Restores all cut links.
     pub(crate) fn heal_partitions(&mut self) {
         self.cuts.clear();
     }
 
-    /// Ends every disturbance.
+    /// Ends all network faults.
     pub(crate) fn heal(&mut self) {
         self.heal_partitions();
         self.slow_links.clear();
@@ -167,20 +166,20 @@ impl Network {
     }
 }
 
-/// On a ring in this order, may these two speak, so that every node sees a majority and no two the same one?
+/// Returns whether `a` and `b` are connected in a ring partition, where every node sees a different majority.
 fn are_neighbours(order: &[usize], a: usize, b: usize) -> bool {
     let place = |node| order.iter().position(|other| *other == node).unwrap_or_default();
     let steps = place(a).abs_diff(place(b));
     steps.min(order.len() - steps) <= (order.len() / 2).div_ceil(2)
 }
 
-/// Transport delivers a request at most once (one stream, never sent again), and a forwarded command is
-/// the one message that is not safe to repeat.
+/// Returns whether a message may be duplicated. The transport delivers a forwarded request at most once, and it is the
+/// only message that is not idempotent.
 fn repeatable(kind: &str) -> bool {
     kind != "forward"
 }
 
-/// Kinds of messages, for muting and traces.
+/// The kinds of messages that [`Network::drop_one_kind`] usually chooses from.
 const KINDS: [&str; 13] = [
     "forward",
     "forward response",
@@ -197,10 +196,10 @@ const KINDS: [&str; 13] = [
     "nothing",
 ];
 
-/// More of them, drawn beside the others.
+/// The kinds that it chooses from with the probability [`EXTRA_SHARE`].
 const EXTRA_KINDS: [&str; 4] = ["list", "list response", "layout", "policy"];
 
-/// A message's kind, by name.
+/// Returns the name of a message's kind, for the trace and for [`Network::drop_one_kind`].
 pub(super) fn kind_of(message: &Message) -> &'static str {
     match message {
         Message::Forward { .. } => "forward",
@@ -224,28 +223,28 @@ pub(super) fn kind_of(message: &Message) -> &'static str {
 mod tests {
     use super::*;
 
-    fn foul() -> NetworkFaults {
+    fn faulty() -> NetworkFaults {
         NetworkFaults { loss: 0.2, duplication: 0.3, replay: 0.3, tail: 0.2, delay: Duration::from_millis(5) }
     }
 
     #[test]
-    fn foul_weather_loses_delays_doubles_and_replays() {
-        let mut network = Network::new(Random::from_seed(1), foul());
+    fn faulty_network_loses_delays_duplicates_and_replays() {
+        let mut network = Network::new(Random::from_seed(1), faulty());
         let routes: Vec<_> = (0..500).map(|_| network.route(Time(0), (0, 1), "replicate")).collect();
-        for mishap in [Anomaly::Lost, Anomaly::Late, Anomaly::Duplicated, Anomaly::Replayed] {
-            assert!(routes.iter().any(|(_, seen)| *seen == Some(mishap)), "{mishap:?}");
+        for anomaly in [Anomaly::Lost, Anomaly::Late, Anomaly::Duplicated, Anomaly::Replayed] {
+            assert!(routes.iter().any(|(_, seen)| *seen == Some(anomaly)), "{anomaly:?}");
         }
         assert!(routes.iter().all(|(arrivals, _)| arrivals.iter().all(|at| *at > Time(0))));
     }
 
     #[test]
-    fn a_forward_comes_at_most_once() {
-        let mut network = Network::new(Random::from_seed(1), foul());
+    fn forwarded_request_arrives_at_most_once() {
+        let mut network = Network::new(Random::from_seed(1), faulty());
         assert!((0..500).all(|_| network.route(Time(0), (0, 1), "forward").0.len() <= 1));
     }
 
     #[test]
-    fn a_cut_link_passes_nothing_until_it_is_mended() {
+    fn cut_link_drops_messages_until_it_is_healed() {
         let mut network = Network::new(Random::from_seed(3), NetworkFaults::NONE);
         network.cuts.insert((0, 1));
         assert!(network.route(Time(0), (0, 1), "read").0.is_empty());
@@ -255,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn on_a_ring_every_node_sees_a_majority_and_not_everyone() {
+    fn every_node_in_a_ring_sees_a_majority_but_not_all_nodes() {
         for nodes in MIN_RING_NODES..10 {
             let order: Vec<usize> = (0..nodes).rev().collect();
             for a in 0..nodes {
@@ -266,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn every_partition_cuts_something_and_never_a_node_from_itself() {
+    fn partition_cuts_links_only_between_different_nodes() {
         for seed in 0..50 {
             let mut network = Network::new(Random::from_seed(seed), NetworkFaults::NONE);
             let name = network.partition(5);

@@ -1,79 +1,85 @@
-//! P4: after faults end, replicas are equal and no hint remains.
+//! Convergence: after faults end, all replicas of a partition are equal and no hints remain.
 
 use crate::checkers::{Property, Violation};
 
-/// What one replica says of one partition.
+/// A summary of one replica of a partition.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ReplicaState {
-    /// Number of the node.
+    /// The index of the node.
     pub node: usize,
-    /// Hash of the clock.
+    /// The hash of the replica's clock.
     pub clock_hash: u64,
-    /// Whether it counts itself complete.
+    /// Whether the replica has finished bootstrapping.
     pub complete: bool,
-    /// Order-free hash of (key, live dots).
+    /// An order-independent hash of all keys and their live dots.
     pub data_hash: u64,
-    /// Keys that have seen more than the clock.
+    /// The number of keys whose context exceeds the clock.
     pub residual_contexts: usize,
-    /// Keys it holds.
+    /// The number of stored keys.
     pub keys: usize,
-    /// Every dot of an older epoch is in its clock.
+    /// The clock implicitly contains all dots of earlier epochs than this.
     pub gc_watermark: u64,
-    /// Entries of its clock.
+    /// The number of actors in the clock.
     pub actors: usize,
 }
 
-/// Whether keys may go on naming dots that no replica has.
+/// Whether a key's context may permanently contain dots that no replica has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ResidualContexts {
-    /// No: whatever a client was shown is still somewhere.
+    /// No data was lost, so every dot that a client observed still exists.
     Forbidden,
-    /// Yes: a disk was lost, and with it a dot that a client had seen. Until dead actors are sealed
-    /// (PROTOCOL R10) such a dot stays a gap, and a key that names it stays, at those replicas that
-    /// were handed the client's context.
+    /// A dot that a client observed may have been lost. It remains a gap in all clocks until actor GC (actor-GC rule),
+    /// and the replicas that received the client's context keep the key.
     Allowed,
 }
 
-/// Judges a healed cluster: per partition the holdings of its primaries, per node the hints it holds.
+/// Checks a healed cluster. `partitions` holds the replicas of each partition, and `hints` the number of hints on each
+/// node.
 pub fn check_converged(
     partitions: &[Vec<ReplicaState>],
     hints: &[usize],
-    leftovers: ResidualContexts,
+    residual_contexts: ResidualContexts,
 ) -> Vec<Violation> {
-    let mut broken = Vec::new();
-    for (partition, holdings) in partitions.iter().enumerate() {
-        let Some(first) = holdings.first() else { continue };
-        for holding in holdings {
-            let wrong = difference(first, holding, leftovers);
-            broken.extend(wrong.map(|w| violation(format!("partition {partition}: {w}: {first:?} and {holding:?}"))));
+    let mut violations = Vec::new();
+    for (partition, replicas) in partitions.iter().enumerate() {
+        let Some(first) = replicas.first() else { continue };
+        for replica in replicas {
+            let wrong = difference(first, replica, residual_contexts);
+            violations.extend(
+                wrong.map(|detail| violation(format!("partition {partition}: {detail}: {first:?} and {replica:?}"))),
+            );
         }
     }
     let held = hints.iter().enumerate().filter(|(_, hints)| **hints > 0);
-    broken.extend(held.map(|(node, hints)| violation(format!("node {node} still holds {hints} hints"))));
-    broken
+    violations.extend(held.map(|(node, hints)| violation(format!("node {node} still has {hints} hints"))));
+    violations
 }
 
-fn difference(first: &ReplicaState, holding: &ReplicaState, leftovers: ResidualContexts) -> Option<&'static str> {
-    let settled = leftovers == ResidualContexts::Forbidden;
+fn difference(
+    first: &ReplicaState,
+    replica: &ReplicaState,
+    residual_contexts: ResidualContexts,
+) -> Option<&'static str> {
+    let settled = residual_contexts == ResidualContexts::Forbidden;
     let faults = [
-        (!holding.complete, "never complete"),
-        (holding.clock_hash != first.clock_hash, "clocks differ"),
-        (holding.data_hash != first.data_hash, "data differ"),
-        (settled && holding.keys != first.keys, "numbers of keys differ"),
-        (settled && holding.residual_contexts > 0, "leftovers remain"),
+        (!replica.complete, "bootstrap has not finished"),
+        (replica.clock_hash != first.clock_hash, "clocks differ"),
+        (replica.data_hash != first.data_hash, "data hashes differ"),
+        (settled && replica.keys != first.keys, "key counts differ"),
+        (settled && replica.residual_contexts > 0, "residual contexts remain"),
     ];
     faults.into_iter().find(|(wrong, _)| *wrong).map(|(_, name)| name)
 }
 
-fn violation(what: String) -> Violation {
-    Violation::new(Property::Convergence, what)
+fn violation(detail: String) -> Violation {
+    Violation::new(Property::Convergence, detail)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn holding() -> ReplicaState {
+    fn replica() -> ReplicaState {
         ReplicaState {
             node: 0,
             clock_hash: 5,
@@ -87,27 +93,27 @@ mod tests {
 
     #[test]
     fn every_difference_is_reported() {
-        let good = holding();
+        let good = replica();
         assert_eq!(
             check_converged(
-                &[vec![good.clone(), ReplicaState { node: 1, ..holding() }]],
+                &[vec![good.clone(), ReplicaState { node: 1, ..replica() }]],
                 &[0, 0],
                 ResidualContexts::Forbidden
             ),
             []
         );
         let bad = [
-            ReplicaState { clock_hash: 9, ..holding() },
-            ReplicaState { complete: false, ..holding() },
-            ReplicaState { data_hash: 9, ..holding() },
-            ReplicaState { residual_contexts: 1, ..holding() },
-            ReplicaState { keys: 3, ..holding() },
+            ReplicaState { clock_hash: 9, ..replica() },
+            ReplicaState { complete: false, ..replica() },
+            ReplicaState { data_hash: 9, ..replica() },
+            ReplicaState { residual_contexts: 1, ..replica() },
+            ReplicaState { keys: 3, ..replica() },
         ];
         for one in bad {
             assert_eq!(check_converged(&[vec![good.clone(), one]], &[0], ResidualContexts::Forbidden).len(), 1);
         }
         assert_eq!(check_converged(&[vec![good]], &[0, 3], ResidualContexts::Forbidden).len(), 1);
-        let left = ReplicaState { residual_contexts: 1, ..holding() };
+        let left = ReplicaState { residual_contexts: 1, ..replica() };
         assert_eq!(check_converged(&[vec![left.clone()]], &[0], ResidualContexts::Allowed), []);
         assert_eq!(check_converged(&[vec![left]], &[0], ResidualContexts::Forbidden).len(), 1);
     }

@@ -1,17 +1,17 @@
-//! P11: nothing answered as "not written" ever appears.
+//! Accurate errors: a write that was reported as not written never becomes visible.
 
 use crate::checkers::{Property, Violation};
 use crate::oracle::{Oracle, WriteSet, WriteStatus};
 
-/// Judges whatever a key showed, to anyone, at any time.
-pub fn check_accurate_errors(oracle: &Oracle, key: usize, shown: &WriteSet) -> Vec<Violation> {
-    shown
+/// Checks the values that any read of `key` returned.
+pub fn check_accurate_errors(oracle: &Oracle, key: usize, observed: &WriteSet) -> Vec<Violation> {
+    observed
         .iter()
         .filter(|id| oracle.contains(*id) && oracle.write(*id).status == WriteStatus::NotWritten)
         .map(|id| {
             Violation::new(
                 Property::AccurateErrors,
-                format!("{id:?} of key {key} was answered \"not written\" and is live"),
+                format!("{id:?} of key {key} was reported as not written, but a read returned it"),
             )
         })
         .collect()
@@ -25,7 +25,7 @@ mod tests {
     use dunlin_core::base::Time;
 
     #[test]
-    fn a_write_that_failed_for_certain_and_shows_up_is_reported() {
+    fn visible_rejected_write_is_reported() {
         let mut oracle = Oracle::new(1, 3);
         let a = acknowledged(&mut oracle, 0, WriteKind::Put, Seen::Unknown);
         assert_eq!(check_accurate_errors(&oracle, 0, &set(&[a])), []);

@@ -1,48 +1,48 @@
-//! P2 and P5 once more, in dots: what is live at the end follows from which write superseded which dots.
+//! Checks for lost updates and resurrection by using the dots and contexts in responses.
 //!
-//! The other judges know what clients saw of values, and let pass what none can know. This one goes by the dots and contexts of answers,
-//! which cover more than was shown. A run is sound only if both say so.
+//! The other checkers use only the values that clients observed, so they must accept anything that clients cannot know.
+//! Contexts reveal more, but depend on the core's causality tracking. A run must pass both kinds of checks.
 
 use crate::checkers::{Property, Violation};
 use crate::oracle::{Oracle, Seen, WriteId, WriteSet, WriteStatus};
 use dunlin_core::causal::{Dot, DotSet};
 use std::collections::BTreeMap;
 
-/// A key's history in dots.
+/// The known dots and contexts of one key.
 #[derive(Debug, Default)]
 pub struct Lineage {
-    /// The dots of its values, as far as anybody was shown them.
+    /// The dot of each put that a client has observed.
     pub dots: BTreeMap<WriteId, Dot>,
-    /// What its writes have superseded, as far as anybody knows.
+    /// The dots that each write is known to supersede.
     pub superseded: Vec<(WriteId, Superseded)>,
 }
 
-/// What a write supersedes: with a token, what that says; without, what the answer says.
+/// The dots that a write supersedes, according to its token or, for a plain write, its response.
 #[derive(Debug, Clone)]
 pub struct Superseded {
-    /// What was live when its author looked. Of a write without token no more is known than its context.
+    /// The dots that were live when the client read the key. For a plain write, this equals `context`.
     pub live: DotSet,
-    /// That, and all that was dead.
+    /// The dots in `live` and all dots that were already superseded.
     pub context: DotSet,
 }
 
-/// At the end, when replicas agree that `live` is live and `seen` is seen.
+/// Checks the final state of a key, in which all replicas have the values `live` and the context `seen`.
 pub fn check_dots(oracle: &Oracle, key: usize, lineage: &Lineage, live: &WriteSet, seen: &DotSet) -> Vec<Violation> {
     let lasting = lineage.dots.iter().filter(|(id, _)| oracle.write(**id).expires.is_none());
-    let judged = lasting.filter_map(|(id, dot)| {
+    let check = lasting.filter_map(|(id, dot)| {
         if live.contains(*id) {
             let by = superseding_write(oracle, lineage, live, (*id, *dot))?;
-            let what = format!("{id:?} of key {key} is live as {dot:?}, which {by:?} has superseded");
-            return Some(Violation::new(Property::NoResurrection, what));
+            let detail = format!("{id:?} of key {key} is live as {dot:?}, although {by:?} superseded it");
+            return Some(Violation::new(Property::NoResurrection, detail));
         }
         let lost = oracle.must_survive(*id) && !is_replaced(oracle, key, lineage, seen, (*id, *dot));
-        let what = || format!("{id:?} of key {key} is gone, and nobody who was shown {dot:?} has replaced it");
-        lost.then(|| Violation::new(Property::NoLostUpdates, what()))
+        let detail = || format!("{id:?} of key {key} is missing, although no write that observed {dot:?} replaced it");
+        lost.then(|| Violation::new(Property::NoLostUpdates, detail()))
     });
-    judged.collect()
+    check.collect()
 }
 
-/// The write that took effect and had superseded what is live.
+/// Returns a write that took effect and supersedes the given live value.
 fn superseding_write(
     oracle: &Oracle,
     lineage: &Lineage,
@@ -54,8 +54,9 @@ fn superseding_write(
     others.find(|(by, superseded)| took_effect(*by) && covers(&superseded.context, dot)).map(|(by, _)| *by)
 }
 
-/// Has somebody replaced or deleted it who was shown it live? One whose dot nobody has seen has not. A write without token that was not
-/// answered may have replaced anything.
+/// Returns whether a write that observed this value may have replaced or deleted it.
+///
+/// A put whose dot is not in `seen` had no effect. An unacknowledged plain write may have replaced any value.
 fn is_replaced(oracle: &Oracle, key: usize, lineage: &Lineage, seen: &DotSet, (id, dot): (WriteId, Dot)) -> bool {
     let may_have_happened = |by: &WriteId| {
         oracle.write(*by).status != WriteStatus::NotWritten && lineage.dots.get(by).is_none_or(|dot| covers(seen, *dot))
@@ -65,7 +66,9 @@ fn is_replaced(oracle: &Oracle, key: usize, lineage: &Lineage, seen: &DotSet, (i
     others.any(|(_, superseded)| covers(&superseded.live, dot)) || unknown.any(may_have_happened)
 }
 
-/// As `DotSet::contains`, which a mutation breaks. What lies below the floor has no counter of its own.
+/// Returns whether `context` contains `dot`, explicitly or through its GC watermark.
+///
+/// This duplicates `DotSet::contains`, because a mutation breaks that function.
 pub fn covers(context: &DotSet, dot: Dot) -> bool {
     let named = context.of(dot.actor);
     dot.actor.epoch() < context.gc_watermark()
@@ -83,7 +86,8 @@ mod tests {
         counters.iter().map(|counter| Dot { actor: Actor(1), counter: *counter }).collect()
     }
 
-    /// Two puts, under dots 1 and 2; the second with a token that had shown `live` and covers `context`.
+    /// Returns a history of two puts with the dots 1 and 2. The token of the second has the given `live` dots and
+    /// `context`.
     fn two(live: &[u64], context: &[u64]) -> (Oracle, Lineage) {
         let mut oracle = Oracle::new(1, 3);
         let [a, b] = [0, 10].map(|at| acknowledged(&mut oracle, at, WriteKind::Put, Seen::Exactly(set(&[]))));
@@ -93,35 +97,35 @@ mod tests {
     }
 
     #[test]
-    fn what_is_live_although_a_context_covered_it_is_reported() {
+    fn live_value_covered_by_a_context_is_reported() {
         let (oracle, lineage) = two(&[1], &[1]);
-        let judge = |live: &[u32]| {
+        let check = |live: &[u32]| {
             let live = live.iter().map(|id| WriteId(*id)).collect();
             check_dots(&oracle, 0, &lineage, &live, &dots(&[1, 2])).len()
         };
-        assert_eq!([judge(&[1]), judge(&[0, 1]), judge(&[0])], [0, 1, 2]);
+        assert_eq!([check(&[1]), check(&[0, 1]), check(&[0])], [0, 1, 2]);
     }
 
     #[test]
-    fn what_is_gone_without_having_been_shown_is_reported() {
-        let judge = |(oracle, lineage): &(Oracle, Lineage), seen: &[u64]| {
+    fn value_lost_without_being_observed_is_reported() {
+        let check = |(oracle, lineage): &(Oracle, Lineage), seen: &[u64]| {
             check_dots(oracle, 0, lineage, &set(&[WriteId(1)]), &dots(seen)).len()
         };
-        assert_eq!(judge(&two(&[1], &[1]), &[1, 2]), 0);
-        assert_eq!(judge(&two(&[], &[1]), &[1, 2]), 1, "its context claimed more than it had shown");
-        assert_eq!(judge(&two(&[1], &[1]), &[1]), 1, "whoever replaced it did not");
+        assert_eq!(check(&two(&[1], &[1]), &[1, 2]), 0);
+        assert_eq!(check(&two(&[], &[1]), &[1, 2]), 1, "the context covers a value that the client did not observe");
+        assert_eq!(check(&two(&[1], &[1]), &[1]), 1, "the replacing write never took effect");
     }
 
     #[test]
-    fn only_an_unanswered_plain_write_may_have_replaced_anything() {
+    fn only_an_unacknowledged_plain_write_may_replace_any_value() {
         let (mut oracle, lineage) = two(&[], &[]);
-        let judge = |oracle: &Oracle| check_dots(oracle, 0, &lineage, &set(&[WriteId(1)]), &dots(&[1, 2])).len();
+        let check = |oracle: &Oracle| check_dots(oracle, 0, &lineage, &set(&[WriteId(1)]), &dots(&[1, 2])).len();
         let plain = acknowledged(&mut oracle, 20, WriteKind::Delete, Seen::Unknown);
-        assert_eq!(judge(&oracle), 1, "it has said what it replaced");
+        assert_eq!(check(&oracle), 1, "an acknowledged write replaces only the values in its context");
         let open = oracle.begin(Write { seen: Seen::Unknown, ..oracle.write(plain).clone() });
         oracle.end(open, WriteStatus::Indeterminate, dunlin_core::base::Time(30));
-        assert_eq!(judge(&oracle), 0);
+        assert_eq!(check(&oracle), 0);
         oracle.end(open, WriteStatus::NotWritten, dunlin_core::base::Time(30));
-        assert_eq!(judge(&oracle), 1);
+        assert_eq!(check(&oracle), 1);
     }
 }

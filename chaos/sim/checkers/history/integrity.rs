@@ -1,33 +1,36 @@
-//! P7: a value that is shown is one that was written, whole, and to this key.
+//! Integrity: every returned value is intact and was written to the same key.
 
 use crate::checkers::{Property, Violation};
 use crate::oracle::{Oracle, WriteKind, WriteSet, write_of};
 
-/// Reads the values shown under a key: the writes they are, and what is wrong with the others.
+/// Decodes the values that a read of `key` returned. Returns the writes of the valid values, and a violation for each
+/// other value.
 pub fn check_integrity<'a>(
     oracle: &Oracle,
     key: usize,
     values: impl Iterator<Item = &'a [u8]>,
 ) -> (WriteSet, Vec<Violation>) {
-    let (mut writes, mut broken) = (WriteSet::default(), Vec::new());
+    let (mut writes, mut violations) = (WriteSet::default(), Vec::new());
     for value in values {
         match write_of(value).filter(|id| oracle.contains(*id)) {
-            None => broken.push(violation(format!("key {key} shows {} bytes that nobody wrote", value.len()))),
+            None => violations
+                .push(violation(format!("key {key} has a value of {} bytes that no client wrote", value.len()))),
             Some(id) if oracle.write(id).key != key || oracle.write(id).kind == WriteKind::Delete => {
-                broken.push(violation(format!("key {key} shows {id:?}, which was written elsewhere")));
+                violations
+                    .push(violation(format!("key {key} has the value of {id:?}, which is not a put of this key")));
             }
             Some(id) => {
                 if !writes.insert(id) {
-                    broken.push(violation(format!("key {key} shows {id:?} twice")));
+                    violations.push(violation(format!("key {key} has the value of {id:?} twice")));
                 }
             }
         }
     }
-    (writes, broken)
+    (writes, violations)
 }
 
-fn violation(what: String) -> Violation {
-    Violation::new(Property::Integrity, what)
+fn violation(detail: String) -> Violation {
+    Violation::new(Property::Integrity, detail)
 }
 
 #[cfg(test)]
@@ -38,7 +41,7 @@ mod tests {
     use crate::{WriteId, value_of};
 
     #[test]
-    fn torn_unknown_misplaced_and_doubled_values_are_reported() {
+    fn truncated_unknown_misplaced_and_duplicate_values_are_reported() {
         let mut oracle = Oracle::new(2, 3);
         let a = acknowledged(&mut oracle, 0, WriteKind::Put, Seen::Unknown);
         let whole = value_of(a, 20);

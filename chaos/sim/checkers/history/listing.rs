@@ -1,4 +1,5 @@
-//! P3 and P7 for listings: what is there is on the page, and nothing else is.
+//! Read-your-writes and integrity for listings: a page contains all live keys in its range, and only keys that were
+//! written.
 
 use super::{ObservedRead, check_stale};
 use crate::checkers::{Property, Violation};
@@ -6,37 +7,38 @@ use crate::oracle::{Oracle, WriteId, WriteKind, WriteSet, WriteStatus};
 use dunlin_core::base::{Key, Time};
 use dunlin_core::store::{KeyPage, KeyQuery, PageEnd};
 
-/// What a successful listing showed.
+/// The result of a successful listing.
 #[derive(Debug)]
 pub struct ObservedPage<'a> {
-    /// What was asked for.
+    /// The query of the request.
     pub query: &'a KeyQuery,
-    /// The answer.
+    /// The page in the response.
     pub page: &'a KeyPage,
-    /// How many replicas of each partition were asked for.
+    /// The read quorum R for each partition.
     pub reads: usize,
-    /// When it was sent.
+    /// The time of the request.
     pub begun: Time,
-    /// When it was answered.
+    /// The time of the response.
     pub ended: Time,
 }
 
-/// Judges a page: a key that it passes over is judged as a strict read that shows nothing, and one that it names must
-/// have been written.
+/// Checks a page. Each listed key must have been written, and each omitted key is checked like a strict read that
+/// returned no value.
 pub fn check_listing(oracle: &Oracle, keys: &[Key], listed: &ObservedPage<'_>) -> Vec<Violation> {
     let ObservedPage { query, page, reads, begun, ended } = *listed;
-    let mut broken = Vec::new();
-    let asked_for = |key: &Key| key.as_bytes().starts_with(&query.prefix) && key.as_bytes() >= query.from.as_ref();
+    let mut violations = Vec::new();
+    let in_query = |key: &Key| key.as_bytes().starts_with(&query.prefix) && key.as_bytes() >= query.from.as_ref();
     let reached = |key: &Key| match &page.reach {
         PageEnd::Through(last) => key <= last,
         PageEnd::End => true,
     };
-    let wrong = page.keys.iter().any(|key| !asked_for(key) || !reached(key)) || !page.keys.is_sorted_by(|a, b| a < b);
+    let wrong = page.keys.iter().any(|key| !in_query(key) || !reached(key)) || !page.keys.is_sorted_by(|a, b| a < b);
     if wrong || page.keys.len() > query.limit {
-        broken.push(Violation::new(Property::ListingOrder, format!("{query:?} is answered {page:?}")));
+        violations.push(Violation::new(Property::ListingOrder, format!("the page {page:?} does not match {query:?}")));
     }
     if page.keys.iter().any(|key| !keys.contains(key)) {
-        broken.push(Violation::new(Property::Integrity, format!("a page names a key that nobody wrote: {page:?}")));
+        violations
+            .push(Violation::new(Property::Integrity, format!("a page contains a key that no client uses: {page:?}")));
     }
     for (number, key) in keys.iter().enumerate() {
         if page.keys.contains(key) {
@@ -45,14 +47,17 @@ pub fn check_listing(oracle: &Oracle, keys: &[Key], listed: &ObservedPage<'_>) -
                 write.kind == WriteKind::Put && write.status != WriteStatus::NotWritten && write.invoked <= ended
             };
             if !oracle.of_key(number).iter().any(may_be) {
-                broken.push(Violation::new(Property::Integrity, format!("key {number} is listed and was never put")));
+                violations.push(Violation::new(
+                    Property::Integrity,
+                    format!("key {number} is listed, but no put can have created it"),
+                ));
             }
-        } else if asked_for(key) && reached(key) {
-            let shown = ObservedRead { key: number, writes: WriteSet::default(), reads, strict: true, begun, ended };
-            broken.extend(check_stale(oracle, &shown));
+        } else if in_query(key) && reached(key) {
+            let observed = ObservedRead { key: number, writes: WriteSet::default(), reads, strict: true, begun, ended };
+            violations.extend(check_stale(oracle, &observed));
         }
     }
-    broken
+    violations
 }
 
 #[cfg(test)]
@@ -65,7 +70,7 @@ mod tests {
         Key::new(text).unwrap()
     }
 
-    fn judged(oracle: &Oracle, begun: u64, names: &[&'static str], reach: PageEnd) -> usize {
+    fn check(oracle: &Oracle, begun: u64, names: &[&'static str], reach: PageEnd) -> usize {
         let query = KeyQuery { prefix: "k".into(), from: "k1".into(), limit: 2 };
         let page = KeyPage { keys: names.iter().map(|name| key(name)).collect(), reach };
         let listed = ObservedPage { query: &query, page: &page, reads: 2, begun: Time(begun), ended: Time(begun + 1) };
@@ -73,24 +78,24 @@ mod tests {
     }
 
     #[test]
-    fn a_page_that_passes_over_what_was_acknowledged_is_reported() {
+    fn page_that_omits_an_acknowledged_key_is_reported() {
         let mut oracle = Oracle::new(2, 3);
         let put = acknowledged(&mut oracle, 0, WriteKind::Put, Seen::Exactly(set(&[])));
-        assert_eq!(judged(&oracle, 9, &["k1"], PageEnd::End), 0);
-        assert_eq!(judged(&oracle, 9, &[], PageEnd::End), 1);
-        assert_eq!(judged(&oracle, 9, &[], PageEnd::Through(key("k0"))), 0, "it does not come that far");
-        assert_eq!(judged(&oracle, 0, &[], PageEnd::End), 0, "it was not acknowledged yet");
+        assert_eq!(check(&oracle, 9, &["k1"], PageEnd::End), 0);
+        assert_eq!(check(&oracle, 9, &[], PageEnd::End), 1);
+        assert_eq!(check(&oracle, 9, &[], PageEnd::Through(key("k0"))), 0, "the page ends before the key");
+        assert_eq!(check(&oracle, 0, &[], PageEnd::End), 0, "the put was not acknowledged yet");
         acknowledged(&mut oracle, 20, WriteKind::Delete, Seen::Exactly(set(&[put])));
-        assert_eq!(judged(&oracle, 30, &[], PageEnd::End), 0);
+        assert_eq!(check(&oracle, 30, &[], PageEnd::End), 0);
     }
 
     #[test]
-    fn a_page_with_what_was_never_written_or_out_of_order_is_reported() {
+    fn page_with_unwritten_or_unsorted_keys_is_reported() {
         let mut oracle = Oracle::new(2, 3);
         acknowledged(&mut oracle, 0, WriteKind::Put, Seen::Exactly(set(&[])));
-        assert_eq!(judged(&oracle, 9, &["k1", "k2"], PageEnd::End), 1);
-        assert_eq!(judged(&oracle, 9, &["k1", "kx"], PageEnd::End), 1);
-        assert_eq!(judged(&oracle, 9, &["k1", "k1"], PageEnd::End), 1);
-        assert_eq!(judged(&oracle, 9, &["k1"], PageEnd::Through(key("k0"))), 1);
+        assert_eq!(check(&oracle, 9, &["k1", "k2"], PageEnd::End), 1);
+        assert_eq!(check(&oracle, 9, &["k1", "kx"], PageEnd::End), 1);
+        assert_eq!(check(&oracle, 9, &["k1", "k1"], PageEnd::End), 1);
+        assert_eq!(check(&oracle, 9, &["k1"], PageEnd::Through(key("k0"))), 1);
     }
 }

@@ -1,11 +1,11 @@
-//! P1, P2: an acknowledged value goes only because a client superseded it.
+//! Durability and no lost updates: an acknowledged value disappears only if a client superseded it.
 
 use crate::checkers::{Property, Violation};
 use crate::oracle::{Oracle, WriteKind, WriteSet};
 use dunlin_core::base::Time;
 
-/// At the end, when replicas agree: every acknowledged value of the key is live, or was superseded by a
-/// chain of writes that had seen it and ends in a live value or a delete.
+/// Checks the final values of a key. Every acknowledged value must be live, or be superseded by a chain of writes that
+/// ends in a live value, a delete or an expired value.
 pub fn check_lost(oracle: &Oracle, key: usize, live: &WriteSet) -> Vec<Violation> {
     let accounted = oracle.accounted(key, live, Time::NEVER);
     let acknowledged = oracle.of_key(key).iter().copied().filter(|id| oracle.must_survive(*id));
@@ -13,7 +13,10 @@ pub fn check_lost(oracle: &Oracle, key: usize, live: &WriteSet) -> Vec<Violation
     values
         .filter(|id| !accounted.contains(*id))
         .map(|id| {
-            Violation::new(Property::NoLostUpdates, format!("{id:?} of key {key} was acknowledged; live are {live:?}"))
+            Violation::new(
+                Property::NoLostUpdates,
+                format!("{id:?} of key {key} was acknowledged and is lost; the live values are {live:?}"),
+            )
         })
         .collect()
 }
@@ -25,7 +28,7 @@ mod tests {
     use crate::oracle::Seen;
 
     #[test]
-    fn a_vanished_value_that_nobody_had_seen_is_reported() {
+    fn lost_value_that_no_write_observed_is_reported() {
         let mut oracle = Oracle::new(1, 3);
         let a = acknowledged(&mut oracle, 0, WriteKind::Put, Seen::Exactly(set(&[])));
         let b = acknowledged(&mut oracle, 5, WriteKind::Put, Seen::Exactly(set(&[])));
@@ -35,7 +38,7 @@ mod tests {
     }
 
     #[test]
-    fn a_delete_of_something_else_is_no_excuse() {
+    fn delete_of_another_value_does_not_explain_a_loss() {
         let mut oracle = Oracle::new(1, 3);
         let a = acknowledged(&mut oracle, 0, WriteKind::Put, Seen::Exactly(set(&[])));
         let b = acknowledged(&mut oracle, 5, WriteKind::Put, Seen::Exactly(set(&[])));

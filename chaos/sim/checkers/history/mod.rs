@@ -21,26 +21,26 @@ pub use siblings::check_siblings;
 use crate::oracle::WriteSet;
 use dunlin_core::base::Time;
 
-/// What a successful read showed.
+/// The result of a successful read.
 #[derive(Debug, Clone)]
 pub struct ObservedRead {
-    /// Number of the key.
+    /// The index of the key.
     pub key: usize,
-    /// The live values, by the writes that made them.
+    /// The writes whose values the read returned.
     pub writes: WriteSet,
-    /// How many replicas it asked for.
+    /// The read quorum R.
     pub reads: usize,
-    /// Only primaries count.
+    /// Whether only primaries count toward the quorum.
     pub strict: bool,
-    /// When it was sent.
+    /// The time of the request.
     pub begun: Time,
-    /// When it was answered.
+    /// The time of the response.
     pub ended: Time,
 }
 
 #[cfg(test)]
 mod histories {
-    //! Small histories for negative controls.
+    //! Builders of small histories for the tests of the checkers.
     use super::ObservedRead;
     use crate::oracle::{Oracle, Seen, Write, WriteKind, WriteStatus};
     use crate::oracle::{WriteId, WriteSet};
@@ -50,7 +50,7 @@ mod histories {
         ids.iter().copied().collect()
     }
 
-    /// A strict quorum write of key 0 at N=3, sent at `at`, acknowledged one microsecond later.
+    /// Adds a strict majority write of key 0 with N = 3, sent at `at` and acknowledged one microsecond later.
     pub(super) fn acknowledged(oracle: &mut Oracle, at: u64, kind: WriteKind, seen: Seen) -> WriteId {
         let write = Write {
             key: 0,
@@ -69,8 +69,8 @@ mod histories {
         id
     }
 
-    /// A strict quorum read of key 0 begun at `at`.
-    pub(super) fn read(at: u64, shown: &[WriteId]) -> ObservedRead {
-        ObservedRead { key: 0, writes: set(shown), reads: 2, strict: true, begun: Time(at), ended: Time(at + 1) }
+    /// Returns a strict majority read of key 0 that starts at `at`.
+    pub(super) fn read(at: u64, observed: &[WriteId]) -> ObservedRead {
+        ObservedRead { key: 0, writes: set(observed), reads: 2, strict: true, begun: Time(at), ended: Time(at + 1) }
     }
 }

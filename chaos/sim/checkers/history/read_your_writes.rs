@@ -1,25 +1,29 @@
-//! P3: a strict read begun after the acknowledgement of a strict write covers it, if R+W>N.
+//! Read-your-writes: if R + W > N, a strict read covers every strict write that was acknowledged before it started.
 
 use super::ObservedRead;
 use crate::checkers::{Property, Violation};
 use crate::oracle::{Oracle, WriteKind};
 
-/// Judges one read when it is answered: every write it must cover is shown or superseded.
-pub fn check_stale(oracle: &Oracle, shown: &ObservedRead) -> Vec<Violation> {
-    if !shown.strict {
+/// Checks that every write that a read must cover was returned or superseded.
+pub fn check_stale(oracle: &Oracle, observed: &ObservedRead) -> Vec<Violation> {
+    if !observed.strict {
         return Vec::new();
     }
-    let mut must =
-        oracle.must_cover(shown.key, shown.reads, shown.begun).filter(|id| !shown.writes.contains(*id)).peekable();
+    let mut must = oracle
+        .must_cover(observed.key, observed.reads, observed.begun)
+        .filter(|id| !observed.writes.contains(*id))
+        .peekable();
     if must.peek().is_none() {
         return Vec::new();
     }
-    let accounted = oracle.accounted(shown.key, &shown.writes, shown.ended);
+    let accounted = oracle.accounted(observed.key, &observed.writes, observed.ended);
     must.filter(|id| oracle.write(*id).kind == WriteKind::Put && !accounted.contains(*id))
         .map(|id| {
-            let what =
-                format!("{id:?} of key {} was acknowledged before the read; it showed {:?}", shown.key, shown.writes);
-            Violation::new(Property::ReadYourWrites, what)
+            let detail = format!(
+                "{id:?} of key {} was acknowledged before a read that returned only {:?}",
+                observed.key, observed.writes
+            );
+            Violation::new(Property::ReadYourWrites, detail)
         })
         .collect()
 }
@@ -31,7 +35,7 @@ mod tests {
     use crate::oracle::Seen;
 
     #[test]
-    fn a_read_that_misses_an_earlier_write_is_reported() {
+    fn read_that_misses_an_earlier_write_is_reported() {
         let mut oracle = Oracle::new(1, 3);
         let a = acknowledged(&mut oracle, 0, WriteKind::Put, Seen::Exactly(set(&[])));
         let b = acknowledged(&mut oracle, 10, WriteKind::Put, Seen::Exactly(set(&[a])));
@@ -42,7 +46,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_promised_is_not_demanded() {
+    fn sloppy_reads_and_small_quorums_may_be_stale() {
         let mut oracle = Oracle::new(1, 3);
         acknowledged(&mut oracle, 0, WriteKind::Put, Seen::Exactly(set(&[])));
         assert_eq!(check_stale(&oracle, &ObservedRead { strict: false, ..read(20, &[]) }), []);

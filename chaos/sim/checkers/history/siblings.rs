@@ -1,20 +1,22 @@
-//! R13: plain writes one after the other do not conflict while the primaries can be reached.
+//! The plain-write rule: sequential writes without tokens create no siblings while the primaries are reachable.
 
 use super::ObservedRead;
 use crate::checkers::{Property, Violation};
 use crate::oracle::{Oracle, Seen, WriteId, WriteStatus};
 
-/// Judges one read of a cluster without faults: of two values shown, neither is a plain write sent after
-/// the other was acknowledged.
-pub fn check_siblings(oracle: &Oracle, shown: &ObservedRead) -> Vec<Violation> {
-    let live: Vec<WriteId> = shown.writes.iter().filter(|id| oracle.contains(*id)).collect();
+/// Checks one read in a run without faults. No returned value may come from a plain write that started after another
+/// returned value was acknowledged, if their quorums overlap.
+pub fn check_siblings(oracle: &Oracle, observed: &ObservedRead) -> Vec<Violation> {
+    let live: Vec<WriteId> = observed.writes.iter().filter(|id| oracle.contains(*id)).collect();
     let pairs = live.iter().flat_map(|older| live.iter().map(move |newer| (*older, *newer)));
     pairs
         .filter(|(older, newer)| must_supersede(oracle, *older, *newer))
         .map(|(older, newer)| {
-            let what =
-                format!("plain {newer:?} of key {} began after {older:?} was acknowledged; both live", shown.key);
-            Violation::new(Property::PlainWrite, what)
+            let detail = format!(
+                "plain write {newer:?} of key {} started after {older:?} was acknowledged, but both are live",
+                observed.key
+            );
+            Violation::new(Property::PlainWrite, detail)
         })
         .collect()
 }
@@ -33,7 +35,7 @@ mod tests {
     use crate::oracle::WriteKind;
 
     #[test]
-    fn plain_writes_in_sequence_that_conflict_are_reported() {
+    fn siblings_from_sequential_plain_writes_are_reported() {
         let mut oracle = Oracle::new(1, 3);
         let a = acknowledged(&mut oracle, 0, WriteKind::Put, Seen::Unknown);
         let b = acknowledged(&mut oracle, 10, WriteKind::Put, Seen::Unknown);
@@ -42,7 +44,7 @@ mod tests {
     }
 
     #[test]
-    fn concurrent_writes_and_stale_tokens_may_conflict() {
+    fn concurrent_writes_and_stale_tokens_may_create_siblings() {
         let mut oracle = Oracle::new(1, 3);
         let a = acknowledged(&mut oracle, 0, WriteKind::Put, Seen::Unknown);
         let b = acknowledged(&mut oracle, 0, WriteKind::Put, Seen::Unknown);
