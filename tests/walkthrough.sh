@@ -1,18 +1,21 @@
 #!/usr/bin/env bash
-# Runs the commands of docs/operations.md, "A first cluster" and "The same with HTTPS and users", as they stand there, in a new directory and with the
-# `dunlin` that is first in PATH. In a network of its own, so that the ports of the page are free; what was started ends
-# with it.
+# Runs the shell commands in the "Walkthrough" sections of the guides, using the `dunlin` binary in PATH.
+#
+# The commands run in a temporary directory and in new network and PID namespaces, so that their ports are free and no
+# process outlives the script. This needs root or unprivileged user namespaces.
 set -euo pipefail
-page=$(realpath "$(dirname "${BASH_SOURCE[0]}")/../docs/operations.md")
+guides=$(realpath "$(dirname "${BASH_SOURCE[0]}")/../docs/guide")
 directory=$(mktemp --directory)
 trap 'rm -rf "$directory"' EXIT
 cd "$directory"
 
-awk '/^## / { here = /A first cluster|The same with HTTPS/ } /^```/ { code = $0 == "```sh"; next } here && code' "$page" > commands
-[ "$(wc -l < commands)" -gt 20 ]
+for page in operations backup cluster-changes security; do
+    awk '/^## / { selected = $0 == "## Walkthrough" } /^```/ { code = $0 == "```sh"; next } selected && code' \
+        "$guides/$page.md" | grep . >> commands || { echo "$page.md has no walkthrough" >&2; exit 1; }
+done
 if ! unshare --map-root-user --net --pid --fork --kill-child --mount-proc \
     bash -euxo pipefail -c 'ip link set lo up; source ./commands'; then
     tail --lines 5 -- *.log
     exit 1
 fi
-echo 'every command did what it should'
+echo 'all walkthrough commands succeeded'

@@ -1,4 +1,4 @@
-//! Settings, their documents, and what `dunlin cluster init` writes.
+//! Tests of settings, the files generated from them, and `dunlin cluster init`.
 
 use dunlin::ring::Layout;
 use dunlin::runtime::settings::{SETTING_SPECS, Settings, Sources, example_file, reference_page};
@@ -7,10 +7,10 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-/// Set to write the documents anew instead of comparing them.
+/// Environment variable that regenerates the generated files.
 const BLESS: &str = "DUNLIN_BLESS";
 
-/// What every checked file needs.
+/// The settings that have no usable default.
 const REQUIRED: &str = "[cluster]\nid = \"0123456789abcdef0123456789abcdef\"\n[node]\nname = \"a\"\n";
 
 fn root() -> PathBuf {
@@ -21,8 +21,8 @@ fn file(text: &str) -> Sources {
     Sources { file: "/etc/dunlin/node.toml".into(), text: text.into(), ..Sources::default() }
 }
 
-/// A file with the required settings, these flags and variables, and more text.
-fn start(more: &str, flags: &[(&str, &str)], variables: &[(&str, &str)]) -> Result<Settings, String> {
+/// Loads settings from a file with `REQUIRED` and `more`, and from the given flags and variables.
+fn load(more: &str, flags: &[(&str, &str)], variables: &[(&str, &str)]) -> Result<Settings, String> {
     let owned =
         |pairs: &[(&str, &str)]| pairs.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
     let mut sources = file(&format!("{REQUIRED}{more}"));
@@ -30,61 +30,61 @@ fn start(more: &str, flags: &[(&str, &str)], variables: &[(&str, &str)]) -> Resu
     sources.load().map_err(|error| error.to_string())
 }
 
-fn refusal(more: &str) -> String {
-    start(more, &[], &[]).expect_err(more)
+fn load_error(more: &str) -> String {
+    load(more, &[], &[]).expect_err(more)
 }
 
 #[track_caller]
-fn says(message: &str, parts: &[&str]) {
+fn assert_contains(message: &str, parts: &[&str]) {
     for part in parts {
-        assert!(message.contains(part), "{part:?} is missing in:\n{message}");
+        assert!(message.contains(part), "{part:?} is missing from:\n{message}");
     }
 }
 
-fn document_is(path: &str, expected: &str) {
+fn assert_generated_file(path: &str, expected: &str) {
     let path = root().join(path);
     if std::env::var_os(BLESS).is_some() {
-        fs::write(&path, expected).expect("the repository can be written");
+        fs::write(&path, expected).expect("the repository should be writable");
     }
     let found = fs::read_to_string(&path).unwrap_or_default();
-    assert!(found == expected, "{} is not as the table says; write it anew with {BLESS}=1", path.display());
+    assert!(found == expected, "{} is out of date; regenerate it with {BLESS}=1", path.display());
 }
 
 #[test]
-fn the_example_file_is_written_from_the_table() {
-    document_is("configs/node.toml", &example_file());
+fn example_file_is_up_to_date() {
+    assert_generated_file("configs/node.toml", &example_file());
 }
 
 #[test]
-fn the_reference_page_is_written_from_the_table() {
-    document_is("docs/configuration.md", &reference_page());
+fn reference_page_is_up_to_date() {
+    assert_generated_file("docs/reference/configuration.md", &reference_page());
 }
 
 #[test]
-fn the_example_file_sets_every_knob_to_its_default() {
+fn example_file_sets_every_setting_to_its_default() {
     let path = Path::new("configs/node.toml");
     let text = fs::read_to_string(root().join(path)).unwrap();
     let example = Sources { file: path.into(), text: text.clone(), ..Sources::default() }.read().unwrap();
     let defaults = Sources { file: path.into(), ..Sources::default() }.read().unwrap();
     assert_eq!(example, defaults);
     let table: toml::Table = text.parse().unwrap();
-    for knob in SETTING_SPECS {
-        let set = table.get(knob.section).and_then(|section| section.get(knob.key));
-        assert!(set.is_some(), "{} is not set in {}", knob.name(), path.display());
+    for spec in SETTING_SPECS {
+        let set = table.get(spec.section).and_then(|section| section.get(spec.key));
+        assert!(set.is_some(), "{} is not set in {}", spec.name(), path.display());
     }
 }
 
 #[test]
-fn every_knob_stands_on_the_reference_page() {
-    let page = fs::read_to_string(root().join("docs/configuration.md")).unwrap();
-    for knob in SETTING_SPECS {
-        let row = format!("| `{}` | `{}` | {} |", knob.key, knob.default_literal(), knob.allowed());
-        assert!(page.contains(&row), "{} is not on the page", knob.name());
+fn reference_page_lists_every_setting() {
+    let page = fs::read_to_string(root().join("docs/reference/configuration.md")).unwrap();
+    for spec in SETTING_SPECS {
+        let row = format!("| `{}` | `{}` | {} |", spec.key, spec.default_literal(), spec.allowed());
+        assert!(page.contains(&row), "{} is not on the page", spec.name());
     }
 }
 
 #[test]
-fn a_node_starts_with_the_example_of_three() {
+fn three_node_example_is_valid() {
     let path = Path::new("configs/three-nodes.toml");
     let text = fs::read_to_string(root().join(path)).unwrap();
     let settings = Sources { file: path.into(), text, ..Sources::default() }.load().unwrap();
@@ -92,9 +92,9 @@ fn a_node_starts_with_the_example_of_three() {
 }
 
 #[test]
-fn a_flag_wins_over_a_variable_over_the_file_over_the_default() {
+fn precedence_is_flag_then_variable_then_file_then_default() {
     let zone = |more: &str, flags: &[(&str, &str)], variables: &[(&str, &str)]| {
-        start(more, flags, variables).unwrap().node.zone
+        load(more, flags, variables).unwrap().node.zone
     };
     let (in_file, flag, variable) = ("zone = \"file\"", ("node-zone", "flag"), ("DUNLIN_NODE_ZONE", "variable"));
     assert_eq!(zone("", &[], &[]), "");
@@ -105,15 +105,15 @@ fn a_flag_wins_over_a_variable_over_the_file_over_the_default() {
 }
 
 #[test]
-fn a_value_that_loses_is_not_even_read() {
-    assert!(start("shards = 0", &[("node-shards", "2")], &[("DUNLIN_NODE_SHARDS", "many")]).is_ok());
+fn overridden_value_is_not_validated() {
+    assert!(load("shards = 0", &[("node-shards", "2")], &[("DUNLIN_NODE_SHARDS", "many")]).is_ok());
 }
 
 #[test]
-fn lists_numbers_and_switches_can_be_given_as_text() {
+fn flags_and_variables_parse_lists_numbers_and_booleans() {
     let flags = [("node-seeds", "a:1, b:2"), ("defaults-r", "1"), ("defaults-sloppy", "false"), ("node-shards", "4")];
     let settings =
-        start("", &flags, &[("DUNLIN_DEFAULTS_TIMEOUT", "250"), ("DUNLIN_CLUSTER_SECRET_FILE", "x,y")]).unwrap();
+        load("", &flags, &[("DUNLIN_DEFAULTS_TIMEOUT", "250"), ("DUNLIN_CLUSTER_SECRET_FILE", "x,y")]).unwrap();
     assert_eq!(settings.node.seeds.len(), 2);
     assert_eq!(settings.node.shards, 4);
     assert_eq!(settings.defaults.timeout.as_millis(), 250);
@@ -123,7 +123,7 @@ fn lists_numbers_and_switches_can_be_given_as_text() {
 #[test]
 fn compression_is_one_name_or_a_table_by_prefix() {
     use dunlin::store::{Compression, CompressionRules};
-    let set = |text: &str| start(text, &[], &[]).unwrap().storage.compression;
+    let set = |text: &str| load(text, &[], &[]).unwrap().storage.compression;
     let for_all = |compression| CompressionRules::new([(b"".to_vec(), compression)]);
     assert_eq!(set(""), for_all(Compression::None));
     assert_eq!(set("[storage]\ncompression = \"zstd\""), for_all(Compression::Zstd));
@@ -131,33 +131,39 @@ fn compression_is_one_name_or_a_table_by_prefix() {
     assert_eq!(set("[storage]\ncompression = { \"\" = \"lz4\", \"logs/\" = \"zstd\" }"), by_prefix);
     assert_eq!(set("[storage.compression]\n\"logs/\" = \"zstd\"\n\"\" = \"lz4\""), by_prefix);
     let flags = [("storage-compression", "=lz4, logs/=zstd")];
-    assert_eq!(start("", &flags, &[]).unwrap().storage.compression, by_prefix);
+    assert_eq!(load("", &flags, &[]).unwrap().storage.compression, by_prefix);
     for wrong in ["\"gzip\"", "{ a = \"gzip\" }", "{ a = 1 }", "[\"lz4\"]", "{}", "\"a=lz4,b\""] {
-        says(
-            &refusal(&format!("[storage]\ncompression = {wrong}")),
+        assert_contains(
+            &load_error(&format!("[storage]\ncompression = {wrong}")),
             &["storage.compression = ", "\"lz4\" or \"zstd\""],
         );
     }
 }
 
 #[test]
-fn a_relative_path_belongs_to_the_file_or_to_the_working_directory() {
-    let settings = start("pid_file = \"run/pid\"", &[("tls-ca", "mine.pem")], &[]).unwrap();
+fn relative_paths_resolve_against_the_file_or_working_directory() {
+    let settings = load("pid_file = \"run/pid\"", &[("tls-ca", "mine.pem")], &[]).unwrap();
     assert_eq!(settings.node.pid_file.as_deref(), Some(Path::new("/etc/dunlin/run/pid")));
     assert_eq!(settings.node.data_dir, Path::new("/etc/dunlin/data"));
     assert_eq!(settings.tls.ca, Path::new("mine.pem"));
 }
 
 #[test]
-fn an_unknown_setting_is_refused_with_its_place_and_what_is_allowed() {
-    says(&refusal("capcity = 2"), &["/etc/dunlin/node.toml:5:1:", "no setting capcity", "capacity", "data_dir"]);
-    says(&refusal("[nodes]\nname = 1"), &["node.toml:5:2:", "unknown section nodes", "[node]", "[storage]"]);
-    says(&file("name = 1").load().unwrap_err().to_string(), &["node.toml:1:1:", "unknown section name"]);
-    says(&refusal("node"), &["node.toml:5:"]);
+fn unknown_setting_error_has_location_and_valid_names() {
+    assert_contains(
+        &load_error("capcity = 2"),
+        &["/etc/dunlin/node.toml:5:1:", "no setting capcity", "capacity", "data_dir"],
+    );
+    assert_contains(
+        &load_error("[nodes]\nname = 1"),
+        &["node.toml:5:2:", "unknown section nodes", "[node]", "[storage]"],
+    );
+    assert_contains(&file("name = 1").load().unwrap_err().to_string(), &["node.toml:1:1:", "unknown section name"]);
+    assert_contains(&load_error("node"), &["node.toml:5:"]);
 }
 
 #[test]
-fn a_bad_value_is_refused_with_its_place_and_what_is_allowed() {
+fn invalid_value_error_has_location_and_allowed_values() {
     let cases = [
         ("shards = 0", "node.toml:5:10: node.shards = 0: expected a number from 1 to 64"),
         ("shards = -1", "node.shards = -1:"),
@@ -172,23 +178,26 @@ fn a_bad_value_is_refused_with_its_place_and_what_is_allowed() {
         ("[log]\nlevel = { a = 1 }", "\"info\""),
     ];
     for (text, part) in cases {
-        says(&refusal(text), &[part, "/etc/dunlin/node.toml:"]);
+        assert_contains(&load_error(text), &[part, "/etc/dunlin/node.toml:"]);
     }
 }
 
 #[test]
-fn a_bad_flag_or_variable_is_named() {
-    says(&start("", &[("node-shards", "x")], &[]).unwrap_err(), &["flag --node-shards:", "1 to 64"]);
-    says(&start("", &[], &[("DUNLIN_LOG_LEVEL", "x")]).unwrap_err(), &["environment variable DUNLIN_LOG_LEVEL:"]);
+fn error_names_the_invalid_flag_or_variable() {
+    assert_contains(&load("", &[("node-shards", "x")], &[]).unwrap_err(), &["flag --node-shards:", "1 to 64"]);
+    assert_contains(
+        &load("", &[], &[("DUNLIN_LOG_LEVEL", "x")]).unwrap_err(),
+        &["environment variable DUNLIN_LOG_LEVEL:"],
+    );
 }
 
 #[test]
-fn everything_wrong_is_told_at_once() {
-    says(&refusal("shards = 0\nzones = 1\n[log]\nlevel = 1"), &[":5:", ":6:", ":8:"]);
+fn all_errors_are_reported_together() {
+    assert_contains(&load_error("shards = 0\nzones = 1\n[log]\nlevel = 1"), &[":5:", ":6:", ":8:"]);
 }
 
 #[test]
-fn values_that_do_not_fit_together_are_refused() {
+fn conflicting_values_are_rejected() {
     let cases = [
         ("http_address = \"0.0.0.0:80\"", "node.toml:5:16: node.http_address: 0.0.0.0:80 is not a loopback address"),
         ("peer_address = \"0.0.0.0:7400\"", "advertise_address"),
@@ -201,10 +210,10 @@ fn values_that_do_not_fit_together_are_refused() {
         ),
     ];
     for (text, part) in cases {
-        says(&refusal(text), &[part]);
+        assert_contains(&load_error(text), &[part]);
     }
     let error = file("[cluster]\npartitions = 3").load().unwrap_err().to_string();
-    says(
+    assert_contains(
         &error,
         &[
             "node.toml:2:14: cluster.partitions: 3 is not a power of two",
@@ -212,58 +221,59 @@ fn values_that_do_not_fit_together_are_refused() {
             "cluster.id: is required",
         ],
     );
-    assert!(start("http_address = \"0.0.0.0:80\"\n[tls]\nallow_insecure_http = true", &[], &[]).is_ok());
+    assert!(load("http_address = \"0.0.0.0:80\"\n[tls]\nallow_insecure_http = true", &[], &[]).is_ok());
 }
 
 #[test]
-fn a_misspelt_variable_is_warned_about() {
+fn misspelled_variable_is_reported() {
     let names = ["DUNLIN_NODE_NAM", "DUNLIN_URL", "DUNLIN_NODE_NAME", "PATH"];
     let variables = names.iter().map(|name| (name.to_string(), "x".into())).collect();
     assert_eq!(Sources { variables, ..Sources::default() }.unknown_variables(), ["DUNLIN_NODE_NAM"]);
 }
 
 #[test]
-fn membership_listens_next_to_the_peers() {
-    let settings = start("peer_address = \"10.0.0.1:7400\"\nadvertise_address = \"db1:7400\"", &[], &[]).unwrap();
+fn membership_port_defaults_to_peer_port_plus_one() {
+    let settings = load("peer_address = \"10.0.0.1:7400\"\nadvertise_address = \"db1:7400\"", &[], &[]).unwrap();
     assert_eq!(settings.membership_address().unwrap().to_string(), "10.0.0.1:7401");
     assert_eq!(settings.advertised_address(), "db1:7400");
     assert_eq!(settings.advertised_membership_address().unwrap(), "db1:7401");
 }
 
 #[test]
-fn a_node_that_serves_on_all_addresses_shows_one_that_can_be_reached() {
-    let shown =
-        |peers: &str, bound: &str| start(peers, &[], &[]).unwrap().advertised_http_address(bound.parse().unwrap());
+fn wildcard_http_address_is_advertised_with_the_peer_host() {
+    let advertised =
+        |peers: &str, bound: &str| load(peers, &[], &[]).unwrap().advertised_http_address(bound.parse().unwrap());
     let named = "peer_address = \"0.0.0.0:7400\"\nadvertise_address = \"db1:7400\"";
-    assert_eq!(shown(named, "0.0.0.0:8101"), "db1:8101");
-    assert_eq!(shown(named, "10.0.0.1:8101"), "10.0.0.1:8101");
-    assert_eq!(shown("peer_address = \"[fd00::1]:7400\"", "[::]:8101"), "[fd00::1]:8101");
+    assert_eq!(advertised(named, "0.0.0.0:8101"), "db1:8101");
+    assert_eq!(advertised(named, "10.0.0.1:8101"), "10.0.0.1:8101");
+    assert_eq!(advertised("peer_address = \"[fd00::1]:7400\"", "[::]:8101"), "[fd00::1]:8101");
 }
 
-/// Runs the binary.
+/// Runs the `dunlin` binary and returns its output.
 fn dunlin(arguments: &[&str]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_dunlin")).args(arguments).output().expect("the binary runs")
+    Command::new(env!("CARGO_BIN_EXE_dunlin")).args(arguments).output().expect("the binary should start")
 }
 
 fn init(directory: &Path, more: &[&str]) -> Output {
-    let directory = directory.to_str().expect("a temporary path is text");
+    let directory = directory.to_str().expect("the temporary path should be UTF-8");
     dunlin(&[&["cluster", "init", "--dir", directory, "--partitions", "64"], more].concat())
 }
 
-fn complaint(output: &Output, status: i32) -> String {
+fn stderr_with_status(output: &Output, status: i32) -> String {
     let text = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(status), "{text}");
     text
 }
 
-const THREE: &[&str] = &["--nodes", "a=127.0.0.1:7400,b=127.0.0.1:7410,c=db3.example.org:7400", "--zones", "c=attic"];
+const THREE_NODES: &[&str] =
+    &["--nodes", "a=127.0.0.1:7400,b=127.0.0.1:7410,c=db3.example.org:7400", "--zones", "c=attic"];
 
 #[test]
-fn init_writes_all_a_node_needs_and_keeps_secrets_secret() {
+fn init_writes_node_files_with_private_permissions() {
     let parent = tempfile::tempdir().unwrap();
     let directory = parent.path().join("cluster");
-    let output = init(&directory, THREE);
-    complaint(&output, 0);
+    let output = init(&directory, THREE_NODES);
+    stderr_with_status(&output, 0);
     let mode = |path: &str| fs::metadata(directory.join(path)).unwrap().permissions().mode() & 0o777;
     assert_eq!(mode("ca-key.pem"), 0o600);
     let cluster = String::from_utf8(output.stdout).unwrap();
@@ -295,9 +305,9 @@ fn init_writes_all_a_node_needs_and_keeps_secrets_secret() {
 }
 
 #[test]
-fn nodes_on_one_host_get_http_ports_in_a_row_and_names_listen_everywhere() {
+fn init_assigns_http_ports_per_host_and_wildcard_addresses_for_names() {
     let directory = tempfile::tempdir().unwrap();
-    complaint(&init(directory.path(), THREE), 0);
+    stderr_with_status(&init(directory.path(), THREE_NODES), 0);
     let settings = |name: &str| {
         let file = directory.path().join(name).join("node.toml");
         Sources::of_process(&file, Vec::new()).unwrap().load().unwrap()
@@ -310,15 +320,15 @@ fn nodes_on_one_host_get_http_ports_in_a_row_and_names_listen_everywhere() {
 }
 
 #[test]
-fn init_overwrites_nothing() {
+fn init_rejects_a_nonempty_directory() {
     let directory = tempfile::tempdir().unwrap();
-    fs::write(directory.path().join("letter"), "dear").unwrap();
-    says(&complaint(&init(directory.path(), THREE), 1), &["is not empty"]);
+    fs::write(directory.path().join("existing"), "data").unwrap();
+    assert_contains(&stderr_with_status(&init(directory.path(), THREE_NODES), 1), &["is not empty"]);
     assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
 }
 
 #[test]
-fn init_refuses_clusters_that_cannot_be() {
+fn init_rejects_invalid_clusters() {
     let parent = tempfile::tempdir().unwrap();
     let directory = parent.path().join("cluster");
     let cases: &[(&[&str], &str)] = &[
@@ -334,7 +344,7 @@ fn init_refuses_clusters_that_cannot_be() {
     for (arguments, part) in cases {
         let directory = directory.to_str().unwrap();
         let output = dunlin(&[&["cluster", "init", "--dir", directory], *arguments].concat());
-        says(&complaint(&output, 2), &[part]);
+        assert_contains(&stderr_with_status(&output, 2), &[part]);
         assert!(!Path::new(directory).exists(), "{arguments:?} left files behind");
     }
 }
@@ -342,10 +352,10 @@ fn init_refuses_clusters_that_cannot_be() {
 #[test]
 fn a_reissued_certificate_replaces_the_old_one() {
     let directory = tempfile::tempdir().unwrap();
-    complaint(&init(directory.path(), THREE), 0);
+    stderr_with_status(&init(directory.path(), THREE_NODES), 0);
     let read = |name: &str| fs::read_to_string(directory.path().join("b").join(name)).unwrap();
     let before = (read("certificate.pem"), read("key.pem"));
-    complaint(&dunlin(&["certs", "issue", "--dir", directory.path().to_str().unwrap(), "--node", "b"]), 0);
+    stderr_with_status(&dunlin(&["certs", "issue", "--dir", directory.path().to_str().unwrap(), "--node", "b"]), 0);
     let after = (read("certificate.pem"), read("key.pem"));
     assert!(before.0 != after.0 && before.1 != after.1);
     let key = fs::metadata(directory.path().join("b/key.pem")).unwrap();
@@ -353,56 +363,62 @@ fn a_reissued_certificate_replaces_the_old_one() {
 }
 
 #[test]
-fn what_is_made_is_told_to_programs_as_json() {
+fn setup_commands_support_json_output() {
     let directory = tempfile::tempdir().unwrap();
     let home = directory.path().to_str().unwrap();
-    let told = |output: Output| -> serde_json::Value {
-        complaint(&output, 0);
+    let json_output = |output: Output| -> serde_json::Value {
+        stderr_with_status(&output, 0);
         serde_json::from_slice(&output.stdout).unwrap()
     };
-    let made = told(init(directory.path(), &[THREE, &["--json"]].concat()));
+    let created = json_output(init(directory.path(), &[THREE_NODES, &["--json"]].concat()));
     let layout: Layout =
         serde_json::from_str(&fs::read_to_string(directory.path().join("layout.json")).unwrap()).unwrap();
-    assert_eq!(made["cluster"], layout.cluster.to_string());
+    assert_eq!(created["cluster"], layout.cluster.to_string());
     assert_eq!(
-        (&made["nodes"][2]["name"], &made["nodes"][2]["peer_address"]),
+        (&created["nodes"][2]["name"], &created["nodes"][2]["peer_address"]),
         (&"c".into(), &"db3.example.org:7400".into())
     );
-    let invited = told(dunlin(&["cluster", "invite", "--dir", home, "--expires", "10m", "--json"]));
+    let invited = json_output(dunlin(&["cluster", "invite", "--dir", home, "--expires", "10m", "--json"]));
     assert!(invited["issuer"] == "a" && invited["valid_seconds"] == 600 && invited["ticket"].is_string(), "{invited}");
-    for (kind, whose) in [("issue", ["--node", "b"]), ("client", ["--user", "ada"])] {
-        let issued = told(dunlin(&[&["certs", kind, "--dir", home, "--json"][..], &whose].concat()));
+    for (kind, subject) in [("issue", ["--node", "b"]), ("client", ["--user", "ada"])] {
+        let issued = json_output(dunlin(&[&["certs", kind, "--dir", home, "--json"][..], &subject].concat()));
         let key = fs::read_to_string(issued["key"].as_str().unwrap()).unwrap();
-        assert!(issued["name"] == whose[1] && key.contains("PRIVATE KEY"), "{issued}");
+        assert!(issued["name"] == subject[1] && key.contains("PRIVATE KEY"), "{issued}");
     }
     let data = directory.path().join("b/data");
-    let inspected = told(dunlin(&["inspect", data.to_str().unwrap(), "--json"]));
+    let inspected = json_output(dunlin(&["inspect", data.to_str().unwrap(), "--json"]));
     assert_eq!((&inspected["damaged"], &inspected["opening"]["actor"]), (&false.into(), &"new".into()));
 }
 
 #[test]
-fn serve_refuses_a_membership_port_that_is_taken() {
+fn serve_exits_if_the_membership_port_is_in_use() {
     let directory = tempfile::tempdir().unwrap();
     let nodes = &["--nodes", "a=127.0.0.1:7400", "--replicas", "1"];
-    complaint(&init(directory.path(), nodes), 0);
+    stderr_with_status(&init(directory.path(), nodes), 0);
     let held = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
     let taken = held.local_addr().unwrap().to_string();
     let config = directory.path().join("a/node.toml");
     let free = "127.0.0.1:0";
     let addresses = ["--node-peer-address", free, "--node-http-address", free, "--membership-address", &taken];
     let output = dunlin(&[&["serve", "--config", config.to_str().unwrap()], &addresses[..]].concat());
-    says(&complaint(&output, 2), &["membership address", &taken, "cannot listen there"]);
+    assert_contains(&stderr_with_status(&output, 2), &["membership address", &taken, "cannot listen there"]);
 }
 
 #[test]
-fn serve_refuses_bad_settings_with_status_2_and_their_place() {
+fn serve_reports_invalid_settings_and_exits_with_status_2() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("node.toml");
     fs::write(&file, "[node]\nnaem = \"a\"\n").unwrap();
     let file = file.to_str().unwrap();
-    says(&complaint(&dunlin(&["serve", "--config", file]), 2), &["node.toml:2:1:", "no setting naem", "data_dir"]);
+    assert_contains(
+        &stderr_with_status(&dunlin(&["serve", "--config", file]), 2),
+        &["node.toml:2:1:", "no setting naem", "data_dir"],
+    );
     fs::write(file, REQUIRED).unwrap();
     let output = dunlin(&["serve", "--config", file, "--node-http-address", "0.0.0.0:80"]);
-    says(&complaint(&output, 2), &["flag --node-http-address:", "tls.allow_insecure_http"]);
-    says(&complaint(&dunlin(&["serve", "--config", "/nowhere/node.toml"]), 2), &["cannot read /nowhere/node.toml"]);
+    assert_contains(&stderr_with_status(&output, 2), &["flag --node-http-address:", "tls.allow_insecure_http"]);
+    assert_contains(
+        &stderr_with_status(&dunlin(&["serve", "--config", "/nowhere/node.toml"]), 2),
+        &["cannot read /nowhere/node.toml"],
+    );
 }

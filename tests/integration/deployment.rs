@@ -1,4 +1,4 @@
-//! What operators read and deploy names only what there is: metrics, and variables of settings.
+//! Checks that the documentation and deployment files name only metrics and settings that exist.
 
 use dunlin::base::NodeId;
 use dunlin::node::NodeEvent;
@@ -16,13 +16,13 @@ fn read(path: &str) -> String {
     fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).expect(path)
 }
 
-/// Every word of a text that begins so.
-fn words<'a>(text: &'a str, beginning: &str) -> BTreeSet<&'a str> {
-    let pieces = text.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
-    pieces.filter(|word| word.starts_with(beginning)).collect()
+/// Returns the words of `text` that start with `prefix`.
+fn words<'a>(text: &'a str, prefix: &str) -> BTreeSet<&'a str> {
+    let pieces = text.split(|character: char| !character.is_ascii_alphanumeric() && character != '_');
+    pieces.filter(|word| word.starts_with(prefix)).collect()
 }
 
-/// What a node tells that has met everything there is a metric for.
+/// Returns the `/metrics` text after recording a sample for every labeled metric.
 fn metrics() -> String {
     let metrics = Metrics::new();
     metrics.record("get", 200, Duration::from_millis(1));
@@ -37,31 +37,33 @@ fn metrics() -> String {
     metrics.render(&ClusterStatus { hints, transfers, ..ClusterStatus::default() })
 }
 
-/// The names by which the program registers metrics. Those with labels are not told before they have met something.
+/// Returns the metric names registered in the source code. A labeled metric is exported only once it has a sample.
 fn registered() -> Vec<String> {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/runtime/telemetry/metrics");
-    let files = fs::read_dir(directory).expect("modules of metrics").map(|file| file.expect("a module").path());
-    let texts: String = files.map(|file| fs::read_to_string(file).expect("a module")).collect();
+    let files = fs::read_dir(directory)
+        .expect("the metrics directory should exist")
+        .map(|file| file.expect("the entry should be readable").path());
+    let texts: String = files.map(|file| fs::read_to_string(file).expect("the file should be readable")).collect();
     let calls =
         texts.split(".register(").skip(1).filter_map(|call| call.trim_start().strip_prefix('"')?.split('"').next());
     calls.map(String::from).collect()
 }
 
 #[test]
-fn nothing_is_registered_that_these_tests_do_not_see() {
-    let (told, registered) = (metrics(), registered());
+fn every_registered_metric_is_exported() {
+    let (exported, registered) = (metrics(), registered());
     assert!(registered.len() > 30, "{registered:?}");
     for name in registered {
-        let begins = [format!("# TYPE {name} "), format!("# TYPE dunlin_{name} ")];
-        let is_told = told.lines().any(|line| begins.iter().any(|begin| line.starts_with(begin)));
-        assert!(is_told, "let `metrics` above meet a {name}");
+        let headers = [format!("# TYPE {name} "), format!("# TYPE dunlin_{name} ")];
+        let is_exported = exported.lines().any(|line| headers.iter().any(|header| line.starts_with(header)));
+        assert!(is_exported, "record a sample of {name} in `metrics`");
     }
 }
 
-/// The names of those metrics, as queries have them.
+/// Returns the exported metric names as they appear in queries.
 fn names() -> BTreeSet<String> {
-    let told = metrics();
-    let types = told.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '));
+    let exported = metrics();
+    let types = exported.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '));
     let name = |(name, kind)| match kind {
         "counter" => format!("{name}_total"),
         "info" => format!("{name}_info"),
@@ -71,40 +73,48 @@ fn names() -> BTreeSet<String> {
 }
 
 #[test]
-fn the_page_has_every_metric_and_no_other() {
-    let page = read("docs/http-api.md");
-    let table =
-        page.split("\n| metric |").nth(1).and_then(|rest| rest.split("\n\n").next()).expect("a table of metrics");
+fn monitoring_guide_lists_exactly_the_exported_metrics() {
+    let page = read("docs/guide/monitoring.md");
+    let table = page
+        .split("\n| Metric |")
+        .nth(1)
+        .and_then(|rest| rest.split("\n\n").next())
+        .expect("the page should have a metrics table");
     let cells = table.lines().skip(2).filter_map(|row| row.split('|').nth(1));
-    let named: BTreeSet<String> = cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)).map(String::from).collect();
-    let told = names();
-    assert!(told.len() > 30, "a node tells {told:?}");
-    let (unknown, missing): (Vec<_>, Vec<_>) = (named.difference(&told).collect(), told.difference(&named).collect());
-    assert!(unknown.is_empty(), "docs/http-api.md has {unknown:?}, which no node tells");
-    assert!(missing.is_empty(), "docs/http-api.md lacks {missing:?}");
+    let documented: BTreeSet<String> =
+        cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)).map(String::from).collect();
+    let exported = names();
+    assert!(exported.len() > 30, "too few metrics: {exported:?}");
+    let (unknown, missing): (Vec<_>, Vec<_>) =
+        (documented.difference(&exported).collect(), exported.difference(&documented).collect());
+    assert!(unknown.is_empty(), "the monitoring guide lists unknown metrics: {unknown:?}");
+    assert!(missing.is_empty(), "the monitoring guide omits these metrics: {missing:?}");
 }
 
 #[test]
-fn every_metric_of_the_dashboard_and_the_alerts_exists() {
-    let told = metrics();
-    let told = words(&told, "dunlin_");
-    for path in ["configs/grafana-dashboard.json", "configs/prometheus-rules.yaml", "docs/operations.md"] {
+fn dashboard_alerts_and_guide_use_only_existing_metrics() {
+    let exported = metrics();
+    let exported = words(&exported, "dunlin_");
+    for path in ["configs/grafana-dashboard.json", "configs/prometheus-rules.yaml", "docs/guide/monitoring.md"] {
         let text = read(path);
-        let asked = words(&text, "dunlin_");
-        assert!(asked.len() > 5, "{path} asks for {asked:?}");
-        let missing: Vec<_> = asked.difference(&told).collect();
-        assert!(missing.is_empty(), "{path} asks for {missing:?}, which no node tells");
+        let used = words(&text, "dunlin_");
+        assert!(used.len() > 5, "{path} uses too few metrics: {used:?}");
+        let missing: Vec<_> = used.difference(&exported).collect();
+        assert!(missing.is_empty(), "{path} uses unknown metrics: {missing:?}");
     }
 }
 
 #[test]
-fn every_variable_of_the_containers_is_a_setting() {
+fn container_environment_variables_are_settings() {
     let settings: BTreeSet<String> =
-        SETTING_SPECS.iter().map(|knob| format!("DUNLIN_{}_{}", knob.section, knob.key).to_uppercase()).collect();
+        SETTING_SPECS.iter().map(|spec| format!("DUNLIN_{}_{}", spec.section, spec.key).to_uppercase()).collect();
     for path in ["configs/compose.yaml", "configs/kubernetes.yaml"] {
         let text = read(path);
         let set = words(&text, "DUNLIN_");
         assert!(set.len() > 1, "{path} sets {set:?}");
-        assert!(set.iter().all(|name| settings.contains(*name)), "{path} sets {set:?}; there are {settings:?}");
+        assert!(
+            set.iter().all(|name| settings.contains(*name)),
+            "{path} sets {set:?}; the valid names are {settings:?}"
+        );
     }
 }
