@@ -1,88 +1,120 @@
 #!/usr/bin/env python3
-"""Which acknowledgements of one write count (PROTOCOL R5), where actors have no order: every schedule of a small model.
+"""Exhaustive model of the acknowledgement-counting rule (see docs/internals/protocol-rules.md).
 
-The coordinator has the write and needs the copies of X and of two sources. X may lose its disk, before the write or during it, and
-fill from a source, which from then on names X's actor in its acknowledgements. The coordinator only compares actors for equality.
-  lost   the write is answered, X's copy is gone, and a source has filled X's next disk without the write before it acknowledged
-  stuck  all messages have come, X has the write, and it is not answered
-usage: acknowledgements.py
+Usage: acknowledgements.py
+
+A coordinator needs acknowledgements from node X and two other replicas, the sources. X may lose its disk at any time
+and bootstrap from a source, which then reports X's new actor in its acknowledgements. The coordinator can compare
+actors only for equality. The model counts these violations:
+
+  lost   the write succeeds although X's copy is gone and X bootstrapped from a source that did not have the write
+  stuck  all messages were delivered and X has the write, but the write does not succeed
 """
+
 from typing import NamedTuple
 
 VARIANTS = {
-    "ok": "X is asked again under a new number; its answer settles what had been said when that was sent",
-    "no-recheck": "a copy whose node is named with another actor never counts (seed 13017200)",
-    "last-word": "only the actor that was named last is compared",
-    "same-number": "X is asked again under the write's own number",
-    "settles-all": "the answer settles what has been said when it comes",
+    "ok": "the write is resent to X under a new id; the response overrides the actors reported before the resend",
+    "no-recheck": "X's copy never counts once a source has reported a different actor",
+    "last-report": "only the most recently reported actor is compared",
+    "same-id": "the write is resent under its original id",
+    "overrides-all": "the response also overrides actors reported after the resend",
 }
 LOSSES, SOURCES = 3, (0, 1)
 
 
 class State(NamedTuple):
-    actor: int = 0                        # X's
-    has: bool = False                     # does X's disk have the write?
-    names: tuple = (None, None)           # the actor that each source has filled last
-    stored: frozenset = frozenset()       # sources that have the write
-    wire: frozenset = frozenset({("x", None), ("source", 0), ("source", 1)})
-    copy: object = None                   # the coordinator's: the actor of X's acknowledgement,
-    heard: frozenset = frozenset()        # the sources that have acknowledged,
-    named: frozenset = frozenset()        # the actors that they have named,
-    asked: frozenset = frozenset()        # what had been named at each recheck,
-    in_order: frozenset = frozenset()     # and (earlier, later)
+    # X's current actor.
+    actor: int = 0
+    # Whether X's disk has the write.
+    has_write: bool = False
+    # The actor of X that each source last served.
+    bootstrapped_actors: tuple = (None, None)
+    # The sources that have the write.
+    stored: frozenset = frozenset()
+    in_flight: frozenset = frozenset({("x", None), ("source", 0), ("source", 1)})
+    # The remaining fields are the coordinator's state. This is the actor in X's acknowledgement.
+    acked_actor: object = None
+    # The sources that have acknowledged.
+    acknowledged: frozenset = frozenset()
+    # The actors that they reported.
+    reported: frozenset = frozenset()
+    # The value of `reported` at each resend.
+    rechecked: frozenset = frozenset()
+    # Pairs of actors known to be (earlier, later).
+    in_order: frozenset = frozenset()
 
 
-def counts(s):
-    return s.copy is not None and all(a == s.copy or (a, s.copy) in s.in_order for a in s.named)
+def counts(state):
+    return state.acked_actor is not None and all(
+        a == state.acked_actor or (a, state.acked_actor) in state.in_order for a in state.reported
+    )
 
 
-def recheck(s, variant):
-    if variant == "no-recheck" or s.copy is None or counts(s) or s.named in s.asked:
-        return s
-    return s._replace(asked=s.asked | {s.named}, wire=s.wire | {("x", s.named)})
+def recheck(state, variant):
+    if variant == "no-recheck" or state.acked_actor is None or counts(state) or state.reported in state.rechecked:
+        return state
+    return state._replace(
+        rechecked=state.rechecked | {state.reported}, in_flight=state.in_flight | {("x", state.reported)}
+    )
 
 
-def deliver(s, message, variant):
-    s = s._replace(wire=s.wire - {message})
+def deliver(state, message, variant):
+    state = state._replace(in_flight=state.in_flight - {message})
     if message[0] == "x":
-        return s._replace(has=True, wire=s.wire | {("ack", message[1], s.actor)})
+        return state._replace(has_write=True, in_flight=state.in_flight | {("ack", message[1], state.actor)})
     if message[0] == "source":
-        return s._replace(stored=s.stored | {message[1]}, wire=s.wire | {("durable", message[1], s.names[message[1]])})
+        return state._replace(
+            stored=state.stored | {message[1]},
+            in_flight=state.in_flight | {("durable", message[1], state.bootstrapped_actors[message[1]])},
+        )
     if message[0] == "durable":
-        named = frozenset({message[2]} - {None})
-        return recheck(s._replace(heard=s.heard | {message[1]}, named=named if named and variant == "last-word" else s.named | named), variant)
-    _, settled, actor = message
-    if variant == "same-number" and s.asked or variant == "settles-all" and settled:
-        settled = s.named
-    if settled:
-        s = s._replace(copy=actor, in_order=s.in_order | {(a, actor) for a in settled})
-    return recheck(s._replace(copy=actor) if s.copy is None else s, variant)
+        reported = frozenset({message[2]} - {None})
+        return recheck(
+            state._replace(
+                acknowledged=state.acknowledged | {message[1]},
+                reported=reported if reported and variant == "last-report" else state.reported | reported,
+            ),
+            variant,
+        )
+    _, overridden, actor = message
+    if variant == "same-id" and state.rechecked or variant == "overrides-all" and overridden:
+        overridden = state.reported
+    if overridden:
+        state = state._replace(acked_actor=actor, in_order=state.in_order | {(a, actor) for a in overridden})
+    return recheck(state._replace(acked_actor=actor) if state.acked_actor is None else state, variant)
 
 
-def steps(s, variant):
-    for message in s.wire:
-        yield deliver(s, message, variant)
-        if message[0] == "ack" and message[1] is None and s.copy is None:  # the network may repeat it
-            after = deliver(s, message, variant)
-            yield after._replace(wire=after.wire | {message})
-    if s.actor < LOSSES:
-        yield s._replace(actor=s.actor + 1, has=False)
+def steps(state, variant):
+    for message in state.in_flight:
+        yield deliver(state, message, variant)
+        # The network may duplicate the acknowledgement.
+        if message[0] == "ack" and message[1] is None and state.acked_actor is None:
+            after = deliver(state, message, variant)
+            yield after._replace(in_flight=after.in_flight | {message})
+    if state.actor < LOSSES:
+        yield state._replace(actor=state.actor + 1, has_write=False)
     for source in SOURCES:
-        if s.actor > 0 and source not in s.stored:
-            yield s._replace(names=tuple(s.actor if i == source else a for i, a in enumerate(s.names)))
+        if state.actor > 0 and source not in state.stored:
+            yield state._replace(
+                bootstrapped_actors=tuple(
+                    state.actor if i == source else a for i, a in enumerate(state.bootstrapped_actors)
+                )
+            )
 
 
 def explore(variant):
-    seen, todo, lost, stuck = {State()}, [State()], 0, 0
-    while todo:
-        s = todo.pop()
-        if counts(s) and len(s.heard) == len(SOURCES):
-            lost += any(a is not None and a > s.copy for a in s.names)  # the oracle alone knows the order
+    seen, pending, lost, stuck = {State()}, [State()], 0, 0
+    while pending:
+        state = pending.pop()
+        if counts(state) and len(state.acknowledged) == len(SOURCES):
+            # Only the checker may use the order of actors.
+            lost += any(a is not None and a > state.acked_actor for a in state.bootstrapped_actors)
             continue
-        stuck += not s.wire and s.has
-        for after in set(steps(s, variant)) - seen:
+        stuck += not state.in_flight and state.has_write
+        for after in set(steps(state, variant)) - seen:
             seen.add(after)
-            todo.append(after)
+            pending.append(after)
     return len(seen), lost, stuck
 
 
