@@ -1,4 +1,4 @@
-"""A real cluster for the tests, and both clients behind one face."""
+"""Fixtures: a real cluster, and both clients behind a blocking interface."""
 
 from __future__ import annotations
 
@@ -23,53 +23,53 @@ ROOT = Path(__file__).parents[3]
 
 @dataclass(frozen=True)
 class Cluster:
-    """Nodes on this machine, numbered from 0."""
+    """A local cluster whose nodes are numbered from 0."""
 
     urls: list[str]
     directory: Path
     restarted: list[subprocess.Popen[bytes]] = field(default_factory=list)
 
     def kill(self, number: int) -> None:
-        """SIGKILL: no goodbye to clients."""
+        """Kills a node with SIGKILL."""
         os.kill(int((self._home(number) / "pid").read_text()), signal.SIGKILL)
 
     def restart(self, number: int) -> None:
-        """As an operator does it: asks the node to end, starts it again, waits until it is ready."""
+        """Stops a node gracefully, starts it again and waits until it is ready."""
         pid_file = self._home(number) / "pid"
         os.kill(int(pid_file.read_text()), signal.SIGTERM)
-        # Removed at a clean end, written at a start.
+        # The node removes its pid file when it exits cleanly.
         wait_until(lambda: not pid_file.exists())
         command = [str(binary()), "serve", "--config", str(self._home(number) / "node.toml")]
         self.restarted.append(subprocess.Popen(command, stderr=subprocess.DEVNULL))
-        wait_until(lambda: answers(self.urls[number] + "/readyz"))
+        wait_until(lambda: responds(self.urls[number] + "/readyz"))
 
     def _home(self, number: int) -> Path:
         return self.directory / f"node{number + 1}"
 
 
 def wait_until(holds: Callable[[], bool]) -> None:
-    """Gives the cluster a minute, on a machine that may be busy."""
+    """Waits up to a minute for a condition."""
     end = time.monotonic() + 60
     while not holds():
         assert time.monotonic() < end
         time.sleep(0.05)
 
 
-def answers(url: str) -> bool:
+def responds(url: str) -> bool:
     try:
-        with urllib.request.urlopen(url, timeout=5) as answer:
-            return bool(answer.status == 200)
+        with urllib.request.urlopen(url, timeout=5) as response:
+            return bool(response.status == 200)
     except OSError:
         return False
 
 
 def binary() -> Path:
-    """The newest build, or what DUNLIN_BINARY says."""
+    """Returns the path in DUNLIN_BINARY, or else the newest build."""
     if named := os.environ.get("DUNLIN_BINARY"):
         return Path(named)
     built = [path for path in (ROOT / "target").glob("*/dunlin") if path.is_file()]
     if not built:
-        pytest.fail("there is no dunlin to test against: `cargo build`, or set DUNLIN_BINARY")
+        pytest.fail("no dunlin binary found: run `cargo build`, or set DUNLIN_BINARY")
     return max(built, key=lambda path: path.stat().st_mtime)
 
 
@@ -90,18 +90,18 @@ def run_cluster() -> Iterator[Cluster]:
 
 @pytest.fixture(scope="session")
 def cluster() -> Iterator[Cluster]:
-    """Three nodes that live as long as the tests."""
+    """A three-node cluster shared by all tests."""
     yield from run_cluster()
 
 
 @pytest.fixture
 def own_cluster() -> Iterator[Cluster]:
-    """Three nodes for one test, which may kill them."""
+    """A three-node cluster for a test that stops nodes."""
     yield from run_cluster()
 
 
 class Blocking:
-    """An `AsyncClient` that is called like a `Client`, so that one test speaks for both."""
+    """A blocking wrapper around `AsyncClient`, so that one test covers both clients."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, client: AsyncClient) -> None:
         self._loop, self._client = loop, client
@@ -112,19 +112,19 @@ class Blocking:
             if isinstance(result, AsyncClient):
                 return Blocking(self._loop, result)
             if hasattr(result, "__aiter__"):
-                return self._loop.run_until_complete(everything(result))
+                return self._loop.run_until_complete(collect(result))
             return self._loop.run_until_complete(result)
 
         return call
 
 
-async def everything(items: Any) -> list[Any]:
+async def collect(items: Any) -> list[Any]:
     return [item async for item in items]
 
 
 @pytest.fixture(params=["sync", "async"])
 def db(request: pytest.FixtureRequest, cluster: Cluster) -> Iterator[Any]:
-    """Each of the two clients."""
+    """Provides the synchronous and the asyncio client in turn."""
     if request.param == "sync":
         with Client(cluster.urls) as client:
             yield client

@@ -1,4 +1,4 @@
-"""What both clients promise, against real nodes."""
+"""Tests both clients against a real cluster."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ ROOT = Path(__file__).parents[3]
 
 @pytest.fixture
 def key() -> str:
-    """A key that no other test has."""
+    """A unique key."""
     return f"test/{uuid.uuid4()}"
 
 
-def diverged(db: Any, key: str, *values: str) -> Entry:
-    """A key with these values, each written without having seen the others."""
+def write_siblings(db: Any, key: str, *values: str) -> Entry:
+    """Writes the values concurrently so that they become siblings."""
     absent = db.get(key)
     for value in values:
         db.put(key, value, context=absent)
@@ -32,7 +32,7 @@ def diverged(db: Any, key: str, *values: str) -> Entry:
     return entry
 
 
-def test_a_value_is_written_read_and_deleted(db: Any, key: str) -> None:
+def test_put_get_and_delete(db: Any, key: str) -> None:
     assert not db.get(key)
     written = db.put(key, "hello")
     assert written.created
@@ -50,7 +50,7 @@ def test_a_value_is_written_read_and_deleted(db: Any, key: str) -> None:
 
 
 @pytest.mark.parametrize("key", [b"..", b".", b"a/../b//./c/", b"/", b"%41+ ?#&", bytes(range(256)), "grün".encode()])
-def test_every_key_comes_back_as_it_was(db: Any, key: bytes) -> None:
+def test_arbitrary_keys_round_trip(db: Any, key: bytes) -> None:
     written = db.put(key, key)
     assert written.key.encode("utf-8", "surrogateescape") == key
     assert db.get(key).value == key
@@ -59,29 +59,29 @@ def test_every_key_comes_back_as_it_was(db: Any, key: bytes) -> None:
     db.delete(key)
 
 
-def test_a_node_can_choose_the_key(db: Any) -> None:
+def test_post_generates_a_key(db: Any) -> None:
     written = db.post(b"", metadata={"by": "nobody"})
     assert written.created
     assert db.get(written.key).value == b""
     assert db.get(written.key).only.metadata == {"by": "nobody"}
 
 
-def test_type_metadata_and_expiry_come_back(db: Any, key: str) -> None:
+def test_content_type_metadata_and_expiry_round_trip(db: Any, key: str) -> None:
     written = db.put(key, b"x", content_type="image/png", metadata={"a": "1", "b": "2"}, ttl=timedelta(hours=1))
     head = db.head(key)
     assert head
     assert (head.size, head.content_type, head.metadata) == (1, "image/png", {"a": "1", "b": "2"})
     assert head.expires_at == written.expires_at == db.get(key).only.expires_at
     assert timedelta(minutes=59) < head.expires_at - datetime.now(timezone.utc) < timedelta(minutes=61)
-    # Written again as it was read, it keeps all of that.
+    # Writing the sibling back preserves its attributes.
     db.put("copy/" + key, db.get(key).only)
     copy = db.head("copy/" + key)
     assert (copy.content_type, copy.metadata) == (head.content_type, head.metadata)
     assert abs(copy.expires_at - head.expires_at) < timedelta(seconds=10)
 
 
-def test_siblings_are_values_that_can_be_settled(db: Any, key: str) -> None:
-    entry = diverged(db, key, "a", "b")
+def test_siblings_can_be_read_and_resolved(db: Any, key: str) -> None:
+    entry = write_siblings(db, key, "a", "b")
     assert [sibling.text for sibling in entry.siblings] == ["b", "a"]
     assert all(sibling.id and sibling.node and sibling.modified for sibling in entry.siblings)
     with pytest.raises(errors.SiblingsFound):
@@ -95,19 +95,19 @@ def test_siblings_are_values_that_can_be_settled(db: Any, key: str) -> None:
     assert db.resolve(key, lambda _: pytest.fail("there is nothing to settle")).text == "ab"
 
 
-def test_one_of_the_siblings_can_win_as_it_is(db: Any, key: str) -> None:
-    diverged(db, key, "a", "b")
+def test_resolve_can_keep_one_sibling_unchanged(db: Any, key: str) -> None:
+    write_siblings(db, key, "a", "b")
     winner = db.resolve(key, lambda siblings: min(siblings, key=lambda sibling: sibling.value)).only
     assert (winner.text, winner.content_type) == ("a", "text/plain; charset=utf-8")
 
 
-def test_large_siblings_are_all_there(db: Any, key: str) -> None:
-    entry = diverged(db, key, "a" * 900_000, "b" * 900_000)
+def test_large_siblings_are_not_truncated(db: Any, key: str) -> None:
+    entry = write_siblings(db, key, "a" * 900_000, "b" * 900_000)
     assert sorted(sibling.text[0] for sibling in entry.siblings) == ["a", "b"]
     assert not entry.truncated
 
 
-def test_an_update_sees_none_one_or_several_values(db: Any, key: str) -> None:
+def test_update_receives_zero_one_or_several_values(db: Any, key: str) -> None:
     def longer(siblings: tuple[Sibling, ...]) -> str:
         return "+".join(["x", *sorted(sibling.text for sibling in siblings)])
 
@@ -121,7 +121,7 @@ def test_an_update_sees_none_one_or_several_values(db: Any, key: str) -> None:
     assert db.get(key).text == "x+1+2"
 
 
-def test_conditions_hold_or_nothing_is_written(db: Any, key: str) -> None:
+def test_failed_condition_writes_nothing(db: Any, key: str) -> None:
     with pytest.raises(errors.PreconditionFailed):
         db.put(key, "1", only_if=Condition.PRESENT)
     db.put(key, "1", only_if=Condition.ABSENT)
@@ -141,7 +141,7 @@ def test_conditions_hold_or_nothing_is_written(db: Any, key: str) -> None:
     assert not db.head(key)
 
 
-def test_listings_go_on_over_pages(db: Any, key: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_listing_spans_pages(db: Any, key: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("dunlin._operations.PAGE_ITEMS", 3)
     names = [f"{key}/{number}" for number in range(7)]
     for name in reversed(names):
@@ -151,9 +151,9 @@ def test_listings_go_on_over_pages(db: Any, key: str, monkeypatch: pytest.Monkey
     assert list(db.list(key + "/none")) == []
 
 
-def test_a_batch_tells_what_became_of_each_operation(db: Any, key: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_batch_returns_a_result_per_operation(db: Any, key: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("dunlin._operations.BATCH_OPERATIONS", 4)
-    diverged(db, key + "/siblings", "a", "b")
+    write_siblings(db, key + "/siblings", "a", "b")
     first, other, absent, siblings, refused, too_long = db.batch(
         [
             Put(key, "1", metadata={"a": "b"}, ttl=600),
@@ -180,7 +180,7 @@ def test_a_batch_tells_what_became_of_each_operation(db: Any, key: str, monkeypa
     assert db.batch([]) == []
 
 
-def test_bad_requests_have_errors_of_their_own(db: Any, key: str) -> None:
+def test_invalid_requests_raise_specific_errors(db: Any, key: str) -> None:
     other = db.put(key + "/other", "x")
     requests: list[tuple[type[Exception], Callable[[], Any]]] = [
         (errors.KeyEmpty, lambda: db.get("")),
@@ -197,8 +197,8 @@ def test_bad_requests_have_errors_of_their_own(db: Any, key: str) -> None:
     assert not db.get(key)
 
 
-def test_there_is_a_class_for_every_code_of_the_api() -> None:
-    section = (ROOT / "docs/http-api.md").read_text().split("## Errors")[1].split("\n## ")[0]
+def test_every_error_code_has_a_class() -> None:
+    section = (ROOT / "docs/reference/http-api.md").read_text().split("## Errors")[1].split("\n## ")[0]
     codes = re.findall(r"^\| `([a-z_]+)` \| \d+", section, re.MULTILINE)
     assert len(codes) > 20
     assert set(codes) <= set(DunlinError.by_code)

@@ -1,4 +1,4 @@
-"""Certificates and credentials, against a server that shows what it was sent."""
+"""Tests TLS and credentials against an echo server."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from dunlin import Client, errors
 
 
 class Echo(BaseHTTPRequestHandler):
-    """Answers with the credentials of the request."""
+    """Responds with the credentials of the request."""
 
     def do_GET(self) -> None:
         assert isinstance(self.connection, ssl.SSLSocket)
@@ -28,7 +28,7 @@ class Echo(BaseHTTPRequestHandler):
         self.wfile.write(body)
 
     def log_message(self, *_: object) -> None:
-        """Nothing is logged."""
+        """Disables logging."""
 
 
 @dataclass(frozen=True)
@@ -56,19 +56,19 @@ def server(tmp_path: Path) -> Iterator[Server]:
         listening.shutdown()
 
 
-def test_credentials_and_certificates_are_shown(server: Server) -> None:
+def test_credentials_and_client_certificate_are_sent(server: Server) -> None:
     with Client(server.url, ca=server.ca, token="secret") as db:
         assert db.get("k").text == "Bearer secret False"
     with Client(server.url, ca=server.ca, user=("ada", "lövelace"), certificate=server.certificate) as db:
         assert db.get("k").text == "Basic YWRhOmzDtnZlbGFjZQ== True"
 
 
-def test_a_server_nobody_vouches_for_is_told_nothing(server: Server) -> None:
+def test_untrusted_server_is_rejected(server: Server) -> None:
     refused = pytest.raises(errors.Unreachable, match="certificate verify failed")
     with Client(server.url, token="secret").with_options(retry_for=0) as db, refused:
         db.get("k")
 
 
-def test_one_kind_of_credentials_is_enough() -> None:
+def test_token_and_user_are_mutually_exclusive() -> None:
     with pytest.raises(ValueError, match="not both"):
         Client(token="secret", user=("ada", "lovelace"))

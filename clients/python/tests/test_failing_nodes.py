@@ -1,4 +1,4 @@
-"""Both clients go on while a node is killed, and notice nothing of restarts."""
+"""Tests both clients while nodes are killed or restarted."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ WRITES = 60
 
 
 class Tally:
-    """What became of each write, and when the kill was."""
+    """The outcome of each write and the time of the kill."""
 
     def __init__(self) -> None:
         self.acknowledged: list[str] = []
@@ -34,8 +34,8 @@ def keys(name: str, writer: int) -> Iterator[str]:
     return (f"{name}/{writer}/{number}" for number in range(WRITES))
 
 
-def write_plainly(urls: list[str], tally: Tally) -> None:
-    """Threads with one client that repeats no write in doubt."""
+def write_without_retries(urls: list[str], tally: Tally) -> None:
+    """Writes from several threads without retrying unknown outcomes."""
 
     def work(writer: int) -> None:
         for key in keys("sync", writer):
@@ -49,8 +49,8 @@ def write_plainly(urls: list[str], tally: Tally) -> None:
         list(pool.map(work, range(WRITERS)))
 
 
-async def write_steadily(urls: list[str], tally: Tally) -> None:
-    """Tasks with one client that may repeat: none of its writes fails."""
+async def write_with_retries(urls: list[str], tally: Tally) -> None:
+    """Writes from several tasks with `repeat_writes`, so that no write should fail."""
 
     async def work(writer: int) -> None:
         for key in keys("async", writer):
@@ -61,12 +61,12 @@ async def write_steadily(urls: list[str], tally: Tally) -> None:
         await asyncio.gather(*(work(writer) for writer in range(WRITERS)))
 
 
-def test_both_clients_go_on_while_a_node_is_killed(own_cluster: Cluster) -> None:
+def test_both_clients_fail_over_when_a_node_is_killed(own_cluster: Cluster) -> None:
     plain, steady = Tally(), Tally()
     with ThreadPoolExecutor() as pool:
         writing = [
-            pool.submit(write_plainly, own_cluster.urls, plain),
-            pool.submit(lambda: asyncio.run(write_steadily(own_cluster.urls, steady))),
+            pool.submit(write_without_retries, own_cluster.urls, plain),
+            pool.submit(lambda: asyncio.run(write_with_retries(own_cluster.urls, steady))),
         ]
         for tally in (plain, steady):
             assert tally.under_way.wait(60)
@@ -77,22 +77,22 @@ def test_both_clients_go_on_while_a_node_is_killed(own_cluster: Cluster) -> None
 
     assert len(steady.acknowledged) == WRITERS * WRITES
     assert len(plain.acknowledged) + len(plain.unknown) == WRITERS * WRITES
-    # In doubt is at most what was under way when the node died.
+    # Only writes in flight at the time of the kill may have an unknown outcome.
     assert len(plain.unknown) <= WRITERS
     with Client(own_cluster.urls) as db:
         found = {entry.key: entry.text for entry in db.entries()}
     assert {key: key for key in plain.acknowledged + steady.acknowledged}.items() <= found.items()
 
 
-def test_no_request_fails_while_nodes_restart_in_turn(own_cluster: Cluster) -> None:
-    """An upgrade under load. No write is repeated that may have happened."""
+def test_no_request_fails_during_a_rolling_restart(own_cluster: Cluster) -> None:
+    """Simulates a rolling upgrade under load, without retrying unknown outcomes."""
     over = threading.Event()
 
     def work(writer: int) -> int:
         for number in itertools.count():
             key = f"{writer}/{number % 10}"
             db.put(key, str(number))
-            # Which value, only strict requests promise (P3 of the README).
+            # Only strict quorums guarantee read-your-writes, so the value is not checked.
             assert db.get(key)
             if over.is_set():
                 return number

@@ -1,4 +1,4 @@
-"""The examples of the README run as they stand."""
+"""Runs the examples in the README."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ EXAMPLES = re.findall(r"^```python\n(.*?)^```", TEXT, re.MULTILINE | re.DOTALL)
 
 
 @pytest.mark.parametrize("example", EXAMPLES, ids=range(len(EXAMPLES)))
-def test_an_example_runs(example: str, cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
+def test_example_runs(example: str, cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
     if "example.org" in example:
         compile(example, "README.md", "exec")
         return
@@ -21,7 +21,7 @@ def test_an_example_runs(example: str, cluster: Cluster, capsys: pytest.CaptureF
         example = example.replace(f"http://127.0.0.1:{number}", url)
     example = example.replace("Client()", f"Client({cluster.urls[0]!r})")
     exec(compile(example, "README.md", "exec"), {})
-    told = capsys.readouterr().out.splitlines()
-    # A comment behind a print says what it prints.
+    output = capsys.readouterr().out.splitlines()
+    # A comment after a print call gives its expected output.
     for expected in re.findall(r"print\(.*\) +# (.*)$", example, re.MULTILINE):
-        assert expected in told
+        assert expected in output

@@ -1,21 +1,21 @@
-"""Batches as they go over the wire. What nodes make of them is tested in `test_clients`, if they know batches."""
+"""Tests the JSON encoding of batches. `test_clients` runs batches against real nodes."""
 
 from __future__ import annotations
 
 from typing import Any
 
 from dunlin import Condition, Delete, Entry, Get, Put, Sibling, Written, errors
-from dunlin._operations import BATCH_VALUE_BYTES, _parts
-from dunlin._translation import result_of, step_of
+from dunlin._operations import BATCH_VALUE_BYTES, _split_batch
+from dunlin._translation import batch_item_of, result_of
 
 SEEN = Written("k", "token", True, 2, 3)
 
 
-def test_what_are_headers_of_one_request_are_members_in_a_batch() -> None:
-    assert step_of(Get("k")) == {"op": "get", "key_b64": "aw=="}
-    assert step_of(Delete(b"k", context=SEEN)) == {"op": "delete", "key_b64": "aw==", "context": "token"}
+def test_batch_encodes_headers_as_json_fields() -> None:
+    assert batch_item_of(Get("k")) == {"op": "get", "key_b64": "aw=="}
+    assert batch_item_of(Delete(b"k", context=SEEN)) == {"op": "delete", "key_b64": "aw==", "context": "token"}
     put = Put("k", Sibling(b"v", "a/b", {"c": "d"}), ttl=60, context="old", only_if=SEEN)
-    assert step_of(put) == {
+    assert batch_item_of(put) == {
         "op": "put",
         "key_b64": "aw==",
         "value_b64": "dg==",
@@ -25,13 +25,13 @@ def test_what_are_headers_of_one_request_are_members_in_a_batch() -> None:
         "context": "old",
         "if_match": '"token"',
     }
-    assert step_of(Delete("k", only_if=Condition.ABSENT))["if_none_match"] == "*"
+    assert batch_item_of(Delete("k", only_if=Condition.ABSENT))["if_none_match"] == "*"
 
 
-def test_a_result_is_what_the_single_call_would_have_returned() -> None:
+def test_batch_results_match_single_calls() -> None:
     moment = "2026-12-17T18:00:00.000Z"
-    told: dict[str, Any] = {"status": 200, "context": "t", "value": "v", "content_type": "a/b", "modified": moment}
-    found = result_of(Get("k"), told)
+    output: dict[str, Any] = {"status": 200, "context": "t", "value": "v", "content_type": "a/b", "modified": moment}
+    found = result_of(Get("k"), output)
     assert isinstance(found, Entry)
     assert (found.text, found.only.content_type, found.context) == ("v", "a/b", "t")
     assert result_of(Get("k"), {"status": 404, "context": "t", "problem": {}}) == Entry("k", "t", ())
@@ -49,8 +49,8 @@ def test_a_result_is_what_the_single_call_would_have_returned() -> None:
     assert isinstance(failed, errors.OutcomeUnknown)
 
 
-def test_a_batch_is_cut_where_a_node_would_refuse_it() -> None:
+def test_batch_is_split_at_the_server_limits() -> None:
     large = Put("k", b"x" * (BATCH_VALUE_BYTES // 2))
-    assert [len(part) for part in _parts([large] * 5)] == [2, 2, 1]
-    assert [len(part) for part in _parts([Get("k")] * 2001)] == [1000, 1000, 1]
-    assert list(_parts([])) == []
+    assert [len(part) for part in _split_batch([large] * 5)] == [2, 2, 1]
+    assert [len(part) for part in _split_batch([Get("k")] * 2001)] == [1000, 1000, 1]
+    assert list(_split_batch([])) == []

@@ -1,4 +1,4 @@
-"""Client of Dunlin, a leaderless key-value store: always writeable, never silently lost.
+"""Client for Dunlin, a leaderless key-value store.
 
 with Client("http://127.0.0.1:8101") as db:
     db.put("greeting", "hello")

@@ -1,4 +1,4 @@
-"""The client for asyncio. Method for method the same as `Client`."""
+"""The asyncio client. It has the same methods as `Client`."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 
 import httpx
 
-from ._connection import Connection, answer_of, broken
+from ._connection import Connection, failure_of, response_of
 from ._delivery import Attempt, Outcome, Steps
 from ._operations import Page
 from ._translation import entry_of_item, listed
@@ -18,17 +18,17 @@ T = TypeVar("T")
 
 
 class AsyncClient(Connection):
-    """A client of a cluster. Tasks of one event loop may share it. Close it, or use it with `async with`."""
+    """A cluster client for the tasks of one event loop. Call `close`, or use it in an `async with` block."""
 
     def _open(self, **settings: Any) -> None:
         self._http = httpx.AsyncClient(**settings)
 
     async def get(self, key: str | bytes) -> Entry:
-        """All that a key holds. An absent key is an entry without values, which is false."""
+        """Returns all values of a key. The entry of an absent key is empty and falsy."""
         return await self._run(self._operations.get(key))
 
     async def head(self, key: str | bytes) -> Head:
-        """What there is to say of a key, without its value."""
+        """Returns a key's context and metadata without its value."""
         return await self._run(self._operations.head(key))
 
     async def put(
@@ -44,11 +44,11 @@ class AsyncClient(Connection):
     ) -> Written:
         """Writes a value.
 
-        context: the `Entry` (or its context as text) that this write follows from. It supersedes exactly that; what
-        others have written meanwhile stays as a sibling. Without it, whatever the node sees is superseded.
-        only_if: write only if the key is still as this `Entry` shows it, or `Condition.ABSENT` or `PRESENT`; else
-        `PreconditionFailed`. Checked against a quorum: two writers at the same moment may both succeed, as siblings.
-        ttl: seconds (or a timedelta) until the value expires.
+        context: an earlier `Entry` or its token. The write supersedes only the values that it covers, and concurrent
+        writes remain as siblings. By default, the write supersedes all current values.
+        only_if: an `Entry` that must be unchanged, `Condition.ABSENT` or `Condition.PRESENT`. Raises
+        `PreconditionFailed` if the condition is false. The check is best-effort: concurrent writers can all succeed.
+        ttl: seconds, or a timedelta, until the value expires.
         """
         return await self._run(self._operations.put(Put(key, value, content_type, metadata, ttl, context, only_if)))
 
@@ -60,48 +60,48 @@ class AsyncClient(Connection):
         metadata: Mapping[str, str] | None = None,
         ttl: Ttl | None = None,
     ) -> Written:
-        """Writes a value under a new key, which the node chooses."""
+        """Writes a value under a new key that the server generates."""
         return await self._run(self._operations.post(Put("", value, content_type, metadata, ttl)))
 
     async def delete(
         self, key: str | bytes, *, context: Seen | str | None = None, only_if: Condition | Seen | None = None
     ) -> Written:
-        """Deletes a key; it need not be there. `context` and `only_if` are as for `put`."""
+        """Deletes a key if it exists. `context` and `only_if` are the same as for `put`."""
         return await self._run(self._operations.delete(Delete(key, context, only_if)))
 
     async def update(self, key: str | bytes, change: Merge) -> Written:
-        """Writes what `change` makes of the values that are there: none, one or several.
+        """Reads a key, calls `change` with its zero or more values, and writes the result.
 
-        What others write at the same time is not lost: it stays as a sibling, which the next update gets to see.
+        Concurrent writes remain as siblings, which the next update passes to `change`.
         """
         return await self._run(self._operations.update(key, change))
 
     async def resolve(self, key: str | bytes, merge: Merge) -> Entry:
-        """Reads a key; if it has several values, first writes the one that `merge` makes of them."""
+        """Reads a key. If it has several values, first replaces them with the result of `merge`."""
         return await self._run(self._operations.resolve(key, merge))
 
     async def batch(self, operations: Iterable[Operation]) -> Sequence[Result]:
-        """Carries out many operations in few requests, and tells what became of each, in their order.
+        """Runs many operations in few requests and returns their results in order.
 
-        An operation that fails is no exception: its result is the error. There is no transaction. Operations on one
-        key run in their order. Nodes that know no batches are asked for one operation after the other.
+        The result of a failed operation is its error, which is not raised. Operations on the same key run in order.
+        A batch is not atomic.
         """
         return await self._run(self._operations.batch([*operations]))
 
     async def list(self, prefix: str | bytes = "", *, start: str | bytes = "") -> AsyncIterator[Listed]:
-        """Keys with this prefix, from `start` on, in the order of their bytes."""
+        """Yields the keys with a prefix in byte order, beginning at `start` (inclusive)."""
         async for page in self._pages(prefix, start, values=False):
             for item in page.items:
                 yield listed(item)
 
     async def entries(self, prefix: str | bytes = "", *, start: str | bytes = "") -> AsyncIterator[Entry]:
-        """The same, with values."""
+        """Yields the same keys as `list`, with their values."""
         async for page in self._pages(prefix, start, values=True):
             for item in page.items:
                 yield entry_of_item(item)
 
     async def close(self) -> None:
-        """Closes all connections, those of clients made by `with_options` included."""
+        """Closes the connection pool, which clients from `with_options` share."""
         await self._http.aclose()
 
     async def __aenter__(self) -> AsyncClient:
@@ -130,6 +130,6 @@ class AsyncClient(Connection):
         if attempt.after:
             await asyncio.sleep(attempt.after)
         try:
-            return answer_of(await self._http.request(**self._request(attempt)))
+            return response_of(await self._http.request(**self._request(attempt)))
         except httpx.TransportError as error:
-            return broken(error)
+            return failure_of(error)

@@ -1,4 +1,4 @@
-"""The client for ordinary programs."""
+"""The synchronous client."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 
 import httpx
 
-from ._connection import Connection, answer_of, broken
+from ._connection import Connection, failure_of, response_of
 from ._delivery import Attempt, Outcome, Steps
 from ._operations import Page
 from ._translation import entry_of_item, listed
@@ -18,17 +18,17 @@ T = TypeVar("T")
 
 
 class Client(Connection):
-    """A client of a cluster. Threads may share it. Close it, or use it with `with`."""
+    """A thread-safe cluster client. Call `close`, or use it in a `with` block."""
 
     def _open(self, **settings: Any) -> None:
         self._http = httpx.Client(**settings)
 
     def get(self, key: str | bytes) -> Entry:
-        """All that a key holds. An absent key is an entry without values, which is false."""
+        """Returns all values of a key. The entry of an absent key is empty and falsy."""
         return self._run(self._operations.get(key))
 
     def head(self, key: str | bytes) -> Head:
-        """What there is to say of a key, without its value."""
+        """Returns a key's context and metadata without its value."""
         return self._run(self._operations.head(key))
 
     def put(
@@ -44,11 +44,11 @@ class Client(Connection):
     ) -> Written:
         """Writes a value.
 
-        context: the `Entry` (or its context as text) that this write follows from. It supersedes exactly that; what
-        others have written meanwhile stays as a sibling. Without it, whatever the node sees is superseded.
-        only_if: write only if the key is still as this `Entry` shows it, or `Condition.ABSENT` or `PRESENT`; else
-        `PreconditionFailed`. Checked against a quorum: two writers at the same moment may both succeed, as siblings.
-        ttl: seconds (or a timedelta) until the value expires.
+        context: an earlier `Entry` or its token. The write supersedes only the values that it covers, and concurrent
+        writes remain as siblings. By default, the write supersedes all current values.
+        only_if: an `Entry` that must be unchanged, `Condition.ABSENT` or `Condition.PRESENT`. Raises
+        `PreconditionFailed` if the condition is false. The check is best-effort: concurrent writers can all succeed.
+        ttl: seconds, or a timedelta, until the value expires.
         """
         return self._run(self._operations.put(Put(key, value, content_type, metadata, ttl, context, only_if)))
 
@@ -60,46 +60,46 @@ class Client(Connection):
         metadata: Mapping[str, str] | None = None,
         ttl: Ttl | None = None,
     ) -> Written:
-        """Writes a value under a new key, which the node chooses."""
+        """Writes a value under a new key that the server generates."""
         return self._run(self._operations.post(Put("", value, content_type, metadata, ttl)))
 
     def delete(
         self, key: str | bytes, *, context: Seen | str | None = None, only_if: Condition | Seen | None = None
     ) -> Written:
-        """Deletes a key; it need not be there. `context` and `only_if` are as for `put`."""
+        """Deletes a key if it exists. `context` and `only_if` are the same as for `put`."""
         return self._run(self._operations.delete(Delete(key, context, only_if)))
 
     def update(self, key: str | bytes, change: Merge) -> Written:
-        """Writes what `change` makes of the values that are there: none, one or several.
+        """Reads a key, calls `change` with its zero or more values, and writes the result.
 
-        What others write at the same time is not lost: it stays as a sibling, which the next update gets to see.
+        Concurrent writes remain as siblings, which the next update passes to `change`.
         """
         return self._run(self._operations.update(key, change))
 
     def resolve(self, key: str | bytes, merge: Merge) -> Entry:
-        """Reads a key; if it has several values, first writes the one that `merge` makes of them."""
+        """Reads a key. If it has several values, first replaces them with the result of `merge`."""
         return self._run(self._operations.resolve(key, merge))
 
     def batch(self, operations: Iterable[Operation]) -> Sequence[Result]:
-        """Carries out many operations in few requests, and tells what became of each, in their order.
+        """Runs many operations in few requests and returns their results in order.
 
-        An operation that fails is no exception: its result is the error. There is no transaction. Operations on one
-        key run in their order. Nodes that know no batches are asked for one operation after the other.
+        The result of a failed operation is its error, which is not raised. Operations on the same key run in order.
+        A batch is not atomic.
         """
         return self._run(self._operations.batch([*operations]))
 
     def list(self, prefix: str | bytes = "", *, start: str | bytes = "") -> Iterator[Listed]:
-        """Keys with this prefix, from `start` on, in the order of their bytes."""
+        """Yields the keys with a prefix in byte order, beginning at `start` (inclusive)."""
         for page in self._pages(prefix, start, values=False):
             yield from map(listed, page.items)
 
     def entries(self, prefix: str | bytes = "", *, start: str | bytes = "") -> Iterator[Entry]:
-        """The same, with values."""
+        """Yields the same keys as `list`, with their values."""
         for page in self._pages(prefix, start, values=True):
             yield from map(entry_of_item, page.items)
 
     def close(self) -> None:
-        """Closes all connections, those of clients made by `with_options` included."""
+        """Closes the connection pool, which clients from `with_options` share."""
         self._http.close()
 
     def __enter__(self) -> Client:
@@ -128,6 +128,6 @@ class Client(Connection):
         if attempt.after:
             time.sleep(attempt.after)
         try:
-            return answer_of(self._http.request(**self._request(attempt)))
+            return response_of(self._http.request(**self._request(attempt)))
         except httpx.TransportError as error:
-            return broken(error)
+            return failure_of(error)

@@ -1,4 +1,4 @@
-"""What both clients have in common: nodes, options, credentials, certificates."""
+"""State shared by both clients: nodes, options, credentials and TLS settings."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, TypedDict, TypeVar
 
 import httpx
 
-from ._delivery import Answer, Attempt, Broken, Nodes, Options
+from ._delivery import Attempt, ConnectionFailure, Nodes, Options, Response
 from ._operations import Operations
 
 if TYPE_CHECKING:
@@ -22,20 +22,20 @@ DEFAULT_URL = "http://127.0.0.1:8101"
 """The first node of `dunlin dev`."""
 
 CONNECT_SECONDS = 2.0
-"""How long a connection may take, TLS included: enough for any distance on earth, and for one lost packet."""
+"""Timeout for connecting, including the TLS handshake. It allows for one lost packet on a long route."""
 
 GRACE_SECONDS = 1.0
-"""How much longer than the cluster's time-out an answer is waited for: its way back, and a busy node."""
+"""Time added to the server-side timeout to allow for network delay and a busy node."""
 
 IDLE_SECONDS = 10.0
-"""How long an unused connection is kept. Nodes close theirs after 30 s: a request must not meet that moment."""
+"""Idle timeout for pooled connections. It must be well below the server's 30 seconds."""
 
 Path = str | PathLike[str]
 C = TypeVar("C", bound="Connection")
 
 
 class OptionChanges(TypedDict, total=False):
-    """Fields of `Options`, each of which may be left as it is."""
+    """The fields of `Options`, all optional."""
 
     r: int | str | None
     w: int | str | None
@@ -46,7 +46,7 @@ class OptionChanges(TypedDict, total=False):
 
 
 class Connection:
-    """Settings of a client, and the part of its work that needs no waiting."""
+    """Base class with a client's settings and its logic that performs no I/O."""
 
     def __init__(
         self,
@@ -59,34 +59,35 @@ class Connection:
         max_connections: int = 100,
         options: Options | None = None,
     ) -> None:
-        """A client of the cluster that these nodes belong to.
+        """Creates a client.
 
-        urls: one node, or better several: `http://host:port`, `https://...`.
-        token: a bearer token. user: name and password, instead of a token.
-        ca: file with the authority that signed the nodes' certificates (PEM); none: those the system trusts.
-        certificate: files with a client certificate and its key (PEM).
-        max_connections: how many requests can be under way at once; further ones wait.
-        options: see `Options`; `with_options` changes single ones.
+        urls: one or more nodes, as `http://host:port` or `https://host:port`. List several for failover.
+        token: a bearer token.
+        user: a name and password, instead of a token.
+        ca: the PEM file of the CA that signed the nodes' certificates. Defaults to the system's root CAs.
+        certificate: the PEM files of a client certificate and its key.
+        max_connections: the maximum number of concurrent requests. Further requests wait.
+        options: request options. `with_options` overrides individual ones.
         """
         if token is not None and user is not None:
-            raise ValueError("give a token or a user, not both")
+            raise ValueError("pass either token or user, not both")
         self._operations = Operations(Nodes([urls] if isinstance(urls, str) else urls), options or Options())
         self._credentials = {} if token is None else {"authorization": f"Bearer {token}"}
         if user is not None:
             self._credentials = {"authorization": "Basic " + base64.b64encode(":".join(user).encode()).decode()}
         self._open(
-            verify=_trust(ca, certificate),
+            verify=_tls_context(ca, certificate),
             limits=httpx.Limits(max_connections=max_connections, keepalive_expiry=IDLE_SECONDS),
-            # A store is asked directly, whatever proxy the environment names for the web.
+            # Ignore proxy settings in the environment.
             trust_env=False,
         )
 
     def _open(self, **settings: Any) -> None:
-        """Makes the pool of connections."""
+        """Creates the connection pool."""
         raise NotImplementedError
 
     def with_options(self: C, **changes: Unpack[OptionChanges]) -> C:
-        """The same client, its connections included, with some `Options` changed: `db.with_options(w="all")`."""
+        """Returns a client with different `Options` that shares this pool, e.g. `db.with_options(w="all")`."""
         other = copy.copy(self)
         options = dataclasses.replace(self._operations.options, **changes)
         other._operations = dataclasses.replace(self._operations, options=options)
@@ -104,20 +105,20 @@ class Connection:
         }
 
 
-def answer_of(response: httpx.Response) -> Answer:
-    """An answer without the library's types."""
-    return Answer(response.status_code, dict(response.headers), response.content)
+def response_of(response: httpx.Response) -> Response:
+    """Converts an httpx response."""
+    return Response(response.status_code, dict(response.headers), response.content)
 
 
-def broken(error: httpx.TransportError) -> Broken:
-    """Had the request left when this happened?"""
+def failure_of(error: httpx.TransportError) -> ConnectionFailure:
+    """Converts an httpx error and determines whether the request may have been sent."""
     if isinstance(error, httpx.LocalProtocolError | httpx.UnsupportedProtocol):
         raise error
     unsent = isinstance(error, httpx.ConnectError | httpx.ConnectTimeout | httpx.PoolTimeout)
-    return Broken(not unsent, str(error) or type(error).__name__)
+    return ConnectionFailure(not unsent, str(error) or type(error).__name__)
 
 
-def _trust(ca: Path | None, certificate: tuple[Path, Path] | None) -> ssl.SSLContext:
+def _tls_context(ca: Path | None, certificate: tuple[Path, Path] | None) -> ssl.SSLContext:
     context = ssl.create_default_context(cafile=ca)
     if certificate is not None:
         context.load_cert_chain(*certificate)

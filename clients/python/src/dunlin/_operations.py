@@ -1,4 +1,4 @@
-"""Each operation of the HTTP API: the requests it makes, one after the other, and what comes of them."""
+"""The client operations, as generators of HTTP requests."""
 
 from __future__ import annotations
 
@@ -9,18 +9,18 @@ from dataclasses import dataclass
 from typing import Any
 from urllib.parse import quote, urlencode
 
-from ._delivery import Answer, Nodes, Options, Request, Steps, deliver
+from ._delivery import Nodes, Options, Request, Response, Steps, deliver
 from ._translation import (
+    batch_item_of,
     body_of,
     conditions,
     context_of,
-    described,
     entry_of,
     milliseconds,
     path_of,
+    put_attributes,
     result_of,
-    sibling_of_answer,
-    step_of,
+    sibling_of_response,
     written,
 )
 from .values import Delete, Entry, Get, Head, Merge, Operation, Put, Result, Written, key_bytes, key_text
@@ -28,24 +28,24 @@ from .values import Delete, Entry, Get, Head, Merge, Operation, Put, Result, Wri
 ENVELOPE = "application/vnd.dunlin.siblings+json"
 
 PAGE_ITEMS = 1000
-"""Keys asked for at once while listing: the most that a node gives."""
+"""Keys per listing page, which is the server's maximum."""
 
 BATCH_OPERATIONS = 1000
-"""Operations sent at once: the most that a node takes."""
+"""Operations per batch request, which is the server's maximum."""
 
 BATCH_VALUE_BYTES = 10 << 20
-"""Values sent at once: in base64 and with all that stands beside them they stay below the 16 MiB that a node takes."""
+"""Value bytes per batch request. After base64 and JSON encoding, this fits the server's limit of 16 MiB."""
 
-BATCH_KEYS_AT_ONCE = 32
-"""How many operations a node has under way at once: each lot may take as long as a single one."""
+BATCH_CONCURRENCY = 32
+"""Number of batch operations that a node runs concurrently. Each such group adds one timeout."""
 
-KEY_ANSWERS = frozenset({200, 404, 409})
-"""Statuses of a read that say what a key holds: one value, none, several."""
+READ_STATUSES = frozenset({200, 404, 409})
+"""Statuses of a successful read: one value, no value, or siblings."""
 
 
 @dataclass(frozen=True)
 class Page:
-    """A piece of a listing."""
+    """One page of a listing."""
 
     items: list[dict[str, Any]]
     next: str | None
@@ -53,64 +53,64 @@ class Page:
 
 @dataclass(frozen=True)
 class Operations:
-    """What can be asked of these nodes, with these options."""
+    """The operations, bound to a set of nodes and options."""
 
     nodes: Nodes
     options: Options
 
     def get(self, key: str | bytes) -> Steps[Entry]:
         """Reads a key."""
-        answer = yield from self._ask("GET", path_of(key), results=KEY_ANSWERS)
-        if answer.status == 409 and answer.json().get("truncated"):
-            # An error carries little; this form carries all that an answer can hold.
-            answer = yield from self._ask("GET", path_of(key), headers={"accept": ENVELOPE}, results=KEY_ANSWERS)
-            return entry_of(answer.json())
-        if answer.status == 409:
-            return entry_of(answer.json())
-        siblings = (sibling_of_answer(answer),) if answer.status == 200 else ()
-        return Entry(key_text(key), context_of(answer), siblings)
+        response = yield from self._send("GET", path_of(key), results=READ_STATUSES)
+        if response.status == 409 and response.json().get("truncated"):
+            # The envelope has a higher size limit than the 409 response.
+            response = yield from self._send("GET", path_of(key), headers={"accept": ENVELOPE}, results=READ_STATUSES)
+            return entry_of(response.json())
+        if response.status == 409:
+            return entry_of(response.json())
+        siblings = (sibling_of_response(response),) if response.status == 200 else ()
+        return Entry(key_text(key), context_of(response), siblings)
 
     def head(self, key: str | bytes) -> Steps[Head]:
-        """Asks about a key."""
-        newest = yield from self._ask("HEAD", path_of(key), {"resolve": "newest"}, results=KEY_ANSWERS)
+        """Reads a key's context and metadata."""
+        newest = yield from self._send("HEAD", path_of(key), {"resolve": "newest"}, results=READ_STATUSES)
         if newest.status == 404:
             return Head(key_text(key), context_of(newest), 0)
         siblings = int(newest.headers.get("dunlin-siblings", "1"))
-        # The context of that answer covers the newest value alone.
-        covering = newest if siblings == 1 else (yield from self._ask("HEAD", path_of(key), results=KEY_ANSWERS))
-        about = sibling_of_answer(newest)
+        # With resolve=newest, the context covers only the newest value.
+        covering = newest if siblings == 1 else (yield from self._send("HEAD", path_of(key), results=READ_STATUSES))
+        attributes = sibling_of_response(newest)
         return Head(
             key=key_text(key),
             context=context_of(covering),
             siblings=siblings,
             size=int(newest.headers.get("content-length", "0")),
-            content_type=about.content_type,
-            metadata=about.metadata,
-            modified=about.modified,
-            expires_at=about.expires_at,
+            content_type=attributes.content_type,
+            metadata=attributes.metadata,
+            modified=attributes.modified,
+            expires_at=attributes.expires_at,
         )
 
     def put(self, put: Put) -> Steps[Written]:
         """Writes a value."""
-        headers, ttl = described(put)
+        headers, ttl = put_attributes(put)
         results = frozenset({201, 204})
-        answer = yield from self._ask("PUT", path_of(put.key), ttl, headers, body_of(put.value), results)
-        return written(put.key, answer)
+        response = yield from self._send("PUT", path_of(put.key), ttl, headers, body_of(put.value), results)
+        return written(put.key, response)
 
     def post(self, put: Put) -> Steps[Written]:
-        """Writes a value under a key that the node chooses; the one in `put` does not count."""
-        headers, ttl = described(put)
-        answer = yield from self._ask("POST", "/kv", ttl, headers, body_of(put.value), frozenset({201}))
-        return written(answer.headers["location"].removeprefix("/kv/"), answer)
+        """Writes a value under a generated key. `put.key` is ignored."""
+        headers, ttl = put_attributes(put)
+        response = yield from self._send("POST", "/kv", ttl, headers, body_of(put.value), frozenset({201}))
+        return written(response.headers["location"].removeprefix("/kv/"), response)
 
     def delete(self, delete: Delete) -> Steps[Written]:
         """Deletes a key."""
         headers = conditions(delete)
-        answer = yield from self._ask("DELETE", path_of(delete.key), headers=headers, results=frozenset({204}))
-        return written(delete.key, answer)
+        response = yield from self._send("DELETE", path_of(delete.key), headers=headers, results=frozenset({204}))
+        return written(delete.key, response)
 
     def resolve(self, key: str | bytes, merge: Merge) -> Steps[Entry]:
-        """Reads a key and settles its siblings, if it has several."""
+        """Reads a key and merges its siblings, if any."""
         entry = yield from self.get(key)
         while len(entry.siblings) > 1 or entry.truncated:
             yield from self.put(Put(key, merge(entry.siblings), context=entry))
@@ -118,31 +118,31 @@ class Operations:
         return entry
 
     def update(self, key: str | bytes, change: Merge) -> Steps[Written]:
-        """Reads a key, and writes what follows from its values."""
+        """Reads a key and writes the result of `change`."""
         entry = yield from self.get(key)
         return (yield from self.put(Put(key, change(entry.siblings), context=entry)))
 
     def batch(self, operations: Sequence[Operation]) -> Steps[list[Result]]:
-        """Carries out several operations, as many in one request as a node takes."""
+        """Runs operations in as few batch requests as the server's limits allow."""
         results: list[Result] = []
-        for part in _parts(operations):
-            body = json.dumps({"ops": [step_of(operation) for operation in part]}).encode()
+        for part in _split_batch(operations):
+            body = json.dumps({"ops": [batch_item_of(operation) for operation in part]}).encode()
             writes = any(not isinstance(operation, Get) for operation in part)
-            turns = 1 + len(part) // BATCH_KEYS_AT_ONCE
-            answer = yield from self._ask("POST", "/batch", body=body, writes=writes, turns=turns)
-            told = answer.json()["results"]
-            results += [result_of(operation, members) for operation, members in zip(part, told, strict=True)]
+            rounds = 1 + len(part) // BATCH_CONCURRENCY
+            response = yield from self._send("POST", "/batch", body=body, writes=writes, rounds=rounds)
+            output = response.json()["results"]
+            results += [result_of(operation, members) for operation, members in zip(part, output, strict=True)]
         return results
 
     def page(self, prefix: str | bytes, start: str | bytes, cursor: str | None, values: bool) -> Steps[Page]:
-        """A piece of the keys, in the order of their bytes."""
+        """Fetches one page of a listing."""
         parameters = {"prefix": key_bytes(prefix), "limit": PAGE_ITEMS, "values": "true" if values else "false"}
         parameters |= {"start": key_bytes(start)} if cursor is None else {"cursor": cursor}
-        answer = yield from self._ask("GET", "/kv", parameters)
-        page = answer.json()
+        response = yield from self._send("GET", "/kv", parameters)
+        page = response.json()
         return Page(page["items"], page.get("next"))
 
-    def _ask(
+    def _send(
         self,
         method: str,
         path: str,
@@ -151,16 +151,16 @@ class Operations:
         body: bytes | None = None,
         results: frozenset[int] = frozenset({200}),
         writes: bool | None = None,
-        turns: int = 1,
-    ) -> Steps[Answer]:
-        query = {**self._knobs(listing=path == "/kv" and method == "GET"), **(parameters or {})}
+        rounds: int = 1,
+    ) -> Steps[Response]:
+        query = {**self._query_parameters(listing=path == "/kv" and method == "GET"), **(parameters or {})}
         for name, text in (headers or {}).items():
             if not re.fullmatch("[ -~]*", text):
-                raise ValueError(f"{name} is {text!r}: it goes out as a header, which takes visible ASCII")
+                raise ValueError(f"{name} is {text!r}: header values must be printable ASCII")
         request = Request(
             method=method,
             path=f"{path}?{urlencode(query, quote_via=quote)}",
-            timeout=self.options.timeout * turns,
+            timeout=self.options.timeout * rounds,
             headers=headers or {},
             body=body,
             results=results,
@@ -168,15 +168,15 @@ class Operations:
         )
         return (yield from deliver(request, self.nodes, self.options))
 
-    def _knobs(self, *, listing: bool) -> dict[str, Any]:
+    def _query_parameters(self, *, listing: bool) -> dict[str, Any]:
         r, w, sloppy = self.options.r, self.options.w, self.options.sloppy
-        knobs = {"r": r, "w": None if listing else w, "sloppy": None if sloppy is None else str(sloppy).lower()}
-        given = {name: value for name, value in knobs.items() if value is not None}
+        parameters = {"r": r, "w": None if listing else w, "sloppy": None if sloppy is None else str(sloppy).lower()}
+        given = {name: value for name, value in parameters.items() if value is not None}
         return {**given, "timeout": milliseconds(self.options.timeout)}
 
 
-def _parts(operations: Sequence[Operation]) -> Iterable[list[Operation]]:
-    """Pieces that a node takes, in their order."""
+def _split_batch(operations: Sequence[Operation]) -> Iterable[list[Operation]]:
+    """Splits operations into batches that fit the server's limits, preserving their order."""
     part: list[Operation] = []
     size = 0
     for operation in operations:

@@ -1,4 +1,4 @@
-"""Between what the HTTP API sends and takes, and what a caller has in hand. See docs/http-api.md."""
+"""Conversions between the public types and the HTTP API (docs/reference/http-api.md)."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Any
 from urllib.parse import quote
 
 from . import errors
-from ._delivery import Answer
+from ._delivery import Response
 from .values import (
     Condition,
     Delete,
@@ -32,44 +32,43 @@ OCTET_STREAM = "application/octet-stream"
 META = "dunlin-meta-"
 
 
-# To a node
+# Requests
 
 
 def path_of(key: str | bytes) -> str:
-    """The path of a key, with nothing left that a client or proxy might normalise: `/` is written %2F, a dot in a key
-    of dots %2E."""
+    """Returns the URL path of a key, escaping `/` and dot segments so that no proxy normalizes it."""
     path = quote(key_bytes(key), safe="")
     return "/kv/" + (path.replace(".", "%2E") if path in (".", "..") else path)
 
 
 def milliseconds(duration: Ttl) -> str:
-    """A duration as parameters have it; the shortest there is for one that is over."""
+    """Formats a duration as a query parameter of at least 1 ms."""
     seconds = duration.total_seconds() if isinstance(duration, timedelta) else duration
     return f"{max(1, round(seconds * 1000))}ms"
 
 
 def body_of(value: Value) -> bytes:
-    """The bytes that are stored."""
+    """Returns the bytes to store for a value."""
     if isinstance(value, Sibling):
         return value.value
     return value.encode() if isinstance(value, str) else value
 
 
-def described(put: Put) -> tuple[dict[str, str], dict[str, str]]:
-    """Headers and parameters of a new value: what `put` says, else what the `Sibling` had that is written again."""
-    about = put.value if isinstance(put.value, Sibling) else Sibling(b"", OCTET_STREAM)
-    content_type = "text/plain; charset=utf-8" if isinstance(put.value, str) else about.content_type
+def put_attributes(put: Put) -> tuple[dict[str, str], dict[str, str]]:
+    """Returns the headers and query parameters of a put. A `Sibling` value supplies the defaults."""
+    attributes = put.value if isinstance(put.value, Sibling) else Sibling(b"", OCTET_STREAM)
+    content_type = "text/plain; charset=utf-8" if isinstance(put.value, str) else attributes.content_type
     headers = {"content-type": put.content_type or content_type, **conditions(put)}
-    for name, text in (about.metadata if put.metadata is None else put.metadata).items():
+    for name, text in (attributes.metadata if put.metadata is None else put.metadata).items():
         headers[META + name.lower()] = text
     ttl = put.ttl
-    if ttl is None and about.expires_at is not None:
-        ttl = about.expires_at - datetime.now(timezone.utc)
+    if ttl is None and attributes.expires_at is not None:
+        ttl = attributes.expires_at - datetime.now(timezone.utc)
     return headers, {} if ttl is None else {"ttl": milliseconds(ttl)}
 
 
 def conditions(write: Put | Delete) -> dict[str, str]:
-    """The headers that say what was seen, and when the write may happen."""
+    """Returns the context and precondition headers of a write."""
     headers = {}
     if write.context is not None:
         headers["dunlin-context"] = write.context if isinstance(write.context, str) else write.context.context
@@ -82,49 +81,49 @@ def conditions(write: Put | Delete) -> dict[str, str]:
     return headers
 
 
-def step_of(operation: Operation) -> dict[str, Any]:
-    """An operation as a batch has it: what are headers of a single request are members."""
-    step: dict[str, Any] = {"key_b64": _base64(key_bytes(operation.key))}
+def batch_item_of(operation: Operation) -> dict[str, Any]:
+    """Encodes an operation for a batch request."""
+    item: dict[str, Any] = {"key_b64": _base64(key_bytes(operation.key))}
     if isinstance(operation, Get):
-        return {"op": "get", **step}
-    headers, ttl = described(operation) if isinstance(operation, Put) else (conditions(operation), {})
+        return {"op": "get", **item}
+    headers, ttl = put_attributes(operation) if isinstance(operation, Put) else (conditions(operation), {})
     members = {"dunlin-context": "context", "if-match": "if_match", "if-none-match": "if_none_match"}
-    step |= {members[name]: text for name, text in headers.items() if name in members}
+    item |= {members[name]: text for name, text in headers.items() if name in members}
     if isinstance(operation, Delete):
-        return {"op": "delete", **step}
+        return {"op": "delete", **item}
     metadata = {name.removeprefix(META): text for name, text in headers.items() if name.startswith(META)}
-    step |= {"content_type": headers["content-type"], "metadata": metadata, **ttl}
-    return {"op": "put", **step, "value_b64": _base64(body_of(operation.value))}
+    item |= {"content_type": headers["content-type"], "metadata": metadata, **ttl}
+    return {"op": "put", **item, "value_b64": _base64(body_of(operation.value))}
 
 
-# From a node
+# Responses
 
 
-def context_of(answer: Answer) -> str:
-    """The token of an answer about a key."""
-    return answer.headers.get("dunlin-context", "")
+def context_of(response: Response) -> str:
+    """Returns the context token of a response."""
+    return response.headers.get("dunlin-context", "")
 
 
-def written(key: str | bytes, answer: Answer) -> Written:
-    """What the answer to a write says."""
-    acks, _, replicas = answer.headers["dunlin-acks"].partition("/")
+def written(key: str | bytes, response: Response) -> Written:
+    """Parses the response to a write."""
+    acks, _, replicas = response.headers["dunlin-acks"].partition("/")
     return Written(
         key=key_text(key),
-        context=context_of(answer),
-        created=answer.status == 201,
+        context=context_of(response),
+        created=response.status == 201,
         acks=int(acks),
         replicas=int(replicas),
-        hinted=int(answer.headers.get("dunlin-hinted", "0")),
-        expires_at=_time(answer.headers.get("dunlin-expires-at")),
+        hinted=int(response.headers.get("dunlin-hinted", "0")),
+        expires_at=_time(response.headers.get("dunlin-expires-at")),
     )
 
 
-def sibling_of_answer(answer: Answer) -> Sibling:
-    """The one value that an answer carries."""
-    headers = answer.headers
+def sibling_of_response(response: Response) -> Sibling:
+    """Parses a response that contains a single value."""
+    headers = response.headers
     modified = headers.get("last-modified")
     return Sibling(
-        value=answer.body,
+        value=response.body,
         content_type=headers.get("content-type", OCTET_STREAM),
         metadata={name.removeprefix(META): text for name, text in headers.items() if name.startswith(META)},
         modified=parsedate_to_datetime(modified) if modified else None,
@@ -133,24 +132,24 @@ def sibling_of_answer(answer: Answer) -> Sibling:
 
 
 def entry_of(envelope: Mapping[str, Any]) -> Entry:
-    """The values in an envelope, or in the problem that siblings are."""
+    """Parses a siblings envelope or a 409 problem."""
     siblings = tuple(_sibling(sibling) for sibling in envelope["siblings"] if not sibling.get("truncated"))
     return Entry(_key(envelope), envelope["context"], siblings, bool(envelope.get("truncated")))
 
 
 def listed(item: Mapping[str, Any]) -> Listed:
-    """A key in a listing."""
+    """Parses a listing item."""
     modified = datetime.fromisoformat(item["modified"].replace("Z", "+00:00"))
     return Listed(_key(item), item["size"], item["content_type"], modified, item["siblings"])
 
 
 def entry_of_item(item: Mapping[str, Any]) -> Entry:
-    """A key in a listing with values."""
+    """Parses a listing item that includes values."""
     return entry_of({**item, "siblings": item.get("versions", [item])})
 
 
 def result_of(operation: Operation, members: Mapping[str, Any]) -> Result:
-    """What became of an operation of a batch."""
+    """Parses the result of one batch operation."""
     status, problem = members["status"], members.get("problem", {})
     if isinstance(operation, Get) and status in (200, 404):
         siblings = (_sibling(members),) if status == 200 else ()
@@ -161,7 +160,7 @@ def result_of(operation: Operation, members: Mapping[str, Any]) -> Result:
         return errors.from_answer(status, problem)
     names = ["context", "acks", "hinted", "expires_at"]
     headers = {"dunlin-" + name.replace("_", "-"): str(members[name]) for name in names if name in members}
-    return written(operation.key, Answer(status, headers, b""))
+    return written(operation.key, Response(status, headers, b""))
 
 
 def _sibling(members: Mapping[str, Any]) -> Sibling:

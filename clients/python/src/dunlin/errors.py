@@ -1,7 +1,7 @@
-"""What can go wrong: one class for each `code` of a node's answer.
+"""Exceptions, with one class for each error `code` of the HTTP API.
 
-Three questions matter to a caller, and the classes between answer them: `InvalidRequest` is wrong whatever happens,
-`Unavailable` has changed nothing and may be tried again, `OutcomeUnknown` may have been written or not.
+Three classes determine how to react: `InvalidRequest` fails again if retried, `Unavailable` is safe to retry, and
+`OutcomeUnknown` means that a write may have been applied.
 """
 
 from __future__ import annotations
@@ -11,20 +11,20 @@ from typing import Any, ClassVar
 
 
 class DunlinError(Exception):
-    """Anything that a client raises about a request. `str(error)` says what happened, for people."""
+    """Base class of all request errors."""
 
     code: str = ""
-    """The name of the error, as the HTTP API has it."""
+    """The error code of the HTTP API."""
 
     by_code: ClassVar[dict[str, type[DunlinError]]] = {}
-    """The class of each code."""
+    """The exception class for each error code."""
 
     def __init__(self, detail: str, *, status: int | None = None, members: Mapping[str, Any] | None = None) -> None:
         super().__init__(detail)
         self.status = status
-        """HTTP status; none if no node answered."""
+        """The HTTP status, or `None` if there was no response."""
         self.members: Mapping[str, Any] = members or {}
-        """All that the node said of it: `required`, `acks`, `limit`, `allowed`, ..."""
+        """The fields of the problem response, such as `required`, `acks`, `limit` and `allowed`."""
 
     def __init_subclass__(cls, code: str = "") -> None:
         super().__init_subclass__()
@@ -34,15 +34,15 @@ class DunlinError(Exception):
 
 
 class InvalidRequest(DunlinError):
-    """The request is wrong as it is, and was not carried out. `members["allowed"]` says what is allowed."""
+    """The request is invalid and had no effect. `members["allowed"]`, if present, describes valid input."""
 
 
 class KeyEmpty(InvalidRequest, code="key_empty"):
-    """A key has at least one byte."""
+    """The key is empty."""
 
 
 class KeyTooLong(InvalidRequest, code="key_too_long"):
-    """A key has at most 1024 bytes."""
+    """The key is longer than 1024 bytes."""
 
 
 class KeyEncoding(InvalidRequest, code="key_encoding"):
@@ -50,19 +50,19 @@ class KeyEncoding(InvalidRequest, code="key_encoding"):
 
 
 class ParameterUnknown(InvalidRequest, code="parameter_unknown"):
-    """The node does not know an option: it may be older than this client."""
+    """The node does not support a parameter. It may be older than this client."""
 
 
 class ParameterInvalid(InvalidRequest, code="parameter_invalid"):
-    """A value out of bounds: `w` above the number of replicas, metadata that is too long, ..."""
+    """A parameter is out of range, for example `w` above the replication factor."""
 
 
 class TokenInvalid(InvalidRequest, code="token_invalid"):
-    """A context that is cut, forged, another key's or another cluster's."""
+    """The context token is malformed, or belongs to another key or cluster."""
 
 
 class RequestMalformed(InvalidRequest, code="request_malformed"):
-    """The body could not be understood."""
+    """The request body could not be parsed."""
 
 
 class ValueTooLarge(InvalidRequest, code="value_too_large"):
@@ -70,23 +70,23 @@ class ValueTooLarge(InvalidRequest, code="value_too_large"):
 
 
 class LengthRequired(InvalidRequest, code="length_required"):
-    """The body had no length: something between client and node has changed the request."""
+    """The request has no content length. A proxy may have modified it."""
 
 
 class NotAcceptable(InvalidRequest, code="not_acceptable"):
-    """The value is not of a type that was asked for."""
+    """The value's content type does not match the `Accept` header."""
 
 
 class MethodNotAllowed(InvalidRequest, code="method_not_allowed"):
-    """The endpoint does not take this method."""
+    """The endpoint does not support the HTTP method."""
 
 
 class Unauthenticated(DunlinError, code="unauthenticated"):
-    """The node wants a token, a password or a client certificate, or does not know this one."""
+    """Credentials are missing or invalid."""
 
 
 class Forbidden(DunlinError, code="forbidden"):
-    """Whoever this is may not do that to this key."""
+    """The credentials do not permit the operation."""
 
 
 class NotFound(DunlinError, code="not_found"):
@@ -94,15 +94,15 @@ class NotFound(DunlinError, code="not_found"):
 
 
 class SiblingsFound(DunlinError, code="siblings"):
-    """One value was asked for and there are several; or a write would have left more of them than a key may have."""
+    """A key has several values where one was expected, or a write would exceed the sibling limit."""
 
 
 class PreconditionFailed(DunlinError, code="precondition_failed"):
-    """The key was not as `only_if` says. Nothing was written."""
+    """The `only_if` condition is false. Nothing was written."""
 
 
 class PreconditionRequired(DunlinError, code="precondition_required"):
-    """Keys with this prefix take no write that says neither `context` nor `only_if`."""
+    """The key's namespace requires `context` or `only_if` on writes."""
 
 
 class RequestTimeout(DunlinError, code="request_timeout"):
@@ -110,51 +110,50 @@ class RequestTimeout(DunlinError, code="request_timeout"):
 
 
 class DiskFull(DunlinError, code="disk_full"):
-    """Nodes have no space left for puts; deletes are still taken. Nothing was written."""
+    """The nodes have no disk space for puts. Nothing was written. Deletes still work."""
 
 
 class Unavailable(DunlinError):
-    """Nothing was written, and trying again is safe. Raised once the client itself has tried for `retry_for`."""
+    """Nothing was written, so a retry is safe. Raised after the client has retried for `retry_for` seconds."""
 
 
 class TooFewReplicas(Unavailable, code="too_few_replicas"):
-    """Fewer replicas can be reached than `r` or `w` wants."""
+    """Fewer than `r` or `w` replicas are reachable."""
 
 
 class Overloaded(Unavailable, code="overloaded"):
-    """The node sheds load."""
+    """The node is overloaded."""
 
 
 class NotReady(Unavailable, code="not_ready"):
-    """The node starts or ends."""
+    """The node is starting or stopping."""
 
 
 class TooManyRequests(Unavailable, code="too_many_requests"):
-    """This client asks too often."""
+    """The node has too many pending password checks."""
 
 
 class Unreachable(Unavailable):
-    """No node took the request."""
+    """The client could not connect to a node."""
 
 
 class OutcomeUnknown(DunlinError, code="outcome_unknown"):
-    """A write may or may not have happened: too few copies were confirmed in time, or the connection broke.
+    """The request timed out or the connection broke. A write may or may not have been applied.
 
-    Read before writing again; or write the same again if it does no harm that it may then have happened twice
-    (`repeat_writes` does that by itself). A read that raises this got too few answers in time.
+    Read the key before writing again, or set `repeat_writes` if applying the write twice is harmless.
     """
 
 
 def from_answer(status: int, members: Mapping[str, Any]) -> DunlinError:
-    """The error that an answer tells of.
+    """Returns the exception for an error response.
 
-    Not every answer comes from a node: a proxy that says 502, 503 or 504 by itself does not say whether it had passed
-    the request on.
+    A 5xx response without an error code comes from a proxy, which may have forwarded the request, so its outcome is
+    unknown.
     """
     code, detail = members.get("code"), str(members.get("detail", ""))
     if not isinstance(code, str):
         kind = OutcomeUnknown if status >= 500 else DunlinError
-        return kind(f"HTTP status {status} from something that is no Dunlin node", status=status, members=members)
+        return kind(f"HTTP status {status} without a Dunlin error code", status=status, members=members)
     error = DunlinError.by_code.get(code, DunlinError)(detail or code, status=status, members=members)
     error.code = code
     return error

@@ -1,5 +1,7 @@
-"""What is stored and what answers tell of it. A key is text; bytes that are no UTF-8 are kept in it as `os.fsdecode`
-keeps those of file names, and `key_bytes` gives them back."""
+"""The types of values, results and batch operations.
+
+Keys are returned as `str`. Bytes that are not UTF-8 use the `surrogateescape` encoding, which `key_bytes` reverses.
+"""
 
 from __future__ import annotations
 
@@ -14,25 +16,25 @@ from . import errors
 
 
 class Seen(Protocol):
-    """Anything that knows what of a key has been seen: an `Entry`, a `Written`, a `Head`."""
+    """An object that has a context token, such as `Entry`, `Written` or `Head`."""
 
     @property
     def context(self) -> str:
-        """The context token of the answer."""
+        """The context token."""
 
 
 class Condition(Enum):
-    """When a write may happen, besides "if the key is still as this `Entry` shows it"."""
+    """A precondition on the existence of a key."""
 
     ABSENT = "absent"
-    """Only if the key has no value."""
+    """The key must have no value."""
     PRESENT = "present"
-    """Only if it has one."""
+    """The key must have a value."""
 
 
 @dataclass(frozen=True)
 class Sibling:
-    """One value of a key, with what is stored beside it."""
+    """One value of a key, with its metadata."""
 
     value: bytes
     content_type: str = "application/octet-stream"
@@ -40,9 +42,9 @@ class Sibling:
     modified: datetime | None = None
     expires_at: datetime | None = None
     id: str | None = None
-    """Set if the key has several values."""
+    """The id of this sibling. Set only if the key has several values."""
     node: str | None = None
-    """Who coordinated the write, if known. Set if the key has several values."""
+    """The node that coordinated the write, if known. Set only if the key has several values."""
 
     @property
     def text(self) -> str:
@@ -50,70 +52,70 @@ class Sibling:
         return self.value.decode()
 
     def json(self) -> Any:
-        """The value as JSON."""
+        """Parses the value as JSON."""
         return json.loads(self.value)
 
 
 Value: TypeAlias = bytes | str | Sibling
-"""What can be written. Text is stored as UTF-8 and `text/plain`; a `Sibling` with its type, metadata and expiry."""
+"""A value to write. `str` is stored as UTF-8 `text/plain`. A `Sibling` keeps its type, metadata and expiry."""
 
 Ttl: TypeAlias = float | timedelta
-"""A time to live; a bare number is seconds."""
+"""A time to live, in seconds or as a timedelta."""
 
 Merge: TypeAlias = Callable[[tuple[Sibling, ...]], Value]
-"""Makes one value of several."""
+"""A function that merges a key's values into one."""
 
 
 @dataclass(frozen=True)
 class Entry:
-    """All that a key holds: no value, one, or several that were written by clients who had not seen one another.
+    """The values of a key: none, one, or several concurrent siblings. An entry without values is falsy.
 
-    True if there is any. Handed back as `context` of a write, it says what that write supersedes.
+    Pass it as the `context` of a write to supersede these values.
     """
 
     key: str
     context: str
     siblings: tuple[Sibling, ...]
-    """Newest first, by the writers' clocks."""
+    """The values, newest first."""
     truncated: bool = False
-    """There are more values than an answer holds. The context covers those shown: settle them to see the others."""
+    """Whether some values did not fit in the response. The context covers only those in `siblings`."""
 
     def __bool__(self) -> bool:
         return bool(self.siblings)
 
     @property
     def only(self) -> Sibling:
-        """The one value. Raises `NotFound` if there is none and `SiblingsFound` if there are several."""
+        """The single value. Raises `NotFound` if there is none and `SiblingsFound` if there are several."""
         if not self.siblings:
             raise errors.NotFound(f"{self.key!r} has no value", status=404)
         if len(self.siblings) > 1 or self.truncated:
-            detail = f"{self.key!r} has several values: look at .siblings, or settle them with resolve()"
+            detail = f"{self.key!r} has several values: read .siblings, or merge them with resolve()"
             raise errors.SiblingsFound(detail, status=409)
         return self.siblings[0]
 
     @property
     def value(self) -> bytes:
-        """The bytes of the one value; raises as `only` does."""
+        """The bytes of the single value. Raises the same errors as `only`."""
         return self.only.value
 
     @property
     def text(self) -> str:
-        """The one value as UTF-8; raises as `only` does."""
+        """The single value as UTF-8. Raises the same errors as `only`."""
         return self.only.text
 
     def json(self) -> Any:
-        """The one value as JSON; raises as `only` does."""
+        """Parses the single value as JSON. Raises the same errors as `only`."""
         return self.only.json()
 
 
 @dataclass(frozen=True)
 class Head:
-    """What there is to say of a key without its values. True if it has any."""
+    """A key's context and the metadata of its newest value. Falsy if the key has no value."""
 
     key: str
     context: str
     siblings: int
-    """How many values there are. The rest is about the newest."""
+    """The number of values."""
     size: int = 0
     content_type: str = ""
     metadata: Mapping[str, str] = field(default_factory=dict)
@@ -126,43 +128,43 @@ class Head:
 
 @dataclass(frozen=True)
 class Written:
-    """A write that was carried out. Its context covers it and what it superseded."""
+    """The result of a successful write. Its context covers the write and the values that it superseded."""
 
     key: str
     context: str
     created: bool
-    """Had the key no value before, as far as the coordinator saw?"""
+    """Whether the coordinator saw no previous value."""
     acks: int
-    """Durable copies that were confirmed when the answer was made."""
+    """The number of durable copies at the time of the response."""
     replicas: int
-    """Copies that there are to be."""
+    """The replication factor."""
     hinted: int = 0
-    """How many of the confirmed ones other nodes hold for replicas that cannot be reached."""
+    """How many of `acks` are hints stored on fallback nodes."""
     expires_at: datetime | None = None
 
 
 @dataclass(frozen=True)
 class Listed:
-    """A key in a listing. The rest is about its newest value."""
+    """A key in a listing, with the metadata of its newest value."""
 
     key: str
     size: int
     content_type: str
     modified: datetime
     siblings: int
-    """How many values it has."""
+    """The number of values."""
 
 
 @dataclass(frozen=True)
 class Get:
-    """Reads a key, in a batch."""
+    """A read in a batch."""
 
     key: str | bytes
 
 
 @dataclass(frozen=True)
 class Put:
-    """Writes a value, in a batch. What the fields mean: see `Client.put`."""
+    """A write in a batch. See `Client.put` for the fields."""
 
     key: str | bytes
     value: Value
@@ -175,7 +177,7 @@ class Put:
 
 @dataclass(frozen=True)
 class Delete:
-    """Deletes a key, in a batch. What the fields mean: see `Client.delete`."""
+    """A delete in a batch. See `Client.delete` for the fields."""
 
     key: str | bytes
     context: Seen | str | None = None
@@ -183,17 +185,17 @@ class Delete:
 
 
 Operation: TypeAlias = Get | Put | Delete
-"""What a batch is made of."""
+"""An operation in a batch."""
 
 Result: TypeAlias = Entry | Written | errors.DunlinError
-"""What became of an operation: an `Entry` for a get, `Written` for the others, or what went wrong."""
+"""The result of a batch operation: an `Entry` for a get, `Written` for a put or delete, or an error."""
 
 
 def key_bytes(key: str | bytes) -> bytes:
-    """The bytes of a key as it is stored."""
+    """Converts a key to its stored bytes."""
     return key if isinstance(key, bytes) else key.encode("utf-8", "surrogateescape")
 
 
 def key_text(key: str | bytes) -> str:
-    """The key as answers have it."""
+    """Converts a key to the `str` form used in results."""
     return key if isinstance(key, str) else key.decode("utf-8", "surrogateescape")
