@@ -1,9 +1,9 @@
-# Three nodes on one machine, each in a container, to try a cluster whose nodes have names and networks of their own.
-# For a local cluster without containers there is `dunlin dev`. In this directory:
+# A three-node cluster in containers on one machine. For a local cluster without containers, use `dunlin dev`.
+# Run these commands in this directory:
 #
-#   export UID                                          # containers write as you
+#   export UID                                          # run the containers as your user
 #   docker compose build
-#   docker compose run --rm init                        # once: keys and settings, into ./cluster
+#   docker compose run --rm init                        # once: writes keys and settings to ./cluster
 #   docker compose up --detach a b c
 #   curl http://127.0.0.1:8101/cluster
 
@@ -12,7 +12,7 @@ x-node: &node
   user: "${UID:-0}"
   command: [serve, --config, /srv/dunlin/node.toml]
   environment:
-    # Ports are published on this machine's loopback address alone, where everyone may read and write everything.
+    # HTTP is unauthenticated, so the ports are published only on the host's loopback address.
     DUNLIN_NODE_HTTP_ADDRESS: 0.0.0.0:8101
     DUNLIN_TLS_ALLOW_INSECURE_HTTP: "true"
   restart: on-failure

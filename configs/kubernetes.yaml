@@ -1,4 +1,4 @@
-# Three nodes as a StatefulSet. Keys, certificates and the first layout are made on the operator's machine:
+# A three-node cluster as a StatefulSet. Generate the keys, certificates and initial layout on your workstation:
 #
 #   dunlin cluster init --keyless --dir cluster \
 #     --nodes dunlin-0=dunlin-0.dunlin:7400,dunlin-1=dunlin-1.dunlin:7400,dunlin-2=dunlin-2.dunlin:7400
@@ -13,8 +13,8 @@
 #   kubectl rollout status statefulset/dunlin
 #   kubectl delete secret dunlin-genesis
 #
-# The last line matters: `genesis` tells an empty disk that there is nothing to copy. That is true once, on the day
-# the cluster is made. A node whose disk is lost later must find it gone, and fills again from the others.
+# Do not skip the last command. The `genesis` marker makes an empty node count as up to date, which is correct only
+# in a new cluster. Without the marker, a node that loses its volume bootstraps from the other replicas.
 
 apiVersion: v1
 kind: Service
@@ -23,14 +23,14 @@ metadata:
   labels: {app: dunlin}
 spec:
   clusterIP: None
-  # Nodes have to find each other before any of them is ready.
+  # Nodes must resolve each other's names before they can become ready.
   publishNotReadyAddresses: true
   selector: {app: dunlin}
   ports:
     - {name: peers, port: 7400, protocol: UDP}
     - {name: membership, port: 7401, protocol: UDP}
 ---
-# Where clients go: to any node that is ready.
+# The client endpoint, which routes to any ready node.
 apiVersion: v1
 kind: Service
 metadata:
@@ -50,7 +50,7 @@ spec:
   selector:
     matchLabels: {app: dunlin}
 ---
-# HTTP is open to whoever reaches it (see tls.allow_insecure_http below): only pods with this label do.
+# HTTP is unauthenticated until a user or token exists, so only pods labeled dunlin-client may connect.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -79,7 +79,7 @@ metadata:
 spec:
   serviceName: dunlin
   replicas: 3
-  # All at once: a node is ready only when it reaches the others. Updates still go one by one.
+  # Start all pods together, because a node is ready only once it reaches its peers. Updates are still rolling.
   podManagementPolicy: Parallel
   selector:
     matchLabels: {app: dunlin}
@@ -90,7 +90,7 @@ spec:
         prometheus.io/scrape: "true"
         prometheus.io/port: "8101"
     spec:
-      # Open requests are finished before a node ends.
+      # Allows time to finish requests in flight and close the log.
       terminationGracePeriodSeconds: 90
       securityContext:
         runAsNonRoot: true
@@ -99,7 +99,7 @@ spec:
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
-      # One machine, one node: two copies on one machine are one.
+      # Run at most one node per machine, so that replicas fail independently.
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
@@ -140,7 +140,7 @@ spec:
             - {name: http, containerPort: 8101}
             - {name: peers, containerPort: 7400, protocol: UDP}
             - {name: membership, containerPort: 7401, protocol: UDP}
-          # A start reads the log: give it time before anybody restarts it.
+          # Allows up to ten minutes for log recovery.
           startupProbe:
             httpGet: {path: /livez, port: http}
             periodSeconds: 5
@@ -159,7 +159,7 @@ spec:
             limits: {memory: 2Gi}
           volumeMounts:
             - {name: data, mountPath: /data}
-            # A pod gets its own key, not those of the others.
+            # Mount only this pod's private key.
             - {name: cluster, mountPath: /srv/dunlin/node.toml, subPathExpr: $(POD_NAME)-node.toml}
             - {name: cluster, mountPath: /srv/dunlin/certificate.pem, subPathExpr: $(POD_NAME)-certificate.pem}
             - {name: cluster, mountPath: /srv/dunlin/key.pem, subPathExpr: $(POD_NAME)-key.pem}
