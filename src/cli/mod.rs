@@ -21,7 +21,7 @@ mod serve;
 pub use data::kv;
 pub use remote::login;
 
-use crate::runtime::http::{WallClock, system_wall_clock};
+use crate::runtime::process::wall_clock::{WallClock, system_wall_clock};
 use clap::{Parser, Subcommand};
 use process::exit::ExitStatus;
 use std::ffi::OsString;

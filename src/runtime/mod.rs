@@ -10,16 +10,16 @@
 //! decisions: it passes inputs to the core and executes the effects that the core returns. [`server::run`] starts
 //! everything. See docs/internals/runtime.md.
 
-pub mod access;
+pub mod auth;
 pub mod cluster;
 mod control;
 mod data_dir;
-mod front_door;
 pub mod http;
 pub mod join;
 pub mod maintenance;
 pub mod process;
 pub mod server;
+pub mod service;
 pub mod settings;
 mod shard;
 pub mod storage;

@@ -1,6 +1,6 @@
 //! Starts all components of a node, runs them, and shuts them down in order.
 
-use super::access::{AccessAdmin, NamespaceCompression};
+use super::auth::{Authenticator, NamespaceCompression, create_authenticator, write_admin_token};
 use super::cluster::control_handle::control_channel;
 use super::cluster::layout_service::LayoutService;
 use super::cluster::snapshot::{ClusterSnapshot, Lifecycle};
@@ -8,15 +8,14 @@ use super::control::task::{ControlContext, LEAVE_GRACE};
 use super::control::thread::{ControlThread, entropy};
 use super::data_dir::identity::NodeIdentity;
 use super::data_dir::layouts::layouts_after_recovery;
-use super::front_door::{gate, open_front_door};
-use super::http::{
-    self, Audit, CoreHandle, Drain, HttpAccess, HttpState, MAX_ASSIGNED_CONNECTIONS, TokenSecrets, WallClock,
-};
+use super::http::{self, HttpLimits, HttpState, HttpTls, MAX_ASSIGNED_CONNECTIONS};
 use super::join::JoinServer;
 use super::maintenance::unknown_files;
 use super::process::SHUTDOWN_TIMEOUT;
 pub use super::process::error::ServeError;
 use super::process::open_files::OpenFiles;
+use super::process::wall_clock::WallClock;
+use super::service::{AccessAdmin, CoreHandle, KeyValueService, ServiceConfig, TokenSecrets};
 use super::settings::Settings;
 use super::shard::builder::{DriverParts, Drivers};
 use super::shard::driver::DriverExit;
@@ -49,8 +48,11 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: impl Future<Out
     let tls = load_tls(&settings, identity.node, identity.layout.cluster)?;
     let disk = open_disk(&settings)?;
     unknown_files::report(&disk);
-    let (gate, admin) = gate(&settings, &identity);
-    let compression = NamespaceCompression { gate: Arc::clone(&gate), settings: settings.storage.compression.clone() };
+    let (authenticator, admin) = create_authenticator(&settings, &identity);
+    let compression = NamespaceCompression {
+        authenticator: Arc::clone(&authenticator),
+        settings: settings.storage.compression.clone(),
+    };
     let store = open_store(&settings, Arc::clone(&disk), Arc::new(compression), identity.layout.epoch)?;
     let sharding = Sharding::new(identity.layout.partitioning, settings.node.shards as usize);
     let (transport, received) = bind_transport(&settings, &identity, &tls, epoch, sharding)?;
@@ -65,7 +67,8 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: impl Future<Out
     let transport = Arc::new(transport);
     let (control, inbox) = control_channel();
     let metrics = Arc::new(Metrics::new());
-    let http_tls = open_front_door(&settings, &admin)?;
+    write_admin_token(&settings, &admin)?;
+    let http_tls = HttpTls::from_settings(&settings.tls)?;
     let context = ControlContext {
         wall_clock: clock,
         links: transport.connected(),
@@ -73,7 +76,7 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: impl Future<Out
         lifecycle: lifecycle.subscribe(),
         inbox,
         transport: Arc::clone(&transport),
-        authenticator: Arc::clone(&gate),
+        authenticator: Arc::clone(&authenticator),
         metrics: Arc::clone(&metrics),
     };
     if let Some(server) = JoinServer::open(&settings, (identity.node, identity.layout.cluster), cluster.clone())? {
@@ -98,10 +101,11 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: impl Future<Out
         store,
         metrics: Arc::clone(&metrics),
     })?;
-    let admin = Some(AccessAdmin::new(control.clone(), Arc::clone(&gate)));
-    let access = HttpAccess { authenticator: gate, admin, tls: http_tls, audit: Audit::default() };
-    let layouts = LayoutService::new(control, cluster, drivers.status.clone(), &settings);
-    let state = Arc::new(http_state(&settings, clock, drivers.core.clone(), metrics, layouts, access)?);
+    let mut state = http_state(&settings, clock, drivers.core.clone(), metrics, Arc::clone(&authenticator))?;
+    state.access = Some(AccessAdmin::new(control.clone(), authenticator));
+    state.layouts = Some(LayoutService::new(control, cluster, drivers.status.clone(), &settings));
+    state.tls = http_tls;
+    let state = Arc::new(state);
     tracing::info!(node = %identity.node, name = settings.node.name, http = %http_address, "serving");
     serve_until(shutdown, drivers, http, state, lifecycle, thread).await
 }
@@ -296,27 +300,23 @@ fn http_state(
     clock: WallClock,
     core: CoreHandle,
     metrics: Arc<Metrics>,
-    layouts: LayoutService,
-    access: HttpAccess,
+    authenticator: Arc<Authenticator>,
 ) -> Result<HttpState, ServeError> {
     let mut secrets = settings.cluster.secret_file.iter().map(|path| token_secret(path));
     let current = secrets.next().ok_or_else(|| ServeError::Refused("cluster.secret_file is empty".into()))??;
     let previous = secrets.next().transpose()?;
-    let limits = http::HttpLimits::from(&settings.limits);
-    Ok(HttpState {
-        name: settings.node.name.clone(),
+    let limits = HttpLimits::from(&settings.limits);
+    let service = KeyValueService::new(ServiceConfig {
         core,
         secrets: TokenSecrets::new(current, previous),
+        authenticator,
         defaults: settings.defaults.options(),
-        bodies: limits.bodies(),
-        listings: limits.listings(),
-        limits,
         metrics,
         wall_clock: clock,
-        drain: Drain::default(),
-        layouts: Some(layouts),
-        access,
-    })
+        max_value_bytes: limits.max_value_bytes,
+        max_listings: limits.max_listings,
+    });
+    Ok(HttpState::new(settings.node.name.clone(), service, limits))
 }
 
 fn token_secret(path: &std::path::Path) -> Result<TokenSecret, ServeError> {

@@ -3,7 +3,7 @@
 use crate::base::NodeId;
 use crate::cli::cluster::{AUTHORITY_FILE, DATA_DIRECTORY, NODE_FILE, Plan, PlannedNode, create, replace_file};
 use crate::ring::Partitioning;
-use crate::runtime::access::ADMIN_TOKEN_FILE;
+use crate::runtime::auth::ADMIN_TOKEN_FILE;
 use crate::runtime::process::reserved_port::ReservedPort;
 use crate::runtime::settings::{HostPort, Settings, Sources};
 use crate::runtime::storage::disk::RealDisk;

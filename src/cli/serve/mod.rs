@@ -9,8 +9,8 @@ use crate::cli::process::exit::Failure;
 use crate::cli::process::shutdown::{Parent, Signals, requested};
 #[cfg(feature = "otlp")]
 use crate::runtime::http::Traces;
-use crate::runtime::http::WallClock;
 use crate::runtime::join::{Candidate, Prepared, Ticket, load_joined_settings, prepare};
+use crate::runtime::process::wall_clock::WallClock;
 use crate::runtime::server;
 use crate::runtime::settings::{Settings, SettingsError, Sources};
 use crate::runtime::storage::disk::RealDisk;

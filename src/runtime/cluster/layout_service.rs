@@ -15,6 +15,8 @@ use crate::runtime::telemetry::status::ClusterStatus;
 use serde::{Deserialize, Serialize};
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::watch;
+use utoipa::ToSchema;
+use utoipa::openapi::{ObjectBuilder, Type};
 
 /// Handles layout changes requested at this node.
 ///
@@ -33,7 +35,7 @@ pub struct LayoutService {
 }
 
 /// A layout change requested by an operator. Nodes are given by name or id.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(tag = "change", rename_all = "lowercase", deny_unknown_fields)]
 pub enum ChangeRequest {
     /// Adds a member to the layout, so that it owns partitions.
@@ -43,6 +45,7 @@ pub enum ChangeRequest {
         /// Its zone. Defaults to the zone that the node advertises.
         zone: Option<String>,
         /// Its capacity. Defaults to the capacity that the node advertises.
+        #[schema(minimum = 1, maximum = 1000)]
         capacity: Option<u32>,
     },
     /// Removes a node from the layout.
@@ -68,6 +71,7 @@ pub enum ChangeRequest {
         /// The node to change.
         node: String,
         /// The new capacity, at least 1.
+        #[schema(minimum = 1, maximum = 1000)]
         capacity: u32,
     },
     /// Changes a node's zone.
@@ -80,14 +84,16 @@ pub enum ChangeRequest {
     /// Changes the replication factor N.
     Replicas {
         /// The new number of replicas.
+        #[schema(minimum = 1, maximum = 9)]
         replicas: usize,
     },
 }
 
 /// This node's view of the layouts.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct LayoutReport {
     /// The newest layout.
+    #[schema(value_type = Object)]
     pub layout: Layout,
     /// The layout versions that receive writes.
     pub live: Vec<u64>,
@@ -96,15 +102,17 @@ pub struct LayoutReport {
     /// The newest version that every node has acknowledged.
     pub settled: u64,
     /// Whether data transfers are running or paused.
+    #[schema(schema_with = transfer_mode_schema)]
     pub transfers: TransferMode,
     /// The progress of each node.
     pub nodes: Vec<NodeProgress>,
     /// The changes staged at this node.
+    #[schema(required, value_type = Option<Object>)]
     pub staged: Option<StagedChanges>,
 }
 
 /// A node's progress through a layout change.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NodeProgress {
     /// The node's name.
     pub name: String,
@@ -153,6 +161,11 @@ pub enum LayoutServiceError {
     /// The node is shutting down.
     #[error("this node is shutting down; try another node")]
     ShuttingDown,
+}
+
+/// Returns the OpenAPI schema of [`TransferMode`], which is defined in the core crate.
+pub(crate) fn transfer_mode_schema() -> ObjectBuilder {
+    ObjectBuilder::new().schema_type(Type::String).enum_values(Some(["running", "paused"]))
 }
 
 impl LayoutService {

@@ -6,7 +6,7 @@ use crate::membership::{DetectorInput, MemberEvent, MemberTable};
 use crate::node::{ApplyError, Control, ControlEffect, ControlInput, LayoutEvent, LayoutState, PolicyInput};
 use crate::policy::{Policies, PolicyError};
 use crate::replication::Message;
-use crate::runtime::access::Authenticator;
+use crate::runtime::auth::Authenticator;
 use crate::runtime::cluster::control_handle::{ControlInbox, ControlRequest};
 use crate::runtime::cluster::snapshot::{ClusterSnapshot, Lifecycle};
 use crate::runtime::data_dir::layouts::{PersistStall, save_layouts_with_retry};

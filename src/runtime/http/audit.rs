@@ -1,9 +1,9 @@
 //! What an operator may have to answer for later: changes of the cluster, and who was turned away.
 
-use super::answer::Response;
-use super::path::percent_decoded;
 use super::peer::Peer;
-use crate::runtime::access::{BearerToken, Caller};
+use super::protocol::path::percent_decoded;
+use super::protocol::response::Response;
+use crate::runtime::auth::{BearerToken, Caller};
 use hyper::{Method, StatusCode};
 use serde_json::Value;
 use std::borrow::Cow;
@@ -19,7 +19,7 @@ const MAX_PATH_CHARACTERS: usize = 200;
 /// Writes the lines, under the target `dunlin::audit`. No header, query or body is in them, and of a change only what its
 /// handler lets through.
 #[derive(Debug, Default)]
-pub struct Audit {
+pub(super) struct AuditLog {
     /// The second, and in its lowest 24 bits the refusals in it.
     window: AtomicU64,
     left_out: AtomicU64,
@@ -30,13 +30,13 @@ pub struct Audit {
 pub(super) struct Change(Value);
 
 /// The answer to an act that has changed this. There must be no secret in it.
-pub(super) fn changing(mut response: Response, change: Value) -> Response {
+pub(super) fn with_change(mut response: Response, change: Value) -> Response {
     response.extensions_mut().insert(Change(change));
     response
 }
 
 /// One request that is told of.
-pub(super) struct Audited<'a> {
+pub(super) struct AuditEntry<'a> {
     pub(super) caller: &'a Caller,
     pub(super) peer: &'a Peer,
     pub(super) method: &'a Method,
@@ -45,7 +45,7 @@ pub(super) struct Audited<'a> {
     pub(super) change: Option<&'a Change>,
 }
 
-impl Audited<'_> {
+impl AuditEntry<'_> {
     /// The path, up to the secret of a token that somebody took for a token's id, or to the password behind a user's name.
     fn shown_path(&self) -> Cow<'_, str> {
         let decoded = percent_decoded(self.path);
@@ -56,24 +56,24 @@ impl Audited<'_> {
     }
 }
 
-impl Audit {
+impl AuditLog {
     /// An operator has done something, or tried to.
-    pub(super) fn act(&self, audited: &Audited<'_>) {
-        let Audited { caller, peer, method, status, change, .. } = audited;
-        let (caller, path, status) = (caller.name(), audited.shown_path(), status.as_u16());
+    pub(super) fn log_admin(&self, entry: &AuditEntry<'_>) {
+        let AuditEntry { caller, peer, method, status, change, .. } = entry;
+        let (caller, path, status) = (caller.name(), entry.shown_path(), status.as_u16());
         let change = change.map(|Change(change)| tracing::field::display(change));
         tracing::info!(target: "dunlin::audit", caller, address = %peer, %method, path = &*path, status, change, "admin");
     }
 
     /// Somebody was turned away.
-    pub(super) fn refusal(&self, audited: &Audited<'_>, second: u64) {
+    pub(super) fn log_denied(&self, entry: &AuditEntry<'_>, second: u64) {
         if !self.has_room(second) {
             self.left_out.fetch_add(1, Ordering::Relaxed);
             return;
         }
-        let Audited { caller, peer, method, status, .. } = audited;
+        let AuditEntry { caller, peer, method, status, .. } = entry;
         let (caller, status, left_out) = (caller.name(), status.as_u16(), self.left_out.swap(0, Ordering::Relaxed));
-        let path: String = audited.shown_path().chars().take(MAX_PATH_CHARACTERS).collect();
+        let path: String = entry.shown_path().chars().take(MAX_PATH_CHARACTERS).collect();
         tracing::warn!(target: "dunlin::audit", caller, address = %peer, %method, path, status, left_out, "refused");
     }
 
@@ -95,8 +95,8 @@ mod tests {
         let (caller, peer) = (Caller::Unrestricted, Peer::default());
         let shown = |path: &str| {
             let (method, status) = (&Method::DELETE, StatusCode::NOT_FOUND);
-            let audited = Audited { caller: &caller, peer: &peer, method, path, status, change: None };
-            audited.shown_path().into_owned()
+            let entry = AuditEntry { caller: &caller, peer: &peer, method, path, status, change: None };
+            entry.shown_path().into_owned()
         };
         for path in
             ["/admin/tokens/dunlin_7_secret", "/admin/tokens/dunlin_7_secret/", "/admin/tokens/dunlin%5F7_secret"]
@@ -109,7 +109,7 @@ mod tests {
 
     #[test]
     fn a_flood_of_refusals_is_a_few_lines_a_second() {
-        let audit = Audit::default();
+        let audit = AuditLog::default();
         let told = |second| (0..1_000).filter(|_| audit.has_room(second)).count() as u64;
         assert_eq!([told(7), told(7), told(8)], [MAX_REFUSALS_PER_SECOND, 0, MAX_REFUSALS_PER_SECOND]);
     }

@@ -1,17 +1,15 @@
-//! The other end of a connection.
+//! The client end of a connection.
 
 use std::fmt;
 use std::net::SocketAddr;
 
-/// What is known of a client before it has said anything.
+/// The properties of a connection that are known before its first request.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Peer {
-    /// Where it is.
     pub(super) address: Option<SocketAddr>,
-    /// The name in the certificate it has shown, verified.
+    /// The common name of the verified client certificate.
     pub(super) certificate: Option<String>,
-    /// Did it connect to a node that was ending?
-    pub(super) is_late: bool,
+    pub(super) connected_while_draining: bool,
 }
 
 impl fmt::Display for Peer {

@@ -1,6 +1,8 @@
 //! HTTPS: the certificate that clients see, who may show one of its own, and new ones without a restart.
 
 use crate::runtime::process::aligned_timer::next_tick;
+use crate::runtime::process::error::ServeError;
+use crate::runtime::settings::Tls;
 use crate::runtime::tls::certificates::{CertificateError, expires_at, provider};
 use arc_swap::ArcSwap;
 use rustls::pki_types::pem::PemObject;
@@ -46,6 +48,13 @@ struct Contents {
 }
 
 impl HttpTls {
+    /// Loads the files named in the `[tls]` settings. Returns `None` if HTTPS is not configured.
+    pub(crate) fn from_settings(tls: &Tls) -> Result<Option<Arc<HttpTls>>, ServeError> {
+        let Some((certificate, key)) = tls.http_certificate.clone().zip(tls.http_key.clone()) else { return Ok(None) };
+        let loaded = HttpTls::load(HttpTlsFiles { certificate, key, client_ca: tls.http_client_ca.clone() });
+        Ok(Some(Arc::new(loaded.map_err(|error| ServeError::Refused(format!("tls.http_certificate: {error}")))?)))
+    }
+
     /// Reads the files; fails if they do not fit together.
     pub fn load(files: HttpTlsFiles) -> Result<HttpTls, CertificateError> {
         let contents = files.read()?;

@@ -3,7 +3,7 @@
 use super::concurrency_limiter::ConcurrencyLimiter;
 use crate::base::Time;
 use crate::replication::{Failure, Outcome};
-use crate::runtime::http::CoreRequest;
+use crate::runtime::service::CoreRequest;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -135,7 +135,7 @@ mod tests {
     use super::*;
     use crate::base::Key;
     use crate::replication::{Command, Operation, Options};
-    use crate::runtime::http::ClientRequest;
+    use crate::runtime::service::ClientRequest;
     use tokio::sync::oneshot;
 
     const NOW: Time = Time(5_000_000);

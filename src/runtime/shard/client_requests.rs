@@ -4,7 +4,7 @@ use super::admission::AdmissionQueue;
 use crate::base::Time;
 use crate::node::Input;
 use crate::replication::{Failure, Outcome};
-use crate::runtime::http::CoreRequest;
+use crate::runtime::service::CoreRequest;
 use std::collections::BTreeMap;
 use tokio::sync::{mpsc, oneshot};
 

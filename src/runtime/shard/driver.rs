@@ -389,7 +389,7 @@ mod tests {
     use crate::ring::{Layout, LayoutNode, PartitionId, Partitioning};
     use crate::runtime::cluster::control_handle::control_channel;
     use crate::runtime::cluster::snapshot::ClusterSnapshot;
-    use crate::runtime::http::system_wall_clock;
+    use crate::runtime::process::wall_clock::system_wall_clock;
     use crate::runtime::settings::Sources;
     use crate::runtime::shard::builder::{DriverParts, Drivers};
     use crate::runtime::storage::disk::RealDisk;

@@ -5,9 +5,10 @@ use crate::causal::Actor;
 use serde::{Serialize, Serializer};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use utoipa::ToSchema;
 
 /// A snapshot of the cluster as seen by this node.
-#[derive(Debug, Clone, Default, Serialize)]
+#[derive(Debug, Clone, Default, Serialize, ToSchema)]
 pub struct ClusterStatus {
     /// This node.
     pub node: NodeStatus,
@@ -46,22 +47,24 @@ pub struct ClusterStatus {
 }
 
 /// A node's id and name.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub struct NodeStatus {
     /// The node's id.
     #[serde(serialize_with = "as_text")]
+    #[schema(value_type = String)]
     pub id: NodeId,
     /// The node's name.
     pub name: String,
 }
 
 /// A cluster member.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub struct MemberStatus {
     /// The member's name.
     pub name: String,
     /// The member's id.
     #[serde(serialize_with = "as_text")]
+    #[schema(value_type = String)]
     pub id: NodeId,
     /// The member's state according to this node's failure detector.
     pub state: MemberState,
@@ -78,7 +81,7 @@ pub struct MemberStatus {
 }
 
 /// A member's state according to the failure detector.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum MemberState {
     /// The member responds to probes.
@@ -92,7 +95,7 @@ pub enum MemberState {
 }
 
 /// A member's addresses as `host:port`. Unknown addresses are empty.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, ToSchema)]
 pub struct MemberAddresses {
     /// The address for replication traffic.
     pub peer: String,
@@ -103,10 +106,11 @@ pub struct MemberAddresses {
 }
 
 /// The hints stored for one node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub struct HintStatus {
     /// The node that the hints are for.
     #[serde(serialize_with = "as_text")]
+    #[schema(value_type = String)]
     pub target: NodeId,
     /// The number of hints.
     pub count: u64,
@@ -115,7 +119,7 @@ pub struct HintStatus {
 }
 
 /// The bootstrap data received from one node.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, ToSchema)]
 pub struct TransferStatus {
     /// The source node's name.
     pub owner: String,
@@ -128,6 +132,7 @@ pub struct TransferStatus {
     /// The number of partition copies that were restarted.
     pub retries: u64,
     /// The reason for the most recent restart.
+    #[schema(required)]
     pub last_error: Option<String>,
 }
 
@@ -141,15 +146,17 @@ pub struct PartitionRow {
 }
 
 /// The durable state of one partition on this node.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, ToSchema)]
 pub struct PartitionStatus {
     /// The partition number.
     pub partition: u32,
     /// A hash of the partition's clock, serialized as hexadecimal.
     #[serde(serialize_with = "as_hex")]
+    #[schema(value_type = String)]
     pub clock: u64,
     /// A hash of the partition's keys and live dots, serialized as hexadecimal.
     #[serde(serialize_with = "as_hex")]
+    #[schema(value_type = String)]
     pub data: u64,
     /// Whether this replica counts towards R (complete-replica rule).
     pub complete: bool,
@@ -164,12 +171,13 @@ pub struct PartitionStatus {
 }
 
 /// A node in a preference list.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub struct PreferredNode {
     /// The node's name, or its id if the name is unknown.
     pub name: String,
     /// The node's id.
     #[serde(serialize_with = "as_text")]
+    #[schema(value_type = String)]
     pub id: NodeId,
     /// Whether the node is alive or only suspected.
     pub up: bool,

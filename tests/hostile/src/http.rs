@@ -77,8 +77,8 @@ fn declared(method: &str, path: &str) -> Vec<u16> {
         let body = answer.windows(4).position(|window| window == b"\r\n\r\n").unwrap() + 4;
         serde_json::from_slice(&answer[body..]).unwrap()
     });
-    let fits = |template: &str| match template.strip_suffix("{key}") {
-        Some(before) => path.starts_with(before),
+    let fits = |template: &str| match template.split_once('{') {
+        Some((prefix, _)) => path.starts_with(prefix),
         None => path == template,
     };
     let routes: Vec<&Value> =

@@ -2,17 +2,14 @@
 //! namespaces in a cluster of real nodes.
 
 use crate::support::dev_cluster::Cluster;
+use crate::support::fake_core::http_state;
 use dunlin::base::{NodeId, WallTime};
-use dunlin::causal::TokenSecret;
 use dunlin::client::{Client, Method, Request, Response, Security};
 use dunlin::policy::Policies;
-use dunlin::replication::Options;
-use dunlin::runtime::access::{AnonymousAccess, Authenticator, BearerToken, Role};
-use dunlin::runtime::http::{
-    BodyBudget, CoreHandle, Drain, HttpAccess, HttpLimits, HttpState, HttpTls, HttpTlsFiles, TokenSecrets, permissions,
-    serve, system_wall_clock,
-};
-use dunlin::runtime::telemetry::metrics::Metrics;
+use dunlin::runtime::auth::{AnonymousAccess, Authenticator, BearerToken, Role};
+use dunlin::runtime::http::{HttpLimits, HttpTls, HttpTlsFiles, permissions, serve};
+use dunlin::runtime::process::wall_clock::system_wall_clock;
+use dunlin::runtime::service::CoreHandle;
 use dunlin::runtime::telemetry::status::ClusterStatus;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -29,6 +26,19 @@ use tokio::sync::{mpsc, oneshot, watch};
 /// Longest that news of a policy may take to every node.
 const SECONDS: Duration = Duration::from_secs(10);
 
+/// How a test server authenticates clients.
+struct HttpAccess {
+    authenticator: Arc<Authenticator>,
+    tls: Option<Arc<HttpTls>>,
+}
+
+impl Default for HttpAccess {
+    fn default() -> Self {
+        let authenticator = Arc::new(Authenticator::new(&Policies::default(), AnonymousAccess::Allowed, None));
+        HttpAccess { authenticator, tls: None }
+    }
+}
+
 /// A node without a core: what is let in is answered 503, or 404 and the like.
 fn with_door(access: HttpAccess, limits: HttpLimits, test: impl AsyncFnOnce(SocketAddr)) {
     // Passwords are checked on a thread of their own: with one a test can hold them all up.
@@ -36,20 +46,9 @@ fn with_door(access: HttpAccess, limits: HttpLimits, test: impl AsyncFnOnce(Sock
     runtime.block_on(async {
         let (commands, _) = mpsc::channel(1);
         let (_status, watched) = watch::channel(Arc::new(ClusterStatus::default()));
-        let state = Arc::new(HttpState {
-            name: "n1".into(),
-            core: CoreHandle::new(commands, watched),
-            secrets: TokenSecrets::new(TokenSecret::new([1; 32]), None),
-            defaults: Options::default(),
-            bodies: BodyBudget::new(1 << 20),
-            listings: limits.listings(),
-            limits,
-            metrics: Arc::new(Metrics::new()),
-            access,
-            wall_clock: system_wall_clock,
-            drain: Drain::default(),
-            layouts: None,
-        });
+        let mut state = http_state(CoreHandle::new(commands, watched), access.authenticator, limits, system_wall_clock);
+        state.tls = access.tls;
+        let state = Arc::new(state);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let (stop, stopped) = oneshot::channel::<()>();
@@ -96,9 +95,9 @@ fn every_role_against_every_route() {
         with_door(door(gate), HttpLimits::default(), async |address| {
             let (known, stranger) = (bearer(address, &token), Client::new([format!("http://{address}")]).unwrap());
             let wrong = bearer(address, &BearerToken::generate().reveal());
-            for (method, path, needed) in &routes {
+            for (method, path, needed) in routes {
                 let request = || {
-                    let path = path.replace("{key}", "k");
+                    let path = path.split_once('{').map_or(path.clone(), |(prefix, _)| format!("{prefix}k"));
                     Request::raw(Method::from_bytes(method.as_bytes()).unwrap(), path).body("{}")
                 };
                 let here = format!("{} does {method} {path}, which needs {}", held.name(), needed.name());
@@ -108,7 +107,7 @@ fn every_role_against_every_route() {
                 assert_eq!(status != 401 && status != 403, allowed, "{here}: {status}");
                 for nobody in [&stranger, &wrong] {
                     let answer = nobody.send(request()).await.unwrap();
-                    assert_eq!(answer.status != 401, *needed == Role::Anybody, "nobody {here}: {}", answer.status);
+                    assert_eq!(answer.status != 401, *needed == Role::Public, "nobody {here}: {}", answer.status);
                     assert_eq!(answer.header("www-authenticate").is_some(), answer.status == 401);
                 }
             }
@@ -146,7 +145,7 @@ fn an_admin_of_before_waits_until_the_node_has_heard_the_others() {
     with_door(door(Arc::clone(&gate)), HttpLimits::default(), async |address| {
         let status = async |token: &str, path: &str| {
             let answer = bearer(address, token).send(Request::raw(Method::GET, path)).await.unwrap();
-            (answer.status.as_u16(), String::from_utf8_lossy(&answer.body).contains("whom the cluster lets in"))
+            (answer.status.as_u16(), String::from_utf8_lossy(&answer.body).contains("not synchronized users"))
         };
         assert_eq!(status(&token, "/admin/users").await, (503, true));
         assert_eq!(status(&token, "/kv/k").await, (503, false), "keys are served: there is no core here to answer");
@@ -349,8 +348,8 @@ fn the_log_says_who_has_changed_what_and_who_was_refused_and_no_secret() {
     let mut audited: Vec<&str> = log.lines().filter(|line| line.contains("dunlin::audit")).collect();
     let id = token.split('_').nth(1).unwrap();
     for parts in [
-        ["anybody", "PUT", "/admin/namespaces/logs%2F", r#""rules":{"compression":"lz4"}"#],
-        ["anybody", "/admin/users/root", "204", r#""user":"root""#],
+        ["anonymous", "PUT", "/admin/namespaces/logs%2F", r#""rules":{"compression":"lz4"}"#],
+        ["anonymous", "/admin/users/root", "204", r#""user":"root""#],
         ["admin token", "POST", "201", &format!(r#""token":"{id}""#)],
         [&format!("token {id}"), "refused", "/admin/users/root", "403"],
         ["admin token", "DELETE", &format!("dunlin_{id}_..."), "404"],

@@ -3,7 +3,6 @@
 mod access;
 mod api;
 mod hanging_clients;
-mod listing_api;
 mod openapi;
 #[cfg(feature = "otlp")]
 mod traces;

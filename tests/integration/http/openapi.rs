@@ -25,18 +25,18 @@ impl Operation<'_> {
     }
 
     /// The request that its examples make, without what may be left out.
-    fn example(&self, document: &Value, token: &str) -> Request {
+    fn example(&self, token: &str) -> Request {
         let key = self.parameters().find(|parameter| parameter["in"] == "path");
-        let path = self.path.replace("tokens/{key}", &format!("tokens/{token}"));
-        let path = path.replace("{key}", key.map_or("", |key| key["example"].as_str().unwrap()));
+        let path = self.path.replace("{id}", token);
+        let path = key
+            .map_or(path.clone(), |key| path.replace(&format!("{{{}}}", text(&key["name"])), &text(&key["example"])));
         let request = Request::raw(Method::from_bytes(self.method.to_uppercase().as_bytes()).unwrap(), path);
         let Some((content_type, content)) =
             self.described["requestBody"]["content"].as_object().and_then(|content| content.iter().next())
         else {
             return request;
         };
-        let schema = content["schema"]["$ref"].as_str().map(|reference| document.pointer(&reference[1..]).unwrap());
-        let example = content.get("example").unwrap_or_else(|| &schema.unwrap()["example"]);
+        let example = &content["example"];
         let content_type = if content_type == "*/*" { "text/plain" } else { content_type };
         request.header(CONTENT_TYPE, content_type).body(text(example))
     }
@@ -75,6 +75,10 @@ fn with(request: Request, place: &str, name: &str, value: &str) -> Request {
 fn faults(document: &Value, schema: &Value, value: &Value, at: &str) -> Vec<String> {
     if let Some(reference) = schema["$ref"].as_str() {
         return faults(document, document.pointer(&reference[1..]).unwrap(), value, at);
+    }
+    if let Some(variants) = schema["oneOf"].as_array() {
+        let matching = variants.iter().filter(|variant| faults(document, variant, value, at).is_empty()).count();
+        return if matching == 1 { Vec::new() } else { vec![format!("{at}: {value} matches {matching} of {schema}")] };
     }
     let kind = match value {
         Value::Null => "null",
@@ -163,7 +167,7 @@ impl Tour {
         let operations = operations(&self.document);
         let taker = operations.iter().find(|taker| taker.described["operationId"] == link["operationId"]).unwrap();
         let given = link["parameters"].as_object().unwrap().iter().filter(|(name, _)| *name != "path.key");
-        let request = given.fold(taker.example(&self.document, ""), |request, (name, at)| {
+        let request = given.fold(taker.example(""), |request, (name, at)| {
             let at = at.as_str().unwrap();
             let value = match at.strip_prefix("$response.body#") {
                 Some(pointer) => text(answer.json().unwrap().pointer(pointer).unwrap()),
@@ -182,9 +186,9 @@ impl Tour {
         for values in [1, 2] {
             for source in operations(&self.document) {
                 for (status, response) in source.described["responses"].as_object().unwrap() {
-                    for (name, link) in response["links"].as_object().unwrap() {
+                    for (name, link) in response["links"].as_object().into_iter().flatten() {
                         self.write(values);
-                        let answer = self.ask(source.example(&self.document, ""));
+                        let answer = self.ask(source.example(""));
                         if answer.status.as_str() == status {
                             self.follow(link, &answer);
                             followed.insert(name.clone());
@@ -219,24 +223,22 @@ fn every_example_runs_and_every_answer_is_as_the_document_says() {
     let operations = operations(&tour.document);
     assert!(operations.len() > 30);
     for operation in operations {
-        let answer = tour.try_out(&operation, operation.example(&tour.document, &token));
+        let answer = tour.try_out(&operation, operation.example(&token));
         assert!(answer.status.is_success(), "{} {}", operation.method, operation.path);
         if (operation.method, operation.path) == ("post", "/admin/tokens") {
             token = answer.json().unwrap()["id"].as_str().unwrap().to_owned();
         }
         for parameter in operation.parameters().filter(|parameter| parameter["in"] != "path") {
             let name = parameter["name"].as_str().unwrap();
-            let Some(example) = parameter.get("example") else {
+            let Some(example) = parameter.pointer("/schema/examples/0") else {
                 let link = format!("{}.{name}", operation.described["operationId"].as_str().unwrap());
                 assert!(linked.contains(&link), "{link} has neither an example nor an answer to take one from");
                 continue;
             };
-            let request = operation.example(&tour.document, &token);
+            let request = operation.example(&token);
             tour.try_out(&operation, with(request, parameter["in"].as_str().unwrap(), name, &text(example)));
         }
     }
-    let page = tour.ask(Request::raw(Method::GET, "/docs"));
-    assert!(page.header("content-type").unwrap().starts_with("text/html") && page.body.len() > 1_000);
 }
 
 #[test]

@@ -8,7 +8,6 @@ use tokio::sync::OnceCell;
 const TOLD: [&str; 3] = ["etag", "location", "retry-after"];
 
 /// Sends a request. Panics if the answer has a header with a meaning that is not declared for its route and status.
-#[allow(dead_code, reason = "tests with a client of their own use only what is below")]
 pub(crate) async fn send(client: &Client, request: Request) -> Response {
     static DOCUMENT: OnceCell<Value> = OnceCell::const_new();
     let (method, path) = (request.method.clone(), request.path.clone());
@@ -24,8 +23,8 @@ pub(crate) async fn send(client: &Client, request: Request) -> Response {
 /// What the document says of a request; nothing if there is no such route.
 fn operation<'a>(document: &'a Value, method: &Method, path: &str) -> Option<&'a Value> {
     let path = path.split('?').next().unwrap_or_default();
-    let fits = |template: &str| match template.strip_suffix("{key}") {
-        Some(before) => path.starts_with(before),
+    let fits = |template: &str| match template.split_once('{') {
+        Some((prefix, _)) => path.starts_with(prefix),
         None => path == template,
     };
     let mut paths = document["paths"].as_object().unwrap().iter().filter(|(template, _)| fits(template));

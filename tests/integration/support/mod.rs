@@ -2,6 +2,7 @@
 
 pub(crate) mod declared;
 pub(crate) mod dev_cluster;
+pub(crate) mod fake_core;
 pub(crate) mod manual_cluster;
 pub(crate) mod process;
 pub(crate) mod single_connection;

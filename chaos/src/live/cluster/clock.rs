@@ -4,7 +4,7 @@
 
 use clap::ValueEnum;
 use dunlin::base::WallTime;
-use dunlin::runtime::http::system_wall_clock;
+use dunlin::runtime::process::wall_clock::system_wall_clock;
 use std::ffi::OsString;
 use std::process::ExitCode;
 use std::sync::OnceLock;

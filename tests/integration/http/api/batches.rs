@@ -1,9 +1,10 @@
 //! Many operations in one request.
 
-use super::keys::*;
+use super::fixture::*;
 use dunlin::client::{Method, Request};
 use dunlin::replication::Quorum;
-use dunlin::runtime::http::{DEFAULT_MAX_BATCH_OPERATIONS, HttpLimits, MAX_BATCH_BYTES, MAX_BATCH_VALUE_BYTES};
+use dunlin::runtime::http::{HttpLimits, MAX_BATCH_VALUE_BYTES};
+use dunlin::runtime::settings::DEFAULT_MAX_BATCH_OPERATIONS;
 use serde_json::json;
 use std::collections::BTreeMap;
 
@@ -52,7 +53,7 @@ fn a_batch_answers_each_operation_as_it_would_be_alone() {
         assert_eq!((&results[5]["key_b64"], &results[5]["value_b64"]), (&json!("/w=="), &json!("/wA=")));
         assert!(results[3]["etag"].is_string() && results[3]["context"].is_null());
         assert_eq!(results[8]["problem"]["siblings"].as_array().unwrap().len(), 2);
-        assert_eq!(api.core.lock().unwrap().asked[4].options.w, Quorum::All);
+        assert_eq!(api.core.lock().unwrap().commands[4].options.w, Quorum::All);
         let context = results[8]["context"].as_str().unwrap();
         let settle = json!({"ops": [{"op": "put", "key": "two", "value": "both", "context": context}]});
         api.ask(Request::raw(Method::POST, "/batch").body(settle.to_string())).await;
@@ -103,7 +104,7 @@ fn a_batch_with_more_metadata_than_there_may_be_headers_harms_nobody() {
 
 #[test]
 fn values_that_do_not_fit_the_answer_to_a_batch_are_left_to_their_own_request() {
-    with_limits(HttpLimits { max_value_bytes: VALUE_LIMIT, ..HttpLimits::default() }, MAX_BATCH_BYTES, async |api| {
+    with_limits(HttpLimits { max_value_bytes: VALUE_LIMIT, ..HttpLimits::default() }, VALUE_LIMIT, async |api| {
         api.put("/kv/large", &"x".repeat(VALUE_LIMIT)).await;
         let fitting = MAX_BATCH_VALUE_BYTES / VALUE_LIMIT;
         let ops = vec![json!({"op": "get", "key": "large"}); fitting + 1];

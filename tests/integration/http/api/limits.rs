@@ -1,8 +1,8 @@
 //! What is too long, too slow or too many.
 
-use super::keys::*;
+use super::fixture::*;
 use dunlin::client::{Method, Request};
-use dunlin::runtime::http::{HttpLimits, MAX_HEADER_BYTES, MAX_HEADERS};
+use dunlin::runtime::http::{HttpLimits, MAX_HEADERS};
 use serde_json::json;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -72,7 +72,7 @@ fn slow_heads_and_bodies_are_cut_off() {
 
 #[test]
 fn heads_are_limited_in_length_and_in_fields() {
-    for limit in [MAX_HEADER_BYTES, 100 << 10] {
+    for limit in [HttpLimits::default().max_header_bytes, 100 << 10] {
         let limits = HttpLimits { max_header_bytes: limit, ..HttpLimits::default() };
         with_limits(limits, VALUE_LIMIT, async |api| {
             for (length, status) in [(limit - 1, 404), (limit, 404), (limit + 1, 431)] {

@@ -1,8 +1,10 @@
 //! The HTTP API against a core of a few lines: every status, header and code, over real sockets.
 
 mod batches;
-mod keys;
+mod docs;
+mod fixture;
 mod limits;
+mod listing;
 mod node;
 mod siblings;
 mod values;

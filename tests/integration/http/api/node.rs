@@ -1,6 +1,6 @@
 //! What a node says of itself, and of what fails.
 
-use super::keys::*;
+use super::fixture::*;
 use dunlin::base::{Key, NodeId};
 use dunlin::client::{Method, Request};
 use dunlin::replication::{Failure, Outcome, Quorum};
@@ -66,6 +66,8 @@ fn methods_and_endpoints_that_are_not_there_say_so() {
             (Method::PATCH, "/kv/k", "GET, HEAD, PUT, DELETE"),
             (Method::OPTIONS, "/kv/k", "GET, HEAD, PUT, DELETE"),
             (Method::PUT, "/kv", "GET, HEAD, POST"),
+            (Method::from_bytes(b"get").unwrap(), "/kv/k", "GET, HEAD, PUT, DELETE"),
+            (Method::GET, "/admin/namespaces/", "PUT, DELETE"),
             (Method::POST, "/livez", "GET, HEAD"),
             (Method::DELETE, "/cluster", "GET, HEAD"),
             (Method::POST, "/admin/layout", "GET, HEAD"),
@@ -77,7 +79,7 @@ fn methods_and_endpoints_that_are_not_there_say_so() {
         }
         // The core of this test has no cluster.
         assert_eq!(told(&api.get("/admin/layout").await), problem(503, "not_ready"));
-        for path in ["/", "/nothing", "/KV/k", "/kvk", "/admin/nothing"] {
+        for path in ["/", "/nothing", "/KV/k", "/kvk", "/kv%2Fa", "/livez/", "/admin/nothing"] {
             assert_eq!(told(&api.get(path).await), problem(404, "not_found"), "{path}");
         }
     });
@@ -129,7 +131,7 @@ fn requests_are_counted_by_operation_and_status() {
     with_api(async |api| {
         api.put("/kv/k", "v").await;
         api.get("/kv/none").await;
-        api.metrics.count_event(dunlin::node::NodeEvent::ReadRepaired);
+        api.state.service.metrics().count_event(dunlin::node::NodeEvent::ReadRepaired);
         let answer = api.get("/metrics").await;
         let text = String::from_utf8(answer.body.to_vec()).unwrap();
         assert!(answer.header("content-type").unwrap().starts_with("application/openmetrics-text"));

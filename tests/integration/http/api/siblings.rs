@@ -1,6 +1,6 @@
 //! Values written apart, in every form.
 
-use super::keys::*;
+use super::fixture::*;
 use dunlin::client::{Method, Request};
 use dunlin::runtime::http::MAX_CONFLICT_BYTES;
 use serde_json::json;

@@ -1,6 +1,6 @@
 //! One key: values, conditions, tokens, and what a request may say.
 
-use super::keys::*;
+use super::fixture::*;
 use dunlin::base::{HybridTime, Key, NodeId, WallTime};
 use dunlin::causal::{Actor, Content, Dot, DotSet, Filled};
 use dunlin::client::{Method, Request};

@@ -1,0 +1,104 @@
+//! The identity of a request's sender, and the check of its permissions.
+
+use super::role::{Grant, Role};
+use std::sync::Arc;
+
+/// The sender of a request.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Caller {
+    /// Any client of a cluster that has no users or tokens and allows anonymous access. Has all permissions.
+    Unrestricted,
+    /// Would be [`Unrestricted`](Self::Unrestricted), but the node has just started and its peers may have users that it has not
+    /// received yet. Has only the `metrics` role until then.
+    Unsynchronized,
+    /// A client without credentials. Can use only public endpoints.
+    Anonymous,
+    /// A client with valid credentials.
+    Authenticated(Arc<Principal>),
+}
+
+/// An authenticated user or token.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Principal {
+    name: String,
+    grants: Vec<Grant>,
+    freshness: RulesFreshness,
+}
+
+/// Whether the rules that authenticated a caller are up to date.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum RulesFreshness {
+    Synchronized,
+    /// The rules were loaded from disk at startup. The grants may have been revoked while the node was down.
+    PossiblyStale,
+}
+
+/// The reason that a caller may not perform an operation.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum AccessDenied {
+    /// The node cannot decide until it has received the current users and tokens from a peer.
+    #[error("the node is starting and has not synchronized users and tokens yet; retry")]
+    NotSynchronized,
+    /// The caller sent no credentials.
+    #[error("authentication is required: send a bearer token, a user name and password, or a client certificate")]
+    Unauthenticated,
+    /// The caller lacks the role.
+    #[error("{caller} does not have the {} role{scope}", role.name())]
+    Forbidden {
+        /// The name of the caller.
+        caller: String,
+        /// The required role.
+        role: Role,
+        /// The keys for which the role is required, as the end of the message.
+        scope: &'static str,
+    },
+}
+
+impl Caller {
+    pub(super) fn authenticated(name: String, grants: Vec<Grant>, freshness: RulesFreshness) -> Caller {
+        Caller::Authenticated(Arc::new(Principal { name, grants, freshness }))
+    }
+
+    /// Checks that the caller has `role` for `key` and for all keys that start with it. Pass an empty key for an operation
+    /// that does not concern particular keys.
+    pub fn authorize(&self, role: Role, key: &[u8]) -> Result<(), AccessDenied> {
+        let principal = match self {
+            _ if role == Role::Public => return Ok(()),
+            Caller::Unrestricted => return Ok(()),
+            Caller::Unsynchronized if role <= Role::Metrics => return Ok(()),
+            Caller::Unsynchronized => return Err(AccessDenied::NotSynchronized),
+            Caller::Anonymous => return Err(AccessDenied::Unauthenticated),
+            Caller::Authenticated(principal) => principal,
+        };
+        // An admin who was removed while this node was down could otherwise create a new admin for the whole cluster.
+        if role == Role::Admin && principal.freshness == RulesFreshness::PossiblyStale && self.has_role(role) {
+            return Err(AccessDenied::NotSynchronized);
+        }
+        if principal.grants.iter().any(|grant| grant.allows(role, key)) {
+            return Ok(());
+        }
+        let scope = match role {
+            Role::Read | Role::Write if key.is_empty() => " for all keys",
+            Role::Read | Role::Write => " for this key or prefix",
+            Role::Public | Role::Metrics | Role::Admin => "",
+        };
+        Err(AccessDenied::Forbidden { caller: principal.name.clone(), role, scope })
+    }
+
+    /// Returns whether the caller has `role` for at least one prefix.
+    pub fn has_role(&self, role: Role) -> bool {
+        match self {
+            Caller::Authenticated(principal) => principal.grants.iter().any(|grant| grant.role >= role),
+            Caller::Unrestricted | Caller::Unsynchronized | Caller::Anonymous => self.authorize(role, b"").is_ok(),
+        }
+    }
+
+    /// Returns the name for logs and error messages, such as `user alice` or `token 4f1c9a7be2d05836`.
+    pub fn name(&self) -> &str {
+        match self {
+            Caller::Unrestricted | Caller::Unsynchronized => "anonymous",
+            Caller::Anonymous => "unauthenticated",
+            Caller::Authenticated(principal) => &principal.name,
+        }
+    }
+}

@@ -1,0 +1,28 @@
+//! Authentication and authorization: roles, users, passwords and bearer tokens (docs/guide/security.md).
+//!
+//! ```text
+//!  replicated Policies --publish--> AccessRules (immutable snapshot) <--lock-free load per request-- Authenticator
+//! ```
+//!
+//! A policy that cannot be parsed grants nothing. Secrets are stored only as hashes and are never logged. This module does not
+//! depend on HTTP or on how policies are replicated.
+
+mod authenticator;
+mod caller;
+mod compression;
+mod password;
+mod role;
+mod rules;
+mod setup;
+mod token;
+
+pub use crate::runtime::data_dir::ADMIN_TOKEN_FILE;
+pub use authenticator::{AnonymousAccess, AuthError, Authenticator, Credentials};
+pub use caller::{AccessDenied, Caller};
+pub use compression::NamespaceCompression;
+pub use password::{MAX_PASSWORD_BYTES, PasswordHash};
+pub use role::{Grant, Role};
+pub use rules::{AccessRules, Token, User};
+pub(super) use rules::{policy_of_token, policy_of_user};
+pub(super) use setup::{create_authenticator, write_admin_token};
+pub use token::BearerToken;

@@ -1,0 +1,207 @@
+//! `/admin/namespaces`, `/admin/users` and `/admin/tokens`.
+
+use crate::policy::{KeyPrefix, Namespace, PolicyError};
+use crate::replication::Failure;
+use crate::runtime::http::audit::with_change;
+use crate::runtime::http::json::admin::{
+    NamespaceInfo, NamespaceRequest, Namespaces, TokenInfo, Tokens, UserInfo, Users,
+};
+use crate::runtime::http::json::timestamp::Timestamp;
+use crate::runtime::http::protocol::path;
+use crate::runtime::http::protocol::problem::{Code, Problem};
+use crate::runtime::http::protocol::response::{self, Response};
+use crate::runtime::http::routing::ApiRequest;
+use crate::runtime::service::{AccessAdmin, AccessError, NewToken, TokenRequest, UserRequest};
+use hyper::StatusCode;
+use hyper::header::CACHE_CONTROL;
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value, json};
+
+/// Large enough for a user with the maximum number of grants.
+const MAX_BODY_BYTES: usize = 64 << 10;
+
+/// List namespaces
+#[utoipa::path(get, path = "/admin/namespaces", tag = "access", responses(
+    (status = 200, description = "All namespaces", body = Namespaces),
+))]
+pub(super) async fn list_namespaces(request: ApiRequest) -> Response {
+    let rules = request.state.service.authenticator().rules();
+    let namespaces =
+        rules.namespaces.iter().map(|(prefix, settings)| NamespaceInfo { prefix: prefix.clone(), settings: *settings });
+    response::json(StatusCode::OK, &Namespaces { namespaces: namespaces.collect() })
+}
+
+/// Create or replace a namespace
+///
+/// A namespace holds the settings for all keys with a prefix. If several prefixes match a key, only the longest applies.
+#[utoipa::path(
+    put, path = "/admin/namespaces/{prefix}", tag = "access",
+    params(("prefix" = String, Path, description = "Percent-encoded key prefix. Empty for all keys.", example = "logs-")),
+    request_body(content = NamespaceRequest, example = json!({"ttl_ms": 600000, "compression": "zstd"})),
+    responses((status = 200, description = "The new settings", body = NamespaceInfo)),
+)]
+pub(super) async fn set_namespace(request: ApiRequest) -> Result<Response, Problem> {
+    let (admin, body) = (admin(&request)?, request.read_body(MAX_BODY_BYTES).await?);
+    let prefix = prefix(&request)?;
+    // `Namespace` ignores unknown fields so that it can read policies from newer nodes. Here they are likely to be typos.
+    let fields: Map<String, Value> = parse_json(&body.value)?;
+    if let Some(unknown) = fields.keys().find(|name| !Namespace::FIELDS.contains(&name.as_str())) {
+        let detail = format!("unknown namespace setting {unknown:?}");
+        return Err(Problem::new(Code::ParameterUnknown, detail).allowed(Namespace::FIELDS));
+    }
+    let NamespaceRequest(settings) = parse_json(&body.value)?;
+    // An impossible quorum would make every request in the namespace fail.
+    let replicas = request.state.service.core().status().replicas;
+    if [settings.r, settings.w].into_iter().flatten().any(|quorum| quorum.of(replicas).is_none()) {
+        return Err(Failure::QuorumTooLarge { replicas }.into());
+    }
+    admin.set_namespace(&prefix, &settings).await?;
+    let change = json!({"namespace": prefix, "rules": settings});
+    Ok(with_change(response::json(StatusCode::OK, &NamespaceInfo { prefix, settings }), change))
+}
+
+/// Remove a namespace
+#[utoipa::path(
+    delete, path = "/admin/namespaces/{prefix}", tag = "access",
+    params(("prefix" = String, Path, description = "Percent-encoded key prefix. Empty for all keys.", example = "logs-")),
+    responses((status = 204, description = "The settings were removed. The keys are not deleted.")),
+)]
+pub(super) async fn remove_namespace(request: ApiRequest) -> Result<Response, Problem> {
+    let (admin, prefix) = (admin(&request)?, prefix(&request)?);
+    admin.remove_namespace(&prefix).await?;
+    Ok(with_change(response::empty(StatusCode::NO_CONTENT), json!({"namespace": prefix, "removed": true})))
+}
+
+/// List users
+#[utoipa::path(get, path = "/admin/users", tag = "access", responses(
+    (status = 200, description = "All users, without their passwords", body = Users),
+))]
+pub(super) async fn list_users(request: ApiRequest) -> Response {
+    let rules = request.state.service.authenticator().rules();
+    let users = rules.users.iter().map(|(name, user)| UserInfo {
+        name: name.clone(),
+        grants: user.grants.clone(),
+        has_password: user.password.is_some(),
+    });
+    response::json(StatusCode::OK, &Users { users: users.collect() })
+}
+
+/// Create or update a user
+///
+/// The first user or token must be an admin. Once it exists, the cluster requires authentication.
+#[utoipa::path(
+    put, path = "/admin/users/{name}", tag = "access",
+    params(("name" = String, Path, description = "User name", example = "alice")),
+    request_body(content = UserRequest, example = json!({"password": "correct horse battery staple", "grants": [{"role": "admin"}]})),
+    responses((status = 204, description = "The change is durable on this node and reaches the other nodes within seconds")),
+)]
+pub(super) async fn set_user(request: ApiRequest) -> Result<Response, Problem> {
+    let (admin, body) = (admin(&request)?, request.read_body(MAX_BODY_BYTES).await?);
+    let (name, user): (String, UserRequest) = (name(&request)?, parse_json(&body.value)?);
+    let change = json!({"user": name, "set": user.redacted()});
+    admin.set_user(&name, user).await?;
+    Ok(with_change(response::empty(StatusCode::NO_CONTENT), change))
+}
+
+/// Remove a user
+#[utoipa::path(
+    delete, path = "/admin/users/{name}", tag = "access",
+    params(("name" = String, Path, description = "User name", example = "alice")),
+    responses((status = 204, description = "The user was removed")),
+)]
+pub(super) async fn remove_user(request: ApiRequest) -> Result<Response, Problem> {
+    let (admin, name) = (admin(&request)?, name(&request)?);
+    admin.remove_user(&name).await?;
+    Ok(with_change(response::empty(StatusCode::NO_CONTENT), json!({"user": name, "removed": true})))
+}
+
+/// List bearer tokens
+#[utoipa::path(get, path = "/admin/tokens", tag = "access", responses(
+    (status = 200, description = "All tokens, without their secrets", body = Tokens),
+))]
+pub(super) async fn list_tokens(request: ApiRequest) -> Response {
+    let rules = request.state.service.authenticator().rules();
+    let tokens = rules.tokens.iter().map(|(id, token)| TokenInfo {
+        id: id.clone(),
+        grants: token.grants.clone(),
+        note: token.note.clone(),
+        created_at: Timestamp(token.created_at),
+        expires_at: token.expires_at.map(Timestamp),
+    });
+    response::json(StatusCode::OK, &Tokens { tokens: tokens.collect() })
+}
+
+/// Create a bearer token
+#[utoipa::path(
+    post, path = "/admin/tokens", tag = "access",
+    request_body(content = TokenRequest, example = json!({"grants": [{"role": "admin"}], "note": "deployment script"})),
+    responses((status = 201, description = "The new token. Its secret cannot be retrieved again.", body = NewToken)),
+)]
+pub(super) async fn create_token(request: ApiRequest) -> Result<Response, Problem> {
+    let (admin, body) = (admin(&request)?, request.read_body(MAX_BODY_BYTES).await?);
+    let settings: TokenRequest = parse_json(&body.value)?;
+    let token = admin.create_token(settings.clone(), request.state.service.now()).await?;
+    let mut response = response::json(StatusCode::CREATED, &token);
+    response::set(&mut response, CACHE_CONTROL, "no-store");
+    Ok(with_change(response, json!({"token": token.id, "created": settings})))
+}
+
+/// Revoke a bearer token
+#[utoipa::path(
+    delete, path = "/admin/tokens/{id}", tag = "access",
+    params(("id" = String, Path, description = "The id of the token, not its secret", example = "4f1c9a7be2d05836")),
+    responses((status = 204, description = "The token was revoked")),
+)]
+pub(super) async fn revoke_token(request: ApiRequest) -> Result<Response, Problem> {
+    let (admin, id) = (admin(&request)?, name(&request)?);
+    admin.revoke_token(&id).await?;
+    Ok(with_change(response::empty(StatusCode::NO_CONTENT), json!({"token": id, "revoked": true})))
+}
+
+fn admin(request: &ApiRequest) -> Result<&AccessAdmin, Problem> {
+    request
+        .state
+        .access
+        .as_ref()
+        .ok_or_else(|| Problem::transient(Code::NotReady, "this server is not part of a cluster"))
+}
+
+/// Parses a JSON body. The error does not quote the offending value, which could be a password.
+fn parse_json<T: DeserializeOwned>(body: &[u8]) -> Result<T, Problem> {
+    serde_json::from_slice(body).map_err(|error| {
+        let message = error.to_string();
+        let reason = match message.split_once("expected ") {
+            _ if !error.is_data() => "invalid JSON".to_owned(),
+            Some((_, expected)) => format!("expected {expected}"),
+            None => message,
+        };
+        Problem::new(Code::RequestMalformed, format!("{reason} (line {}, column {})", error.line(), error.column()))
+    })
+}
+
+fn prefix(request: &ApiRequest) -> Result<KeyPrefix, Problem> {
+    request
+        .raw_path_parameter()
+        .parse::<KeyPrefix>()
+        .map_err(|error| Problem::new(Code::KeyEncoding, error.to_string()))
+}
+
+fn name(request: &ApiRequest) -> Result<String, Problem> {
+    let decoded = path::percent_decoded(request.raw_path_parameter()).and_then(|bytes| String::from_utf8(bytes).ok());
+    decoded.ok_or_else(|| Problem::new(Code::KeyEncoding, "the name in the path is not percent-encoded UTF-8"))
+}
+
+impl From<AccessError> for Problem {
+    fn from(error: AccessError) -> Problem {
+        let code = match &error {
+            AccessError::NotFound(_) => Code::NotFound,
+            AccessError::Invalid(_) | AccessError::Policy(PolicyError::Name(_) | PolicyError::Value(_)) => {
+                Code::ParameterInvalid
+            }
+            AccessError::LastAdmin(_) => Code::PreconditionFailed,
+            AccessError::Policy(PolicyError::Full) => Code::DiskFull,
+            AccessError::ShuttingDown => Code::NotReady,
+        };
+        Problem::new(code, error.to_string())
+    }
+}

@@ -1,0 +1,120 @@
+//! `/admin/layout`: staging, planning and applying layout changes.
+
+use crate::node::{ApplyError, TransferMode};
+use crate::ring::ChangeError;
+use crate::runtime::cluster::layout_service::{ChangeRequest, LayoutReport, LayoutService, LayoutServiceError};
+use crate::runtime::http::audit::with_change;
+use crate::runtime::http::json::admin::{Applied, Plan, Staged, Transfers};
+use crate::runtime::http::protocol::problem::{Code, Problem};
+use crate::runtime::http::protocol::response::{self, Response};
+use crate::runtime::http::routing::ApiRequest;
+use hyper::StatusCode;
+use serde_json::json;
+
+const MAX_BODY_BYTES: usize = 64 << 10;
+
+/// Get the layout and the progress of a change
+#[utoipa::path(get, path = "/admin/layout", tag = "layout", responses(
+    (status = 200, description = "The layout versions, the progress of each node, and the staged changes", body = LayoutReport),
+))]
+pub(super) async fn get_layout(request: ApiRequest) -> Result<Response, Problem> {
+    Ok(response::json(StatusCode::OK, &layouts(&request)?.report()))
+}
+
+/// Stage a layout change
+///
+/// Staged changes are kept only on this node, until they are applied or discarded or the node restarts.
+#[utoipa::path(
+    post, path = "/admin/layout/changes", tag = "layout",
+    request_body(content = ChangeRequest, example = json!({"change": "weight", "node": "node1", "capacity": 2})),
+    responses((status = 200, description = "All staged changes", body = Staged)),
+)]
+pub(super) async fn stage_change(request: ApiRequest) -> Result<Response, Problem> {
+    let layouts = layouts(&request)?;
+    let change: ChangeRequest = serde_json::from_slice(&request.read_body(MAX_BODY_BYTES).await?.value)
+        .map_err(|error| Problem::new(Code::RequestMalformed, format!("invalid layout change: {error}")))?;
+    layouts.stage(&change)?;
+    let response = response::json(StatusCode::OK, &Staged { staged: layouts.report().staged });
+    Ok(with_change(response, json!({"staged": change})))
+}
+
+/// Discard the staged changes
+#[utoipa::path(delete, path = "/admin/layout/changes", tag = "layout", responses(
+    (status = 200, description = "No changes are staged", body = Staged),
+))]
+pub(super) async fn discard_changes(request: ApiRequest) -> Result<Response, Problem> {
+    layouts(&request)?.abort();
+    Ok(response::json(StatusCode::OK, &Staged { staged: None }))
+}
+
+/// Preview the staged changes
+#[utoipa::path(get, path = "/admin/layout/plan", tag = "layout", responses(
+    (status = 200, description = "The data that each node would send and receive", body = Plan),
+))]
+pub(super) async fn get_plan(request: ApiRequest) -> Result<Response, Problem> {
+    Ok(response::json(StatusCode::OK, &Plan::from(layouts(&request)?.plan()?)))
+}
+
+/// Apply the staged changes
+#[utoipa::path(post, path = "/admin/layout/apply", tag = "layout", responses(
+    (status = 200, description = "The new layout is committed. Data is transferred in the background.", body = Applied),
+))]
+pub(super) async fn apply_changes(request: ApiRequest) -> Result<Response, Problem> {
+    let applied = Applied { layout_version: layouts(&request)?.apply().await? };
+    Ok(with_change(response::json(StatusCode::OK, &applied), json!(applied)))
+}
+
+/// Pause data transfers in the whole cluster
+#[utoipa::path(post, path = "/admin/layout/pause", tag = "layout", responses(
+    (status = 200, description = "Transfers are paused", body = Transfers),
+))]
+pub(super) async fn pause_transfers(request: ApiRequest) -> Result<Response, Problem> {
+    set_transfers(&request, TransferMode::Paused).await
+}
+
+/// Resume data transfers in the whole cluster
+#[utoipa::path(post, path = "/admin/layout/resume", tag = "layout", responses(
+    (status = 200, description = "Transfers are running", body = Transfers),
+))]
+pub(super) async fn resume_transfers(request: ApiRequest) -> Result<Response, Problem> {
+    set_transfers(&request, TransferMode::Running).await
+}
+
+async fn set_transfers(request: &ApiRequest, transfers: TransferMode) -> Result<Response, Problem> {
+    layouts(request)?.set_transfers(transfers).await?;
+    let transfers = Transfers { transfers };
+    Ok(with_change(response::json(StatusCode::OK, &transfers), json!(transfers)))
+}
+
+fn layouts(request: &ApiRequest) -> Result<&LayoutService, Problem> {
+    request
+        .state
+        .layouts
+        .as_ref()
+        .ok_or_else(|| Problem::transient(Code::NotReady, "this server is not part of a cluster"))
+}
+
+impl From<LayoutServiceError> for Problem {
+    fn from(error: LayoutServiceError) -> Problem {
+        use LayoutServiceError as Error;
+        let code = match &error {
+            Error::Change(ChangeError::Outdated { .. }) => Code::PreconditionFailed,
+            Error::Unknown { .. } | Error::Alive(_) | Error::Change(_) => Code::ParameterInvalid,
+            Error::DiskFull(_) => Code::DiskFull,
+            Error::Stalled => Code::OutcomeUnknown,
+            Error::ShuttingDown => Code::NotReady,
+            Error::Apply(error) => match error {
+                ApplyError::Stale { .. } | ApplyError::Lost { .. } | ApplyError::Unrelated { .. } => {
+                    Code::PreconditionFailed
+                }
+                ApplyError::Invalid(_) => Code::ParameterInvalid,
+                ApplyError::TooManyLive | ApplyError::Ending | ApplyError::Busy | ApplyError::NoMajority { .. } => {
+                    Code::NotReady
+                }
+                ApplyError::OutcomeUnknown { .. } => Code::OutcomeUnknown,
+            },
+        };
+        let problem = Problem::new(code, error.to_string());
+        if code == Code::OutcomeUnknown { problem.in_doubt() } else { problem }
+    }
+}

@@ -1,0 +1,48 @@
+//! The operator routes, with their roles and error codes.
+
+use super::{access, layout, status};
+use crate::runtime::auth::Role;
+use crate::runtime::http::protocol::endpoint::{Endpoint, KEY};
+use crate::runtime::http::protocol::problem::Code;
+use crate::runtime::http::routing::{BODY_ERRORS, KEY_ERRORS, Route};
+use utoipa_axum::routes;
+
+const HEALTH: Endpoint = Endpoint::new("health", Role::Public);
+const METRICS: Endpoint = Endpoint::new("metrics", Role::Metrics);
+const CLUSTER: Endpoint = Endpoint::new("cluster", Role::Metrics);
+const ADMIN: Endpoint = Endpoint::new("admin", Role::Admin);
+
+const LAYOUT_ERRORS: &[Code] = &[Code::ParameterInvalid, Code::PreconditionFailed];
+const PERSIST_ERRORS: &[Code] = &[Code::DiskFull, Code::OutcomeUnknown];
+const POLICY_ERRORS: &[Code] = &[Code::ParameterInvalid, Code::DiskFull];
+const NAME_ERRORS: &[Code] = &[Code::KeyEncoding];
+const REMOVE_ADMIN_ERRORS: &[Code] = &[Code::NotFound, Code::PreconditionFailed];
+
+pub(crate) fn routes() -> Vec<Route> {
+    vec![
+        Route::new(HEALTH, routes!(status::get_liveness)),
+        Route::new(HEALTH, routes!(status::get_readiness)),
+        Route::new(METRICS, routes!(status::get_metrics)),
+        Route::new(CLUSTER, routes!(status::get_cluster)),
+        Route::new(CLUSTER, routes!(status::get_ring)),
+        Route::new(Endpoint { parameters: &[KEY], ..CLUSTER }, routes!(status::get_key_placement))
+            .errors(&[KEY_ERRORS]),
+        Route::new(CLUSTER, routes!(status::get_partitions)),
+        Route::new(ADMIN, routes!(layout::get_layout)),
+        Route::new(ADMIN, routes!(layout::stage_change)).errors(&[BODY_ERRORS, LAYOUT_ERRORS]),
+        Route::new(ADMIN, routes!(layout::discard_changes)),
+        Route::new(ADMIN, routes!(layout::get_plan)).errors(&[LAYOUT_ERRORS]),
+        Route::new(ADMIN, routes!(layout::apply_changes)).errors(&[LAYOUT_ERRORS, PERSIST_ERRORS]),
+        Route::new(ADMIN, routes!(layout::pause_transfers)).errors(&[LAYOUT_ERRORS, PERSIST_ERRORS]),
+        Route::new(ADMIN, routes!(layout::resume_transfers)).errors(&[LAYOUT_ERRORS, PERSIST_ERRORS]),
+        Route::new(ADMIN, routes!(access::list_namespaces)),
+        Route::new(ADMIN, routes!(access::set_namespace)).errors(&[NAME_ERRORS, BODY_ERRORS, POLICY_ERRORS]),
+        Route::new(ADMIN, routes!(access::remove_namespace)).errors(&[NAME_ERRORS, POLICY_ERRORS, &[Code::NotFound]]),
+        Route::new(ADMIN, routes!(access::list_users)),
+        Route::new(ADMIN, routes!(access::set_user)).errors(&[NAME_ERRORS, BODY_ERRORS, POLICY_ERRORS]),
+        Route::new(ADMIN, routes!(access::remove_user)).errors(&[NAME_ERRORS, POLICY_ERRORS, REMOVE_ADMIN_ERRORS]),
+        Route::new(ADMIN, routes!(access::list_tokens)),
+        Route::new(ADMIN, routes!(access::create_token)).errors(&[BODY_ERRORS, POLICY_ERRORS]),
+        Route::new(ADMIN, routes!(access::revoke_token)).errors(&[NAME_ERRORS, POLICY_ERRORS, REMOVE_ADMIN_ERRORS]),
+    ]
+}

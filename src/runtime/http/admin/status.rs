@@ -1,0 +1,96 @@
+//! Health checks, metrics and the node's view of the cluster.
+
+use crate::runtime::http::json::status::{KeyPlacement, Live, Partitions, Ready, Ring, RingPartition};
+use crate::runtime::http::json::value::text_or_base64;
+use crate::runtime::http::protocol::path;
+use crate::runtime::http::protocol::problem::{Code, Problem};
+use crate::runtime::http::protocol::response::{self, RETRY_AFTER_SECONDS, Response};
+use crate::runtime::http::routing::ApiRequest;
+use crate::runtime::telemetry::metrics::CONTENT_TYPE as OPEN_METRICS;
+use crate::runtime::telemetry::status::ClusterStatus;
+use hyper::StatusCode;
+use hyper::header::RETRY_AFTER;
+
+/// Liveness probe
+#[utoipa::path(get, path = "/livez", tag = "status", responses(
+    (status = 200, description = "The process is running", body = Live),
+))]
+pub(super) async fn get_liveness() -> Response {
+    response::json(StatusCode::OK, &Live { live: true })
+}
+
+/// Readiness probe
+#[utoipa::path(get, path = "/readyz", tag = "status", responses(
+    (status = 200, description = "The node is ready for client requests", body = Ready),
+    (status = 503, description = "The node is not ready, for the listed reasons", body = Ready),
+))]
+pub(super) async fn get_readiness(request: ApiRequest) -> Response {
+    let (status, is_draining) = (request.state.service.core().status(), request.state.is_draining());
+    let draining = is_draining.then(|| "the node is shutting down".to_owned());
+    let reasons = draining.into_iter().chain(status.reasons.iter().cloned()).collect();
+    if status.ready && !is_draining {
+        return response::json(StatusCode::OK, &Ready { ready: true, reasons });
+    }
+    let mut response = response::json(StatusCode::SERVICE_UNAVAILABLE, &Ready { ready: false, reasons });
+    response::set(&mut response, RETRY_AFTER, RETRY_AFTER_SECONDS);
+    response
+}
+
+/// Get Prometheus metrics
+#[utoipa::path(get, path = "/metrics", tag = "status", responses(
+    (status = 200, description = "Metrics in the OpenMetrics text format", content_type = OPEN_METRICS),
+))]
+pub(super) async fn get_metrics(request: ApiRequest) -> Response {
+    let (service, tls) = (&request.state.service, &request.state.tls);
+    service.metrics().certificate("http", tls.as_ref().map(|tls| tls.expires_at()));
+    response::with_body(StatusCode::OK, OPEN_METRICS, service.metrics().render(&service.core().status()))
+}
+
+/// Get this node's view of the cluster
+#[utoipa::path(get, path = "/cluster", tag = "status", responses(
+    (status = 200, description = "Members, layout version, hints and transfers", body = ClusterStatus),
+))]
+pub(super) async fn get_cluster(request: ApiRequest) -> Response {
+    response::json(StatusCode::OK, &*request.state.service.core().status())
+}
+
+/// List all partitions with their primaries
+#[utoipa::path(get, path = "/cluster/ring", tag = "status", responses(
+    (status = 200, description = "The partition table of the current layout", body = Ring),
+))]
+pub(super) async fn get_ring(request: ApiRequest) -> Response {
+    let status = request.state.service.core().status();
+    let partitions = status.rows.iter().enumerate().map(|(partition, row)| RingPartition {
+        partition,
+        primaries: row.primaries.iter().map(|id| status.name_of(*id)).collect(),
+    });
+    let ring =
+        Ring { layout_version: status.layout_version, replicas: status.replicas, partitions: partitions.collect() };
+    response::json(StatusCode::OK, &ring)
+}
+
+/// Get the nodes that store a key
+#[utoipa::path(get, path = "/cluster/ring/{key}", tag = "status", responses(
+    (status = 200, description = "The primaries and fallbacks of the key, with their reachability", body = KeyPlacement),
+))]
+pub(super) async fn get_key_placement(request: ApiRequest) -> Result<Response, Problem> {
+    let (key, status) = (path::decode_key(request.raw_path_parameter())?, request.state.service.core().status());
+    let found = status.partition_of(&key).and_then(|partition| Some((partition, status.rows.get(partition)?)));
+    let (partition, row) =
+        found.ok_or_else(|| Problem::new(Code::NotReady, "this node has no layout yet").retryable())?;
+    let (key, key_b64) = text_or_base64(key.as_bytes());
+    let (primaries, fallbacks) = (status.preferred(&row.primaries), status.preferred(&row.fallbacks));
+    let placement =
+        KeyPlacement { key, key_b64, partition, layout_version: status.layout_version, primaries, fallbacks };
+    Ok(response::json(StatusCode::OK, &placement))
+}
+
+/// List the partitions stored on this node
+///
+/// Two replicas of a partition are in sync if their `clock` and `data` hashes are equal.
+#[utoipa::path(get, path = "/cluster/partitions", tag = "status", responses(
+    (status = 200, description = "The size and hashes of each partition that this node is a primary of", body = Partitions),
+))]
+pub(super) async fn get_partitions(request: ApiRequest) -> Response {
+    response::json(StatusCode::OK, &Partitions { partitions: request.state.service.core().status().holdings.to_vec() })
+}

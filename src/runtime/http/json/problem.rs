@@ -1,0 +1,167 @@
+//! The body of an error response: RFC 9457 problem details with a stable error code.
+
+use super::value::Sibling;
+use hyper::StatusCode;
+use serde::Serialize;
+use serde_json::Value;
+use utoipa::ToSchema;
+
+/// A stable, machine-readable error code.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
+#[cfg_attr(test, derive(serde::Deserialize))]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Code {
+    KeyEmpty,
+    KeyTooLong,
+    KeyEncoding,
+    ParameterUnknown,
+    ParameterInvalid,
+    TokenInvalid,
+    RequestMalformed,
+    RequestTimeout,
+    ValueTooLarge,
+    LengthRequired,
+    PreconditionFailed,
+    PreconditionRequired,
+    Siblings,
+    NotFound,
+    NotAcceptable,
+    MethodNotAllowed,
+    Unauthenticated,
+    Forbidden,
+    TooManyRequests,
+    TooFewReplicas,
+    Overloaded,
+    NotReady,
+    OutcomeUnknown,
+    DiskFull,
+}
+
+/// An error (RFC 9457). The optional fields depend on `code`.
+#[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
+#[schema(as = Problem)]
+pub(crate) struct ProblemDetails {
+    /// `urn:dunlin:problem:<code>`
+    #[serde(rename = "type")]
+    pub(crate) type_uri: String,
+    /// Summary of the error code.
+    pub(crate) title: &'static str,
+    /// HTTP status code.
+    pub(crate) status: u16,
+    /// Explanation of this occurrence. The wording may change between releases.
+    pub(crate) detail: String,
+    pub(crate) code: Code,
+    /// Whether the write may have been applied despite the error.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) in_doubt: Option<bool>,
+    /// Whether the same request can safely be sent again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) retryable: Option<bool>,
+    /// Size of the required quorum.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) required: Option<usize>,
+    /// Number of replicas that responded before the timeout.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) acks: Option<usize>,
+    /// Number of reachable replicas.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) reachable: Option<usize>,
+    /// Name of the node that the write was forwarded to.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) coordinator: Option<String>,
+    /// The role that the request requires.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) role: Option<&'static str>,
+    /// The rejected parameter, header or field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) parameter: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) limit: Option<Limit>,
+    /// The values or formats that are accepted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) allowed: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) key: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) key_b64: Option<String>,
+    /// Context token that covers the included siblings. Send it with the write that resolves the conflict.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) context: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) siblings: Option<Vec<Sibling>>,
+    /// True if the value of any sibling is omitted because of the response size limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) truncated: Option<bool>,
+}
+
+/// The limit that a request exceeded: a count, a size in bytes, or a duration such as `60000ms`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[serde(untagged)]
+pub(crate) enum Limit {
+    Number(usize),
+    Duration(String),
+}
+
+impl Code {
+    /// Returns the name, HTTP status and title of the code.
+    pub(crate) fn describe(self) -> (&'static str, StatusCode, &'static str) {
+        use StatusCode as Status;
+        match self {
+            Code::KeyEmpty => ("key_empty", Status::BAD_REQUEST, "Key is empty"),
+            Code::KeyTooLong => ("key_too_long", Status::URI_TOO_LONG, "Key is too long"),
+            Code::KeyEncoding => ("key_encoding", Status::BAD_REQUEST, "Invalid percent-encoding"),
+            Code::ParameterUnknown => ("parameter_unknown", Status::BAD_REQUEST, "Unknown parameter"),
+            Code::ParameterInvalid => ("parameter_invalid", Status::BAD_REQUEST, "Invalid parameter"),
+            Code::TokenInvalid => ("token_invalid", Status::BAD_REQUEST, "Invalid context token"),
+            Code::RequestMalformed => ("request_malformed", Status::BAD_REQUEST, "Malformed request body"),
+            Code::RequestTimeout => ("request_timeout", Status::REQUEST_TIMEOUT, "Request body timed out"),
+            Code::ValueTooLarge => ("value_too_large", Status::PAYLOAD_TOO_LARGE, "Value is too large"),
+            Code::LengthRequired => ("length_required", Status::LENGTH_REQUIRED, "Content length required"),
+            Code::PreconditionFailed => ("precondition_failed", Status::PRECONDITION_FAILED, "Precondition failed"),
+            Code::PreconditionRequired => {
+                ("precondition_required", Status::PRECONDITION_REQUIRED, "Context or condition required")
+            }
+            Code::Siblings => ("siblings", Status::CONFLICT, "Key has concurrent values"),
+            Code::NotFound => ("not_found", Status::NOT_FOUND, "Not found"),
+            Code::NotAcceptable => ("not_acceptable", Status::NOT_ACCEPTABLE, "Content type not acceptable"),
+            Code::MethodNotAllowed => ("method_not_allowed", Status::METHOD_NOT_ALLOWED, "Method not allowed"),
+            Code::Unauthenticated => ("unauthenticated", Status::UNAUTHORIZED, "Authentication required"),
+            Code::Forbidden => ("forbidden", Status::FORBIDDEN, "Permission denied"),
+            Code::TooManyRequests => ("too_many_requests", Status::TOO_MANY_REQUESTS, "Too many requests"),
+            Code::TooFewReplicas => ("too_few_replicas", Status::SERVICE_UNAVAILABLE, "Too few replicas are reachable"),
+            Code::Overloaded => ("overloaded", Status::SERVICE_UNAVAILABLE, "Node is overloaded"),
+            Code::NotReady => ("not_ready", Status::SERVICE_UNAVAILABLE, "Node is not ready"),
+            Code::OutcomeUnknown => ("outcome_unknown", Status::GATEWAY_TIMEOUT, "Timed out waiting for a quorum"),
+            Code::DiskFull => ("disk_full", Status::INSUFFICIENT_STORAGE, "Disk is full"),
+        }
+    }
+}
+
+impl ProblemDetails {
+    /// Returns a problem without any optional field.
+    pub(crate) fn new(code: Code, detail: String) -> ProblemDetails {
+        let (name, status, title) = code.describe();
+        ProblemDetails {
+            type_uri: format!("urn:dunlin:problem:{name}"),
+            title,
+            status: status.as_u16(),
+            detail,
+            code,
+            in_doubt: None,
+            retryable: None,
+            required: None,
+            acks: None,
+            reachable: None,
+            coordinator: None,
+            role: None,
+            parameter: None,
+            limit: None,
+            allowed: None,
+            key: None,
+            key_b64: None,
+            context: None,
+            siblings: None,
+            truncated: None,
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! Formatting of wall-clock times.
+
+use crate::base::WallTime;
+use serde::{Serialize, Serializer};
+use std::fmt;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use utoipa::ToSchema;
+
+/// The last millisecond of the year 9999, the latest time that either format supports. Later times, which can come from
+/// peers or from disk, are clamped to it.
+const MAX_MS: u64 = 253_402_300_799_999;
+
+/// A UTC time in RFC 3339 format with milliseconds, such as `1994-11-06T08:49:37.123Z`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ToSchema)]
+#[schema(value_type = String, format = DateTime)]
+pub(crate) struct Timestamp(pub(crate) WallTime);
+
+impl Timestamp {
+    /// Returns the time in the format of `Last-Modified` (RFC 9110): `Sun, 06 Nov 1994 08:49:37 GMT`.
+    pub(crate) fn http_date(self) -> String {
+        httpdate::fmt_http_date(self.system_time())
+    }
+
+    fn system_time(self) -> SystemTime {
+        UNIX_EPOCH + Duration::from_millis(self.0.0.min(MAX_MS))
+    }
+}
+
+impl fmt::Display for Timestamp {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        humantime::format_rfc3339_millis(self.system_time()).fmt(f)
+    }
+}
+
+impl Serialize for Timestamp {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn known_times_are_formatted_correctly() {
+        let at = |ms| Timestamp(WallTime(ms));
+        assert_eq!(at(0).to_string(), "1970-01-01T00:00:00.000Z");
+        assert_eq!(at(951_782_400_000).to_string(), "2000-02-29T00:00:00.000Z");
+        assert_eq!(at(784_111_777_123).to_string(), "1994-11-06T08:49:37.123Z");
+        assert_eq!(at(784_111_777_123).http_date(), "Sun, 06 Nov 1994 08:49:37 GMT");
+    }
+
+    #[test]
+    fn time_after_year_9999_is_clamped() {
+        let latest = Timestamp(WallTime(u64::MAX));
+        assert_eq!(latest.to_string(), "9999-12-31T23:59:59.999Z");
+        assert_eq!(latest.http_date(), "Fri, 31 Dec 9999 23:59:59 GMT");
+    }
+}

@@ -1,0 +1,175 @@
+//! `POST /batch`: several operations in one request, each with the result that it would have on its own.
+
+use super::key_response::{KeyResponse, Payload};
+use super::parameters::BATCH;
+use super::query::{self, KeyQuery};
+use super::{headers, read};
+use crate::runtime::http::json::batch::{Batch, BatchOperation, BatchResult, BatchResults, TimeToLive};
+use crate::runtime::http::protocol::accept::Accept;
+use crate::runtime::http::protocol::path;
+use crate::runtime::http::protocol::problem::{Code, Problem};
+use crate::runtime::http::protocol::response::{self, Response};
+use crate::runtime::http::routing::ApiRequest;
+use crate::runtime::service::{
+    GetRequest, KeyValueService, Operation, OperationReply, Preconditions, RequestOptions, Selection, ValueAttributes,
+    WriteRequest,
+};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use hyper::StatusCode;
+use serde_json::json;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+/// Maximum total size of the values in a batch response, in bytes. The response is built in memory.
+pub const MAX_BATCH_VALUE_BYTES: usize = 16 << 20;
+
+/// A 409 up to this size in bytes does not count toward [`MAX_BATCH_VALUE_BYTES`], so that a write that exceeds a sibling
+/// limit is always reported as such.
+const MAX_UNCOUNTED_CONFLICT_BYTES: usize = 4 << 10;
+
+/// The `key` and `key_b64` fields of an operation. Its result repeats them.
+type KeyFields = (Option<String>, Option<String>);
+
+/// Run several operations in one request
+///
+/// Each operation succeeds or fails on its own, and is authorized for its own key.
+#[utoipa::path(
+    post, path = "/batch", tag = "kv",
+    request_body(content = Batch, example = json!({"ops": [
+        {"op": "put", "key": "greeting", "value": "hello", "content_type": "text/plain", "ttl": "10m"},
+        {"op": "get", "key": "greeting"},
+        {"op": "delete", "key": "greeting"}
+    ]})),
+    responses((status = 200, description = "One result per operation, in request order", body = BatchResults)),
+)]
+pub(super) async fn run_batch(request: ApiRequest) -> Result<Response, Problem> {
+    let (service, limits) = (&request.state.service, &request.state.limits);
+    let options = KeyQuery::parse(&BATCH, request.head.uri.query())?.options;
+    let received = request.read_body(limits.max_batch_bytes).await?;
+    let batch: Batch = serde_json::from_slice(&received.value).map_err(|error| malformed(&error.to_string()))?;
+    let max = limits.max_batch_operations;
+    if batch.ops.len() > max {
+        return Err(
+            Problem::new(Code::RequestMalformed, format!("a batch may have at most {max} operations")).limit(max)
+        );
+    }
+    let (mut operations, mut slots) = (Vec::new(), Vec::new());
+    for (index, operation) in batch.ops.into_iter().enumerate() {
+        let (key, parsed) = parse(operation, options).map_err(|reason| malformed(&format!("ops[{index}] {reason}")))?;
+        slots.push((key, parsed.map(|operation| operations.push(operation)).err()));
+    }
+    let budget = AtomicUsize::new(MAX_BATCH_VALUE_BYTES);
+    let executed = service.batch(&request.caller, operations, |reply| result_of(reply, service, &budget)).await;
+    let mut executed = executed.into_iter();
+    let results = slots.into_iter().filter_map(|((key, key_b64), invalid)| {
+        let result =
+            invalid.map(|problem| KeyResponse::from(problem).into_batch_result()).or_else(|| executed.next())?;
+        Some(BatchResult { key, key_b64, ..result })
+    });
+    let mut response = response::json(StatusCode::OK, &BatchResults { results: results.collect() });
+    response::set_untrusted(&mut response);
+    Ok(response)
+}
+
+fn malformed(reason: &str) -> Problem {
+    let allowed = json!({"ops": [
+        {"op": "put", "key": "or key_b64", "value": "or value_b64", "...": "content_type, ttl, metadata, context, if_match, if_none_match"},
+        {"op": "get", "key": "or key_b64"},
+        {"op": "delete", "key": "or key_b64", "...": "context, if_match, if_none_match"},
+    ]});
+    Problem::new(Code::RequestMalformed, format!("invalid batch: {reason}")).allowed(allowed)
+}
+
+/// Converts an operation for the service. The outer error rejects the whole batch; the inner one fails only this operation.
+fn parse(
+    operation: BatchOperation,
+    options: RequestOptions,
+) -> Result<(KeyFields, Result<Operation, Problem>), String> {
+    let (BatchOperation::Get { key, key_b64 }
+    | BatchOperation::Put { key, key_b64, .. }
+    | BatchOperation::Delete { key, key_b64, .. }) = &operation;
+    let fields = (key.clone(), key_b64.clone());
+    let key = path::parse_key(decode("key", key.clone(), key_b64.clone())?);
+    let parsed = match operation {
+        BatchOperation::Get { .. } => key.map(|key| {
+            Operation::Get(GetRequest {
+                key,
+                options,
+                preconditions: Preconditions::default(),
+                selection: Selection::All,
+            })
+        }),
+        BatchOperation::Delete { context, if_match, if_none_match, .. } => key.and_then(|key| {
+            let preconditions = preconditions(context, if_match, if_none_match)?;
+            Ok(Operation::Delete(WriteRequest { key, options, preconditions }))
+        }),
+        BatchOperation::Put {
+            value, value_b64, content_type, ttl, metadata, context, if_match, if_none_match, ..
+        } => {
+            let value = decode("value", value, value_b64)?;
+            key.and_then(|key| {
+                let preconditions = preconditions(context, if_match, if_none_match)?;
+                let attributes = ValueAttributes::new(content_type.as_deref(), metadata, ttl.map(ttl_ms).transpose()?)
+                    .map_err(|error| headers::invalid_attribute(error, "content_type", "metadata"))?;
+                Ok(Operation::Put(WriteRequest { key, options, preconditions }, attributes, value.into()))
+            })
+        }
+    };
+    Ok((fields, parsed))
+}
+
+/// Returns the bytes of the field `name` or `name_b64`. Exactly one of them must be present.
+fn decode(name: &str, text: Option<String>, encoded: Option<String>) -> Result<Vec<u8>, String> {
+    match (text, encoded) {
+        (Some(text), None) => Ok(text.into_bytes()),
+        (None, Some(encoded)) => {
+            STANDARD.decode(encoded).map_err(|error| format!("has an invalid {name}_b64: {error}"))
+        }
+        _ => Err(format!("needs exactly one of {name} and {name}_b64")),
+    }
+}
+
+fn preconditions(
+    context: Option<String>,
+    if_match: Option<String>,
+    if_none_match: Option<String>,
+) -> Result<Preconditions, Problem> {
+    let tags = |name, list: Option<String>| list.map(|list| headers::entity_tags(name, &list)).transpose();
+    Ok(Preconditions {
+        context,
+        if_match: tags("if_match", if_match)?,
+        if_none_match: tags("if_none_match", if_none_match)?,
+    })
+}
+
+fn ttl_ms(ttl: TimeToLive) -> Result<u64, Problem> {
+    let text = match ttl {
+        TimeToLive::Seconds(seconds) => seconds.0.to_string(),
+        TimeToLive::Text(text) => text.0,
+    };
+    query::ttl_ms("ttl", text.trim())
+}
+
+/// Encodes a reply. If its values exceed the remaining `budget` of bytes, the result is a 503 instead.
+fn result_of(reply: OperationReply<'_>, service: &KeyValueService, budget: &AtomicUsize) -> BatchResult {
+    let response = match reply {
+        OperationReply::Write(reply) => KeyResponse::of_write(reply.result, reply.condition),
+        OperationReply::Read(reply) => {
+            reply.result.map_or_else(KeyResponse::from, |read| read::render(&read, &Accept::default(), service))
+        }
+    };
+    let bytes = match &response.payload {
+        Payload::Value(content) => content.value.len(),
+        Payload::Problem(problem) if response.status == StatusCode::CONFLICT => {
+            Some(response::to_json(&problem.0).len()).filter(|bytes| *bytes > MAX_UNCOUNTED_CONFLICT_BYTES).unwrap_or(0)
+        }
+        _ => 0,
+    };
+    if budget.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |remaining| remaining.checked_sub(bytes)).is_ok() {
+        return response.into_batch_result();
+    }
+    let detail =
+        format!("the values in this batch response exceed {MAX_BATCH_VALUE_BYTES} bytes; read this key separately");
+    KeyResponse::from(Problem::new(Code::Overloaded, detail).retryable().limit(MAX_BATCH_VALUE_BYTES))
+        .into_batch_result()
+}

@@ -1,0 +1,138 @@
+//! Parsing of the request headers of a key: context, conditions and value attributes.
+
+use super::query;
+use crate::runtime::http::protocol::problem::{Code, Problem};
+use crate::runtime::http::protocol::response::{CONTEXT, META_PREFIX, TTL};
+use crate::runtime::service::{
+    AttributeError, EntityTag, EntityTags, MAX_CONTENT_TYPE_BYTES, MAX_METADATA_BYTES, Preconditions, ValueAttributes,
+};
+use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH};
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+/// Parses `Dunlin-Context`, `If-Match` and `If-None-Match`. The service verifies the tokens.
+pub(super) fn preconditions(headers: &HeaderMap) -> Result<Preconditions, Problem> {
+    let mut contexts = headers.get_all(CONTEXT).iter();
+    let context = contexts.next().map(|value| text(value).into_owned());
+    if contexts.next().is_some() {
+        return Err(Problem::new(Code::TokenInvalid, "Dunlin-Context must not be repeated"));
+    }
+    let tags = |name: HeaderName| {
+        let lines: Vec<_> = headers.get_all(&name).iter().map(|value| value.to_str().unwrap_or("?")).collect();
+        (!lines.is_empty()).then(|| entity_tags(name.as_str(), &lines.join(","))).transpose()
+    };
+    Ok(Preconditions { context, if_match: tags(IF_MATCH)?, if_none_match: tags(IF_NONE_MATCH)? })
+}
+
+/// Parses `*` or a comma-separated list of entity tags (RFC 9110, section 13.1). `name` is used in the error.
+pub(super) fn entity_tags(name: &str, list: &str) -> Result<EntityTags, Problem> {
+    // Tokens contain no commas, so quoting does not affect the split.
+    let items: Vec<&str> = list.split(',').map(str::trim).filter(|item| !item.is_empty()).collect();
+    if items == ["*"] {
+        return Ok(EntityTags::Any);
+    }
+    let tags = items.iter().map(|item| {
+        let (weak, quoted) = item.strip_prefix("W/").map_or((false, *item), |quoted| (true, quoted));
+        Some(EntityTag { token: quoted.strip_prefix('"')?.strip_suffix('"')?.to_owned(), weak })
+    });
+    let tags = tags.collect::<Option<Vec<_>>>().filter(|tags| !tags.is_empty());
+    tags.map(EntityTags::Listed)
+        .ok_or_else(|| Problem::invalid_parameter(name, "is malformed", &["*", "\"<token>\", ..."]))
+}
+
+/// Parses `Content-Type`, `Dunlin-Meta-*` and `Dunlin-TTL`. `query_ttl_ms` is the `ttl` parameter, which excludes the header.
+pub(super) fn attributes(headers: &HeaderMap, query_ttl_ms: Option<u64>) -> Result<ValueAttributes, Problem> {
+    let mut ttl_ms = query_ttl_ms;
+    for value in headers.get_all(TTL) {
+        if ttl_ms.is_some() {
+            let allowed = ["one ttl parameter or one Dunlin-TTL header"];
+            return Err(Problem::invalid_parameter("Dunlin-TTL", "sets the time to live a second time", &allowed));
+        }
+        ttl_ms = Some(query::ttl_ms("Dunlin-TTL", text(value).trim())?);
+    }
+    let content_type = headers.get(CONTENT_TYPE).map(text);
+    ValueAttributes::new(content_type.as_deref(), metadata(headers), ttl_ms)
+        .map_err(|error| invalid_attribute(error, "Content-Type", "Dunlin-Meta"))
+}
+
+/// Converts an attribute error, given the names that the request uses for the content type and the metadata.
+pub(super) fn invalid_attribute(error: AttributeError, content_type: &str, metadata: &str) -> Problem {
+    let invalid = |name, allowed| Problem::invalid_parameter(name, &error.to_string(), allowed);
+    match error {
+        AttributeError::ContentType => invalid(content_type, &["text/plain", "..."]).limit(MAX_CONTENT_TYPE_BYTES),
+        AttributeError::MetadataName => invalid(metadata, &["a-z, 0-9, -"]),
+        AttributeError::MetadataValue => invalid(metadata, &["printable ASCII"]),
+        AttributeError::MetadataTooLarge => {
+            invalid(metadata, &["names and values up to the limit"]).limit(MAX_METADATA_BYTES)
+        }
+    }
+}
+
+/// Collects the `Dunlin-Meta-*` headers. The values of a repeated header are joined with commas (RFC 9110, section 5.3).
+fn metadata(headers: &HeaderMap) -> BTreeMap<String, String> {
+    let mut metadata: BTreeMap<String, String> = BTreeMap::new();
+    for (name, value) in headers {
+        let Some(name) = name.as_str().strip_prefix(META_PREFIX) else { continue };
+        let value = text(value);
+        metadata
+            .entry(name.to_owned())
+            .and_modify(|joined| joined.extend([", ", &value]))
+            .or_insert_with(|| value.into());
+    }
+    metadata
+}
+
+/// Invalid UTF-8 becomes U+FFFD, which the later validation rejects.
+fn text(value: &HeaderValue) -> Cow<'_, str> {
+    String::from_utf8_lossy(value.as_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn headers(pairs: &[(&'static str, &'static str)]) -> HeaderMap {
+        pairs.iter().map(|(name, value)| (HeaderName::from_static(name), HeaderValue::from_static(value))).collect()
+    }
+
+    #[test]
+    fn entity_tags_are_collected_from_all_header_lines() {
+        let parsed =
+            preconditions(&headers(&[("if-match", "\"a\" , W/\"b\""), ("if-match", "\"c\""), ("if-none-match", "*")]));
+        let tags =
+            [("a", false), ("b", true), ("c", false)].map(|(token, weak)| EntityTag { token: token.into(), weak });
+        let expected = Preconditions {
+            context: None,
+            if_match: Some(EntityTags::Listed(tags.into())),
+            if_none_match: Some(EntityTags::Any),
+        };
+        assert_eq!(parsed, Ok(expected));
+    }
+
+    #[test]
+    fn malformed_conditions_and_repeated_context_are_rejected() {
+        let code = |pairs: &[_]| preconditions(&headers(pairs)).unwrap_err().0.code;
+        for bad in ["", "x", "\"x", "*, *", "*, \"x\"", ","] {
+            assert_eq!(code(&[("if-match", bad)]), Code::ParameterInvalid, "{bad}");
+        }
+        assert_eq!(code(&[("dunlin-context", "a"), ("dunlin-context", "a")]), Code::TokenInvalid);
+    }
+
+    #[test]
+    fn repeated_metadata_header_is_joined() {
+        let pairs = [("dunlin-meta-b", "1"), ("dunlin-meta-a", "2"), ("dunlin-meta-b", "3"), ("dunlin-meta-", "4")];
+        let expected = [("a", "2"), ("b", "1, 3")].map(|(name, value)| (name.to_owned(), value.to_owned()));
+        assert_eq!(attributes(&headers(&pairs), None).ok(), ValueAttributes::new(None, expected.into(), None).ok());
+    }
+
+    #[test]
+    fn ttl_comes_from_either_the_header_or_the_query() {
+        let parse = |pairs: &[_], ttl_ms| attributes(&headers(pairs), ttl_ms).map_err(|problem| problem.0.code);
+        let with_ttl = |ttl_ms| Ok(ValueAttributes::new(None, BTreeMap::new(), Some(ttl_ms)).unwrap());
+        assert_eq!(parse(&[("dunlin-ttl", "600")], None), with_ttl(600_000));
+        assert_eq!(parse(&[], Some(5)), with_ttl(5));
+        assert_eq!(parse(&[("dunlin-ttl", "1")], Some(5)), Err(Code::ParameterInvalid));
+        assert_eq!(parse(&[("dunlin-ttl", "1"), ("dunlin-ttl", "1")], None), Err(Code::ParameterInvalid));
+        assert_eq!(parse(&[("dunlin-ttl", "0")], None), Err(Code::ParameterInvalid));
+    }
+}

@@ -1,0 +1,180 @@
+//! The response for one key, before it is encoded as an HTTP response or as a batch result.
+
+use crate::causal::Content;
+use crate::runtime::http::json::batch::BatchResult;
+use crate::runtime::http::json::timestamp::Timestamp;
+use crate::runtime::http::json::value::{metadata_of, text_or_base64};
+use crate::runtime::http::protocol::problem::Problem;
+use crate::runtime::http::protocol::response::{
+    self, ACKS, CONDITION, CONTEXT, EXPIRES_AT, HINTED, META_PREFIX, Response, SIBLINGS,
+};
+use crate::runtime::service::{Acks, ConditionMode, DEFAULT_CONTENT_TYPE, ServiceError, WriteResponse};
+use axum::response::IntoResponse;
+use hyper::StatusCode;
+use hyper::header::{ETAG, HeaderName, HeaderValue, LAST_MODIFIED};
+use std::sync::Arc;
+
+/// The status, payload and header values of a response for one key.
+#[derive(Debug, Default)]
+pub(super) struct KeyResponse {
+    pub(super) status: StatusCode,
+    pub(super) payload: Payload,
+    pub(super) token: Option<ResponseToken>,
+    pub(super) acks: Option<Acks>,
+    pub(super) modified: Option<Timestamp>,
+    pub(super) expires_at: Option<Timestamp>,
+    pub(super) sibling_count: Option<usize>,
+    pub(super) condition: Option<ConditionMode>,
+}
+
+#[derive(Debug, Default)]
+pub(super) enum Payload {
+    #[default]
+    Empty,
+    /// One stored value with its content type and metadata.
+    Value(Arc<Content>),
+    /// Several values, encoded in the format that the `Accept` header selected. Does not occur in a batch.
+    Encoded {
+        content_type: String,
+        body: Vec<u8>,
+    },
+    Problem(Problem),
+}
+
+#[derive(Debug)]
+pub(super) enum ResponseToken {
+    /// Sent as both `Dunlin-Context` and `ETag`.
+    Context(String),
+    /// Sent as `ETag` only, with a 412.
+    EtagOnly(String),
+}
+
+/// Returns the content type with which a stored value is served.
+pub(super) fn content_type_of(content: &Content) -> &str {
+    if content.content_type.is_empty() { DEFAULT_CONTENT_TYPE } else { &content.content_type }
+}
+
+impl KeyResponse {
+    pub(super) fn of_write(
+        result: Result<WriteResponse, ServiceError>,
+        condition: Option<ConditionMode>,
+    ) -> KeyResponse {
+        match result {
+            Ok(WriteResponse { created, context, acks, written_at, expires_at }) => KeyResponse {
+                status: if created { StatusCode::CREATED } else { StatusCode::NO_CONTENT },
+                token: Some(ResponseToken::Context(context)),
+                acks: Some(acks),
+                modified: Some(Timestamp(written_at)),
+                expires_at: expires_at.map(Timestamp),
+                condition,
+                ..KeyResponse::default()
+            },
+            Err(error) => KeyResponse { condition, ..error.into() },
+        }
+    }
+
+    /// Encodes the response as a batch result without the key.
+    pub(super) fn into_batch_result(self) -> BatchResult {
+        let mut result = BatchResult {
+            status: self.status.as_u16(),
+            etag: self.token.as_ref().filter(|_| self.status.as_u16() >= 400).map(ResponseToken::etag),
+            acks: self.acks.map(|acks| acks.to_string()),
+            hinted: self.acks.filter(|acks| acks.hinted > 0).map(|acks| acks.hinted.to_string()),
+            modified: self.modified,
+            expires_at: self.expires_at,
+            condition: self.condition.map(ConditionMode::name),
+            ..BatchResult::default()
+        };
+        if let Some(ResponseToken::Context(context)) = self.token {
+            result.context = Some(context);
+        }
+        match self.payload {
+            Payload::Value(content) => {
+                (result.value, result.value_b64) = text_or_base64(&content.value);
+                result.content_type = Some(content_type_of(&content).to_owned());
+                result.metadata = metadata_of(&content);
+            }
+            Payload::Problem(Problem(details)) => result.problem = Some(details),
+            Payload::Empty | Payload::Encoded { .. } => {}
+        }
+        result
+    }
+}
+
+impl ResponseToken {
+    fn etag(&self) -> String {
+        let (ResponseToken::Context(token) | ResponseToken::EtagOnly(token)) = self;
+        ["\"", token, "\""].concat()
+    }
+}
+
+impl From<Problem> for KeyResponse {
+    fn from(problem: Problem) -> KeyResponse {
+        KeyResponse { status: problem.status(), payload: Payload::Problem(problem), ..KeyResponse::default() }
+    }
+}
+
+impl From<ServiceError> for KeyResponse {
+    fn from(error: ServiceError) -> KeyResponse {
+        let token = match &error {
+            ServiceError::PreconditionFailed { etag } => Some(ResponseToken::EtagOnly(etag.clone())),
+            ServiceError::Failed { context, .. } => context.clone().map(ResponseToken::Context),
+            _ => None,
+        };
+        KeyResponse { token, ..Problem::from(error).into() }
+    }
+}
+
+impl IntoResponse for KeyResponse {
+    fn into_response(self) -> Response {
+        let mut response = match self.payload {
+            Payload::Empty => response::empty(self.status),
+            Payload::Value(content) => value_response(self.status, &content),
+            Payload::Encoded { content_type, body } => response::with_body(self.status, &content_type, body),
+            Payload::Problem(problem) => problem.into_response(),
+        };
+        if let Some(token) = self.token {
+            response::set(&mut response, ETAG, token.etag());
+            if let ResponseToken::Context(context) = token {
+                response::set(&mut response, CONTEXT, context);
+            }
+        }
+        if let Some(acks) = self.acks {
+            set_acks(&mut response, acks);
+        }
+        if let Some(modified) = self.modified {
+            response::set(&mut response, LAST_MODIFIED, modified.http_date());
+        }
+        if let Some(expires_at) = self.expires_at {
+            response::set(&mut response, EXPIRES_AT, expires_at.to_string());
+        }
+        if let Some(count) = self.sibling_count {
+            response::set(&mut response, SIBLINGS, count);
+        }
+        if let Some(mode) = self.condition {
+            response::set(&mut response, CONDITION, HeaderValue::from_static(mode.name()));
+        }
+        response
+    }
+}
+
+fn value_response(status: StatusCode, content: &Content) -> Response {
+    let mut response = response::with_body(status, content_type_of(content), content.value.clone());
+    for (name, value) in &content.metadata {
+        if let Ok(name) = HeaderName::try_from(format!("{META_PREFIX}{name}")) {
+            response::set(&mut response, name, value);
+        }
+    }
+    response
+}
+
+fn set_acks(response: &mut Response, acks: Acks) {
+    match (acks.count, acks.replicas) {
+        // The default configuration nearly always yields this value. The constant saves formatting and two allocations.
+        (2, 3) => response::set(response, ACKS, const { HeaderValue::from_static("2/3") }),
+        _ => response::set(response, ACKS, acks.to_string()),
+    }
+    if acks.hinted > 0 {
+        response::set(response, HINTED, acks.hinted);
+    }
+}

@@ -1,0 +1,114 @@
+//! `GET /kv`: one page of keys as JSON, or a stream of all keys as NDJSON.
+
+use super::list_query::{ListQuery, encode_cursor};
+use crate::runtime::http::json::value::{Item, Page};
+use crate::runtime::http::protocol::accept::{Accept, NDJSON};
+use crate::runtime::http::protocol::problem::{Code, Problem};
+use crate::runtime::http::protocol::response::{self, NEXT, Response};
+use crate::runtime::http::routing::ApiRequest;
+use crate::runtime::http::state::HttpState;
+use crate::runtime::service::{ListItem, ListPage, Listing, ServiceError};
+use axum::body::Body;
+use bytes::Bytes;
+use http_body_util::channel::{Channel, Sender};
+use hyper::{Method, StatusCode};
+use serde_json::json;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Page size of a JSON listing without `limit`.
+const DEFAULT_LIMIT: usize = 100;
+
+/// Items per chunk of a stream.
+const CHUNK_ITEMS: usize = 256;
+
+/// Chunks that are buffered for a slow client before the listing pauses.
+const MAX_BUFFERED_CHUNKS: usize = 2;
+
+/// Attempts per chunk of a stream. Together with [`RETRY_DELAY`] this is long enough for a node to restart.
+const MAX_ATTEMPTS: u32 = 5;
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// List keys in byte order
+///
+/// A page can be shorter than `limit`, or empty, without being the last: continue until `next` is absent.
+#[utoipa::path(get, path = "/kv", tag = "kv", responses(
+    (status = 200, description = "One page as JSON, or one item per line as NDJSON. Without `limit`, NDJSON streams all keys.",
+        content((Page = "application/json"), ("application/x-ndjson"))),
+))]
+pub(super) async fn list_keys(request: ApiRequest) -> Result<Response, Problem> {
+    let ApiRequest { state, caller, head, .. } = request;
+    let accept = Accept::parse(&head.headers);
+    let is_ndjson = accept.names(NDJSON);
+    if !is_ndjson && !accept.allows("application/json") {
+        let problem = Problem::new(Code::NotAcceptable, "a listing is available only as JSON or NDJSON");
+        return Err(problem.allowed(["application/json", NDJSON]));
+    }
+    let ListQuery { request, limit } = ListQuery::parse(head.uri.query(), state.limits.max_page_keys)?;
+    let prefix = request.prefix.clone();
+    let mut listing = state.service.list(&caller, request)?;
+    let first = listing.next_page(limit.unwrap_or(if is_ndjson { CHUNK_ITEMS } else { DEFAULT_LIMIT })).await?;
+    let next = first.continue_after.as_ref().map(|last| encode_cursor(last, &prefix));
+    let mut response = if !is_ndjson {
+        response::json(StatusCode::OK, &Page { items: items(first.items, &state), next })
+    } else if next.is_some() && limit.is_none() && head.method == Method::GET {
+        let (sender, chunks) = Channel::new(MAX_BUFFERED_CHUNKS);
+        tokio::spawn(stream(state, listing, first, sender));
+        response::with_body(StatusCode::OK, NDJSON, Body::new(chunks))
+    } else {
+        let mut response = response::with_body(StatusCode::OK, NDJSON, lines(first.items, &state));
+        next.into_iter().for_each(|next| response::set(&mut response, NEXT, next));
+        response
+    };
+    response::set_untrusted(&mut response);
+    response::set_revalidate(&mut response);
+    Ok(response)
+}
+
+fn items(items: Vec<ListItem>, state: &HttpState) -> Vec<Item> {
+    let status = state.service.core().status();
+    items.into_iter().map(|item| Item::new(item, &status.actors)).collect()
+}
+
+fn lines(page: Vec<ListItem>, state: &HttpState) -> Bytes {
+    let mut lines = Vec::new();
+    for item in items(page, state) {
+        lines.extend(response::to_json(&item));
+        lines.push(b'\n');
+    }
+    lines.into()
+}
+
+/// Sends pages until the listing is complete or the client disconnects.
+async fn stream(
+    state: Arc<HttpState>,
+    mut listing: Listing,
+    mut page: ListPage,
+    mut sender: Sender<Bytes, ServiceError>,
+) {
+    loop {
+        let chunk = lines(page.items, &state);
+        if (!chunk.is_empty() && sender.send_data(chunk).await.is_err()) || page.continue_after.is_none() {
+            return;
+        }
+        page = match next_with_retries(&mut listing).await {
+            Ok(page) => page,
+            Err(error) => {
+                let line = format!("{}\n", json!({"problem": Problem::from(error.clone()).0}));
+                // Aborting omits the terminating chunk, so the client detects the truncation even if this line is lost.
+                let _ = sender.send_data(line.into()).await;
+                return sender.abort(error);
+            }
+        };
+    }
+}
+
+async fn next_with_retries(listing: &mut Listing) -> Result<ListPage, ServiceError> {
+    for _ in 1..MAX_ATTEMPTS {
+        if let Ok(page) = listing.next_page(CHUNK_ITEMS).await {
+            return Ok(page);
+        }
+        tokio::time::sleep(RETRY_DELAY).await;
+    }
+    listing.next_page(CHUNK_ITEMS).await
+}

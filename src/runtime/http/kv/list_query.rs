@@ -1,0 +1,131 @@
+//! Parsing of the query of a listing, and the cursor format.
+
+use super::parameters::LIST;
+use super::query::{digits, invalid_value, set_option};
+use crate::base::Key;
+use crate::base::limits::MAX_KEY_BYTES;
+use crate::runtime::http::protocol::path::percent_decoded;
+use crate::runtime::http::protocol::problem::Problem;
+use crate::runtime::service::{ListDetail, ListRequest, successor};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+const CURSOR_FORMAT: u8 = 1;
+
+/// The parsed query of a listing.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(super) struct ListQuery {
+    pub(super) request: ListRequest,
+    pub(super) limit: Option<usize>,
+}
+
+impl ListQuery {
+    /// Parses a query string. Unknown, repeated and malformed parameters are errors.
+    pub(super) fn parse(query: Option<&str>, max_limit: usize) -> Result<ListQuery, Problem> {
+        let (mut request, mut limit, mut cursor) = (ListRequest::default(), None, Vec::new());
+        LIST.visit_query(query, |name, raw| {
+            let bytes = percent_decoded(raw).ok_or_else(|| {
+                Problem::invalid_parameter(name, "has a malformed percent escape", &["%XX for any byte"])
+            })?;
+            match (name, std::str::from_utf8(&bytes).unwrap_or_default()) {
+                ("prefix" | "start", _) if bytes.len() > MAX_KEY_BYTES => {
+                    return Err(Problem::invalid_parameter(name, "exceeds the maximum key length", &["0..1024 bytes"]));
+                }
+                ("prefix", _) => request.prefix = bytes.into(),
+                ("start", _) => request.start = bytes.into(),
+                ("cursor", _) => cursor = bytes,
+                ("limit", text) => limit = Some(parse_limit(text, max_limit)?),
+                ("values", "true") => request.detail = ListDetail::Values,
+                ("values", "false") => request.detail = ListDetail::Summary,
+                ("values", _) => return Err(invalid_value(name, &["true", "false"])),
+                (_, text) => set_option(&mut request.options, name, text)?,
+            }
+            Ok(())
+        })?;
+        // An empty cursor is ignored, so that a client's paging loop needs no special case for the first page.
+        if !cursor.is_empty() {
+            if !request.start.is_empty() {
+                return Err(Problem::invalid_parameter(
+                    "cursor",
+                    "cannot be combined with start",
+                    &["start", "cursor"],
+                ));
+            }
+            let last = decode_cursor(&cursor, &request.prefix).ok_or_else(|| {
+                Problem::invalid_parameter(
+                    "cursor",
+                    "is not valid for this prefix",
+                    &["the `next` of the previous page"],
+                )
+            })?;
+            request.start = successor(&last);
+        }
+        Ok(ListQuery { request, limit })
+    }
+}
+
+/// Returns a cursor that resumes a listing of `prefix` after the key `last`.
+///
+/// The cursor is base64url of the format byte, a checksum and the key. It is not signed, because forging one is equivalent to
+/// choosing `start`. The checksum detects truncation and a changed prefix.
+pub(super) fn encode_cursor(last: &Key, prefix: &[u8]) -> String {
+    URL_SAFE_NO_PAD.encode([&[CURSOR_FORMAT][..], &checksum(last.as_bytes(), prefix), last.as_bytes()].concat())
+}
+
+fn decode_cursor(text: &[u8], prefix: &[u8]) -> Option<Key> {
+    let bytes = URL_SAFE_NO_PAD.decode(text).ok()?;
+    let (format, rest) = bytes.split_first()?;
+    let (expected, last) = rest.split_first_chunk::<8>()?;
+    let is_valid = *format == CURSOR_FORMAT && *expected == checksum(last, prefix);
+    is_valid.then(|| Key::new(last).ok()).flatten()
+}
+
+fn checksum(last: &[u8], prefix: &[u8]) -> [u8; 8] {
+    xxh3_64_with_seed(last, xxh3_64(prefix)).to_le_bytes()
+}
+
+fn parse_limit(text: &str, max: usize) -> Result<usize, Problem> {
+    let limit = digits(text).and_then(|limit| usize::try_from(limit).ok()).filter(|limit| (1..=max).contains(limit));
+    limit.ok_or_else(|| invalid_value("limit", &[&format!("1..{max}")]).limit(max))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::replication::Quorum;
+
+    fn parse(query: &str) -> Result<ListQuery, Problem> {
+        ListQuery::parse(Some(query), 1000)
+    }
+
+    #[test]
+    fn every_parameter_is_parsed() {
+        let ListQuery { request, limit } =
+            parse("prefix=a%2Fb%ff&start=+x&limit=1000&values=true&r=one&timeout=1s").unwrap();
+        assert_eq!((&request.prefix[..], &request.start[..]), (&b"a/b\xff"[..], &b"+x"[..]));
+        assert_eq!(
+            (limit, request.detail, request.options.r),
+            (Some(1000), ListDetail::Values, Some(Quorum::Count(1)))
+        );
+        assert_eq!(parse("").unwrap(), parse("prefix=&start=&cursor=").unwrap());
+    }
+
+    #[test]
+    fn unknown_repeated_or_out_of_range_parameter_is_rejected() {
+        let long = format!("prefix={}", "a".repeat(MAX_KEY_BYTES + 1));
+        let limits = ["limit=0", "limit=1001", "limit=+5", "limit=", "timeout=0", long.as_str()];
+        let cursors = ["start=a&cursor=b", "cursor=%ff", "cursor=AAAA"];
+        for query in [&limits[..], &cursors, &["w=1", "values=yes", "prefix=%f", "prefix=a&prefix=a"]].concat() {
+            assert!(parse(query).is_err(), "{query}");
+        }
+    }
+
+    #[test]
+    fn cursor_resumes_after_its_key_and_only_with_its_prefix() {
+        let cursor = encode_cursor(&Key::new("ab").unwrap(), b"a");
+        assert_eq!(&parse(&format!("prefix=a&cursor={cursor}")).unwrap().request.start[..], b"ab\0");
+        assert!(parse(&format!("prefix=b&cursor={cursor}")).is_err());
+        assert!(parse(&format!("prefix=a&cursor={}", &cursor[1..])).is_err());
+    }
+}

@@ -1,0 +1,19 @@
+//! The key-value endpoints. They translate between HTTP and the types of [`service`](crate::runtime::service).
+
+mod batch;
+mod explain;
+mod headers;
+mod key_response;
+mod list;
+mod list_query;
+mod multipart;
+mod parameters;
+mod query;
+mod read;
+mod routes;
+mod value;
+
+pub use batch::MAX_BATCH_VALUE_BYTES;
+pub use read::MAX_CONFLICT_BYTES;
+pub(super) use routes::routes;
+pub(super) use value::{handle_key, key_endpoint};

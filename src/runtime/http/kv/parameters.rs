@@ -1,0 +1,121 @@
+//! The access rule and the accepted parameters of each key-value endpoint.
+
+use crate::replication::MAX_PAGE_KEYS;
+use crate::runtime::auth::Role;
+use crate::runtime::http::protocol::endpoint::Example::{FromResponse, Value};
+use crate::runtime::http::protocol::endpoint::{Endpoint, Example, KEY, Kind, Location, Parameter, Scope};
+
+pub(super) const GET: Endpoint =
+    per_key("get", Role::Read, &[KEY, R, W, SLOPPY, TIMEOUT, EXPLAIN, SIBLING, RESOLVE, IF_MATCH, IF_NONE_MATCH]);
+pub(super) const HEAD: Endpoint = Endpoint { operation: "head", ..GET };
+pub(super) const PUT: Endpoint = per_key(
+    "put",
+    Role::Write,
+    &[KEY, R, W, SLOPPY, TIMEOUT, EXPLAIN, TTL, CONTEXT, IF_MATCH, IF_NONE_MATCH, TTL_HEADER, METADATA],
+);
+pub(super) const DELETE: Endpoint =
+    per_key("delete", Role::Write, &[KEY, R, W, SLOPPY, TIMEOUT, EXPLAIN, CONTEXT, IF_MATCH, IF_NONE_MATCH]);
+/// The generated key can have any prefix, so the caller needs write access to all keys.
+pub(super) const POST: Endpoint = Endpoint {
+    parameters: &[R, W, SLOPPY, TIMEOUT, EXPLAIN, TTL, IF_NONE_MATCH, TTL_HEADER, METADATA],
+    ..Endpoint::new("post", Role::Write)
+};
+pub(super) const LIST: Endpoint =
+    per_key("list", Role::Read, &[PREFIX, START, LIMIT, CURSOR, VALUES, R, SLOPPY, TIMEOUT]);
+pub(super) const BATCH: Endpoint = per_key("batch", Role::Read, &[R, W, SLOPPY, TIMEOUT]);
+
+const R: Parameter = query(
+    "r",
+    Kind::Quorum,
+    Value("one"),
+    "Read quorum. A write without a context first reads from this many replicas, and at least from a majority.",
+);
+const W: Parameter = query("w", Kind::Quorum, Value("all"), "Write quorum: the number of durable copies to wait for");
+const SLOPPY: Parameter = query(
+    "sloppy",
+    Kind::Boolean,
+    Value("false"),
+    "Whether fallback nodes may replace unreachable replicas in the quorum",
+);
+const TIMEOUT: Parameter =
+    query("timeout", Kind::Duration, Value("2s"), "Timeout from 1ms to 60s. A bare number is in milliseconds.");
+const EXPLAIN: Parameter = query(
+    "explain",
+    Kind::OneOf(&["0", "1"]),
+    Value("1"),
+    "Report the calls to replicas in the `Dunlin-Explain` header",
+);
+const TTL: Parameter =
+    query("ttl", Kind::Duration, Value("10m"), "Time to live from 1ms to 100 years. A bare number is in seconds.");
+const SIBLING: Parameter = query(
+    "sibling",
+    Kind::Text,
+    FromResponse { operation_id: "get_value", status: 409, expression: "$response.body#/siblings/0/id" },
+    "Return only the sibling with this id. Cannot be combined with `resolve`.",
+);
+const RESOLVE: Parameter =
+    query("resolve", Kind::OneOf(&["newest"]), Value("newest"), "Return only the sibling with the latest timestamp");
+const PREFIX: Parameter =
+    query("prefix", Kind::Text, Value("greet"), "List only keys with this prefix: up to 1024 bytes, percent-encoded");
+const START: Parameter = query(
+    "start",
+    Kind::Text,
+    Value("greeting"),
+    "Inclusive lower bound of the keys. Cannot be combined with `cursor`.",
+);
+const CURSOR: Parameter = query(
+    "cursor",
+    Kind::Text,
+    FromResponse { operation_id: "list_keys", status: 200, expression: "$response.body#/next" },
+    "The `next` field of the previous page. The prefix must be the same.",
+);
+const LIMIT: Parameter = query(
+    "limit",
+    Kind::Integer(1, MAX_PAGE_KEYS),
+    Value("10"),
+    "Maximum number of items. The setting `limits.max_page_keys` changes the upper bound.",
+);
+const VALUES: Parameter = query("values", Kind::Boolean, Value("true"), "Include values and context tokens");
+
+const CONTEXT: Parameter = header(
+    "Dunlin-Context",
+    Kind::Text,
+    FromResponse { operation_id: "get_value", status: 200, expression: "$response.header.Dunlin-Context" },
+    "Context token from an earlier response. The write replaces exactly the values that the token covers.",
+);
+const IF_MATCH: Parameter = header(
+    "If-Match",
+    Kind::Text,
+    Value("*"),
+    "Proceed only if the current ETag matches. `*` requires that the key has a value.",
+);
+const IF_NONE_MATCH: Parameter = header(
+    "If-None-Match",
+    Kind::Text,
+    Value("*"),
+    "Proceed only if the current ETag does not match. `*` requires that the key has no value.",
+);
+const TTL_HEADER: Parameter = header(
+    "Dunlin-TTL",
+    Kind::Duration,
+    Value("600"),
+    "Alternative to the `ttl` parameter. Cannot be combined with it.",
+);
+const METADATA: Parameter = header(
+    "Dunlin-Meta-*",
+    Kind::Text,
+    Value("red"),
+    "Metadata to store with the value. `*` is any name. Names and values may total 4096 bytes.",
+);
+
+const fn per_key(operation: &'static str, role: Role, parameters: &'static [Parameter]) -> Endpoint {
+    Endpoint { operation, role, scope: Scope::PerKey, parameters }
+}
+
+const fn query(name: &'static str, kind: Kind, example: Example, description: &'static str) -> Parameter {
+    Parameter { name, location: Location::Query, kind, example, description }
+}
+
+const fn header(name: &'static str, kind: Kind, example: Example, description: &'static str) -> Parameter {
+    Parameter { name, location: Location::Header, kind, example, description }
+}

@@ -1,0 +1,165 @@
+//! Parsing of the query parameters of key and batch requests.
+
+use crate::base::limits::MAX_TIMEOUT_MS;
+use crate::replication::{Explain, Quorum, Sloppiness};
+use crate::runtime::http::json::problem::Limit;
+use crate::runtime::http::protocol::endpoint::Endpoint;
+use crate::runtime::http::protocol::path::percent_decoded;
+use crate::runtime::http::protocol::problem::Problem;
+use crate::runtime::service::{MAX_TTL_MS, RequestOptions, Selection};
+
+/// The parsed query of a key or batch request.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(super) struct KeyQuery {
+    pub(super) options: RequestOptions,
+    pub(super) ttl_ms: Option<u64>,
+    pub(super) selection: Selection,
+}
+
+impl KeyQuery {
+    /// Parses a query string. Unknown, repeated and malformed parameters are errors.
+    pub(super) fn parse(endpoint: &Endpoint, query: Option<&str>) -> Result<KeyQuery, Problem> {
+        let mut parsed = KeyQuery::default();
+        endpoint.visit_query(query, |name, raw| parsed.set(name, raw))?;
+        Ok(parsed)
+    }
+
+    fn set(&mut self, name: &str, raw: &str) -> Result<(), Problem> {
+        let decoded = percent_decoded(raw).and_then(|bytes| String::from_utf8(bytes).ok());
+        let value = decoded.ok_or_else(|| {
+            Problem::invalid_parameter(name, "is not percent-encoded UTF-8", &["percent-encoded text"])
+        })?;
+        match name {
+            "ttl" => self.ttl_ms = Some(ttl_ms(name, &value)?),
+            "sibling" | "resolve" if self.selection != Selection::All => {
+                let allowed = ["sibling", "resolve"];
+                return Err(Problem::invalid_parameter("resolve", "cannot be combined with sibling", &allowed));
+            }
+            "sibling" => self.selection = Selection::Sibling(raw.to_owned()),
+            "resolve" if value == "newest" => self.selection = Selection::Newest,
+            "resolve" => return Err(invalid_value(name, &["newest"])),
+            _ => set_option(&mut self.options, name, &value)?,
+        }
+        Ok(())
+    }
+}
+
+/// Parses one of the parameters `r`, `w`, `sloppy`, `timeout` and `explain` into `options`.
+pub(super) fn set_option(options: &mut RequestOptions, name: &str, value: &str) -> Result<(), Problem> {
+    match (name, value) {
+        ("r", _) => options.r = Some(quorum(name, value)?),
+        ("w", _) => options.w = Some(quorum(name, value)?),
+        ("timeout", _) => options.timeout_ms = Some(duration_ms(name, value, "ms", MAX_TIMEOUT_MS)?),
+        ("sloppy", "true") => options.sloppiness = Some(Sloppiness::Sloppy),
+        ("sloppy", "false") => options.sloppiness = Some(Sloppiness::Strict),
+        ("sloppy", _) => return Err(invalid_value(name, &["true", "false"])),
+        ("explain", "1" | "true") => options.explain = Some(Explain::Yes),
+        ("explain", "0" | "false") => options.explain = Some(Explain::No),
+        _ => return Err(invalid_value(name, &["1", "0"])),
+    }
+    Ok(())
+}
+
+/// Parses a time to live into milliseconds. A bare number is in seconds.
+pub(super) fn ttl_ms(name: &str, value: &str) -> Result<u64, Problem> {
+    duration_ms(name, value, "s", MAX_TTL_MS)
+}
+
+/// Parses a decimal number. Unlike `str::parse`, this rejects a leading `+`.
+pub(super) fn digits(text: &str) -> Option<u64> {
+    text.bytes().all(|byte| byte.is_ascii_digit()).then(|| text.parse().ok()).flatten()
+}
+
+pub(super) fn invalid_value(name: &str, allowed: &[&str]) -> Problem {
+    Problem::invalid_parameter(name, "has an invalid value", allowed)
+}
+
+fn quorum(name: &str, value: &str) -> Result<Quorum, Problem> {
+    match value {
+        "one" => Ok(Quorum::Count(1)),
+        "quorum" => Ok(Quorum::Majority),
+        "all" => Ok(Quorum::All),
+        number => digits(number)
+            .and_then(|count| u8::try_from(count).ok())
+            .filter(|count| *count > 0)
+            .map(Quorum::Count)
+            .ok_or_else(|| invalid_value(name, &["1..N", "one", "quorum", "all"])),
+    }
+}
+
+/// Parses a duration from 1 to `max_ms` milliseconds. The API accepts only a subset of humantime's syntax: one integer,
+/// followed by `ms`, `s`, `m`, `h`, `d`, or nothing for `default_unit`.
+fn duration_ms(name: &str, value: &str, default_unit: &str, max_ms: u64) -> Result<u64, Problem> {
+    let duration = match value.trim_start_matches(|c: char| c.is_ascii_digit()) {
+        "" => humantime::parse_duration(&format!("{value}{default_unit}")).ok(),
+        "ms" | "s" | "m" | "h" | "d" => humantime::parse_duration(value).ok(),
+        _ => None,
+    };
+    let ms = duration.and_then(|duration| u64::try_from(duration.as_millis()).ok());
+    ms.filter(|ms| (1..=max_ms).contains(ms)).ok_or_else(|| {
+        let bare = format!("a bare number (unit: {default_unit})");
+        Problem::invalid_parameter(
+            name,
+            "is not a duration in the allowed range",
+            &["500ms", "2s", "10m", "1h", "7d", &bare],
+        )
+        .with(|details| details.limit = Some(Limit::Duration(format!("{max_ms}ms"))))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::parameters::{DELETE, GET, PUT};
+    use super::*;
+    use crate::runtime::auth::Role;
+    use crate::runtime::http::protocol::problem::Code;
+
+    fn parse(query: &str, endpoint: Endpoint) -> Result<KeyQuery, Code> {
+        KeyQuery::parse(&endpoint, Some(query)).map_err(|problem| problem.0.code)
+    }
+
+    #[test]
+    fn every_parameter_is_parsed() {
+        let read = parse("r=one&sloppy=false&timeout=500ms&resolve=newest", GET).unwrap();
+        assert_eq!((read.options.r, read.options.sloppiness), (Some(Quorum::Count(1)), Some(Sloppiness::Strict)));
+        assert_eq!((read.options.timeout_ms, read.selection), (Some(500), Selection::Newest));
+        let put = parse("w=3&r=all&ttl=10m&timeout=2s", PUT).unwrap();
+        assert_eq!((put.options.w, put.options.r), (Some(Quorum::Count(3)), Some(Quorum::All)));
+        assert_eq!((put.ttl_ms, put.options.timeout_ms), (Some(600_000), Some(2_000)));
+        assert_eq!(parse("sibling=a-1", GET).unwrap().selection, Selection::Sibling("a-1".into()));
+        assert_eq!(parse("&w=quorum&", DELETE).unwrap().options.w, Some(Quorum::Majority));
+    }
+
+    #[test]
+    fn bare_number_uses_the_default_unit_of_its_parameter() {
+        assert_eq!(parse("timeout=500", GET).unwrap().options.timeout_ms, Some(500));
+        assert_eq!(parse("ttl=600", PUT).unwrap().ttl_ms, Some(600_000));
+    }
+
+    #[test]
+    fn parameter_of_another_endpoint_is_rejected() {
+        let plain = Endpoint::new("cluster", Role::Metrics);
+        for (query, endpoint) in [("x=1", GET), ("ttl=1", GET), ("key=a", GET), ("resolve=newest", PUT), ("r=1", plain)]
+        {
+            assert_eq!(parse(query, endpoint), Err(Code::ParameterUnknown), "{query}");
+        }
+        let problem = KeyQuery::parse(&DELETE, Some("R=1")).unwrap_err();
+        assert_eq!(problem.0.allowed, Some(["r", "w", "sloppy", "timeout", "explain"].into()));
+    }
+
+    #[test]
+    fn malformed_values_are_rejected() {
+        let quorums = ["r=0", "r=-1", "r=256", "r=", "r", "r=two", "r=1&r=1", "r=%zz", "r=%ff"];
+        let others =
+            ["sloppy=yes", "sloppy=", "resolve=oldest", "resolve=newest&sibling=a-1", "sibling=a&resolve=newest"];
+        for query in quorums.into_iter().chain(others) {
+            assert_eq!(parse(query, GET), Err(Code::ParameterInvalid), "{query}");
+        }
+        for timeout in
+            ["0", "60001", "1.5s", "s", "2sec", "1s1s", "+5", "99999999999999999999", "18446744073709551615d"]
+        {
+            assert_eq!(parse(&format!("timeout={timeout}"), GET), Err(Code::ParameterInvalid), "{timeout}");
+        }
+        assert!(parse("timeout=60000", GET).is_ok() && parse("timeout=1", GET).is_ok());
+    }
+}

@@ -1,0 +1,88 @@
+//! The key-value routes, with their error codes and response headers.
+
+use super::parameters::{BATCH, DELETE, GET, LIST, POST, PUT};
+use super::{batch, list, value};
+use crate::runtime::http::protocol::problem::Code;
+use crate::runtime::http::routing::{BODY_ERRORS, KEY_ERRORS, ResponseHeader, Route};
+use utoipa_axum::routes;
+
+const CONDITION_ERRORS: &[Code] = &[Code::ParameterInvalid, Code::TokenInvalid, Code::PreconditionFailed];
+const QUORUM_ERRORS: &[Code] = &[Code::TooFewReplicas, Code::Overloaded, Code::NotReady, Code::OutcomeUnknown];
+const WRITE_ERRORS: &[Code] = &[Code::PreconditionRequired, Code::DiskFull];
+
+pub(crate) fn routes() -> Vec<Route> {
+    vec![
+        Route::unrouted::<value::GetValue>(GET)
+            .errors(&[
+                KEY_ERRORS,
+                CONDITION_ERRORS,
+                QUORUM_ERRORS,
+                &[Code::NotFound, Code::NotAcceptable, Code::Siblings],
+            ])
+            .headers(&[CONTEXT, ETAG, RESPONSES, HINTED_RESPONSES, MODIFIED, EXPIRES_AT, SIBLINGS, METADATA, EXPLAIN]),
+        Route::unrouted::<value::PutValue>(PUT)
+            .errors(&[KEY_ERRORS, CONDITION_ERRORS, BODY_ERRORS, QUORUM_ERRORS, WRITE_ERRORS, &[Code::Siblings]])
+            .headers(&[CONTEXT, ETAG, COPIES, HINTED_COPIES, WRITTEN_AT, EXPIRES_AT, CONDITION, EXPLAIN]),
+        Route::unrouted::<value::DeleteValue>(DELETE)
+            .errors(&[KEY_ERRORS, CONDITION_ERRORS, QUORUM_ERRORS, WRITE_ERRORS])
+            .headers(&[CONTEXT, ETAG, COPIES, HINTED_COPIES, WRITTEN_AT, CONDITION, EXPLAIN]),
+        Route::new(LIST, routes!(list::list_keys))
+            .errors(&[QUORUM_ERRORS, &[Code::ParameterInvalid, Code::NotAcceptable]])
+            .headers(&[NEXT]),
+        Route::new(POST, routes!(value::post_value))
+            .errors(&[CONDITION_ERRORS, BODY_ERRORS, QUORUM_ERRORS, WRITE_ERRORS])
+            .headers(&[LOCATION, CONTEXT, ETAG, COPIES, HINTED_COPIES, WRITTEN_AT, EXPIRES_AT, CONDITION, EXPLAIN]),
+        Route::new(BATCH, routes!(batch::run_batch)).errors(&[BODY_ERRORS, &[Code::ParameterInvalid]]),
+    ]
+}
+
+/// The statuses of a read that reached its quorum.
+const READ: &[u16] = &[200, 304, 404, 406, 409, 412];
+
+/// The statuses of a successful write.
+const WRITTEN: &[u16] = &[201, 204];
+
+const CONTEXT: ResponseHeader = header(
+    "Dunlin-Context",
+    &[200, 201, 204, 304, 404, 409],
+    "Context token. Send it with the next write to replace exactly the values that it covers.",
+);
+const ETAG: ResponseHeader = header(
+    "ETag",
+    &[200, 201, 204, 304, 404, 409, 412],
+    "The context token in quotes, for `If-Match` and `If-None-Match`. With 412 it covers no values.",
+);
+const RESPONSES: ResponseHeader = header("Dunlin-Acks", READ, "Number of replicas that responded, as `count/N`");
+const HINTED_RESPONSES: ResponseHeader =
+    header("Dunlin-Hinted", READ, "Number of fallback nodes that responded, if any");
+const MODIFIED: ResponseHeader = header("Last-Modified", &[200, 409], "Write time of the newest value");
+const COPIES: ResponseHeader = header("Dunlin-Acks", WRITTEN, "Number of durable copies, as `count/N`");
+const HINTED_COPIES: ResponseHeader =
+    header("Dunlin-Hinted", WRITTEN, "Number of copies that are stored as hints on fallback nodes, if any");
+const WRITTEN_AT: ResponseHeader = header("Last-Modified", WRITTEN, "Time of the write");
+const EXPIRES_AT: ResponseHeader =
+    header("Dunlin-Expires-At", &[200, 201, 204], "Expiry time of the value, if it has one");
+const SIBLINGS: ResponseHeader =
+    header("Dunlin-Siblings", &[200], "Number of concurrent values, with `resolve=newest` or a multipart response");
+const METADATA: ResponseHeader = header("Dunlin-Meta-*", &[200], "Metadata stored with the value. `*` is any name.");
+const CONDITION: ResponseHeader = header(
+    "Dunlin-Condition",
+    &[201, 204, 400, 409, 412, 503, 504, 507],
+    "How the condition was checked. With `best-effort`, two concurrent writes can both succeed and become siblings.",
+);
+const EXPLAIN: ResponseHeader = header(
+    "Dunlin-Explain",
+    &[200, 201, 204, 304, 400, 404, 406, 409, 412, 503, 504, 507],
+    "With `explain=1`: the calls to replicas with their timings and results, as JSON",
+);
+const LOCATION: ResponseHeader = header(
+    "Location",
+    &[201, 504],
+    "Path of the new key. After a 504, read it to find out whether the write was applied.",
+);
+const NEXT: ResponseHeader =
+    header("Dunlin-Next", &[200], "For NDJSON with `limit`: the cursor for the next page. Absent on the last page.");
+
+const fn header(name: &'static str, statuses: &'static [u16], description: &'static str) -> ResponseHeader {
+    ResponseHeader { name, statuses, description }
+}

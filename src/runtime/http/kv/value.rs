@@ -1,0 +1,144 @@
+//! GET, HEAD, PUT and DELETE of `/kv/<key>`, and `POST /kv`.
+
+use super::key_response::KeyResponse;
+use super::parameters::{DELETE, GET, HEAD, POST, PUT};
+use super::query::KeyQuery;
+use super::{explain, headers, read};
+use crate::base::Key;
+use crate::runtime::auth::Caller;
+use crate::runtime::http::json::value::Siblings;
+use crate::runtime::http::protocol::accept::Accept;
+use crate::runtime::http::protocol::endpoint::Endpoint;
+use crate::runtime::http::protocol::path;
+use crate::runtime::http::protocol::problem::Problem;
+use crate::runtime::http::protocol::response::{self, Response};
+use crate::runtime::http::routing::ApiRequest;
+use crate::runtime::http::state::HttpState;
+use crate::runtime::service::{GetRequest, Reply, WriteRequest, WriteResponse};
+use axum::response::IntoResponse;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use hyper::body::Incoming;
+use hyper::header::LOCATION;
+use hyper::http::request::Parts;
+use hyper::{Method, StatusCode};
+
+// These types carry the OpenAPI operations of the handlers that bypass the router.
+pub(super) struct GetValue;
+pub(super) struct PutValue;
+pub(super) struct DeleteValue;
+
+/// Returns the endpoint for a method on `/kv/<key>`, or `None` if the method is not allowed.
+pub(crate) fn key_endpoint(method: &Method) -> Option<Endpoint> {
+    match *method {
+        Method::GET => Some(GET),
+        Method::HEAD => Some(HEAD),
+        Method::PUT => Some(PUT),
+        Method::DELETE => Some(DELETE),
+        _ => None,
+    }
+}
+
+/// Handles an admitted request for `/kv/<raw_key>`. For HEAD, hyper drops the body of the response.
+pub(crate) async fn handle_key(
+    state: &HttpState,
+    caller: &Caller,
+    head: &Parts,
+    raw_key: &str,
+    body: &mut Incoming,
+) -> Result<Response, Problem> {
+    let key = path::decode_key(raw_key)?;
+    match head.method {
+        Method::PUT => put_value(state, caller, head, key, &PUT, body).await,
+        Method::DELETE => delete_value(state, caller, head, key).await,
+        _ => get_value(state, caller, head, key).await,
+    }
+}
+
+/// Read a key
+///
+/// If the key has several concurrent values (siblings), the response is 409 and lists them. To get a 200 instead, use
+/// `resolve=newest` or one of the other content types.
+#[utoipa::path(get, path = "/kv/{key}", impl_for = GetValue, responses(
+    (status = 200, description = "The value with its stored content type, or all values in the format that `Accept` names",
+        content(("*/*"), (Siblings = "application/vnd.dunlin.siblings+json"), ("multipart/mixed"))),
+    (status = 304, description = "`If-None-Match` matches the current ETag"),
+))]
+async fn get_value(state: &HttpState, caller: &Caller, head: &Parts, key: Key) -> Result<Response, Problem> {
+    let KeyQuery { options, selection, .. } = KeyQuery::parse(&GET, head.uri.query())?;
+    let preconditions = headers::preconditions(&head.headers)?;
+    let reply = state.service.get(caller, GetRequest { key, options, preconditions, selection }).await;
+    let mut response = match reply.result {
+        Ok(read) => {
+            let mut response = read::render(&read, &Accept::parse(&head.headers), &state.service).into_response();
+            response::set_untrusted(&mut response);
+            response::set_revalidate(&mut response);
+            response
+        }
+        Err(error) => Problem::from(error).into_response(),
+    };
+    explain::set(&mut response, reply.explanation, &state.service);
+    Ok(response)
+}
+
+/// Write a key
+///
+/// The body is stored as the value, together with its `Content-Type`. Without a context or `If-Match`, the write replaces
+/// the current values.
+#[utoipa::path(
+    put, path = "/kv/{key}", impl_for = PutValue,
+    request_body(content = String, content_type = "*/*", example = "hello"),
+    responses(
+        (status = 201, description = "The value was stored, and the key had no value before"),
+        (status = 204, description = "The value was stored, and the key had a value before"),
+    ),
+)]
+async fn put_value(
+    state: &HttpState,
+    caller: &Caller,
+    head: &Parts,
+    key: Key,
+    endpoint: &Endpoint,
+    body: &mut Incoming,
+) -> Result<Response, Problem> {
+    let KeyQuery { options, ttl_ms, .. } = KeyQuery::parse(endpoint, head.uri.query())?;
+    let preconditions = headers::preconditions(&head.headers)?;
+    let put = state.service.prepare_put(caller, WriteRequest { key, options, preconditions })?;
+    let attributes = headers::attributes(&head.headers, ttl_ms)?;
+    // `received` holds its share of the body budget until the write completes.
+    let received = state.read_body(&head.headers, body, state.limits.max_value_bytes).await?;
+    Ok(write_response(put.execute(attributes, received.value.clone()).await, state))
+}
+
+/// Delete a key
+#[utoipa::path(delete, path = "/kv/{key}", impl_for = DeleteValue, responses(
+    (status = 204, description = "The key was deleted, or it had no value"),
+))]
+async fn delete_value(state: &HttpState, caller: &Caller, head: &Parts, key: Key) -> Result<Response, Problem> {
+    let options = KeyQuery::parse(&DELETE, head.uri.query())?.options;
+    let preconditions = headers::preconditions(&head.headers)?;
+    Ok(write_response(state.service.delete(caller, WriteRequest { key, options, preconditions }).await, state))
+}
+
+/// Write a value under a new random key
+#[utoipa::path(
+    post, path = "/kv", tag = "kv",
+    request_body(content = String, content_type = "*/*", example = "hello"),
+    responses((status = 201, description = "The value was stored under the key in `Location`")),
+)]
+pub(super) async fn post_value(request: ApiRequest) -> Result<Response, Problem> {
+    let name = URL_SAFE_NO_PAD.encode(rand::random::<[u8; 16]>());
+    let (key, mut body) = (path::decode_key(&name)?, request.body.lock().await);
+    let mut response = put_value(&request.state, &request.caller, &request.head, key, &POST, &mut body).await?;
+    // After a 504 the client needs the key to find out whether the write was applied.
+    if response.status().is_success() || response.status() == StatusCode::GATEWAY_TIMEOUT {
+        response::set(&mut response, LOCATION, format!("/kv/{name}"));
+    }
+    Ok(response)
+}
+
+fn write_response(reply: Reply<WriteResponse>, state: &HttpState) -> Response {
+    let mut response = KeyResponse::of_write(reply.result, reply.condition).into_response();
+    explain::set(&mut response, reply.explanation, &state.service);
+    response
+}

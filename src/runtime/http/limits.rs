@@ -1,0 +1,78 @@
+//! Limits on the resources that clients can use.
+
+use crate::base::limits::DEFAULT_MAX_VALUE_BYTES;
+use crate::replication::MAX_PAGE_KEYS;
+use crate::runtime::settings::{DEFAULT_MAX_BATCH_OPERATIONS, Limits, Size};
+use std::time::Duration;
+
+/// Maximum number of header fields in a request.
+pub const MAX_HEADERS: usize = 100;
+
+/// The configurable size, count and time limits of the HTTP API.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct HttpLimits {
+    /// Maximum size of a value in bytes.
+    pub max_value_bytes: usize,
+    /// Maximum number of open connections. Each costs about 20 KiB and a file descriptor. Further connections get a 503.
+    pub max_connections: usize,
+    /// Maximum number of requests that each shard processes concurrently. A few hundred saturate a shard; more only add
+    /// latency.
+    pub max_requests_in_flight: usize,
+    /// Maximum size of the request line and headers in bytes. A percent-encoded key takes up to 3 KiB and a token 1 KiB.
+    pub max_header_bytes: usize,
+    /// Maximum total size of the buffered request bodies in bytes. Raised if necessary to fit one value or batch.
+    pub max_held_body_bytes: usize,
+    /// Maximum number of operations in a batch.
+    pub max_batch_operations: usize,
+    /// Maximum size of a batch request body in bytes.
+    pub max_batch_bytes: usize,
+    /// Maximum value of the `limit` parameter of a listing.
+    pub max_page_keys: usize,
+    /// Maximum number of concurrent listings. Each can hold about 40 MB of values.
+    pub max_listings: usize,
+    /// Timeout for receiving the headers of a request. Also the idle timeout of a connection.
+    pub header_timeout: Duration,
+    /// Timeout for receiving a request body.
+    pub body_timeout: Duration,
+    /// A connection is closed if the client reads no part of a response for this long.
+    pub write_timeout: Duration,
+}
+
+impl From<&Limits> for HttpLimits {
+    fn from(limits: &Limits) -> Self {
+        let bytes = |size: Size| usize::try_from(size.0).unwrap_or(usize::MAX);
+        HttpLimits {
+            max_value_bytes: bytes(limits.max_value_bytes),
+            max_connections: limits.max_connections as usize,
+            max_requests_in_flight: limits.max_requests_in_flight as usize,
+            max_header_bytes: bytes(limits.max_header_bytes),
+            max_held_body_bytes: bytes(limits.max_held_body_bytes),
+            max_batch_operations: limits.max_batch_operations as usize,
+            max_batch_bytes: bytes(limits.max_batch_bytes),
+            max_page_keys: limits.max_page_keys as usize,
+            max_listings: limits.max_listings as usize,
+            header_timeout: limits.header_timeout,
+            body_timeout: limits.body_timeout,
+            write_timeout: limits.write_timeout,
+        }
+    }
+}
+
+impl Default for HttpLimits {
+    fn default() -> Self {
+        HttpLimits {
+            max_value_bytes: DEFAULT_MAX_VALUE_BYTES,
+            max_connections: 10_240,
+            max_requests_in_flight: 256,
+            max_header_bytes: 32 << 10,
+            max_held_body_bytes: 256 << 20,
+            max_batch_operations: DEFAULT_MAX_BATCH_OPERATIONS,
+            max_batch_bytes: 16 << 20,
+            max_page_keys: MAX_PAGE_KEYS,
+            max_listings: 16,
+            header_timeout: Duration::from_secs(30),
+            body_timeout: Duration::from_secs(30),
+            write_timeout: Duration::from_secs(30),
+        }
+    }
+}

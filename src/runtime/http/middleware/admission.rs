@@ -1,0 +1,95 @@
+//! The checks that run before a handler: cross-site protection, shutdown, authentication and authorization.
+
+use crate::runtime::auth::{Caller, Credentials, Role};
+use crate::runtime::http::peer::Peer;
+use crate::runtime::http::protocol::endpoint::{Endpoint, Scope};
+use crate::runtime::http::protocol::problem::{Code, Problem};
+use crate::runtime::http::state::HttpState;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use hyper::header::{AUTHORIZATION, HOST, HeaderMap, HeaderValue, ORIGIN};
+use hyper::http::request::Parts;
+
+/// Identifies the caller and decides whether the request may reach its handler. The caller is returned for a rejected request
+/// too, for the audit log.
+pub(crate) async fn admit(
+    state: &HttpState,
+    endpoint: &Endpoint,
+    head: &Parts,
+    peer: &Peer,
+) -> (Caller, Result<(), Problem>) {
+    let allowed = check_origin(head);
+    if allowed.is_err() || endpoint.role == Role::Public {
+        return (Caller::Anonymous, allowed);
+    }
+    if peer.connected_while_draining {
+        let detail = "the node is shutting down and did not process the request; retry on another node";
+        return (Caller::Anonymous, Err(Problem::transient(Code::NotReady, detail)));
+    }
+    match authenticate(state, &head.headers, peer).await {
+        Ok(caller) if endpoint.scope == Scope::PerKey && caller.has_role(endpoint.role) => (caller, Ok(())),
+        Ok(caller) => {
+            let allowed = caller.authorize(endpoint.role, b"").map_err(Problem::from);
+            (caller, allowed)
+        }
+        Err(problem) => (Caller::Anonymous, Err(problem)),
+    }
+}
+
+/// Rejects a state-changing request that a browser sends on behalf of another site (cross-site request forgery). Such a
+/// request needs no CORS preflight and may carry the user's credentials. Clients other than browsers send no `Origin`.
+pub(crate) fn check_origin(head: &Parts) -> Result<(), Problem> {
+    let Some(origin) = head.headers.get(ORIGIN) else { return Ok(()) };
+    let site = origin.to_str().ok().and_then(|origin| origin.split_once("://")).map(|(_, site)| site.as_bytes());
+    if head.method.is_safe() || site == head.headers.get(HOST).map(HeaderValue::as_bytes) {
+        return Ok(());
+    }
+    Err(Problem::new(Code::Forbidden, "cross-site writes are not allowed: the Origin header does not match Host"))
+}
+
+async fn authenticate(state: &HttpState, headers: &HeaderMap, peer: &Peer) -> Result<Caller, Problem> {
+    let authenticator = state.service.authenticator();
+    if authenticator.is_open() {
+        return Ok(Caller::Unrestricted);
+    }
+    let decoded;
+    let credentials = match headers.get(AUTHORIZATION).map(scheme_and_value) {
+        None => Credentials { certificate: peer.certificate.as_deref(), ..Credentials::default() },
+        Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => {
+            Credentials { bearer: Some(token), ..Credentials::default() }
+        }
+        Some((scheme, encoded)) => {
+            decoded = STANDARD.decode(encoded).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"));
+            let basic = decoded.as_deref().and_then(name_and_password).ok_or_else(|| {
+                Problem::unauthenticated("the Authorization header must be Bearer TOKEN or Basic base64(NAME:PASSWORD)")
+            })?;
+            Credentials { basic: Some(basic), ..Credentials::default() }
+        }
+    };
+    Ok(authenticator.authenticate(credentials, state.service.now()).await?)
+}
+
+fn scheme_and_value(header: &HeaderValue) -> (&str, &str) {
+    let text = header.to_str().unwrap_or_default();
+    let (scheme, value) = text.split_once(' ').unwrap_or((text, ""));
+    (scheme, value.trim())
+}
+
+fn name_and_password(decoded: &[u8]) -> Option<(&str, &[u8])> {
+    let colon = decoded.iter().position(|byte| *byte == b':')?;
+    let (name, password) = decoded.split_at_checked(colon)?;
+    Some((std::str::from_utf8(name).ok()?, password.get(1..)?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn password_may_contain_colons_and_arbitrary_bytes() {
+        assert_eq!(name_and_password(b"a:b:c\xff"), Some(("a", &b"b:c\xff"[..])));
+        assert_eq!(name_and_password(b"a:"), Some(("a", &b""[..])));
+        assert_eq!(name_and_password(b"a"), None);
+        assert_eq!(name_and_password(b"\xff:a"), None);
+    }
+}

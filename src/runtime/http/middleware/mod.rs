@@ -1,0 +1,5 @@
+//! Checks and instrumentation that apply to every request, whether or not it goes through the router.
+
+pub(super) mod admission;
+#[cfg(feature = "otlp")]
+pub(super) mod traces;

@@ -1,0 +1,131 @@
+//! Which form of a key a reader wants: `Accept`.
+
+use hyper::HeaderMap;
+use hyper::header::ACCEPT;
+
+/// The form that has a list for zero, one or many values.
+pub(crate) const SIBLINGS_JSON: &str = "application/vnd.dunlin.siblings+json";
+
+/// All values raw.
+pub(crate) const MULTIPART: &str = "multipart/mixed";
+
+/// One item of a listing to a line.
+pub(crate) const NDJSON: &str = "application/x-ndjson";
+
+/// The form of an answer with values.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Format {
+    /// The bytes of the one value; siblings are a conflict.
+    Raw,
+    /// [`SIBLINGS_JSON`]
+    Envelope,
+    /// [`MULTIPART`]
+    Multipart,
+}
+
+/// The media ranges of `Accept`, with their weights in thousandths.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(crate) struct Accept {
+    ranges: Vec<(String, u32)>,
+}
+
+impl Accept {
+    /// Reads the header. None, or nothing readable in it: everything is acceptable.
+    pub(crate) fn parse(headers: &HeaderMap) -> Accept {
+        let lines = headers.get_all(ACCEPT);
+        // What curl and most libraries send says no more than none.
+        if lines.iter().all(|line| line == "*/*") {
+            return Accept::default();
+        }
+        let values = lines.iter().filter_map(|value| value.to_str().ok());
+        Accept { ranges: values.flat_map(|value| value.split(',')).filter_map(range).collect() }
+    }
+
+    /// The form asked for: one that is named outright, unless `*/*` or the like weighs more.
+    pub(crate) fn format(&self) -> Format {
+        let any = self.ranges.iter().filter(|(range, _)| range.ends_with("/*")).map(|(_, weight)| *weight).max();
+        let named = |name: &str| {
+            let weight = self.ranges.iter().find(|(range, _)| range == name).map_or(0, |(_, weight)| *weight);
+            (weight > 0 && weight >= any.unwrap_or(0)).then_some(weight)
+        };
+        match (named(SIBLINGS_JSON), named(MULTIPART)) {
+            (Some(envelope), multipart) if envelope >= multipart.unwrap_or(0) => Format::Envelope,
+            (_, Some(_)) => Format::Multipart,
+            _ => Format::Raw,
+        }
+    }
+
+    /// Is this type named outright?
+    pub(crate) fn names(&self, media_type: &str) -> bool {
+        self.ranges.iter().any(|(range, weight)| range == media_type && *weight > 0)
+    }
+
+    /// May a value of this type be sent as it is? The most specific range decides.
+    pub(crate) fn allows(&self, content_type: &str) -> bool {
+        if self.ranges.is_empty() {
+            return true;
+        }
+        let essence = essence(content_type);
+        let kind = format!("{}/*", essence.split('/').next().unwrap_or_default());
+        let weight_of = |name: &str| self.ranges.iter().find(|(range, _)| range == name).map(|(_, weight)| *weight);
+        weight_of(&essence).or_else(|| weight_of(&kind)).or_else(|| weight_of("*/*")).unwrap_or(0) > 0
+    }
+}
+
+fn range(item: &str) -> Option<(String, u32)> {
+    let range = essence(item);
+    let mut parameters = item.split(';').skip(1).map(str::trim);
+    let weight = parameters.find_map(|parameter| parameter.strip_prefix("q=").or(parameter.strip_prefix("Q=")));
+    let weight = weight.and_then(|weight| weight.parse::<f32>().ok()).unwrap_or(1.0);
+    range.contains('/').then_some((range, (weight.clamp(0.0, 1.0) * 1000.0) as u32))
+}
+
+/// Type and subtype without parameters, in lower case.
+fn essence(media_type: &str) -> String {
+    media_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use hyper::header::HeaderValue;
+
+    fn accept(value: &str) -> Accept {
+        let mut headers = HeaderMap::new();
+        headers.insert(ACCEPT, HeaderValue::from_str(value).unwrap());
+        Accept::parse(&headers)
+    }
+
+    #[test]
+    fn a_form_has_to_be_named() {
+        assert_eq!(Accept::default().format(), Format::Raw);
+        assert_eq!(accept("*/*").format(), Format::Raw);
+        assert_eq!(accept("application/*").format(), Format::Raw);
+        assert_eq!(accept(SIBLINGS_JSON).format(), Format::Envelope);
+        assert_eq!(accept("Application/VND.dunlin.siblings+json; q=0.5").format(), Format::Envelope);
+        assert_eq!(accept("application/vnd.dunlin.siblings+json, */*").format(), Format::Envelope);
+        assert_eq!(accept("application/vnd.dunlin.siblings+json;q=0.1, */*").format(), Format::Raw);
+        assert_eq!(accept("application/vnd.dunlin.siblings+json;q=0").format(), Format::Raw);
+        assert_eq!(accept(MULTIPART).format(), Format::Multipart);
+        assert_eq!(
+            accept("multipart/mixed;q=0.9, application/vnd.dunlin.siblings+json;q=0.8").format(),
+            Format::Multipart
+        );
+    }
+
+    #[test]
+    fn anything_on_one_line_hides_no_other_line() {
+        let lines = ["*/*", "text/plain;q=0"].map(|line| (ACCEPT, HeaderValue::from_static(line)));
+        let both = Accept::parse(&HeaderMap::from_iter(lines));
+        assert!(both.allows("image/png") && !both.allows("text/plain") && accept("*/*").allows("text/plain"));
+    }
+
+    #[test]
+    fn the_most_specific_range_decides_about_a_type() {
+        assert!(Accept::default().allows("text/plain") && accept("nonsense").allows("text/plain"));
+        assert!(accept("text/*").allows("text/plain; charset=utf-8"));
+        assert!(!accept("text/*, text/plain;q=0").allows("text/plain"));
+        assert!(!accept("application/json").allows("text/plain"));
+        assert!(accept("application/json, */*;q=0.1").allows("text/plain"));
+    }
+}

@@ -1,0 +1,120 @@
+//! The properties of an endpoint that apply before its handler runs: required role, metrics label and accepted parameters.
+
+use super::problem::{Code, Problem};
+use crate::runtime::auth::Role;
+
+/// The access rule, metrics label and parameters of a route.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Endpoint {
+    /// The `operation` label in metrics, and the span name in traces.
+    pub(crate) operation: &'static str,
+    /// The minimum role.
+    pub(crate) role: Role,
+    pub(crate) scope: Scope,
+    /// Any query parameter that is not listed here is rejected.
+    pub(crate) parameters: &'static [Parameter],
+}
+
+/// The keys for which the caller needs the role of an endpoint.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Scope {
+    /// The grant must not be limited to a prefix.
+    AllKeys,
+    /// A grant for any prefix admits the request. The service then authorizes each key.
+    PerKey,
+}
+
+/// A request parameter, with its description for the OpenAPI document.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Parameter {
+    /// A trailing `*` in a header name stands for any suffix.
+    pub(crate) name: &'static str,
+    pub(crate) location: Location,
+    pub(crate) kind: Kind,
+    pub(crate) example: Example,
+    pub(crate) description: &'static str,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Location {
+    Path,
+    Query,
+    Header,
+}
+
+/// The type of a parameter's value.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Kind {
+    Key,
+    Quorum,
+    Boolean,
+    Duration,
+    /// An integer with an inclusive minimum and maximum.
+    Integer(usize, usize),
+    OneOf(&'static [&'static str]),
+    Text,
+}
+
+/// A valid value for a parameter. The integration tests send every example to a real cluster.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Example {
+    Value(&'static str),
+    /// The value comes from an earlier response. Documented as an OpenAPI link.
+    FromResponse {
+        operation_id: &'static str,
+        status: u16,
+        /// An OpenAPI runtime expression that locates the value in that response.
+        expression: &'static str,
+    },
+}
+
+/// The raw key in a path. It includes any slashes.
+pub(crate) const KEY: Parameter = Parameter {
+    name: "key",
+    location: Location::Path,
+    kind: Kind::Key,
+    example: Example::Value("greeting"),
+    description: "1 to 1024 arbitrary bytes, percent-encoded. `/` does not need to be escaped.",
+};
+
+impl Endpoint {
+    /// Returns an endpoint that takes no parameters and is not specific to a key.
+    pub(crate) const fn new(operation: &'static str, role: Role) -> Endpoint {
+        Endpoint { operation, role, scope: Scope::AllKeys, parameters: &[] }
+    }
+
+    /// Returns the names of the accepted query parameters.
+    pub(crate) fn query_names(&self) -> impl Iterator<Item = &'static str> + use<> {
+        self.parameters.iter().filter(|parameter| parameter.location == Location::Query).map(|parameter| parameter.name)
+    }
+
+    /// Calls `visit` with the name and the still percent-encoded value of each query parameter. Fails on an unknown or
+    /// repeated name.
+    pub(crate) fn visit_query<'q>(
+        &self,
+        query: Option<&'q str>,
+        mut visit: impl FnMut(&'q str, &'q str) -> Result<(), Problem>,
+    ) -> Result<(), Problem> {
+        let mut seen = Vec::new();
+        for pair in query.unwrap_or_default().split('&').filter(|pair| !pair.is_empty()) {
+            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+            if !self.query_names().any(|known| known == name) {
+                return Err(self.unknown_parameter(name));
+            }
+            if seen.contains(&name) {
+                return Err(Problem::invalid_parameter(name, "is repeated", &["once"]));
+            }
+            seen.push(name);
+            visit(name, value)?;
+        }
+        Ok(())
+    }
+
+    fn unknown_parameter(&self, name: &str) -> Problem {
+        let names: Vec<&str> = self.query_names().collect();
+        let list = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+        Problem::new(Code::ParameterUnknown, format!("unknown parameter {name:?}; allowed: {list}"))
+            .with(|details| details.parameter = Some(name.into()))
+            .allowed(names)
+    }
+}

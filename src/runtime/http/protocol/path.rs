@@ -1,0 +1,79 @@
+//! The key in a raw path.
+
+use super::problem::{Code, Problem};
+use crate::base::limits::MAX_KEY_BYTES;
+use crate::base::{Key, KeyError};
+
+/// The key in a raw path: percent-decoded once, to bytes; every other character stands for itself.
+pub(crate) fn decode_key(raw: &str) -> Result<Key, Problem> {
+    if !raw.contains('%') {
+        return parse_key(raw);
+    }
+    let bytes = percent_decoded(raw).ok_or_else(|| {
+        Problem::new(Code::KeyEncoding, "a % in the path is not followed by two hexadecimal digits")
+            .allowed("every byte of a key may be written as %XX; a percent sign itself is %25")
+    })?;
+    parse_key(bytes)
+}
+
+/// Bytes as a key, if they are one.
+pub(crate) fn parse_key(bytes: impl AsRef<[u8]>) -> Result<Key, Problem> {
+    Key::new(bytes).map_err(|error| match error {
+        KeyError::Empty => Problem::new(Code::KeyEmpty, error.to_string()).limit(MAX_KEY_BYTES),
+        KeyError::TooLong(_) => Problem::new(Code::KeyTooLong, error.to_string()).limit(MAX_KEY_BYTES),
+    })
+}
+
+/// Percent-decoding as RFC 3986 has it; none if a `%` begins no escape.
+pub(crate) fn percent_decoded(raw: &str) -> Option<Vec<u8>> {
+    let mut bytes = Vec::with_capacity(raw.len());
+    let mut rest = raw.as_bytes();
+    while let Some((first, after)) = rest.split_first() {
+        rest = after;
+        if *first != b'%' {
+            bytes.push(*first);
+            continue;
+        }
+        let (digits, after) = after.split_first_chunk::<2>()?;
+        bytes.push(hex_digit(digits[0])? << 4 | hex_digit(digits[1])?);
+        rest = after;
+    }
+    Some(bytes)
+}
+
+fn hex_digit(digit: u8) -> Option<u8> {
+    char::from(digit).to_digit(16).map(|value| value as u8)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn decoded(raw: &str) -> Result<Vec<u8>, Code> {
+        decode_key(raw).map(|key| key.as_bytes().to_vec()).map_err(|problem| problem.0.code)
+    }
+
+    #[test]
+    fn a_key_is_decoded_once_and_nothing_is_normalised() {
+        assert_eq!(decoded("a+b"), Ok(b"a+b".to_vec()));
+        assert_eq!(decoded("a/../b//c/."), Ok(b"a/../b//c/.".to_vec()));
+        assert_eq!(decoded("%2e%2E%2F%2541"), Ok(b"../%41".to_vec()));
+        assert_eq!(decoded("%00"), Ok(vec![0]));
+        let all: String = (0..=255).map(|byte| format!("%{byte:02x}")).collect();
+        assert_eq!(decoded(&all), Ok((0..=255).collect()));
+    }
+
+    #[test]
+    fn a_broken_escape_is_refused() {
+        for raw in ["%", "a%", "%4", "%zz", "%+1", "%%41", "%4%31"] {
+            assert_eq!(decoded(raw), Err(Code::KeyEncoding), "{raw}");
+        }
+    }
+
+    #[test]
+    fn length_counts_decoded_bytes() {
+        assert_eq!(decoded(""), Err(Code::KeyEmpty));
+        assert_eq!(decoded(&"%41".repeat(MAX_KEY_BYTES)).map(|key| key.len()), Ok(MAX_KEY_BYTES));
+        assert_eq!(decoded(&"%41".repeat(MAX_KEY_BYTES + 1)), Err(Code::KeyTooLong));
+    }
+}

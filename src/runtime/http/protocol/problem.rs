@@ -1,0 +1,268 @@
+//! Error responses, and the mapping of service errors to them.
+
+use super::response::{self, RETRY_AFTER_SECONDS, Response};
+use crate::replication::Failure;
+use crate::runtime::auth::{AccessDenied, AuthError};
+pub(crate) use crate::runtime::http::json::problem::Code;
+use crate::runtime::http::json::problem::{Limit, ProblemDetails};
+use crate::runtime::http::json::value::Siblings;
+use crate::runtime::service::ServiceError;
+use axum::response::IntoResponse;
+use hyper::StatusCode;
+use hyper::header::{RETRY_AFTER, WWW_AUTHENTICATE};
+use serde_json::{Value, json};
+
+/// The `WWW-Authenticate` header of a 401.
+const CHALLENGE: &str = "Bearer realm=\"dunlin\", Basic realm=\"dunlin\", charset=\"UTF-8\"";
+
+/// An error that is sent to the client as `application/problem+json`. Boxed to keep `Result`s small.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct Problem(pub(crate) Box<ProblemDetails>);
+
+impl Problem {
+    pub(crate) fn new(code: Code, detail: impl Into<String>) -> Problem {
+        Problem(Box::new(ProblemDetails::new(code, detail.into())))
+    }
+
+    /// Returns a problem for a request that had no effect and may succeed if it is sent again.
+    pub(crate) fn transient(code: Code, detail: impl Into<String>) -> Problem {
+        Problem::new(code, detail).not_applied().retryable()
+    }
+
+    /// Returns a `parameter_invalid` problem. `reason` completes a sentence that starts with `name`.
+    pub(crate) fn invalid_parameter(name: &str, reason: &str, allowed: &[&str]) -> Problem {
+        let detail = format!("{name} {reason}; allowed: {}", allowed.join(", "));
+        Problem::new(Code::ParameterInvalid, detail)
+            .with(|details| details.parameter = Some(name.into()))
+            .allowed(allowed)
+    }
+
+    pub(crate) fn unauthenticated(detail: impl Into<String>) -> Problem {
+        Problem::new(Code::Unauthenticated, detail).not_retryable()
+    }
+
+    /// Sets optional fields.
+    pub(crate) fn with(mut self, set: impl FnOnce(&mut ProblemDetails)) -> Problem {
+        set(&mut self.0);
+        self
+    }
+
+    pub(crate) fn retryable(self) -> Problem {
+        self.with(|details| details.retryable = Some(true))
+    }
+
+    pub(crate) fn not_retryable(self) -> Problem {
+        self.with(|details| details.retryable = Some(false))
+    }
+
+    pub(crate) fn in_doubt(self) -> Problem {
+        self.with(|details| details.in_doubt = Some(true))
+    }
+
+    fn not_applied(self) -> Problem {
+        self.with(|details| details.in_doubt = Some(false))
+    }
+
+    pub(crate) fn limit(self, limit: usize) -> Problem {
+        self.with(|details| details.limit = Some(Limit::Number(limit)))
+    }
+
+    pub(crate) fn allowed(self, allowed: impl Into<Value>) -> Problem {
+        self.with(|details| details.allowed = Some(allowed.into()))
+    }
+
+    /// Adds the conflicting values of a key.
+    pub(crate) fn siblings(self, siblings: Siblings) -> Problem {
+        let Siblings { key, key_b64, context, siblings, truncated } = siblings;
+        let (context, siblings) = (Some(context), Some(siblings));
+        Problem(Box::new(ProblemDetails { key, key_b64, context, siblings, truncated, ..*self.0 }))
+    }
+
+    pub(crate) fn status(&self) -> StatusCode {
+        self.0.code.describe().1
+    }
+
+    fn quorum(self, required: usize, acks: usize) -> Problem {
+        self.with(|details| (details.required, details.acks) = (Some(required), Some(acks)))
+    }
+}
+
+impl IntoResponse for Problem {
+    fn into_response(self) -> Response {
+        let mut response = response::with_body(self.status(), "application/problem+json", response::to_json(&self.0));
+        match self.status() {
+            StatusCode::UNAUTHORIZED => response::set(&mut response, WWW_AUTHENTICATE, CHALLENGE),
+            StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE => {
+                response::set(&mut response, RETRY_AFTER, RETRY_AFTER_SECONDS);
+            }
+            _ => {}
+        }
+        response
+    }
+}
+
+impl From<AuthError> for Problem {
+    fn from(error: AuthError) -> Problem {
+        match error {
+            AuthError::InvalidCredentials => {
+                Problem::unauthenticated("the credentials are invalid, expired or revoked")
+            }
+            AuthError::NotSynchronized => AccessDenied::NotSynchronized.into(),
+            AuthError::Busy => {
+                let detail = "too many password checks are in progress; retry, or use a bearer token";
+                Problem::new(Code::TooManyRequests, detail).retryable()
+            }
+        }
+    }
+}
+
+impl From<AccessDenied> for Problem {
+    fn from(denied: AccessDenied) -> Problem {
+        let detail = denied.to_string();
+        match denied {
+            AccessDenied::NotSynchronized => Problem::transient(Code::NotReady, detail),
+            AccessDenied::Unauthenticated => Problem::unauthenticated(detail),
+            AccessDenied::Forbidden { role, .. } => {
+                Problem::new(Code::Forbidden, detail).with(|details| details.role = Some(role.name())).not_retryable()
+            }
+        }
+    }
+}
+
+impl From<ServiceError> for Problem {
+    fn from(error: ServiceError) -> Problem {
+        let detail = error.to_string();
+        match error {
+            ServiceError::AccessDenied(denied) => denied.into(),
+            ServiceError::InvalidToken(_) => Problem::new(Code::TokenInvalid, detail),
+            ServiceError::ConflictingConditions => {
+                let allowed = ["If-Match", "If-None-Match"];
+                Problem::invalid_parameter("If-None-Match", "cannot be combined with If-Match on a write", &allowed)
+            }
+            ServiceError::ContextRequired | ServiceError::DeleteWithoutContext => {
+                let remedy = "send the Dunlin-Context of a read, If-Match, or If-None-Match: * for a new key";
+                Problem::new(Code::PreconditionRequired, format!("{detail}; {remedy}")).not_applied().not_retryable()
+            }
+            ServiceError::ValueTooLarge { limit } => Problem::new(Code::ValueTooLarge, detail).limit(limit),
+            ServiceError::PreconditionFailed { .. } => Problem::new(Code::PreconditionFailed, detail).not_applied(),
+            ServiceError::Failed { failure, coordinator: None, .. } => failure.into(),
+            ServiceError::Failed { failure, coordinator: Some(name), .. } => Problem::from(failure).with(|details| {
+                details.detail = format!(
+                    "{name} coordinates this write and did not respond in time; the write may or may not have been applied"
+                );
+                details.coordinator = Some(name);
+            }),
+            ServiceError::TooManyListings => Problem::new(Code::Overloaded, detail).retryable(),
+            ServiceError::ShuttingDown => Problem::new(Code::NotReady, detail),
+            ServiceError::UnexpectedOutcome { in_doubt } => {
+                Problem::new(Code::OutcomeUnknown, detail).with(|details| details.in_doubt = Some(in_doubt))
+            }
+        }
+    }
+}
+
+impl From<Failure> for Problem {
+    fn from(failure: Failure) -> Problem {
+        match failure {
+            Failure::TooFewReplicas { required, reachable } => {
+                let detail =
+                    format!("only {reachable} of {required} required replicas are reachable; nothing was written");
+                Problem::transient(Code::TooFewReplicas, detail)
+                    .with(|details| (details.required, details.reachable) = (Some(required), Some(reachable)))
+            }
+            Failure::OutcomeUnknown { required, acks, .. } => {
+                let detail = format!(
+                    "only {acks} of {required} required replicas acknowledged the write in time; it may or may not have \
+                     been applied"
+                );
+                Problem::new(Code::OutcomeUnknown, detail).in_doubt().not_retryable().quorum(required, acks)
+            }
+            Failure::ReadTimeout { required, responses } => {
+                let detail = format!("only {responses} of {required} required replicas responded to the read in time");
+                Problem::transient(Code::OutcomeUnknown, detail).quorum(required, responses)
+            }
+            Failure::QuorumTooLarge { replicas } => {
+                let detail = format!("r and w must be at most {replicas}, the number of replicas");
+                let allowed = json!([format!("1..{replicas}"), "one", "quorum", "all"]);
+                Problem::new(Code::ParameterInvalid, detail).limit(replicas).allowed(allowed)
+            }
+            Failure::Overloaded => Problem::transient(Code::Overloaded, "the node is overloaded; nothing was written"),
+            Failure::NotReady => {
+                Problem::transient(Code::NotReady, "the node is not ready to serve this key; nothing was written")
+            }
+            Failure::DiskFull => Problem::transient(
+                Code::DiskFull,
+                "free disk space is below the reserve; puts are rejected, but deletes are still accepted",
+            ),
+            Failure::TooManySiblings { limit } => sibling_limit(limit, "siblings"),
+            Failure::SiblingsTooLarge { limit } => sibling_limit(limit, "bytes of siblings"),
+        }
+    }
+}
+
+fn sibling_limit(limit: usize, unit: &str) -> Problem {
+    let detail =
+        format!("the key would exceed its limit of {limit} {unit}; read the key and write with the returned context");
+    Problem::new(Code::Siblings, detail).not_applied().not_retryable().limit(limit)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use utoipa::PartialSchema;
+
+    /// Returns the status, body and `Retry-After` header of the response to a failure.
+    fn respond(failure: Failure) -> (u16, Value, Option<String>) {
+        let problem = Problem::from(failure);
+        let body = json!(problem.0);
+        let response = problem.into_response();
+        let retry = response.headers().get(RETRY_AFTER).map(|value| value.to_str().unwrap().to_owned());
+        (response.status().as_u16(), body, retry)
+    }
+
+    #[test]
+    fn unapplied_request_is_503_with_retry_after() {
+        for failure in [Failure::TooFewReplicas { required: 2, reachable: 1 }, Failure::Overloaded, Failure::NotReady] {
+            let (status, body, retry) = respond(failure);
+            assert_eq!((status, retry.as_deref()), (503, Some("1")));
+            assert_eq!((&body["in_doubt"], &body["retryable"]), (&json!(false), &json!(true)));
+        }
+    }
+
+    #[test]
+    fn write_with_unknown_outcome_is_504_and_in_doubt() {
+        let (status, body, retry) = respond(Failure::OutcomeUnknown { required: 2, acks: 1, coordinator: None });
+        assert_eq!((status, retry), (504, None));
+        assert_eq!((&body["in_doubt"], body.get("coordinator")), (&json!(true), None));
+        assert_eq!((&body["acks"], &body["required"]), (&json!(1), &json!(2)));
+    }
+
+    #[test]
+    fn read_timeout_is_504_and_not_in_doubt() {
+        let (status, body, _) = respond(Failure::ReadTimeout { required: 2, responses: 1 });
+        assert_eq!((status, &body["code"]), (504, &json!("outcome_unknown")));
+        assert_eq!((&body["in_doubt"], &body["retryable"]), (&json!(false), &json!(true)));
+    }
+
+    #[test]
+    fn limit_failures_report_the_limit() {
+        let (status, body, _) = respond(Failure::QuorumTooLarge { replicas: 3 });
+        assert_eq!((status, &body["allowed"]), (400, &json!(["1..3", "one", "quorum", "all"])));
+        assert_eq!(respond(Failure::DiskFull).0, 507);
+        let (status, body, _) = respond(Failure::TooManySiblings { limit: 64 });
+        assert_eq!((status, &body["limit"]), (409, &json!(64)));
+        let (status, body, _) = respond(Failure::SiblingsTooLarge { limit: 1_000 });
+        assert_eq!((status, &body["limit"], &body["in_doubt"]), (409, &json!(1_000), &json!(false)));
+    }
+
+    #[test]
+    fn every_code_has_its_serialized_name_and_an_error_status() {
+        let schema = json!(Code::schema());
+        let names = schema["enum"].as_array().unwrap();
+        assert!(names.len() > 20);
+        for name in names {
+            let (described, status, _) = serde_json::from_value::<Code>(name.clone()).unwrap().describe();
+            assert!(described == name && status.as_u16() >= 400, "{name}");
+        }
+    }
+}

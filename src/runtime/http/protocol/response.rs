@@ -1,0 +1,82 @@
+//! Response constructors and the names of Dunlin's headers.
+
+use crate::runtime::service::DEFAULT_CONTENT_TYPE;
+use axum::body::Body;
+pub(crate) use axum::response::Response;
+use hyper::StatusCode;
+use hyper::header::{
+    CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderName, HeaderValue, VARY, X_CONTENT_TYPE_OPTIONS,
+};
+use serde::Serialize;
+
+pub(crate) const ACKS: HeaderName = HeaderName::from_static("dunlin-acks");
+pub(crate) const CONDITION: HeaderName = HeaderName::from_static("dunlin-condition");
+pub(crate) const CONTEXT: HeaderName = HeaderName::from_static("dunlin-context");
+pub(crate) const EXPIRES_AT: HeaderName = HeaderName::from_static("dunlin-expires-at");
+pub(crate) const EXPLAIN: HeaderName = HeaderName::from_static("dunlin-explain");
+pub(crate) const HINTED: HeaderName = HeaderName::from_static("dunlin-hinted");
+pub(crate) const NEXT: HeaderName = HeaderName::from_static("dunlin-next");
+pub(crate) const NODE: HeaderName = HeaderName::from_static("dunlin-node");
+pub(crate) const SIBLINGS: HeaderName = HeaderName::from_static("dunlin-siblings");
+pub(crate) const TTL: HeaderName = HeaderName::from_static("dunlin-ttl");
+
+/// The prefix of the headers that carry user metadata.
+pub(crate) const META_PREFIX: &str = "dunlin-meta-";
+
+/// The `Retry-After` value in seconds. One second is the shortest delay that the header can express.
+pub(crate) const RETRY_AFTER_SECONDS: HeaderValue = HeaderValue::from_static("1");
+
+/// The number of headers in a typical GET response. Reserving them avoids growing the map.
+const TYPICAL_HEADERS: usize = 10;
+
+/// Returns a response without a body.
+pub(crate) fn empty(status: StatusCode) -> Response {
+    new(status, Body::empty())
+}
+
+/// Returns a response with a body. A content type that is not a valid header value is replaced by the default type.
+pub(crate) fn with_body(status: StatusCode, content_type: &str, body: impl Into<Body>) -> Response {
+    let mut response = new(status, body.into());
+    let custom = (content_type != DEFAULT_CONTENT_TYPE).then(|| HeaderValue::from_str(content_type).ok()).flatten();
+    let content_type = custom.unwrap_or(const { HeaderValue::from_static(DEFAULT_CONTENT_TYPE) });
+    response.headers_mut().insert(CONTENT_TYPE, content_type);
+    response
+}
+
+/// Returns an `application/json` response.
+pub(crate) fn json(status: StatusCode, value: &impl Serialize) -> Response {
+    with_body(status, "application/json", to_json(value))
+}
+
+/// Serializes one of the API's JSON types. This cannot fail, because all their map keys are strings.
+pub(crate) fn to_json(value: &impl Serialize) -> Vec<u8> {
+    serde_json::to_vec(value).unwrap_or_else(|_| b"null".to_vec())
+}
+
+/// Sets a header, unless `value` is not a valid header value.
+pub(crate) fn set(response: &mut Response, name: HeaderName, value: impl TryInto<HeaderValue>) {
+    if let Ok(value) = value.try_into() {
+        response.headers_mut().insert(name, value);
+    }
+}
+
+/// Prevents browsers from sniffing the type of stored data or running it as a script of this origin.
+pub(crate) fn set_untrusted(response: &mut Response) {
+    let headers = response.headers_mut();
+    headers.insert(X_CONTENT_TYPE_OPTIONS, const { HeaderValue::from_static("nosniff") });
+    headers.insert(CONTENT_SECURITY_POLICY, const { HeaderValue::from_static("sandbox; default-src 'none'") });
+}
+
+/// Makes caches revalidate a negotiated response. Otherwise they may infer a lifetime from `Last-Modified`.
+pub(crate) fn set_revalidate(response: &mut Response) {
+    let headers = response.headers_mut();
+    headers.insert(VARY, const { HeaderValue::from_static("accept") });
+    headers.insert(CACHE_CONTROL, const { HeaderValue::from_static("no-cache") });
+}
+
+fn new(status: StatusCode, body: Body) -> Response {
+    let mut response = Response::new(body);
+    *response.status_mut() = status;
+    response.headers_mut().reserve(TYPICAL_HEADERS);
+    response
+}

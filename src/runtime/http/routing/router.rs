@@ -1,0 +1,133 @@
+//! The axum router, with admission in front of every handler.
+
+use super::openapi;
+use super::request::{ApiRequest, SharedBody};
+use super::route::{OpenApiDocument, Route};
+use crate::runtime::auth::{Caller, Role};
+use crate::runtime::http::middleware::admission;
+use crate::runtime::http::peer::Peer;
+use crate::runtime::http::protocol::endpoint::Endpoint;
+use crate::runtime::http::protocol::problem::{Code, Problem};
+use crate::runtime::http::protocol::response::{self, Response};
+use crate::runtime::http::state::HttpState;
+use axum::body::Body;
+use axum::extract::{Request, State};
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::IntoResponse;
+use axum::{Extension, Router};
+use hyper::header::ALLOW;
+use hyper::http::request::Parts;
+use std::sync::Arc;
+use tower_service::Service;
+
+/// The router over all routes. It holds no node state, so one instance serves the whole process.
+#[derive(Debug)]
+pub(crate) struct Api {
+    router: Router,
+    /// The method, path template and minimum role of every route.
+    permissions: Vec<(&'static str, String, Role)>,
+}
+
+/// The endpoint that handled a request, and the caller. Used for metrics and the audit log.
+#[derive(Debug, Clone)]
+pub(crate) struct Routed {
+    pub(crate) endpoint: Endpoint,
+    pub(crate) caller: Caller,
+}
+
+/// The request extension that [`Api::call`] passes to [`admit`].
+#[derive(Debug, Clone)]
+struct Unadmitted {
+    state: Arc<HttpState>,
+    peer: Peer,
+    head: Arc<Parts>,
+    body: SharedBody,
+}
+
+impl Api {
+    pub(crate) fn new(routes: Vec<Route>) -> Api {
+        let document = OpenApiDocument(openapi::document(&routes).to_string().into());
+        let (mut router, mut permissions) = (Router::new(), Vec::new());
+        for route in routes {
+            permissions.extend(route.methods().map(|method| (method, route.path.clone(), route.endpoint.role)));
+            let Some(handler) = route.handler else { continue };
+            let prefix = route.path.split('{').next().unwrap_or_default();
+            let handler = handler.route_layer(from_fn_with_state((route.endpoint, prefix.len()), admit));
+            if prefix != route.path {
+                // An axum wildcard does not match the empty string, so the bare prefix is registered as well.
+                router = router.route(&format!("{prefix}{{*rest}}"), handler.clone());
+            }
+            router = router.route(prefix, handler);
+        }
+        Api { router: router.with_state(document), permissions }
+    }
+
+    pub(crate) fn permissions(&self) -> &[(&'static str, String, Role)] {
+        &self.permissions
+    }
+
+    /// Routes a request. The second result is `None` if no route matches the path and method.
+    pub(crate) async fn call(
+        &self,
+        state: &Arc<HttpState>,
+        peer: &Peer,
+        head: &Parts,
+        body: SharedBody,
+    ) -> (Response, Option<Routed>) {
+        let mut request = Request::from_parts(head.clone(), Body::empty());
+        let unadmitted =
+            Unadmitted { state: Arc::clone(state), peer: peer.clone(), head: Arc::new(head.clone()), body };
+        request.extensions_mut().insert(unadmitted);
+        // A router is always ready, so `poll_ready` is not needed.
+        let Ok(mut response) = self.router.clone().call(request).await;
+        match response.extensions_mut().remove::<Routed>() {
+            Some(routed) => (response, Some(routed)),
+            None => (self.no_route(head), None),
+        }
+    }
+
+    /// Returns 405 if the path has routes for other methods, and 404 otherwise.
+    pub(crate) fn no_route(&self, head: &Parts) -> Response {
+        if let Err(problem) = admission::check_origin(head) {
+            return problem.into_response();
+        }
+        let methods = self.allowed_methods(head.uri.path());
+        if methods.is_empty() {
+            return Problem::new(Code::NotFound, "no such endpoint; keys are under /kv/").into_response();
+        }
+        let allow = methods.join(", ");
+        let problem = Problem::new(Code::MethodNotAllowed, format!("this endpoint supports only {allow}"));
+        let mut response = problem.allowed(methods).into_response();
+        response::set(&mut response, ALLOW, allow);
+        response
+    }
+
+    fn allowed_methods(&self, path: &str) -> Vec<&'static str> {
+        let matches =
+            |template: &str| template.split_once('{').map_or(path == template, |(prefix, _)| path.starts_with(prefix));
+        self.permissions.iter().filter(|(_, template, _)| matches(template)).map(|(method, ..)| *method).collect()
+    }
+}
+
+/// Runs the admission checks of an endpoint and, if they pass, its handler.
+async fn admit(
+    State((endpoint, prefix_len)): State<(Endpoint, usize)>,
+    Extension(Unadmitted { state, peer, head, body }): Extension<Unadmitted>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    let (caller, mut admitted) = admission::admit(&state, &endpoint, &head, &peer).await;
+    // The handler of an endpoint with query parameters validates the query itself.
+    if admitted.is_ok() && endpoint.query_names().next().is_none() {
+        admitted = endpoint.visit_query(head.uri.query(), |_, _| Ok(()));
+    }
+    let mut response = match admitted {
+        Ok(()) => {
+            request.extensions_mut().insert(ApiRequest { state, caller: caller.clone(), head, body, prefix_len });
+            next.run(request).await
+        }
+        Err(problem) => problem.into_response(),
+    };
+    response.extensions_mut().insert(Routed { endpoint, caller });
+    response
+}

@@ -1,0 +1,69 @@
+//! Errors of the key-value service.
+
+use super::core_handle::CoreHandle;
+use crate::causal::TokenError;
+use crate::replication::Failure;
+use crate::runtime::auth::AccessDenied;
+
+/// The reason that a request failed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ServiceError {
+    /// The caller may not access the key.
+    #[error(transparent)]
+    AccessDenied(#[from] AccessDenied),
+    /// A context token or entity tag failed verification.
+    #[error(transparent)]
+    InvalidToken(#[from] TokenError),
+    /// A write has both an `if_match` and an `if_none_match` condition.
+    #[error("a write cannot have both If-Match and If-None-Match")]
+    ConflictingConditions,
+    /// The namespace has `blind_writes = "reject"` and the write has neither a context nor a condition.
+    #[error("this namespace requires a context or a condition on every write")]
+    ContextRequired,
+    /// The namespace has `blind_writes = "sibling"` and the delete has neither a context nor a condition.
+    #[error("in this namespace a delete without a context would have no effect")]
+    DeleteWithoutContext,
+    /// The value exceeds the size limit.
+    #[error("the value exceeds the limit of {limit} bytes")]
+    ValueTooLarge {
+        /// The limit in bytes.
+        limit: usize,
+    },
+    /// The condition of a write is false. Nothing was written.
+    #[error("the If-Match or If-None-Match condition is false for the current ETag; nothing was written")]
+    PreconditionFailed {
+        /// A token for the current state of the key. Its context is empty because no value was returned.
+        etag: String,
+    },
+    /// The core could not complete the request.
+    #[error("the request failed: {failure:?}")]
+    Failed {
+        /// The failure reported by the core.
+        failure: Failure,
+        /// The name of the node that a write was forwarded to, if that node did not respond.
+        coordinator: Option<String>,
+        /// After a write exceeded a sibling limit: a token for the current state of the key that covers no sibling.
+        context: Option<String>,
+    },
+    /// The limit on concurrent listings is reached.
+    #[error("too many listings are in progress on this node")]
+    TooManyListings,
+    /// The node is shutting down.
+    #[error("the node is shutting down")]
+    ShuttingDown,
+    /// The core returned an outcome of the wrong kind, which is a bug.
+    #[error("internal error: the outcome does not match the request")]
+    UnexpectedOutcome {
+        /// Whether a write may have been applied.
+        in_doubt: bool,
+    },
+}
+
+/// Wraps a failure of the core, resolving the coordinator's id to its name.
+pub(super) fn failed(failure: Failure, core: &CoreHandle, context: Option<String>) -> ServiceError {
+    let coordinator = match &failure {
+        Failure::OutcomeUnknown { coordinator, .. } => coordinator.map(|node| core.status().name_of(node)),
+        _ => None,
+    };
+    ServiceError::Failed { failure, coordinator, context }
+}

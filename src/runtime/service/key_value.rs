@@ -1,0 +1,288 @@
+//! Get, put, delete, list and batch.
+
+use super::attributes::ValueAttributes;
+use super::core_handle::CoreHandle;
+use super::error::{ServiceError, failed};
+use super::key_view::KeyView;
+use super::listing::Listing;
+use super::preconditions::{WriteConditions, WriteKind};
+use super::request::{GetRequest, ListRequest, Operation, WriteRequest};
+use super::response::{Acks, ConditionMode, OperationReply, ReadResponse, ReadStatus, Reply, WriteResponse};
+use super::token_secrets::TokenSecrets;
+use crate::base::{Key, WallTime};
+use crate::causal::{DotSet, Token};
+use crate::policy::Namespace;
+use crate::replication::{self, Command, Condition, Explanation, Failure, NewContent, Options, Outcome, ReadResult};
+use crate::runtime::auth::{Authenticator, Caller, Role};
+use crate::runtime::process::wall_clock::WallClock;
+use crate::runtime::telemetry::metrics::Metrics;
+use bytes::Bytes;
+use futures_util::stream::{self, StreamExt};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio::sync::Semaphore;
+
+/// Number of keys that a batch processes concurrently: enough to hide replica latency, few enough to leave room in the
+/// core's queue for other clients.
+const BATCH_CONCURRENCY: usize = 32;
+
+/// The dependencies and limits of a [`KeyValueService`].
+#[derive(Debug)]
+pub struct ServiceConfig {
+    /// Submits commands to the shards.
+    pub core: CoreHandle,
+    /// Signs and verifies context tokens.
+    pub secrets: TokenSecrets,
+    /// Provides the current users, tokens and namespaces.
+    pub authenticator: Arc<Authenticator>,
+    /// The options that apply unless the request or its namespace overrides them.
+    pub defaults: Options,
+    /// Counts quorum outcomes.
+    pub metrics: Arc<Metrics>,
+    /// Determines which versions have expired.
+    pub wall_clock: WallClock,
+    /// Maximum size of a value in bytes.
+    pub max_value_bytes: usize,
+    /// Maximum number of concurrent listings.
+    pub max_listings: usize,
+}
+
+/// Executes key-value requests on behalf of authenticated callers. Shared by all threads of a node.
+#[derive(Debug)]
+pub struct KeyValueService {
+    config: ServiceConfig,
+    listing_permits: Arc<Semaphore>,
+}
+
+/// An authorized put that is waiting for its value. See [`KeyValueService::prepare_put`].
+#[derive(Debug)]
+pub struct PreparedPut<'a> {
+    service: &'a KeyValueService,
+    write: PreparedWrite,
+}
+
+#[derive(Debug)]
+struct PreparedWrite {
+    key: Key,
+    options: Options,
+    conditions: WriteConditions,
+    default_ttl_ms: Option<u64>,
+}
+
+impl KeyValueService {
+    /// Creates the service.
+    pub fn new(config: ServiceConfig) -> KeyValueService {
+        KeyValueService { listing_permits: Arc::new(Semaphore::new(config.max_listings)), config }
+    }
+
+    /// Returns the handle to the core.
+    pub fn core(&self) -> &CoreHandle {
+        &self.config.core
+    }
+
+    /// Returns the node's authenticator.
+    pub fn authenticator(&self) -> &Authenticator {
+        &self.config.authenticator
+    }
+
+    /// Returns the node's metrics.
+    pub fn metrics(&self) -> &Metrics {
+        &self.config.metrics
+    }
+
+    /// Returns the current wall-clock time.
+    pub fn now(&self) -> WallTime {
+        (self.config.wall_clock)()
+    }
+
+    /// Reads a key from a quorum. A key without a value is a success with no siblings. Requires the `read` role.
+    pub async fn get(&self, caller: &Caller, request: GetRequest) -> Reply<ReadResponse<'_>> {
+        let GetRequest { key, options, preconditions, selection } = request;
+        let verified = (caller.authorize(Role::Read, key.as_bytes()).map_err(ServiceError::from))
+            .and_then(|()| Ok(preconditions.verify(self.config.secrets.accepted(), &key)?));
+        let conditions = match verified {
+            Ok(conditions) => conditions,
+            Err(error) => return error.into(),
+        };
+        let namespace = self.namespace(&key);
+        let options = options.or(self.config.defaults.with_namespace(&namespace));
+        let (outcome, explanation) = self.execute(&key, replication::Operation::Get, options).await;
+        self.config.metrics.count_quorum("read", &outcome);
+        let result = match outcome {
+            Outcome::Read(ReadResult { state, responses, replicas, hinted }) => {
+                let mut response = ReadResponse {
+                    key,
+                    status: ReadStatus::Ok,
+                    selection: selection.in_namespace(&namespace),
+                    view: KeyView::new(state, self.now()),
+                    acks: Acks { count: responses, replicas, hinted },
+                    secret: self.config.secrets.signing(),
+                };
+                response.status = response.evaluate(&conditions);
+                Ok(response)
+            }
+            Outcome::Failed(failure) => Err(failed(failure, self.core(), None)),
+            _ => Err(ServiceError::UnexpectedOutcome { in_doubt: false }),
+        };
+        Reply { result, condition: None, explanation }
+    }
+
+    /// Stores a value. Requires the `write` role.
+    pub async fn put(
+        &self,
+        caller: &Caller,
+        request: WriteRequest,
+        attributes: ValueAttributes,
+        value: Bytes,
+    ) -> Reply<WriteResponse> {
+        match self.prepare_put(caller, request) {
+            Ok(put) => put.execute(attributes, value).await,
+            Err(error) => error.into(),
+        }
+    }
+
+    /// Runs the checks of [`put`](Self::put) that do not need the value, so that a front end can reject a request before it
+    /// receives the value.
+    pub fn prepare_put(&self, caller: &Caller, request: WriteRequest) -> Result<PreparedPut<'_>, ServiceError> {
+        Ok(PreparedPut { service: self, write: self.prepare_write(caller, request, WriteKind::Put)? })
+    }
+
+    /// Deletes a key. Deleting a key without a value succeeds. Requires the `write` role.
+    pub async fn delete(&self, caller: &Caller, request: WriteRequest) -> Reply<WriteResponse> {
+        match self.prepare_write(caller, request, WriteKind::Delete) {
+            Ok(write) => self.write(write, None).await,
+            Err(error) => error.into(),
+        }
+    }
+
+    /// Starts a listing. It counts toward `max_listings` until it is dropped. Requires the `read` role for the whole prefix.
+    pub fn list(&self, caller: &Caller, request: ListRequest) -> Result<Listing, ServiceError> {
+        caller.authorize(Role::Read, &request.prefix)?;
+        let permit =
+            Arc::clone(&self.listing_permits).try_acquire_owned().map_err(|_| ServiceError::TooManyListings)?;
+        let ServiceConfig { core, secrets, wall_clock, defaults, .. } = &self.config;
+        Ok(Listing::new(core.clone(), secrets.signing().clone(), *wall_clock, request, *defaults, permit))
+    }
+
+    /// Executes independent operations; the batch is not atomic. Operations on the same key run in order, and different keys
+    /// run concurrently.
+    ///
+    /// `convert` receives each reply as soon as it is available, so that it can drop values that exceed a memory budget. The
+    /// results have the order of `operations`.
+    pub async fn batch<T>(
+        &self,
+        caller: &Caller,
+        operations: Vec<Operation>,
+        convert: impl Fn(OperationReply<'_>) -> T,
+    ) -> Vec<T> {
+        let mut by_key: BTreeMap<Key, Vec<(usize, Operation)>> = BTreeMap::new();
+        for (index, operation) in operations.into_iter().enumerate() {
+            by_key.entry(operation.key().clone()).or_default().push((index, operation));
+        }
+        let sequences: Vec<_> = by_key.into_values().map(|ops| self.run_in_order(caller, ops, &convert)).collect();
+        let results: Vec<Vec<_>> = stream::iter(sequences).buffer_unordered(BATCH_CONCURRENCY).collect().await;
+        let mut results: Vec<(usize, T)> = results.into_iter().flatten().collect();
+        results.sort_by_key(|(index, _)| *index);
+        results.into_iter().map(|(_, result)| result).collect()
+    }
+
+    async fn run_in_order<T>(
+        &self,
+        caller: &Caller,
+        operations: Vec<(usize, Operation)>,
+        convert: &impl Fn(OperationReply<'_>) -> T,
+    ) -> Vec<(usize, T)> {
+        let mut results = Vec::with_capacity(operations.len());
+        for (index, operation) in operations {
+            let reply = match operation {
+                Operation::Get(request) => OperationReply::Read(self.get(caller, request).await),
+                Operation::Put(request, attributes, value) => {
+                    OperationReply::Write(self.put(caller, request, attributes, value).await)
+                }
+                Operation::Delete(request) => OperationReply::Write(self.delete(caller, request).await),
+            };
+            results.push((index, convert(reply)));
+        }
+        results
+    }
+
+    fn namespace(&self, key: &Key) -> Namespace {
+        self.config.authenticator.rules().namespaces.longest_match(key.as_bytes()).copied().unwrap_or_default()
+    }
+
+    fn prepare_write(
+        &self,
+        caller: &Caller,
+        request: WriteRequest,
+        kind: WriteKind,
+    ) -> Result<PreparedWrite, ServiceError> {
+        let WriteRequest { key, options, preconditions } = request;
+        caller.authorize(Role::Write, key.as_bytes())?;
+        let namespace = self.namespace(&key);
+        let verified = preconditions.verify(self.config.secrets.accepted(), &key)?;
+        let conditions = verified.for_write()?.in_namespace(&namespace, kind)?;
+        let options = options.or(self.config.defaults.with_namespace(&namespace));
+        Ok(PreparedWrite { key, options, conditions, default_ttl_ms: namespace.ttl_ms })
+    }
+
+    /// Executes a put, or a delete if `content` is `None`.
+    async fn write(&self, write: PreparedWrite, content: Option<NewContent>) -> Reply<WriteResponse> {
+        let PreparedWrite { key, options, conditions: WriteConditions { seen, condition }, .. } = write;
+        let (is_put, secret) = (content.is_some(), self.config.secrets.signing());
+        let mode = (condition != Condition::Always).then_some(ConditionMode::BestEffort);
+        let operation = replication::Operation::Write { content, seen, condition };
+        let (outcome, explanation) = self.execute(&key, operation, options).await;
+        self.config.metrics.count_quorum("write", &outcome);
+        let result = match outcome {
+            Outcome::Written(mut result) => {
+                result.created &= is_put;
+                Ok(WriteResponse::new(result, secret, &key))
+            }
+            Outcome::PreconditionFailed { live_hash } => {
+                let etag = Token { context: DotSet::EMPTY, live_hash }.sign(secret, &key, &DotSet::EMPTY);
+                Err(ServiceError::PreconditionFailed { etag })
+            }
+            Outcome::Failed(failure @ (Failure::TooManySiblings { .. } | Failure::SiblingsTooLarge { .. })) => {
+                // Boxed to keep this rare path out of the future of every write.
+                let context = Box::pin(self.context_without_siblings(&key, options)).await;
+                Err(failed(failure, self.core(), context))
+            }
+            Outcome::Failed(failure) => Err(failed(failure, self.core(), None)),
+            _ => Err(ServiceError::UnexpectedOutcome { in_doubt: true }),
+        };
+        Reply { result, condition: mode, explanation }
+    }
+
+    /// Reads the key and returns a token that covers none of its siblings, or `None` if the read fails.
+    async fn context_without_siblings(&self, key: &Key, options: Options) -> Option<String> {
+        let (Outcome::Read(result), _) = self.execute(key, replication::Operation::Get, options).await else {
+            return None;
+        };
+        Some(KeyView::new(result.state, self.now()).token(self.config.secrets.signing(), key, std::iter::empty()))
+    }
+
+    async fn execute(
+        &self,
+        key: &Key,
+        operation: replication::Operation,
+        options: Options,
+    ) -> (Outcome, Option<Explanation>) {
+        let command = Command { key: key.clone(), operation, options };
+        #[cfg(feature = "otlp")]
+        return super::spans::execute_traced(self.core(), command).await;
+        #[cfg(not(feature = "otlp"))]
+        self.core().execute(command).await.split_explanation()
+    }
+}
+
+impl PreparedPut<'_> {
+    /// Stores the value.
+    pub async fn execute(self, attributes: ValueAttributes, value: Bytes) -> Reply<WriteResponse> {
+        let limit = self.service.config.max_value_bytes;
+        if value.len() > limit {
+            return ServiceError::ValueTooLarge { limit }.into();
+        }
+        let content = attributes.into_content(value, self.write.default_ttl_ms);
+        self.service.write(self.write, Some(content)).await
+    }
+}

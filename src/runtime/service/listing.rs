@@ -1,0 +1,192 @@
+//! Key listings. The core supplies pages of candidate keys, and a quorum read of each key decides whether it is listed.
+
+use super::core_handle::CoreHandle;
+use super::error::{ServiceError, failed};
+use super::key_view::{KeyView, Sibling};
+use super::request::{ListDetail, ListRequest};
+use crate::base::{Key, WallTime};
+use crate::causal::TokenSecret;
+use crate::replication::{Command, ListCommand, MAX_PAGE_KEYS, Operation, Options, Outcome};
+use crate::runtime::process::wall_clock::WallClock;
+use crate::store::{KeyPage, KeyQuery, PageEnd};
+use bytes::Bytes;
+use std::time::{Duration, Instant};
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::task::JoinSet;
+
+/// Concurrent reads per listing. Bounds the memory for values in flight and leaves capacity for single-key requests.
+const READ_CONCURRENCY: usize = 32;
+
+/// A page ends once its values reach this size in bytes, because it is built in memory.
+const MAX_PAGE_BYTES: usize = 8 << 20;
+
+/// A listing in progress. It is not a snapshot: each key is read when the listing reaches it.
+#[derive(Debug)]
+pub struct Listing {
+    core: CoreHandle,
+    secret: TokenSecret,
+    wall_clock: WallClock,
+    prefix: Bytes,
+    /// Inclusive lower bound of the remaining keys.
+    from: Bytes,
+    options: Options,
+    detail: ListDetail,
+    _permit: OwnedSemaphorePermit,
+}
+
+/// One page of a listing.
+#[derive(Debug)]
+pub struct ListPage {
+    /// The items in key order.
+    pub items: Vec<ListItem>,
+    /// The last key that was examined, which need not be among the items. `None` if the listing is complete.
+    pub continue_after: Option<Key>,
+}
+
+/// A key that has at least one value.
+#[derive(Debug)]
+pub struct ListItem {
+    /// The key.
+    pub key: Key,
+    /// The size of the newest value in bytes.
+    pub size: usize,
+    /// The content type of the newest value.
+    pub content_type: String,
+    /// The write time of the newest value.
+    pub modified: WallTime,
+    /// The number of siblings.
+    pub sibling_count: usize,
+    /// The values, if the request has [`ListDetail::Values`].
+    pub values: Option<ListedValues>,
+}
+
+/// The values of a listed key.
+#[derive(Debug)]
+pub struct ListedValues {
+    /// All siblings, newest first.
+    pub siblings: Vec<Sibling>,
+    /// A context token that covers all of them.
+    pub context: String,
+}
+
+/// Returns the smallest byte string that sorts after `key`.
+pub fn successor(key: &Key) -> Bytes {
+    [key.as_bytes(), &[0]].concat().into()
+}
+
+impl Listing {
+    pub(super) fn new(
+        core: CoreHandle,
+        secret: TokenSecret,
+        wall_clock: WallClock,
+        request: ListRequest,
+        defaults: Options,
+        permit: OwnedSemaphorePermit,
+    ) -> Listing {
+        let ListRequest { prefix, start, options, detail } = request;
+        Listing {
+            core,
+            secret,
+            wall_clock,
+            prefix,
+            from: start,
+            options: options.or(defaults),
+            detail,
+            _permit: permit,
+        }
+    }
+
+    /// Returns up to `limit` more items.
+    ///
+    /// The page ends early on a timeout, on a failure, or when its values reach 8 MiB, so it may be empty without being the
+    /// last. Returns an error only if the listing made no progress; the call can then be retried.
+    pub async fn next_page(&mut self, limit: usize) -> Result<ListPage, ServiceError> {
+        let mut page = ListPage { items: Vec::new(), continue_after: None };
+        match self.fill(&mut page, limit).await {
+            Err(error) if page.continue_after.is_none() => Err(error),
+            _ => Ok(page),
+        }
+    }
+
+    async fn fill(&mut self, page: &mut ListPage, limit: usize) -> Result<(), ServiceError> {
+        let (started, timeout) = (Instant::now(), Duration::from_millis(self.options.timeout_ms));
+        let mut bytes = 0;
+        loop {
+            let candidates = self.candidates(limit - page.items.len()).await?;
+            for keys in candidates.keys.chunks(READ_CONCURRENCY) {
+                let items = self.read(keys).await?;
+                let siblings = items.iter().flat_map(|item| &item.values).flat_map(|values| &values.siblings);
+                bytes += siblings.map(|sibling| sibling.content.value.len()).sum::<usize>();
+                page.items.extend(items);
+                self.advance(page, keys.last().cloned());
+                if bytes >= MAX_PAGE_BYTES {
+                    return Ok(());
+                }
+            }
+            let PageEnd::Through(last) = candidates.reach else {
+                page.continue_after = None;
+                return Ok(());
+            };
+            self.advance(page, Some(last));
+            if page.items.len() >= limit || started.elapsed() >= timeout {
+                return Ok(());
+            }
+        }
+    }
+
+    fn advance(&mut self, page: &mut ListPage, last: Option<Key>) {
+        self.from = last.as_ref().map(successor).unwrap_or_default();
+        page.continue_after = last;
+    }
+
+    /// Returns the next keys that any replica has. Some of them may be deleted or expired.
+    async fn candidates(&self, limit: usize) -> Result<KeyPage, ServiceError> {
+        let query = KeyQuery { prefix: self.prefix.clone(), from: self.from.clone(), limit: limit.min(MAX_PAGE_KEYS) };
+        match self.core.list(ListCommand { query, options: self.options }).await {
+            Outcome::Listed(page) => Ok(page),
+            other => Err(self.error(other)),
+        }
+    }
+
+    /// Reads `keys` concurrently and returns an item for each key that has a value.
+    async fn read(&self, keys: &[Key]) -> Result<Vec<ListItem>, ServiceError> {
+        let mut reads = JoinSet::new();
+        for (index, key) in keys.iter().cloned().enumerate() {
+            let (core, options) = (self.core.clone(), self.options);
+            reads.spawn(async move {
+                let outcome = core.execute(Command { key: key.clone(), operation: Operation::Get, options }).await;
+                (index, key, outcome)
+            });
+        }
+        let mut items = Vec::with_capacity(keys.len());
+        while let Some(read) = reads.join_next().await {
+            let (index, key, outcome) = read.map_err(|_| ServiceError::ShuttingDown)?;
+            let Outcome::Read(result) = outcome else { return Err(self.error(outcome)) };
+            items.extend(self.item(key, KeyView::new(result.state, (self.wall_clock)())).map(|item| (index, item)));
+        }
+        items.sort_by_key(|(index, _)| *index);
+        Ok(items.into_iter().map(|(_, item)| item).collect())
+    }
+
+    fn item(&self, key: Key, view: KeyView) -> Option<ListItem> {
+        let newest = &view.values.first()?.content;
+        Some(ListItem {
+            size: newest.value.len(),
+            content_type: newest.content_type.clone(),
+            modified: newest.written_at.wall(),
+            sibling_count: view.values.len(),
+            values: (self.detail == ListDetail::Values).then(|| ListedValues {
+                context: view.token(&self.secret, &key, view.values.iter()),
+                siblings: view.values,
+            }),
+            key,
+        })
+    }
+
+    fn error(&self, outcome: Outcome) -> ServiceError {
+        match outcome {
+            Outcome::Failed(failure) => failed(failure, &self.core, None),
+            _ => ServiceError::UnexpectedOutcome { in_doubt: false },
+        }
+    }
+}

@@ -1,0 +1,39 @@
+//! The typed key-value API between a protocol front end (HTTP) and the core.
+//!
+//! ```text
+//!  GetRequest, PutRequest, ...  -->  KeyValueService  -->  CoreHandle  -->  shard drivers
+//!                                     1. authorize the caller
+//!                                     2. verify context tokens
+//!                                     3. apply namespace defaults
+//! ```
+//!
+//! This module does not depend on HTTP. It guarantees that a context token never covers a version that was not returned to
+//! the client (write-context rule).
+
+mod access_admin;
+mod attributes;
+mod core_handle;
+mod error;
+mod key_value;
+mod key_view;
+mod listing;
+mod preconditions;
+mod request;
+mod response;
+#[cfg(feature = "otlp")]
+mod spans;
+mod token_secrets;
+
+pub use access_admin::{AccessAdmin, AccessError, NewToken, TokenRequest, UserRequest};
+pub use attributes::{
+    AttributeError, DEFAULT_CONTENT_TYPE, MAX_CONTENT_TYPE_BYTES, MAX_METADATA_BYTES, MAX_TTL_MS, ValueAttributes,
+};
+pub use core_handle::{ClientRequest, CoreHandle, CoreRequest, REQUEST_QUEUE_CAPACITY};
+pub use error::ServiceError;
+pub use key_value::{KeyValueService, PreparedPut, ServiceConfig};
+pub use key_view::{KeyView, Sibling};
+pub use listing::{ListItem, ListPage, ListedValues, Listing, successor};
+pub use preconditions::{EntityTag, EntityTags, Preconditions};
+pub use request::{GetRequest, ListDetail, ListRequest, Operation, RequestOptions, Selection, WriteRequest};
+pub use response::{Acks, ConditionMode, OperationReply, ReadResponse, ReadStatus, Reply, WriteResponse};
+pub use token_secrets::TokenSecrets;

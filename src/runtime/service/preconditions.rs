@@ -1,0 +1,243 @@
+//! Causal contexts and conditions: their verification, and the namespace policies that apply to them.
+
+use super::error::ServiceError;
+use crate::base::Key;
+use crate::causal::{Dot, DotSet, Token, TokenError, TokenSecret};
+use crate::policy::{BlindWrites, Conflicts, Namespace};
+use crate::replication::Condition;
+
+/// The tokens that a client sent with a request, not yet verified.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Preconditions {
+    /// A context token. A write supersedes exactly the versions that it covers.
+    pub context: Option<String>,
+    /// The request proceeds only if the state of the key matches one of these tags.
+    pub if_match: Option<EntityTags>,
+    /// The request proceeds only if the state of the key matches none of these tags.
+    pub if_none_match: Option<EntityTags>,
+}
+
+/// The states of a key that a condition refers to.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum EntityTags<T = EntityTag> {
+    /// Any state in which the key has a value.
+    Any,
+    /// The states identified by these tags.
+    Listed(Vec<T>),
+}
+
+/// A context token that is used to identify a state of a key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct EntityTag {
+    /// The token.
+    pub token: String,
+    /// Whether a proxy has marked the tag as weak. A weak tag never satisfies `if_match` (RFC 9110, section 13.1.1).
+    pub weak: bool,
+}
+
+/// Preconditions whose tokens have been verified for one key.
+#[derive(Debug)]
+pub(super) struct VerifiedPreconditions {
+    context: Option<DotSet>,
+    pub(super) if_match: Option<EntityTags<Token>>,
+    pub(super) if_none_match: Option<EntityTags<Token>>,
+}
+
+/// The preconditions of a write in the form that the core takes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct WriteConditions {
+    /// The versions to supersede. `None` supersedes all versions that the coordinator reads.
+    pub(super) seen: Option<DotSet>,
+    pub(super) condition: Condition,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum WriteKind {
+    Put,
+    Delete,
+}
+
+impl Preconditions {
+    /// Verifies every token, including those that have no effect on the request.
+    pub(super) fn verify(&self, secrets: &[TokenSecret], key: &Key) -> Result<VerifiedPreconditions, TokenError> {
+        let verify_tags = |tags: &EntityTags, counts: fn(&EntityTag) -> bool| {
+            let EntityTags::Listed(tags) = tags else { return Ok::<_, TokenError>(EntityTags::Any) };
+            let mut tokens = Vec::new();
+            for tag in tags {
+                let token = Token::verify(secrets, key, &tag.token)?;
+                tokens.extend(counts(tag).then_some(token));
+            }
+            Ok(EntityTags::Listed(tokens))
+        };
+        let context = self.context.as_ref().map(|text| Token::verify(secrets, key, text)).transpose()?;
+        Ok(VerifiedPreconditions {
+            context: context.map(|token| token.context),
+            if_match: self.if_match.as_ref().map(|tags| verify_tags(tags, |tag| !tag.weak)).transpose()?,
+            if_none_match: self.if_none_match.as_ref().map(|tags| verify_tags(tags, |_| true)).transpose()?,
+        })
+    }
+}
+
+impl EntityTags<Token> {
+    /// Returns whether the context of one of the tags covers the version `dot`. `Any` covers no version.
+    pub(super) fn covers(&self, dot: Dot) -> bool {
+        match self {
+            EntityTags::Any => false,
+            EntityTags::Listed(tokens) => tokens.iter().any(|token| token.context.contains(dot)),
+        }
+    }
+
+    /// Returns whether a tag matches the state with this hash of live dots. `None` stands for a key without a value.
+    pub(super) fn matches(&self, live_hash: Option<u64>) -> bool {
+        live_hash.is_some_and(|live_hash| match self {
+            EntityTags::Any => true,
+            EntityTags::Listed(tokens) => tokens.iter().any(|token| token.live_hash == live_hash),
+        })
+    }
+}
+
+impl VerifiedPreconditions {
+    /// Converts the preconditions for a write. Without an explicit context, the `if_match` tags serve as the context.
+    pub(super) fn for_write(self) -> Result<WriteConditions, ServiceError> {
+        let hashes = |tokens: &[Token]| tokens.iter().map(|token| token.live_hash).collect();
+        let (seen, condition) = match (self.if_match, self.if_none_match) {
+            (None, None) => (self.context, Condition::Always),
+            (Some(EntityTags::Any), None) => (self.context, Condition::Exists),
+            (Some(EntityTags::Listed(tokens)), None) => {
+                (self.context.or_else(|| Some(union(&tokens))), Condition::LiveHashIn(hashes(&tokens)))
+            }
+            (None, Some(EntityTags::Any)) => (self.context, Condition::Absent),
+            (None, Some(EntityTags::Listed(tokens))) => (self.context, Condition::LiveHashNotIn(hashes(&tokens))),
+            (Some(_), Some(_)) => return Err(ServiceError::ConflictingConditions),
+        };
+        Ok(WriteConditions { seen, condition })
+    }
+}
+
+impl WriteConditions {
+    /// Applies the `blind_writes` and `conflicts` policies of the namespace.
+    pub(super) fn in_namespace(self, namespace: &Namespace, kind: WriteKind) -> Result<WriteConditions, ServiceError> {
+        let is_blind = self.seen.is_none() && self.condition == Condition::Always;
+        match (is_blind, namespace.blind_writes.unwrap_or_default(), kind) {
+            (true, BlindWrites::Reject, _) => Err(ServiceError::ContextRequired),
+            (true, BlindWrites::Sibling, WriteKind::Delete) => Err(ServiceError::DeleteWithoutContext),
+            (true, BlindWrites::Sibling, WriteKind::Put) => Ok(WriteConditions { seen: Some(DotSet::EMPTY), ..self }),
+            // Last write wins: the write supersedes all current versions, regardless of its context.
+            _ if namespace.conflicts == Some(Conflicts::Newest) => Ok(WriteConditions { seen: None, ..self }),
+            _ => Ok(self),
+        }
+    }
+}
+
+fn union(tokens: &[Token]) -> DotSet {
+    let mut seen = DotSet::default();
+    tokens.iter().for_each(|token| seen.union(&token.context));
+    seen
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::causal::Actor;
+
+    fn key() -> Key {
+        Key::new("k").unwrap()
+    }
+
+    fn secrets() -> [TokenSecret; 2] {
+        [TokenSecret::new([1; 32]), TokenSecret::new([2; 32])]
+    }
+
+    fn token(counter: u64) -> Token {
+        let dots = DotSet::from(Dot { actor: Actor(1), counter });
+        Token::of(dots.clone(), &dots)
+    }
+
+    fn signed(counter: u64) -> String {
+        token(counter).sign(&secrets()[1], &key(), &DotSet::EMPTY)
+    }
+
+    fn tags(counters: &[u64], weak: bool) -> Option<EntityTags> {
+        Some(EntityTags::Listed(counters.iter().map(|counter| EntityTag { token: signed(*counter), weak }).collect()))
+    }
+
+    fn write(
+        context: Option<String>,
+        if_match: Option<EntityTags>,
+        if_none_match: Option<EntityTags>,
+    ) -> Result<WriteConditions, ServiceError> {
+        Preconditions { context, if_match, if_none_match }.verify(&secrets(), &key())?.for_write()
+    }
+
+    fn conditions(seen: Option<DotSet>, condition: Condition) -> WriteConditions {
+        WriteConditions { seen, condition }
+    }
+
+    #[test]
+    fn context_determines_what_is_superseded() {
+        assert_eq!(write(None, None, None), Ok(conditions(None, Condition::Always)));
+        assert_eq!(write(Some(signed(1)), None, None), Ok(conditions(Some(token(1).context), Condition::Always)));
+    }
+
+    #[test]
+    fn if_match_tag_is_both_condition_and_default_context() {
+        let condition = Condition::LiveHashIn(vec![token(1).live_hash]);
+        assert_eq!(write(None, tags(&[1], false), None), Ok(conditions(Some(token(1).context), condition.clone())));
+        assert_eq!(write(Some(signed(2)), tags(&[1], false), None), Ok(conditions(Some(token(2).context), condition)));
+        let either = Condition::LiveHashIn(vec![token(1).live_hash, token(2).live_hash]);
+        assert_eq!(write(None, tags(&[1, 2], false), None).unwrap().condition, either);
+    }
+
+    #[test]
+    fn wildcard_conditions_test_for_existence() {
+        let any = || Some(EntityTags::Any);
+        assert_eq!(write(None, any(), None).unwrap().condition, Condition::Exists);
+        assert_eq!(write(None, None, any()).unwrap().condition, Condition::Absent);
+        assert_eq!(write(None, any(), any()), Err(ServiceError::ConflictingConditions));
+    }
+
+    #[test]
+    fn weak_tag_counts_only_for_if_none_match_and_is_not_a_context() {
+        let changed = Condition::LiveHashNotIn(vec![token(1).live_hash]);
+        assert_eq!(write(None, None, tags(&[1], true)), Ok(conditions(None, changed)));
+        assert_eq!(write(None, tags(&[1], true), None).unwrap().condition, Condition::LiveHashIn(vec![]));
+        let read = Preconditions { if_none_match: tags(&[1], true), ..Preconditions::default() };
+        assert!(read.verify(&secrets(), &key()).unwrap().if_none_match.unwrap().matches(Some(token(1).live_hash)));
+    }
+
+    #[test]
+    fn invalid_token_is_rejected() {
+        let foreign = token(1).sign(&TokenSecret::new([3; 32]), &key(), &DotSet::EMPTY);
+        for bad in [foreign.as_str(), "x", "", "\u{e9}"] {
+            assert!(matches!(write(Some(bad.into()), None, None), Err(ServiceError::InvalidToken(_))));
+            let tag = EntityTags::Listed(vec![EntityTag { token: bad.into(), weak: true }]);
+            assert!(matches!(write(None, Some(tag), None), Err(ServiceError::InvalidToken(_))));
+        }
+    }
+
+    #[test]
+    fn blind_write_follows_the_namespace_policy() {
+        let seen = |blind_writes, given: WriteConditions, kind| {
+            let namespace = Namespace { blind_writes: Some(blind_writes), ..Namespace::default() };
+            given.in_namespace(&namespace, kind).map(|conditions| conditions.seen)
+        };
+        let blind = || conditions(None, Condition::Always);
+        let (put, delete) = (WriteKind::Put, WriteKind::Delete);
+        assert_eq!(seen(BlindWrites::Overwrite, blind(), put), Ok(None));
+        assert_eq!(seen(BlindWrites::Sibling, blind(), put), Ok(Some(DotSet::EMPTY)));
+        assert_eq!(seen(BlindWrites::Sibling, blind(), delete), Err(ServiceError::DeleteWithoutContext));
+        assert_eq!(seen(BlindWrites::Reject, blind(), put), Err(ServiceError::ContextRequired));
+        assert_eq!(seen(BlindWrites::Reject, blind(), delete), Err(ServiceError::ContextRequired));
+        for given in [conditions(Some(DotSet::EMPTY), Condition::Always), conditions(None, Condition::Absent)] {
+            let expected = Ok(given.seen.clone());
+            assert_eq!(seen(BlindWrites::Reject, given, put), expected);
+        }
+    }
+
+    #[test]
+    fn write_in_newest_namespace_supersedes_all_versions() {
+        let newest = Namespace { conflicts: Some(Conflicts::Newest), ..Namespace::default() };
+        let given = conditions(Some(DotSet::EMPTY), Condition::Always);
+        assert_eq!(given.in_namespace(&newest, WriteKind::Put).unwrap().seen, None);
+    }
+}

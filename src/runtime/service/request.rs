@@ -1,0 +1,145 @@
+//! Requests to the key-value service.
+
+use super::attributes::ValueAttributes;
+use super::preconditions::Preconditions;
+use crate::base::Key;
+use crate::policy::{Conflicts, Namespace};
+use crate::replication::{Explain, Options, Quorum, Sloppiness};
+use bytes::Bytes;
+
+/// Per-request overrides. An unset field takes the value of the key's namespace, or else the node's default.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct RequestOptions {
+    /// Read quorum.
+    pub r: Option<Quorum>,
+    /// Write quorum.
+    pub w: Option<Quorum>,
+    /// Whether fallback nodes count toward the quorum.
+    pub sloppiness: Option<Sloppiness>,
+    /// Timeout in milliseconds.
+    pub timeout_ms: Option<u64>,
+    /// Whether the reply includes a trace of the calls to replicas.
+    pub explain: Option<Explain>,
+}
+
+/// Which siblings a read returns.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub enum Selection {
+    /// All siblings, or only the newest if the namespace has `conflicts = "newest"`.
+    #[default]
+    All,
+    /// The sibling with this id.
+    Sibling(String),
+    /// The sibling with the latest hybrid timestamp.
+    Newest,
+}
+
+/// A read of one key.
+#[derive(Debug, Clone)]
+pub struct GetRequest {
+    /// The key to read.
+    pub key: Key,
+    /// Quorum and timeout overrides.
+    pub options: RequestOptions,
+    /// Conditions on the state of the key. A context is verified but otherwise ignored.
+    pub preconditions: Preconditions,
+    /// The siblings to return.
+    pub selection: Selection,
+}
+
+/// The part of a write that a put and a delete have in common.
+#[derive(Debug, Clone)]
+pub struct WriteRequest {
+    /// The key to write.
+    pub key: Key,
+    /// Quorum and timeout overrides.
+    pub options: RequestOptions,
+    /// The causal context and the conditions of the write.
+    pub preconditions: Preconditions,
+}
+
+/// One operation of a batch.
+#[derive(Debug, Clone)]
+pub enum Operation {
+    /// Reads a key.
+    Get(GetRequest),
+    /// Stores a value with its attributes.
+    Put(WriteRequest, ValueAttributes, Bytes),
+    /// Deletes a key.
+    Delete(WriteRequest),
+}
+
+/// A listing of keys in byte order.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct ListRequest {
+    /// Only keys with this prefix are listed.
+    pub prefix: Bytes,
+    /// Inclusive lower bound of the keys.
+    pub start: Bytes,
+    /// Overrides of the node's defaults. Namespace defaults do not apply, because a listing may span namespaces.
+    pub options: RequestOptions,
+    /// Whether values are returned.
+    pub detail: ListDetail,
+}
+
+/// What a listing returns for each key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum ListDetail {
+    /// Size, content type, modification time and sibling count.
+    #[default]
+    Summary,
+    /// The summary, the values and a context token.
+    Values,
+}
+
+impl RequestOptions {
+    /// Returns `defaults` with these overrides applied.
+    pub fn or(self, defaults: Options) -> Options {
+        Options {
+            r: self.r.unwrap_or(defaults.r),
+            w: self.w.unwrap_or(defaults.w),
+            sloppiness: self.sloppiness.unwrap_or(defaults.sloppiness),
+            timeout_ms: self.timeout_ms.unwrap_or(defaults.timeout_ms),
+            explain: self.explain.unwrap_or(defaults.explain),
+        }
+    }
+}
+
+impl Selection {
+    /// Applies the conflict policy of the namespace to a read that did not select a sibling.
+    pub(super) fn in_namespace(self, namespace: &Namespace) -> Selection {
+        match (self, namespace.conflicts) {
+            (Selection::All, Some(Conflicts::Newest)) => Selection::Newest,
+            (selection, _) => selection,
+        }
+    }
+}
+
+impl Operation {
+    pub(super) fn key(&self) -> &Key {
+        match self {
+            Operation::Get(request) => &request.key,
+            Operation::Put(request, ..) | Operation::Delete(request) => &request.key,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn newest_namespace_changes_only_the_default_selection() {
+        let newest = Namespace { conflicts: Some(Conflicts::Newest), ..Namespace::default() };
+        assert_eq!(Selection::All.in_namespace(&newest), Selection::Newest);
+        assert_eq!(Selection::Sibling("x".into()).in_namespace(&newest), Selection::Sibling("x".into()));
+        assert_eq!(Selection::All.in_namespace(&Namespace::default()), Selection::All);
+    }
+
+    #[test]
+    fn request_options_override_only_the_fields_that_are_set() {
+        let defaults = Options { r: Quorum::All, w: Quorum::All, ..Options::default() };
+        let overrides = RequestOptions { r: Some(Quorum::Count(1)), ..RequestOptions::default() };
+        assert_eq!(overrides.or(defaults), Options { r: Quorum::Count(1), ..defaults });
+    }
+}

@@ -1,0 +1,190 @@
+//! Responses of the key-value service.
+
+use super::error::ServiceError;
+use super::key_view::{KeyView, Sibling};
+use super::preconditions::VerifiedPreconditions;
+use super::request::Selection;
+use crate::base::{Key, WallTime};
+use crate::causal::{Token, TokenSecret};
+use crate::replication::{Explanation, WriteResult};
+use std::fmt;
+
+/// The result of a request for one key, with diagnostics that accompany both success and failure.
+#[derive(Debug)]
+pub struct Reply<T> {
+    /// The response or the error.
+    pub result: Result<T, ServiceError>,
+    /// How the condition of a write was checked. `None` if there was no condition or the request did not reach the core.
+    pub condition: Option<ConditionMode>,
+    /// The calls to replicas, if the request set the `explain` option.
+    pub explanation: Option<Explanation>,
+}
+
+/// The reply to one operation of a batch.
+#[derive(Debug)]
+pub enum OperationReply<'a> {
+    /// The reply to a get.
+    Read(Reply<ReadResponse<'a>>),
+    /// The reply to a put or delete.
+    Write(Reply<WriteResponse>),
+}
+
+/// The guarantee with which the condition of a write was checked.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ConditionMode {
+    /// Checked against a quorum read. Two concurrent writes can both pass, and then become siblings.
+    BestEffort,
+}
+
+/// The number of nodes that took part in a request. Displayed as `count/replicas`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Acks {
+    /// Responses to a read, or durable copies of a write.
+    pub count: usize,
+    /// The replication factor N.
+    pub replicas: usize,
+    /// How many of `count` came from fallback nodes.
+    pub hinted: usize,
+}
+
+/// A completed write.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WriteResponse {
+    /// Whether a put found the key without a value. Always false for a delete.
+    pub created: bool,
+    /// A token that covers the write and the versions that it superseded, but no concurrent sibling.
+    pub context: String,
+    /// The durable copies.
+    pub acks: Acks,
+    /// The time of the write.
+    pub written_at: WallTime,
+    /// The expiry time of the value.
+    pub expires_at: Option<WallTime>,
+}
+
+/// A completed read.
+#[derive(Debug)]
+pub struct ReadResponse<'a> {
+    /// The key that was read.
+    pub key: Key,
+    /// The result of the conditions.
+    pub status: ReadStatus,
+    /// The selection after applying the conflict policy of the namespace.
+    pub selection: Selection,
+    /// All unexpired siblings, regardless of the selection.
+    pub view: KeyView,
+    /// The replicas that responded.
+    pub acks: Acks,
+    pub(super) secret: &'a TokenSecret,
+}
+
+/// The result of evaluating the conditions of a read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ReadStatus {
+    /// The read has no conditions, or they are true. The values may be returned.
+    Ok,
+    /// `if_none_match` matches the current state, so the client's copy is up to date.
+    NotModified {
+        /// A token that covers only the siblings that the client's tags already cover.
+        context: String,
+    },
+    /// `if_match` does not match the current state.
+    PreconditionFailed {
+        /// A token for the current state that covers no sibling.
+        etag: String,
+    },
+}
+
+impl<T> From<ServiceError> for Reply<T> {
+    fn from(error: ServiceError) -> Reply<T> {
+        Reply { result: Err(error), condition: None, explanation: None }
+    }
+}
+
+impl ConditionMode {
+    /// Returns the name of the mode in the API.
+    pub fn name(self) -> &'static str {
+        match self {
+            ConditionMode::BestEffort => "best-effort",
+        }
+    }
+}
+
+impl fmt::Display for Acks {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.count, self.replicas)
+    }
+}
+
+impl WriteResponse {
+    pub(super) fn new(result: WriteResult, secret: &TokenSecret, key: &Key) -> WriteResponse {
+        let WriteResult { created, context, live, acks, replicas, hinted, written_at, expires_at } = result;
+        WriteResponse {
+            created,
+            context: Token::of(context, &live).sign(secret, key, &live),
+            acks: Acks { count: acks, replicas, hinted },
+            written_at: written_at.wall(),
+            expires_at,
+        }
+    }
+}
+
+impl ReadResponse<'_> {
+    /// Returns the selected siblings, newest first.
+    pub fn selected(&self) -> &[Sibling] {
+        let all = self.view.values.as_slice();
+        let one = match &self.selection {
+            Selection::All => return all,
+            Selection::Sibling(id) => all.iter().find(|sibling| sibling.has_id(id)),
+            Selection::Newest => all.first(),
+        };
+        one.map(std::slice::from_ref).unwrap_or_default()
+    }
+
+    /// Returns a context token that covers `returned`. Pass only the siblings whose values the client receives.
+    pub fn context<'s>(&self, returned: impl IntoIterator<Item = &'s Sibling>) -> String {
+        self.view.token(self.secret, &self.key, returned.into_iter())
+    }
+
+    pub(super) fn evaluate(&self, conditions: &VerifiedPreconditions) -> ReadStatus {
+        let hash = self.view.visible_hash();
+        if conditions.if_match.as_ref().is_some_and(|tags| !tags.matches(hash)) {
+            return ReadStatus::PreconditionFailed { etag: self.context([]) };
+        }
+        match &conditions.if_none_match {
+            // Expiry hides a version without changing the hash, so a matching tag may be stale if any version has expired.
+            Some(tags) if tags.matches(hash) && !self.view.hides_expired => {
+                let known = self.view.values.iter().filter(|sibling| sibling.dots.iter().all(|dot| tags.covers(*dot)));
+                ReadStatus::NotModified { context: self.context(known) }
+            }
+            _ => ReadStatus::Ok,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::HybridTime;
+    use crate::causal::{Actor, Dot};
+
+    #[test]
+    fn write_token_covers_only_the_write_and_its_context() {
+        let dot = |counter| Dot { actor: Actor(1), counter };
+        let (secret, key) = (TokenSecret::new([1; 32]), Key::new("k").unwrap());
+        let result = WriteResult {
+            created: false,
+            context: [dot(1), dot(3)].into_iter().collect(),
+            live: dot(3).into(),
+            acks: 2,
+            replicas: 3,
+            hinted: 1,
+            written_at: HybridTime::from_wall(WallTime(0)),
+            expires_at: Some(WallTime(1500)),
+        };
+        let response = WriteResponse::new(result.clone(), &secret, &key);
+        assert_eq!((response.acks.to_string(), response.acks.hinted), ("2/3".into(), 1));
+        let token = Token::verify(&[secret], &key, &response.context).unwrap();
+        assert_eq!(token, Token::of(result.context, &dot(3).into()));
+    }
+}

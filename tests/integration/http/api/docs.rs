@@ -1,0 +1,79 @@
+//! The OpenAPI document and the pages that display it.
+
+use super::fixture::*;
+use dunlin::policy::Namespace;
+use dunlin::runtime::http::permissions;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+
+fn with_document(test: impl FnOnce(Value)) {
+    with_api(async |api| test(api.get("/openapi.json").await.json().unwrap()));
+}
+
+#[test]
+fn every_route_is_documented_under_a_unique_operation_id() {
+    with_document(|document| {
+        let mut ids = BTreeSet::new();
+        for (method, path, _) in permissions() {
+            let operation = &document["paths"][path][method.to_lowercase()];
+            assert!(ids.insert(operation["operationId"].as_str().unwrap()), "{method} {path}");
+            assert!(operation["summary"].is_string() && operation["tags"][0].is_string(), "{method} {path}");
+            assert!(operation["responses"]["401"]["description"].as_str().unwrap().contains("`unauthenticated`"));
+        }
+    });
+}
+
+#[test]
+fn every_referenced_schema_is_defined() {
+    with_document(|document| {
+        let text = document.to_string();
+        for name in text.split("#/components/schemas/").skip(1).map(|rest| rest.split('"').next().unwrap()) {
+            assert!(document["components"]["schemas"][name].is_object(), "{name}");
+        }
+    });
+}
+
+#[test]
+fn namespace_schemas_list_every_setting() {
+    with_document(|document| {
+        for schema in ["NamespaceInfo", "NamespaceRequest"] {
+            let properties = document["components"]["schemas"][schema]["properties"].as_object().unwrap();
+            let names: BTreeSet<&str> =
+                properties.keys().map(String::as_str).filter(|name| *name != "prefix").collect();
+            assert_eq!(names, BTreeSet::from(Namespace::FIELDS), "{schema}");
+        }
+    });
+}
+
+#[test]
+fn schemas_are_closed_and_only_required_fields_are_nullable() {
+    with_document(|document| {
+        let schemas = &document["components"]["schemas"];
+        let sibling = &schemas["Sibling"];
+        assert_eq!(sibling["additionalProperties"], false);
+        assert_eq!(sibling["properties"]["value_b64"], json!({"type": "string", "contentEncoding": "base64"}));
+        assert_eq!(sibling["properties"]["node"]["type"], json!(["string", "null"]));
+        assert_eq!(schemas["Item"]["properties"]["expires_at"]["$ref"], "#/components/schemas/Timestamp");
+        assert_eq!(schemas["BatchOperation"]["oneOf"][0]["allOf"][0]["oneOf"][1], json!({"required": ["key_b64"]}));
+    });
+}
+
+#[test]
+fn documentation_pages_load_only_files_that_the_node_serves() {
+    with_api(async |api| {
+        for (path, files) in [("/docs", 2), ("/redoc", 1)] {
+            let page = api.get(path).await;
+            assert!(page.header("content-security-policy").unwrap().starts_with("default-src 'none'"));
+            let html = String::from_utf8(page.body.to_vec()).unwrap();
+            assert!(!html.contains("://"), "{path} refers to another host");
+            let urls: Vec<&str> = html.split('"').filter(|text| text.starts_with("docs/")).collect();
+            assert_eq!(urls.len(), files);
+            for url in urls {
+                let file = api.get(&format!("/{url}")).await;
+                assert_eq!((file.status.as_u16(), file.header("content-encoding")), (200, Some("gzip")), "{url}");
+                assert!(file.body.starts_with(b"\x1f\x8b"), "{url} is not gzip");
+            }
+        }
+        assert_eq!(told(&api.get("/docs/missing.js").await), problem(404, "not_found"));
+    });
+}

@@ -1,0 +1,180 @@
+//! A node whose core is a few lines, and its client.
+
+use crate::support::fake_core::{FakeCore, http_state};
+use dunlin::base::NodeId;
+use dunlin::causal::Actor;
+use dunlin::client::{Client, Method, Request, Response};
+use dunlin::policy::Policies;
+use dunlin::replication::{Command, Outcome};
+use dunlin::runtime::auth::{AnonymousAccess, Authenticator};
+use dunlin::runtime::http::{BodyBudget, HttpLimits, HttpState, serve};
+use dunlin::runtime::process::wall_clock::system_wall_clock;
+use dunlin::runtime::service::{CoreHandle, CoreRequest};
+use dunlin::runtime::telemetry::status::{
+    ClusterStatus, HintStatus, MemberAddresses, MemberState, MemberStatus, NodeStatus, PartitionRow, PartitionStatus,
+    TransferStatus,
+};
+use hyper::header::HeaderName;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{mpsc, oneshot, watch};
+
+pub(crate) const VALUE_LIMIT: usize = 3 << 20;
+pub(crate) const ENVELOPE: &str = "application/vnd.dunlin.siblings+json";
+
+/// A served API.
+pub(crate) struct Api {
+    pub(crate) client: Client,
+    pub(crate) address: std::net::SocketAddr,
+    pub(crate) core: Arc<Mutex<FakeCore>>,
+    pub(crate) status: watch::Sender<Arc<ClusterStatus>>,
+    pub(crate) state: Arc<HttpState>,
+}
+
+impl Api {
+    pub(crate) async fn ask(&self, request: Request) -> Response {
+        crate::support::declared::send(&self.client, request).await
+    }
+
+    pub(crate) async fn get(&self, path: &str) -> Response {
+        self.ask(Request::raw(Method::GET, path)).await
+    }
+
+    pub(crate) async fn put(&self, path: &str, value: &str) -> Response {
+        self.ask(Request::raw(Method::PUT, path).body(value.to_owned())).await
+    }
+
+    /// Two writers who have not seen each other.
+    pub(crate) async fn make_siblings(&self, path: &str, values: &[&str]) {
+        let context = self.get(path).await.context().unwrap().to_owned();
+        for value in values {
+            let request = Request::raw(Method::PUT, path).body((*value).to_owned()).context(&context);
+            assert!(self.ask(request).await.status.is_success());
+        }
+    }
+
+    pub(crate) fn force(&self, outcome: Outcome) {
+        self.core.lock().unwrap().forced.push_back(outcome);
+    }
+
+    pub(crate) fn last_command(&self) -> Command {
+        self.core.lock().unwrap().commands.last().cloned().unwrap()
+    }
+
+    pub(crate) fn commands(&self) -> usize {
+        self.core.lock().unwrap().commands.len()
+    }
+
+    /// Sends bytes as they are and reads until the node closes.
+    pub(crate) async fn raw(&self, bytes: impl AsRef<[u8]>) -> String {
+        let mut stream = TcpStream::connect(self.address).await.unwrap();
+        stream.write_all(bytes.as_ref()).await.unwrap();
+        let mut answer = Vec::new();
+        stream.read_to_end(&mut answer).await.unwrap();
+        String::from_utf8_lossy(&answer).into_owned()
+    }
+}
+
+pub(crate) fn status() -> ClusterStatus {
+    let member = |id: u64, state| MemberStatus {
+        name: format!("n{id}"),
+        id: NodeId(id),
+        state,
+        incarnation: 3,
+        addresses: MemberAddresses { peer: "a:1".into(), membership: "a:2".into(), http: "a:3".into() },
+        zone: "z".into(),
+        capacity: 1,
+        version: "0.1.0".into(),
+    };
+    let rows = (0..4u64).map(|first| {
+        let order: Vec<NodeId> = (0..4).map(|i| NodeId((first + i) % 4 + 1)).collect();
+        PartitionRow { primaries: order[..3].to_vec(), fallbacks: order[3..].to_vec() }
+    });
+    ClusterStatus {
+        node: NodeStatus { id: NodeId(1), name: "n1".into() },
+        members: vec![
+            member(1, MemberState::Alive),
+            member(2, MemberState::Suspect),
+            member(3, MemberState::Down),
+            member(4, MemberState::Alive),
+        ],
+        layout_version: 7,
+        live_layouts: 1,
+        partitions: 4,
+        replicas: 3,
+        hints: vec![HintStatus { target: NodeId(3), count: 5, bytes: 500 }],
+        partitions_filling: vec![2],
+        transfers: vec![TransferStatus { owner: "n2".into(), copies: 3, bytes: 70, ..TransferStatus::default() }],
+        transfer_idle_seconds: 4,
+        ready: true,
+        reasons: Vec::new(),
+        rows: Arc::new(rows.collect()),
+        holdings: Arc::new(vec![PartitionStatus {
+            partition: 3,
+            clock: 0x0a,
+            complete: true,
+            keys: 9,
+            ..PartitionStatus::default()
+        }]),
+        actors: Arc::new(BTreeMap::from([(Actor(1), "n1".to_owned())])),
+    }
+}
+
+pub(crate) async fn start(
+    limits: HttpLimits,
+    bodies: usize,
+    answering: bool,
+) -> (Api, oneshot::Sender<()>, tokio::task::JoinHandle<()>) {
+    let (commands, requests) = mpsc::channel::<CoreRequest>(if answering { 64 } else { 1 });
+    let (status, watched) = watch::channel(Arc::new(status()));
+    let core = Arc::new(Mutex::new(FakeCore::default()));
+    let running = FakeCore::run(Arc::clone(&core), requests, system_wall_clock);
+    tokio::spawn(async move {
+        if !answering {
+            // Takes nothing, and keeps the queue open.
+            std::future::pending::<()>().await;
+        }
+        running.await;
+    });
+    let open = Authenticator::new(&Policies::default(), AnonymousAccess::Allowed, None);
+    let mut state = http_state(CoreHandle::new(commands, watched), open.into(), limits, system_wall_clock);
+    state.bodies = BodyBudget::new(bodies);
+    let state = Arc::new(state);
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let (stop, stopped) = oneshot::channel::<()>();
+    let served = tokio::spawn(serve(listener, Arc::clone(&state), async { drop(stopped.await) }));
+    let client = Client::new([format!("http://{address}")]).unwrap();
+    (Api { client, address, core, status, state }, stop, served)
+}
+
+pub(crate) fn runtime() -> tokio::runtime::Runtime {
+    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap()
+}
+
+pub(crate) fn with_limits(limits: HttpLimits, bodies: usize, test: impl AsyncFnOnce(Api)) {
+    runtime().block_on(async {
+        let (api, stop, served) = start(limits, bodies, true).await;
+        test(api).await;
+        drop(stop);
+        served.await.unwrap();
+    });
+}
+
+pub(crate) fn with_api(test: impl AsyncFnOnce(Api)) {
+    with_limits(HttpLimits { max_value_bytes: VALUE_LIMIT, ..HttpLimits::default() }, VALUE_LIMIT, test);
+}
+
+pub(crate) fn header(name: &'static str) -> HeaderName {
+    HeaderName::from_static(name)
+}
+
+pub(crate) fn told(answer: &Response) -> (u16, String) {
+    (answer.status.as_u16(), answer.code().unwrap_or_default())
+}
+
+pub(crate) fn problem(status: u16, code: &str) -> (u16, String) {
+    (status, code.to_owned())
+}

@@ -1,0 +1,184 @@
+//! `GET /kv` against a core of a few lines: parameters, pages, lines, cursors and failures, over real sockets.
+
+use super::fixture::{Api, header, with_api};
+use crate::support::fake_core::FakeCore;
+use dunlin::base::{HybridTime, Key, WallTime};
+use dunlin::causal::{Actor, Content, Dot, Filled, Token, TokenSecret, Version};
+use dunlin::client::{Method, Request, Response};
+use dunlin::replication::{Failure, Outcome};
+use dunlin::store::{KeyPage, PageEnd};
+use serde_json::{Value, json};
+use std::sync::Arc;
+
+/// Stores `values` as siblings. A key without values is listed by the core but has nothing to read.
+fn store(core: &mut FakeCore, key: &[u8], values: &[&[u8]]) {
+    let version = |(counter, value): (u64, &&[u8])| Version {
+        dot: Dot { actor: Actor(1), counter },
+        content: Arc::new(Content {
+            value: value.to_vec().into(),
+            content_type: "text/plain".into(),
+            metadata: vec![("colour".into(), "red".into())],
+            written_at: HybridTime::from_wall(WallTime(counter * 1000)),
+            expires_at: None,
+        }),
+    };
+    let versions: Vec<Version> = (1..).zip(values).map(version).collect();
+    let context = versions.iter().map(|version| version.dot).collect();
+    core.objects.insert(Key::new(key).unwrap(), Filled { versions: versions.into(), context });
+}
+
+async fn get_ndjson(api: &Api, path: &str) -> Response {
+    api.ask(Request::raw(Method::GET, path).header(header("accept"), "application/x-ndjson")).await
+}
+
+/// Runs `test` against a core that `prepare` has populated.
+fn with_keys(prepare: impl FnOnce(&mut FakeCore), test: impl AsyncFnOnce(Api)) {
+    with_api(async |api| {
+        prepare(&mut api.core.lock().unwrap());
+        test(api).await;
+    });
+}
+
+fn numbered(core: &mut FakeCore, count: usize) {
+    (0..count).for_each(|number| store(core, format!("k/{number:04}").as_bytes(), &[b"v"]));
+}
+
+fn keys(page: &Value) -> Vec<String> {
+    page["items"].as_array().unwrap().iter().map(|item| item["key"].as_str().unwrap().to_owned()).collect()
+}
+
+#[test]
+fn an_item_says_what_there_is_and_with_values_the_value_and_its_context() {
+    let prepare = |core: &mut FakeCore| {
+        store(core, b"one", &[b"text"]);
+        store(core, b"two", &[b"a", b"\xff\x00"]);
+        store(core, b"\xfe", &[b"x"]);
+        store(core, b"gone", &[]);
+    };
+    with_keys(prepare, async |api| {
+        let one = json!({"key": "one", "size": 4, "content_type": "text/plain",
+            "modified": "1970-01-01T00:00:01.000Z", "siblings": 1});
+        let page = api.get("/kv").await.json().unwrap();
+        assert_eq!(page["items"][0], one);
+        assert_eq!(page["items"][1]["siblings"], json!(2));
+        assert_eq!(page["items"][2]["key_b64"], json!("/g=="));
+        assert_eq!((page["items"].as_array().unwrap().len(), page.get("next")), (3, None));
+        let page = api.get("/kv?values=true").await.json().unwrap();
+        let item = &page["items"][0];
+        assert_eq!((&item["value"], &item["metadata"]), (&json!("text"), &json!({"colour": "red"})));
+        let token = |item: &Value, key: &'static str| {
+            let text = item["context"].as_str().unwrap();
+            Token::verify(&[TokenSecret::new([1; 32])], &Key::new(key).unwrap(), text).unwrap()
+        };
+        assert!(token(item, "one").context.contains(Dot { actor: Actor(1), counter: 1 }));
+        let two = &page["items"][1];
+        assert_eq!((two.get("value"), two["versions"].as_array().unwrap().len()), (None, 2));
+        assert_eq!((&two["versions"][0]["value_b64"], &two["versions"][1]["value"]), (&json!("/wA="), &json!("a")));
+        assert!(token(two, "two").context.contains(Dot { actor: Actor(1), counter: 2 }));
+    });
+}
+
+#[test]
+fn pages_follow_one_another_by_their_cursor_until_there_is_none() {
+    with_keys(
+        |core| numbered(core, 250),
+        async |api| {
+            let (mut found, mut path) = (Vec::new(), "/kv?prefix=k/".to_owned());
+            loop {
+                let page = api.get(&path).await.json().unwrap();
+                assert!(page["items"].as_array().unwrap().len() <= 100);
+                found.extend(keys(&page));
+                match page.get("next") {
+                    Some(next) => path = format!("/kv?prefix=k/&cursor={}", next.as_str().unwrap()),
+                    None => break,
+                }
+            }
+            assert_eq!(found, (0..250).map(|number| format!("k/{number:04}")).collect::<Vec<_>>());
+            let page = api.get("/kv?start=k/0007&limit=2").await.json().unwrap();
+            assert_eq!(keys(&page), ["k/0007", "k/0008"]);
+            assert_eq!(keys(&api.get("/kv?prefix=other").await.json().unwrap()), Vec::<String>::new());
+        },
+    );
+}
+
+#[test]
+fn lines_go_on_to_the_end_unless_a_limit_is_given() {
+    with_keys(
+        |core| numbered(core, 1_300),
+        async |api| {
+            let all = get_ndjson(&api, "/kv?prefix=k/").await;
+            assert_eq!(all.header("content-type"), Some("application/x-ndjson"));
+            assert_eq!(all.header("x-content-type-options"), Some("nosniff"));
+            let lines: Vec<Value> =
+                all.body.split(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice(line).ok()).collect();
+            assert_eq!(lines.len(), 1_300);
+            assert!(lines.iter().zip(0..).all(|(line, number)| line["key"] == json!(format!("k/{number:04}"))));
+            let some = get_ndjson(&api, "/kv?limit=3").await;
+            assert_eq!(some.body.iter().filter(|byte| **byte == b'\n').count(), 3);
+            let more = get_ndjson(&api, &format!("/kv?limit=1&cursor={}", some.header("dunlin-next").unwrap())).await;
+            assert!(more.body.starts_with(b"{\"key\":\"k/0003\"") || more.body.windows(8).any(|w| w == b"\"k/0003\""));
+        },
+    );
+}
+
+#[test]
+fn a_page_may_be_empty_and_not_the_last() {
+    let prepare = |core: &mut FakeCore| {
+        store(core, b"z", &[b"v"]);
+        let keys = vec![Key::new("gone").unwrap()];
+        let reach = PageEnd::Through(Key::new("m").unwrap());
+        core.forced.push_back(Outcome::Listed(KeyPage { keys, reach }));
+        core.forced.push_back(Outcome::Failed(Failure::Overloaded));
+    };
+    with_keys(prepare, async |api| {
+        let page = api.get("/kv").await.json().unwrap();
+        assert_eq!(keys(&page), Vec::<String>::new());
+        let page = api.get(&format!("/kv?cursor={}", page["next"].as_str().unwrap())).await.json().unwrap();
+        assert_eq!((keys(&page), page.get("next")), (vec!["z".to_owned()], None));
+    });
+}
+
+#[test]
+fn a_failure_before_the_first_item_is_the_answer() {
+    let prepare = |core: &mut FakeCore| {
+        numbered(core, 3);
+        core.forced.push_back(Outcome::Failed(Failure::TooFewReplicas { required: 2, reachable: 1 }));
+        core.forced.push_back(Outcome::Failed(Failure::ReadTimeout { required: 2, responses: 1 }));
+    };
+    with_keys(prepare, async |api| {
+        let refused = api.get("/kv").await;
+        assert_eq!((refused.status.as_u16(), refused.code().as_deref()), (503, Some("too_few_replicas")));
+        assert_eq!(refused.header("retry-after"), Some("1"));
+        let late = get_ndjson(&api, "/kv").await;
+        assert_eq!((late.status.as_u16(), late.code().as_deref()), (504, Some("outcome_unknown")));
+    });
+}
+
+#[test]
+fn bad_parameters_methods_and_types_are_refused_before_anything_is_listed() {
+    with_keys(
+        |core| numbered(core, 3),
+        async |api| {
+            for (path, code) in [
+                ("/kv?w=2", "parameter_unknown"),
+                ("/kv?limit=0", "parameter_invalid"),
+                ("/kv?limit=1001", "parameter_invalid"),
+                ("/kv?values=maybe", "parameter_invalid"),
+                ("/kv?cursor=AAAA", "parameter_invalid"),
+                ("/kv?prefix=%zz", "parameter_invalid"),
+            ] {
+                let refused = api.get(path).await;
+                assert_eq!((refused.status.as_u16(), refused.code().as_deref()), (400, Some(code)), "{path}");
+                assert!(refused.json().unwrap()["allowed"].is_array());
+            }
+            let put = api.client.send(Request::raw(Method::PUT, "/kv")).await.unwrap();
+            assert_eq!((put.status.as_u16(), put.header("allow")), (405, Some("GET, HEAD, POST")));
+            let accept = header("accept");
+            let html = Request::raw(Method::GET, "/kv").header(accept, "text/html");
+            assert_eq!(api.client.send(html).await.unwrap().status, 406);
+            assert_eq!(api.core.lock().unwrap().listings, 0);
+            let head = api.client.send(Request::raw(Method::HEAD, "/kv")).await.unwrap();
+            assert_eq!((head.status.as_u16(), head.body.len()), (200, 0));
+        },
+    );
+}

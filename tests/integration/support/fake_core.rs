@@ -1,0 +1,120 @@
+//! An in-memory replacement for a node's core, for tests of the HTTP API. The `hostile` crate includes this file too.
+
+use dunlin::base::{HybridTime, Key, WallTime};
+use dunlin::causal::{Actor, Content, Dot, DotSet, Filled, TokenSecret};
+use dunlin::replication::{Command, NewContent, Operation, Options, Outcome, ReadResult, WriteResult};
+use dunlin::runtime::auth::Authenticator;
+use dunlin::runtime::http::{HttpLimits, HttpState};
+use dunlin::runtime::process::wall_clock::WallClock;
+use dunlin::runtime::service::{ClientRequest, CoreHandle, CoreRequest, KeyValueService, ServiceConfig, TokenSecrets};
+use dunlin::runtime::telemetry::metrics::Metrics;
+use dunlin::store::{KeyPage, KeyQuery, PageEnd};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex, PoisonError};
+use tokio::sync::{mpsc, oneshot};
+
+/// A single replica of all keys, without partitions, quorums or disks.
+#[derive(Default)]
+pub(crate) struct FakeCore {
+    pub(crate) objects: BTreeMap<Key, Filled>,
+    /// Outcomes to return for the next requests, instead of executing them.
+    pub(crate) forced: VecDeque<Outcome>,
+    /// The key commands received so far.
+    pub(crate) commands: Vec<Command>,
+    /// The number of listing requests received so far.
+    pub(crate) listings: usize,
+    /// While this is `Some`, listing requests are parked here without a response.
+    pub(crate) held: Option<Vec<oneshot::Sender<Outcome>>>,
+    writes: u64,
+}
+
+/// Returns the state of a node named `n1` that signs tokens with the secret `[1; 32]`.
+pub(crate) fn http_state(
+    core: CoreHandle,
+    authenticator: Arc<Authenticator>,
+    limits: HttpLimits,
+    wall_clock: WallClock,
+) -> HttpState {
+    let service = KeyValueService::new(ServiceConfig {
+        core,
+        secrets: TokenSecrets::new(TokenSecret::new([1; 32]), Some(TokenSecret::new([2; 32]))),
+        authenticator,
+        defaults: Options::default(),
+        metrics: Arc::new(Metrics::new()),
+        wall_clock,
+        max_value_bytes: limits.max_value_bytes,
+        max_listings: limits.max_listings,
+    });
+    HttpState::new("n1".into(), service, limits)
+}
+
+impl FakeCore {
+    /// Responds to requests until the channel closes.
+    pub(crate) async fn run(core: Arc<Mutex<FakeCore>>, mut requests: mpsc::Receiver<CoreRequest>, clock: WallClock) {
+        while let Some((request, reply)) = requests.recv().await {
+            let mut core = core.lock().unwrap_or_else(PoisonError::into_inner);
+            let outcome = match request {
+                ClientRequest::Command(command) => {
+                    core.commands.push(command.clone());
+                    core.forced.pop_front().unwrap_or_else(|| core.execute(command, clock()))
+                }
+                ClientRequest::List(command) => {
+                    core.listings += 1;
+                    if let Some(held) = &mut core.held {
+                        held.push(reply);
+                        continue;
+                    }
+                    core.forced.pop_front().unwrap_or_else(|| Outcome::Listed(core.page(&command.query)))
+                }
+            };
+            // The receiver is gone if the client has disconnected.
+            let _ = reply.send(outcome);
+        }
+    }
+
+    fn execute(&mut self, Command { key, operation, .. }: Command, now: WallTime) -> Outcome {
+        let state = self.objects.entry(key).or_default();
+        let (content, seen) = match operation {
+            Operation::Get => {
+                return Outcome::Read(ReadResult { state: state.clone(), responses: 2, replicas: 3, hinted: 0 });
+            }
+            Operation::Write { condition, .. } if !condition.holds(state, now) => {
+                return Outcome::PreconditionFailed { live_hash: state.live_hash() };
+            }
+            Operation::Write { content, seen, .. } => (content, seen),
+        };
+        self.writes += 1;
+        let dot = Dot { actor: Actor(1), counter: self.writes };
+        let written_at = HybridTime::from_wall(WallTime(1_000_000_000_000 + self.writes * 1000));
+        let created = state.versions.is_empty();
+        let expires_at = content.as_ref().and_then(|content| content.ttl_ms).map(|ttl_ms| WallTime(now.0 + ttl_ms));
+        let live = if content.is_some() { DotSet::from(dot) } else { DotSet::EMPTY };
+        let content = content.map(|NewContent { value, content_type, metadata, .. }| {
+            Arc::new(Content { value, content_type, metadata, written_at, expires_at })
+        });
+        let mut context = seen.unwrap_or_else(|| state.context.clone());
+        *state = std::mem::take(state).update(&context, dot, content);
+        context.insert(dot);
+        Outcome::Written(WriteResult {
+            created,
+            context,
+            live,
+            acks: 2,
+            replicas: 3,
+            hinted: 1,
+            written_at,
+            expires_at,
+        })
+    }
+
+    /// Includes deleted keys, as a stale replica would.
+    fn page(&self, KeyQuery { prefix, from, limit }: &KeyQuery) -> KeyPage {
+        let in_range = |key: &&Key| key.as_bytes().starts_with(prefix) && key.as_bytes() >= from.as_ref();
+        let keys: Vec<Key> = self.objects.keys().filter(in_range).take(*limit).cloned().collect();
+        let reach = match keys.last() {
+            Some(last) if keys.len() == *limit => PageEnd::Through(last.clone()),
+            _ => PageEnd::End,
+        };
+        KeyPage { keys, reach }
+    }
+}
