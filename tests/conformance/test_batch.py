@@ -1,4 +1,4 @@
-"""Several operations in one request; each has an outcome of its own."""
+"""POST /batch: several operations in one request, each with its own result."""
 
 from __future__ import annotations
 
@@ -7,24 +7,24 @@ from typing import Any
 
 import pytest
 
-from node import Answer, Node
+from node import Node, Response
 
 
-def batch(node: Node, *operations: dict[str, Any]) -> Answer:
+def batch(node: Node, *operations: dict[str, Any]) -> Response:
     body = json.dumps({"ops": operations}).encode()
-    return node.ask("POST", "/batch", {"Content-Type": "application/json"}, body)
+    return node.request("POST", "/batch", {"Content-Type": "application/json"}, body)
 
 
-def test_each_operation_has_its_result(node: Node, key: str) -> None:
+def test_each_operation_has_its_own_result(node: Node, key: str) -> None:
     name = key.removeprefix("/kv/")
     put = {"op": "put", "key": name, "value": "x"}
-    answer = batch(node, put, {"op": "put", "key": name + "/b", "value_b64": "/w=="})
-    assert answer.status == 200
-    assert [(result["status"], result["key"]) for result in answer.json()["results"]] == [
+    response = batch(node, put, {"op": "put", "key": name + "/b", "value_b64": "/w=="})
+    assert response.status == 200
+    assert [(result["status"], result["key"]) for result in response.json()["results"]] == [
         (201, name),
         (201, name + "/b"),
     ]
-    assert node.ask("GET", key + "/b").body == b"\xff"
+    assert node.request("GET", key + "/b").body == b"\xff"
 
     found = batch(node, {"op": "get", "key": name}, {"op": "get", "key": name + "/none"}).json()["results"]
     assert [result["status"] for result in found] == [200, 404]
@@ -35,13 +35,13 @@ def test_each_operation_has_its_result(node: Node, key: str) -> None:
 
 
 @pytest.mark.parametrize("body", [b"", b"{", b"[]", b'{"ops":[{"op":"grow","key":"a"}]}', b'{"ops":[{"op":"put"}]}'])
-def test_a_batch_that_makes_no_sense_is_refused(node: Node, body: bytes) -> None:
-    assert node.ask("POST", "/batch", body=body).status == 400
+def test_malformed_batch_is_rejected(node: Node, body: bytes) -> None:
+    assert node.request("POST", "/batch", body=body).status == 400
 
 
-def test_one_that_fails_leaves_the_others_alone(node: Node, key: str) -> None:
+def test_failed_operation_does_not_affect_the_others(node: Node, key: str) -> None:
     name = key.removeprefix("/kv/")
-    node.diverge(key, "a", "b")
+    node.write_siblings(key, "a", "b")
     refused = {"op": "put", "key": name, "value": "x", "if_none_match": "*"}
     results = batch(node, refused, {"op": "get", "key": name}, {"op": "put", "key": name + "/b", "value": ""}).json()
     assert [result["status"] for result in results["results"]] == [412, 409, 201]

@@ -1,4 +1,4 @@
-"""What follows on what on one connection: nothing is lost between requests, and none is smuggled in."""
+"""Connection handling: keep-alive, pipelining, framing and request smuggling."""
 
 from __future__ import annotations
 
@@ -10,56 +10,56 @@ BODY = b"GET /livez HTTP/1.1\r\nHost: x\r\n\r\n"
 """A value that looks like a request."""
 
 
-def test_a_connection_serves_one_request_after_the_other(node: Node, key: str) -> None:
+def test_connection_is_reused_for_sequential_requests(node: Node, key: str) -> None:
     with node.connect() as connection:
         for method, status in [("GET", 404), ("HEAD", 404), ("PUT", 201), ("HEAD", 200), ("GET", 200), ("DELETE", 204)]:
             length = [("Content-Length", str(len(BODY)))] if method == "PUT" else []
             connection.send(node.head(method, key, length) + (BODY if method == "PUT" else b""))
-            assert connection.answer(method).status == status
+            assert connection.response(method).status == status
 
 
-def test_requests_sent_at_once_are_answered_in_order(node: Node, key: str) -> None:
+def test_pipelined_requests_get_responses_in_order(node: Node, key: str) -> None:
     put = node.head("PUT", key, [("Content-Length", "1")])
     with node.connect() as connection:
         connection.send(put + b"a" + node.head("GET", key) + put + b"b" + node.head("GET", key))
-        answers = [connection.answer(method) for method in ["PUT", "GET", "PUT", "GET"]]
-    assert [answer.status for answer in answers] == [201, 200, 204, 200]
-    assert [answer.body for answer in answers] == [b"", b"a", b"", b"b"]
+        responses = [connection.response(method) for method in ["PUT", "GET", "PUT", "GET"]]
+    assert [response.status for response in responses] == [201, 200, 204, 200]
+    assert [response.body for response in responses] == [b"", b"a", b"", b"b"]
 
 
 @pytest.mark.parametrize("target", ["?x=1", "?w=99", "%zz"])
-def test_the_body_of_a_refused_write_is_no_request(node: Node, key: str, target: str) -> None:
+def test_body_of_a_rejected_write_is_not_parsed_as_a_request(node: Node, key: str, target: str) -> None:
     with node.connect() as connection:
         connection.send(node.head("PUT", key + target, [("Content-Length", str(len(BODY)))]) + BODY)
-        assert connection.answer("PUT").status == 400
+        assert connection.response("PUT").status == 400
         connection.send(node.head("GET", key))
         connection.finish()
         rest = connection.rest()
-    # Either the connection goes on where it should, or it has ended.
+    # The node must either respond to the GET or close the connection.
     assert rest == b"" or rest.startswith(b"HTTP/1.1 404 ")
 
 
-def test_a_body_can_be_offered_first(node: Node, key: str) -> None:
+def test_expect_100_continue_is_supported(node: Node, key: str) -> None:
     offer = [("Content-Length", "5"), ("Expect", "100-continue")]
     with node.connect() as connection:
         connection.send(node.head("PUT", key, offer))
         assert connection.line() == b"HTTP/1.1 100 Continue\r\n"
         assert connection.line() == b"\r\n"
         connection.send(b"hello")
-        assert connection.answer("PUT").status == 201
+        assert connection.response("PUT").status == 201
 
 
-def test_a_connection_ends_when_it_is_asked_to(node: Node) -> None:
+def test_connection_close_header_is_honored(node: Node) -> None:
     with node.connect() as connection:
         connection.send(node.head("GET", "/livez", [("Connection", "close")]))
-        assert connection.answer().status == 200
+        assert connection.response().status == 200
         assert connection.is_closed()
 
 
-def test_http_1_0_is_answered(node: Node) -> None:
+def test_http_1_0_is_supported(node: Node) -> None:
     with node.connect() as connection:
         connection.send(node.head("GET", "/livez").replace(b"HTTP/1.1", b"HTTP/1.0"))
-        assert connection.answer().status == 200
+        assert connection.response().status == 200
         assert connection.is_closed()
 
 
@@ -80,29 +80,29 @@ def test_http_1_0_is_answered(node: Node) -> None:
     ],
     ids=lambda framing: "; ".join(f"{name}: {value}" for name, value in framing),
 )
-def test_a_length_said_in_two_ways_smuggles_nothing(node: Node, key: str, framing: list[tuple[str, str]]) -> None:
+def test_ambiguous_framing_does_not_smuggle_a_request(node: Node, key: str, framing: list[tuple[str, str]]) -> None:
     smuggled = node.head("PUT", key + "/smuggled", [("Content-Length", "1")]) + b"x"
     with node.connect() as connection:
         connection.send(node.head("PUT", key, framing) + b"0\r\n\r\n" + smuggled)
         connection.finish()
-        answers = connection.rest()
-    assert answers.count(b"HTTP/1.1 ") <= 1, answers
-    assert node.ask("GET", key + "/smuggled").status == 404
+        responses = connection.rest()
+    assert responses.count(b"HTTP/1.1 ") <= 1, responses
+    assert node.request("GET", key + "/smuggled").status == 404
 
 
 @pytest.mark.parametrize(
     "request_bytes",
     [b"\r\n\r\n\r\n", b"hello\r\n\r\n", b"GET /livez\r\n\r\n", b"GET /livez HTTP/9.9\r\n\r\n", b"\x16\x03\x01"],
 )
-def test_what_is_no_http_ends_the_connection(node: Node, request_bytes: bytes) -> None:
+def test_invalid_http_closes_the_connection(node: Node, request_bytes: bytes) -> None:
     with node.connect() as connection:
         connection.send(request_bytes)
         connection.finish()
         rest = connection.rest()
     assert rest == b"" or rest.startswith(b"HTTP/1.1 400 "), rest
-    assert node.ask("GET", "/livez").status == 200
+    assert node.request("GET", "/livez").status == 200
 
 
-def test_heads_have_a_limit(node: Node) -> None:
+def test_header_size_and_count_are_limited(node: Node) -> None:
     for headers in [[("X-Long", "x" * 70_000)], [(f"X-{number}", "x") for number in range(200)]]:
-        assert node.ask("GET", "/livez", headers).status == 431
+        assert node.request("GET", "/livez", headers).status == 431

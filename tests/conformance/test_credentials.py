@@ -1,4 +1,4 @@
-"""Nodes that want to know who asks. Runs if the suite is given a token."""
+"""Authentication. These tests run only with --token."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import pytest
 
 from node import Node
 
-SECRETS = {
+BAD_CREDENTIALS = {
     "nothing": {},
     "an unknown token": {"Authorization": "Bearer dunlin_unknown"},
     "an empty token": {"Authorization": "Bearer "},
@@ -17,21 +17,21 @@ SECRETS = {
 }
 
 
-@pytest.fixture(params=SECRETS)
-def stranger(request: pytest.FixtureRequest, node: Node) -> Node:
-    """The same node, asked by somebody it does not know."""
+@pytest.fixture(params=BAD_CREDENTIALS)
+def unauthenticated(request: pytest.FixtureRequest, node: Node) -> Node:
+    """A client of the same node with missing or invalid credentials."""
     if not node.credentials:
-        pytest.skip("no --token: this node is taken to let in everybody")
-    return replace(node, credentials=SECRETS[request.param])
+        pytest.skip("no --token: assuming that the node allows anonymous access")
+    return replace(node, credentials=BAD_CREDENTIALS[request.param])
 
 
-def test_strangers_learn_nothing_but_that_the_node_lives(stranger: Node, node: Node, key: str) -> None:
+def test_unauthenticated_client_can_use_only_the_health_endpoints(unauthenticated: Node, node: Node, key: str) -> None:
     node.put(key, "secret")
     for method, target in [("GET", key), ("DELETE", key), ("GET", "/kv"), ("GET", "/metrics"), ("GET", "/cluster")]:
-        answer = stranger.ask(method, target)
-        answer.problem(401, "unauthenticated")
-        assert answer["www-authenticate"]
-    stranger.ask("PUT", key, body=b"x").problem(401, "unauthenticated")
-    assert node.ask("GET", key).body == b"secret"
-    assert stranger.ask("GET", "/livez").status == 200
-    assert stranger.ask("GET", "/readyz").status in (200, 503)
+        response = unauthenticated.request(method, target)
+        response.problem(401, "unauthenticated")
+        assert response["www-authenticate"]
+    unauthenticated.request("PUT", key, body=b"x").problem(401, "unauthenticated")
+    assert node.request("GET", key).body == b"secret"
+    assert unauthenticated.request("GET", "/livez").status == 200
+    assert unauthenticated.request("GET", "/readyz").status in (200, 503)
