@@ -1,4 +1,4 @@
-//! Where clients say who they are.
+//! Verifies the credentials of clients.
 
 use super::caller::{Caller, RulesFreshness};
 use super::password::{PasswordCheck, PasswordVerifierCache};
@@ -11,51 +11,52 @@ use arc_swap::{ArcSwap, Guard};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// One node's gate. Shared by its threads; reading the rules takes no lock.
+/// Holds a node's current access rules and authenticates clients against them. Shared by all threads; reading the rules
+/// takes no lock.
 #[derive(Debug)]
 pub struct Authenticator {
     rules: ArcSwap<AccessRules>,
     anonymous_access: AnonymousAccess,
-    /// Lets in whoever can read this node's files; another one at each start.
+    /// The node's own admin token. It is regenerated at each start and written to the data directory.
     admin: Option<BearerToken>,
     passwords: PasswordVerifierCache,
-    /// Does it know all that the cluster has agreed on, as far as others have told?
+    /// Whether the node has compared its policies with a peer since it started.
     synchronized: AtomicBool,
 }
 
-/// What becomes of those who say nothing, as long as the cluster knows nobody.
+/// Whether clients without credentials are admitted while the cluster has no users or tokens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AnonymousAccess {
-    /// They may do everything: only this machine reaches the node, or the operator has said so.
+    /// They have all permissions. Used for a loopback listener or with `tls.allow_insecure_http`.
     Allowed,
-    /// They are refused.
+    /// They can use only public endpoints.
     Denied,
 }
 
-/// How a client says who it is.
+/// The credentials of a request. The first field that is set is used.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Credentials<'a> {
-    /// `Authorization: Bearer`
+    /// A bearer token.
     pub bearer: Option<&'a str>,
-    /// `Authorization: Basic`, decoded: name and password.
+    /// A user name and password.
     pub basic: Option<(&'a str, &'a [u8])>,
-    /// The name in a certificate that was verified.
+    /// The common name of a verified client certificate.
     pub certificate: Option<&'a str>,
 }
 
-/// Why a client is not let in.
+/// The reason that authentication failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AuthError {
-    /// What it says is not so.
+    /// The token or password is wrong, expired or revoked.
     InvalidCredentials,
-    /// Too many others are being checked.
+    /// Too many password checks are queued.
     Busy,
-    /// This node does not know it, but has just started: others may.
+    /// The credentials are unknown here, but the node has just started and its peers may have newer policies.
     NotSynchronized,
 }
 
 impl Authenticator {
-    /// A gate that knows these rules.
+    /// Creates an authenticator whose `policies` are considered up to date.
     pub fn new(policies: &Policies, anonymous_access: AnonymousAccess, admin: Option<BearerToken>) -> Authenticator {
         let rules = ArcSwap::from_pointee(AccessRules::of(policies));
         Authenticator {
@@ -67,14 +68,14 @@ impl Authenticator {
         }
     }
 
-    /// The same for a node whose cluster may know somebody whom it does not: until [`Gate::compared`] nobody is let in for
-    /// want of rules, or turned away for good.
+    /// Marks the policies as possibly stale. Until [`mark_synchronized`](Self::mark_synchronized) is called, unknown
+    /// credentials and anonymous requests get a retryable error instead of a final decision.
     pub fn unsynchronized(mut self) -> Authenticator {
         self.synchronized = AtomicBool::new(false);
         self
     }
 
-    /// From now on it goes by its rules alone.
+    /// Records that the policies have been compared with those of a peer.
     pub fn mark_synchronized(&self) {
         self.synchronized.store(true, Ordering::Release);
     }
@@ -83,45 +84,46 @@ impl Authenticator {
         !self.synchronized.load(Ordering::Acquire)
     }
 
-    /// Others are in force, from the next request on.
+    /// Replaces the rules. The change applies from the next request.
     pub fn publish(&self, policies: &Policies) {
         self.rules.store(Arc::new(AccessRules::of(policies)));
     }
 
-    /// The rules in force.
+    /// Returns the current rules.
     pub fn rules(&self) -> Guard<Arc<AccessRules>> {
         self.rules.load()
     }
 
-    /// Is everybody let in?
+    /// Returns whether every client has all permissions, regardless of its credentials.
     pub fn is_open(&self) -> bool {
-        // First whether it has compared: the rules are published before that is said.
+        // The flag must be read before the rules, because the rules are published before the flag is set.
         self.anonymous_access == AnonymousAccess::Allowed
             && !self.is_unsynchronized()
             && !self.rules.load().requires_authentication
     }
 
-    /// Who is it? Costs a hash for a token, and for a password that was right before.
+    /// Identifies the caller. A token or a cached password costs one BLAKE3 hash; any other password costs an Argon2
+    /// hash.
     pub async fn authenticate(&self, credentials: Credentials<'_>, now: WallTime) -> Result<Caller, AuthError> {
-        // Asked before the rules are read: they are published before the node is through with comparing.
-        let early = self.is_unsynchronized();
-        let footing = if early { RulesFreshness::PossiblyStale } else { RulesFreshness::Synchronized };
-        let wrong = if early { AuthError::NotSynchronized } else { AuthError::InvalidCredentials };
+        // The flag must be read before the rules, because the rules are published before the flag is set.
+        let is_unsynchronized = self.is_unsynchronized();
+        let freshness = if is_unsynchronized { RulesFreshness::PossiblyStale } else { RulesFreshness::Synchronized };
+        let rejection = if is_unsynchronized { AuthError::NotSynchronized } else { AuthError::InvalidCredentials };
         if let Some(text) = credentials.bearer {
-            return self.authenticate_token(text, now, footing).ok_or(wrong);
+            return self.authenticate_token(text, now, freshness).ok_or(rejection);
         }
         if let Some((name, password)) = credentials.basic {
-            return self.authenticate_user(name, password, footing).await.map_err(|refusal| match refusal {
-                AuthError::InvalidCredentials => wrong,
+            return self.authenticate_user(name, password, freshness).await.map_err(|error| match error {
+                AuthError::InvalidCredentials => rejection,
                 other => other,
             });
         }
         let rules = self.rules.load();
         let named = credentials.certificate.and_then(|name| Some((name, rules.users.get(name)?)));
         Ok(match named {
-            Some((name, user)) => Caller::authenticated(format!("user {name}"), user.grants.clone(), footing),
+            Some((name, user)) => Caller::authenticated(format!("user {name}"), user.grants.clone(), freshness),
             None if self.anonymous_access == AnonymousAccess::Allowed && !rules.requires_authentication => {
-                if early {
+                if is_unsynchronized {
                     Caller::Unsynchronized
                 } else {
                     Caller::Unrestricted
@@ -131,31 +133,31 @@ impl Authenticator {
         })
     }
 
-    fn authenticate_token(&self, text: &str, now: WallTime, footing: RulesFreshness) -> Option<Caller> {
+    fn authenticate_token(&self, text: &str, now: WallTime, freshness: RulesFreshness) -> Option<Caller> {
         let given = BearerToken::parse(text)?;
         if let Some(own) = self.admin.as_ref().filter(|own| own.id() == given.id()) {
             return (own.hash() == given.hash()).then(admin);
         }
         let rules = self.rules.load();
         let token = rules.tokens.get(given.id())?;
-        let right = blake3::Hash::from_hex(&token.hash).is_ok_and(|hash| hash == given.hash());
-        let current = token.expires_at.is_none_or(|expires_at| now < expires_at);
-        let holder = || Caller::authenticated(format!("token {}", given.id()), token.grants.clone(), footing);
-        (right && current).then(holder)
+        let matches = blake3::Hash::from_hex(&token.hash).is_ok_and(|hash| hash == given.hash());
+        let is_unexpired = token.expires_at.is_none_or(|expires_at| now < expires_at);
+        let caller = || Caller::authenticated(format!("token {}", given.id()), token.grants.clone(), freshness);
+        (matches && is_unexpired).then(caller)
     }
 
     async fn authenticate_user(
         &self,
         name: &str,
         password: &[u8],
-        footing: RulesFreshness,
+        freshness: RulesFreshness,
     ) -> Result<Caller, AuthError> {
-        let known = self.rules.load().users.get(name).cloned();
-        let stored = known.as_ref().and_then(|user| user.password.clone());
-        let verdict = self.passwords.check(stored.as_ref(), password).await;
-        match (verdict, known.filter(|_| stored.is_some())) {
+        let user_entry = self.rules.load().users.get(name).cloned();
+        let stored = user_entry.as_ref().and_then(|user| user.password.clone());
+        let check = self.passwords.check(stored.as_ref(), password).await;
+        match (check, user_entry.filter(|_| stored.is_some())) {
             (PasswordCheck::Valid, Some(user)) => {
-                Ok(Caller::authenticated(format!("user {name}"), user.grants, footing))
+                Ok(Caller::authenticated(format!("user {name}"), user.grants, freshness))
             }
             (PasswordCheck::Busy, _) => Err(AuthError::Busy),
             _ => Err(AuthError::InvalidCredentials),
@@ -163,10 +165,11 @@ impl Authenticator {
     }
 }
 
-/// Whoever can read a node's files: its key and the cluster's secret are among them.
+/// The holder of the node's admin token. Anyone who can read that file can also read the node's key and the cluster
+/// secret.
 fn admin() -> Caller {
     Caller::authenticated(
-        "the node's admin token".into(),
+        "node admin token".into(),
         vec![Grant { role: Role::Admin, prefix: KeyPrefix::default() }],
         RulesFreshness::Synchronized,
     )

@@ -1,16 +1,16 @@
-//! How records are compressed.
+//! Chooses the compression of a record from the namespace of its key.
 
 use super::authenticator::Authenticator;
 use crate::base::Key;
 use crate::store::{Compression, CompressionChoice, CompressionRules};
 use std::sync::Arc;
 
-/// As the namespace of a key says, and where that says nothing as the node's settings do.
+/// Uses the compression of the key's namespace if it sets one, and otherwise the node's setting.
 #[derive(Debug)]
 pub struct NamespaceCompression {
-    /// Knows the namespaces.
+    /// Provides the current namespaces.
     pub authenticator: Arc<Authenticator>,
-    /// `storage.compression`
+    /// The `storage.compression` setting.
     pub settings: CompressionRules,
 }
 
@@ -30,7 +30,7 @@ mod tests {
     use crate::runtime::auth::AnonymousAccess;
 
     #[test]
-    fn a_namespace_goes_before_the_settings_and_holds_from_then_on() {
+    fn namespace_compression_overrides_the_node_setting() {
         let mut policies = Policies::default();
         let authenticator = Arc::new(Authenticator::new(&policies, AnonymousAccess::Allowed, None));
         let settings = CompressionRules::new([(b"logs/raw/".to_vec(), Compression::Lz4)]);
@@ -43,7 +43,7 @@ mod tests {
         }
         authenticator.publish(&policies);
         assert_eq!(["logs/a", "logs/raw/a"].map(of), [Compression::Zstd; 2]);
-        assert_eq!(of("logs/old/a"), Compression::None, "the longest prefix counts alone");
+        assert_eq!(of("logs/old/a"), Compression::None, "only the longest matching prefix applies");
         assert_eq!(compression.of(None), Compression::None);
     }
 }

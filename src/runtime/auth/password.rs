@@ -1,4 +1,4 @@
-//! Passwords: hashed slowly, and therefore seldom.
+//! Password hashing with Argon2id, and a cache that avoids repeating it for every request.
 
 use argon2::Argon2;
 use argon2::password_hash::phc;
@@ -9,43 +9,41 @@ use std::fmt;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
-/// Longest password: longer ones are no safer, and hashing them costs.
+/// Maximum length of a password in bytes.
 pub const MAX_PASSWORD_BYTES: usize = 1024;
 
-/// Passwords found right and remembered as a keyed hash: more clients than one node has, 32 bytes each.
+/// Capacity of the cache of verified passwords. Each entry is a 32-byte keyed hash.
 const MAX_CACHED_PASSWORDS: usize = 4096;
 
-/// Checks that may wait for the one under way, each some 20 ms: further ones are told to come back. Whoever guesses
-/// takes one processor at most.
+/// Maximum number of password checks that are running or queued. They run one at a time and take about 20 ms each, so a
+/// brute-force attack occupies at most one CPU.
 const MAX_WAITING: usize = 16;
 
-/// What a password is checked against: argon2id with its salt and costs, as text (PHC).
+/// An Argon2id hash with its salt and cost parameters, in PHC string format.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PasswordHash(String);
 
-/// Checks passwords, and remembers those that were right until the process ends.
+/// Verifies passwords and caches the successful checks in memory.
 #[derive(Debug)]
 pub(super) struct PasswordVerifierCache {
-    /// Makes what is remembered worthless to whoever reads it elsewhere.
+    /// A random per-process key for hashing the cache entries, so that the entries alone do not allow offline guessing.
     key: [u8; 32],
     verified: Cache<[u8; 32], ()>,
     waiting: Arc<Semaphore>,
     checking: Arc<Semaphore>,
 }
 
-/// How a check has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum PasswordCheck {
-    /// It is the password.
     Valid,
-    /// It is not.
     Invalid,
-    /// Too many others wait to be checked.
+    /// The queue is full, so the password was not checked.
     Busy,
 }
 
 impl PasswordHash {
-    /// Takes some 20 ms and 19 MiB (the costs that OWASP recommends); none for a password of no or too great length.
+    /// Hashes a password, which takes about 20 ms and 19 MiB (the OWASP parameters). Returns `None` if the password is
+    /// empty or longer than [`MAX_PASSWORD_BYTES`].
     pub fn of(password: &[u8]) -> Option<PasswordHash> {
         let allowed = (1..=MAX_PASSWORD_BYTES).contains(&password.len());
         let hash: phc::PasswordHash = allowed.then(|| Argon2::default().hash_password(password).ok()).flatten()?;
@@ -64,14 +62,13 @@ impl fmt::Debug for PasswordHash {
 }
 
 impl PasswordVerifierCache {
-    /// Remembers nothing yet.
     pub(super) fn new() -> PasswordVerifierCache {
         let (waiting, checking) = (Semaphore::new(MAX_WAITING).into(), Semaphore::new(1).into());
         PasswordVerifierCache { key: rand::random(), verified: Cache::new(MAX_CACHED_PASSWORDS), waiting, checking }
     }
 
-    /// Is it the password? Once it was, the answer costs a hash, until the password is another. Where there is none to
-    /// check against it takes as long to say no: so nobody learns who is known.
+    /// Checks `password` against `stored`. If `stored` is `None`, the check fails after the same amount of work, so
+    /// that timing does not reveal which users exist.
     pub(super) async fn check(&self, stored: Option<&PasswordHash>, password: &[u8]) -> PasswordCheck {
         if !(1..=MAX_PASSWORD_BYTES).contains(&password.len()) {
             return PasswordCheck::Invalid;
@@ -80,16 +77,16 @@ impl PasswordVerifierCache {
         if self.verified.get(&digest).is_some() {
             return PasswordCheck::Valid;
         }
-        let Ok(place) = Arc::clone(&self.waiting).try_acquire_owned() else { return PasswordCheck::Busy };
-        let Ok(turn) = Arc::clone(&self.checking).acquire_owned().await else { return PasswordCheck::Busy };
-        // Many connections may begin with the same password at once.
+        let Ok(queue_permit) = Arc::clone(&self.waiting).try_acquire_owned() else { return PasswordCheck::Busy };
+        let Ok(run_permit) = Arc::clone(&self.checking).acquire_owned().await else { return PasswordCheck::Busy };
+        // Another connection may have verified the same password while this one was queued.
         if self.verified.get(&digest).is_some() {
             return PasswordCheck::Valid;
         }
         let (stored, password) = (stored.cloned(), password.to_vec());
         let checked = move || {
-            // Kept to the end even if whoever asked is gone: the hashing goes on.
-            let _held = (place, turn);
+            // Hashing continues if the client disconnects, so the permits are held by this closure.
+            let _held = (queue_permit, run_permit);
             match stored {
                 Some(stored) => stored.verify(&password),
                 None => {
@@ -108,7 +105,7 @@ impl PasswordVerifierCache {
     }
 
     fn digest(&self, stored: Option<&PasswordHash>, password: &[u8]) -> [u8; 32] {
-        // The stored hash has no zero byte.
+        // The zero byte is an unambiguous separator, because a PHC string does not contain one.
         let mut hasher = blake3::Hasher::new_keyed(&self.key);
         hasher.update(stored.map_or(b"", |stored| stored.0.as_bytes())).update(&[0]).update(password);
         hasher.finalize().into()
@@ -121,36 +118,36 @@ mod tests {
     use std::time::Instant;
 
     #[test]
-    fn a_password_is_told_from_others_and_remembered() {
+    fn valid_password_is_accepted_and_cached() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let (passwords, stored) = (PasswordVerifierCache::new(), PasswordHash::of(b"hunter2").unwrap());
             assert!(!format!("{stored:?}").contains("argon2") && stored.0.starts_with("$argon2id$"));
             assert_eq!(passwords.check(Some(&stored), b"hunter3").await, PasswordCheck::Invalid);
-            assert_eq!(passwords.verified.len(), 0, "wrong ones take no place");
-            let begun = Instant::now();
+            assert_eq!(passwords.verified.len(), 0, "a wrong password must not be cached");
+            let started = Instant::now();
             assert_eq!(passwords.check(Some(&stored), b"hunter2").await, PasswordCheck::Valid);
-            let (first, begun) = (begun.elapsed(), Instant::now());
+            let (first, started) = (started.elapsed(), Instant::now());
             for _ in 0..100 {
                 assert_eq!(passwords.check(Some(&stored), b"hunter2").await, PasswordCheck::Valid);
             }
-            assert!(begun.elapsed() < first, "a hundred remembered ones are faster than one check");
+            assert!(started.elapsed() < first, "100 cached checks should be faster than one Argon2 check");
             let changed = PasswordHash::of(b"other").unwrap();
             assert_eq!(passwords.check(Some(&changed), b"hunter2").await, PasswordCheck::Invalid);
         });
     }
 
     #[test]
-    fn beyond_the_queue_clients_are_told_to_come_back() {
+    fn check_returns_busy_when_the_queue_is_full() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
-            let crowded = PasswordVerifierCache { waiting: Semaphore::new(0).into(), ..PasswordVerifierCache::new() };
-            assert_eq!(crowded.check(None, b"x").await, PasswordCheck::Busy);
+            let full = PasswordVerifierCache { waiting: Semaphore::new(0).into(), ..PasswordVerifierCache::new() };
+            assert_eq!(full.check(None, b"x").await, PasswordCheck::Busy);
         });
     }
 
     #[test]
-    fn lengths_are_limited() {
+    fn password_length_is_limited() {
         assert!(PasswordHash::of(b"").is_none());
         assert!(PasswordHash::of(&[b'x'; MAX_PASSWORD_BYTES]).is_some());
         assert!(PasswordHash::of(&[b'x'; MAX_PASSWORD_BYTES + 1]).is_none());

@@ -1,4 +1,4 @@
-//! What somebody may do, and to which keys.
+//! Roles and grants.
 
 use crate::policy::KeyPrefix;
 use serde::{Deserialize, Serialize};
@@ -6,40 +6,40 @@ use std::fmt;
 use std::str::FromStr;
 use utoipa::ToSchema;
 
-/// Each role includes those before it.
+/// A level of access. Each role includes the preceding ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
-    /// What nobody has to be known for. Not to be granted.
+    /// Required by endpoints that need no authentication. Cannot be granted.
     #[serde(skip)]
     Public,
-    /// Look at the node and its cluster.
+    /// Read metrics and the cluster status.
     Metrics,
-    /// Read keys.
+    /// Read and list keys.
     Read,
-    /// Write keys.
+    /// Write and delete keys.
     Write,
-    /// Everything.
+    /// Manage the layout, namespaces, users and tokens.
     Admin,
 }
 
-/// A role, over keys with a prefix.
+/// A role for the keys with a prefix.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Grant {
-    /// What may be done.
+    /// The granted role.
     pub role: Role,
-    /// To which keys; to all without it.
+    /// The percent-encoded key prefix. Omit it for all keys.
     #[serde(default, skip_serializing_if = "KeyPrefix::is_empty")]
     #[schema(value_type = String)]
     pub prefix: KeyPrefix,
 }
 
 impl Role {
-    /// Every role that can be granted.
+    /// The roles that can be granted.
     pub const GRANTABLE: [Role; 4] = [Role::Metrics, Role::Read, Role::Write, Role::Admin];
 
-    /// As it is written.
+    /// Returns the name used in JSON and on the command line.
     pub fn name(self) -> &'static str {
         match self {
             Role::Public => "public",
@@ -52,12 +52,12 @@ impl Role {
 }
 
 impl Grant {
-    /// Does it allow this to be done to this key, or to all keys with this prefix?
+    /// Returns whether this grant provides `role` for `key` and for all keys that start with it.
     pub fn allows(&self, role: Role, key: &[u8]) -> bool {
         self.role >= role && (role <= Role::Metrics || key.starts_with(self.prefix.as_bytes()))
     }
 
-    /// Whoever looks after the cluster looks after all of it.
+    /// Returns false for an admin grant with a prefix, because the admin role applies to the whole cluster.
     pub fn is_valid(&self) -> bool {
         self.role != Role::Admin || self.prefix.is_empty()
     }
@@ -72,18 +72,25 @@ impl fmt::Display for Grant {
     }
 }
 
-/// `read`, or `read:logs/`.
+/// Parses `ROLE` or `ROLE:PREFIX`, such as `read:logs/`.
 impl FromStr for Grant {
     type Err = String;
     fn from_str(text: &str) -> Result<Grant, String> {
         let (name, prefix) = text.split_once(':').unwrap_or((text, ""));
         let role = Role::GRANTABLE.into_iter().find(|role| role.name() == name);
         let role = role.ok_or_else(|| {
-            format!("{name:?} is no role; metrics, read, write and admin are, the first three also as read:PREFIX")
+            format!(
+                "unknown role {name:?}; expected metrics, read, write or admin, optionally with a prefix as in \
+             read:PREFIX"
+            )
         })?;
         let prefix = prefix.parse::<KeyPrefix>().map_err(|error| format!("{prefix:?}: {error}"))?;
         let grant = Grant { role, prefix };
-        if grant.is_valid() { Ok(grant) } else { Err("admin is for the whole cluster; it takes no prefix".into()) }
+        if grant.is_valid() {
+            Ok(grant)
+        } else {
+            Err("the admin role applies to the whole cluster and cannot have a prefix".into())
+        }
     }
 }
 
@@ -96,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn a_role_includes_those_before_it() {
+    fn role_includes_lower_roles() {
         for (number, held) in Role::GRANTABLE.into_iter().enumerate() {
             let grant = Grant { role: held, prefix: KeyPrefix::default() };
             for (other, asked) in Role::GRANTABLE.into_iter().enumerate() {
@@ -106,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_prefix_narrows_keys_and_listings_alike() {
+    fn prefix_limits_both_keys_and_listings() {
         let reader = grant("read:logs/");
         for (key, allowed) in [("logs/", true), ("logs/a", true), ("logs", false), ("log", false), ("", false)] {
             assert_eq!(reader.allows(Role::Read, key.as_bytes()), allowed, "{key}");
@@ -115,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_grant_survives_its_text_form() {
+    fn grant_round_trips_through_text() {
         for text in ["admin", "read", "write:a%20b/", "metrics"] {
             assert_eq!(grant(text).to_string(), text);
         }

@@ -1,4 +1,4 @@
-//! The cluster's policies, as this program understands them.
+//! The users, tokens and namespaces parsed from the cluster's policies.
 
 use super::password::PasswordHash;
 use super::role::{Grant, Role};
@@ -8,55 +8,54 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Kinds of policies: what their names begin with.
+/// The name prefixes of user and token policies.
 const USER: &str = "user/";
 const TOKEN: &str = "token/";
 
-/// One snapshot, for many requests.
+/// An immutable snapshot of the access rules.
 #[derive(Debug, Default)]
 pub struct AccessRules {
-    /// What holds for which keys.
+    /// The settings for each key prefix.
     pub namespaces: Namespaces,
-    /// By name.
+    /// Users by name.
     pub users: BTreeMap<String, User>,
-    /// By id.
+    /// Tokens by id.
     pub tokens: BTreeMap<String, Token>,
-    /// Is anybody known, understood or not? Then all others are refused.
+    /// Whether any user or token policy exists, including one that could not be parsed.
     pub requires_authentication: bool,
-    /// Of all policies.
+    /// The names of all policies, including those that could not be parsed.
     policy_names: BTreeSet<String>,
 }
 
-/// Somebody with a password, or with a certificate in this name.
+/// A user, who authenticates with a password or with a client certificate that has the user's name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct User {
-    /// None: a certificate alone will do.
+    /// `None` if the user can authenticate only with a certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password: Option<PasswordHash>,
-    /// What may be done.
+    /// The user's permissions.
     pub grants: Vec<Grant>,
 }
 
-/// A bearer token, without its secret.
+/// The stored form of a bearer token. It does not contain the secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Token {
-    /// BLAKE3 of the secret, in hexadecimal digits.
+    /// The BLAKE3 hash of the secret, in hexadecimal.
     pub hash: String,
-    /// What may be done.
+    /// The token's permissions.
     pub grants: Vec<Grant>,
-    /// When it was made.
+    /// The creation time.
     pub created_at: WallTime,
-    /// From when on it is worth nothing.
+    /// The time from which the token is rejected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<WallTime>,
-    /// What it is for.
+    /// A description by the operator.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub note: String,
 }
 
 impl AccessRules {
-    /// Reads what the cluster has agreed on. A user or token that cannot be understood may do nothing; a namespace that
-    /// cannot be counts as not set.
+    /// Parses the policies. An invalid user or token has no permissions, and an invalid namespace is ignored.
     pub fn of(policies: &Policies) -> AccessRules {
         let mut rules = AccessRules::default();
         for (name, text) in policies.iter() {
@@ -73,24 +72,23 @@ impl AccessRules {
         rules
     }
 
-    /// Is there a policy of this name, understood or not?
+    /// Returns whether a policy with this name exists, even if it could not be parsed.
     pub(crate) fn has_policy(&self, policy: &str) -> bool {
         self.policy_names.contains(policy)
     }
 
-    /// Is there somebody, besides the one under this policy, who may do everything and will tomorrow?
-    pub(crate) fn has_other_admin(&self, than: &str) -> bool {
+    /// Returns whether there is an admin user or a non-expiring admin token other than the policy named `except`.
+    pub(crate) fn has_other_admin(&self, except: &str) -> bool {
         let is_admin = |grants: &[Grant]| grants.iter().any(|grant| grant.allows(Role::Admin, b""));
-        let users = self.users.iter().filter(|(name, user)| policy_of_user(name) != than && is_admin(&user.grants));
-        let tokens = self
-            .tokens
-            .iter()
-            .filter(|(id, token)| policy_of_token(id) != than && token.expires_at.is_none() && is_admin(&token.grants));
+        let users = self.users.iter().filter(|(name, user)| policy_of_user(name) != except && is_admin(&user.grants));
+        let tokens = self.tokens.iter().filter(|(id, token)| {
+            policy_of_token(id) != except && token.expires_at.is_none() && is_admin(&token.grants)
+        });
         users.count() + tokens.count() > 0
     }
 
-    /// The tokens that expired before this, the longest ago first. None unless somebody stays who may do everything: a cluster
-    /// that forgets the last one it knows is open to everybody.
+    /// Returns the ids of the tokens that expired before `before`, oldest first. Returns none if there is no permanent
+    /// admin, because removing the last token would open the cluster to anonymous clients.
     pub(crate) fn expired_tokens(&self, before: WallTime) -> Vec<String> {
         if !self.has_other_admin("") {
             return Vec::new();
@@ -105,7 +103,7 @@ impl AccessRules {
 fn parse_policy<T: DeserializeOwned>(name: &str, text: &str) -> Option<T> {
     let read = serde_json::from_str(text);
     if let Err(error) = &read {
-        tracing::warn!(name, %error, "a policy that this program does not understand grants and changes nothing");
+        tracing::warn!(name, %error, "ignoring an invalid user or token policy; it grants no permissions");
     }
     read.ok()
 }
@@ -114,12 +112,12 @@ fn unescaped(text: &str) -> String {
     percent_encoding::percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
 
-/// The policy's name.
+/// Returns the name of the policy that stores a user.
 pub(crate) fn policy_of_user(name: &str) -> String {
     format!("{USER}{}", KeyPrefix::new(name))
 }
 
-/// The policy's name.
+/// Returns the name of the policy that stores a token.
 pub(crate) fn policy_of_token(id: &str) -> String {
     format!("{TOKEN}{}", KeyPrefix::new(id))
 }
@@ -138,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_understood_guards_and_grants_nothing() {
+    fn invalid_user_grants_nothing_but_still_requires_authentication() {
         let rules = AccessRules::of(&policies(&[("user/a", r#"{"grants":[{"role":"emperor"}]}"#)]));
         assert!(rules.requires_authentication && rules.users.is_empty());
         let rules = AccessRules::of(&policies(&[("namespace/a", r#"{"ttl_ms":5,"from_later":1}"#), ("future/x", "?")]));
@@ -147,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn expired_tokens_go_unless_nobody_else_would_be_known() {
+    fn expired_tokens_are_swept_only_if_a_permanent_admin_remains() {
         let token = |grant: &str, expires_at: u64| {
             format!(r#"{{"hash":"","grants":[{{"role":"{grant}"}}],"created_at":1,"expires_at":{expires_at}}}"#)
         };
@@ -155,7 +153,7 @@ mod tests {
         let mut entries = vec![("token/a", &*late), ("token/b", &early), ("token/c", &admin)];
         assert!(
             AccessRules::of(&policies(&entries)).expired_tokens(WallTime(99)).is_empty(),
-            "the cluster would be open"
+            "sweeping these would open the cluster"
         );
         entries.push(("user/root", r#"{"grants":[{"role":"admin"}]}"#));
         let rules = AccessRules::of(&policies(&entries));
@@ -164,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_admin_is_known() {
+    fn last_admin_is_detected() {
         let admin = r#"{"grants":[{"role":"admin"}]}"#;
         let rules = AccessRules::of(&policies(&[("user/a", admin), ("user/b", r#"{"grants":[{"role":"write"}]}"#)]));
         assert!(!rules.has_other_admin("user/a") && rules.has_other_admin("user/b"));

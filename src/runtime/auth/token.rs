@@ -1,13 +1,13 @@
-//! Bearer tokens: made here, shown once, kept as a hash.
+//! Bearer tokens. The secret is shown once at creation, and only its hash is stored.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use std::fmt;
 
-/// So that scanners for leaked secrets know one when they see it.
+/// A fixed prefix lets secret scanners recognize leaked tokens.
 const TOKEN_PREFIX: &str = "dunlin_";
 
-/// A token as its holder has it: `dunlin_<id>_<secret>`. The secret has 256 random bits, so that a fast hash protects it.
+/// A token of the form `dunlin_<id>_<secret>`. The secret has 256 random bits, so a fast hash is enough to protect it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct BearerToken {
     id: String,
@@ -15,36 +15,36 @@ pub struct BearerToken {
 }
 
 impl BearerToken {
-    /// A new one.
+    /// Generates a random token.
     pub fn generate() -> BearerToken {
         let secret = URL_SAFE_NO_PAD.encode(rand::random::<[u8; 32]>());
         BearerToken { id: format!("{:016x}", rand::random::<u64>()), secret }
     }
 
-    /// Reads one; none if the text is no token of ours.
+    /// Parses a token. Returns `None` if the text has another format.
     pub fn parse(text: &str) -> Option<BearerToken> {
         let (id, secret) = text.strip_prefix(TOKEN_PREFIX)?.split_once('_')?;
         Some(BearerToken { id: id.into(), secret: secret.into() })
     }
 
-    /// A text up to the secret of the first token in it; none if there is no token.
+    /// Returns `text` truncated before the secret of the first token in it, or `None` if it contains no token.
     pub fn redact(text: &str) -> Option<String> {
         let (before, token) = text.split_once(TOKEN_PREFIX)?;
         let (id, _) = token.split_once('_')?;
         Some(format!("{before}{TOKEN_PREFIX}{id}_..."))
     }
 
-    /// What it is listed and revoked by; no secret.
+    /// Returns the public id, which is used to list and revoke the token.
     pub fn id(&self) -> &str {
         &self.id
     }
 
-    /// What it is recognised by; compared in constant time.
+    /// Returns the hash of the secret. `blake3::Hash` compares in constant time.
     pub fn hash(&self) -> blake3::Hash {
         blake3::hash(self.secret.as_bytes())
     }
 
-    /// For its holder's eyes alone.
+    /// Returns the full token, including the secret. Never log it.
     pub fn reveal(&self) -> String {
         format!("{TOKEN_PREFIX}{}_{}", self.id, self.secret)
     }
@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_survives_being_handed_out_and_hides_from_logs() {
+    fn token_round_trips_and_its_secret_is_redacted() {
         let token = BearerToken::generate();
         let read = BearerToken::parse(&token.reveal()).unwrap();
         assert_eq!((&read, read.hash()), (&token, token.hash()));

@@ -1,4 +1,4 @@
-//! HTTPS: the certificate that clients see, who may show one of its own, and new ones without a restart.
+//! HTTPS: the server certificate, optional client certificates, and reloading without a restart.
 
 use crate::runtime::process::aligned_timer::next_tick;
 use crate::runtime::process::error::ServeError;
@@ -15,32 +15,31 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio_rustls::TlsAcceptor;
 
-/// Between two looks at the files: a certificate is replaced days before it expires, a leaked key at once.
+/// How often the files are checked for changes. Short, so that a leaked key can be replaced quickly.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Where the files are (PEM).
+/// The paths of the PEM files.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HttpTlsFiles {
-    /// The certificate and those between it and its authority.
+    /// The server certificate, followed by any intermediate certificates.
     pub certificate: PathBuf,
-    /// Its key.
+    /// The private key of the server certificate.
     pub key: PathBuf,
-    /// Authorities whose certificates clients may show.
+    /// The certificate authorities that client certificates are verified against.
     pub client_ca: Option<PathBuf>,
 }
 
-/// What new connections are met with. Those that stand keep what they began with.
+/// The TLS configuration for new connections. A reload does not affect existing connections.
 #[derive(Debug)]
 pub struct HttpTls {
     files: HttpTlsFiles,
     current: ArcSwap<ServerConfig>,
-    /// When the first of the certificates expires that are shown, in seconds since 1970.
+    /// The earliest expiry time in the certificate chain, as Unix time in seconds.
     expires_at: AtomicI64,
-    /// Which contents were tried last, good or not: each bad one is told of once.
+    /// The digest of the last files that were tried, so that invalid files are reported only once.
     last_digest: Mutex<blake3::Hash>,
 }
 
-/// The files as they were read.
 struct Contents {
     certificate: Vec<u8>,
     key: Vec<u8>,
@@ -55,7 +54,7 @@ impl HttpTls {
         Ok(Some(Arc::new(loaded.map_err(|error| ServeError::Refused(format!("tls.http_certificate: {error}")))?)))
     }
 
-    /// Reads the files; fails if they do not fit together.
+    /// Loads the files. Fails if one is unreadable or invalid, or if the key does not match the certificate.
     pub fn load(files: HttpTlsFiles) -> Result<HttpTls, CertificateError> {
         let contents = files.read()?;
         let current = ArcSwap::from_pointee(contents.config()?);
@@ -63,33 +62,34 @@ impl HttpTls {
         Ok(HttpTls { files, current, expires_at, last_digest: Mutex::new(contents.digest()) })
     }
 
-    /// For one more connection.
     pub(super) fn acceptor(&self) -> TlsAcceptor {
         TlsAcceptor::from(self.current.load_full())
     }
 
-    /// When the certificate expires, in seconds since 1970.
+    /// Returns the earliest expiry time in the certificate chain, as Unix time in seconds.
     pub(super) fn expires_at(&self) -> i64 {
         self.expires_at.load(Ordering::Relaxed)
     }
 
-    /// Looks at the files again and again, for ever.
+    /// Reloads the files whenever they change. Never returns.
     pub(super) async fn watch_files(self: Arc<Self>) {
         loop {
             next_tick(RELOAD_INTERVAL).await;
             let tls = Arc::clone(&self);
-            // Files may be on a disk that takes its time.
+            // File reads can block.
             let reloaded = tokio::task::spawn_blocking(move || tls.reload()).await;
             match reloaded {
-                Ok(Ok(true)) => tracing::info!("new HTTP certificates are in use"),
+                Ok(Ok(true)) => tracing::info!("reloaded the HTTP certificates"),
                 Ok(Ok(false)) | Err(_) => {}
-                Ok(Err(error)) => tracing::error!(%error, "new HTTP certificates are not used; the old ones stay"),
+                Ok(Err(error)) => {
+                    tracing::error!(%error, "failed to reload the HTTP certificates; keeping the previous ones")
+                }
             }
         }
     }
 
-    /// Takes new contents of the files, if there are any. Half of a replacement does not fit together, and is looked at
-    /// again when the other half is there.
+    /// Loads the files if they have changed, and returns whether they had. If only one of the certificate and the key
+    /// has been replaced so far, this fails, and succeeds once the other one is replaced.
     fn reload(&self) -> Result<bool, CertificateError> {
         let contents = self.files.read()?;
         let digest = contents.digest();
@@ -123,7 +123,7 @@ impl Contents {
         hasher.finalize()
     }
 
-    /// For ever, if no certificate says.
+    /// Returns `i64::MAX` if no certificate can be parsed.
     fn expires_at(&self) -> i64 {
         let chain = CertificateDer::pem_slice_iter(&self.certificate).flatten();
         chain.filter_map(|certificate| expires_at(&certificate)).min().unwrap_or(i64::MAX)
@@ -141,7 +141,7 @@ impl Contents {
                 for authority in CertificateDer::pem_slice_iter(authorities) {
                     roots.add(authority?)?;
                 }
-                // Who has none may have a token.
+                // A client without a certificate can still use a token or password.
                 let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider());
                 builder.with_client_cert_verifier(verifier.allow_unauthenticated().build()?)
             }
@@ -152,7 +152,7 @@ impl Contents {
     }
 }
 
-/// Whom a certificate names: its subject's common name.
+/// Returns the common name of the certificate's subject.
 pub(super) fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
     let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
     parsed.subject().iter_common_name().next()?.as_str().ok().map(str::to_owned)
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn new_files_are_taken_once_both_are_there() {
+    fn reload_succeeds_once_both_certificate_and_key_are_replaced() {
         let directory = tempfile::tempdir().unwrap();
         let path = |name: &str| directory.path().join(name);
         let files = HttpTlsFiles { certificate: path("c.pem"), key: path("k.pem"), client_ca: None };
@@ -187,8 +187,8 @@ mod tests {
         let new_key = std::fs::read(&files.key).unwrap();
         std::fs::write(&files.key, old_key).unwrap();
         let before = tls.current.load_full();
-        assert!(tls.reload().is_err(), "half of it");
-        assert!(!tls.reload().unwrap(), "told once");
+        assert!(tls.reload().is_err(), "the key does not match yet");
+        assert!(!tls.reload().unwrap(), "the same error is reported only once");
         assert!(Arc::ptr_eq(&before, &tls.current.load_full()));
         std::fs::write(&files.key, new_key).unwrap();
         assert!(tls.reload().unwrap() && !Arc::ptr_eq(&before, &tls.current.load_full()));

@@ -1,4 +1,4 @@
-//! The way to the node's core: commands in, outcomes out, and a picture of the cluster.
+//! The channel between the request handlers and the shard drivers.
 
 use crate::node::{Input, Sharding};
 use crate::replication::{Command, Failure, ListCommand, Operation, Options, Outcome, Quorum};
@@ -8,42 +8,42 @@ use std::time::Duration;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot, watch};
 
-/// Commands that may come in one turn of a shard's driver, which takes all of them: more than clients are usually connected.
-/// Further ones are shed (503).
+/// Capacity of each shard's request queue, which the driver empties in every iteration. When the queue is full,
+/// requests fail with `Overloaded`.
 pub const REQUEST_QUEUE_CAPACITY: usize = 16_384;
 
-/// How long beyond its own time-out a command is waited for. The core answers in time whatever
-/// happens to the cluster; this is for a process whose driver hangs, on a disk or on a debugger.
+/// How long to wait for an outcome beyond the request's own timeout. The core enforces that timeout itself, so this
+/// matters only if the driver thread hangs.
 const RESPONSE_GRACE: Duration = Duration::from_secs(2);
 
-/// What a client asks of the core.
+/// A request for the core.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ClientRequest {
-    /// Something about one key.
+    /// A read or write of one key.
     Command(Command),
-    /// A page of keys.
+    /// A request for one page of keys.
     List(ListCommand),
 }
 
-/// What is asked and where its outcome goes.
+/// A request and the channel for its outcome.
 pub type CoreRequest = (ClientRequest, oneshot::Sender<Outcome>);
 
-/// A handle of the core. Cheap to clone.
+/// Submits requests to the shards and provides the cluster status. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct CoreHandle {
-    /// By shard.
+    /// The request queue of each shard.
     commands: Arc<[mpsc::Sender<CoreRequest>]>,
     sharding: Sharding,
     status: watch::Receiver<Arc<ClusterStatus>>,
 }
 
 impl CoreHandle {
-    /// A handle over the channels of one driver; `commands` is bounded, by [`COMMAND_QUEUE`] as a rule.
+    /// Creates a handle for a node with one shard.
     pub fn new(commands: mpsc::Sender<CoreRequest>, status: watch::Receiver<Arc<ClusterStatus>>) -> CoreHandle {
         CoreHandle::sharded(vec![commands], Sharding::one(), status)
     }
 
-    /// A handle over the channels of a driver for each shard, in their order.
+    /// Creates a handle with one queue per shard, in shard order.
     pub fn sharded(
         commands: Vec<mpsc::Sender<CoreRequest>>,
         sharding: Sharding,
@@ -52,21 +52,21 @@ impl CoreHandle {
         CoreHandle { commands: commands.into(), sharding, status }
     }
 
-    /// The cluster as this node sees it. All threads take one lock for it: not for the way of a usual request.
+    /// Returns the latest cluster status. This takes a lock that all threads share, so avoid it on the hot path.
     pub fn status(&self) -> Arc<ClusterStatus> {
         self.status.borrow().clone()
     }
 
-    /// A page of keys: [`Outcome::Listed`], or why not.
+    /// Fetches one page of keys. The outcome is [`Outcome::Listed`] or a failure.
     pub async fn list(&self, command: ListCommand) -> Outcome {
         self.submit(0, ClientRequest::List(command), Self::read_lost).await
     }
 
-    /// Runs a command. A full queue is `Overloaded` and a closed one `NotReady`: nothing was written.
-    /// A command that was taken and never answered is in doubt.
+    /// Executes a command. Fails with `Overloaded` if the queue is full and with `NotReady` if it is closed; in both
+    /// cases nothing was written. A write that the driver accepts but never completes fails with `OutcomeUnknown`.
     pub async fn execute(&self, command: Command) -> Outcome {
-        // The core looks only at the quorum that it needs; whoever names an impossible one is told all the same.
-        // Before the first status (0 replicas) the core alone decides.
+        // The core validates only the quorum that the operation uses, so both are checked here. The check is skipped
+        // until the first status is published (0 replicas).
         let impossible = |quorum| matches!(quorum, Quorum::Count(n) if (1..n.into()).contains(&self.replicas()));
         if impossible(command.options.r) || impossible(command.options.w) {
             return Outcome::Failed(Failure::QuorumTooLarge { replicas: self.replicas() });
@@ -78,17 +78,17 @@ impl CoreHandle {
         self.submit(self.sharding.of_key(&command.key), ClientRequest::Command(command), lost).await
     }
 
-    async fn submit(&self, shard: usize, mut asked: ClientRequest, lost: fn(&Self, &Options) -> Failure) -> Outcome {
-        let options = *asked.options_mut();
-        let patience = Duration::from_millis(options.timeout_ms) + RESPONSE_GRACE;
+    async fn submit(&self, shard: usize, mut request: ClientRequest, lost: fn(&Self, &Options) -> Failure) -> Outcome {
+        let options = *request.options_mut();
+        let timeout = Duration::from_millis(options.timeout_ms) + RESPONSE_GRACE;
         let (sender, receiver) = oneshot::channel();
         let Some(commands) = self.commands.get(shard) else { return Outcome::Failed(Failure::NotReady) };
-        match commands.try_send((asked, sender)) {
+        match commands.try_send((request, sender)) {
             Ok(()) => {}
             Err(TrySendError::Full(_)) => return Outcome::Failed(Failure::Overloaded),
             Err(TrySendError::Closed(_)) => return Outcome::Failed(Failure::NotReady),
         }
-        match tokio::time::timeout(patience, receiver).await {
+        match tokio::time::timeout(timeout, receiver).await {
             Ok(Ok(outcome)) => outcome,
             Ok(Err(_)) | Err(_) => Outcome::Failed(lost(self, &options)),
         }
@@ -110,7 +110,7 @@ impl CoreHandle {
 }
 
 impl ClientRequest {
-    /// How it is to be done.
+    /// Returns the options of the request.
     pub fn options_mut(&mut self) -> &mut Options {
         match self {
             ClientRequest::Command(command) => &mut command.options,
@@ -118,7 +118,7 @@ impl ClientRequest {
         }
     }
 
-    /// As the node is told of it. The answer carries `request` back.
+    /// Converts the request into a core input. The core's response carries the id `request`.
     pub fn into_input(self, request: u64) -> Input {
         match self {
             ClientRequest::Command(command) => Input::Command { request, command },
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_queue_sheds_and_a_closed_one_refuses() {
+    fn full_queue_is_overloaded_and_closed_queue_is_not_ready() {
         run(async {
             let (core, mut requests) = handle();
             core.commands[0].try_send((ClientRequest::Command(delete()), oneshot::channel().0)).unwrap();
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_taken_and_never_answered_is_in_doubt() {
+    fn write_dropped_by_the_driver_has_an_unknown_outcome() {
         run(async {
             let (core, mut requests) = handle();
             let (outcome, ()) = tokio::join!(core.execute(delete()), async { drop(requests.recv().await) });
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_dropped_by_the_driver_is_a_time_out() {
+    fn read_dropped_by_the_driver_is_a_timeout() {
         run(async {
             let (core, mut requests) = handle();
             let command = Command { operation: Operation::Get, ..delete() };

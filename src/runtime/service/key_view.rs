@@ -1,37 +1,36 @@
-//! What of a key's state a client is shown, and the token that covers just that.
+//! The client-visible state of a key, and the context tokens for it.
 
 use crate::base::{HybridTime, Key, WallTime};
 use crate::causal::{Content, Dot, DotSet, Filled, Token, TokenSecret, Version};
 use smallvec::SmallVec;
 use std::sync::Arc;
 
-/// One value as a client sees it: a version, or several that are equal in value, type and metadata
-/// (a client's own retry after a lost answer makes such).
+/// One value as a client sees it. Concurrent versions with equal value, content type and metadata are merged into one
+/// sibling; they typically result from a retried write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sibling {
-    /// The version that stands for all.
+    /// The dot of the newest merged version. It is the id of the sibling.
     pub dot: Dot,
-    /// What was written; it expires when the last of the equal ones does.
+    /// The content of the newest merged version, with the latest expiry time of all of them.
     pub content: Arc<Content>,
-    /// Every version this value stands for.
+    /// The dots of all merged versions.
     pub dots: SmallVec<[Dot; 1]>,
 }
 
-/// A key's state in the eyes of a client.
+/// The state of a key with expired versions hidden and equal versions merged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyView {
-    /// Newest first.
+    /// The siblings, newest first.
     pub values: Vec<Sibling>,
-    /// Hash of all live dots.
+    /// The hash of all live dots, including those of expired versions.
     pub live_hash: u64,
-    /// Did time hide any version (PROTOCOL R16)?
+    /// Whether any version is hidden because it has expired (expiry rule).
     pub hides_expired: bool,
     context: DotSet,
     live: DotSet,
 }
 
 impl KeyView {
-    /// The state at this moment of the reader's clock.
     pub(super) fn new(state: Filled, now: WallTime) -> KeyView {
         let (live, live_hash) = (state.live_dots(), state.live_hash());
         let all = state.versions.len();
@@ -48,27 +47,27 @@ impl KeyView {
             }
             same
         });
-        values.sort_by_key(|shown| std::cmp::Reverse(shown.recency()));
+        values.sort_by_key(|sibling| std::cmp::Reverse(sibling.recency()));
         KeyView { values, live_hash, hides_expired: visible < all, context: state.context, live }
     }
 
-    /// The live hash, if there is anything to see: what entity tags are compared with.
+    /// Returns the hash that entity tags are compared with, or `None` if the key has no visible value.
     pub(super) fn visible_hash(&self) -> Option<u64> {
         (!self.values.is_empty()).then_some(self.live_hash)
     }
 
-    /// The token for a client that was shown these values: it covers them and what they superseded, and
-    /// no version the client has not seen (PROTOCOL R4).
+    /// Returns a token that covers `values` and the versions that they superseded, but no other live version
+    /// (write-context rule).
     pub(super) fn token<'a>(
         &self,
         secret: &TokenSecret,
         key: &Key,
         values: impl Iterator<Item = &'a Sibling>,
     ) -> String {
-        let shown: DotSet = values.flat_map(|value| value.dots.iter().copied()).collect();
-        let mut context = self.context.without(&self.live.difference(&shown));
-        context.union(&shown);
-        Token { context, live_hash: self.live_hash }.sign(secret, key, &shown)
+        let returned: DotSet = values.flat_map(|value| value.dots.iter().copied()).collect();
+        let mut context = self.context.without(&self.live.difference(&returned));
+        context.union(&returned);
+        Token { context, live_hash: self.live_hash }.sign(secret, key, &returned)
     }
 }
 
@@ -78,7 +77,7 @@ impl Sibling {
         self.dots.iter().any(|dot| dot.to_string() == id)
     }
 
-    /// What a client can tell two values apart by.
+    /// Returns the fields that decide whether two versions are merged.
     fn identity(&self) -> (&[u8], &str, &[(String, String)]) {
         (&self.content.value, &self.content.content_type, &self.content.metadata)
     }
@@ -128,16 +127,16 @@ mod tests {
     }
 
     #[test]
-    fn equal_values_are_shown_once_and_covered_all() {
+    fn equal_versions_are_merged_and_all_are_covered() {
         let view = view(vec![version(1, "a", Some(500)), version(2, "b", None), version(3, "a", Some(400))]);
-        let shown: Vec<_> = view.values.iter().map(|shown| (shown.dot, shown.dots.len())).collect();
-        assert_eq!(shown, [(dot(3), 2), (dot(2), 1)]);
+        let merged: Vec<_> = view.values.iter().map(|sibling| (sibling.dot, sibling.dots.len())).collect();
+        assert_eq!(merged, [(dot(3), 2), (dot(2), 1)]);
         assert_eq!(view.values[0].content.expires_at, Some(WallTime(500)));
         assert_eq!(covered(&view, &view.values), (1..10).map(dot).collect());
     }
 
     #[test]
-    fn an_expired_version_is_neither_shown_nor_covered() {
+    fn expired_version_is_neither_visible_nor_covered() {
         let view = view(vec![version(1, "a", Some(100)), version(2, "b", Some(101))]);
         assert!(view.hides_expired && view.values.len() == 1);
         let context = covered(&view, &view.values);
@@ -145,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_floor_does_not_cover_what_was_not_shown() {
+    fn gc_watermark_does_not_cover_a_sibling_that_was_not_returned() {
         let state = Filled {
             versions: vec![version(1, "a", None), version(2, "b", None)].into(),
             context: DotSet::from_gc_watermark(1),
@@ -156,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_covers_only_what_was_shown() {
+    fn token_covers_only_the_returned_siblings() {
         let view = view(vec![version(1, "a", None), version(2, "b", None)]);
         let context = covered(&view, &view.values[..1]);
         assert!(context.contains(dot(2)) && !context.contains(dot(1)) && context.contains(dot(5)));

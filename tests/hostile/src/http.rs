@@ -1,4 +1,4 @@
-//! What clients send to the HTTP API.
+//! Fuzz target: arbitrary bytes sent to the HTTP server.
 
 use super::Target;
 use super::conversation::converse;
@@ -9,73 +9,79 @@ use hyper::Uri;
 use serde_json::Value;
 use std::sync::OnceLock;
 
-/// As many header fields as an answer may have here.
+/// Maximum number of headers in a response.
 const MAX_HEADERS: usize = 64;
 
-/// What is no request, or too long for one, is refused with these and no problem document: no route has seen it.
-const REFUSED: [u16; 3] = [400, 414, 431];
+/// hyper rejects a malformed or oversized request with one of these statuses and no problem body, before routing.
+const PARSE_ERROR_STATUSES: [u16; 3] = [400, 414, 431];
 
-/// Whatever comes is answered, with a status that `/openapi.json` declares there; or refused as no HTTP. Half a request may
-/// go without an answer.
+/// Every complete request gets a status that `/openapi.json` declares for its route, or is rejected as malformed. An
+/// incomplete request may get no response.
 pub const HTTP: Target = Target { name: "http", check: judge, seeds };
 
 fn judge(bytes: &[u8]) {
-    let answer = converse(bytes).bytes;
+    let response = converse(bytes).bytes;
     let mut headers = [EMPTY_HEADER; MAX_HEADERS * 2];
     let mut request = httparse::Request::new(&mut headers);
     let parsed = request.parse(bytes);
-    if answer.is_empty() {
-        // A client of HTTP/2 that was not asked would not understand an answer.
-        let unspoken = bytes.starts_with(b"PRI * HTTP/2.0");
-        assert!(parsed == Ok(Status::Partial) || unspoken, "no answer");
+    if response.is_empty() {
+        // hyper closes the connection without a response when it receives the HTTP/2 preface.
+        let is_http2 = bytes.starts_with(b"PRI * HTTP/2.0");
+        assert!(parsed == Ok(Status::Partial) || is_http2, "no response to a complete request");
         return;
     }
-    let (status, content) = first(&answer, request.method);
-    if REFUSED.contains(&status) && content.is_none() {
+    let (status, content) = first(&response, request.method);
+    if PARSE_ERROR_STATUSES.contains(&status) && content.is_none() {
         return;
     }
     let (Ok(Status::Complete(_)), Some(method), Some(target)) = (parsed, request.method, request.path) else {
-        panic!("{status} for what is no request");
+        panic!("status {status} for a malformed request");
     };
-    let target: Uri = target.parse().expect("it was served");
+    let target: Uri = target.parse().expect("the server accepted this target");
     let declared = declared(method, target.path());
-    assert!(declared.contains(&status), "{method} {target}: {status} is none of {declared:?}");
+    assert!(declared.contains(&status), "{method} {target}: status {status} is not among the declared {declared:?}");
     if let Some(problem) = content {
         assert_eq!(problem["status"], status, "{problem}");
         assert!(problem["code"].is_string() && problem["detail"].is_string(), "{problem}");
     }
 }
 
-/// Status of the first answer, which is to a request of this method, and what it says if it is a problem.
-fn first(answer: &[u8], method: Option<&str>) -> (u16, Option<Value>) {
+/// Returns the status of the first final response, and its body if that is a problem. `method` is that of the request.
+fn first(bytes: &[u8], method: Option<&str>) -> (u16, Option<Value>) {
     let mut headers = [EMPTY_HEADER; MAX_HEADERS];
     let mut response = Response::new(&mut headers);
-    let Ok(Status::Complete(head)) = response.parse(answer) else { panic!("no HTTP: {}", answer.escape_ascii()) };
+    let Ok(Status::Complete(head)) = response.parse(bytes) else {
+        panic!("the response is not HTTP: {}", bytes.escape_ascii())
+    };
     let status = response.code.unwrap();
     if status == 100 {
-        return first(&answer[head..], method);
+        return first(&bytes[head..], method);
     }
     if method == Some("HEAD") {
-        // It has the length of a body that it leaves out: what follows is the next answer.
-        let rest = &answer[head..];
-        assert!(rest.is_empty() || rest.starts_with(b"HTTP/"), "a body for HEAD: {}", rest.escape_ascii());
+        // A HEAD response has a Content-Length but no body, so the next response must follow immediately.
+        let rest = &bytes[head..];
+        assert!(
+            rest.is_empty() || rest.starts_with(b"HTTP/"),
+            "the response to HEAD has a body: {}",
+            rest.escape_ascii()
+        );
         return (status, None);
     }
     let header = |name: &str| response.headers.iter().find(|header| header.name.eq_ignore_ascii_case(name));
     let length = header("content-length").and_then(|header| std::str::from_utf8(header.value).ok()?.parse().ok());
     let is_problem = header("content-type").is_some_and(|header| header.value == b"application/problem+json");
-    let body = answer[head..].get(..length.unwrap_or(0)).unwrap_or_default();
-    let problem = is_problem.then(|| serde_json::from_slice(body).expect("a problem is JSON"));
+    let body = bytes[head..].get(..length.unwrap_or(0)).unwrap_or_default();
+    let problem = is_problem.then(|| serde_json::from_slice(body).expect("the problem body should be JSON"));
     (status, problem)
 }
 
-/// The statuses that the served document knows for a request.
+/// Returns the statuses that the OpenAPI document declares for a request.
 fn declared(method: &str, path: &str) -> Vec<u16> {
     static DOCUMENT: OnceLock<Value> = OnceLock::new();
     let document = DOCUMENT.get_or_init(|| {
-        let answer = converse(b"GET /openapi.json HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n").bytes;
-        let body = answer.windows(4).position(|window| window == b"\r\n\r\n").unwrap() + 4;
-        serde_json::from_slice(&answer[body..]).unwrap()
+        let response = converse(b"GET /openapi.json HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n").bytes;
+        let body = response.windows(4).position(|window| window == b"\r\n\r\n").unwrap() + 4;
+        serde_json::from_slice(&response[body..]).unwrap()
     });
     let fits = |template: &str| match template.split_once('{') {
         Some((prefix, _)) => path.starts_with(prefix),
@@ -83,7 +89,7 @@ fn declared(method: &str, path: &str) -> Vec<u16> {
     };
     let routes: Vec<&Value> =
         document["paths"].as_object().unwrap().iter().filter(|(path, _)| fits(path)).map(|(_, route)| route).collect();
-    // A page of another site may change nothing, whatever it asks for.
+    // A cross-site write gets a 403 even if no route matches.
     let forbidden = 403;
     let Some(operation) =
         routes.iter().find_map(|route| route.get(method.to_lowercase()).filter(|_| method.to_uppercase() == method))

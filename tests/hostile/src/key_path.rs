@@ -1,4 +1,4 @@
-//! Keys in the paths of the HTTP API.
+//! Fuzz target: keys in request paths.
 
 use super::Target;
 use super::conversation::converse;
@@ -7,39 +7,44 @@ use dunlin::base::limits::MAX_KEY_BYTES;
 use dunlin::client::key_path;
 use percent_encoding::percent_decode;
 
-/// Any bytes are a key, and come through as they are; a path is decoded once and never normalised, or refused.
+/// Any escaped key reaches the core unchanged. A raw path is either decoded exactly once, without normalization, or
+/// rejected.
 pub const KEY_PATH: Target = Target { name: "key_path", check: judge, seeds };
 
 fn judge(bytes: &[u8]) {
-    let asked = asked(key_path(bytes).as_bytes());
-    assert_eq!(asked, Key::new(bytes).ok(), "escaped");
+    let requested = requested(key_path(bytes).as_bytes());
+    assert_eq!(requested, Key::new(bytes).ok(), "escaped");
     judge_raw(bytes);
 }
 
-/// The bytes as they would stand in a path.
+/// Sends the bytes unescaped.
 fn judge_raw(path: &[u8]) {
-    // These end a key, a path or a request, and belong to none (docs/http-api.md).
+    // These bytes would end the path or the request line.
     if path.iter().any(|byte| b"?#".contains(byte) || byte.is_ascii_whitespace() || byte.is_ascii_control()) {
         return;
     }
-    let asked = asked(&[b"/kv/", path].concat());
-    let key = is_escaped(path).then(|| percent_decode(path).collect::<Vec<u8>>()).and_then(|key| Key::new(key).ok());
-    // What RFC 3986 leaves out of a path may be refused.
+    let requested = requested(&[b"/kv/", path].concat());
+    let key =
+        has_valid_escapes(path).then(|| percent_decode(path).collect::<Vec<u8>>()).and_then(|key| Key::new(key).ok());
+    // The server may reject characters that RFC 3986 does not allow in a path.
     let plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"-._~!$&'()*+,;=:@/%".contains(byte);
-    assert!(asked == key || (asked.is_none() && !path.iter().all(plain)), "{asked:?} instead of {key:?}");
+    assert!(
+        requested == key || (requested.is_none() && !path.iter().all(plain)),
+        "decoded {requested:?}, expected {key:?}"
+    );
 }
 
-/// Has every percent sign two digits behind it?
-fn is_escaped(path: &[u8]) -> bool {
-    let mut behind = path.split(|byte| *byte == b'%').skip(1);
-    behind.all(|rest| rest.len() >= 2 && rest[..2].iter().all(u8::is_ascii_hexdigit))
+/// Returns whether every `%` is followed by two hexadecimal digits.
+fn has_valid_escapes(path: &[u8]) -> bool {
+    let mut escapes = path.split(|byte| *byte == b'%').skip(1);
+    escapes.all(|rest| rest.len() >= 2 && rest[..2].iter().all(u8::is_ascii_hexdigit))
 }
 
-/// The key that a node takes a GET of this path for; none if it refuses.
-fn asked(path: &[u8]) -> Option<Key> {
-    let answered = converse(&[b"GET ", path, b" HTTP/1.1\r\nhost: a\r\n\r\n"].concat());
-    assert!(answered.keys.len() <= 1, "{:?}", answered.keys);
-    answered.keys.into_iter().next()
+/// Returns the key that a GET of `path` reads, or `None` if the request is rejected.
+fn requested(path: &[u8]) -> Option<Key> {
+    let responded = converse(&[b"GET ", path, b" HTTP/1.1\r\nhost: a\r\n\r\n"].concat());
+    assert!(responded.keys.len() <= 1, "{:?}", responded.keys);
+    responded.keys.into_iter().next()
 }
 
 fn seeds() -> Vec<(String, Vec<u8>)> {

@@ -1,5 +1,5 @@
-//! Who is let in and what may be sent: every role against every route, hostile connections, HTTPS; then users, tokens and
-//! namespaces in a cluster of real nodes.
+//! Authentication, authorization, request smuggling and HTTPS against a server without a core; then users, tokens and
+//! namespaces in a real cluster.
 
 use crate::support::dev_cluster::Cluster;
 use crate::support::fake_core::http_state;
@@ -23,8 +23,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, oneshot, watch};
 
-/// Longest that news of a policy may take to every node.
-const SECONDS: Duration = Duration::from_secs(10);
+/// Maximum time for a policy change to reach every node.
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How a test server authenticates clients.
 struct HttpAccess {
@@ -39,9 +39,9 @@ impl Default for HttpAccess {
     }
 }
 
-/// A node without a core: what is let in is answered 503, or 404 and the like.
-fn with_door(access: HttpAccess, limits: HttpLimits, test: impl AsyncFnOnce(SocketAddr)) {
-    // Passwords are checked on a thread of their own: with one a test can hold them all up.
+/// Runs `test` against a server without a core. An authorized key request gets a 503.
+fn with_server(access: HttpAccess, limits: HttpLimits, test: impl AsyncFnOnce(SocketAddr)) {
+    // With a single blocking thread, a test can stall all password checks.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().max_blocking_threads(1).build().unwrap();
     runtime.block_on(async {
         let (commands, _) = mpsc::channel(1);
@@ -59,7 +59,7 @@ fn with_door(access: HttpAccess, limits: HttpLimits, test: impl AsyncFnOnce(Sock
     });
 }
 
-/// One token with these grants, as JSON.
+/// Returns policies with one token that has `grants` (as JSON), and that token.
 fn policies(grants: &str) -> (Policies, String) {
     let (token, mut policies) = (BearerToken::generate(), Policies::default());
     let hash = token.hash().to_hex();
@@ -68,47 +68,52 @@ fn policies(grants: &str) -> (Policies, String) {
     (policies, token.reveal())
 }
 
-/// A gate that knows one token with these grants, as JSON.
-fn gate(grants: &str) -> (Arc<Authenticator>, String) {
+/// Returns an authenticator with one token that has `grants` (as JSON), and that token.
+fn authenticator(grants: &str) -> (Arc<Authenticator>, String) {
     let (policies, token) = policies(grants);
     (Arc::new(Authenticator::new(&policies, AnonymousAccess::Allowed, None)), token)
 }
 
-fn door(gate: Arc<Authenticator>) -> HttpAccess {
-    HttpAccess { authenticator: gate, ..HttpAccess::default() }
+fn access_with(authenticator: Arc<Authenticator>) -> HttpAccess {
+    HttpAccess { authenticator, ..HttpAccess::default() }
 }
 
 fn bearer(address: SocketAddr, token: &str) -> Client {
     Client::with_security([format!("http://{address}")], Security::default().token(token).unwrap()).unwrap()
 }
 
-fn code(answer: &Response) -> (u16, String) {
-    (answer.status.as_u16(), answer.code().unwrap_or_default())
+fn code(response: &Response) -> (u16, String) {
+    (response.status.as_u16(), response.code().unwrap_or_default())
 }
 
 #[test]
-fn every_role_against_every_route() {
+fn every_route_requires_its_role() {
     let routes = permissions();
     assert!(routes.len() > 25 && routes.iter().any(|(_, _, role)| *role == Role::Admin));
     for held in Role::GRANTABLE {
-        let (gate, token) = gate(&format!(r#"[{{"role":"{}"}}]"#, held.name()));
-        with_door(door(gate), HttpLimits::default(), async |address| {
-            let (known, stranger) = (bearer(address, &token), Client::new([format!("http://{address}")]).unwrap());
+        let (authenticator, token) = authenticator(&format!(r#"[{{"role":"{}"}}]"#, held.name()));
+        with_server(access_with(authenticator), HttpLimits::default(), async |address| {
+            let (known, anonymous) = (bearer(address, &token), Client::new([format!("http://{address}")]).unwrap());
             let wrong = bearer(address, &BearerToken::generate().reveal());
             for (method, path, needed) in routes {
                 let request = || {
                     let path = path.split_once('{').map_or(path.clone(), |(prefix, _)| format!("{prefix}k"));
                     Request::raw(Method::from_bytes(method.as_bytes()).unwrap(), path).body("{}")
                 };
-                let here = format!("{} does {method} {path}, which needs {}", held.name(), needed.name());
-                // What a batch may do is said for each of its operations.
+                let here = format!("{} calls {method} {path}, which requires {}", held.name(), needed.name());
+                // A batch is authorized per operation, so the request itself needs only `read`.
                 let allowed = held >= *needed;
                 let status = known.send(request()).await.unwrap().status;
                 assert_eq!(status != 401 && status != 403, allowed, "{here}: {status}");
-                for nobody in [&stranger, &wrong] {
-                    let answer = nobody.send(request()).await.unwrap();
-                    assert_eq!(answer.status != 401, *needed == Role::Public, "nobody {here}: {}", answer.status);
-                    assert_eq!(answer.header("www-authenticate").is_some(), answer.status == 401);
+                for unauthenticated in [&anonymous, &wrong] {
+                    let response = unauthenticated.send(request()).await.unwrap();
+                    assert_eq!(
+                        response.status != 401,
+                        *needed == Role::Public,
+                        "without valid credentials, {here}: {}",
+                        response.status
+                    );
+                    assert_eq!(response.header("www-authenticate").is_some(), response.status == 401);
                 }
             }
         });
@@ -116,9 +121,9 @@ fn every_role_against_every_route() {
 }
 
 #[test]
-fn a_grant_reaches_as_far_as_its_prefix() {
-    let (gate, token) = gate(r#"[{"role":"read","prefix":"a/"},{"role":"write","prefix":"a/b/"}]"#);
-    with_door(door(gate), HttpLimits::default(), async |address| {
+fn grant_applies_only_to_its_prefix() {
+    let (authenticator, token) = authenticator(r#"[{"role":"read","prefix":"a/"},{"role":"write","prefix":"a/b/"}]"#);
+    with_server(access_with(authenticator), HttpLimits::default(), async |address| {
         let client = bearer(address, &token);
         let raw = |method, path: &str| client.send(Request::raw(method, path));
         for (path, allowed) in [("/kv/a%2Fx", true), ("/kv/a/x", true), ("/kv/b", false), ("/kv/a", false)] {
@@ -131,67 +136,78 @@ fn a_grant_reaches_as_far_as_its_prefix() {
             assert_eq!(raw(Method::GET, &format!("/kv?{query}")).await.unwrap().status != 403, allowed, "{query}");
         }
         let batch = r#"{"ops":[{"op":"get","key":"a/x"},{"op":"put","key":"a/x","value":""},{"op":"get","key":"b"}]}"#;
-        let answer = client.send(Request::raw(Method::POST, "/batch").body(batch)).await.unwrap().json().unwrap();
-        let statuses: Vec<u64> = (0..3).map(|at| answer["results"][at]["status"].as_u64().unwrap()).collect();
+        let response = client.send(Request::raw(Method::POST, "/batch").body(batch)).await.unwrap().json().unwrap();
+        let statuses: Vec<u64> = (0..3).map(|at| response["results"][at]["status"].as_u64().unwrap()).collect();
         assert_eq!(statuses, [503, 403, 403]);
     });
 }
 
-/// Removed while the node was away, it could make itself another admin here, for the whole cluster.
+/// The admin may have been removed while the node was down, and could otherwise create a new admin for the whole
+/// cluster.
 #[test]
-fn an_admin_of_before_waits_until_the_node_has_heard_the_others() {
+fn admin_requests_wait_until_policies_are_synchronized() {
     let ((policies, token), own) = (policies(r#"[{"role":"admin"}]"#), BearerToken::generate());
-    let gate = Arc::new(Authenticator::new(&policies, AnonymousAccess::Allowed, Some(own.clone())).unsynchronized());
-    with_door(door(Arc::clone(&gate)), HttpLimits::default(), async |address| {
+    let authenticator =
+        Arc::new(Authenticator::new(&policies, AnonymousAccess::Allowed, Some(own.clone())).unsynchronized());
+    with_server(access_with(Arc::clone(&authenticator)), HttpLimits::default(), async |address| {
         let status = async |token: &str, path: &str| {
-            let answer = bearer(address, token).send(Request::raw(Method::GET, path)).await.unwrap();
-            (answer.status.as_u16(), String::from_utf8_lossy(&answer.body).contains("not synchronized users"))
+            let response = bearer(address, token).send(Request::raw(Method::GET, path)).await.unwrap();
+            (response.status.as_u16(), String::from_utf8_lossy(&response.body).contains("not synchronized users"))
         };
         assert_eq!(status(&token, "/admin/users").await, (503, true));
-        assert_eq!(status(&token, "/kv/k").await, (503, false), "keys are served: there is no core here to answer");
-        assert_eq!(status(&own.reveal(), "/admin/users").await.0, 200, "whoever reads the node's files");
-        gate.mark_synchronized();
+        assert_eq!(
+            status(&token, "/kv/k").await,
+            (503, false),
+            "key requests are admitted; the 503 comes from the missing core"
+        );
+        assert_eq!(
+            status(&own.reveal(), "/admin/users").await.0,
+            200,
+            "the node's own admin token works before synchronization"
+        );
+        authenticator.mark_synchronized();
         assert_eq!(status(&token, "/admin/users").await.0, 200);
     });
 }
 
 #[test]
-fn an_expired_token_is_worth_nothing() {
+fn expired_token_is_rejected() {
     let (token, mut policies) = (BearerToken::generate(), Policies::default());
     let hash = token.hash().to_hex();
     let text = format!(r#"{{"hash":"{hash}","grants":[{{"role":"admin"}}],"created_at":1,"expires_at":2}}"#);
     policies.write(WallTime(1), NodeId(1), &format!("token/{}", token.id()), Some(text)).unwrap();
-    let gate = Arc::new(Authenticator::new(&policies, AnonymousAccess::Allowed, None));
-    with_door(door(gate), HttpLimits::default(), async |address| {
-        let answer = bearer(address, &token.reveal()).get(b"k").await.unwrap();
-        assert_eq!(code(&answer), (401, "unauthenticated".into()));
+    let authenticator = Arc::new(Authenticator::new(&policies, AnonymousAccess::Allowed, None));
+    with_server(access_with(authenticator), HttpLimits::default(), async |address| {
+        let response = bearer(address, &token.reveal()).get(b"k").await.unwrap();
+        assert_eq!(code(&response), (401, "unauthenticated".into()));
     });
 }
 
 #[test]
-fn of_those_who_guess_passwords_so_many_may_wait_and_others_are_told_429() {
+fn password_checks_beyond_the_queue_limit_get_429() {
     const MAX_WAITING: usize = 16;
-    let (gate, _) = gate(r#"[{"role":"admin"}]"#);
-    with_door(door(gate), HttpLimits::default(), async |address| {
-        let (go_on, held_up) = std::sync::mpsc::channel::<()>();
-        let held_up = tokio::task::spawn_blocking(move || held_up.recv());
+    let (authenticator, _) = authenticator(r#"[{"role":"admin"}]"#);
+    with_server(access_with(authenticator), HttpLimits::default(), async |address| {
+        let (release, blocker) = std::sync::mpsc::channel::<()>();
+        let blocker = tokio::task::spawn_blocking(move || blocker.recv());
         let guess = Security::default().user("root:guess").unwrap();
         let guesser = Client::with_security([format!("http://{address}")], guess).unwrap();
         let mut guesses: FuturesUnordered<_> = (0..=MAX_WAITING).map(|_| guesser.get(b"k")).collect();
         let refused = guesses.next().await.unwrap().unwrap();
         assert_eq!(code(&refused), (429, "too_many_requests".into()));
         assert_eq!(refused.header("retry-after"), Some("1"));
-        drop(go_on);
-        assert!(held_up.await.unwrap().is_err(), "nothing was sent");
-        while let Some(answer) = guesses.next().await {
-            assert_eq!(code(&answer.unwrap()), (401, "unauthenticated".into()));
+        drop(release);
+        assert!(blocker.await.unwrap().is_err(), "the channel is closed without a message");
+        while let Some(response) = guesses.next().await {
+            assert_eq!(code(&response.unwrap()), (401, "unauthenticated".into()));
         }
     });
 }
 
-/// Requests that two readers could cut apart in different places. No answer may be to what one of them takes for a body.
+/// Each request has framing that a proxy and the server could interpret differently. The request hidden in the body
+/// must never get a response.
 #[test]
-fn no_request_is_smuggled_in_another() {
+fn ambiguous_framing_does_not_smuggle_a_request() {
     let hidden = "GET /readyz HTTP/1.1\r\nHost: hidden\r\n\r\n";
     let length = hidden.len() + 5;
     let chunked = "Transfer-Encoding: chunked";
@@ -213,41 +229,41 @@ fn no_request_is_smuggled_in_another() {
         format!("A: b\0\r\n\r\n{hidden}"),
     ];
     let limits = HttpLimits { header_timeout: Duration::from_millis(500), ..HttpLimits::default() };
-    with_door(HttpAccess::default(), limits, async |address| {
+    with_server(HttpAccess::default(), limits, async |address| {
         for head in &heads {
             let mut stream = TcpStream::connect(address).await.unwrap();
             let request = format!("POST /livez HTTP/1.1\r\nHost: x\r\n{head}");
             stream.write_all(request.as_bytes()).await.unwrap();
-            let mut answer = Vec::new();
-            // A connection that is reset has not answered either.
-            let _ = stream.read_to_end(&mut answer).await;
-            let answer = String::from_utf8_lossy(&answer).into_owned();
-            assert!(!answer.contains("\"reasons\""), "{request:?} was answered {answer}");
-            assert!(answer.matches("HTTP/1.1 ").count() <= 1, "{request:?} was answered {answer}");
+            let mut response = Vec::new();
+            // A connection reset counts as no response.
+            let _ = stream.read_to_end(&mut response).await;
+            let response = String::from_utf8_lossy(&response).into_owned();
+            assert!(!response.contains("\"reasons\""), "{request:?} got the response {response}");
+            assert!(response.matches("HTTP/1.1 ").count() <= 1, "{request:?} got the response {response}");
         }
     });
 }
 
 #[test]
-fn who_does_not_read_its_answers_is_cut_off() {
+fn client_that_does_not_read_is_disconnected() {
     let limits = HttpLimits { write_timeout: Duration::from_millis(300), ..HttpLimits::default() };
-    with_door(HttpAccess::default(), limits, async |address| {
-        // More than the system holds for a connection: the last answers wait for the client.
-        const ASKED: usize = 2_000;
+    with_server(HttpAccess::default(), limits, async |address| {
+        // The responses exceed the socket buffers, so the server's writes block.
+        const REQUESTS: usize = 2_000;
         let mut stream = TcpStream::connect(address).await.unwrap();
-        let requests = "GET /openapi.json HTTP/1.1\r\nHost: a\r\n\r\n".repeat(ASKED);
-        // The node stops reading when it cannot write.
-        let _ = tokio::time::timeout(SECONDS, stream.write_all(requests.as_bytes())).await;
+        let requests = "GET /openapi.json HTTP/1.1\r\nHost: a\r\n\r\n".repeat(REQUESTS);
+        // This write may block, because the server stops reading when it cannot write.
+        let _ = tokio::time::timeout(PROPAGATION_TIMEOUT, stream.write_all(requests.as_bytes())).await;
         tokio::time::sleep(Duration::from_millis(600)).await;
-        let mut answers = Vec::new();
-        let ended = tokio::time::timeout(SECONDS, stream.read_to_end(&mut answers)).await;
-        assert!(ended.is_ok(), "still open");
-        let heads = answers.windows(15).filter(|window| window == b"HTTP/1.1 200 OK").count();
-        assert!((1..ASKED).contains(&heads), "{heads} answers");
+        let mut responses = Vec::new();
+        let ended = tokio::time::timeout(PROPAGATION_TIMEOUT, stream.read_to_end(&mut responses)).await;
+        assert!(ended.is_ok(), "the connection is still open");
+        let heads = responses.windows(15).filter(|window| window == b"HTTP/1.1 200 OK").count();
+        assert!((1..REQUESTS).contains(&heads), "{heads} answers");
     });
 }
 
-/// An authority, and what it has signed.
+/// A certificate with its key and the certificate of its authority, all as PEM.
 struct Signed {
     authority: String,
     certificate: String,
@@ -281,26 +297,29 @@ fn put_files(directory: &Path, signed: &Signed) -> HttpTlsFiles {
 }
 
 #[test]
-fn https_is_served_by_new_certificates_without_a_failed_request() {
+fn https_certificate_is_reloaded_without_a_failed_request() {
     let directory = tempfile::tempdir().unwrap();
     let ((old, old_pem), (new, new_pem)) = (authority(), authority());
     let tls = Arc::new(HttpTls::load(put_files(directory.path(), &signed(&old, &old_pem, "one"))).unwrap());
     let access = HttpAccess { tls: Some(tls), ..HttpAccess::default() };
-    with_door(access, HttpLimits::default(), async |address| {
+    with_server(access, HttpLimits::default(), async |address| {
         let trusting = |pem: &str| {
             let security = Security::default().authorities(pem.as_bytes()).unwrap();
             Client::with_security([format!("https://{address}")], security).unwrap()
         };
         let live = || Request::raw(Method::GET, "/livez");
-        let standing = trusting(&old_pem);
-        assert_eq!(standing.send(live()).await.unwrap().status, 200);
-        assert!(trusting(&new_pem).send(live()).await.is_err(), "nobody has signed for it yet");
+        let existing = trusting(&old_pem);
+        assert_eq!(existing.send(live()).await.unwrap().status, 200);
+        assert!(
+            trusting(&new_pem).send(live()).await.is_err(),
+            "the new authority has not signed the server certificate yet"
+        );
         let plain = Client::new([format!("http://{address}")]).unwrap();
-        assert!(plain.send(live()).await.is_err(), "plain HTTP is not spoken");
+        assert!(plain.send(live()).await.is_err(), "plain HTTP must be rejected");
         put_files(directory.path(), &signed(&new, &new_pem, "two"));
-        let (begun, mut renewed) = (Instant::now(), false);
-        while !renewed && begun.elapsed() < SECONDS {
-            assert_eq!(standing.send(live()).await.unwrap().status, 200, "its connection stands");
+        let (started, mut renewed) = (Instant::now(), false);
+        while !renewed && started.elapsed() < PROPAGATION_TIMEOUT {
+            assert_eq!(existing.send(live()).await.unwrap().status, 200, "the existing connection should keep working");
             renewed = trusting(&new_pem).send(live()).await.is_ok();
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
@@ -308,7 +327,7 @@ fn https_is_served_by_new_certificates_without_a_failed_request() {
     });
 }
 
-/// Runs the binary as an operator of this node.
+/// Runs the CLI against a node. Returns whether it succeeded, its stdout and its stderr.
 fn dunlin(url: &str, token: &str, arguments: &[&str]) -> (bool, String, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_dunlin"));
     let output = command.args(arguments).env("DUNLIN_URL", url).env("DUNLIN_TOKEN", token).output().unwrap();
@@ -317,15 +336,15 @@ fn dunlin(url: &str, token: &str, arguments: &[&str]) -> (bool, String, String) 
 }
 
 fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let begun = Instant::now();
+    let started = Instant::now();
     while !holds() {
-        assert!(begun.elapsed() < SECONDS, "{what}");
+        assert!(started.elapsed() < PROPAGATION_TIMEOUT, "{what}");
         std::thread::sleep(Duration::from_millis(20));
     }
 }
 
 #[test]
-fn the_log_says_who_has_changed_what_and_who_was_refused_and_no_secret() {
+fn audit_log_records_changes_and_denials_without_secrets() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(1, |dev| {
         dev.arg("--data").arg(directory.path());
@@ -335,10 +354,10 @@ fn the_log_says_who_has_changed_what_and_who_was_refused_and_no_secret() {
     let admin = admin.trim();
     assert!(dunlin(url, "", &["namespace", "set", "logs/", "--compression", "lz4"]).0);
     assert!(dunlin(url, "", &["user", "add", "root", "--role", "admin", "--password", "hunter2"]).0);
-    let (done, token, why) = dunlin(url, admin, &["token", "create", "--role", "read:logs/"]);
-    assert!(done, "{why}");
+    let (done, token, stderr) = dunlin(url, admin, &["token", "create", "--role", "read:logs/"]);
+    assert!(done, "{stderr}");
     assert!(!dunlin(url, &token, &["user", "remove", "root"]).0);
-    // A token where its id belongs.
+    // Sends a full token where the token id belongs.
     let request = Request::raw(Method::DELETE, format!("/admin/tokens/{token}"));
     let request = request.header(hyper::header::AUTHORIZATION, &format!("Bearer {admin}"));
     assert_eq!(cluster.send(request).status, 404);
@@ -351,14 +370,14 @@ fn the_log_says_who_has_changed_what_and_who_was_refused_and_no_secret() {
         ["anonymous", "PUT", "/admin/namespaces/logs%2F", r#""rules":{"compression":"lz4"}"#],
         ["anonymous", "/admin/users/root", "204", r#""user":"root""#],
         ["admin token", "POST", "201", &format!(r#""token":"{id}""#)],
-        [&format!("token {id}"), "refused", "/admin/users/root", "403"],
+        [&format!("token {id}"), "denied", "/admin/users/root", "403"],
         ["admin token", "DELETE", &format!("dunlin_{id}_..."), "404"],
         ["admin token", "/admin/layout/changes", "200", r#""change":"weight""#],
     ] {
         let found = audited.iter().position(|line| parts.iter().all(|part| line.contains(part)));
         audited.remove(found.unwrap_or_else(|| panic!("{parts:?} is not in {audited:#?}")));
     }
-    assert_eq!(audited, [""; 0], "nothing else was done");
+    assert_eq!(audited, [""; 0], "unexpected audit lines");
     for secret in ["hunter2", secret_of(&token), secret_of(admin)] {
         assert!(!log.contains(secret), "{secret} is in the log");
     }
@@ -368,7 +387,7 @@ fn secret_of(token: &str) -> &str {
     token.splitn(3, '_').nth(2).unwrap()
 }
 
-/// Is a text in one of the segments of a node's log, as it was written?
+/// Returns whether `text` occurs uncompressed in any log segment of the node.
 fn is_plain_on_disk(node: &Path, text: &str) -> bool {
     let files = std::fs::read_dir(node.join("data")).unwrap().map(|file| file.unwrap().path());
     let mut segments = files.filter(|file| file.extension().is_some_and(|extension| extension == "log"));
@@ -376,7 +395,7 @@ fn is_plain_on_disk(node: &Path, text: &str) -> bool {
 }
 
 #[test]
-fn a_namespace_is_compressed_at_every_node_from_then_on() {
+fn namespace_compression_applies_to_later_writes_on_every_node() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(3, |dev| {
         dev.arg("--data").arg(directory.path());
@@ -389,7 +408,7 @@ fn a_namespace_is_compressed_at_every_node_from_then_on() {
     let (before, since, other) = ("written before ", "written since ", "written elsewhere ");
     put("logs/before", before);
     assert!(dunlin(&cluster.urls[0], "", &["namespace", "set", "logs/", "--compression", "zstd"]).0);
-    until("all know of it", || {
+    until("every node has the namespace", || {
         cluster.urls.iter().all(|url| dunlin(url, "", &["namespace", "list"]).1.contains("zstd"))
     });
     put("logs/since", since);
@@ -401,52 +420,52 @@ fn a_namespace_is_compressed_at_every_node_from_then_on() {
 }
 
 #[test]
-fn what_a_namespace_says_holds_at_a_node_that_was_not_told() {
+fn namespace_settings_apply_on_other_nodes() {
     let cluster = Cluster::start(3, |_| {});
-    let (told, other) = (&cluster.urls[0], &cluster.urls[2]);
-    let ask = |request: Request| cluster.send(request.at(2));
-    let status = |request: Request| ask(request).status.as_u16();
-    // By two writers who have not seen each other.
-    let write_apart = |key: &[u8]| {
-        let nothing = ask(Request::get(key)).context().unwrap().to_owned();
+    let (configured, other) = (&cluster.urls[0], &cluster.urls[2]);
+    let send = |request: Request| cluster.send(request.at(2));
+    let status = |request: Request| send(request).status.as_u16();
+    // Both writes use the same context, so they are concurrent.
+    let write_concurrently = |key: &[u8]| {
+        let nothing = send(Request::get(key)).context().unwrap().to_owned();
         for value in ["older", "newer"] {
-            assert!(ask(Request::put(key, value).context(&nothing)).status.is_success());
+            assert!(send(Request::put(key, value).context(&nothing)).status.is_success());
         }
     };
-    write_apart(b"newest/a");
+    write_concurrently(b"newest/a");
     assert_eq!(status(Request::get(b"newest/a")), 409);
     let rules =
         [["newest/", "--conflicts", "newest"], ["beside/", "--blind-writes", "sibling"], ["brief/", "--ttl", "1s"]];
     for rule in rules {
-        let (done, _, why) = dunlin(told, "", &[&["namespace", "set"][..], &rule].concat());
-        assert!(done, "{why}");
+        let (done, _, stderr) = dunlin(configured, "", &[&["namespace", "set"][..], &rule].concat());
+        assert!(done, "{stderr}");
     }
-    until("the other node knows them", || {
+    until("the other node has the namespaces", || {
         let listed = dunlin(other, "", &["namespace", "list"]).1;
         rules.iter().all(|[prefix, ..]| listed.contains(prefix))
     });
 
-    let newest = ask(Request::get(b"newest/a"));
+    let newest = send(Request::get(b"newest/a"));
     assert_eq!(
         (newest.status.as_u16(), &newest.body[..], newest.header("dunlin-siblings")),
         (200, &b"newer"[..], Some("2"))
     );
-    write_apart(b"newest/b");
-    let last = ask(Request::get(b"newest/b").query("resolve", "newest"));
+    write_concurrently(b"newest/b");
+    let last = send(Request::get(b"newest/b").query("resolve", "newest"));
     assert_eq!((&last.body[..], last.header("dunlin-siblings")), (&b"newer"[..], Some("1")));
 
-    assert!(["one", "two"].map(|value| ask(Request::put(b"beside/a", value)).status.is_success()) == [true, true]);
-    assert_eq!(ask(Request::get(b"beside/a")).json().unwrap()["siblings"].as_array().unwrap().len(), 2);
+    assert!(["one", "two"].map(|value| send(Request::put(b"beside/a", value)).status.is_success()) == [true, true]);
+    assert_eq!(send(Request::get(b"beside/a")).json().unwrap()["siblings"].as_array().unwrap().len(), 2);
     assert_eq!(status(Request::delete(b"beside/a")), 428);
 
-    assert!(ask(Request::put(b"lasting/a", "x")).header("dunlin-expires-at").is_none());
-    assert!(ask(Request::put(b"brief/a", "x")).header("dunlin-expires-at").is_some());
-    until("it has expired", || status(Request::get(b"brief/a")) == 404);
+    assert!(send(Request::put(b"lasting/a", "x")).header("dunlin-expires-at").is_none());
+    assert!(send(Request::put(b"brief/a", "x")).header("dunlin-expires-at").is_some());
+    until("the value has expired", || status(Request::get(b"brief/a")) == 404);
     assert_eq!(status(Request::get(b"lasting/a")), 200);
 }
 
 #[test]
-fn users_tokens_and_namespaces_hold_at_every_node() {
+fn users_tokens_and_namespaces_replicate_to_every_node() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(3, |dev| {
         dev.arg("--data").arg(directory.path());
@@ -458,7 +477,7 @@ fn users_tokens_and_namespaces_hold_at_every_node() {
         runtime.block_on(client.send(request)).unwrap().status.as_u16()
     };
     let everywhere = |token: &str, request: &Request, wanted: u16| {
-        until(&format!("{wanted} everywhere for {request:?}"), || {
+        until(&format!("status {wanted} on every node for {request:?}"), || {
             (0..3).all(|node| status_at(node, token, request.clone()) == wanted)
         });
     };
@@ -467,24 +486,24 @@ fn users_tokens_and_namespaces_hold_at_every_node() {
     let (put, reject) =
         (Request::put(b"accounts/a", "1"), ["namespace", "set", "accounts/", "--blind-writes", "reject"]);
     assert!(dunlin(first, "", &reject).0);
-    let (done, _, why) = dunlin(first, "", &["namespace", "set", "accounts/", "--w", "4"]);
-    assert!(!done && why.contains("at most 3"), "{why}");
+    let (done, _, stderr) = dunlin(first, "", &["namespace", "set", "accounts/", "--w", "4"]);
+    assert!(!done && stderr.contains("at most 3"), "{stderr}");
     everywhere("", &put, 428);
     assert_eq!(status_at(1, "", Request::put(b"others/a", "1")), 201);
     assert!(dunlin(last, "", &["namespace", "list"]).1.contains("accounts/"));
     assert!(dunlin(last, "", &["namespace", "remove", "accounts/"]).0);
-    until("the namespace is gone", || (0..3).all(|node| status_at(node, "", put.clone()) < 300));
+    until("the namespace is removed on every node", || (0..3).all(|node| status_at(node, "", put.clone()) < 300));
 
-    let (done, _, why) = dunlin(first, "", &["user", "add", "alice", "--role", "write", "--password", "hunter2"]);
-    assert!(!done && why.contains("begin with one"), "{why}");
-    let (done, _, why) = dunlin(first, "", &["token", "create", "--role", "admin", "--expires", "1h"]);
-    assert!(!done && why.contains("this token expires"), "{why}");
+    let (done, _, stderr) = dunlin(first, "", &["user", "add", "alice", "--role", "write", "--password", "hunter2"]);
+    assert!(!done && stderr.contains("would have no admin"), "{stderr}");
+    let (done, _, stderr) = dunlin(first, "", &["token", "create", "--role", "admin", "--expires", "1h"]);
+    assert!(!done && stderr.contains("this token expires"), "{stderr}");
     let admin = std::fs::read_to_string(directory.path().join("node1/data/admin-token")).unwrap();
     assert!(dunlin(first, "", &["user", "add", "root", "--role", "admin", "--password", "hunter2"]).0);
     everywhere("", &Request::get(b"others/a"), 401);
     assert_eq!(status_at(0, admin.trim(), Request::get(b"others/a")), 200);
-    let (done, token, why) = dunlin(first, admin.trim(), &["token", "create", "--role", "read:others/"]);
-    assert!(done, "{why}");
+    let (done, token, stderr) = dunlin(first, admin.trim(), &["token", "create", "--role", "read:others/"]);
+    assert!(done, "{stderr}");
     everywhere(&token, &Request::get(b"others/a"), 200);
     everywhere(&token, &Request::get(b"accounts/a"), 403);
     let id = token.split('_').nth(1).unwrap();
@@ -492,8 +511,9 @@ fn users_tokens_and_namespaces_hold_at_every_node() {
     assert!(dunlin(first, admin.trim(), &["token", "revoke", id]).0);
     everywhere(&token, &Request::get(b"others/a"), 401);
     let few = ["--keys", "20", "--connections", "2", "--warm-up", "0", "--duration", "0.2", "--route", "placement"];
-    let (done, _, why) = dunlin(first, admin.trim(), &[&["bench", "--verify", "--workload", "e,f"][..], &few].concat());
-    assert!(done, "{why}");
-    let (done, listed, why) = dunlin(last, "", &["user", "list", "--user", "root:hunter2"]);
-    assert!(done && listed.contains("root") && !listed.contains("argon2"), "{why}");
+    let (done, _, stderr) =
+        dunlin(first, admin.trim(), &[&["bench", "--verify", "--workload", "e,f"][..], &few].concat());
+    assert!(done, "{stderr}");
+    let (done, listed, stderr) = dunlin(last, "", &["user", "list", "--user", "root:hunter2"]);
+    assert!(done && listed.contains("root") && !listed.contains("argon2"), "{stderr}");
 }

@@ -1,16 +1,14 @@
-//! Clients that hang on purpose, against a real node under load: each is cut off in time, and everybody else is served.
-//! How much longer others wait meanwhile is measured, not tested: docs/benchmarks.md has the command and its figures.
+//! Slow-client attacks against a real node under load. Each stalled connection must be closed in time while other
+//! clients are served.
 
 use crate::support::dev_cluster::Cluster;
 use crate::support::single_connection::SingleConnection;
 use dunlin::client::Method;
 use dunlin::runtime::process::open_files::OpenFiles;
 use futures_util::future::join_all;
-use serde_json::Value;
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::process::Command;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpSocket;
@@ -19,39 +17,40 @@ use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-/// How many hang at the same time.
-const HANGING: usize = 2_000;
+/// Number of concurrent stalled connections.
+const STALLED: usize = 2_000;
 
-/// For one that reads nothing the system keeps 2.6 MB of answers, in memory that all connections of the machine share.
-const DEAF: usize = 200;
+/// Upper bound on the connections that never read. Each of them holds kernel socket memory, which the whole machine
+/// shares.
+const NON_READING: usize = 200;
 
-/// Between two bytes of those who send them one by one.
+/// Delay between the bytes of a slow sender.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// So many connect at once, and the next ones later: a system lets only so many wait.
-const TOGETHER: (usize, Duration) = (128, Duration::from_millis(20));
+/// Connections are opened in groups of this size with this delay, to stay within the listen backlog.
+const CONNECT_BURST: (usize, Duration) = (128, Duration::from_millis(20));
 
-/// What those who read nothing ask for.
+/// The key that the non-reading clients request.
 const LARGE: &[u8] = b"large";
 
-/// How to keep a connection for as long as the node allows.
+/// A way to hold a connection for as long as the node allows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Attack {
-    /// Says nothing.
+    /// Sends nothing.
     Silence,
-    /// Sends a head byte by byte.
+    /// Sends the headers one byte at a time.
     SlowHead,
-    /// Sends so many bytes of a body, and further ones byte by byte.
+    /// Sends this many bytes of a body at once, and the rest one byte at a time.
     SlowBody(usize),
-    /// Asks again and again, and reads no answer.
-    Deafness,
+    /// Sends requests without reading the responses.
+    NoReading,
 }
 
 impl Attack {
-    /// Keeps one connection until the node ends it, and returns what the node has said.
+    /// Holds one connection until the node closes it, and returns the node's response.
     async fn hang(self, address: SocketAddr) -> String {
         let first = match self {
-            Attack::Deafness => return ask_and_never_read(address).await,
+            Attack::NoReading => return request_without_reading(address).await,
             Attack::Silence => Vec::new(),
             Attack::SlowHead => b"GET /kv/k HTTP/1.1\r\nHost: a\r\nA: ".to_vec(),
             Attack::SlowBody(bytes) => {
@@ -62,7 +61,7 @@ impl Attack {
         let socket = TcpSocket::new_v4().unwrap();
         let (mut reader, mut writer) = socket.connect(address).await.unwrap().into_split();
         let sending = async {
-            // That nothing can be sent any more the reader sees as well.
+            // After a write error, the reader also sees that the connection has closed.
             let mut sent = writer.write_all(&first).await;
             while sent.is_ok() && self != Attack::Silence {
                 sleep(PAUSE).await;
@@ -70,19 +69,19 @@ impl Attack {
             }
             std::future::pending::<()>().await;
         };
-        let mut answer = Vec::new();
+        let mut response = Vec::new();
         tokio::select! {
-            // A connection that is reset has ended, too.
-            _ = reader.read_to_end(&mut answer) => {}
+            // A reset counts as a close.
+            _ = reader.read_to_end(&mut response) => {}
             () = sending => {}
         }
-        String::from_utf8_lossy(&answer).into_owned()
+        String::from_utf8_lossy(&response).into_owned()
     }
 }
 
-async fn ask_and_never_read(address: SocketAddr) -> String {
+async fn request_without_reading(address: SocketAddr) -> String {
     let socket = TcpSocket::new_v4().unwrap();
-    // What this side would hold is no burden of the node's.
+    // Small client-side buffers make the node's writes block sooner.
     socket.set_recv_buffer_size(16 << 10).unwrap();
     socket.set_send_buffer_size(16 << 10).unwrap();
     let mut stream = socket.connect(address).await.unwrap();
@@ -90,47 +89,48 @@ async fn ask_and_never_read(address: SocketAddr) -> String {
     String::new()
 }
 
-/// A connection that the node has ended.
-struct Cut {
+/// A connection that the node has closed.
+struct Disconnect {
     number: usize,
     attack: Attack,
     lasted: Duration,
-    answer: String,
+    response: String,
 }
 
-impl Cut {
-    /// Was it let for so long, or was its room needed by others?
+impl Disconnect {
+    /// Returns whether the connection lasted until `deadline` or was evicted from the body budget.
     fn is_fair(&self, deadline: Duration) -> bool {
-        let gave_way = matches!(self.attack, Attack::SlowBody(_)) && self.answer.contains("more slowly than others");
-        gave_way || self.lasted >= deadline
+        let evicted =
+            matches!(self.attack, Attack::SlowBody(_)) && self.response.contains("aborted this stalled upload");
+        evicted || self.lasted >= deadline
     }
 }
 
-/// Connections that hang, each followed by another one as soon as it is cut off.
-struct Siege {
+/// A set of attackers, each of which reconnects as soon as it is disconnected.
+struct Attackers {
     _attackers: JoinSet<()>,
-    cuts: UnboundedReceiver<Cut>,
+    disconnects: UnboundedReceiver<Disconnect>,
 }
 
-impl Siege {
-    async fn begin(address: SocketAddr, attacks: impl Iterator<Item = Attack>) -> Siege {
-        let (cut, cuts) = unbounded_channel();
+impl Attackers {
+    async fn begin(address: SocketAddr, attacks: impl Iterator<Item = Attack>) -> Attackers {
+        let (disconnect, disconnects) = unbounded_channel();
         let mut attackers = JoinSet::new();
         for (number, attack) in attacks.enumerate() {
-            let cut = cut.clone();
+            let disconnect = disconnect.clone();
             attackers.spawn(async move {
                 loop {
-                    let begun = Instant::now();
-                    let answer = attack.hang(address).await;
-                    // Nobody listens where only the others count.
-                    let _ = cut.send(Cut { number, attack, lasted: begun.elapsed(), answer });
+                    let started = Instant::now();
+                    let response = attack.hang(address).await;
+                    // The receiver is gone once the test has finished.
+                    let _ = disconnect.send(Disconnect { number, attack, lasted: started.elapsed(), response });
                 }
             });
-            if number % TOGETHER.0 == 0 {
-                sleep(TOGETHER.1).await;
+            if number % CONNECT_BURST.0 == 0 {
+                sleep(CONNECT_BURST.1).await;
             }
         }
-        Siege { _attackers: attackers, cuts }
+        Attackers { _attackers: attackers, disconnects }
     }
 }
 
@@ -142,9 +142,9 @@ fn address_of(cluster: &Cluster) -> SocketAddr {
     cluster.urls[0].strip_prefix("http://").unwrap().parse().unwrap()
 }
 
-/// Writes and reads until it is over; every request must succeed.
+/// Writes and reads a key until `over` is set. Every request must succeed.
 async fn work(cluster: &Cluster, number: usize, over: &Cell<bool>) {
-    /// Long enough to need room that bodies have which do not come.
+    /// Large enough that stalled bodies must be evicted to make room.
     const VALUE_BYTES: usize = 32 << 10;
     let mut connection = SingleConnection::open(address_of(cluster)).await;
     let path = format!("/kv/{number}?timeout=60s");
@@ -160,8 +160,8 @@ async fn work(cluster: &Cluster, number: usize, over: &Cell<bool>) {
     }
 }
 
-/// Waits until the node has so many connections at once.
-async fn besieged(cluster: &Cluster, by: usize) {
+/// Waits until the node has at least `count` open connections.
+async fn wait_for_connections(cluster: &Cluster, count: usize) {
     let mut connection = SingleConnection::open(address_of(cluster)).await;
     let mut connections = async || {
         let metrics = connection.send(Method::GET, "/metrics", "").await;
@@ -169,24 +169,24 @@ async fn besieged(cluster: &Cluster, by: usize) {
         let line = text.lines().find_map(|line| line.strip_prefix("dunlin_http_connections "));
         line.unwrap().parse::<usize>().unwrap()
     };
-    while connections().await < by {
+    while connections().await < count {
         sleep(Duration::from_millis(20)).await;
     }
 }
 
 #[test]
-fn clients_that_hang_are_cut_off_and_all_others_served() {
+fn stalled_clients_are_disconnected_while_others_are_served() {
     const DEADLINE: Duration = Duration::from_secs(3);
     const OTHERS: usize = 8;
-    /// Only a broken node comes to this.
-    const PATIENCE: Duration = Duration::from_secs(120);
-    // Of four in turn one has a part of a body. Together they fill all the room for bodies: the least that can be set, since a
-    // batch always fits.
-    let part = (16 << 20) / (HANGING / 4);
-    let attacks = (0..HANGING).map(|number| match number % 4 {
+    /// Reached only if the node fails to close a connection.
+    const TIMEOUT: Duration = Duration::from_secs(120);
+    // Every fourth attacker sends a partial body. Together they fill the body budget, which is at least 16 MiB so that
+    // one batch fits.
+    let part = (16 << 20) / (STALLED / 4);
+    let attacks = (0..STALLED).map(|number| match number % 4 {
         0 => Attack::SlowBody(part),
         1 => Attack::SlowHead,
-        2 if number < DEAF => Attack::Deafness,
+        2 if number < NON_READING => Attack::NoReading,
         _ => Attack::Silence,
     });
     OpenFiles::raise();
@@ -195,74 +195,30 @@ fn clients_that_hang_are_cut_off_and_all_others_served() {
             dev.env(format!("DUNLIN_LIMITS_{phase}_TIMEOUT"), DEADLINE.as_millis().to_string());
         }
         dev.env("DUNLIN_LIMITS_MAX_HELD_BODY_BYTES", "1MiB");
-        // Hardly any place is left: the others have one each, and a few are still open from the start.
-        dev.env("DUNLIN_LIMITS_MAX_CONNECTIONS", (HANGING + 2 * (OTHERS + 1)).to_string());
+        // Leaves few spare connections: one per regular client, and some for those still open from startup.
+        dev.env("DUNLIN_LIMITS_MAX_CONNECTIONS", (STALLED + 2 * (OTHERS + 1)).to_string());
     });
     cluster.put(LARGE, &vec![b'x'; 64 << 10]);
     runtime().block_on(async {
         let over = Cell::new(false);
         let others = join_all((0..OTHERS).map(|number| work(&cluster, number, &over)));
-        let siege = async {
-            let mut siege = Siege::begin(address_of(&cluster), attacks).await;
-            besieged(&cluster, HANGING).await;
-            let mut hanging: BTreeSet<usize> = (0..HANGING).collect();
-            while !hanging.is_empty() {
-                let cut = siege.cuts.recv().await.unwrap();
-                assert!(cut.is_fair(DEADLINE), "{:?} after {:?}: {}", cut.attack, cut.lasted, cut.answer);
-                hanging.remove(&cut.number);
+        let attack_load = async {
+            let mut attack_load = Attackers::begin(address_of(&cluster), attacks).await;
+            wait_for_connections(&cluster, STALLED).await;
+            let mut remaining: BTreeSet<usize> = (0..STALLED).collect();
+            while !remaining.is_empty() {
+                let disconnect = attack_load.disconnects.recv().await.unwrap();
+                assert!(
+                    disconnect.is_fair(DEADLINE),
+                    "{:?} after {:?}: {}",
+                    disconnect.attack,
+                    disconnect.lasted,
+                    disconnect.response
+                );
+                remaining.remove(&disconnect.number);
             }
             over.set(true);
         };
-        tokio::time::timeout(PATIENCE, async { tokio::join!(others, siege) }).await.unwrap();
-    });
-}
-
-/// What `dunlin bench` says of reads and writes at a steady rate: percentiles in milliseconds.
-fn measured(url: &str, more: &[&str]) -> String {
-    let directory = tempfile::tempdir().unwrap();
-    let json = directory.path().join("result.json");
-    let mut bench = Command::new(env!("CARGO_BIN_EXE_dunlin"));
-    bench.args(["bench", "--url", url, "--workload", "a", "--rate", "1000", "--keys", "10000"]);
-    let output = bench.args(more).arg("--json").arg(&json).output().unwrap();
-    assert!(output.status.success(), "{output:?}");
-    let result: Value = serde_json::from_slice(&std::fs::read(&json).unwrap()).unwrap();
-    let stage = &result["stages"][0];
-    let ms = |operation: &str, percentile: &str| {
-        format!("{:.2}", stage["operations"][operation][percentile].as_f64().unwrap() / 1_000.0)
-    };
-    let columns = ["read", "update"].map(|operation| {
-        format!("{} | {} | {}", ms(operation, "p50_us"), ms(operation, "p99_us"), ms(operation, "p99_9_us"))
-    });
-    format!("{} | {} | {}", columns[0], columns[1], stage["failed"])
-}
-
-#[test]
-#[ignore = "measures, five minutes; run in release"]
-fn how_long_others_wait() {
-    /// Longer than the node lets anybody hang: that they are cut off and come again is in it.
-    const STAGE: &[&str] = &["--no-prepare", "--duration", "35"];
-    OpenFiles::raise();
-    let cluster = Cluster::start(1, |_| {});
-    cluster.put(LARGE, &vec![b'x'; 64 << 10]);
-    let measured = async |more: &'static [&str]| {
-        let url = cluster.urls[0].clone();
-        tokio::task::spawn_blocking(move || measured(&url, more)).await.unwrap()
-    };
-    println!("| | GET p50 | p99 | p99.9 | PUT p50 | p99 | p99.9 | failed |\n|---|---|---|---|---|---|---|---|");
-    runtime().block_on(async {
-        measured(&["--duration", "1"]).await;
-        for (attack, count) in [
-            (Attack::Silence, HANGING),
-            (Attack::SlowHead, HANGING),
-            (Attack::SlowBody(100), HANGING),
-            // All the room for bodies, as it is by default.
-            (Attack::SlowBody((256 << 20) / HANGING), HANGING),
-            (Attack::Deafness, DEAF),
-        ] {
-            println!("| quiet | {} |", measured(STAGE).await);
-            let siege = Siege::begin(address_of(&cluster), std::iter::repeat_n(attack, count)).await;
-            println!("| {count} x {attack:?} | {} |", measured(STAGE).await);
-            drop(siege);
-        }
+        tokio::time::timeout(TIMEOUT, async { tokio::join!(others, attack_load) }).await.unwrap();
     });
 }

@@ -1,4 +1,4 @@
-//! Traces as a collector gets them. `cargo test --features otlp --test traces`
+//! Checks the spans that an OTLP collector receives. Requires `--features otlp`.
 
 use crate::support::dev_cluster::Cluster;
 use dunlin::client::Request;
@@ -7,10 +7,10 @@ use std::net::TcpListener;
 use std::sync::mpsc;
 use std::time::Duration;
 
-/// The spans of a batch come well within it.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// Maximum time to wait for a batch of spans.
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A collector that understands nothing: what it is sent, as it is sent.
+/// Starts a fake collector. Returns its URL and a channel of the raw request bodies.
 fn collector() -> (String, mpsc::Receiver<Vec<u8>>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
@@ -22,7 +22,7 @@ fn collector() -> (String, mpsc::Receiver<Vec<u8>>) {
                 let mut reader = BufReader::new(stream.try_clone().unwrap());
                 while let Some(batch) = request(&mut reader) {
                     stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n").unwrap();
-                    // The test may have seen enough.
+                    // The receiver is gone once the test has finished.
                     let _ = batches.send(batch);
                 }
             });
@@ -31,7 +31,7 @@ fn collector() -> (String, mpsc::Receiver<Vec<u8>>) {
     (url, received)
 }
 
-/// The body of the next request; none at the end of the connection.
+/// Reads the body of the next request. Returns `None` when the connection closes.
 fn request(reader: &mut impl BufRead) -> Option<Vec<u8>> {
     let mut length = 0;
     for line in reader.by_ref().lines() {
@@ -51,19 +51,19 @@ fn contains(batch: &[u8], what: &[u8]) -> bool {
 }
 
 #[test]
-fn a_request_is_told_with_all_who_took_part_under_its_clients_trace() {
+fn request_and_replica_spans_join_the_client_trace() {
     let (url, batches) = collector();
     let cluster = Cluster::start(3, |dev| {
         dev.env("OTEL_EXPORTER_OTLP_ENDPOINT", url).env("OTEL_BSP_SCHEDULE_DELAY", "50");
     });
     let parent = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
     let put = Request::put(b"k", "v").header("traceparent".parse().unwrap(), parent);
-    let answer = cluster.send(put);
-    assert!(answer.status.is_success() && answer.header("dunlin-explain").is_none(), "{answer:?}");
+    let response = cluster.send(put);
+    assert!(response.status.is_success() && response.header("dunlin-explain").is_none(), "{response:?}");
     let trace = 0x4bf9_2f35_77b3_4da6_a3ce_929d_0e0e_4736_u128.to_be_bytes();
-    let batch = std::iter::from_fn(|| batches.recv_timeout(PATIENCE).ok()).find(|batch| contains(batch, &trace));
-    let batch = batch.expect("the request's spans never came");
-    for name in ["put", "ask copy", "node1", "http.response.status_code"] {
+    let batch = std::iter::from_fn(|| batches.recv_timeout(TIMEOUT).ok()).find(|batch| contains(batch, &trace));
+    let batch = batch.expect("the spans of the request were not exported");
+    for name in ["put", "replica write", "node1", "http.response.status_code"] {
         assert!(contains(&batch, name.as_bytes()), "{name}");
     }
 }

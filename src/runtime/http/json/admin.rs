@@ -5,7 +5,9 @@
 use super::timestamp::Timestamp;
 use crate::node::TransferMode;
 use crate::policy::{KeyPrefix, Namespace};
-use crate::ring::{BeforeAfter, ChangePlan, DataAtRisk, Impact, NodePlan, StagedChanges, TransferLink, ZonePlan};
+use crate::ring::{
+    BeforeAfter, ChangePlan, DataAtRisk, FailureImpact, NodePlan, StagedChanges, TransferLink, ZonePlan,
+};
 use crate::runtime::auth::Grant;
 use crate::runtime::cluster::layout_service::transfer_mode_schema;
 use serde::{Deserialize, Serialize};
@@ -110,7 +112,7 @@ pub(crate) struct Plan {
     waits_for: Vec<String>,
     /// The partitions that cannot be read or written even if no further node fails.
     #[schema(value_type = Object)]
-    stopped: Impact,
+    stopped: FailureImpact,
 }
 
 /// A number before and after a layout change.

@@ -1,39 +1,39 @@
-//! Which form of a key a reader wants: `Accept`.
+//! Content negotiation with the `Accept` header (RFC 9110, section 12.5.1).
 
 use hyper::HeaderMap;
 use hyper::header::ACCEPT;
 
-/// The form that has a list for zero, one or many values.
+/// A JSON envelope that lists zero, one or many values.
 pub(crate) const SIBLINGS_JSON: &str = "application/vnd.dunlin.siblings+json";
 
-/// All values raw.
+/// One part per value.
 pub(crate) const MULTIPART: &str = "multipart/mixed";
 
-/// One item of a listing to a line.
+/// One listing item per line.
 pub(crate) const NDJSON: &str = "application/x-ndjson";
 
-/// The form of an answer with values.
+/// The representation of a key's values that the client requested.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Format {
-    /// The bytes of the one value; siblings are a conflict.
+    /// The bytes of the single value. Siblings result in a 409.
     Raw,
-    /// [`SIBLINGS_JSON`]
+    /// The [`SIBLINGS_JSON`] envelope.
     Envelope,
-    /// [`MULTIPART`]
+    /// A [`MULTIPART`] body.
     Multipart,
 }
 
-/// The media ranges of `Accept`, with their weights in thousandths.
+/// The media ranges of the `Accept` header, each with its quality value in thousandths.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Accept {
     ranges: Vec<(String, u32)>,
 }
 
 impl Accept {
-    /// Reads the header. None, or nothing readable in it: everything is acceptable.
+    /// Parses the header. If it is absent or has no valid range, every type is acceptable.
     pub(crate) fn parse(headers: &HeaderMap) -> Accept {
         let lines = headers.get_all(ACCEPT);
-        // What curl and most libraries send says no more than none.
+        // Fast path: curl and most libraries send `*/*`, which is equivalent to no header.
         if lines.iter().all(|line| line == "*/*") {
             return Accept::default();
         }
@@ -41,7 +41,7 @@ impl Accept {
         Accept { ranges: values.flat_map(|value| value.split(',')).filter_map(range).collect() }
     }
 
-    /// The form asked for: one that is named outright, unless `*/*` or the like weighs more.
+    /// Returns the envelope or multipart format if its type is listed explicitly and no wildcard has a higher quality.
     pub(crate) fn format(&self) -> Format {
         let any = self.ranges.iter().filter(|(range, _)| range.ends_with("/*")).map(|(_, weight)| *weight).max();
         let named = |name: &str| {
@@ -55,12 +55,12 @@ impl Accept {
         }
     }
 
-    /// Is this type named outright?
+    /// Returns whether `media_type` is listed explicitly, with a nonzero quality.
     pub(crate) fn names(&self, media_type: &str) -> bool {
         self.ranges.iter().any(|(range, weight)| range == media_type && *weight > 0)
     }
 
-    /// May a value of this type be sent as it is? The most specific range decides.
+    /// Returns whether `content_type` is acceptable. The most specific matching range decides.
     pub(crate) fn allows(&self, content_type: &str) -> bool {
         if self.ranges.is_empty() {
             return true;
@@ -80,7 +80,7 @@ fn range(item: &str) -> Option<(String, u32)> {
     range.contains('/').then_some((range, (weight.clamp(0.0, 1.0) * 1000.0) as u32))
 }
 
-/// Type and subtype without parameters, in lower case.
+/// Returns `type/subtype` in lower case, without parameters.
 fn essence(media_type: &str) -> String {
     media_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase()
 }
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn a_form_has_to_be_named() {
+    fn envelope_and_multipart_must_be_requested_explicitly() {
         assert_eq!(Accept::default().format(), Format::Raw);
         assert_eq!(accept("*/*").format(), Format::Raw);
         assert_eq!(accept("application/*").format(), Format::Raw);
@@ -114,14 +114,14 @@ mod tests {
     }
 
     #[test]
-    fn anything_on_one_line_hides_no_other_line() {
+    fn wildcard_line_does_not_hide_other_accept_lines() {
         let lines = ["*/*", "text/plain;q=0"].map(|line| (ACCEPT, HeaderValue::from_static(line)));
         let both = Accept::parse(&HeaderMap::from_iter(lines));
         assert!(both.allows("image/png") && !both.allows("text/plain") && accept("*/*").allows("text/plain"));
     }
 
     #[test]
-    fn the_most_specific_range_decides_about_a_type() {
+    fn most_specific_range_decides() {
         assert!(Accept::default().allows("text/plain") && accept("nonsense").allows("text/plain"));
         assert!(accept("text/*").allows("text/plain; charset=utf-8"));
         assert!(!accept("text/*, text/plain;q=0").allows("text/plain"));

@@ -1,4 +1,4 @@
-//! Reading request bodies, within limits of size and time.
+//! Reads request bodies within size, time and memory limits.
 
 use super::body_budget::{BodyBudget, PartialBodyGuard};
 use super::problem::{Code, Problem};
@@ -11,35 +11,33 @@ use hyper::header::{CONTENT_LENGTH, EXPECT, TRANSFER_ENCODING};
 use std::time::Duration;
 use tokio::sync::SemaphorePermit;
 
-/// Up to so many bytes a body is copied. It is a piece of the connection's buffer, which it would keep for as long as the write
-/// lasts, and the next request would need a new one.
+/// Bodies up to this size are copied. Otherwise they would pin the connection's read buffer during the write, and the
+/// next request would have to allocate a new buffer.
 const COPIED_BYTES: usize = 4 << 10;
 
-/// Most bytes read and thrown away behind an early answer. A connection closed with bytes unread is
-/// reset, and a reset may destroy the answer before the client has read it.
+/// Maximum number of unread body bytes to discard before responding. Closing a socket with unread data resets the
+/// connection, which can destroy the response before the client reads it.
 const DRAIN_BYTES: usize = 4 << 20;
 
-/// How long such bytes are waited for.
+/// Maximum time to spend discarding an unread body.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What may be read, and for how long.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct BodyLimits {
-    /// Longest body taken.
     pub(crate) max_bytes: usize,
-    /// From the head to the last byte.
+    /// Applies to the whole body.
     pub(crate) timeout: Duration,
 }
 
-/// A body, and its share of the budget until it is dropped.
+/// A complete body. It holds its share of the [`BodyBudget`] until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Received<'a> {
-    /// The bytes.
     pub(crate) value: Bytes,
     _held: SemaphorePermit<'a>,
 }
 
-/// The whole body of a request that must have one.
+/// Reads a whole body. Fails with 411 if the request declares none, 413 if it is too large, 408 if it is too slow, and
+/// 503 if the budget is exhausted.
 pub(crate) async fn read<'a>(
     headers: &HeaderMap,
     body: &mut Incoming,
@@ -55,13 +53,13 @@ pub(crate) async fn read<'a>(
     }
     let collected = tokio::time::timeout(limits.timeout, collect(body, limits.max_bytes, budget)).await;
     collected.unwrap_or_else(|_| {
-        let detail = format!("the body did not come within {} s", limits.timeout.as_secs_f32());
+        let detail = format!("the request body was not received within {} s", limits.timeout.as_secs_f32());
         Err(Problem::transient(Code::RequestTimeout, detail))
     })
 }
 
 async fn collect<'a>(body: &mut Incoming, max_bytes: usize, budget: &'a BodyBudget) -> Result<Received<'a>, Problem> {
-    let Some(first) = piece(body, 0, max_bytes).await? else {
+    let Some(first) = next_chunk(body, 0, max_bytes).await? else {
         return Ok(Received { value: Bytes::new(), _held: budget.acquire(0).await? });
     };
     let held = budget.acquire(first.len()).await?;
@@ -69,44 +67,45 @@ async fn collect<'a>(body: &mut Incoming, max_bytes: usize, budget: &'a BodyBudg
         let value = if first.len() <= COPIED_BYTES { Bytes::copy_from_slice(&first) } else { first };
         return Ok(Received { value, _held: held });
     }
-    let place = budget.track(first.len());
+    let partial = budget.track(first.len());
     tokio::select! {
         biased;
-        problem = place.evicted() => Err(problem),
-        whole = collect_rest(body, max_bytes, (BytesMut::from(&*first), held), place) => whole,
+        problem = partial.evicted() => Err(problem),
+        whole = collect_rest(body, max_bytes, (BytesMut::from(&*first), held), partial) => whole,
     }
 }
 
-/// The body of which this is the beginning.
+/// Appends the remaining chunks to `collected`.
 async fn collect_rest<'a>(
     body: &mut Incoming,
     max_bytes: usize,
     (mut collected, mut held): (BytesMut, SemaphorePermit<'a>),
-    mut place: PartialBodyGuard<'a>,
+    mut partial: PartialBodyGuard<'a>,
 ) -> Result<Received<'a>, Problem> {
-    while let Some(data) = piece(body, collected.len(), max_bytes).await? {
-        held.merge(place.grow(data.len()).await?);
+    while let Some(data) = next_chunk(body, collected.len(), max_bytes).await? {
+        held.merge(partial.grow(data.len()).await?);
         collected.extend_from_slice(&data);
     }
     Ok(Received { value: collected.freeze(), _held: held })
 }
 
-/// What comes next of a body of which so many bytes are here; none at its end.
-async fn piece(body: &mut Incoming, here: usize, max_bytes: usize) -> Result<Option<Bytes>, Problem> {
+/// Returns the next data chunk, or `None` at the end of the body. `received` is the size so far.
+async fn next_chunk(body: &mut Incoming, received: usize, max_bytes: usize) -> Result<Option<Bytes>, Problem> {
     while let Some(frame) = body.frame().await {
-        let malformed = |_| Problem::new(Code::RequestMalformed, "the body breaks off or is badly chunked");
+        let malformed =
+            |_| Problem::new(Code::RequestMalformed, "the request body is truncated or has invalid chunked encoding");
         match frame.map_err(malformed)?.into_data() {
-            Ok(data) if here + data.len() > max_bytes => return Err(too_large(max_bytes)),
+            Ok(data) if received + data.len() > max_bytes => return Err(too_large(max_bytes)),
             Ok(data) => return Ok(Some(data)),
-            // Trailers say nothing here.
+            // Trailers are ignored.
             Err(_) => {}
         }
     }
     Ok(None)
 }
 
-/// Takes the rest of a body that nobody wanted, so that the answer arrives. A client that waits for
-/// `100 Continue` has not sent it and will not.
+/// Discards the unread part of a body, so that the response reaches the client. Does nothing for a request with
+/// `Expect`, because that client waits for `100 Continue` before it sends the body.
 pub(crate) async fn drain(headers: &HeaderMap, body: &mut Incoming) {
     if body.is_end_stream() || headers.contains_key(EXPECT) {
         return;
@@ -121,7 +120,7 @@ pub(crate) async fn drain(headers: &HeaderMap, body: &mut Incoming) {
             }
         }
     };
-    // Whether the rest came or not, the answer goes out now.
+    // The response is sent even if the body has not ended.
     let _ = tokio::time::timeout(DRAIN_TIMEOUT, rest).await;
 }
 

@@ -1,4 +1,4 @@
-//! Room for bodies. Where it is short, clients that have stopped sending make room for those that go on.
+//! A memory budget for request bodies. When it is exhausted, stalled uploads are evicted in favor of active ones.
 
 use super::problem::{Code, Problem};
 use crate::replication::Failure;
@@ -6,26 +6,26 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 
-/// Bytes of bodies held at once, over all connections: counted as they come, so that a client has to
-/// send what it wants to occupy.
+/// Limits the total size of the buffered request bodies over all connections. Bytes are counted as they arrive, so a
+/// large `Content-Length` alone reserves nothing.
 #[derive(Debug)]
 pub struct BodyBudget {
     available: Semaphore,
     parts: Mutex<PartialBodies>,
 }
 
-/// Bodies of which a part is here, by when something last came: the one that has been silent longest is the first.
+/// The incomplete bodies, ordered by when they last received data. The first has been stalled the longest.
 #[derive(Debug, Default)]
 struct PartialBodies {
     arrivals: u64,
     by_arrival: BTreeMap<u64, PartialBody>,
-    /// Bytes of those that were told to give up theirs and have not yet.
+    /// The sizes of the bodies that have been evicted but have not released their bytes yet.
     evicting: BTreeMap<u64, usize>,
-    /// Bytes that are waited for.
+    /// The total bytes that callers are waiting for.
     awaited: usize,
 }
 
-/// Bytes that somebody waits for, until it is dropped.
+/// Counts `bytes` in [`PartialBodies::awaited`] until it is dropped.
 struct WaitGuard<'a> {
     budget: &'a BodyBudget,
     bytes: usize,
@@ -37,7 +37,7 @@ struct PartialBody {
     evicted: Arc<Notify>,
 }
 
-/// The place of one body among those of which a part is here, until it is dropped.
+/// Registers an incomplete body as a candidate for eviction until it is dropped.
 #[derive(Debug)]
 pub(crate) struct PartialBodyGuard<'a> {
     budget: &'a BodyBudget,
@@ -46,13 +46,13 @@ pub(crate) struct PartialBodyGuard<'a> {
 }
 
 impl BodyBudget {
-    /// A budget of this many bytes.
+    /// Creates a budget of `bytes` bytes.
     pub fn new(bytes: usize) -> BodyBudget {
         BodyBudget { available: Semaphore::new(bytes.min(Semaphore::MAX_PERMITS)), parts: Mutex::default() }
     }
 
-    /// Room for bytes that have come. If there is none, bodies that have been silent longest give up theirs; an error if all
-    /// of them together hold too little.
+    /// Reserves `bytes` that have arrived, evicting the longest-stalled bodies if necessary. Fails with 503 if evicting
+    /// all of them would not free enough.
     pub(crate) async fn acquire(&self, bytes: usize) -> Result<SemaphorePermit<'_>, Problem> {
         let overloaded = || Problem::from(Failure::Overloaded);
         let count = u32::try_from(bytes).map_err(|_| overloaded())?;
@@ -63,20 +63,21 @@ impl BodyBudget {
         self.available.acquire_many(count).await.map_err(|_| overloaded())
     }
 
-    /// A body of which so many bytes are here, and more are to come.
+    /// Registers an incomplete body of which `bytes` have arrived.
     pub(crate) fn track(&self, bytes: usize) -> PartialBodyGuard<'_> {
-        let wanted = Arc::new(Notify::new());
-        let arrival = self.parts().push(PartialBody { bytes, evicted: Arc::clone(&wanted) });
-        PartialBodyGuard { budget: self, arrival, evicted: wanted }
+        let evicted = Arc::new(Notify::new());
+        let arrival = self.parts().push(PartialBody { bytes, evicted: Arc::clone(&evicted) });
+        PartialBodyGuard { budget: self, arrival, evicted }
     }
 
-    /// Has as much room made as is wanted and not free; none if all parts together do not hold that.
+    /// Evicts enough bodies to make `bytes` available. Returns `None` if that is impossible.
     fn wait_for(&self, bytes: usize) -> Option<WaitGuard<'_>> {
         let mut parts = self.parts();
-        // What a waiting body has been given already is in neither: at worst one upload too many makes way.
-        let coming = self.available.available_permits() + parts.evicting.values().sum::<usize>();
-        let lacking = (parts.awaited + bytes).saturating_sub(coming);
-        parts.reclaim(lacking).then(|| {
+        // Permits that the semaphore has already assigned to a waiter are not counted, so at worst one body too many is
+        // evicted.
+        let expected = self.available.available_permits() + parts.evicting.values().sum::<usize>();
+        let shortfall = (parts.awaited + bytes).saturating_sub(expected);
+        parts.reclaim(shortfall).then(|| {
             parts.awaited += bytes;
             WaitGuard { budget: self, bytes }
         })
@@ -88,14 +89,15 @@ impl BodyBudget {
 }
 
 impl PartialBodies {
-    /// Behind all others: it has just been heard of.
+    /// Adds a body as the most recently active one, and returns its sequence number.
     fn push(&mut self, part: PartialBody) -> u64 {
         self.arrivals += 1;
         self.by_arrival.insert(self.arrivals, part);
         self.arrivals
     }
 
-    /// Tells as many as hold so much to give it up; none if all of them do not.
+    /// Evicts the longest-stalled bodies that together hold at least `bytes`. If all of them hold less, evicts none and
+    /// returns false.
     fn reclaim(&mut self, bytes: usize) -> bool {
         let (mut reclaimed, mut count) = (0, 0);
         for part in self.by_arrival.values() {
@@ -122,24 +124,25 @@ impl PartialBodies {
 }
 
 impl<'a> PartialBodyGuard<'a> {
-    /// Room for so many more bytes, which have come. It is made by others: this body has just been heard of.
+    /// Reserves `bytes` more for this body and marks it as active. This body is not a candidate for the resulting
+    /// evictions.
     pub(crate) async fn grow(&mut self, bytes: usize) -> Result<SemaphorePermit<'a>, Problem> {
         let part = self.budget.parts().by_arrival.remove(&self.arrival);
-        let room = self.budget.acquire(bytes).await?;
-        // One that was to give up its room before stays out.
+        let permit = self.budget.acquire(bytes).await?;
+        // A body that was already evicted is not registered again.
         if let Some(part) = part {
             self.arrival = self.budget.parts().push(PartialBody { bytes: part.bytes + bytes, ..part });
         }
-        Ok(room)
+        Ok(permit)
     }
 
-    /// Resolves when others need its room, to what its client is told.
+    /// Resolves to the error for the client when this body is evicted.
     pub(crate) fn evicted(&self) -> impl Future<Output = Problem> + use<> {
-        let wanted = Arc::clone(&self.evicted);
+        let evicted = Arc::clone(&self.evicted);
         async move {
-            wanted.notified().await;
-            let detail =
-                "the node has no room for more bodies, and this one came more slowly than others; nothing was written";
+            evicted.notified().await;
+            let detail = "the node has no memory left for request bodies and aborted this stalled upload; nothing was \
+                 written";
             Problem::transient(Code::Overloaded, detail)
         }
     }
@@ -162,37 +165,37 @@ mod tests {
     use super::*;
     use futures_util::future::join_all;
 
-    /// Gives up its room when it is told to.
+    /// Holds `bytes` until it is evicted.
     async fn stalled(budget: &BodyBudget, bytes: usize) {
         let _held = budget.acquire(bytes).await.unwrap();
         budget.track(bytes).evicted().await;
     }
 
     #[test]
-    fn whoever_has_been_silent_longest_makes_room() {
+    fn longest_stalled_body_is_evicted_first() {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         runtime.block_on(async {
             let budget = BodyBudget::new(1_000);
             let held = budget.acquire(300).await.unwrap();
-            let mut goes_on = budget.track(300);
+            let mut active = budget.track(300);
             let first = async {
                 stalled(&budget, 400).await;
-                assert_eq!(budget.parts().by_arrival.len(), 1, "the other one may stay");
+                assert_eq!(budget.parts().by_arrival.len(), 1, "only one body should be evicted");
             };
             let others = async {
                 let _second = budget.track(300);
-                // Until now it was the one that has been silent longest.
-                assert_eq!(goes_on.grow(400).await.unwrap().num_permits(), 400);
-                assert_eq!(budget.parts().by_arrival.len(), 2, "it has its place");
+                // This body was the longest stalled until it grew.
+                assert_eq!(active.grow(400).await.unwrap().num_permits(), 400);
+                assert_eq!(budget.parts().by_arrival.len(), 2, "the growing body should still be registered");
             };
             tokio::join!(first, others);
-            drop((held, goes_on));
+            drop((held, active));
             assert!(budget.parts().by_arrival.is_empty());
         });
     }
 
     #[test]
-    fn whole_bodies_stay_and_parts_that_do_not_hold_enough_as_well() {
+    fn nothing_is_evicted_if_that_would_not_free_enough() {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         runtime.block_on(async {
             let budget = BodyBudget::new(1_000);
@@ -205,19 +208,19 @@ mod tests {
     }
 
     #[test]
-    fn many_small_bodies_displace_no_more_than_they_need() {
+    fn concurrent_small_bodies_evict_no_more_than_necessary() {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         runtime.block_on(async {
             let budget = BodyBudget::new(1_000);
             let small = async {
                 let taken = join_all((0..10).map(|_| budget.acquire(10))).await;
                 assert!(taken.iter().all(Result::is_ok));
-                assert_eq!(budget.parts().by_arrival.len(), 1, "500 bytes are enough for all of them");
+                assert_eq!(budget.parts().by_arrival.len(), 1, "evicting 500 bytes is enough for all ten");
             };
             let stalled = [500, 500].map(|bytes| stalled(&budget, bytes));
             let never = async {
                 join_all(stalled).await;
-                panic!("one of them is enough");
+                panic!("both bodies were evicted");
             };
             tokio::select! {
                 biased;

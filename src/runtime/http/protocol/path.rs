@@ -1,22 +1,22 @@
-//! The key in a raw path.
+//! Decoding of keys in request paths.
 
 use super::problem::{Code, Problem};
 use crate::base::limits::MAX_KEY_BYTES;
 use crate::base::{Key, KeyError};
 
-/// The key in a raw path: percent-decoded once, to bytes; every other character stands for itself.
+/// Percent-decodes `raw` once into a key. Nothing is normalized: `+`, `//` and `..` are ordinary characters.
 pub(crate) fn decode_key(raw: &str) -> Result<Key, Problem> {
     if !raw.contains('%') {
         return parse_key(raw);
     }
     let bytes = percent_decoded(raw).ok_or_else(|| {
         Problem::new(Code::KeyEncoding, "a % in the path is not followed by two hexadecimal digits")
-            .allowed("every byte of a key may be written as %XX; a percent sign itself is %25")
+            .allowed("%XX for any byte; %25 for a percent sign")
     })?;
     parse_key(bytes)
 }
 
-/// Bytes as a key, if they are one.
+/// Checks the length of a decoded key.
 pub(crate) fn parse_key(bytes: impl AsRef<[u8]>) -> Result<Key, Problem> {
     Key::new(bytes).map_err(|error| match error {
         KeyError::Empty => Problem::new(Code::KeyEmpty, error.to_string()).limit(MAX_KEY_BYTES),
@@ -24,7 +24,8 @@ pub(crate) fn parse_key(bytes: impl AsRef<[u8]>) -> Result<Key, Problem> {
     })
 }
 
-/// Percent-decoding as RFC 3986 has it; none if a `%` begins no escape.
+/// Decodes percent escapes (RFC 3986, section 2.1). Returns `None` for a malformed escape, which the `percent-encoding`
+/// crate would pass through.
 pub(crate) fn percent_decoded(raw: &str) -> Option<Vec<u8>> {
     let mut bytes = Vec::with_capacity(raw.len());
     let mut rest = raw.as_bytes();
@@ -54,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_decoded_once_and_nothing_is_normalised() {
+    fn key_is_decoded_once_and_not_normalized() {
         assert_eq!(decoded("a+b"), Ok(b"a+b".to_vec()));
         assert_eq!(decoded("a/../b//c/."), Ok(b"a/../b//c/.".to_vec()));
         assert_eq!(decoded("%2e%2E%2F%2541"), Ok(b"../%41".to_vec()));
@@ -64,14 +65,14 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_escape_is_refused() {
+    fn malformed_escape_is_rejected() {
         for raw in ["%", "a%", "%4", "%zz", "%+1", "%%41", "%4%31"] {
             assert_eq!(decoded(raw), Err(Code::KeyEncoding), "{raw}");
         }
     }
 
     #[test]
-    fn length_counts_decoded_bytes() {
+    fn key_length_counts_decoded_bytes() {
         assert_eq!(decoded(""), Err(Code::KeyEmpty));
         assert_eq!(decoded(&"%41".repeat(MAX_KEY_BYTES)).map(|key| key.len()), Ok(MAX_KEY_BYTES));
         assert_eq!(decoded(&"%41".repeat(MAX_KEY_BYTES + 1)), Err(Code::KeyTooLong));

@@ -1,4 +1,11 @@
-//! Listening, and what a connection may use up.
+//! The accept loop, per-connection limits and graceful shutdown.
+//!
+//! Shutdown proceeds in this order, so that no accepted request fails:
+//!
+//! 1. `/readyz` returns 503. Each existing connection gets one more response, with `Connection: close`. Requests on new
+//!    connections get a 503.
+//! 2. The socket closes once clients have stopped connecting.
+//! 3. Requests in progress are given time to finish.
 
 use super::dispatch;
 use super::wake_queue::WakeQueue;
@@ -28,46 +35,48 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// A draining server closes its socket once no new connection has arrived for this long.
 const QUIET_PERIOD: Duration = Duration::from_millis(100);
 
-/// How long open requests may go on after the shutdown. Longer than the default time-out of a request.
+/// How long requests in progress may continue after the socket has closed. Longer than the default request timeout.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
 
-/// Pause after a failed accept (out of descriptors, as a rule): connections close meanwhile.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+/// Delay after a failed `accept`, which usually means that the process is out of file descriptors.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// Connections that the system holds until they are accepted: Linux's usual most (`net.core.somaxconn`). Whoever comes beyond
-/// them is not answered and tries again a second later; tokio's own 128 are one burst of clients.
+/// The listen backlog, equal to Linux's default `net.core.somaxconn`. A burst of clients overflows Tokio's default of
+/// 128, and each dropped connection attempt is retried only after a second.
 const BACKLOG: u32 = 4096;
 
-/// Read buffer of a connection, unless a head may be longer.
+/// Size of a connection's read buffer, unless `max_header_bytes` is larger.
 const BUFFER_BYTES: usize = 64 << 10;
 
-/// Bytes of answers that the system takes before it can send them. By itself it takes megabytes for a client that reads nothing,
-/// and all of them have to be made first. A value of a mebibyte still goes out as fast as the line allows.
+/// Limit on the unsent bytes that the kernel buffers per connection (`TCP_NOTSENT_LOWAT`). Without it, a client that
+/// does not read makes the node generate and buffer megabytes of responses.
 const MAX_UNSENT_BYTES: u32 = 128 << 10;
 
-/// What a connection beyond the limit is told. It costs no task and no parsing.
+/// The response to a connection over the limit. Sending it needs no task and no parsing.
 const OVERLOADED_RESPONSE: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\ncontent-type: application/problem+json\r\n\
     retry-after: 1\r\nconnection: close\r\ncontent-length: 168\r\n\r\n\
     {\"type\":\"urn:dunlin:problem:overloaded\",\"title\":\"Node is overloaded\",\"status\":503,\
     \"detail\":\"too many connections\",\"code\":\"overloaded\",\"in_doubt\":false,\"retryable\":true}";
 
-/// A listener with room for a burst of clients. Must be called within a tokio runtime.
+/// Binds a listener with a large backlog. Must be called within a Tokio runtime.
 pub fn listen(address: SocketAddr) -> std::io::Result<TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-    // A node that starts again must not wait for the connections of its last life to be forgotten.
+    // Lets a restarted node bind while its previous connections are in TIME_WAIT.
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;
     socket.listen(BACKLOG)
 }
 
-/// Serves clients on `listener` until `shutdown` resolves; then they are sent away, and open requests finished, for a
-/// while. Runs on the runtime that calls it, a current-thread one as a rule.
+/// Serves clients on the current runtime until `shutdown` resolves, and then shuts down gracefully.
 pub async fn serve(listener: TcpListener, state: Arc<HttpState>, shutdown: impl Future<Output = ()>) {
     serve_shared(listener, state, Vec::new(), shutdown).await;
 }
 
-/// The same with the connections dealt out in turn to this thread and to `others`, each of which runs [`serve_dealt`].
-/// A listening socket for each thread (`SO_REUSEPORT`) would let two nodes have one address without either's knowing.
+/// Like [`serve`], but distributes the connections round-robin over this thread and `others`, each of which must run
+/// [`serve_assigned`].
+///
+/// `SO_REUSEPORT` with one socket per thread is not used, because two nodes could then bind the same address without an
+/// error.
 pub async fn serve_shared(
     listener: TcpListener,
     state: Arc<HttpState>,
@@ -75,8 +84,8 @@ pub async fn serve_shared(
     shutdown: impl Future<Output = ()>,
 ) {
     limit_unsent(&listener);
-    let upkeep = tokio::spawn(run_maintenance(Arc::clone(&state)));
-    let mut reception = Acceptor { admission: ConnectionLimit::of(&state), others, turn: 0 };
+    let maintenance = tokio::spawn(run_maintenance(Arc::clone(&state)));
+    let mut acceptor = Acceptor { limit: ConnectionLimit::of(&state), others, next_thread: 0 };
     let mut connections = Connections::new(Arc::clone(&state));
     tokio::pin!(shutdown);
     loop {
@@ -84,42 +93,42 @@ pub async fn serve_shared(
             () = &mut shutdown => break,
             () = connections.join_next() => {}
             accepted = listener.accept() => match accepted {
-                Ok((stream, _)) => reception.admit(stream, &mut connections).await,
-                Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
+                Ok((stream, _)) => acceptor.admit(stream, &mut connections).await,
+                Err(_) => tokio::time::sleep(ACCEPT_RETRY_DELAY).await,
             }
         }
     }
     state.start_draining();
-    reception.drain(listener, &mut connections).await;
-    drop(reception);
+    acceptor.drain(listener, &mut connections).await;
+    drop(acceptor);
     connections.finish().await;
-    upkeep.abort();
+    maintenance.abort();
 }
 
-/// Serves one client over any stream, by plain HTTP, until either side has enough: for a program with a transport of its own.
-/// [`serve`] does the same for each connection of a listener, and counts them.
+/// Serves plain HTTP on an arbitrary stream until either side closes it. The stream does not count toward
+/// `max_connections`.
 pub async fn serve_stream<S: AsyncRead + AsyncWrite + Unpin>(stream: S, state: &Arc<HttpState>) {
     let peer = Peer { connected_while_draining: state.is_draining(), ..Peer::default() };
-    // Held until the end: a receiver without its sender takes that for a shutdown.
+    // The sender must stay alive, because dropping it signals shutdown.
     let (_running, stopped) = watch::channel(false);
     serve_requests(with_write_timeout(stream, state.limits.write_timeout), &peer, state, stopped).await;
 }
 
-/// Connections have it from their listener.
+/// Accepted connections inherit the option from the listener.
 fn limit_unsent(listener: &TcpListener) {
     if let Err(error) = socket2::SockRef::from(listener).set_tcp_notsent_lowat(MAX_UNSENT_BYTES) {
-        tracing::warn!(%error, "clients that do not read their answers may take more memory");
+        tracing::warn!(%error, "failed to set TCP_NOTSENT_LOWAT; clients that read slowly may use more memory");
     }
 }
 
-/// Where connections come in.
+/// Enforces the connection limit and assigns connections to threads.
 struct Acceptor {
-    admission: ConnectionLimit,
+    limit: ConnectionLimit,
     others: Vec<mpsc::Sender<AssignedConnection>>,
-    turn: usize,
+    next_thread: usize,
 }
 
-/// Room for so many connections; each holds a permit.
+/// Each open connection holds one permit.
 struct ConnectionLimit {
     permits: Arc<Semaphore>,
     capacity: u32,
@@ -127,57 +136,58 @@ struct ConnectionLimit {
 
 impl ConnectionLimit {
     fn of(state: &HttpState) -> ConnectionLimit {
-        let places = u32::try_from(state.limits.max_connections).unwrap_or(u32::MAX);
-        ConnectionLimit { permits: Arc::new(Semaphore::new(places as usize)), capacity: places }
+        let capacity = u32::try_from(state.limits.max_connections).unwrap_or(u32::MAX);
+        ConnectionLimit { permits: Arc::new(Semaphore::new(capacity as usize)), capacity }
     }
 
-    /// Until nobody is left, but no longer than `patience`.
-    async fn wait_until_idle(&self, patience: Duration) {
-        // Nobody closes it, and who is left then is cut off later.
-        let _ = tokio::time::timeout(patience, self.permits.acquire_many(self.capacity)).await;
+    /// Waits until all connections have closed or `timeout` has passed.
+    async fn wait_until_idle(&self, timeout: Duration) {
+        // Connections that are still open after the timeout are closed later.
+        let _ = tokio::time::timeout(timeout, self.permits.acquire_many(self.capacity)).await;
     }
 }
 
 impl Acceptor {
-    /// Finds the thread that serves it.
+    /// Assigns a connection to the next thread, or refuses it if the limit is reached.
     async fn admit(&mut self, stream: TcpStream, connections: &mut Connections) {
-        let Ok(permit) = Arc::clone(&self.admission.permits).try_acquire_owned() else { return refuse(&stream) };
-        self.turn = (self.turn + 1) % (self.others.len() + 1);
-        match self.others.get(self.turn) {
+        let Ok(permit) = Arc::clone(&self.limit.permits).try_acquire_owned() else { return refuse(&stream) };
+        self.next_thread = (self.next_thread + 1) % (self.others.len() + 1);
+        match self.others.get(self.next_thread) {
             Some(other) => assign(stream, permit, other).await,
             None => connections.spawn(stream, permit),
         }
     }
 
-    /// Goes on until those that stand are through with their last request, and nobody has come for a while; or, in the
-    /// end, whatever they do. Whoever has connected by then is answered.
+    /// Keeps accepting until the existing connections have closed and no new one has arrived for [`QUIET_PERIOD`], but
+    /// for at most [`DRAIN_TIMEOUT`]. Then closes the listener.
     async fn drain(&mut self, listener: TcpListener, connections: &mut Connections) {
-        let standing = std::mem::replace(&mut self.admission, ConnectionLimit::of(&connections.state));
+        let existing = std::mem::replace(&mut self.limit, ConnectionLimit::of(&connections.state));
         let end = Instant::now() + DRAIN_TIMEOUT;
         let mut quiet_at = end;
-        let gone = standing.wait_until_idle(DRAIN_TIMEOUT);
-        tokio::pin!(gone);
-        let mut are_gone = false;
+        let existing_closed = existing.wait_until_idle(DRAIN_TIMEOUT);
+        tokio::pin!(existing_closed);
+        let mut is_idle = false;
         loop {
             tokio::select! {
-                () = &mut gone, if !are_gone => {
-                    are_gone = true;
+                () = &mut existing_closed, if !is_idle => {
+                    is_idle = true;
                     quiet_at = end.min(Instant::now() + QUIET_PERIOD);
                 }
                 () = connections.join_next() => {}
                 accepted = listener.accept() => match accepted {
                     Ok((stream, _)) => {
                         self.admit(stream, connections).await;
-                        if are_gone {
+                        if is_idle {
                             quiet_at = end.min(Instant::now() + QUIET_PERIOD);
                         }
                     }
-                    Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
+                    Err(_) => tokio::time::sleep(ACCEPT_RETRY_DELAY).await,
                 },
                 () = tokio::time::sleep_until(quiet_at) => break,
             }
         }
-        // The system has taken in some for us, perhaps: closed with the listener they would be reset.
+        // Connections that are still in the kernel's backlog would be reset when the listener closes, so accept them
+        // first.
         if let Ok(listener) = listener.into_std() {
             for _ in 0..BACKLOG {
                 let Ok((stream, _)) = listener.accept() else { break };
@@ -188,11 +198,11 @@ impl Acceptor {
                 }
             }
         }
-        self.admission.wait_until_idle(QUIET_PERIOD).await;
+        self.limit.wait_until_idle(QUIET_PERIOD).await;
     }
 }
 
-/// Certificates and tokens, as time goes by.
+/// Reloads certificates and removes expired tokens. Runs until it is aborted.
 async fn run_maintenance(state: Arc<HttpState>) {
     let reload_certificates = async {
         if let Some(tls) = &state.tls {
@@ -207,16 +217,16 @@ async fn run_maintenance(state: Arc<HttpState>) {
     tokio::join!(reload_certificates, sweep_tokens);
 }
 
-/// Serves the connections that another thread accepts, until it deals no more; then open requests are finished, for a
-/// while.
-pub async fn serve_assigned(mut dealt: mpsc::Receiver<AssignedConnection>, state: Arc<HttpState>) {
+/// Serves the connections that [`serve_shared`] assigns to this thread. When the channel closes, waits up to five
+/// seconds for requests in progress.
+pub async fn serve_assigned(mut assigned: mpsc::Receiver<AssignedConnection>, state: Arc<HttpState>) {
     let mut connections = Connections::new(state);
     loop {
         tokio::select! {
             () = connections.join_next() => {}
-            next = dealt.recv() => match next {
+            next = assigned.recv() => match next {
                 Some(AssignedConnection { stream, permit }) => {
-                    // A socket that this thread cannot watch is closed, and its client sees that.
+                    // If the socket cannot be registered with this thread's runtime, dropping it closes the connection.
                     if let Ok(stream) = TcpStream::from_std(stream) {
                         connections.spawn(stream, permit);
                     }
@@ -228,24 +238,24 @@ pub async fn serve_assigned(mut dealt: mpsc::Receiver<AssignedConnection>, state
     connections.finish().await;
 }
 
-/// A connection on its way to the thread that will serve it.
+/// An accepted connection that is being handed to another thread.
 #[derive(Debug)]
 pub struct AssignedConnection {
     stream: std::net::TcpStream,
     permit: OwnedSemaphorePermit,
 }
 
-/// Connections that may wait for one thread. It takes them at once unless it is far behind; then accepting waits.
+/// Capacity of a thread's queue of assigned connections. When the queue is full, the accept loop waits.
 pub const MAX_ASSIGNED_CONNECTIONS: usize = 64;
 
 async fn assign(stream: TcpStream, permit: OwnedSemaphorePermit, other: &mpsc::Sender<AssignedConnection>) {
-    // A thread that is gone has ended with the process; the socket closes.
+    // The send fails only if the process is exiting. The connection is then closed.
     if let Ok(stream) = stream.into_std() {
         let _ = other.send(AssignedConnection { stream, permit }).await;
     }
 }
 
-/// The connections of one thread.
+/// The open connections of one thread.
 struct Connections {
     state: Arc<HttpState>,
     open: JoinSet<()>,
@@ -270,14 +280,14 @@ impl Connections {
         });
     }
 
-    /// Waits for ever if there is none.
+    /// Waits until a connection closes. Never resolves if there is none.
     async fn join_next(&mut self) {
         if self.open.join_next().await.is_none() {
             std::future::pending::<()>().await;
         }
     }
 
-    /// Open requests go on for a while; whoever is not done by then is cut off.
+    /// Asks all connections to close, and aborts those that are still open after [`SHUTDOWN_GRACE`].
     async fn finish(mut self) {
         self.stop.send_replace(true);
         let finished = async { while self.open.join_next().await.is_some() {} };
@@ -286,7 +296,7 @@ impl Connections {
 }
 
 async fn connection(stream: TcpStream, state: Arc<HttpState>, stopped: watch::Receiver<bool>) {
-    // Answers are written whole; waiting to fill a segment only delays them. Failure costs just that.
+    // Responses are written whole, so Nagle's algorithm would only add latency. A failure here is harmless.
     let _ = stream.set_nodelay(true);
     state.service.metrics().connection_opened();
     let peer =
@@ -310,20 +320,20 @@ fn with_write_timeout<S: AsyncWrite>(stream: S, timeout: Duration) -> Pin<Box<Ti
     Box::pin(stream)
 }
 
-/// The stream under TLS, and the name in the client's certificate if it has shown one; none if it took too long, or speaks no
-/// TLS.
+/// Returns the TLS stream and the common name of the client certificate, if any. Returns `None` if the handshake fails
+/// or times out.
 async fn tls_handshake<S: AsyncRead + AsyncWrite + Unpin>(
     stream: S,
     tls: &HttpTls,
-    patience: Duration,
+    timeout: Duration,
 ) -> Option<(tokio_rustls::server::TlsStream<S>, Option<String>)> {
-    let stream = tokio::time::timeout(patience, tls.acceptor().accept(stream)).await.ok()?.ok()?;
+    let stream = tokio::time::timeout(timeout, tls.acceptor().accept(stream)).await.ok()?.ok()?;
     let (_, session) = stream.get_ref();
     let name = session.peer_certificates().and_then(|chain| chain.first()).and_then(common_name);
     Some((stream, name))
 }
 
-/// One request after the other, until either side has enough.
+/// Serves requests until either side closes the connection or the server stops.
 async fn serve_requests<S: AsyncRead + AsyncWrite + Unpin>(
     stream: S,
     peer: &Peer,
@@ -340,7 +350,7 @@ async fn serve_requests<S: AsyncRead + AsyncWrite + Unpin>(
         .max_buf_size(BUFFER_BYTES.max(state.limits.max_header_bytes))
         .serve_connection(io, service);
     tokio::pin!(served);
-    // A connection that ends badly has told its client what it could.
+    // Connection errors are ignored: hyper has already sent an error response where that was possible.
     let ended = tokio::select! {
         _ = &mut served => true,
         _ = stopped.wait_for(|stopped| *stopped) => false,
@@ -351,7 +361,7 @@ async fn serve_requests<S: AsyncRead + AsyncWrite + Unpin>(
     }
 }
 
-/// Best effort: whatever fits into a fresh socket's buffer, which this does.
+/// Best effort. The response fits into the send buffer of a new socket.
 fn refuse(stream: &TcpStream) {
     let _ = stream.try_write(OVERLOADED_RESPONSE);
 }
@@ -361,7 +371,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_refusal_says_its_own_length() {
+    fn overloaded_response_has_the_correct_content_length() {
         let text = std::str::from_utf8(OVERLOADED_RESPONSE).unwrap();
         let (head, body) = text.split_once("\r\n\r\n").unwrap();
         assert!(head.ends_with(&format!("content-length: {}", body.len())), "{}", body.len());
@@ -369,12 +379,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_burst_of_clients_is_connected_before_any_is_accepted() {
+    async fn backlog_holds_a_burst_of_connections() {
         let allowed = std::fs::read_to_string("/proc/sys/net/core/somaxconn").unwrap();
         let listener = listen(([127, 0, 0, 1], 0).into()).unwrap();
         let address = listener.local_addr().unwrap();
         for _ in 0..allowed.trim().parse::<u32>().unwrap().min(300) {
-            // It keeps its place in the queue when it is closed. Without a place it would never be connected.
+            // A closed connection stays in the backlog. If the backlog were full, this would time out.
             std::net::TcpStream::connect_timeout(&address, Duration::from_secs(30)).unwrap();
         }
     }

@@ -1,4 +1,4 @@
-//! Wake-ups that come to a thread's connections from other threads.
+//! Batches the wake-ups that other threads send to this thread's connections.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -7,59 +7,64 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread::ThreadId;
 use tokio::sync::Notify;
 
-/// Gathers them: all that come while the thread is busy cost one system call. tokio makes one for each task that is woken from
-/// outside its thread (decision 0081).
+/// Collects cross-thread wake-ups, so that all that arrive while this thread is busy cost one system call. Tokio makes
+/// one system call for each task that is woken from another thread.
 pub(super) struct WakeQueue {
     owner_thread: ThreadId,
-    /// One for each answer, so at most `max_connections` times `max_batch_operations`: connections ask for no more before
-    /// they have these, and [`WakeQueue::run`] has its turn after some 30 of them.
-    due: Mutex<Vec<Waker>>,
+    /// One waker per completed command, so at most `max_connections * max_batch_operations`: a connection submits no
+    /// further commands until it is woken.
+    pending: Mutex<Vec<Waker>>,
     notify: Notify,
 }
 
-/// A task's waker, by way of the queue.
+/// A waker that goes through the queue when it is called from another thread.
 struct QueuedWaker {
     task: Waker,
     queue: Arc<WakeQueue>,
 }
 
 thread_local! {
-    /// `thread::current` would cost each wake-up two atomic operations.
+    /// Cached because `thread::current` costs two atomic operations.
     static THREAD: ThreadId = std::thread::current().id();
 }
 
 impl WakeQueue {
-    /// For the tasks of this thread, on which [`WakeQueue::run`] must run as long as they do.
+    /// Creates a queue for the current thread. [`WakeQueue::run`] must run on this thread for as long as the queue is
+    /// used.
     pub(super) fn new() -> Arc<WakeQueue> {
-        Arc::new(WakeQueue { owner_thread: std::thread::current().id(), due: Mutex::default(), notify: Notify::new() })
+        Arc::new(WakeQueue {
+            owner_thread: std::thread::current().id(),
+            pending: Mutex::default(),
+            notify: Notify::new(),
+        })
     }
 
-    /// Passes wake-ups on, for ever.
+    /// Forwards the queued wake-ups. Never returns.
     pub(super) async fn run(self: Arc<Self>) {
         let mut taken = Vec::new();
         loop {
             self.notify.notified().await;
-            std::mem::swap(&mut taken, &mut self.due());
+            std::mem::swap(&mut taken, &mut self.pending());
             taken.drain(..).for_each(Waker::wake);
         }
     }
 
-    /// Runs `work`, which must stay in the task that begins it.
+    /// Polls `work` with a waker that uses the queue. The future must not move to another task.
     pub(super) async fn drive<F: Future>(self: Arc<Self>, mut work: Pin<&mut F>) -> F::Output {
         let task = poll_fn(|context| Poll::Ready(context.waker().clone())).await;
         let waker = Waker::from(Arc::new(QueuedWaker { task, queue: self }));
         poll_fn(|_| work.as_mut().poll(&mut Context::from_waker(&waker))).await
     }
 
-    fn due(&self) -> MutexGuard<'_, Vec<Waker>> {
-        self.due.lock().unwrap_or_else(PoisonError::into_inner)
+    fn pending(&self) -> MutexGuard<'_, Vec<Waker>> {
+        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn push(&self, task: Waker) {
-        let mut due = self.due();
-        due.push(task);
-        let is_first = due.len() == 1;
-        drop(due);
+        let mut pending = self.pending();
+        pending.push(task);
+        let is_first = pending.len() == 1;
+        drop(pending);
         if is_first {
             self.notify.notify_one();
         }
@@ -87,7 +92,7 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
     use tokio::sync::oneshot;
 
-    /// Stands for a task: counts how often it is woken.
+    /// A fake task that counts its wake-ups.
     #[derive(Default)]
     struct Task(AtomicUsize);
 
@@ -107,18 +112,19 @@ mod tests {
         }
     }
 
-    async fn awaited(queue: &Arc<WakeQueue>, answer: oneshot::Receiver<u8>) -> u8 {
-        Arc::clone(queue).drive(pin!(answer)).await.unwrap()
+    async fn awaited(queue: &Arc<WakeQueue>, response: oneshot::Receiver<u8>) -> u8 {
+        Arc::clone(queue).drive(pin!(response)).await.unwrap()
     }
 
     #[test]
-    fn many_answers_of_another_thread_wake_this_one_once_each_time() {
+    fn wakeups_from_another_thread_are_batched() {
         let (queue, running, connections) = (WakeQueue::new(), Arc::<Task>::default(), Arc::<Task>::default());
         let mut run = pin!(Arc::clone(&queue).run());
         assert!(running.poll(run.as_mut()).is_pending());
         for count in [10, 1, 3] {
-            let (senders, answers): (Vec<_>, Vec<_>) = (0..count).map(|_| oneshot::channel()).unzip();
-            let mut waiting: Vec<_> = answers.into_iter().map(|answer| Box::pin(awaited(&queue, answer))).collect();
+            let (senders, responses): (Vec<_>, Vec<_>) = (0..count).map(|_| oneshot::channel()).unzip();
+            let mut waiting: Vec<_> =
+                responses.into_iter().map(|response| Box::pin(awaited(&queue, response))).collect();
             assert!(waiting.iter_mut().all(|work| connections.poll(work.as_mut()).is_pending()));
             std::thread::spawn(|| senders.into_iter().for_each(|sender| sender.send(7).unwrap())).join().unwrap();
             assert_eq!((running.take_wakes(), connections.take_wakes()), (1, 0));
@@ -129,9 +135,9 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_of_this_thread_goes_straight_to_its_task() {
-        let (queue, connection, (sender, answer)) = (WakeQueue::new(), Arc::<Task>::default(), oneshot::channel());
-        let mut waiting = pin!(awaited(&queue, answer));
+    fn wakeup_from_the_same_thread_bypasses_the_queue() {
+        let (queue, connection, (sender, response)) = (WakeQueue::new(), Arc::<Task>::default(), oneshot::channel());
+        let mut waiting = pin!(awaited(&queue, response));
         assert!(connection.poll(waiting.as_mut()).is_pending());
         sender.send(7).unwrap();
         assert_eq!((connection.take_wakes(), connection.poll(waiting)), (1, Poll::Ready(7)));

@@ -1,4 +1,4 @@
-//! Many operations in one request.
+//! `POST /batch`.
 
 use super::fixture::*;
 use dunlin::client::{Method, Request};
@@ -9,7 +9,7 @@ use serde_json::json;
 use std::collections::BTreeMap;
 
 #[test]
-fn a_batch_answers_each_operation_as_it_would_be_alone() {
+fn each_operation_gets_the_result_of_a_single_request() {
     with_api(async |api| {
         api.make_siblings("/kv/two", &["one", "other"]).await;
         let batch = json!({"ops": [
@@ -26,10 +26,10 @@ fn a_batch_answers_each_operation_as_it_would_be_alone() {
             {"op": "delete", "key": "a", "context": "forged"},
             {"op": "put", "key": "b", "value": "", "content_type": "a\nb"},
         ]});
-        let answer = api.ask(Request::raw(Method::POST, "/batch?w=all").body(batch.to_string())).await;
-        assert_eq!(answer.status, 200);
-        let results = answer.json().unwrap()["results"].as_array().unwrap().clone();
-        let told: Vec<_> =
+        let response = api.send(Request::raw(Method::POST, "/batch?w=all").body(batch.to_string())).await;
+        assert_eq!(response.status, 200);
+        let results = response.json().unwrap()["results"].as_array().unwrap().clone();
+        let statuses: Vec<_> =
             results.iter().map(|r| (r["status"].as_u64().unwrap(), r["problem"]["code"].as_str())).collect();
         let expected = [
             (404, Some("not_found")),
@@ -45,7 +45,7 @@ fn a_batch_answers_each_operation_as_it_would_be_alone() {
             (400, Some("token_invalid")),
             (400, Some("parameter_invalid")),
         ];
-        assert_eq!(told, expected);
+        assert_eq!(statuses, expected);
         let read = &results[2];
         assert_eq!((&read["key"], &read["value"], &read["content_type"]), (&json!("a"), &json!("v"), &json!("text/x")));
         assert_eq!((&read["metadata"], &read["acks"]), (&json!({"colour": "red"}), &json!("2/3")));
@@ -56,13 +56,13 @@ fn a_batch_answers_each_operation_as_it_would_be_alone() {
         assert_eq!(api.core.lock().unwrap().commands[4].options.w, Quorum::All);
         let context = results[8]["context"].as_str().unwrap();
         let settle = json!({"ops": [{"op": "put", "key": "two", "value": "both", "context": context}]});
-        api.ask(Request::raw(Method::POST, "/batch").body(settle.to_string())).await;
+        api.send(Request::raw(Method::POST, "/batch").body(settle.to_string())).await;
         assert_eq!(&api.get("/kv/two").await.body[..], b"both");
     });
 }
 
 #[test]
-fn a_malformed_batch_is_refused_whole_and_told_what_is_allowed() {
+fn malformed_batch_is_rejected_as_a_whole() {
     with_api(async |api| {
         let good = json!({"op": "put", "key": "a", "value": "v"});
         for wrong in [
@@ -76,40 +76,43 @@ fn a_malformed_batch_is_refused_whole_and_told_what_is_allowed() {
             json!(7),
         ] {
             let batch = json!({"ops": [good, wrong]}).to_string();
-            let answer = api.ask(Request::raw(Method::POST, "/batch").body(batch)).await;
-            assert_eq!(told(&answer), problem(400, "request_malformed"), "{wrong}");
-            assert!(answer.json().unwrap()["allowed"]["ops"].is_array());
+            let response = api.send(Request::raw(Method::POST, "/batch").body(batch)).await;
+            assert_eq!(status_and_code(&response), problem(400, "request_malformed"), "{wrong}");
+            assert!(response.json().unwrap()["allowed"]["ops"].is_array());
         }
         for (extra, status) in [(0, 200), (1, 400)] {
             let ops = vec![json!({"op": "get", "key": ""}); DEFAULT_MAX_BATCH_OPERATIONS + extra];
-            let answer = api.ask(Request::raw(Method::POST, "/batch").body(json!({"ops": ops}).to_string())).await;
-            assert_eq!(answer.status, status);
+            let response = api.send(Request::raw(Method::POST, "/batch").body(json!({"ops": ops}).to_string())).await;
+            assert_eq!(response.status, status);
         }
         assert_eq!(api.commands(), 0);
-        assert_eq!(told(&api.ask(Request::raw(Method::POST, "/batch?ttl=1").body("{}")).await).1, "parameter_unknown");
+        assert_eq!(
+            status_and_code(&api.send(Request::raw(Method::POST, "/batch?ttl=1").body("{}")).await).1,
+            "parameter_unknown"
+        );
     });
 }
 
 #[test]
-fn a_batch_with_more_metadata_than_there_may_be_headers_harms_nobody() {
+fn oversized_metadata_fails_only_its_own_operation() {
     with_api(async |api| {
         let metadata: BTreeMap<String, String> = (0..25_000).map(|n| (format!("n{n}"), String::new())).collect();
         let many = json!({"op": "put", "key": "a", "value": "v", "metadata": metadata});
         let batch = json!({"ops": [many, {"op": "put", "key": "b", "value": "v"}]}).to_string();
-        let answer = api.ask(Request::raw(Method::POST, "/batch").body(batch)).await;
-        let results = answer.json().unwrap()["results"].clone();
+        let response = api.send(Request::raw(Method::POST, "/batch").body(batch)).await;
+        let results = response.json().unwrap()["results"].clone();
         assert_eq!((&results[0]["status"], &results[1]["status"]), (&json!(400), &json!(201)));
     });
 }
 
 #[test]
-fn values_that_do_not_fit_the_answer_to_a_batch_are_left_to_their_own_request() {
+fn values_beyond_the_response_limit_get_503() {
     with_limits(HttpLimits { max_value_bytes: VALUE_LIMIT, ..HttpLimits::default() }, VALUE_LIMIT, async |api| {
         api.put("/kv/large", &"x".repeat(VALUE_LIMIT)).await;
         let fitting = MAX_BATCH_VALUE_BYTES / VALUE_LIMIT;
         let ops = vec![json!({"op": "get", "key": "large"}); fitting + 1];
-        let answer = api.ask(Request::raw(Method::POST, "/batch").body(json!({"ops": ops}).to_string())).await;
-        let results = answer.json().unwrap()["results"].as_array().unwrap().clone();
+        let response = api.send(Request::raw(Method::POST, "/batch").body(json!({"ops": ops}).to_string())).await;
+        let results = response.json().unwrap()["results"].as_array().unwrap().clone();
         assert!(results[..fitting].iter().all(|result| result["status"] == 200));
         assert_eq!(
             (&results[fitting]["status"], &results[fitting]["problem"]["code"]),

@@ -74,6 +74,6 @@ fn documentation_pages_load_only_files_that_the_node_serves() {
                 assert!(file.body.starts_with(b"\x1f\x8b"), "{url} is not gzip");
             }
         }
-        assert_eq!(told(&api.get("/docs/missing.js").await), problem(404, "not_found"));
+        assert_eq!(status_and_code(&api.get("/docs/missing.js").await), problem(404, "not_found"));
     });
 }

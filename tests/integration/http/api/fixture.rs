@@ -1,4 +1,4 @@
-//! A node whose core is a few lines, and its client.
+//! A server with a fake core, and a client for it.
 
 use crate::support::fake_core::{FakeCore, http_state};
 use dunlin::base::NodeId;
@@ -24,7 +24,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 pub(crate) const VALUE_LIMIT: usize = 3 << 20;
 pub(crate) const ENVELOPE: &str = "application/vnd.dunlin.siblings+json";
 
-/// A served API.
+/// A running server with handles to its client, core and state.
 pub(crate) struct Api {
     pub(crate) client: Client,
     pub(crate) address: std::net::SocketAddr,
@@ -34,24 +34,24 @@ pub(crate) struct Api {
 }
 
 impl Api {
-    pub(crate) async fn ask(&self, request: Request) -> Response {
+    pub(crate) async fn send(&self, request: Request) -> Response {
         crate::support::declared::send(&self.client, request).await
     }
 
     pub(crate) async fn get(&self, path: &str) -> Response {
-        self.ask(Request::raw(Method::GET, path)).await
+        self.send(Request::raw(Method::GET, path)).await
     }
 
     pub(crate) async fn put(&self, path: &str, value: &str) -> Response {
-        self.ask(Request::raw(Method::PUT, path).body(value.to_owned())).await
+        self.send(Request::raw(Method::PUT, path).body(value.to_owned())).await
     }
 
-    /// Two writers who have not seen each other.
+    /// Writes `values` concurrently, by giving every write the same context.
     pub(crate) async fn make_siblings(&self, path: &str, values: &[&str]) {
         let context = self.get(path).await.context().unwrap().to_owned();
         for value in values {
             let request = Request::raw(Method::PUT, path).body((*value).to_owned()).context(&context);
-            assert!(self.ask(request).await.status.is_success());
+            assert!(self.send(request).await.status.is_success());
         }
     }
 
@@ -67,13 +67,13 @@ impl Api {
         self.core.lock().unwrap().commands.len()
     }
 
-    /// Sends bytes as they are and reads until the node closes.
+    /// Sends raw bytes and reads until the server closes the connection.
     pub(crate) async fn raw(&self, bytes: impl AsRef<[u8]>) -> String {
         let mut stream = TcpStream::connect(self.address).await.unwrap();
         stream.write_all(bytes.as_ref()).await.unwrap();
-        let mut answer = Vec::new();
-        stream.read_to_end(&mut answer).await.unwrap();
-        String::from_utf8_lossy(&answer).into_owned()
+        let mut response = Vec::new();
+        stream.read_to_end(&mut response).await.unwrap();
+        String::from_utf8_lossy(&response).into_owned()
     }
 }
 
@@ -125,15 +125,15 @@ pub(crate) fn status() -> ClusterStatus {
 pub(crate) async fn start(
     limits: HttpLimits,
     bodies: usize,
-    answering: bool,
+    is_running: bool,
 ) -> (Api, oneshot::Sender<()>, tokio::task::JoinHandle<()>) {
-    let (commands, requests) = mpsc::channel::<CoreRequest>(if answering { 64 } else { 1 });
+    let (commands, requests) = mpsc::channel::<CoreRequest>(if is_running { 64 } else { 1 });
     let (status, watched) = watch::channel(Arc::new(status()));
     let core = Arc::new(Mutex::new(FakeCore::default()));
     let running = FakeCore::run(Arc::clone(&core), requests, system_wall_clock);
     tokio::spawn(async move {
-        if !answering {
-            // Takes nothing, and keeps the queue open.
+        if !is_running {
+            // Keeps the queue open without ever receiving from it.
             std::future::pending::<()>().await;
         }
         running.await;
@@ -171,8 +171,8 @@ pub(crate) fn header(name: &'static str) -> HeaderName {
     HeaderName::from_static(name)
 }
 
-pub(crate) fn told(answer: &Response) -> (u16, String) {
-    (answer.status.as_u16(), answer.code().unwrap_or_default())
+pub(crate) fn status_and_code(response: &Response) -> (u16, String) {
+    (response.status.as_u16(), response.code().unwrap_or_default())
 }
 
 pub(crate) fn problem(status: u16, code: &str) -> (u16, String) {

@@ -1,4 +1,4 @@
-//! `GET /kv` against a core of a few lines: parameters, pages, lines, cursors and failures, over real sockets.
+//! `GET /kv`: parameters, pages, NDJSON, cursors and failures.
 
 use super::fixture::{Api, header, with_api};
 use crate::support::fake_core::FakeCore;
@@ -28,7 +28,7 @@ fn store(core: &mut FakeCore, key: &[u8], values: &[&[u8]]) {
 }
 
 async fn get_ndjson(api: &Api, path: &str) -> Response {
-    api.ask(Request::raw(Method::GET, path).header(header("accept"), "application/x-ndjson")).await
+    api.send(Request::raw(Method::GET, path).header(header("accept"), "application/x-ndjson")).await
 }
 
 /// Runs `test` against a core that `prepare` has populated.
@@ -48,7 +48,7 @@ fn keys(page: &Value) -> Vec<String> {
 }
 
 #[test]
-fn an_item_says_what_there_is_and_with_values_the_value_and_its_context() {
+fn item_has_a_summary_and_optionally_values_and_context() {
     let prepare = |core: &mut FakeCore| {
         store(core, b"one", &[b"text"]);
         store(core, b"two", &[b"a", b"\xff\x00"]);
@@ -79,7 +79,7 @@ fn an_item_says_what_there_is_and_with_values_the_value_and_its_context() {
 }
 
 #[test]
-fn pages_follow_one_another_by_their_cursor_until_there_is_none() {
+fn cursors_page_through_all_keys() {
     with_keys(
         |core| numbered(core, 250),
         async |api| {
@@ -102,7 +102,7 @@ fn pages_follow_one_another_by_their_cursor_until_there_is_none() {
 }
 
 #[test]
-fn lines_go_on_to_the_end_unless_a_limit_is_given() {
+fn ndjson_streams_all_keys_unless_a_limit_is_given() {
     with_keys(
         |core| numbered(core, 1_300),
         async |api| {
@@ -122,7 +122,7 @@ fn lines_go_on_to_the_end_unless_a_limit_is_given() {
 }
 
 #[test]
-fn a_page_may_be_empty_and_not_the_last() {
+fn page_may_be_empty_without_being_the_last() {
     let prepare = |core: &mut FakeCore| {
         store(core, b"z", &[b"v"]);
         let keys = vec![Key::new("gone").unwrap()];
@@ -139,7 +139,7 @@ fn a_page_may_be_empty_and_not_the_last() {
 }
 
 #[test]
-fn a_failure_before_the_first_item_is_the_answer() {
+fn failure_before_the_first_item_is_an_error_response() {
     let prepare = |core: &mut FakeCore| {
         numbered(core, 3);
         core.forced.push_back(Outcome::Failed(Failure::TooFewReplicas { required: 2, reachable: 1 }));
@@ -155,7 +155,7 @@ fn a_failure_before_the_first_item_is_the_answer() {
 }
 
 #[test]
-fn bad_parameters_methods_and_types_are_refused_before_anything_is_listed() {
+fn invalid_request_is_rejected_before_it_reaches_the_core() {
     with_keys(
         |core| numbered(core, 3),
         async |api| {

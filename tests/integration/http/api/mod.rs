@@ -1,4 +1,4 @@
-//! The HTTP API against a core of a few lines: every status, header and code, over real sockets.
+//! Tests of statuses, headers and error codes, over real sockets against a fake core.
 
 mod batches;
 mod docs;

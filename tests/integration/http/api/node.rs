@@ -1,4 +1,4 @@
-//! What a node says of itself, and of what fails.
+//! Status endpoints, routing errors and failure responses.
 
 use super::fixture::*;
 use dunlin::base::{Key, NodeId};
@@ -10,12 +10,12 @@ use serde_json::json;
 use std::sync::Arc;
 
 #[test]
-fn a_page_of_another_site_may_read_but_not_write() {
+fn cross_site_request_may_read_but_not_write() {
     with_api(async |api| {
         for (origin, status) in [("http://elsewhere.example", "403"), ("null", "403"), ("http://n", "201")] {
             let head = format!("PUT /kv/{status} HTTP/1.1\r\nhost: n\r\norigin: {origin}\r\ncontent-length: 0\r\n");
-            let answer = api.raw(head + "connection: close\r\n\r\n").await;
-            assert!(answer.starts_with(&format!("HTTP/1.1 {status}")), "{origin}: {answer}");
+            let response = api.raw(head + "connection: close\r\n\r\n").await;
+            assert!(response.starts_with(&format!("HTTP/1.1 {status}")), "{origin}: {response}");
         }
         let read = "GET /livez HTTP/1.1\r\nhost: n\r\norigin: http://elsewhere.example\r\nconnection: close\r\n\r\n";
         assert!(api.raw(read).await.starts_with("HTTP/1.1 200"));
@@ -23,7 +23,7 @@ fn a_page_of_another_site_may_read_but_not_write() {
 }
 
 #[test]
-fn failures_say_whether_anything_was_written() {
+fn failure_reports_whether_the_write_is_in_doubt() {
     with_api(async |api| {
         for (failure, status, code, in_doubt) in [
             (Failure::TooFewReplicas { required: 2, reachable: 1 }, 503, "too_few_replicas", json!(false)),
@@ -34,32 +34,41 @@ fn failures_say_whether_anything_was_written() {
             (Failure::TooManySiblings { limit: 64 }, 409, "siblings", json!(false)),
         ] {
             api.force(Outcome::Failed(failure));
-            let answer = api.put("/kv/k", "v").await;
-            assert_eq!(told(&answer), problem(status, code));
-            assert_eq!(answer.json().unwrap()["in_doubt"], in_doubt);
-            assert_eq!(answer.header("retry-after").is_some(), status == 503);
-            assert_eq!((answer.context().is_some(), answer.header("etag").is_some()), (status == 409, status == 409));
-            assert_eq!(answer.header("dunlin-node"), Some("n1"));
+            let response = api.put("/kv/k", "v").await;
+            assert_eq!(status_and_code(&response), problem(status, code));
+            assert_eq!(response.json().unwrap()["in_doubt"], in_doubt);
+            assert_eq!(response.header("retry-after").is_some(), status == 503);
+            assert_eq!(
+                (response.context().is_some(), response.header("etag").is_some()),
+                (status == 409, status == 409)
+            );
+            assert_eq!(response.header("dunlin-node"), Some("n1"));
         }
         let coordinator = Some(NodeId(3));
         api.force(Outcome::Failed(Failure::OutcomeUnknown { required: 2, acks: 0, coordinator }));
-        let unheard = api.put("/kv/k", "v").await;
-        assert_eq!((told(&unheard), unheard.header("dunlin-node")), (problem(504, "outcome_unknown"), Some("n1")));
-        let unheard = unheard.json().unwrap();
-        assert_eq!((&unheard["coordinator"], &unheard["in_doubt"]), (&json!("n3"), &json!(true)));
-        assert!(unheard["detail"].as_str().unwrap().starts_with("n3 "), "{unheard}");
+        let forwarded = api.put("/kv/k", "v").await;
+        assert_eq!(
+            (status_and_code(&forwarded), forwarded.header("dunlin-node")),
+            (problem(504, "outcome_unknown"), Some("n1"))
+        );
+        let forwarded = forwarded.json().unwrap();
+        assert_eq!((&forwarded["coordinator"], &forwarded["in_doubt"]), (&json!("n3"), &json!(true)));
+        assert!(forwarded["detail"].as_str().unwrap().starts_with("n3 "), "{forwarded}");
         api.force(Outcome::Failed(Failure::ReadTimeout { required: 2, responses: 1 }));
         let read = api.get("/kv/k").await;
-        assert_eq!((told(&read), &read.json().unwrap()["acks"]), (problem(504, "outcome_unknown"), &json!(1)));
+        assert_eq!(
+            (status_and_code(&read), &read.json().unwrap()["acks"]),
+            (problem(504, "outcome_unknown"), &json!(1))
+        );
         api.force(Outcome::Failed(Failure::QuorumTooLarge { replicas: 3 }));
         let large = api.get("/kv/k?r=4").await;
-        assert_eq!(told(&large), problem(400, "parameter_invalid"));
+        assert_eq!(status_and_code(&large), problem(400, "parameter_invalid"));
         assert_eq!(large.json().unwrap()["allowed"][0], json!("1..3"));
     });
 }
 
 #[test]
-fn methods_and_endpoints_that_are_not_there_say_so() {
+fn unknown_method_is_405_and_unknown_path_is_404() {
     with_api(async |api| {
         for (method, path, allow) in [
             (Method::POST, "/kv/k", "GET, HEAD, PUT, DELETE"),
@@ -74,19 +83,22 @@ fn methods_and_endpoints_that_are_not_there_say_so() {
             (Method::GET, "/admin/layout/apply", "POST"),
             (Method::GET, "/admin/layout/pause", "POST"),
         ] {
-            let answer = api.ask(Request::raw(method, path)).await;
-            assert_eq!((told(&answer), answer.header("allow")), (problem(405, "method_not_allowed"), Some(allow)));
+            let response = api.send(Request::raw(method, path)).await;
+            assert_eq!(
+                (status_and_code(&response), response.header("allow")),
+                (problem(405, "method_not_allowed"), Some(allow))
+            );
         }
-        // The core of this test has no cluster.
-        assert_eq!(told(&api.get("/admin/layout").await), problem(503, "not_ready"));
+        // This server has no layout service.
+        assert_eq!(status_and_code(&api.get("/admin/layout").await), problem(503, "not_ready"));
         for path in ["/", "/nothing", "/KV/k", "/kvk", "/kv%2Fa", "/livez/", "/admin/nothing"] {
-            assert_eq!(told(&api.get(path).await), problem(404, "not_found"), "{path}");
+            assert_eq!(status_and_code(&api.get(path).await), problem(404, "not_found"), "{path}");
         }
     });
 }
 
 #[test]
-fn a_node_tells_of_itself_and_its_cluster() {
+fn status_endpoints_describe_the_node_and_cluster() {
     with_api(async |api| {
         assert_eq!(api.get("/livez").await.status, 200);
         assert_eq!(api.get("/readyz").await.json().unwrap(), json!({"ready": true, "reasons": []}));
@@ -110,19 +122,19 @@ fn a_node_tells_of_itself_and_its_cluster() {
         let nodes: Vec<_> = ["primaries", "fallbacks"].iter().flat_map(|n| of_key[n].as_array().unwrap()).collect();
         assert_eq!(nodes.len(), 4);
         assert!(nodes.iter().all(|node| node["up"] == json!(node["name"] != "n3")), "{nodes:?}");
-        assert_eq!(told(&api.get("/cluster/ring/").await), problem(400, "key_empty"));
+        assert_eq!(status_and_code(&api.get("/cluster/ring/").await), problem(400, "key_empty"));
     });
 }
 
 #[test]
-fn a_node_that_is_not_ready_says_why() {
+fn readyz_lists_the_reasons_for_not_being_ready() {
     with_api(async |api| {
         let reasons = vec!["no layout".to_owned()];
         api.status.send_replace(Arc::new(ClusterStatus { ready: false, reasons, ..ClusterStatus::default() }));
-        let answer = api.get("/readyz").await;
-        assert_eq!(answer.status, 503);
-        assert_eq!(answer.json().unwrap(), json!({"ready": false, "reasons": ["no layout"]}));
-        assert_eq!(told(&api.get("/cluster/ring/k").await), problem(503, "not_ready"));
+        let response = api.get("/readyz").await;
+        assert_eq!(response.status, 503);
+        assert_eq!(response.json().unwrap(), json!({"ready": false, "reasons": ["no layout"]}));
+        assert_eq!(status_and_code(&api.get("/cluster/ring/k").await), problem(503, "not_ready"));
     });
 }
 
@@ -132,9 +144,9 @@ fn requests_are_counted_by_operation_and_status() {
         api.put("/kv/k", "v").await;
         api.get("/kv/none").await;
         api.state.service.metrics().count_event(dunlin::node::NodeEvent::ReadRepaired);
-        let answer = api.get("/metrics").await;
-        let text = String::from_utf8(answer.body.to_vec()).unwrap();
-        assert!(answer.header("content-type").unwrap().starts_with("application/openmetrics-text"));
+        let response = api.get("/metrics").await;
+        let text = String::from_utf8(response.body.to_vec()).unwrap();
+        assert!(response.header("content-type").unwrap().starts_with("application/openmetrics-text"));
         for line in [
             "dunlin_http_requests_total{operation=\"put\",status=\"201\"} 1",
             "dunlin_http_requests_total{operation=\"get\",status=\"404\"} 1",
@@ -153,7 +165,7 @@ fn requests_are_counted_by_operation_and_status() {
 }
 
 #[test]
-fn the_command_line_puts_gets_and_deletes() {
+fn cli_puts_gets_and_deletes() {
     use clap::{Args, Parser};
     use dunlin::cli::kv::{self, DeleteArgs, Exit, GetArgs, Output, PutArgs};
     #[derive(Parser)]
@@ -182,9 +194,9 @@ fn the_command_line_puts_gets_and_deletes() {
         assert_eq!(kv::get(&get, output).await.unwrap(), Exit::Siblings);
         assert_eq!(stdout, b"bytes\xff");
         let unserved = ReservedPort::at(0).unwrap();
-        let nobody = format!("http://{}", unserved.address());
-        let nobody = Line::<GetArgs>::parse_from(["get", "k", "--url", &nobody]).args;
+        let unreachable_url = format!("http://{}", unserved.address());
+        let unreachable_url = Line::<GetArgs>::parse_from(["get", "k", "--url", &unreachable_url]).args;
         let output = Output { stdout: &mut stdout, stderr: &mut stderr };
-        assert_eq!(kv::get(&nobody, output).await.unwrap(), Exit::Failed);
+        assert_eq!(kv::get(&unreachable_url, output).await.unwrap(), Exit::Failed);
     });
 }

@@ -1,17 +1,16 @@
-//! One key: values, conditions, tokens, and what a request may say.
+//! Requests for one key: values, conditions, tokens and parameters.
 
 use super::fixture::*;
 use dunlin::base::{HybridTime, Key, NodeId, WallTime};
 use dunlin::causal::{Actor, Content, Dot, DotSet, Filled};
 use dunlin::client::{Method, Request};
 use dunlin::replication::{
-    CallKind as Purpose, CallResult, Explain, Explanation, Failure, Operation, Options, Outcome, Quorum, ReplicaCall,
-    Sloppiness,
+    CallKind, CallResult, Explain, Explanation, Failure, Operation, Options, Outcome, Quorum, ReplicaCall, Sloppiness,
 };
 use serde_json::json;
 
 #[test]
-fn a_value_is_written_read_replaced_and_deleted() {
+fn value_is_written_read_replaced_and_deleted() {
     with_api(async |api| {
         let put = api.put("/kv/a", "one").await;
         assert_eq!(put.status, 201);
@@ -27,22 +26,22 @@ fn a_value_is_written_read_replaced_and_deleted() {
         assert_eq!((get.header("dunlin-acks"), get.header("dunlin-hinted")), (Some("2/3"), None));
         assert_eq!(get.header("last-modified"), Some("Sun, 09 Sep 2001 01:46:42 GMT"));
         assert_eq!(get.header("dunlin-condition"), None);
-        let head = api.ask(Request::head(b"a")).await;
+        let head = api.send(Request::head(b"a")).await;
         assert_eq!((head.status.as_u16(), head.header("content-length"), head.body.len()), (200, Some("3"), 0));
         assert_eq!(head.context(), get.context());
-        assert_eq!(api.ask(Request::delete(b"a")).await.status, 204);
-        assert_eq!(api.ask(Request::delete(b"a")).await.status, 204);
+        assert_eq!(api.send(Request::delete(b"a")).await.status, 204);
+        assert_eq!(api.send(Request::delete(b"a")).await.status, 204);
         let gone = api.get("/kv/a").await;
-        assert_eq!(told(&gone), problem(404, "not_found"));
+        assert_eq!(status_and_code(&gone), problem(404, "not_found"));
         assert!(gone.context().is_some() && gone.header("etag").is_some());
         assert_eq!(gone.header("content-type"), Some("application/problem+json"));
     });
 }
 
 #[test]
-fn posting_chooses_a_key() {
+fn post_generates_a_key() {
     with_api(async |api| {
-        let posted = api.ask(Request::raw(Method::POST, "/kv").body("v")).await;
+        let posted = api.send(Request::raw(Method::POST, "/kv").body("v")).await;
         assert_eq!(posted.status, 201);
         let location = posted.header("location").unwrap();
         assert_eq!(location.len(), "/kv/".len() + 22);
@@ -51,7 +50,7 @@ fn posting_chooses_a_key() {
 }
 
 #[test]
-fn every_byte_of_a_key_and_a_value_survives() {
+fn every_byte_round_trips_in_keys_and_values() {
     with_api(async |api| {
         for byte in 0..=255u8 {
             let (key, value) = ([byte, b'x', byte], vec![byte; 3]);
@@ -66,7 +65,7 @@ fn every_byte_of_a_key_and_a_value_survives() {
 }
 
 #[test]
-fn paths_are_taken_as_they_stand() {
+fn paths_are_not_normalized() {
     with_api(async |api| {
         for (path, key) in [
             ("/kv/a+b", &b"a+b"[..]),
@@ -88,60 +87,66 @@ fn paths_are_taken_as_they_stand() {
             ("/kv/a%zz", "400", "key_encoding"),
         ] {
             let request = format!("PUT {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: 1\r\n\r\nx");
-            let answer = api.raw(request).await;
-            assert!(answer.starts_with(&format!("HTTP/1.1 {status} ")) && answer.contains(code), "{path}: {answer}");
+            let response = api.raw(request).await;
+            assert!(
+                response.starts_with(&format!("HTTP/1.1 {status} ")) && response.contains(code),
+                "{path}: {response}"
+            );
         }
     });
 }
 
 #[test]
-fn key_lengths_are_limited_at_both_ends() {
+fn key_length_is_limited() {
     with_api(async |api| {
         for length in [1, 1023, 1024] {
             assert_eq!(api.client.put(&vec![0xff; length], "v").await.unwrap().status, 201);
         }
         let long = api.client.put(&[0xff; 1025], "v").await.unwrap();
-        assert_eq!((told(&long), &long.json().unwrap()["limit"]), (problem(414, "key_too_long"), &json!(1024)));
+        assert_eq!(
+            (status_and_code(&long), &long.json().unwrap()["limit"]),
+            (problem(414, "key_too_long"), &json!(1024))
+        );
     });
 }
 
 #[test]
-fn an_unchanged_answer_covers_no_more_than_the_client_has_seen() {
+fn context_of_a_304_covers_only_what_the_client_has_seen() {
     with_api(async |api| {
         api.make_siblings("/kv/k", &["one", "two"]).await;
-        let refused = api.ask(Request::put(b"k", "v").header(header("if-none-match"), "*")).await;
+        let refused = api.send(Request::put(b"k", "v").header(header("if-none-match"), "*")).await;
         for tag in [refused.header("etag").unwrap(), "*"] {
-            let unchanged = api.ask(Request::get(b"k").header(header("if-none-match"), tag)).await;
+            let unchanged = api.send(Request::get(b"k").header(header("if-none-match"), tag)).await;
             assert_eq!(unchanged.status, 304);
-            api.ask(Request::put(b"k", tag.to_owned()).context(unchanged.context().unwrap())).await;
+            api.send(Request::put(b"k", tag.to_owned()).context(unchanged.context().unwrap())).await;
         }
         assert_eq!(api.get("/kv/k").await.json().unwrap()["siblings"].as_array().unwrap().len(), 4);
         let all = api.get("/kv/k").await;
-        let unchanged = api.ask(Request::get(b"k").header(header("if-none-match"), all.header("etag").unwrap())).await;
-        api.ask(Request::put(b"k", "v").context(unchanged.context().unwrap())).await;
+        let unchanged = api.send(Request::get(b"k").header(header("if-none-match"), all.header("etag").unwrap())).await;
+        api.send(Request::put(b"k", "v").context(unchanged.context().unwrap())).await;
         assert_eq!(&api.get("/kv/k").await.body[..], b"v");
     });
 }
 
 #[test]
-fn content_types_and_metadata_come_back() {
+fn content_type_and_metadata_round_trip() {
     with_api(async |api| {
         let request = Request::put(b"k", "v").header(header("content-type"), "text/plain; charset=utf-8");
         let request = request.header(header("dunlin-meta-colour"), "red").header(header("dunlin-meta-age"), "7");
-        api.ask(request).await;
+        api.send(request).await;
         let get = api.get("/kv/k").await;
         assert_eq!(get.header("content-type"), Some("text/plain; charset=utf-8"));
         assert_eq!((get.header("dunlin-meta-colour"), get.header("dunlin-meta-age")), (Some("red"), Some("7")));
         let form = "application/x-www-form-urlencoded";
-        api.ask(Request::put(b"k", "v").header(header("content-type"), form)).await;
+        api.send(Request::put(b"k", "v").header(header("content-type"), form)).await;
         assert_eq!(api.get("/kv/k").await.header("content-type"), Some("application/octet-stream"));
-        let refused = api.ask(Request::get(b"k").header(header("accept"), "text/html")).await;
-        assert_eq!(told(&refused), problem(406, "not_acceptable"));
+        let refused = api.send(Request::get(b"k").header(header("accept"), "text/html")).await;
+        assert_eq!(status_and_code(&refused), problem(406, "not_acceptable"));
     });
 }
 
 #[test]
-fn an_expired_version_is_hidden_and_a_living_one_says_when_it_ends() {
+fn expired_value_is_hidden_and_live_value_reports_its_expiry() {
     with_api(async |api| {
         let put = api.put("/kv/k?ttl=10m", "v").await;
         assert!(put.header("dunlin-expires-at").unwrap().ends_with('Z'));
@@ -156,46 +161,46 @@ fn an_expired_version_is_hidden_and_a_living_one_says_when_it_ends() {
         let dot = Dot { actor: Actor(9), counter: 1 };
         let state = Filled::default().update(&DotSet::EMPTY, dot, Some(content.into()));
         api.core.lock().unwrap().objects.insert(Key::new("x").unwrap(), state);
-        assert_eq!(told(&api.get("/kv/x").await), problem(404, "not_found"));
-        api.ask(Request::put(b"k", "v").header(header("dunlin-ttl"), "60")).await;
+        assert_eq!(status_and_code(&api.get("/kv/x").await), problem(404, "not_found"));
+        api.send(Request::put(b"k", "v").header(header("dunlin-ttl"), "60")).await;
         let Operation::Write { content, .. } = api.last_command().operation else { panic!() };
         assert_eq!(content.unwrap().ttl_ms, Some(60_000));
     });
 }
 
 #[test]
-fn conditions_compare_states_and_say_how_strictly() {
+fn conditions_are_evaluated_and_report_their_mode() {
     with_api(async |api| {
         let etag = api.put("/kv/k", "v").await.header("etag").unwrap().to_owned();
-        let unchanged = api.ask(Request::get(b"k").header(header("if-none-match"), &etag)).await;
+        let unchanged = api.send(Request::get(b"k").header(header("if-none-match"), &etag)).await;
         assert_eq!((unchanged.status.as_u16(), unchanged.body.len()), (304, 0));
         assert!(unchanged.context().is_some() && unchanged.header("etag").is_some());
         let put = |name, value: &str| Request::put(b"k", "w").header(header(name), value);
-        let taken = api.ask(put("if-none-match", "*")).await;
-        assert_eq!(told(&taken), problem(412, "precondition_failed"));
+        let taken = api.send(put("if-none-match", "*")).await;
+        assert_eq!(status_and_code(&taken), problem(412, "precondition_failed"));
         assert_eq!((taken.header("dunlin-context"), taken.header("dunlin-condition")), (None, Some("best-effort")));
         let there = taken.header("etag").unwrap().to_owned();
-        let done = api.ask(put("if-match", &there)).await;
+        let done = api.send(put("if-match", &there)).await;
         assert_eq!((done.status.as_u16(), done.header("dunlin-condition")), (204, Some("best-effort")));
-        // The tag of a 412 has no context: what it did not show, it does not supersede.
+        // The ETag of a 412 has an empty context, so the write did not supersede the existing value.
         assert_eq!(api.get("/kv/k").await.status, 409);
-        assert_eq!(told(&api.ask(put("if-match", &etag)).await), problem(412, "precondition_failed"));
-        assert_eq!(api.ask(put("if-match", "*")).await.status, 204);
+        assert_eq!(status_and_code(&api.send(put("if-match", &etag)).await), problem(412, "precondition_failed"));
+        assert_eq!(api.send(put("if-match", "*")).await.status, 204);
         let delete = Request::delete(b"k").header(header("if-match"), &etag);
-        assert_eq!(told(&api.ask(delete).await), problem(412, "precondition_failed"));
+        assert_eq!(status_and_code(&api.send(delete).await), problem(412, "precondition_failed"));
         let get = Request::get(b"k").header(header("if-match"), &etag);
-        assert_eq!(told(&api.ask(get).await), problem(412, "precondition_failed"));
-        assert_eq!(api.ask(Request::get(b"k").header(header("if-none-match"), &etag)).await.status, 200);
-        assert_eq!(api.ask(Request::get(b"k").header(header("if-none-match"), "*")).await.status, 304);
+        assert_eq!(status_and_code(&api.send(get).await), problem(412, "precondition_failed"));
+        assert_eq!(api.send(Request::get(b"k").header(header("if-none-match"), &etag)).await.status, 200);
+        assert_eq!(api.send(Request::get(b"k").header(header("if-none-match"), "*")).await.status, 304);
         let absent = Request::put(b"new", "w").header(header("if-none-match"), "*");
-        assert_eq!(api.ask(absent).await.status, 201);
+        assert_eq!(api.send(absent).await.status, 201);
         let exists = Request::put(b"newer", "w").header(header("if-match"), "*");
-        assert_eq!(told(&api.ask(exists).await), problem(412, "precondition_failed"));
+        assert_eq!(status_and_code(&api.send(exists).await), problem(412, "precondition_failed"));
     });
 }
 
 #[test]
-fn a_token_that_does_not_verify_is_never_ignored() {
+fn invalid_token_is_rejected() {
     with_api(async |api| {
         let token = api.put("/kv/a", "v").await.context().unwrap().to_owned();
         let commands = api.commands();
@@ -204,14 +209,14 @@ fn a_token_that_does_not_verify_is_never_ignored() {
         requests.push(Request::put(b"a", "v").header(header("if-match"), &format!("\"{}\"", &token[..9])));
         requests.push(Request::get(b"b").header(header("if-none-match"), &format!("\"{token}\"")));
         for request in requests {
-            assert_eq!(told(&api.ask(request).await), problem(400, "token_invalid"));
+            assert_eq!(status_and_code(&api.send(request).await), problem(400, "token_invalid"));
         }
         assert_eq!(api.commands(), commands);
     });
 }
 
 #[test]
-fn knobs_reach_the_core_and_bad_ones_do_not() {
+fn valid_options_reach_the_core_and_invalid_ones_are_rejected() {
     with_api(async |api| {
         api.get("/kv/k?r=one&w=2&sloppy=false&timeout=500ms").await;
         let (r, w) = (Quorum::Count(1), Quorum::Count(2));
@@ -221,21 +226,21 @@ fn knobs_reach_the_core_and_bad_ones_do_not() {
         assert_eq!(api.last_command().options, Options::default());
         let commands = api.commands();
         let unknown = api.get("/kv/k?rr=1").await;
-        assert_eq!(told(&unknown), problem(400, "parameter_unknown"));
+        assert_eq!(status_and_code(&unknown), problem(400, "parameter_unknown"));
         assert!(unknown.json().unwrap()["allowed"].as_array().unwrap().contains(&json!("timeout")));
-        // There are three replicas: four are refused even where they are not needed.
+        // With three replicas, a quorum of four is rejected even if the operation does not use it.
         for query in ["r=0", "r=x", "r=4", "w=4", "sloppy=1", "timeout=0", "timeout=2y", "resolve=x"] {
-            let answer = api.get(&format!("/kv/k?{query}")).await;
-            assert_eq!(told(&answer), problem(400, "parameter_invalid"), "{query}");
-            assert!(answer.json().unwrap()["allowed"].is_array());
+            let response = api.get(&format!("/kv/k?{query}")).await;
+            assert_eq!(status_and_code(&response), problem(400, "parameter_invalid"), "{query}");
+            assert!(response.json().unwrap()["allowed"].is_array());
         }
-        assert_eq!(told(&api.get("/cluster?x=1").await), problem(400, "parameter_unknown"));
+        assert_eq!(status_and_code(&api.get("/cluster?x=1").await), problem(400, "parameter_unknown"));
         assert_eq!(api.commands(), commands);
     });
 }
 
 #[test]
-fn an_account_goes_out_only_if_it_was_asked_for() {
+fn explain_header_is_sent_only_on_request() {
     with_api(async |api| {
         let part = |node, asked, said| ReplicaCall {
             node: NodeId(node),
@@ -244,23 +249,27 @@ fn an_account_goes_out_only_if_it_was_asked_for() {
             responded_us: Some(90),
             result: said,
         };
-        let hint = ReplicaCall { responded_us: None, ..part(4, Purpose::Hint(vec![NodeId(3)]), CallResult::Nothing) };
+        let hint = ReplicaCall { responded_us: None, ..part(4, CallKind::Hint(vec![NodeId(3)]), CallResult::Nothing) };
         let seen = CallResult::Versions(vec![Dot { actor: Actor(1), counter: 2 }]);
-        let parts = vec![part(1, Purpose::State, seen), part(2, Purpose::Copy, CallResult::Stored), hint];
+        let parts = vec![part(1, CallKind::State, seen), part(2, CallKind::Copy, CallResult::Stored), hint];
         let explanation = Explanation { coordinator: NodeId(2), took_us: 99, calls: parts };
         api.force(Outcome::Explained(Box::new(Outcome::Failed(Failure::NotReady)), explanation));
-        let answer = api.put("/kv/k?explain=1", "v").await;
-        assert_eq!((told(&answer), api.last_command().options.explain), (problem(503, "not_ready"), Explain::Yes));
-        let account: serde_json::Value = serde_json::from_str(answer.header("dunlin-explain").unwrap()).unwrap();
-        assert_eq!((&account["coordinator"], &account["took_us"]), (&json!("n2"), &json!(99)));
+        let response = api.put("/kv/k?explain=1", "v").await;
+        assert_eq!(
+            (status_and_code(&response), api.last_command().options.explain),
+            (problem(503, "not_ready"), Explain::Yes)
+        );
+        let explanation_json: serde_json::Value =
+            serde_json::from_str(response.header("dunlin-explain").unwrap()).unwrap();
+        assert_eq!((&explanation_json["coordinator"], &explanation_json["took_us"]), (&json!("n2"), &json!(99)));
         let replicas = json!([
             {"node": "n1", "asked": "state", "asked_us": 5, "answered_us": 90, "answer": "versions", "versions": ["0000000000000001-2"]},
             {"node": "n2", "asked": "copy", "asked_us": 5, "answered_us": 90, "answer": "stored"},
             {"node": "n4", "asked": "hint", "hint_for": ["n3"], "asked_us": 5, "answered_us": null, "answer": null},
         ]);
-        assert_eq!(account["replicas"], replicas);
+        assert_eq!(explanation_json["replicas"], replicas);
         assert_eq!(api.get("/kv/k?explain=0").await.header("dunlin-explain"), None);
         assert_eq!(api.last_command().options.explain, Explain::No);
-        assert_eq!(told(&api.get("/kv/k?explain=x").await), problem(400, "parameter_invalid"));
+        assert_eq!(status_and_code(&api.get("/kv/k?explain=x").await), problem(400, "parameter_invalid"));
     });
 }
