@@ -9,7 +9,7 @@
 //! | Layer | Modules |
 //! |---|---|
 //! | 0 | [`base`] |
-//! | 1 | [`causal`], [`ring`], [`policy`] |
+//! | 1 | [`causal`], [`paxos`], [`ring`], [`policy`] |
 //! | 2 | [`store`], [`membership`] |
 //! | 3 | [`replication`] |
 //! | 4 | [`control`] |
@@ -20,6 +20,7 @@ pub mod causal;
 pub mod control;
 pub mod membership;
 pub mod node;
+pub mod paxos;
 pub mod policy;
 pub mod replication;
 pub mod ring;

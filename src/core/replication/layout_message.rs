@@ -1,20 +1,11 @@
 //! What nodes say to one another about layouts. One page: docs/layout.md.
 
 use crate::base::NodeId;
+use crate::paxos::Ballot;
 use crate::ring::Layout;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-
-/// The rank of one attempt to decide a version. Of two the higher round is the higher; at equal rounds the higher
-/// node is. No node uses one twice: it is durable at its proposer before anyone hears of it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Ballot {
-    /// Raised above every round seen.
-    pub round: u64,
-    /// Who proposes.
-    pub proposer: NodeId,
-}
 
 /// How far one node has come with the versions. No part ever goes back, so two of them merge by the greater.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,6 +19,16 @@ pub struct LayoutTracker {
     /// The node lives by this version alone, which seals, and nothing is left with it of the requests and hints from
     /// before everyone had acknowledged it (docs/layout.md).
     pub closed: u64,
+}
+
+impl LayoutTracker {
+    /// Returns whether any field is lower than in `other`.
+    pub fn is_behind(&self, other: &LayoutTracker) -> bool {
+        self.acknowledged < other.acknowledged
+            || self.synced < other.synced
+            || self.sync_acknowledged < other.sync_acknowledged
+            || self.closed < other.closed
+    }
 }
 
 /// What a node's layouts come to: equal summaries, equal layouts and trackers.

@@ -20,7 +20,7 @@ pub use command::{
 };
 pub use cover::{ListingTally, MAX_PAGE_KEYS, Uncovered};
 pub use explanation::{CallKind, CallResult, Explain, Explanation, ReplicaCall};
-pub use layout_message::{Ballot, LayoutDigest, LayoutMessage, LayoutTracker, LayoutUpdate, VoterCoverage};
+pub use layout_message::{LayoutDigest, LayoutMessage, LayoutTracker, LayoutUpdate, VoterCoverage};
 pub use message::{
     Clients, ClockEntry, ClockNeed, ClockReport, Eligibility, KnownState, Message, PulledObject, ReadReply, Refusal,
     StoreReply, Want,

@@ -2,11 +2,12 @@
 
 use dunlin::base::{ClusterId, HybridTime, Key, NodeId, WallTime};
 use dunlin::causal::{Actor, Content, Dot, DotSet, Filled, Version};
+use dunlin::paxos::Ballot;
 use dunlin::policy::Policies;
 use dunlin::replication::{
-    Ballot, CallKind, CallResult, Clients, ClockEntry, ClockNeed, ClockReport, Command, Condition, Eligibility,
-    Explanation, Failure, KnownState, LayoutDigest, LayoutMessage, LayoutTracker, LayoutUpdate, Message, NewContent,
-    Operation, Options, Outcome, PolicyMessage, PulledObject, ReadReply, ReadResult, Refusal, ReplicaCall, StoreReply,
+    CallKind, CallResult, Clients, ClockEntry, ClockNeed, ClockReport, Command, Condition, Eligibility, Explanation,
+    Failure, KnownState, LayoutDigest, LayoutMessage, LayoutTracker, LayoutUpdate, Message, NewContent, Operation,
+    Options, Outcome, PolicyMessage, PulledObject, ReadReply, ReadResult, Refusal, ReplicaCall, StoreReply,
     VoterCoverage, Want, WriteResult,
 };
 use dunlin::ring::{Layout, LayoutNode, PartitionId, Partitioning};

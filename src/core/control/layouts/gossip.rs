@@ -1,269 +1,240 @@
-//! How layouts and trackers spread.
+//! Spreads decided layouts and progress trackers.
+//!
+//! A node pushes its own changes to some peers immediately, and periodically sends a digest to a random peer. A peer
+//! whose digest differs responds with an update.
 
-use super::confirmation::Confirmation;
+use super::context::Context;
+use super::durable::DurableState;
 use super::effect::LayoutEvent;
-use super::input::LayoutInput;
-use super::live::MAX_LIVE_LAYOUTS;
-use super::recall::FIRST_RECALL_AFTER;
-use super::removal::Standing;
-use super::replicator::{LayoutReplicator, Turn};
-use super::state::LayoutFreshness;
-use super::state::{LayoutState, MAX_CHANGE_TIME_MS, follows};
+use super::freshness::{Confirmation, FreshnessCheck};
+use super::input::{LayoutInput, LayoutTimings};
+use super::live::LiveLayouts;
+use super::state::{LayoutFreshness, LayoutState};
+use super::update::{self, Membership};
 use crate::base::{NodeId, Time};
-use crate::replication::{LayoutDigest, LayoutMessage, LayoutUpdate};
+use crate::replication::{LayoutDigest, LayoutMessage, LayoutTracker, LayoutUpdate};
 use crate::ring::Layout;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Most peers told at once of what is new here. The others hear of it by the periodic digests, in as many rounds as the
-/// logarithm of the nodes.
-const MAX_TOLD_AT_ONCE: usize = 16;
+/// Maximum number of peers that a change is pushed to. Digests reach the rest in O(log n) rounds.
+const MAX_FANOUT: usize = 16;
 
-/// Between two corrections of one peer: longer than most syncs, shorter than the pause between digests, which make good what
-/// is left out.
-const CORRECTION_PAUSE: Duration = Duration::from_millis(200);
+/// Minimum interval between corrections sent to one peer: longer than most fsyncs, shorter than the digest interval.
+const CORRECTION_INTERVAL: Duration = Duration::from_millis(200);
 
-/// After so many digests with nothing but equal ones in between, they are sent seldom. Who learns something begins anew, so news
-/// spreads at the usual pace; and a given one of three peers is left out of so many once in 400 times.
-pub(super) const BRISK_DIGESTS: u32 = 15;
+/// Number of uneventful digests after which the digest rate drops. With three peers, the chance that a given peer
+/// received none of them is about 1 in 400.
+pub(super) const DIGESTS_BEFORE_IDLE: u32 = 15;
 
-/// So many times as seldom: each costs an idle pair of nodes five wake-ups.
-const SELDOM_TIMES: u32 = 10;
+/// Multiplier of the digest interval while idle. Each digest costs an idle pair of nodes five wake-ups.
+const IDLE_INTERVAL_FACTOR: u32 = 10;
 
-/// Above the number of any order (`LayoutState::order`): a greater one is none, and would be the last word for ever.
-pub(super) const MAX_PAUSES: u64 = 4 * MAX_CHANGE_TIME_MS;
+/// Exchanges layout state with peers.
+#[derive(Debug)]
+pub(super) struct Gossip {
+    /// The peers that are up.
+    peers: BTreeSet<NodeId>,
+    /// The last state pushed to peers.
+    announced: Announcement,
+    next_digest: Option<Time>,
+    /// Number of digests sent since the last non-routine input.
+    quiet_digests: u32,
+    /// When each peer was last sent a correction.
+    corrected: BTreeMap<NodeId, Time>,
+    /// The peer's copy of this node's tracker that caused the last `RolledBack` event.
+    reported_rollback: Option<LayoutTracker>,
+    freshness: FreshnessCheck,
+    confirmation: Confirmation,
+}
 
-impl LayoutReplicator {
-    /// A digest to one random peer, when it is time.
-    pub(super) fn gossip(&mut self, turn: &mut Turn<'_>) {
-        if self.next_digest.is_some_and(|at| turn.now < at) {
-            return;
-        }
-        self.quiet_digests = if self.awaits_word() { 0 } else { self.quiet_digests.saturating_add(1) };
-        let times = if self.quiet_digests > BRISK_DIGESTS { SELDOM_TIMES } else { 1 };
-        let interval = self.timings.digest_interval.saturating_mul(times);
-        let micros = u64::try_from(interval.as_micros()).unwrap_or(u64::MAX).max(2);
-        // Spread, so that a cluster started at once does not speak at once for ever.
-        let pause = self.random.between(micros / 2, micros.saturating_add(micros / 2));
-        self.next_digest = Some(turn.now + Duration::from_micros(pause));
-        let peers: Vec<NodeId> = self.peers.iter().copied().collect();
-        if let Some(peer) = self.random.pick(&peers) {
-            turn.send(vec![*peer], LayoutMessage::Digest(self.asking_digest()));
+/// The parts of the state whose changes are pushed immediately.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Announcement {
+    oldest: u64,
+    newest: u64,
+    tracker: LayoutTracker,
+    transfer_stamp: u64,
+}
+
+impl Announcement {
+    fn of(me: NodeId, state: &LayoutState) -> Self {
+        let (oldest, newest) = (state.oldest(), state.newest().version);
+        Self { oldest, newest, tracker: state.trackers.of(me), transfer_stamp: state.transfer_stamp }
+    }
+}
+
+impl Gossip {
+    pub(super) fn new(me: NodeId, saved: &LayoutState) -> Self {
+        let mut confirmation = Confirmation::Pending;
+        confirmation.check_local(me, saved);
+        Self {
+            peers: BTreeSet::new(),
+            announced: Announcement::of(me, saved),
+            next_digest: None,
+            quiet_digests: 0,
+            corrected: BTreeMap::new(),
+            reported_rollback: None,
+            freshness: FreshnessCheck::default(),
+            confirmation,
         }
     }
 
-    /// Is a change under way, or does this node not know yet where it stands?
-    fn awaits_word(&self) -> bool {
-        let live = self.live();
+    pub(super) fn confirmation(&self) -> Confirmation {
+        self.confirmation
+    }
+
+    pub(super) fn deadline(&self, me: NodeId, state: &LayoutState, timings: &LayoutTimings) -> Time {
+        self.next_digest.unwrap_or(Time(0)).min(self.freshness.deadline(me, state, timings))
+    }
+
+    /// Ends the wait for a peer with current layouts if its deadline has passed.
+    pub(super) fn check_freshness(&self, cx: &mut Context<'_>) {
+        self.freshness.run_due(cx);
+    }
+
+    /// Sends the periodic digest to a random peer if it is due.
+    pub(super) fn run_due(&mut self, cx: &mut Context<'_>, live: &LiveLayouts) {
+        if self.next_digest.is_some_and(|at| cx.now < at) {
+            return;
+        }
+        self.quiet_digests = if self.expects_updates(live) { 0 } else { self.quiet_digests.saturating_add(1) };
+        let factor = if self.quiet_digests > DIGESTS_BEFORE_IDLE { IDLE_INTERVAL_FACTOR } else { 1 };
+        let interval = cx.timings.digest_interval.saturating_mul(factor);
+        let micros = u64::try_from(interval.as_micros()).unwrap_or(u64::MAX).max(2);
+        // Jitter keeps nodes that started together from sending in lockstep.
+        let delay = cx.random.between(micros / 2, micros.saturating_add(micros / 2));
+        self.next_digest = Some(cx.now + Duration::from_micros(delay));
+        let peers: Vec<NodeId> = self.peers.iter().copied().collect();
+        if let Some(peer) = cx.random.pick(&peers) {
+            cx.send(vec![*peer], LayoutMessage::Digest(self.probing_digest(cx.durable)));
+        }
+    }
+
+    /// Returns whether a layout change, an actor GC round or a startup check is in progress.
+    fn expects_updates(&self, live: &LiveLayouts) -> bool {
         live.versions.len() > 1
             || live.freshness == LayoutFreshness::Unknown
             || self.confirmation == Confirmation::Pending
             || (live.gc_layout().is_some() && live.closed_gc_layout().is_none())
     }
 
-    /// Whatever is not routine ends the seldom digests (as in Trickle, RFC 6206).
-    pub(super) fn quicken_digests(&mut self, input: &LayoutInput, now: Time) {
+    /// Returns the digest for unsolicited sends. Equal digests get no response, so it is altered until this node's
+    /// membership is confirmed.
+    pub(super) fn probing_digest(&self, durable: &DurableState) -> LayoutDigest {
+        let digest = durable.digest();
+        match self.confirmation {
+            Confirmation::Pending => LayoutDigest { trackers: digest.trackers.wrapping_add(1), ..digest },
+            Confirmation::Confirmed => digest,
+        }
+    }
+
+    /// Restores the normal digest rate on any input other than a tick or an equal digest (as in Trickle, RFC 6206).
+    pub(super) fn note_activity(&mut self, cx: &Context<'_>, input: &LayoutInput) {
         let is_routine = match input {
-            LayoutInput::Message { message: LayoutMessage::Digest(digest), .. } => *digest == self.digest(),
+            LayoutInput::Message { message: LayoutMessage::Digest(digest), .. } => *digest == cx.durable.digest(),
             input => matches!(input, LayoutInput::Tick),
         };
-        if !is_routine && std::mem::take(&mut self.quiet_digests) > BRISK_DIGESTS {
-            self.next_digest = self.next_digest.min(Some(now + self.timings.digest_interval));
+        if !is_routine && std::mem::take(&mut self.quiet_digests) > DIGESTS_BEFORE_IDLE {
+            self.next_digest = self.next_digest.min(Some(cx.now + cx.timings.digest_interval));
         }
     }
 
-    /// Asks whoever has just come up.
-    pub(super) fn meet(&mut self, mut peers: BTreeSet<NodeId>, turn: &mut Turn<'_>) {
-        peers.remove(&self.me);
+    /// Replaces the set of peers that are up. Sends a digest to the new ones and returns them.
+    pub(super) fn set_peers(&mut self, cx: &mut Context<'_>, mut peers: BTreeSet<NodeId>) -> Vec<NodeId> {
+        peers.remove(&cx.me);
         let new: Vec<NodeId> = peers.difference(&self.peers).copied().collect();
-        if new.iter().any(|node| self.is_voter(*node)) {
-            // It may be the one whose answer was lacking.
-            self.recall_after = FIRST_RECALL_AFTER;
-        }
         self.corrected.retain(|node, _| peers.contains(node));
         self.peers = peers;
-        let some = self.some_of(new);
-        turn.send(some, LayoutMessage::Digest(self.asking_digest()));
+        let targets = sample(cx, new.clone());
+        cx.send(targets, LayoutMessage::Digest(self.probing_digest(cx.durable)));
+        new
     }
 
-    /// Tells what is new here without being asked. Layouts are not sent along: who lacks them asks.
-    pub(super) fn push_news(&mut self, turn: &mut Turn<'_>) {
-        let some = self.some_of(self.peers.iter().copied().collect());
-        if !some.is_empty() {
-            turn.send(some, LayoutMessage::Update(self.news(u64::MAX)));
+    /// Pushes newly durable changes to some peers. The layouts are omitted; a peer that lacks them requests them.
+    pub(super) fn on_persisted(&mut self, cx: &mut Context<'_>) {
+        self.confirmation.check_local(cx.me, cx.durable.saved());
+        let announcement = Announcement::of(cx.me, cx.durable.saved());
+        if announcement != self.announced {
+            self.announced = announcement;
+            let targets = sample(cx, self.peers.iter().copied().collect());
+            cx.send(targets, LayoutMessage::Update(cx.durable.update(u64::MAX)));
         }
     }
 
-    fn some_of(&mut self, mut peers: Vec<NodeId>) -> Vec<NodeId> {
-        if peers.len() > MAX_TOLD_AT_ONCE {
-            self.random.shuffle(&mut peers);
-            peers.truncate(MAX_TOLD_AT_ONCE);
-        }
-        peers
-    }
-
-    /// Sends what a peer lacks whose newest version is this one.
-    pub(super) fn inform(&self, peer: NodeId, its_newest: u64, turn: &mut Turn<'_>) {
-        turn.send(vec![peer], LayoutMessage::Update(self.news(its_newest)));
-    }
-
-    pub(super) fn digest(&self) -> LayoutDigest {
-        let newest = self.saved.newest().version;
-        LayoutDigest {
-            oldest: self.saved.oldest(),
-            newest,
-            newest_hash: self.hashes.get(&newest).copied().unwrap_or_default(),
-            trackers: self.trackers_hash(),
-            transfer_stamp: self.saved.transfer_stamp,
+    pub(super) fn on_digest(cx: &mut Context<'_>, from: NodeId, digest: &LayoutDigest) {
+        if !report_conflict(cx, from, digest, &[]) && cx.durable.digest() != *digest {
+            cx.send_update(from, digest.newest);
         }
     }
 
-    /// What is durable here, for a peer with this newest version.
-    fn news(&self, its_newest: u64) -> LayoutUpdate {
-        let versions = self.saved.versions.iter().filter(|layout| layout.version > its_newest);
-        LayoutUpdate {
-            digest: self.digest(),
-            versions: versions.cloned().collect(),
-            reading: self.saved.reading,
-            trackers: self.trackers(),
-        }
-    }
-
-    pub(super) fn on_digest(&mut self, from: NodeId, digest: &LayoutDigest, turn: &mut Turn<'_>) {
-        if self.conflicts(from, digest, &[], turn) {
+    pub(super) fn on_update(&mut self, cx: &mut Context<'_>, live: &LiveLayouts, from: NodeId, update: &LayoutUpdate) {
+        let (me, digest) = (cx.me, &update.digest);
+        if !update::is_well_formed(update) || report_conflict(cx, from, digest, &update.versions) {
             return;
         }
-        let own = self.digest();
-        if own != *digest {
-            self.inform(from, digest.newest, turn);
+        match update::membership(me, cx.state(), update) {
+            Membership::Retained => {}
+            Membership::Unknown => return cx.send_digest(from),
+            Membership::Dead => return cx.event(LayoutEvent::Removed { version: digest.newest }),
+        }
+        self.merge_trackers(cx, update);
+        let state = cx.state_mut();
+        state.transfer_stamp = state.transfer_stamp.max(digest.transfer_stamp);
+        state.end_before(digest.oldest.min(state.newest().version));
+        update::merge_versions(state, update);
+        let acknowledged = update.trackers.get(&me).map_or(0, |tracker| tracker.sync_acknowledged);
+        state.adopt_reading(me, update.reading.max(acknowledged));
+        self.freshness.on_update(cx, from, update);
+        self.confirmation.check_update(cx, live, from, update);
+        let newest = cx.state().newest().version;
+        let first_sent = update.versions.first().map_or(u64::MAX, |layout| layout.version);
+        if digest.newest > newest && first_sent > newest + 1 && first_sent != digest.oldest {
+            cx.send_digest(from);
+        }
+        if update::is_sender_behind(cx.durable.saved(), update) && self.may_correct(from, cx.now) {
+            cx.send_update(from, digest.newest);
         }
     }
 
-    pub(super) fn on_state(&mut self, from: NodeId, news: &LayoutUpdate, turn: &mut Turn<'_>) {
-        if !is_sound(news) || self.conflicts(from, &news.digest, &news.versions, turn) {
-            return;
-        }
-        match self.standing_by(news) {
-            Standing::Reckoned => {}
-            Standing::Unclear => return turn.send(vec![from], LayoutMessage::Digest(self.digest())),
-            Standing::Dead => return turn.notice(LayoutEvent::Removed { version: news.digest.newest }),
-        }
-        self.take_trackers(news, turn);
-        self.state.transfer_stamp = self.state.transfer_stamp.max(news.digest.transfer_stamp);
-        self.state.end_before(news.digest.oldest.min(self.state.newest().version));
-        self.take_versions(news);
-        let confirmed = news.trackers.get(&self.me).map_or(0, |tracker| tracker.sync_acknowledged);
-        self.take_over_reading(news.reading.max(confirmed));
-        self.take_bearings(from, news, turn);
-        self.take_confirmation(from, news);
-        let newest = self.state.newest().version;
-        let begins = news.versions.first().map_or(u64::MAX, |layout| layout.version);
-        if news.digest.newest > newest && begins > newest + 1 && begins != news.digest.oldest {
-            turn.send(vec![from], LayoutMessage::Digest(self.digest()));
-        }
-        if self.knows_more_than(news) && self.may_correct(from, turn.now) {
-            self.inform(from, news.digest.newest, turn);
-        }
-    }
-
-    /// May a peer's news be answered by what it lacks? What it was just told it shows only once that is durable there: two
-    /// nodes that each lack something would tell each other at the pace of the network until then.
+    /// Rate-limits responses to updates. Updates contain only durable state, so two nodes that each lack something
+    /// would otherwise keep correcting each other until their writes complete.
     fn may_correct(&mut self, peer: NodeId, now: Time) -> bool {
-        let recently = self.corrected.get(&peer).is_some_and(|at| now.since(*at) < CORRECTION_PAUSE);
+        let recently = self.corrected.get(&peer).is_some_and(|at| now.since(*at) < CORRECTION_INTERVAL);
         if !recently {
             self.corrected.insert(peer, now);
         }
         !recently
     }
 
-    /// Has the peer another layout under a number known here? Then nothing of it is taken.
-    fn conflicts(&self, from: NodeId, digest: &LayoutDigest, versions: &[Arc<Layout>], turn: &mut Turn<'_>) -> bool {
-        let other_hash = self.hashes.get(&digest.newest).is_some_and(|hash| *hash != digest.newest_hash);
-        let own = self.state.newest();
-        let differs = |layout: &&Arc<Layout>| {
-            let same_number = self.state.version(layout.version);
-            same_number.is_some_and(|known| known != *layout)
-                || layout.cluster != own.cluster
-                || layout.partitioning != own.partitioning
-        };
-        let other = versions.iter().find(differs).map(|layout| layout.version);
-        let conflict = other.or(other_hash.then_some(digest.newest));
-        if let Some(version) = conflict {
-            turn.notice(LayoutEvent::Conflict { from, version });
-        }
-        conflict.is_some()
-    }
-
-    fn take_trackers(&mut self, news: &LayoutUpdate, turn: &mut Turn<'_>) {
-        for (node, tracker) in &news.trackers {
-            if *node != self.me {
-                self.state.trackers.raise(*node, *tracker);
-            } else if self.state.trackers.is_behind(*node, *tracker) && self.remembered != Some(*tracker) {
-                self.remembered = Some(*tracker);
-                // A node's own tracker leaves it only once durable: nobody can know more of it than the node itself, unless
-                // its state was set back. What it had acknowledged it has to come to anew, from owning nothing.
-                turn.notice(LayoutEvent::RolledBack);
+    fn merge_trackers(&mut self, cx: &mut Context<'_>, update: &LayoutUpdate) {
+        for (node, tracker) in &update.trackers {
+            if *node != cx.me {
+                cx.state_mut().trackers.raise(*node, *tracker);
+            } else if cx.state().trackers.of(*node).is_behind(tracker) && self.reported_rollback != Some(*tracker) {
+                // A node sends its own tracker only once it is durable, so a peer has a higher one only if the local
+                // state was rolled back. The peer's copy is not merged: the node must repeat that progress.
+                self.reported_rollback = Some(*tracker);
+                cx.event(LayoutEvent::RolledBack);
             }
         }
-    }
-
-    /// Takes the next versions one by one, or, if the peer's oldest is newer than all known here, all it has. Then this
-    /// node has been away while everyone who counts went on: it owns nothing that is still asked for, unless its
-    /// state was set back.
-    fn take_versions(&mut self, news: &LayoutUpdate) {
-        let newest = self.state.newest().version;
-        if news.digest.oldest > newest {
-            let whole = news.versions.first().is_some_and(|first| first.version == news.digest.oldest);
-            if whole && self.state.ending.is_empty() {
-                self.state.replace(news.versions.clone());
-            }
-            return;
-        }
-        for layout in &news.versions {
-            if self.state.follows(layout) && self.state.can_adopt() {
-                self.state.adopt(Arc::clone(layout));
-            }
-        }
-    }
-
-    /// A node that is new in the newest version, or in none, reads by what the others do, and so does one that has forgotten what
-    /// it read by. Old members go by their trackers alone.
-    pub(super) fn take_over_reading(&mut self, reading: u64) {
-        let state = &mut self.state;
-        let newcomer = state.is_newcomer(self.me) && state.acceptor.accepted.is_none();
-        if (newcomer || state.lost.is_some()) && state.version(reading).is_some() {
-            state.reading = state.reading.max(reading);
-        }
-    }
-
-    /// Is there anything durable here that the sender of this lacks?
-    fn knows_more_than(&self, news: &LayoutUpdate) -> bool {
-        let saved: &LayoutState = &self.saved;
-        let newer = saved.newest().version > news.digest.newest;
-        let ended = saved.oldest() > news.digest.oldest;
-        let ordered = saved.transfer_stamp > news.digest.transfer_stamp;
-        newer || ended || ordered || self.has_later_trackers(news)
-    }
-
-    fn has_later_trackers(&self, news: &LayoutUpdate) -> bool {
-        // Those it does not name are of versions it does not know, or that have ended there.
-        news.trackers.iter().any(|(node, theirs)| {
-            let own = self.saved.trackers.of(*node);
-            own.acknowledged > theirs.acknowledged
-                || own.synced > theirs.synced
-                || own.sync_acknowledged > theirs.sync_acknowledged
-                || own.closed > theirs.closed
-        })
     }
 }
 
-/// Could an honest peer have sent it?
-fn is_sound(news: &LayoutUpdate) -> bool {
-    let LayoutUpdate { digest, versions, .. } = news;
-    let span = digest.newest.checked_sub(digest.oldest).is_some_and(|span| span < MAX_LIVE_LAYOUTS as u64);
-    let chain = versions.iter().zip(versions.iter().skip(1)).all(|(before, after)| follows(before, after));
-    let ends = versions.last().is_none_or(|last| last.version == digest.newest);
-    let begins = versions.first().is_none_or(|first| first.version >= digest.oldest);
-    span && chain && ends && begins && digest.transfer_stamp <= MAX_PAUSES
+/// Emits an event and returns true if the peer's layouts conflict with the local ones.
+fn report_conflict(cx: &mut Context<'_>, from: NodeId, digest: &LayoutDigest, versions: &[Arc<Layout>]) -> bool {
+    let conflict = update::find_conflict(cx.durable, digest, versions);
+    if let Some(version) = conflict {
+        cx.event(LayoutEvent::Conflict { from, version });
+    }
+    conflict.is_some()
+}
+
+fn sample(cx: &mut Context<'_>, mut peers: Vec<NodeId>) -> Vec<NodeId> {
+    if peers.len() > MAX_FANOUT {
+        cx.random.shuffle(&mut peers);
+        peers.truncate(MAX_FANOUT);
+    }
+    peers
 }

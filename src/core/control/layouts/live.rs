@@ -165,7 +165,7 @@ impl LiveLayouts {
 
     /// Those who count: nodes of a live version that are not declared dead.
     pub fn active_members(&self) -> BTreeSet<NodeId> {
-        counted(&self.versions)
+        active_members(&self.versions)
     }
 }
 
@@ -177,19 +177,13 @@ pub(super) fn members(versions: &[Arc<Layout>]) -> BTreeSet<NodeId> {
 /// Did one of these versions declare the node dead, and does none since contain it again?
 pub(super) fn declared_dead(versions: &[Arc<Layout>], node: NodeId) -> bool {
     let verdict = |layout: &Arc<Layout>| match layout.node(node) {
-        Some(_) => Some(Verdict::Member),
-        None => layout.dead.contains(&node).then_some(Verdict::Dead),
+        Some(_) => Some(false),
+        None => layout.dead.contains(&node).then_some(true),
     };
-    versions.iter().rev().find_map(verdict) == Some(Verdict::Dead)
+    versions.iter().rev().find_map(verdict).unwrap_or(false)
 }
 
 /// Those whose trackers are waited for.
-pub(super) fn counted(versions: &[Arc<Layout>]) -> BTreeSet<NodeId> {
+pub(super) fn active_members(versions: &[Arc<Layout>]) -> BTreeSet<NodeId> {
     members(versions).into_iter().filter(|node| !declared_dead(versions, *node)).collect()
-}
-
-#[derive(PartialEq)]
-enum Verdict {
-    Member,
-    Dead,
 }

@@ -1,10 +1,10 @@
 //! What a node knows of the layouts, all of it durable.
 
-use super::acceptor::Acceptor;
-use super::live::{MAX_LIVE_LAYOUTS, TransferMode, counted, members};
+use super::live::{MAX_LIVE_LAYOUTS, TransferMode, active_members, members};
 use super::trackers::Trackers;
 use crate::base::{NodeId, WallTime};
 use crate::causal::Actor;
+use crate::paxos::Acceptor;
 use crate::replication::LayoutTracker;
 use crate::ring::{Layout, MAX_NODES};
 use serde::{Deserialize, Serialize};
@@ -26,7 +26,7 @@ pub struct LayoutState {
     /// The version read by; never goes back.
     pub(super) reading: u64,
     pub(super) trackers: Trackers,
-    pub(super) acceptor: Acceptor,
+    pub(super) acceptor: Acceptor<Arc<Layout>>,
     /// The number of the last order to pause or resume transfers, in the whole cluster; odd while they pause.
     pub(super) transfer_stamp: u64,
     /// None once others have told what matters of it.
@@ -60,7 +60,7 @@ pub enum DiskLoss {
 pub enum LayoutFreshness {
     /// As well as any node does.
     Current,
-    /// Not since its disk was lost: the others may have counted on it to go by a newer version, and no longer serve its older
+    /// Not since its disk was lost: the others may have active on it to go by a newer version, and no longer serve its older
     /// one in full.
     Unknown,
 }
@@ -72,7 +72,7 @@ struct Unchecked {
     ending: Vec<Arc<Layout>>,
     reading: u64,
     trackers: Trackers,
-    acceptor: Acceptor,
+    acceptor: Acceptor<Arc<Layout>>,
     transfer_stamp: u64,
     #[serde(default)]
     lost: Option<LostState>,
@@ -114,13 +114,13 @@ impl LayoutState {
     }
 
     /// The same, of a node that may once have known more. One that is alone has nobody to ask.
-    pub fn after_loss(self, loss: DiskLoss) -> Self {
+    pub fn after_loss(mut self, loss: DiskLoss) -> Self {
         if self.newest().nodes.len() == 1 {
             return self;
         }
         // Its promises of that time are not the last that it gave.
-        let acceptor = Acceptor { promised: None, ..self.acceptor };
-        Self { lost: Some(LostState { loss, freshness: LayoutFreshness::Unknown }), acceptor, ..self }
+        self.acceptor.discard_promise();
+        Self { lost: Some(LostState { loss, freshness: LayoutFreshness::Unknown }), ..self }
     }
 
     /// Has it been settled what a store under this actor may have forgotten?
@@ -147,8 +147,8 @@ impl LayoutState {
     /// By now its own word is what others count on, and it has data that may be missed.
     pub(super) fn note_caught_up(&mut self, own: LayoutTracker) {
         let oldest = self.oldest();
-        let is_told = |lost: &&mut LostState| lost.freshness == LayoutFreshness::Current;
-        if let Some(lost) = self.lost.as_mut().filter(is_told).filter(|_| own.sync_acknowledged >= oldest) {
+        let is_current = |lost: &&mut LostState| lost.freshness == LayoutFreshness::Current;
+        if let Some(lost) = self.lost.as_mut().filter(is_current).filter(|_| own.sync_acknowledged >= oldest) {
             lost.loss = DiskLoss::Restored;
         }
     }
@@ -165,9 +165,9 @@ impl LayoutState {
     /// An operator's order. Its number is above all that have been heard of, and follows the clock: of two orders at nodes
     /// that had not heard of one another's the later holds, as far as their clocks agree.
     pub(super) fn set_transfers(&mut self, transfers: TransferMode, wall: WallTime) {
-        let least = self.transfer_stamp.saturating_add(1).max(wall.0.min(MAX_CHANGE_TIME_MS) * 2);
+        let lowest = self.transfer_stamp.saturating_add(1).max(wall.0.min(MAX_CHANGE_TIME_MS) * 2);
         let pause = u64::from(transfers == TransferMode::Paused);
-        self.transfer_stamp = least.saturating_add(u64::from(least % 2 != pause));
+        self.transfer_stamp = lowest.saturating_add(u64::from(lowest % 2 != pause));
     }
 
     /// The version in force.
@@ -199,12 +199,12 @@ impl LayoutState {
 
     /// What everyone who counts has acknowledged.
     pub(super) fn settled(&self) -> u64 {
-        self.trackers.least(&counted(&self.versions), |tracker| tracker.acknowledged)
+        self.trackers.minimum(&active_members(&self.versions), |tracker| tracker.acknowledged)
     }
 
     /// What everyone who counts has closed.
     pub(super) fn closed(&self) -> u64 {
-        self.trackers.least(&counted(&self.versions), |tracker| tracker.closed)
+        self.trackers.minimum(&active_members(&self.versions), |tracker| tracker.closed)
     }
 
     /// Can it be the version after the newest?
@@ -214,9 +214,18 @@ impl LayoutState {
 
     /// Is the node in no live version, or in the newest only? Then nobody who knows less counts it, and it has to
     /// take over what the others read by.
-    pub(super) fn is_newcomer(&self, node: NodeId) -> bool {
+    fn is_newcomer(&self, node: NodeId) -> bool {
         let older = self.versions.len().saturating_sub(1);
         self.versions.iter().take(older).all(|layout| layout.node(node).is_none())
+    }
+
+    /// Raises the read version to one reported by peers. This applies only to a newcomer and to a node that has lost its
+    /// disk; other members advance by the trackers alone.
+    pub(super) fn adopt_reading(&mut self, me: NodeId, reading: u64) {
+        let is_newcomer = self.is_newcomer(me) && self.acceptor.accepted().is_none();
+        if (is_newcomer || self.lost.is_some()) && self.version(reading).is_some() {
+            self.reading = self.reading.max(reading);
+        }
     }
 
     /// Does what the trackers allow: reads by the newest version, ends old ones.
@@ -226,16 +235,16 @@ impl LayoutState {
     /// yet, still reads by an older one (docs/layout.md, "Two changes at once").
     pub(super) fn advance(&mut self) {
         let newest = self.newest().version;
-        let counted = counted(&self.versions);
-        let free = self.acceptor.accepted.is_none();
+        let active = active_members(&self.versions);
+        let has_accepted = self.acceptor.accepted().is_some();
         // The others may be complete in a version that this node has not heard of yet, and not in this one.
-        let is_behind = counted.iter().any(|node| self.trackers.of(*node).acknowledged > newest);
-        if free && !is_behind && self.trackers.least(&counted, |tracker| tracker.synced) >= newest {
+        let is_behind = active.iter().any(|node| self.trackers.of(*node).acknowledged > newest);
+        if !has_accepted && !is_behind && self.trackers.minimum(&active, |tracker| tracker.synced) >= newest {
             self.reading = newest;
         }
         // One end at a time: with a version those who were in it alone stop counting, and that is to be seen first.
         if self.ending.is_empty() {
-            self.end_before(self.trackers.least(&counted, |tracker| tracker.sync_acknowledged));
+            self.end_before(self.trackers.minimum(&active, |tracker| tracker.sync_acknowledged));
         }
     }
 
@@ -277,14 +286,14 @@ impl LayoutState {
     /// Forgets the trackers of others who have left.
     pub(super) fn prune_trackers(&mut self, me: NodeId) {
         let members = self.members();
-        self.trackers.keep(|node| node == me || members.contains(&node));
+        self.trackers.retain(|node| node == me || members.contains(&node));
     }
 
     fn check(self) -> Result<Self, LayoutStateError> {
         if !(1..=MAX_LIVE_LAYOUTS).contains(&self.versions.len()) {
             return Err(LayoutStateError::Count(self.versions.len()));
         }
-        let accepted = self.acceptor.accepted.iter().map(|(_, layout)| layout);
+        let accepted = self.acceptor.accepted().into_iter().map(|(_, layout)| layout);
         let chain: Vec<&Arc<Layout>> = self.versions.iter().chain(accepted).collect();
         let broken = chain.windows(2).find_map(|pair| match pair {
             [before, after] if !follows(before, after) => Some(after.version),

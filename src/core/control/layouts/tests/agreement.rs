@@ -2,9 +2,10 @@
 
 use super::{Scene, first, is_persist, message_of, next, send};
 use crate::base::NodeId;
-use crate::control::layouts::replicator::MAX_HELD;
+use crate::control::layouts::durable::MAX_DEFERRED;
 use crate::control::layouts::{ApplyError, LayoutEffect, LayoutEvent, LayoutInput, TransferMode};
-use crate::replication::{Ballot, LayoutMessage, VoterCoverage};
+use crate::paxos::Ballot;
+use crate::replication::{LayoutMessage, VoterCoverage};
 use crate::ring::Layout;
 use std::sync::Arc;
 
@@ -255,7 +256,7 @@ fn votes_do_not_pile_up_behind_a_full_disk_and_no_operator_is_forgotten() {
     scene.feed(LayoutInput::SetTransfers { request: 9, mode: TransferMode::Paused });
     for round in 2..=1_000 {
         assert_eq!(scene.feed(message_of(1, prepare(ballot(round, 1)))), []);
-        assert!(scene.keeper.held.len() <= MAX_HELD);
+        assert!(scene.keeper.durable().deferred().len() <= MAX_DEFERRED);
     }
     let effects = scene.settle(LayoutInput::Persisted);
     assert!(effects.contains(&LayoutEffect::TransfersSet { request: 9 }));

@@ -3,7 +3,8 @@
 use super::{Scene, first, next};
 use crate::base::NodeId;
 use crate::control::layouts::{Confirmation, DiskLoss, LayoutEffect, LayoutInput, LayoutState};
-use crate::replication::{Ballot, LayoutMessage};
+use crate::paxos::Ballot;
+use crate::replication::LayoutMessage;
 
 #[test]
 fn a_member_confirms_in_one_round_trip_though_it_has_nothing_new() {
@@ -11,7 +12,7 @@ fn a_member_confirms_in_one_round_trip_though_it_has_nothing_new() {
     let mut scene = Scene::of(1, &one);
     assert_eq!(scene.keeper.confirmation(), Confirmation::Pending);
     assert_eq!(meet(&mut scene, Scene::of(2, &one)), Confirmation::Confirmed);
-    assert_eq!(scene.keeper.asking_digest(), scene.keeper.digest());
+    assert_eq!(scene.keeper.probing_digest(), scene.keeper.digest());
 }
 
 #[test]
@@ -32,7 +33,7 @@ fn one_of_two_needs_nobody_unless_it_may_have_voted() {
     assert_eq!(restored.keeper.confirmation(), Confirmation::Pending);
     let ballot = Ballot { round: 1, proposer: NodeId(2) };
     scene.hear(2, LayoutMessage::Accept { version: 2, ballot, layout: next(&one, &[1, 2, 3]) });
-    assert_eq!(Scene::new(1, scene.keeper.saved.clone()).keeper.confirmation(), Confirmation::Pending);
+    assert_eq!(Scene::new(1, scene.keeper.durable().saved().clone()).keeper.confirmation(), Confirmation::Pending);
 }
 
 /// The peer comes up, is asked, and answers.
@@ -41,8 +42,8 @@ fn meet(scene: &mut Scene, mut peer: Scene) -> Confirmation {
         [LayoutEffect::Send { message, .. }] => message.clone(),
         other => panic!("{other:?}"),
     };
-    let question = sent(scene.settle(LayoutInput::Peers([peer.keeper.me].into())));
-    let answer = sent(peer.hear(scene.keeper.me.0, question));
-    scene.hear(peer.keeper.me.0, answer);
+    let question = sent(scene.settle(LayoutInput::Peers([peer.keeper.me()].into())));
+    let answer = sent(peer.hear(scene.keeper.me().0, question));
+    scene.hear(peer.keeper.me().0, answer);
     scene.keeper.confirmation()
 }

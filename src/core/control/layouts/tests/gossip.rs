@@ -2,7 +2,8 @@
 
 use super::{Scene, first, is_persist, message_of, next, send, tracker};
 use crate::base::{NodeId, WallTime};
-use crate::control::layouts::gossip::BRISK_DIGESTS;
+use crate::control::layouts::gossip::DIGESTS_BEFORE_IDLE;
+use crate::control::layouts::update::MAX_TRANSFER_STAMP;
 use crate::control::layouts::{LayoutEffect, LayoutEvent, LayoutInput, LayoutState, TransferMode};
 use crate::replication::{LayoutDigest, LayoutMessage, LayoutTracker, LayoutUpdate};
 use crate::ring::Layout;
@@ -87,7 +88,7 @@ fn of_two_orders_at_nodes_that_have_not_heard_the_later_holds_by_the_clock() {
     there.set_transfers(TransferMode::Running, WallTime(5));
     assert!(there.transfer_stamp > 2_040 && there.transfers() == TransferMode::Running);
     there.set_transfers(TransferMode::Paused, WallTime(u64::MAX));
-    assert!(there.transfer_stamp < super::super::gossip::MAX_PAUSES && there.transfers() == TransferMode::Paused);
+    assert!(there.transfer_stamp < MAX_TRANSFER_STAMP && there.transfers() == TransferMode::Paused);
 }
 
 #[test]
@@ -112,9 +113,9 @@ fn a_report_counts_however_often_transfers_were_paused_meanwhile() {
 fn who_comes_up_is_asked() {
     let mut scene = Scene::of(1, &first(&[1, 2, 3]));
     let effects = scene.settle(LayoutInput::Peers([NodeId(1), NodeId(2)].into()));
-    assert_eq!(effects, [send(&[2], LayoutMessage::Digest(scene.keeper.asking_digest()))]);
+    assert_eq!(effects, [send(&[2], LayoutMessage::Digest(scene.keeper.probing_digest()))]);
     assert_eq!(scene.settle(LayoutInput::Peers([NodeId(2)].into())), []);
-    assert_eq!(scene.wait(), [send(&[2], LayoutMessage::Digest(scene.keeper.asking_digest()))]);
+    assert_eq!(scene.wait(), [send(&[2], LayoutMessage::Digest(scene.keeper.probing_digest()))]);
 }
 
 #[test]
@@ -292,7 +293,7 @@ fn digests_become_seldom_while_only_equal_ones_come_and_brisk_with_anything_else
     let different = LayoutDigest { trackers: equal.trackers + 1, ..equal };
     for news in [LayoutInput::Peers([NodeId(2)].into()), message_of(2, LayoutMessage::Digest(different))] {
         scene.settle(news);
-        assert!(pauses(&mut scene, BRISK_DIGESTS + 1).iter().all(|pause| *pause <= 1.5));
+        assert!(pauses(&mut scene, DIGESTS_BEFORE_IDLE + 1).iter().all(|pause| *pause <= 1.5));
         scene.hear(2, LayoutMessage::Digest(equal));
         assert!(pauses(&mut scene, 5).iter().all(|pause| (5.0..=15.0).contains(pause)));
     }
@@ -305,6 +306,6 @@ fn digests_stay_brisk_while_a_word_is_awaited() {
     changing.adopt(next(&one, &[1, 3]));
     let unconfirmed = LayoutState::new(first(&[1, 2, 3]));
     for state in [changing, unconfirmed] {
-        assert!(pauses(&mut Scene::new(1, state), 3 * BRISK_DIGESTS).iter().all(|pause| *pause <= 1.5));
+        assert!(pauses(&mut Scene::new(1, state), 3 * DIGESTS_BEFORE_IDLE).iter().all(|pause| *pause <= 1.5));
     }
 }

@@ -3,7 +3,8 @@
 use super::{Scene, first, message_of, next, send};
 use crate::base::NodeId;
 use crate::control::layouts::{DiskLoss, LayoutEffect, LayoutFreshness, LayoutInput, LayoutState};
-use crate::replication::{Ballot, LayoutMessage, LayoutUpdate, VoterCoverage};
+use crate::paxos::Ballot;
+use crate::replication::{LayoutMessage, LayoutUpdate, VoterCoverage};
 use crate::ring::Layout;
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,7 +3,7 @@
 use super::{first, next};
 use crate::base::NodeId;
 use crate::control::layouts::LayoutState;
-use crate::replication::Ballot;
+use crate::paxos::Ballot;
 use std::sync::Arc;
 
 fn decoded(state: &LayoutState) -> Result<LayoutState, String> {
@@ -17,7 +17,7 @@ fn a_state_survives_its_encoding() {
     let mut state = LayoutState::new(one);
     state.adopt(Arc::clone(&two));
     state.end_before(2);
-    state.acceptor.accept(Ballot { round: 3, proposer: NodeId(2) }, &next(&two, &[1, 2]));
+    state.acceptor.accept(Ballot { round: 3, proposer: NodeId(2) }, next(&two, &[1, 2]));
     assert_eq!(decoded(&state), Ok(state.clone()));
     assert_eq!((state.ending.len(), state.reading), (1, 2));
 }
@@ -38,5 +38,5 @@ fn decoding_refuses_each_broken_rule() {
     assert!(refusal(&|state| state.ending.push(Arc::clone(&two))).contains("layout 2 does not follow"));
     assert!(refusal(&|state| state.reading = 2).contains("layout 2 is read by"));
     let ballot = Ballot { round: 1, proposer: NodeId(1) };
-    assert!(refusal(&|state| state.acceptor.accepted = Some((ballot, Arc::clone(&three)))).contains("layout 3"));
+    assert!(refusal(&|state| _ = state.acceptor.accept(ballot, Arc::clone(&three))).contains("layout 3"));
 }

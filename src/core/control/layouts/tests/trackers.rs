@@ -113,7 +113,8 @@ fn an_ended_version_is_given_up_and_then_forgotten() {
 
 #[test]
 fn who_has_accepted_the_next_version_stays_at_what_it_reads_by() {
-    use crate::replication::{Ballot, LayoutMessage};
+    use crate::paxos::Ballot;
+    use crate::replication::LayoutMessage;
     let one = first(&[1, 2, 3]);
     let two = next(&one, &[1, 2, 3]);
     let complete = LayoutTracker { sync_acknowledged: 1, closed: 1, ..tracker(2) };
@@ -122,7 +123,7 @@ fn who_has_accepted_the_next_version_stays_at_what_it_reads_by() {
     let ballot = Ballot { round: 1, proposer: NodeId(2) };
     scene.hear(2, LayoutMessage::Accept { version: 3, ballot, layout: three });
     for node in [1, 3] {
-        scene.keeper.state.trackers.raise(NodeId(node), complete);
+        scene.keeper.durable().current_mut().trackers.raise(NodeId(node), complete);
     }
     scene.settle(LayoutInput::Tick);
     assert_eq!(scene.live().reading, 1);
