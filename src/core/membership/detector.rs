@@ -1,114 +1,65 @@
-//! The failure detector as one machine: inputs in, effects out.
+//! The failure detector state machine, which routes inputs, messages and timers to its components.
 
-use super::config::{DetectorConfig, Lifeguard};
-use super::event::{Counters, DetectorEffect, DetectorInput, MemberEvent};
-use super::health::Health;
-use super::identity::{Identity, IdentityError};
-use super::incoming::{Channel, Origin};
-use super::member::{MAX_INCARNATION, MAX_MEMBERS, Member, MemberState};
-use super::record::Record;
-use super::relay::Relays;
-use super::roster::{Lacks, Merged, Roster, events};
-use super::rumours::GossipQueue;
-use super::schedule::{Schedule, Timer};
-use super::suspicion::Suspicion;
-use super::table::MemberTable;
-use super::watch::Watch;
+use super::context::{
+    Change, Context, Counters, DetectorConfig, DetectorEffect, DetectorInput, Health, Phase, Schedule, Timer,
+};
+use super::gossip::message::{Body, Header, Message, MessageError, MessageKind};
+use super::gossip::{FullSync, Gossip, MAX_DATAGRAM_BYTES, MAX_FULL_SYNC_BYTES};
+use super::members::{Identity, IdentityError, MAX_INCARNATION, Member, MemberState, MemberTable, Record};
+use super::probing::{Prober, Seeds};
 use crate::base::{NodeId, Now, Random, Time};
-use std::collections::BTreeMap;
+use std::time::Duration;
 
-/// One node's failure detector. The same inputs at the same times give the same effects.
+/// One node's failure detector. Deterministic: the same inputs at the same times produce the same effects.
 #[derive(Debug)]
 pub struct Detector {
-    pub(super) config: DetectorConfig,
-    pub(super) random: Random,
-    pub(super) phase: Phase,
-    pub(super) roster: Roster,
-    pub(super) rumours: GossipQueue,
-    pub(super) schedule: Schedule,
-    /// The neighbours, for as long as it runs.
-    pub(super) watch: Watch,
-    pub(super) relays: Relays,
-    /// One for each suspect.
-    pub(super) suspicions: BTreeMap<NodeId, Suspicion>,
-    pub(super) health: Health,
-    /// This node's incarnation when its identity last changed.
-    pub(super) described: u64,
-    pub(super) seeds: Vec<Seed>,
-    /// The number of the last ping or request. Begins at a random one, so that answers to an earlier
-    /// life of this node are not taken for ours.
-    pub(super) sequence: u64,
-    /// When a full sync was last asked for because a member came back.
-    pub(super) reunion: Option<Time>,
-    /// When news of others was last passed on at once.
-    pub(super) passed_on: Option<Time>,
-    /// How often another process with this node's id outbid this one.
-    pub(super) contests: u32,
-    pub(super) counters: Counters,
+    config: DetectorConfig,
+    random: Random,
+    phase: Phase,
+    schedule: Schedule,
+    health: Health,
+    counters: Counters,
+    components: Components,
 }
 
-/// Where the detector is in its life.
+/// Kept apart from the fields that make up the [`Context`], so that both can be borrowed at once.
+#[derive(Debug)]
+struct Components {
+    gossip: Gossip,
+    full_sync: FullSync,
+    prober: Prober,
+    seeds: Seeds,
+}
+
+/// How a message was delivered. Full sync uses streams, and everything else uses datagrams.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Phase {
-    /// Nothing handled yet; the time is not known.
-    New,
-    /// Probing and gossiping.
-    Running,
-    /// Left: only answers, so that the news spreads.
-    Left,
-    /// Another process took this node's id: says and does nothing.
-    Silent,
+enum Channel {
+    Datagram,
+    Stream,
 }
 
-/// An address to begin from; who lives there is not known.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Seed {
-    pub(super) address: String,
-    pub(super) attempts: u32,
-}
+impl Channel {
+    fn max_bytes(self) -> usize {
+        match self {
+            Channel::Datagram => MAX_DATAGRAM_BYTES,
+            Channel::Stream => MAX_FULL_SYNC_BYTES,
+        }
+    }
 
-/// One call of [`Detector::handle`]: the time, and what came of it so far.
-pub(super) struct Turn<'a> {
-    pub(super) now: Time,
-    /// Who said what is being heard.
-    pub(super) source: Option<NodeId>,
-    pub(super) effects: &'a mut Vec<DetectorEffect>,
-    pub(super) events: Vec<MemberEvent>,
-    pub(super) news: News,
-    /// Did the circle change?
-    pub(super) neighbours: Neighbours,
-}
-
-/// What is worth messages of its own, the least first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum News {
-    /// Nothing.
-    None,
-    /// Another state of a member, by others' words.
-    Heard,
-    /// What this node itself says: a verdict, a refutation, a new identity.
-    Own,
-}
-
-/// Must the neighbours be chosen anew?
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Neighbours {
-    /// No.
-    Same,
-    /// Somebody came or went.
-    Moved,
-}
-
-impl<'a> Turn<'a> {
-    fn new(now: Time, effects: &'a mut Vec<DetectorEffect>) -> Self {
-        Self { now, source: None, effects, events: Vec::new(), news: News::None, neighbours: Neighbours::Same }
+    fn carries(self, kind: MessageKind) -> bool {
+        let is_sync = matches!(kind, MessageKind::SyncRequest | MessageKind::SyncResponse);
+        is_sync == (self == Channel::Stream)
     }
 }
 
 impl Detector {
-    /// A detector for the node `me`. `seeds` are membership addresses to begin from; after a restart,
-    /// add the addresses of all members known before, so that they hear of it at once. More than
-    /// [`MAX_MEMBERS`] seeds are cut off. Fails if a text of `me` is too long.
+    /// Creates the detector for the node `me`.
+    ///
+    /// `seeds` are the membership addresses to contact first; at most [`super::MAX_MEMBERS`] are used. After a restart,
+    /// include all previously known members so that they see the node immediately.
+    ///
+    /// # Errors
+    /// [`IdentityError::TooLong`] if a field of `me` exceeds its limit.
     pub fn new(
         config: DetectorConfig,
         me: Identity,
@@ -118,206 +69,198 @@ impl Detector {
         me.check()?;
         let incarnation = config.first_incarnation.min(MAX_INCARNATION - 1);
         let own = Member { identity: me.into(), incarnation, state: MemberState::Alive };
-        let seeds = seeds.into_iter().take(MAX_MEMBERS).map(|address| Seed { address, attempts: 0 });
+        let components = Components {
+            gossip: Gossip::new(own, random.u64() >> 1),
+            full_sync: FullSync::default(),
+            prober: Prober::default(),
+            seeds: Seeds::new(seeds),
+        };
         Ok(Self {
             config: config.clamped(),
-            phase: Phase::New,
-            roster: Roster::new(own),
-            rumours: GossipQueue::default(),
-            schedule: Schedule::default(),
-            watch: Watch::default(),
-            relays: Relays::default(),
-            suspicions: BTreeMap::new(),
-            health: Health::default(),
-            described: incarnation,
-            seeds: seeds.collect(),
-            sequence: random.u64() >> 1,
             random,
-            reunion: None,
-            passed_on: None,
-            contests: 0,
+            phase: Phase::New,
+            schedule: Schedule::default(),
+            health: Health::default(),
             counters: Counters::default(),
+            components,
         })
     }
 
-    /// Takes in members known before, all at once and without a word: as if each had been heard of long
-    /// ago. For a detector that has handled nothing yet. Shares the memory of `members`, and
-    /// takes all of them, so they should be fewer than [`super::MAX_MEMBERS`].
+    /// Adds previously known members without events or gossip. Call it before the first input.
+    ///
+    /// The table's memory is shared, and [`super::MAX_MEMBERS`] is not enforced.
     pub fn preload(&mut self, members: MemberTable) {
-        self.roster.extend(members);
+        self.components.gossip.states_mut().preload(members);
     }
 
-    /// Takes one input and appends what follows from it; also whatever is due by now.
+    /// Handles one input and all expired timers, and appends the resulting effects.
     pub fn handle(&mut self, now: Now, input: DetectorInput, effects: &mut Vec<DetectorEffect>) {
-        if self.phase == Phase::Silent {
+        if self.phase == Phase::Stopped {
             return;
         }
-        let mut turn = Turn::new(now.time, effects);
-        self.wake(&mut turn);
-        match input {
-            DetectorInput::Datagram { sender, from, bytes } => {
-                self.receive(Origin { sender, from, channel: Channel::Datagram }, &bytes, &mut turn);
-            }
-            DetectorInput::FullSync { sender, from, bytes } => {
-                self.receive(Origin { sender, from, channel: Channel::Stream }, &bytes, &mut turn);
-            }
-            DetectorInput::Tick => {}
-            DetectorInput::UpdateIdentity(identity) => self.update_identity(identity, &mut turn),
-            DetectorInput::Leave => self.leave(&mut turn),
+        let overdue = now.time.since(self.deadline());
+        let mut cx = Context {
+            now: now.time,
+            config: &self.config,
+            random: &mut self.random,
+            phase: &mut self.phase,
+            schedule: &mut self.schedule,
+            health: &mut self.health,
+            counters: &mut self.counters,
+            effects,
+            events: Vec::new(),
+            source: None,
+            change: Change::None,
+            circle_changed: false,
+        };
+        if *cx.phase == Phase::New {
+            self.components.start(&mut cx);
+        } else if overdue > cx.config.ping_timeout {
+            self.components.resume(&mut cx, overdue);
         }
-        self.run_due(&mut turn);
-        self.choose_neighbours(&turn);
-        self.look_after_neighbours(&mut turn);
-        self.spread_news(&mut turn);
-        if !turn.events.is_empty() {
-            turn.effects.push(DetectorEffect::Changed(turn.events));
+        self.components.dispatch(&mut cx, input);
+        self.components.run_due(&mut cx);
+        if !cx.events.is_empty() {
+            cx.effects.push(DetectorEffect::Changed(cx.events));
         }
     }
 
-    /// When to call [`Detector::handle`] next at the latest; [`Time::NEVER`] if nothing is due.
+    /// Returns the latest time at which [`Self::handle`] must be called again, or [`Time::NEVER`].
     pub fn deadline(&self) -> Time {
         match self.phase {
             Phase::New => Time(0),
-            Phase::Running => self.schedule.deadline().min(self.watch.deadline()),
-            Phase::Left | Phase::Silent => Time::NEVER,
+            Phase::Running => self.schedule.deadline().min(self.components.prober.deadline()),
+            Phase::Left | Phase::Stopped => Time::NEVER,
         }
     }
 
-    /// Everyone known, this node included, also those down or left.
+    /// Returns all known members, including this node and members that are down or have left.
     pub fn members(&self) -> &MemberTable {
-        self.roster.members()
+        self.components.gossip.roster().members()
     }
 
-    /// How much this node doubts itself: 0, not at all, to 8. Its probes take so many times longer.
+    /// Returns the Lifeguard local health score, from 0 (healthy) to 8. Ping timeouts are multiplied by `score + 1`.
     pub fn health_score(&self) -> u32 {
         self.health.score()
     }
 
-    /// What was refused so far.
+    /// Returns the counts of rejected input and refutations.
     pub fn counters(&self) -> Counters {
         self.counters
     }
+}
 
-    /// Takes a record heard, if this node knows whom it means.
-    pub(super) fn hear(&mut self, record: &Record, turn: &mut Turn<'_>) {
-        let node = record.node();
-        let held = self.roster.get(node);
-        if held.is_some_and(|held| record.repeats(held)) {
-            if let Some(source) = turn.source {
-                self.rumours.received_from(source, record);
-            }
-            // Most of what is heard: gossip says everything many times.
-            return self.confirm(node, record.incarnation, record.accuser, turn);
-        }
-        match record.resolve(held) {
-            Some(member) => self.learn(&member, record.accuser, turn),
-            None => {
-                self.counters.unresolved += 1;
-                if let Some(contact) = self.roster.contact(node) {
-                    contact.lacks = Lacks::Identity;
-                }
-            }
-        }
+impl Components {
+    fn start(&self, cx: &mut Context<'_>) {
+        *cx.phase = Phase::Running;
+        cx.circle_changed = true;
+        self.seeds.start(cx);
+        FullSync::start(cx);
     }
 
-    /// Takes a record heard or judged, and does what follows from it.
-    pub(super) fn learn(&mut self, record: &Member, accuser: Option<NodeId>, turn: &mut Turn<'_>) {
-        if record.node() == self.roster.own().node() {
-            return self.hear_of_self(record, turn);
-        }
-        turn.events.extend(self.roster.conflict(record));
-        match self.roster.merge(record) {
-            Merged::Known => self.confirm(record.node(), record.incarnation, accuser, turn),
-            Merged::Full => self.counters.members_refused += 1,
-            Merged::Changed(before) => {
-                turn.events.extend(events(before.as_deref(), record));
-                turn.news = turn.news.max(News::Heard);
-                if before.as_ref().is_some_and(|before| before.state.is_reachable()) != record.state.is_reachable() {
-                    turn.neighbours = Neighbours::Moved;
-                }
-                if let Some(contact) = self.roster.existing_contact(record.node()) {
-                    contact.lacks = Lacks::Nothing;
-                }
-                self.pass_on(before.as_deref(), record, accuser, turn);
-                self.follow(before.as_deref(), record, accuser, turn);
-            }
-        }
+    /// Extends all timeouts after this process was paused, because it could not receive responses in that time.
+    fn resume(&mut self, cx: &mut Context<'_>, paused: Duration) {
+        cx.schedule.postpone(paused);
+        self.prober.postpone(paused);
+        self.gossip.states_mut().postpone(paused);
+        cx.worsen_health(1);
     }
 
-    /// Begins a rumour, brief if those who hear it know whom it means.
-    fn pass_on(&mut self, before: Option<&Member>, after: &Member, accuser: Option<NodeId>, turn: &Turn<'_>) {
-        let is_introduced = before.is_some_and(|before| before.identity == after.identity);
-        let record = match is_introduced && !self.rumours.has_full_record(after.node()) {
-            true => Record::brief(after, accuser),
-            false => Record::full(after, accuser),
+    fn dispatch(&mut self, cx: &mut Context<'_>, input: DetectorInput) {
+        let (channel, sender, from, bytes) = match input {
+            DetectorInput::Datagram { sender, from, bytes } => (Channel::Datagram, sender, from, bytes),
+            DetectorInput::FullSync { sender, from, bytes } => (Channel::Stream, sender, from, bytes),
+            DetectorInput::Tick => return,
+            DetectorInput::UpdateIdentity(identity) => return self.gossip.states_mut().update_identity(cx, identity),
+            DetectorInput::Leave => return self.gossip.states_mut().leave(cx),
         };
-        self.rumours.insert(&record, turn.source, turn.now);
-    }
-
-    /// Counts another accuser of a suspect: the more independent ones, the sooner it is found down.
-    fn confirm(&mut self, node: NodeId, incarnation: u64, accuser: Option<NodeId>, turn: &Turn<'_>) {
-        let (Some(accuser), Some(suspicion)) = (accuser, self.suspicions.get_mut(&node)) else { return };
-        let Some(held) = self.roster.get(node).filter(|held| held.incarnation == incarnation) else { return };
-        if accuser != node && suspicion.confirm(accuser) {
-            let held = held.clone();
-            // Not in the past: that would look as if this process had slept.
-            let deadline = suspicion.deadline().max(turn.now);
-            self.arm(Timer::Suspicion(node), deadline);
-            self.pass_on(Some(&held), &held, Some(accuser), turn);
+        let cluster = self.gossip.roster().own().identity.cluster;
+        match Message::decode(&bytes, channel.max_bytes(), cluster) {
+            Err(MessageError::ForeignCluster) => cx.counters.foreign_cluster += 1,
+            Err(MessageError::Malformed) => cx.counters.malformed += 1,
+            Ok(message) if !channel.carries(message.header.kind) => cx.counters.malformed += 1,
+            // Otherwise a peer could acknowledge pings or claim incarnations on behalf of another node.
+            Ok(message) if message.header.sender != sender => cx.counters.false_sender += 1,
+            Ok(message) => self.receive(cx, channel, from, &message),
         }
     }
 
-    /// May this node doubt itself?
-    pub(super) fn worsen_health(&mut self, by: u32) {
-        if self.config.lifeguard == Lifeguard::On {
-            self.health.worsen(by);
-        }
-    }
-
-    /// Sets the timers that belong to a member's new state.
-    fn follow(&mut self, before: Option<&Member>, after: &Member, accuser: Option<NodeId>, turn: &Turn<'_>) {
-        let node = after.node();
-        let was = before.map(|member| (member.incarnation, member.state));
-        match after.state {
-            MemberState::Suspect if was != Some((after.incarnation, after.state)) => {
-                let reachable = self.roster.circle().len();
-                let suspicion = Suspicion::new(&self.config, reachable, accuser, turn.now);
-                self.arm(Timer::Suspicion(node), suspicion.deadline());
-                self.suspicions.insert(node, suspicion);
-            }
-            MemberState::Suspect => {}
-            MemberState::Down => self.expect_return(node, turn),
-            MemberState::Alive | MemberState::Left => {
-                self.absolve(node);
-                self.schedule.cancel(Timer::Retry(node));
+    fn run_due(&mut self, cx: &mut Context<'_>) {
+        let Self { gossip, prober, seeds, .. } = self;
+        for timer in cx.schedule.take_due(cx.now) {
+            match timer {
+                Timer::FullSync => FullSync::on_timer(cx, gossip),
+                Timer::Suspicion(node) => gossip.states_mut().declare_down(cx, node),
+                Timer::Retry(node) => Prober::retry(cx, gossip, node),
+                Timer::Nack(sequence) => prober.send_nack(cx, gossip, sequence),
+                Timer::Seed(index) => seeds.on_timer(cx, gossip, index),
             }
         }
-    }
-
-    fn absolve(&mut self, node: NodeId) {
-        self.suspicions.remove(&node);
-        self.schedule.cancel(Timer::Suspicion(node));
-    }
-
-    fn expect_return(&mut self, node: NodeId, turn: &Turn<'_>) {
-        self.absolve(node);
-        if let Some(contact) = self.roster.existing_contact(node) {
-            contact.attempts = 0;
+        if cx.circle_changed {
+            gossip.choose_neighbours();
+            prober.set_neighbours(cx, gossip.neighbours());
         }
-        let pause = self.config.retry_delay(0, self.roster.members().len(), &mut self.random);
-        self.arm(Timer::Retry(node), turn.now + pause);
+        prober.run_due(cx, gossip);
+        gossip.push_changes(cx);
     }
 
-    /// Sets a timer while running; one that left or fell silent starts nothing.
-    pub(super) fn arm(&mut self, timer: Timer, at: Time) {
-        if self.phase == Phase::Running {
-            self.schedule.set(timer, at);
+    /// Merges the records of a valid message and then responds to it.
+    fn receive(&mut self, cx: &mut Context<'_>, channel: Channel, from: String, message: &Message) {
+        let Message { header, body } = message;
+        let (me, sender) = (self.gossip.states().me(), header.sender);
+        let was_in_contact = self.gossip.is_in_contact(sender);
+        let (incarnation, members) = (self.gossip.roster().own().incarnation, self.gossip.roster().members().len());
+        if let Body::Records(records) = body {
+            self.merge(cx, channel, sender, records);
+        }
+        // A message with this node's own id came back through a seed address, or is from a duplicate process.
+        if *cx.phase == Phase::Stopped || sender == me {
+            return;
+        }
+        self.gossip.states_mut().note_header(header);
+        self.prober.on_alive(cx, me, sender);
+        if let Body::Fingerprints(theirs) = body {
+            return FullSync::respond(cx, &self.gossip, from, header, theirs);
+        }
+        // A response with new members may have been truncated.
+        if header.kind == MessageKind::SyncResponse && self.gossip.roster().members().len() > members {
+            FullSync::request(cx, &mut self.gossip, sender);
+        }
+        let has_refuted = self.gossip.roster().own().incarnation != incarnation;
+        // Send a refutation back immediately. The ack to a ping already carries it.
+        let refute_to = (has_refuted && header.kind != MessageKind::Ping).then(|| from.clone());
+        self.respond(cx, header, from);
+        if let Some(to) = refute_to {
+            let sequence = self.gossip.next_sequence();
+            self.gossip.send(cx, to, Some(sender), MessageKind::Ping, sequence);
+        }
+        if !was_in_contact && self.gossip.roster().is_reachable(sender) {
+            self.full_sync.on_reconnect(cx, &mut self.gossip, sender);
         }
     }
 
-    /// The number for the next ping or request.
-    pub(super) fn next_sequence(&mut self) -> u64 {
-        self.sequence = self.sequence.wrapping_add(1);
-        self.sequence
+    fn merge(&mut self, cx: &mut Context<'_>, channel: Channel, sender: NodeId, records: &[Record]) {
+        cx.source = Some(sender);
+        for record in records {
+            let downgraded = match channel {
+                Channel::Stream => self.full_sync.downgrade(self.gossip.roster(), record, cx.now),
+                Channel::Datagram => None,
+            };
+            self.gossip.states_mut().receive(cx, downgraded.as_ref().unwrap_or(record));
+        }
+        cx.source = None;
+    }
+
+    fn respond(&mut self, cx: &mut Context<'_>, header: &Header, from: String) {
+        let Self { gossip, prober, .. } = self;
+        let (sender, sequence) = (header.sender, header.sequence);
+        match header.kind {
+            MessageKind::Ping => gossip.send(cx, from, Some(sender), MessageKind::Ack, sequence),
+            MessageKind::Ack => prober.on_ack(cx, gossip, sender, sequence),
+            MessageKind::ForwardedAck(target) => prober.on_forwarded_ack(cx, gossip.states().me(), target, sequence),
+            MessageKind::Nack(target) => prober.on_nack(target, sequence),
+            MessageKind::PingRequest(target) => prober.on_ping_request(cx, gossip, header, from, target),
+            MessageKind::Gossip | MessageKind::SyncRequest | MessageKind::SyncResponse => {}
+        }
     }
 }

@@ -1,47 +1,33 @@
-//! Membership, floor 2: who is in the cluster and who answers. SWIM with suspicion, incarnations and
-//! Lifeguard.
+//! Cluster membership and failure detection.
 //!
-//! Owns: the list of members and their states, probing, suspicion, gossip, the messages for these
-//! (docs/membership.md has them field by field).
-//! Must not know: layout, placement, quorums, sockets. A verdict changes routing, never ownership.
-//! Routing may still try a [`MemberState::Suspect`] member; a [`MemberState::Down`] one it may not.
+//! Implements SWIM (Das, Gupta and Motivala, 2002) with the Lifeguard extensions (Dadgar, Phillips and Currey, 2018).
+//! [`Detector`] is the entry point. Its parts, from the bottom up:
 //!
-//! Invariant: what is known of a member only ever moves up in the order of [`Member::supersedes`],
-//! whatever the order of messages; and only its owner raises a member's incarnation. So all nodes
-//! that hear the same rumours agree, and whoever lives can always talk itself alive again.
+//! - `members`: member records, and the tables that hold them.
+//! - `context`: configuration, inputs, effects, timers and local health.
+//! - `gossip`: merging and spreading records, suspicion, full sync, and the wire format.
+//! - `probing`: direct and indirect pings.
+//!
+//! Member states affect request routing but never data ownership. Requests may go to a [`MemberState::Suspect`]
+//! member but not to a [`MemberState::Down`] one.
+//!
+//! Invariants: a record is only ever replaced by one that [supersedes](Member::supersedes) it, so nodes converge
+//! regardless of message order. Only a member itself raises its incarnation, so a live member can always refute a false
+//! suspicion. See docs/internals/membership.md.
 
-mod circle;
-mod config;
+mod context;
 mod detector;
-mod event;
-mod fingerprints;
-mod health;
-mod identity;
-mod incoming;
-mod member;
-mod message;
-mod neighbours;
-mod outgoing;
-mod own;
-mod probe;
-mod record;
-mod relay;
-mod roster;
-mod rounds;
-mod rumours;
-mod schedule;
-mod suspicion;
-mod sync;
-mod table;
-mod watch;
+mod gossip;
+mod members;
+mod probing;
 
 #[cfg(test)]
 mod tests;
 
-pub use config::{DetectorConfig, Lifeguard};
+pub use context::{Counters, DetectorConfig, DetectorEffect, DetectorInput, Lifeguard};
 pub use detector::Detector;
-pub use event::{Counters, DetectorEffect, DetectorInput, MemberEvent};
-pub use identity::{Identity, IdentityError, MAX_ADDRESS_BYTES, MAX_NAME_BYTES, MAX_VERSION_BYTES, MAX_ZONE_BYTES};
-pub use member::{MAX_INCARNATION, MAX_MEMBERS, Member, MemberState};
-pub use message::{MAX_DATAGRAM_BYTES, MAX_FULL_SYNC_BYTES};
-pub use table::MemberTable;
+pub use gossip::{MAX_DATAGRAM_BYTES, MAX_FULL_SYNC_BYTES};
+pub use members::{
+    Identity, IdentityError, MAX_ADDRESS_BYTES, MAX_INCARNATION, MAX_MEMBERS, MAX_NAME_BYTES, MAX_VERSION_BYTES,
+    MAX_ZONE_BYTES, Member, MemberEvent, MemberState, MemberTable,
+};

@@ -1,8 +1,8 @@
 //! Whole clusters of detectors in virtual time: a network with delay, loss, cuts, and processes that
 //! die, sleep and come back. Everything from one seed.
 
-use super::message::{FORMAT, Header, MessageKind, MessageWriter, tests::ping};
-use super::record::Record;
+use super::gossip::message::{FORMAT, Header, MessageKind, MessageWriter, tests::ping};
+use super::members::Record;
 use super::*;
 use crate::base::{ClusterId, NodeId, Now, Random, Time, WallTime};
 use bytes::Bytes;

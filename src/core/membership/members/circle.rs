@@ -15,11 +15,11 @@ const FAR: usize = 2;
 /// All reachable members, this node among them, in order of their places. All who know the same members see
 /// the same circle, so connections stand, as many at 10,000 members as at ten.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Circle(Vec<NodeId>);
+pub(crate) struct Circle(Vec<NodeId>);
 
 /// What a neighbour is there for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Proximity {
+pub(crate) enum Proximity {
     /// Both watch each other, and accuse each other if they must.
     Near,
     /// It is told news. Its silence is left to its own near ones.
@@ -28,19 +28,19 @@ pub(super) enum Proximity {
 
 impl Circle {
     /// Of members in any order.
-    pub(super) fn new(members: impl Iterator<Item = NodeId>) -> Self {
+    pub(crate) fn new(members: impl Iterator<Item = NodeId>) -> Self {
         let mut members: Vec<NodeId> = members.collect();
         members.sort_unstable_by_key(|node| position(*node));
         Self(members)
     }
 
     /// How many stand on it.
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.0.len()
     }
 
     /// Adds a member; false if it was there.
-    pub(super) fn insert(&mut self, node: NodeId) -> bool {
+    pub(crate) fn insert(&mut self, node: NodeId) -> bool {
         let found = self.find(position(node));
         found.is_err_and(|at| {
             self.0.insert(at, node);
@@ -49,7 +49,7 @@ impl Circle {
     }
 
     /// Takes a member away; false if it was not there.
-    pub(super) fn remove(&mut self, node: NodeId) -> bool {
+    pub(crate) fn remove(&mut self, node: NodeId) -> bool {
         let found = self.find(position(node));
         found.is_ok_and(|at| {
             self.0.remove(at);
@@ -58,7 +58,7 @@ impl Circle {
     }
 
     /// The near neighbours of a member: everyone, if there are no more.
-    pub(super) fn near(&self, node: NodeId) -> impl Iterator<Item = NodeId> {
+    pub(crate) fn near(&self, node: NodeId) -> impl Iterator<Item = NodeId> {
         let (Ok(at) | Err(at)) = self.find(position(node));
         let others = self.len().saturating_sub(1);
         let before = NEAR.min(others / 2);
@@ -67,7 +67,7 @@ impl Circle {
     }
 
     /// All neighbours of a member.
-    pub(super) fn neighbours(&self, node: NodeId) -> Vec<(NodeId, Proximity)> {
+    pub(crate) fn neighbours(&self, node: NodeId) -> Vec<(NodeId, Proximity)> {
         let mut found: Vec<(NodeId, Proximity)> = self.near(node).map(|near| (near, Proximity::Near)).collect();
         for link in 0..FAR as u64 {
             let (Ok(at) | Err(at)) = self.find(xxh3_64(&[node.0.to_le_bytes(), link.to_le_bytes()].concat()));

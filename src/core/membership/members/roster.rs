@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 /// All members, this node among them, and a contact for each other one.
 #[derive(Debug)]
-pub(super) struct Roster {
+pub(crate) struct Roster {
     /// This node's record, at hand for every message.
     own: Member,
     members: MemberTable,
@@ -22,22 +22,22 @@ pub(super) struct Roster {
 
 /// What passed directly between this node and another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) struct Contact {
+pub(crate) struct Contact {
     /// The incarnation of this node that the other said it holds.
-    pub(super) known_incarnation: Option<u64>,
+    pub(crate) known_incarnation: Option<u64>,
     /// The other's own incarnation as it last said itself.
-    pub(super) claimed_incarnation: Option<u64>,
+    pub(crate) claimed_incarnation: Option<u64>,
     /// Unanswered retries since it went down.
-    pub(super) attempts: u32,
+    pub(crate) attempts: u32,
     /// Is its identity missing, or not the one it has now?
-    pub(super) lacks: Lacks,
+    pub(crate) lacks: Lacks,
     /// The incarnation at which two of it were seen and reported.
     conflict: Option<u64>,
 }
 
 /// What is missing here of another node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) enum Lacks {
+pub(crate) enum Lacks {
     /// Nothing.
     #[default]
     Nothing,
@@ -47,7 +47,7 @@ pub(super) enum Lacks {
 
 /// What hearing a record did.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Merged {
+pub(crate) enum Merged {
     /// Nothing new.
     Known,
     /// An unknown member, and no room for it.
@@ -58,7 +58,7 @@ pub(super) enum Merged {
 
 impl Roster {
     /// This node alone.
-    pub(super) fn new(own: Member) -> Self {
+    pub(crate) fn new(own: Member) -> Self {
         Self {
             circle: Circle::new([own.node()].into_iter()),
             members: MemberTable::from_iter([own.clone()]),
@@ -68,7 +68,7 @@ impl Roster {
     }
 
     /// Takes in others, all at once; of those known already nothing.
-    pub(super) fn extend(&mut self, others: MemberTable) {
+    pub(crate) fn extend(&mut self, others: MemberTable) {
         let known = std::mem::replace(&mut self.members, others);
         for member in known.values() {
             // What is equal stays shared.
@@ -82,28 +82,28 @@ impl Roster {
     }
 
     /// Everyone.
-    pub(super) fn members(&self) -> &MemberTable {
+    pub(crate) fn members(&self) -> &MemberTable {
         &self.members
     }
 
     /// A member's record.
-    pub(super) fn get(&self, node: NodeId) -> Option<&Member> {
+    pub(crate) fn get(&self, node: NodeId) -> Option<&Member> {
         self.members.get(&node)
     }
 
     /// This node's record.
-    pub(super) fn own(&self) -> &Member {
+    pub(crate) fn own(&self) -> &Member {
         &self.own
     }
 
     /// Replaces this node's record; the caller raised its incarnation.
-    pub(super) fn set_own(&mut self, own: Member) {
+    pub(crate) fn set_own(&mut self, own: Member) {
         self.own = own.clone();
         self.replace(own);
     }
 
     /// The contact with another node; none before it is a member.
-    pub(super) fn contact(&mut self, node: NodeId) -> Option<&mut Contact> {
+    pub(crate) fn contact(&mut self, node: NodeId) -> Option<&mut Contact> {
         if !self.contacts.contains_key(&node) && (node == self.own.node() || self.members.get(&node).is_none()) {
             return None;
         }
@@ -111,27 +111,27 @@ impl Roster {
     }
 
     /// The same, but only if there was any contact: few of thousands ever speak to each other.
-    pub(super) fn existing_contact(&mut self, node: NodeId) -> Option<&mut Contact> {
+    pub(crate) fn existing_contact(&mut self, node: NodeId) -> Option<&mut Contact> {
         self.contacts.get_mut(&node)
     }
 
     /// What is missing here of another node.
-    pub(super) fn lacks(&self, node: NodeId) -> Lacks {
+    pub(crate) fn lacks(&self, node: NodeId) -> Lacks {
         self.contacts.get(&node).map_or(Lacks::Nothing, |contact| contact.lacks)
     }
 
     /// Is it known, alive or suspect?
-    pub(super) fn is_reachable(&self, node: NodeId) -> bool {
+    pub(crate) fn is_reachable(&self, node: NodeId) -> bool {
         self.get(node).is_some_and(|member| member.state.is_reachable())
     }
 
     /// All reachable members and this node.
-    pub(super) fn circle(&self) -> &Circle {
+    pub(crate) fn circle(&self) -> &Circle {
         &self.circle
     }
 
     /// Takes a record of another node if it supersedes what is held.
-    pub(super) fn merge(&mut self, record: &Member) -> Merged {
+    pub(crate) fn merge(&mut self, record: &Member) -> Merged {
         let held = self.get(record.node());
         match held {
             Some(held) if !record.supersedes(held) => Merged::Known,
@@ -161,7 +161,7 @@ impl Roster {
 
     /// Two processes claim the node of `record`: both at one incarnation, at different addresses.
     /// Told once per incarnation.
-    pub(super) fn conflict(&mut self, record: &Member) -> Option<MemberEvent> {
+    pub(crate) fn conflict(&mut self, record: &Member) -> Option<MemberEvent> {
         let held = self.get(record.node())?;
         if held.incarnation != record.incarnation || held.identity.same_addresses(&record.identity) {
             return None;
@@ -174,7 +174,7 @@ impl Roster {
 }
 
 /// The event that shows both claims.
-pub(super) fn conflict_event(held: &Member, heard: &Member) -> MemberEvent {
+pub(crate) fn conflict_event(held: &Member, heard: &Member) -> MemberEvent {
     MemberEvent::Conflict {
         node: held.node(),
         incarnation: heard.incarnation,
@@ -184,7 +184,7 @@ pub(super) fn conflict_event(held: &Member, heard: &Member) -> MemberEvent {
 }
 
 /// What the change from `before` to `after` means to others.
-pub(super) fn events(before: Option<&Member>, after: &Member) -> Vec<MemberEvent> {
+pub(crate) fn events(before: Option<&Member>, after: &Member) -> Vec<MemberEvent> {
     let node = after.node();
     let mut events = Vec::new();
     if before.is_none() && after.state.is_reachable() {

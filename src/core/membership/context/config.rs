@@ -72,7 +72,7 @@ impl Default for DetectorConfig {
 
 impl DetectorConfig {
     /// The same with no duration below a millisecond.
-    pub(super) fn clamped(mut self) -> Self {
+    pub(crate) fn clamped(mut self) -> Self {
         for duration in [
             &mut self.probe_interval,
             &mut self.ping_timeout,
@@ -87,7 +87,7 @@ impl DetectorConfig {
 
     /// The pause after the `attempt`-th unanswered try: doubling up to the cap, less up to a quarter by
     /// chance, so that nodes cut off together do not all call at once. `members` are all that are known.
-    pub(super) fn retry_delay(&self, attempt: u32, members: usize, random: &mut Random) -> Duration {
+    pub(crate) fn retry_delay(&self, attempt: u32, members: usize, random: &mut Random) -> Duration {
         let crowds = u32::try_from(members.div_ceil(RETRY_SCALE_MEMBERS).max(1)).unwrap_or(u32::MAX);
         let whole = self.retry_base.saturating_mul(1 << attempt.min(16)).min(self.retry_cap).saturating_mul(crowds);
         let micros = u64::try_from(whole.as_micros()).unwrap_or(u64::MAX);

@@ -7,7 +7,7 @@ use std::time::Duration;
 /// Something that will be due. Each exists at most once, and relays are
 /// bounded, which bounds the schedule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Timer {
+pub(crate) enum Timer {
     /// The next periodic full sync.
     FullSync,
     /// A suspect has had its time to refute.
@@ -22,39 +22,39 @@ pub(super) enum Timer {
 
 /// All timers that are set.
 #[derive(Debug, Default)]
-pub(super) struct Schedule {
+pub(crate) struct Schedule {
     by_time: BTreeSet<(Time, Timer)>,
     by_timer: BTreeMap<Timer, Time>,
 }
 
 impl Schedule {
     /// When the first timer is due, or [`Time::NEVER`].
-    pub(super) fn deadline(&self) -> Time {
+    pub(crate) fn deadline(&self) -> Time {
         self.by_time.first().map_or(Time::NEVER, |(at, _)| *at)
     }
 
     /// Sets a timer, in place of an earlier setting.
-    pub(super) fn set(&mut self, timer: Timer, at: Time) {
+    pub(crate) fn set(&mut self, timer: Timer, at: Time) {
         self.cancel(timer);
         self.by_time.insert((at, timer));
         self.by_timer.insert(timer, at);
     }
 
     /// Unsets a timer.
-    pub(super) fn cancel(&mut self, timer: Timer) {
+    pub(crate) fn cancel(&mut self, timer: Timer) {
         if let Some(at) = self.by_timer.remove(&timer) {
             self.by_time.remove(&(at, timer));
         }
     }
 
     /// Unsets all.
-    pub(super) fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         *self = Self::default();
     }
 
     /// Takes all that is due by now, earliest first. What they set anew is for the next call, so a
     /// call always ends.
-    pub(super) fn take_due(&mut self, now: Time) -> Vec<Timer> {
+    pub(crate) fn take_due(&mut self, now: Time) -> Vec<Timer> {
         let due: Vec<Timer> = self.by_time.iter().take_while(|(at, _)| *at <= now).map(|(_, timer)| *timer).collect();
         for timer in &due {
             self.cancel(*timer);
@@ -63,7 +63,7 @@ impl Schedule {
     }
 
     /// Moves everything into the future: time in which this node slept is nobody's fault.
-    pub(super) fn postpone(&mut self, by: Duration) {
+    pub(crate) fn postpone(&mut self, by: Duration) {
         let timers: Vec<(Timer, Time)> = self.by_timer.iter().map(|(timer, at)| (*timer, *at + by)).collect();
         for (timer, at) in timers {
             self.set(timer, at);

@@ -9,28 +9,28 @@ const MAX_SCORE: u32 = 8;
 /// 0 when all is well. A node whose own probes fail, whose relays are silent, or who is suspected, is
 /// likelier slow itself than surrounded by slow ones: it waits longer before it accuses anyone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) struct Health {
+pub(crate) struct Health {
     score: u32,
 }
 
 impl Health {
     /// Something went wrong that may be this node's own fault.
-    pub(super) fn worsen(&mut self, by: u32) {
+    pub(crate) fn worsen(&mut self, by: u32) {
         self.score = self.score.saturating_add(by).min(MAX_SCORE);
     }
 
     /// Something went well.
-    pub(super) fn improve(&mut self) {
+    pub(crate) fn improve(&mut self) {
         self.score = self.score.saturating_sub(1);
     }
 
     /// A duration, as long as this node's health makes it.
-    pub(super) fn scale(self, duration: Duration) -> Duration {
+    pub(crate) fn scale(self, duration: Duration) -> Duration {
         duration.saturating_mul(self.score + 1)
     }
 
     /// The score.
-    pub(super) fn score(self) -> u32 {
+    pub(crate) fn score(self) -> u32 {
         self.score
     }
 }

@@ -1,8 +1,8 @@
 //! The neighbours of this node, and when each must be looked after.
 
-use super::circle::Proximity;
 use super::probe::Probe;
 use crate::base::{NodeId, Random, Time};
+use crate::membership::members::Proximity;
 use std::time::Duration;
 
 /// A neighbour.
@@ -40,9 +40,8 @@ impl Watch {
         }));
     }
 
-    /// All.
-    pub(super) fn neighbours(&self) -> &[Neighbour] {
-        &self.0
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
     }
 
     /// One of them.

@@ -1,10 +1,10 @@
 //! What detectors say to each other, as bytes: a format byte, a header, then records until the end.
 //! No counts are sent, so none can be believed: memory grows only with bytes that came.
 
-use super::fingerprints::{BUCKETS, Fingerprints};
-use super::member::{MAX_INCARNATION, MAX_MEMBERS};
-use super::record::Record;
 use crate::base::{ClusterId, NodeId};
+use crate::membership::members::{
+    BUCKETS, Fingerprints, MAX_INCARNATION, MAX_MEMBERS, MAX_RECORD_BYTES, Record, encode_into, encode_one,
+};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -17,18 +17,15 @@ pub const MAX_DATAGRAM_BYTES: usize = 1100;
 /// the header. Whoever lacks more asks again.
 pub const MAX_FULL_SYNC_BYTES: usize = MAX_MEMBERS / BUCKETS * MAX_RECORD_BYTES + 1024;
 
-/// No record is larger, encoded: room for it at once instead of by doubling.
-const MAX_RECORD_BYTES: usize = 512;
-
 /// Most messages are no longer: a header and a little news.
 const TYPICAL_MESSAGE_BYTES: usize = 256;
 
 /// The format of all messages; another one is refused.
-pub(super) const FORMAT: u8 = 3;
+pub(crate) const FORMAT: u8 = 3;
 
 /// What a message wants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum MessageKind {
+pub(crate) enum MessageKind {
     /// Answer with `Ack`.
     #[serde(rename = "p")]
     Ping,
@@ -57,34 +54,34 @@ pub(super) enum MessageKind {
 
 /// The first part of every message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Header {
+pub(crate) struct Header {
     /// The sender's cluster.
-    pub(super) cluster: ClusterId,
+    pub(crate) cluster: ClusterId,
     /// What it wants.
-    pub(super) kind: MessageKind,
+    pub(crate) kind: MessageKind,
     /// Chosen by whoever began; answers repeat it.
-    pub(super) sequence: u64,
+    pub(crate) sequence: u64,
     /// The sender.
-    pub(super) sender: NodeId,
+    pub(crate) sender: NodeId,
     /// The sender's own incarnation.
-    pub(super) incarnation: u64,
+    pub(crate) incarnation: u64,
     /// Whom the sender means; none: whoever is there (a seed).
-    pub(super) addressee: Option<NodeId>,
+    pub(crate) addressee: Option<NodeId>,
     /// The incarnation of the addressee that the sender holds. If that is not the addressee's newest,
     /// its next message brings its record.
-    pub(super) known_incarnation: Option<u64>,
+    pub(crate) known_incarnation: Option<u64>,
 }
 
 /// A message that came, decoded and checked.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Message {
-    pub(super) header: Header,
-    pub(super) body: Body,
+pub(crate) struct Message {
+    pub(crate) header: Header,
+    pub(crate) body: Body,
 }
 
 /// What follows the header.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Body {
+pub(crate) enum Body {
     /// Of all messages but one.
     Records(Vec<Record>),
     /// Of a request for a full sync.
@@ -93,7 +90,7 @@ pub(super) enum Body {
 
 /// Why bytes are not a message for this node. Nothing of such a message is used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum MessageError {
+pub(crate) enum MessageError {
     /// Not decodable, too long, too many records, another format, a record beyond its limits.
     Malformed,
     /// Well formed, of another cluster.
@@ -102,7 +99,7 @@ pub(super) enum MessageError {
 
 impl Message {
     /// Decodes and checks a message of at most `limit` bytes for a node of `cluster`.
-    pub(super) fn decode(bytes: &[u8], limit: usize, cluster: ClusterId) -> Result<Message, MessageError> {
+    pub(crate) fn decode(bytes: &[u8], limit: usize, cluster: ClusterId) -> Result<Message, MessageError> {
         let Some((&FORMAT, body)) = bytes.split_first() else { return Err(MessageError::Malformed) };
         if bytes.len() > limit {
             return Err(MessageError::Malformed);
@@ -125,14 +122,14 @@ impl Message {
 }
 
 /// A message being written, up to a limit.
-pub(super) struct MessageWriter {
+pub(crate) struct MessageWriter {
     bytes: Vec<u8>,
     limit: usize,
 }
 
 impl MessageWriter {
     /// Begins with the header, of at most 80 bytes.
-    pub(super) fn new(header: &Header, limit: usize) -> Self {
+    pub(crate) fn new(header: &Header, limit: usize) -> Self {
         let mut bytes = Vec::with_capacity(TYPICAL_MESSAGE_BYTES);
         bytes.push(FORMAT);
         encode_into(&mut bytes, header);
@@ -140,17 +137,17 @@ impl MessageWriter {
     }
 
     /// Bytes still free.
-    pub(super) fn remaining(&self) -> usize {
+    pub(crate) fn remaining(&self) -> usize {
         self.limit.saturating_sub(self.bytes.len())
     }
 
     /// Appends a record if it fits.
-    pub(super) fn push(&mut self, record: &Record) -> bool {
+    pub(crate) fn push(&mut self, record: &Record) -> bool {
         self.push_encoded(&encode_one(record))
     }
 
     /// Appends a record or a body encoded before, if it fits.
-    pub(super) fn push_encoded(&mut self, record: &[u8]) -> bool {
+    pub(crate) fn push_encoded(&mut self, record: &[u8]) -> bool {
         let fits = record.len() <= self.remaining();
         if fits {
             self.bytes.extend_from_slice(record);
@@ -159,21 +156,9 @@ impl MessageWriter {
     }
 
     /// The whole message.
-    pub(super) fn finish(self) -> Bytes {
+    pub(crate) fn finish(self) -> Bytes {
         self.bytes.into()
     }
-}
-
-/// One value as MessagePack; structs are arrays.
-pub(super) fn encode_one<T: Serialize>(value: &T) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(MAX_RECORD_BYTES);
-    encode_into(&mut bytes, value);
-    bytes
-}
-
-fn encode_into<T: Serialize>(bytes: &mut Vec<u8>, value: &T) {
-    let written = rmp_serde::encode::write(bytes, value);
-    written.expect("a Vec takes every byte and none of our types has an unknown length");
 }
 
 fn decode_one<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), MessageError> {
@@ -197,7 +182,7 @@ fn decode_records(mut rest: &[u8], cluster: ClusterId) -> Result<Vec<Record>, Me
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(crate) mod tests {
     use super::*;
     use crate::membership::tests::{CLUSTER, identity};
     use crate::membership::{
@@ -205,7 +190,7 @@ pub(super) mod tests {
     };
     use proptest::prelude::*;
 
-    pub(in crate::membership) fn ping() -> Header {
+    pub(crate) fn ping() -> Header {
         Header {
             cluster: CLUSTER,
             kind: MessageKind::Ping,

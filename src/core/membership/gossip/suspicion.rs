@@ -1,7 +1,7 @@
 //! How long a suspect has to refute: the formula and who confirmed; the timer is elsewhere.
 
-use super::config::{DetectorConfig, Lifeguard};
 use crate::base::{NodeId, Time};
+use crate::membership::context::{DetectorConfig, Lifeguard};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

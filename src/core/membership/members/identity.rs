@@ -80,7 +80,7 @@ impl Identity {
     }
 
     /// May `next` replace this identity: the same node of the same cluster, within the limits?
-    pub(super) fn check_update(&self, next: &Identity) -> Result<(), IdentityError> {
+    pub(crate) fn check_update(&self, next: &Identity) -> Result<(), IdentityError> {
         if (next.node, next.cluster) != (self.node, self.cluster) {
             return Err(IdentityError::IdChanged);
         }
@@ -88,7 +88,7 @@ impl Identity {
     }
 
     /// Do both name the same endpoints? One process has one set of them; two sets are two processes.
-    pub(super) fn same_addresses(&self, other: &Identity) -> bool {
+    pub(crate) fn same_addresses(&self, other: &Identity) -> bool {
         self.peer_address == other.peer_address
             && self.membership_address == other.membership_address
             && self.http_address == other.http_address

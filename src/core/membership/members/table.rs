@@ -48,12 +48,12 @@ impl MemberTable {
     }
 
     /// What is held, in short.
-    pub(super) fn fingerprints(&self) -> &Fingerprints {
+    pub(crate) fn fingerprints(&self) -> &Fingerprints {
         &self.fingerprints
     }
 
     /// Puts a record in the place of the one before it.
-    pub(super) fn insert(&mut self, member: Member) -> Option<Member> {
+    pub(crate) fn insert(&mut self, member: Member) -> Option<Member> {
         self.fingerprints.toggle(&member);
         let before = match self.find(member.node()) {
             Ok(place) => self.replace(place, member),

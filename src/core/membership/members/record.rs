@@ -2,25 +2,27 @@
 
 use super::identity::Identity;
 use super::member::{MAX_INCARNATION, Member, MemberState};
-use super::message::encode_one;
 use crate::base::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_64;
 
+/// No record is larger, encoded: room for it at once instead of by doubling.
+pub(crate) const MAX_RECORD_BYTES: usize = 512;
+
 /// One record on the wire. Most news changes no identity, and names it by its hash: a fifth of the bytes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Record {
-    pub(super) subject: Subject,
-    pub(super) incarnation: u64,
-    pub(super) state: MemberState,
+pub(crate) struct Record {
+    pub(crate) subject: Subject,
+    pub(crate) incarnation: u64,
+    pub(crate) state: MemberState,
     /// Of a suspect: who could not reach it. Different accusers confirm each other.
-    pub(super) accuser: Option<NodeId>,
+    pub(crate) accuser: Option<NodeId>,
 }
 
 /// Whom a record is about.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Subject {
+pub(crate) enum Subject {
     /// With all it says of itself.
     #[serde(rename = "w")]
     Full(Arc<Identity>),
@@ -31,12 +33,12 @@ pub(super) enum Subject {
 
 impl Record {
     /// All of `member`.
-    pub(super) fn full(member: &Member, accuser: Option<NodeId>) -> Self {
+    pub(crate) fn full(member: &Member, accuser: Option<NodeId>) -> Self {
         Self::of(Subject::Full(Arc::clone(&member.identity)), member, accuser)
     }
 
     /// `member` for those who know its identity.
-    pub(super) fn brief(member: &Member, accuser: Option<NodeId>) -> Self {
+    pub(crate) fn brief(member: &Member, accuser: Option<NodeId>) -> Self {
         Self::of(Subject::Brief(member.node(), hash_of(&member.identity)), member, accuser)
     }
 
@@ -46,7 +48,7 @@ impl Record {
     }
 
     /// The member's node.
-    pub(super) fn node(&self) -> NodeId {
+    pub(crate) fn node(&self) -> NodeId {
         match &self.subject {
             Subject::Full(identity) => identity.node,
             Subject::Brief(node, _) => *node,
@@ -54,14 +56,14 @@ impl Record {
     }
 
     /// Does it say nothing newer than `held`, nor anything else of its identity?
-    pub(super) fn repeats(&self, held: &Member) -> bool {
+    pub(crate) fn repeats(&self, held: &Member) -> bool {
         let is_newer = (self.incarnation, self.state) > (held.incarnation, held.state);
         !is_newer && matches!(self.subject, Subject::Brief(..))
     }
 
     /// The member that is meant, given what is held of it; none if the record is brief and means an
     /// identity that is not held. A brief record that says nothing newer is not looked at so closely.
-    pub(super) fn resolve(&self, held: Option<&Member>) -> Option<Member> {
+    pub(crate) fn resolve(&self, held: Option<&Member>) -> Option<Member> {
         let (incarnation, state) = (self.incarnation, self.state);
         let identity = match &self.subject {
             Subject::Full(identity) => Arc::clone(identity),
@@ -78,7 +80,7 @@ impl Record {
     }
 
     /// Is it within its limits, and of this cluster as far as it says?
-    pub(super) fn is_valid(&self, cluster: ClusterId) -> bool {
+    pub(crate) fn is_valid(&self, cluster: ClusterId) -> bool {
         let described = match &self.subject {
             Subject::Full(identity) => identity.cluster == cluster && identity.check().is_ok(),
             Subject::Brief(..) => true,
@@ -88,8 +90,20 @@ impl Record {
 }
 
 /// Tells identities apart.
-pub(super) fn hash_of(identity: &Identity) -> u64 {
+fn hash_of(identity: &Identity) -> u64 {
     xxh3_64(&encode_one(identity))
+}
+
+/// One value as MessagePack; structs are arrays.
+pub(crate) fn encode_one<T: Serialize>(value: &T) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(MAX_RECORD_BYTES);
+    encode_into(&mut bytes, value);
+    bytes
+}
+
+pub(crate) fn encode_into<T: Serialize>(bytes: &mut Vec<u8>, value: &T) {
+    let written = rmp_serde::encode::write(bytes, value);
+    written.expect("a Vec takes every byte and none of our types has an unknown length");
 }
 
 #[cfg(test)]

@@ -1,9 +1,8 @@
 //! News that is still being passed on.
 
-use super::member::MemberState;
-use super::message::{MessageWriter, encode_one};
-use super::record::{Record, Subject};
+use super::message::MessageWriter;
 use crate::base::{NodeId, Time};
+use crate::membership::members::{MemberState, Record, Subject, encode_one};
 use smallvec::SmallVec;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -156,7 +155,7 @@ impl GossipQueue {
 mod tests {
     use super::*;
     use crate::membership::Member;
-    use crate::membership::message::{MAX_DATAGRAM_BYTES, tests::ping};
+    use crate::membership::gossip::message::{MAX_DATAGRAM_BYTES, tests::ping};
     use crate::membership::tests::identity;
 
     const ALL: SendLimits = SendLimits { now: Time(0), sends: 9, recipients: 1 };

@@ -69,7 +69,7 @@ impl Member {
     }
 
     /// The same member at the same incarnation in another state: what a verdict says.
-    pub(super) fn with_state(&self, state: MemberState) -> Member {
+    pub(crate) fn with_state(&self, state: MemberState) -> Member {
         Member { state, ..self.clone() }
     }
 }
