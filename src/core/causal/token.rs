@@ -67,6 +67,11 @@ impl fmt::Debug for TokenSecret {
 }
 
 impl Token {
+    /// The token of a state a client was shown.
+    pub fn of(context: DotSet, live: &DotSet) -> Token {
+        Token { context, live_hash: super::live_hash(live.dots()) }
+    }
+
     /// The text handed to a client. `shown` are the live dots the client was shown: above the size
     /// limit, other intervals are dropped, never rounded up (PROTOCOL R14): an under-claim gives at
     /// worst a passing false sibling. Of very many siblings some are left out, too: they outlive the write, and the
@@ -157,13 +162,6 @@ fn decode(body: &[u8]) -> Option<Token> {
         context.insert_all(actor, &counters);
     }
     rest.is_empty().then_some(Token { context, live_hash })
-}
-
-impl Token {
-    /// The token of a state a client was shown.
-    pub fn of(context: DotSet, live: &DotSet) -> Token {
-        Token { context, live_hash: super::live_hash(live.dots()) }
-    }
 }
 
 #[cfg(test)]

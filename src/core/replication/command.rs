@@ -164,6 +164,16 @@ pub enum Outcome {
     Explained(Box<Outcome>, Explanation),
 }
 
+impl Outcome {
+    /// The outcome itself, and the account of it if there is one.
+    pub fn split_explanation(self) -> (Outcome, Option<Explanation>) {
+        match self {
+            Outcome::Explained(outcome, explanation) => (*outcome, Some(explanation)),
+            plain => (plain, None),
+        }
+    }
+}
+
 /// What a read found.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReadResult {

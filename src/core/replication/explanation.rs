@@ -1,6 +1,6 @@
 //! Who took part in a command, for a client that wants to know.
 
-use super::{Outcome, ReadReply, StoreReply};
+use super::{ReadReply, StoreReply};
 use crate::base::NodeId;
 use crate::causal::Dot;
 use serde::{Deserialize, Serialize};
@@ -100,16 +100,6 @@ impl From<&StoreReply> for CallResult {
         match reply {
             StoreReply::Durable { .. } => CallResult::Stored,
             StoreReply::Refused(_) => CallResult::Refused,
-        }
-    }
-}
-
-impl Outcome {
-    /// The outcome itself, and the account of it if there is one.
-    pub fn split_explanation(self) -> (Outcome, Option<Explanation>) {
-        match self {
-            Outcome::Explained(outcome, explanation) => (*outcome, Some(explanation)),
-            plain => (plain, None),
         }
     }
 }

@@ -5,9 +5,9 @@
 //! clocks. Invariant: an acknowledgement counts once per node and disk, and only a durable one counts.
 
 mod command;
-mod cover;
 mod explanation;
 mod layout_message;
+mod listing_tally;
 mod message;
 mod policy_message;
 mod read_tally;
@@ -18,9 +18,9 @@ pub use command::{
     Command, Condition, Failure, ListCommand, NewContent, Operation, Options, Outcome, ReadResult, Sloppiness,
     WriteResult,
 };
-pub use cover::{ListingTally, MAX_PAGE_KEYS, Uncovered};
 pub use explanation::{CallKind, CallResult, Explain, Explanation, ReplicaCall};
 pub use layout_message::{LayoutDigest, LayoutMessage, LayoutTracker, LayoutUpdate, VoterCoverage};
+pub use listing_tally::{ListingTally, MAX_PAGE_KEYS, Uncovered};
 pub use message::{
     Clients, ClockEntry, ClockNeed, ClockReport, Eligibility, KnownState, Message, PulledObject, ReadReply, Refusal,
     StoreReply, Want,

@@ -7,28 +7,25 @@
 //! Invariant: a table is data. It is planned once, by whoever stages a change, and checked by everyone;
 //! a row names distinct nodes, in distinct zones when zones allow. docs/placement.md explains the rule.
 
-mod chain;
+mod balance;
 mod change;
 mod hasher;
 mod layout;
 mod leader;
-mod loss;
-mod moves;
 mod order;
 mod partition;
 mod placement;
-mod plan;
 mod preference;
 mod quota;
 mod record;
 mod spread;
 mod table;
 
-pub use change::{Change, ChangeError, Departure, MAX_STAGED, StagedChanges};
+pub use change::{
+    ALL_COPIES, BeforeAfter, Change, ChangeError, ChangePlan, DataAtRisk, Departure, Estimates, FailureImpact, Impact,
+    MAX_STAGED, Move, NodePlan, Ownership, StagedChanges, TransferLink, ZonePlan, moves,
+};
 pub use layout::{Layout, LayoutError, LayoutNode, MAX_NODES, MAX_REPLICAS};
-pub use loss::{ALL_COPIES, FailureImpact, Impact};
-pub use moves::{Move, moves};
 pub use partition::{PartitionId, Partitioning, PartitioningError};
 pub use placement::{MAX_FALLBACKS, Placement};
-pub use plan::{BeforeAfter, ChangePlan, DataAtRisk, Estimates, NodePlan, Ownership, TransferLink, ZonePlan};
 pub use preference::{Candidate, Role, preference};

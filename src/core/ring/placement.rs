@@ -1,6 +1,6 @@
 //! The placement table, and how the next one is planned.
 
-use super::chain;
+use super::balance;
 use super::leader;
 use super::order::RingOrder;
 use super::quota::quotas;
@@ -85,7 +85,7 @@ impl Placement {
         let mut table = Table::new(&spread, &before.rows);
         keep(&mut table, &before.rows, &quotas);
         fill(&mut table, &quotas, &order);
-        chain::even_out(&mut table, &quotas, &order)?;
+        balance::even_out(&mut table, &quotas, &order)?;
 
         let rows = leader::arrange(table.rows(), table.load(), &before.leaders, &order)?;
         let with_fallbacks: Vec<Vec<u16>> = rows

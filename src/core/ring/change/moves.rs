@@ -1,7 +1,7 @@
 //! What a change of the layout transfers.
 
-use super::{Layout, PartitionId};
 use crate::base::NodeId;
+use crate::ring::{Layout, PartitionId};
 
 /// A copy gained: the node must come to hold the partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,7 +1,7 @@
 //! Changes that are staged: what an operator wants of the next layout, as data.
 
-use super::{Layout, LayoutError, LayoutNode, MAX_NODES, MAX_REPLICAS};
 use crate::base::NodeId;
+use crate::ring::{Layout, LayoutError, LayoutNode, MAX_NODES, MAX_REPLICAS};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 

@@ -1,10 +1,10 @@
 //! What a change means before it is made: what moves, how long that takes, and what may fail meanwhile.
 
-use super::loss::{FailureAnalysis, Quorums, Transition};
-use super::quota::fair_shares;
-use super::spread::Spread;
-use super::{FailureImpact, Layout, PartitionId, moves};
+use super::impact::{FailureAnalysis, Quorums, Transition};
 use crate::base::NodeId;
+use crate::ring::quota::fair_shares;
+use crate::ring::spread::Spread;
+use crate::ring::{FailureImpact, Layout, LayoutNode, PartitionId, moves};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -255,7 +255,7 @@ fn add(sum: &mut Option<u64>, bytes: Option<u64>) {
 fn node_plans(situation: &Transition<'_>, losses: &FailureAnalysis, estimates: &Estimates<'_>) -> Vec<NodePlan> {
     let Transition { from, to, .. } = *situation;
     let (before, after) = (held(from), held(to));
-    let plan = |(id, node): (NodeId, &super::LayoutNode)| NodePlan {
+    let plan = |(id, node): (NodeId, &LayoutNode)| NodePlan {
         id,
         name: node.name.clone(),
         zone: node.zone.clone(),

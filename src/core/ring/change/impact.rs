@@ -1,7 +1,7 @@
 //! What the loss of one node, or of one zone, would do before, during and after a change.
 
-use super::{Layout, LayoutNode, PartitionId};
 use crate::base::NodeId;
+use crate::ring::{Layout, LayoutNode, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
