@@ -60,8 +60,8 @@ pub const ELSEWHERE: &[(Mutation, &str)] = &[
     (Mutation::ContextOfLater, "node::tests::mutants::a_context_of_a_later_time_that_is_taken_is_noticed"),
     (Mutation::ExpiryDropsLocally, "node::tests::mutants::a_version_dropped_by_one_replica_alone_is_noticed"),
     (Mutation::ExpiryTakesAll, "node::tests::mutants::an_expiry_that_takes_what_lives_beside_it_is_noticed"),
-    (Mutation::ListingSkips, "replication::cover::tests::a_page_that_goes_beyond_one_of_its_parts_is_noticed"),
-    (Mutation::TokenNotVerified, "causal::token::tests::a_token_taken_unverified_is_noticed"),
+    (Mutation::ListingSkips, "replication::listing_tally::tests::mutation_listing_skips_is_detected"),
+    (Mutation::TokenNotVerified, "causal::token::tests::mutation_token_not_verified_is_detected"),
 ];
 
 /// The result of searching for a seed that detects a mutation.

@@ -1,7 +1,7 @@
-//! The placement rule through its public face: fair, spread, steady, and pinned.
+//! Tests of the placement planner through its public API: balance, zone spread, minimal movement and stability.
 //!
-//! `DUNLIN_REGENERATE_GOLDEN=1` rewrites the golden file. A changed placement is data loss: do that only
-//! before any cluster exists that was planned with the old one.
+//! `DUNLIN_REGENERATE_GOLDEN=1` rewrites the golden file. A change in placement can lose data, so do that only while no
+//! cluster uses the old placement.
 
 use dunlin::base::{ClusterId, NodeId, Random};
 use dunlin::ring::{
@@ -13,11 +13,11 @@ use std::fmt::Write;
 
 const GOLDEN: &str = "tests/golden/placement.txt";
 
-/// Slack for comparing exact shares with their floating-point twins.
+/// Tolerance for comparing exact shares with floating-point ones.
 const EPSILON: f64 = 1e-6;
 
 fn node(place: usize, zone: usize, capacity: u32) -> LayoutNode {
-    // Odd multiplier: distinct, fixed, and scattered ids.
+    // An odd multiplier gives distinct, reproducible and well-spread ids.
     let id = (place as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     LayoutNode {
         id: NodeId(id),
@@ -41,7 +41,7 @@ fn load(layout: &Layout, id: NodeId) -> usize {
     layout.partitions_of(id).count()
 }
 
-/// Shares `total` by weight within bounds, by bisection on the price: nothing like the planner's way.
+/// Divides `total` by weight within bounds. Uses bisection, so that it is independent of the planner's algorithm.
 fn bounded_shares(total: f64, claims: &[(f64, f64, f64)]) -> Vec<f64> {
     let at = |price: f64| claims.iter().map(move |&(weight, least, most)| (weight * price).clamp(least, most));
     let (mut low, mut high) = (0.0, 1e12);
@@ -52,7 +52,7 @@ fn bounded_shares(total: f64, claims: &[(f64, f64, f64)]) -> Vec<f64> {
     at(high).collect()
 }
 
-/// Fewest and most copies of a partition that each zone may hold.
+/// Returns the minimum and maximum number of copies of a partition for each zone.
 fn zone_bounds(layout: &Layout) -> BTreeMap<&str, (usize, usize)> {
     let mut sizes: BTreeMap<&str, usize> = BTreeMap::new();
     layout.nodes.iter().for_each(|node| *sizes.entry(&node.zone).or_default() += 1);
@@ -61,7 +61,7 @@ fn zone_bounds(layout: &Layout) -> BTreeMap<&str, (usize, usize)> {
     sizes.into_iter().map(|(zone, size)| (zone, (size.min(most - 1), size.min(most)))).collect()
 }
 
-/// The fair share of every node, by zone first.
+/// Returns each node's ideal share, dividing among zones first.
 fn fair_shares(layout: &Layout) -> BTreeMap<NodeId, f64> {
     let partitions = f64::from(layout.partitioning.count());
     let bounds = zone_bounds(layout);
@@ -94,12 +94,12 @@ fn assert_sound(layout: &Layout) {
     }
     for (id, share) in fair_shares(layout) {
         let held = load(layout, id) as f64;
-        assert!((held - share).abs() < 1.0 + EPSILON, "{id} holds {held}, its fair share is {share}");
+        assert!((held - share).abs() < 1.0 + EPSILON, "{id} holds {held} partitions, but its share is {share}");
     }
     assert_led_fairly(layout);
 }
 
-/// Each node comes first in its share of the rows it is in.
+/// Asserts that each node leads its share of the partitions that it holds.
 fn assert_led_fairly(layout: &Layout) {
     for node in &layout.nodes {
         let led = layout.partitioning.all().filter(|&partition| layout.primaries(partition)[0] == node.id).count();
@@ -108,15 +108,14 @@ fn assert_led_fairly(layout: &Layout) {
     }
 }
 
-/// The fewest transfers any fair table could do with: what the nodes must gain to reach their shares
-/// rounded down.
+/// Returns a lower bound on the transfers: the copies that nodes must gain to reach their shares rounded down.
 fn least_possible(from: &Layout, to: &Layout) -> usize {
     let share = |(id, share): (NodeId, f64)| ((share + EPSILON) as usize).saturating_sub(load(from, id));
     fair_shares(to).into_iter().map(share).sum()
 }
 
 #[test]
-fn one_more_node_moves_no_more_than_its_share() {
+fn adding_a_node_moves_only_its_share() {
     for count in [3, 5, 10, 50] {
         let nodes = equal_nodes(count + 1);
         let from = first(1024, 3, nodes[..count].to_vec());
@@ -124,13 +123,16 @@ fn one_more_node_moves_no_more_than_its_share() {
         assert_sound(&from);
         assert_sound(&to);
         let (moved, least) = (moves(&from, &to).len(), least_possible(&from, &to));
-        println!("{count} -> {}: {moved} moved, least possible {least}", count + 1);
-        assert!(moved as f64 <= 1.05 * least as f64, "{count} nodes and one more: {moved} moved, {least} would do");
+        println!("{count} -> {} nodes: {moved} copies moved, lower bound {least}", count + 1);
+        assert!(
+            moved as f64 <= 1.05 * least as f64,
+            "adding a node to {count}: {moved} copies moved, lower bound {least}"
+        );
     }
 }
 
 #[test]
-fn one_node_less_moves_no_more_than_it_held() {
+fn removing_a_node_moves_only_its_copies() {
     for count in [4, 6, 11, 51] {
         let nodes = equal_nodes(count);
         let from = first(1024, 3, nodes.clone());
@@ -141,7 +143,7 @@ fn one_node_less_moves_no_more_than_it_held() {
 }
 
 #[test]
-fn a_replaced_node_hands_its_partitions_to_its_successor_alone() {
+fn replacing_a_node_moves_its_partitions_to_the_replacement() {
     let mut nodes = equal_nodes(8);
     let from = first(256, 3, nodes.clone());
     let old = nodes[3].id;
@@ -152,7 +154,7 @@ fn a_replaced_node_hands_its_partitions_to_its_successor_alone() {
 }
 
 #[test]
-fn a_change_of_addresses_alone_moves_nothing_and_re_orders_nothing() {
+fn address_change_leaves_the_table_unchanged() {
     let mut nodes = equal_nodes(9);
     let from = first(256, 3, nodes.clone());
     nodes[0].address = "elsewhere:1".into();
@@ -163,7 +165,7 @@ fn a_change_of_addresses_alone_moves_nothing_and_re_orders_nothing() {
 }
 
 #[test]
-fn a_change_of_replicas_keeps_what_is_there() {
+fn replication_factor_change_keeps_existing_copies() {
     let nodes = equal_nodes(7);
     let three = first(256, 3, nodes.clone());
     let five = three.change(nodes.clone(), 5).unwrap();
@@ -175,7 +177,7 @@ fn a_change_of_replicas_keeps_what_is_there() {
 }
 
 #[test]
-fn a_heavier_node_gains_and_nobody_else_does() {
+fn raising_a_capacity_moves_copies_only_to_that_node() {
     let mut nodes = equal_nodes(10);
     let from = first(1024, 3, nodes.clone());
     nodes[4].capacity = 2;
@@ -187,7 +189,7 @@ fn a_heavier_node_gains_and_nobody_else_does() {
 }
 
 #[test]
-fn zones_given_later_spread_the_copies() {
+fn assigning_zones_later_spreads_the_copies() {
     let mut nodes = equal_nodes(9);
     let from = first(256, 3, nodes.clone());
     nodes.iter_mut().zip([0, 1, 2].iter().cycle()).for_each(|(node, zone)| node.zone = format!("z{zone}"));
@@ -196,7 +198,7 @@ fn zones_given_later_spread_the_copies() {
 }
 
 #[test]
-fn a_single_node_owns_and_leads_everything() {
+fn single_node_owns_and_leads_every_partition() {
     let layout = first(1024, 3, equal_nodes(1));
     assert_sound(&layout);
     assert_eq!(load(&layout, layout.nodes[0].id), 1024);
@@ -204,7 +206,7 @@ fn a_single_node_owns_and_leads_everything() {
 }
 
 #[test]
-fn with_fewer_nodes_than_replicas_everyone_holds_everything_and_growth_fills_up() {
+fn cluster_smaller_than_n_adds_copies_as_it_grows() {
     let nodes = equal_nodes(3);
     let two = first(64, 3, nodes[..2].to_vec());
     let three = two.change(nodes, 3).unwrap();
@@ -214,14 +216,14 @@ fn with_fewer_nodes_than_replicas_everyone_holds_everything_and_growth_fills_up(
 }
 
 #[test]
-fn one_partition_is_a_table_too() {
+fn single_partition_can_be_planned() {
     let layout = first(1, 3, equal_nodes(5));
     assert_sound(&layout);
     assert_sound(&layout.change(equal_nodes(9), 3).unwrap());
 }
 
 #[test]
-fn the_same_nodes_in_any_order_give_the_same_layout() {
+fn node_order_does_not_affect_the_layout() {
     let nodes: Vec<_> = (0..12).map(|place| node(place, place % 4, 1 + place as u32 % 3)).collect();
     let reference = first(256, 3, nodes.clone());
     let mut shuffled = nodes;
@@ -232,7 +234,7 @@ fn the_same_nodes_in_any_order_give_the_same_layout() {
 }
 
 #[test]
-fn what_cannot_be_a_layout_is_refused_by_name() {
+fn invalid_input_gets_a_specific_error() {
     let refuse = |replicas, nodes| Layout::first(ClusterId(7), Partitioning::default(), replicas, nodes).unwrap_err();
     assert_eq!(refuse(3, Vec::new()), LayoutError::NoNodes);
     assert_eq!(refuse(0, equal_nodes(1)), LayoutError::Replicas(0));
@@ -242,7 +244,7 @@ fn what_cannot_be_a_layout_is_refused_by_name() {
     assert_eq!(refuse(3, vec![node(0, 0, 1), node(0, 0, 1)]), LayoutError::DuplicateName("n00".into()));
 }
 
-/// Every way to fill one row that the zones allow.
+/// Returns every row of primaries that satisfies the zone constraints.
 fn possible_rows(layout: &Layout) -> Vec<Vec<usize>> {
     let bounds = zone_bounds(layout);
     let members = |set: u32| (0..layout.nodes.len()).filter(move |node| set >> node & 1 == 1);
@@ -256,7 +258,7 @@ fn possible_rows(layout: &Layout) -> Vec<Vec<usize>> {
     (0..1u32 << layout.nodes.len()).filter(spreads).map(|set| members(set).collect()).collect()
 }
 
-/// For every possible load of the nodes the fewest transfers that lead to it: all tables, row by row.
+/// Returns the minimum number of transfers for every possible load vector, by dynamic programming over all tables.
 fn fewest_transfers(from: &Layout, to: &Layout) -> BTreeMap<Vec<usize>, usize> {
     let rows = possible_rows(to);
     let most: Vec<usize> = fair_shares(to).values().map(|share| (share - EPSILON).ceil() as usize).collect();
@@ -279,12 +281,12 @@ fn fewest_transfers(from: &Layout, to: &Layout) -> BTreeMap<Vec<usize>, usize> {
     best
 }
 
-/// Compares one change with all possible tables. Returns transfers, and the fewest of any fair table.
+/// Compares a change with all possible tables. Returns its transfers and the minimum over all balanced tables.
 fn compare_with_all_tables(from: &Layout, to: &Layout) -> (usize, usize) {
     let all = fewest_transfers(from, to);
     let loads: Vec<usize> = to.nodes.iter().map(|node| load(to, node.id)).collect();
     let moved = moves(from, to).len();
-    assert_eq!(Some(&moved), all.get(&loads), "not the fewest for these quotas: {from:?} to {to:?}");
+    assert_eq!(Some(&moved), all.get(&loads), "transfers are not minimal for these quotas: {from:?} to {to:?}");
     let shares = fair_shares(to);
     let fair =
         |load: &[usize]| load.iter().zip(shares.values()).all(|(&held, share)| held >= (share + EPSILON) as usize);
@@ -292,7 +294,7 @@ fn compare_with_all_tables(from: &Layout, to: &Layout) -> (usize, usize) {
 }
 
 #[test]
-fn no_table_of_the_same_quotas_would_move_less_by_brute_force() {
+fn transfers_are_minimal_compared_with_brute_force() {
     let mut random = Random::from_seed(11);
     let (mut moved, mut least, mut changes) = (0, 0, 0);
     let members = |random: &mut Random, zones: u64| -> Vec<LayoutNode> {
@@ -315,11 +317,11 @@ fn no_table_of_the_same_quotas_would_move_less_by_brute_force() {
             from = to;
         }
     }
-    println!("{changes} random changes: {moved} moved, the best rounding of every share would move {least}");
-    assert!(moved as f64 <= 1.05 * least as f64, "{moved} moved, {least} would do");
+    println!("{changes} random changes: {moved} copies moved, {least} with optimal rounding");
+    assert!(moved as f64 <= 1.05 * least as f64, "{moved} copies moved, lower bound {least}");
 }
 
-/// One change of any kind, drawn at random; it may turn out not to be possible.
+/// Returns a random change, which may be invalid.
 fn any_change(random: &mut Random, layout: &Layout, born: &mut usize, zones: u64) -> Change {
     let here = layout.nodes[random.below(layout.nodes.len() as u64) as usize].clone();
     let (declared, capacity) = (Departure::Alive, random.between(1, 8) as u32);
@@ -336,9 +338,9 @@ fn any_change(random: &mut Random, layout: &Layout, born: &mut usize, zones: u64
     }
 }
 
-/// The long runs are `chaos placement`, which also knows the least possible movement exactly.
+/// `chaos placement` runs longer histories and computes the exact minimum.
 #[test]
-fn through_histories_of_staged_changes_tables_stay_fair_and_little_moves() {
+fn sequences_of_changes_keep_balance_and_move_little() {
     let mut random = Random::from_seed(3);
     for zones in [1, 6] {
         let (mut moved, mut least, mut changes) = (0, 0, 0);
@@ -359,9 +361,9 @@ fn through_histories_of_staged_changes_tables_stay_fair_and_little_moves() {
                 layout = next;
             }
         }
-        println!("{changes} staged changes, {zones} zones: {moved} moved, by the shares alone at least {least}");
-        // Zones that change crowd rows whose copies must then part: no sum over nodes knows of that.
-        assert!(zones > 1 || moved as f64 <= 1.05 * least as f64, "{moved} moved, {least} would do");
+        println!("{changes} staged changes, {zones} zones: {moved} copies moved, lower bound {least}");
+        // The lower bound ignores the moves that zone changes force, so it is tight only with one zone.
+        assert!(zones > 1 || moved as f64 <= 1.05 * least as f64, "{moved} copies moved, lower bound {least}");
     }
 }
 
@@ -369,7 +371,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 96, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn shares_are_fair_and_zones_apart_through_any_changes(
+    fn any_change_keeps_balance_and_zone_spread(
         stages in prop::collection::vec(
             (prop::collection::btree_map(0usize..24, (0usize..5, 1u32..200), 1..20), 1usize..6),
             2..5,
@@ -389,7 +391,7 @@ proptest! {
     }
 }
 
-/// The first table and three changes: growth with zones, a heavier node and one gone, more replicas.
+/// Returns a first layout and three changes: a join, a leave with a capacity change, and a higher replication factor.
 fn golden_layouts() -> Vec<Layout> {
     let mut nodes: Vec<_> = (0..6).map(|place| node(place, place % 3, 1 + place as u32 / 3)).collect();
     let one = first(64, 3, nodes.clone());
@@ -417,7 +419,7 @@ fn describe(layout: &Layout) -> String {
 }
 
 #[test]
-fn placement_is_what_it_always_was() {
+fn placement_matches_the_golden_file() {
     let mut text: String = golden_layouts().iter().map(describe).collect();
     let large = first(1024, 3, (0..40).map(|place| node(place, place % 5, 1 + place as u32 % 7)).collect());
     writeln!(text, "forty nodes, 1024 partitions: hash {:016x}", large.hash()).unwrap();
@@ -426,11 +428,11 @@ fn placement_is_what_it_always_was() {
         std::fs::write(&path, &text).unwrap();
     }
     let pinned = std::fs::read_to_string(&path).unwrap();
-    assert!(text == pinned, "a changed placement is data loss: {GOLDEN} no longer describes what the planner does");
+    assert!(text == pinned, "the placement differs from {GOLDEN}; a change in placement can lose data");
 }
 
 #[test]
-fn the_partition_of_a_hash_is_its_top_bits() {
+fn partition_is_the_top_bits_of_the_hash() {
     let cut = Partitioning::new(1024).unwrap();
     assert_eq!(cut.partition_of_hash(0x0040_0000_0000_0000), PartitionId(1));
 }

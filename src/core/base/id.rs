@@ -1,20 +1,20 @@
-//! Who is who: node and cluster identities.
+//! Node and cluster ids.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// A node: random 64 bits, made when its cluster or its data directory is made. Shown as 16 hex digits.
+/// A node id: 64 random bits, generated with the node's data directory or its cluster. Displayed as 16 hex digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct NodeId(pub u64);
 
-/// A cluster: random 128 bits. Nodes of another cluster are refused. Shown as 32 hex digits.
+/// A cluster id: 128 random bits. Nodes reject peers with a different one. Displayed as 32 hex digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ClusterId(pub u128);
 
-/// The text is not an identity.
+/// The text is not a valid node or cluster id.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("not an id: {text:?}; {digits} hexadecimal digits are expected")]
+#[error("invalid id {text:?}: expected {digits} hexadecimal digits")]
 pub struct IdError {
     text: String,
     digits: usize,
@@ -72,13 +72,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_survive_their_text_form() {
+    fn ids_round_trip_through_text() {
         assert_eq!(NodeId(0xab).to_string().parse(), Ok(NodeId(0xab)));
         assert_eq!(ClusterId(7).to_string().parse(), Ok(ClusterId(7)));
     }
 
     #[test]
-    fn a_sign_or_a_wrong_length_is_no_id() {
+    fn sign_or_wrong_length_is_rejected() {
         assert!("+000000000000001".parse::<NodeId>().is_err());
         assert!("1".parse::<NodeId>().is_err());
     }

@@ -1,4 +1,4 @@
-//! A key: 1 to 1024 bytes, any bytes.
+//! Keys: 1 to 1024 arbitrary bytes.
 
 use super::limits::MAX_KEY_BYTES;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
@@ -8,33 +8,33 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-/// A client's key. Never normalised; cheap to clone. No file name is ever built from one.
+/// A client's key. It is cheap to clone, is never normalized, and is never used in a file name.
 #[derive(Clone)]
 pub struct Key(Repr);
 
-/// Longest key that lies in place. With it a key is three words.
+/// Longest key stored inline. Chosen so that a `Key` is three machine words.
 const MAX_INLINE_BYTES: usize = 22;
 
-/// Most keys are short, and every request copies its own a dozen times.
+/// Short keys are stored inline because they are common and each request clones its key many times.
 #[derive(Clone)]
 enum Repr {
     Short(u8, [u8; MAX_INLINE_BYTES]),
     Long(Arc<[u8]>),
 }
 
-/// Why some bytes are not a key.
+/// Why bytes are not a valid key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
-    /// No byte at all.
-    #[error("the key is empty; 1 to {MAX_KEY_BYTES} bytes are allowed")]
+    /// The key has no bytes.
+    #[error("the key is empty; it must be 1 to {MAX_KEY_BYTES} bytes")]
     Empty,
-    /// More than [`MAX_KEY_BYTES`].
-    #[error("the key has {0} bytes; 1 to {MAX_KEY_BYTES} are allowed")]
+    /// The key is longer than [`MAX_KEY_BYTES`].
+    #[error("the key is {0} bytes long; it must be 1 to {MAX_KEY_BYTES} bytes")]
     TooLong(usize),
 }
 
 impl Key {
-    /// Checks the length and copies the bytes as they are.
+    /// Copies `bytes` into a key. Fails unless the length is 1 to [`MAX_KEY_BYTES`].
     pub fn new(bytes: impl AsRef<[u8]>) -> Result<Self, KeyError> {
         let bytes = bytes.as_ref();
         match bytes.len() {
@@ -49,7 +49,7 @@ impl Key {
         }
     }
 
-    /// The bytes.
+    /// Returns the key's bytes.
     pub fn as_bytes(&self) -> &[u8] {
         match &self.0 {
             Repr::Short(length, short) => short.get(..usize::from(*length)).unwrap_or_default(),
@@ -57,7 +57,7 @@ impl Key {
         }
     }
 
-    /// The 64-bit hash that places the key: partition by its top bits, slot by the whole.
+    /// Returns the key's XXH3 hash. Its top bits select the partition, and the whole hash selects the index slot.
     pub fn hash64(&self) -> u64 {
         xxhash_rust::xxh3::xxh3_64(self.as_bytes())
     }
@@ -77,7 +77,7 @@ impl PartialOrd for Key {
     }
 }
 
-/// By bytes.
+/// Keys are ordered lexicographically by their bytes.
 impl Ord for Key {
     fn cmp(&self, other: &Key) -> Ordering {
         self.as_bytes().cmp(other.as_bytes())
@@ -120,14 +120,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn length_is_checked_at_both_ends() {
+    fn empty_and_oversized_keys_are_rejected() {
         assert_eq!(Key::new(""), Err(KeyError::Empty));
         assert!(Key::new(vec![0u8; MAX_KEY_BYTES]).is_ok());
         assert_eq!(Key::new(vec![0u8; MAX_KEY_BYTES + 1]), Err(KeyError::TooLong(MAX_KEY_BYTES + 1)));
     }
 
     #[test]
-    fn keys_are_their_bytes_wherever_these_lie() {
+    fn inline_and_heap_keys_behave_the_same() {
         assert_eq!(size_of::<Key>(), 24);
         let texts: Vec<Vec<u8>> = (1..=2 * MAX_INLINE_BYTES as u8)
             .flat_map(|length| [0, 255, length].map(|byte| vec![byte; length.into()]))

@@ -1,36 +1,35 @@
-//! Limits that hold for every node alike, each with its reason.
+//! Fixed limits that are the same on every node.
 
-/// Longest key. Keys are kept in memory for recent dots and hints; 1 KiB bounds that.
+/// Maximum key length in bytes. Bounds the memory of the keys retained for recent dots and hints.
 pub const MAX_KEY_BYTES: usize = 1024;
 
-/// Most bytes of one key's versions together. An object is one record, at most 256 MiB long; the rest is for
-/// the key and for what the versions have seen.
+/// Maximum total size of one key's versions, in bytes. An object is stored as one record of at most 256 MiB, which must
+/// also hold the key and the causal context.
 pub const MAX_OBJECT_BYTES: usize = 252 << 20;
 
-/// The last epoch of actors (docs/causality.md), for which they have 20 bits: at one sealing every ten minutes it comes
-/// after twenty years, and then nothing more is sealed.
+/// The highest actor epoch, which has 20 bits. With one actor GC round every ten minutes it is reached after twenty
+/// years, and actor GC then stops.
 pub const MAX_EPOCH: u64 = (1 << 20) - 1;
 
-/// Largest value that can be configured: as many siblings as a client may leave, with their metadata, are
-/// one object.
+/// Highest configurable value size in bytes. [`MAX_SIBLINGS`] such values with their metadata must fit in one object.
 pub const MAX_VALUE_BYTES: usize = 3 << 20;
 
-/// What a version may have besides its value: type and metadata, with room for their encoding.
+/// Maximum size in bytes of a version's encoded content type and metadata.
 pub const MAX_VERSION_OVERHEAD_BYTES: usize = 64 << 10;
 
 const _: () = assert!(MAX_SIBLINGS * (MAX_VALUE_BYTES + MAX_VERSION_OVERHEAD_BYTES) <= MAX_OBJECT_BYTES);
 
-/// Default for the largest value: one record is written, sent and cached whole.
+/// Default limit on the value size in bytes. A record is always written, sent and cached as a whole.
 pub const DEFAULT_MAX_VALUE_BYTES: usize = 1 << 20;
 
-/// Most siblings of one key a client write may leave. Each costs every reader its bytes.
+/// Maximum number of siblings that a client write may leave. Every read transfers all of them.
 pub const MAX_SIBLINGS: usize = 64;
 
-/// Longest time-out a client may ask for. Nothing that counts copies of one write need remember longer.
+/// Longest timeout that a client may request, in milliseconds. Also bounds how long write acknowledgements are counted.
 pub const MAX_TIMEOUT_MS: u64 = 60_000;
 
-/// Most steps that may wait for one key's object to be read from disk; further ones are shed (503).
+/// Maximum number of operations waiting for one key to be read from disk. Further requests fail with 503.
 pub const MAX_WAITING_PER_KEY: usize = 1024;
 
-/// Most client commands a shard holds open; further ones are shed (503) before they cost anything.
+/// Maximum number of client requests in flight per shard. Further requests fail immediately with 503.
 pub const MAX_OPEN_COMMANDS: usize = 16_384;

@@ -1,8 +1,6 @@
-//! Floor 0: the words every other floor uses.
+//! Basic types used by all other modules: ids, keys, time, limits, seeded randomness and mutation hooks.
 //!
-//! Owns: identities, keys, time, limits, seeded randomness, the switch for deliberate faults.
-//! Must not know: anything else of Dunlin. Invariant: nothing here asks the world for anything; time
-//! and randomness come in from the driver.
+//! This module depends on nothing else in Dunlin. Time and random seeds are supplied by the driver.
 
 mod id;
 mod key;

@@ -1,11 +1,11 @@
-//! Deliberate faults, one rule broken at a time, so that tests can show they would notice.
+//! Deliberate bugs for mutation testing. Each breaks one protocol rule, to show that the tests detect it.
 //!
-//! Built only with the feature `mutants`, and into the core's own unit tests; otherwise [`broken`] is a constant `false` and the faults
-//! are not in the program. A mutation is switched on per thread, which suits the simulator.
+//! The bugs are compiled only with the `mutants` feature and in this crate's unit tests. Otherwise [`broken`] is a
+//! constant `false`. A mutation is activated per thread, so simulations can run in parallel.
 
-/// One rule of PROTOCOL.md broken on purpose. Names are those of the models where they have one.
+/// A deliberate violation of one protocol rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[allow(missing_docs, reason = "the name is the fault; `Mutation::rule` says which rule it breaks")]
+#[allow(missing_docs, reason = "`Mutation::ALL` lists the rule that each variant breaks")]
 pub enum Mutation {
     SendBeforeDurable,
     BaseOverclaim,
@@ -82,83 +82,83 @@ pub enum Mutation {
 }
 
 impl Mutation {
-    /// Every mutation, in the order of the list.
+    /// Every mutation with its command-line name and the rule or guarantee that it breaks.
     pub const ALL: &'static [(Mutation, &'static str, &'static str)] = &[
-        (Mutation::SendBeforeDurable, "send-before-durable", "R1"),
+        (Mutation::SendBeforeDurable, "send-before-durable", "durable-state rule"),
         (Mutation::BaseOverclaim, "base-overclaim", "contexts are exact sets"),
         (Mutation::NoClockOnDelete, "no-clock-on-delete", "deletes have dots"),
-        (Mutation::ClockNewerThanObject, "clock-newer-than-object", "R1"),
-        (Mutation::LateJoinClock, "late-join-clock", "R2"),
-        (Mutation::CounterReuse, "counter-reuse", "R9"),
-        (Mutation::DropHintEarly, "drop-hint-early", "R5"),
-        (Mutation::ReadPendingClock, "read-pending-clock", "R1"),
-        (Mutation::ExchangePendingClock, "exchange-pending-clock", "R1"),
-        (Mutation::JoinFirst, "join-first", "R2"),
-        (Mutation::JoinOnBudget, "join-on-budget", "R2"),
-        (Mutation::NoAbsentKeys, "no-absent-keys", "R7"),
-        (Mutation::ListingForgotten, "listing-forgotten", "R7"),
-        (Mutation::VanishedUnnamed, "vanished-unnamed", "R7"),
-        (Mutation::DeleteForgetsDot, "delete-forgets-dot", "R8"),
-        (Mutation::PutTokenFull, "put-token-full", "R4"),
-        (Mutation::AppendFailMiddle, "append-fail-middle", "R3"),
-        (Mutation::AppendFailKeepsSessions, "append-fail-keeps-sessions", "R3"),
-        (Mutation::HintDropOnSend, "hint-drop-on-send", "R5"),
-        (Mutation::HintRecordEach, "hint-record-each", "R11"),
-        (Mutation::CounterFromHints, "counter-from-hints", "R9"),
-        (Mutation::ReuseActorAfterWipe, "reuse-actor-after-wipe", "R9"),
-        (Mutation::WipedCountsAtOnce, "wiped-counts-at-once", "R6"),
-        (Mutation::AckOldDisk, "ack-old-disk", "R5"),
-        (Mutation::OneSource, "one-source", "R6"),
-        (Mutation::DamageKeepClock, "damage-keep-clock", "R8"),
-        (Mutation::DamageSubtractLive, "damage-subtract-live", "R8"),
-        (Mutation::DiskPositionOrder, "disk-position-order", "R12"),
-        (Mutation::DiskNoPrefix, "disk-no-prefix", "R12"),
-        (Mutation::CountHintHolderTwice, "count-hint-holder-twice", "invariant 3"),
-        (Mutation::NotFoundOnReadError, "not-found-on-read-error", "invariant 1"),
+        (Mutation::ClockNewerThanObject, "clock-newer-than-object", "durable-state rule"),
+        (Mutation::LateJoinClock, "late-join-clock", "anti-entropy commit rule"),
+        (Mutation::CounterReuse, "counter-reuse", "unique-dot rule"),
+        (Mutation::DropHintEarly, "drop-hint-early", "hint-retention rule"),
+        (Mutation::ReadPendingClock, "read-pending-clock", "durable-state rule"),
+        (Mutation::ExchangePendingClock, "exchange-pending-clock", "durable-state rule"),
+        (Mutation::JoinFirst, "join-first", "anti-entropy commit rule"),
+        (Mutation::JoinOnBudget, "join-on-budget", "anti-entropy commit rule"),
+        (Mutation::NoAbsentKeys, "no-absent-keys", "absent-key rule"),
+        (Mutation::ListingForgotten, "listing-forgotten", "absent-key rule"),
+        (Mutation::VanishedUnnamed, "vanished-unnamed", "absent-key rule"),
+        (Mutation::DeleteForgetsDot, "delete-forgets-dot", "clock-reset rule"),
+        (Mutation::PutTokenFull, "put-token-full", "write-context rule"),
+        (Mutation::AppendFailMiddle, "append-fail-middle", "failed-append rule"),
+        (Mutation::AppendFailKeepsSessions, "append-fail-keeps-sessions", "failed-append rule"),
+        (Mutation::HintDropOnSend, "hint-drop-on-send", "hint-retention rule"),
+        (Mutation::HintRecordEach, "hint-record-each", "fallback-record rule"),
+        (Mutation::CounterFromHints, "counter-from-hints", "unique-dot rule"),
+        (Mutation::ReuseActorAfterWipe, "reuse-actor-after-wipe", "unique-dot rule"),
+        (Mutation::WipedCountsAtOnce, "wiped-counts-at-once", "complete-replica rule"),
+        (Mutation::AckOldDisk, "ack-old-disk", "acknowledgement-counting rule"),
+        (Mutation::OneSource, "one-source", "complete-replica rule"),
+        (Mutation::DamageKeepClock, "damage-keep-clock", "clock-reset rule"),
+        (Mutation::DamageSubtractLive, "damage-subtract-live", "clock-reset rule"),
+        (Mutation::DiskPositionOrder, "disk-position-order", "log-ordering rule"),
+        (Mutation::DiskNoPrefix, "disk-no-prefix", "log-ordering rule"),
+        (Mutation::CountHintHolderTwice, "count-hint-holder-twice", "each node counts once"),
+        (Mutation::NotFoundOnReadError, "not-found-on-read-error", "read errors are never 'not found'"),
         (Mutation::TruncateAtFirstBadRecord, "truncate-at-first-bad-record", "torn-tail rule"),
         (Mutation::ChecksumWithoutOffset, "checksum-without-offset", "record framing"),
         (Mutation::SkipDirectorySync, "skip-directory-sync", "durable file names"),
-        (Mutation::AnswerBeforeSync, "answer-before-sync", "P1"),
-        (Mutation::CompactDropsDeletes, "compact-drops-deletes", "R12"),
-        (Mutation::CompactBeforeDurable, "compact-before-durable", "R12"),
-        (Mutation::CompactByPosition, "compact-by-position", "R12"),
-        (Mutation::BackupUnsynced, "backup-unsynced", "R1"),
-        (Mutation::TimeoutAsNotWritten, "timeout-as-not-written", "P11"),
+        (Mutation::AnswerBeforeSync, "answer-before-sync", "durability"),
+        (Mutation::CompactDropsDeletes, "compact-drops-deletes", "log-ordering rule"),
+        (Mutation::CompactBeforeDurable, "compact-before-durable", "log-ordering rule"),
+        (Mutation::CompactByPosition, "compact-by-position", "log-ordering rule"),
+        (Mutation::BackupUnsynced, "backup-unsynced", "durable-state rule"),
+        (Mutation::TimeoutAsNotWritten, "timeout-as-not-written", "accurate errors"),
         (Mutation::TokenNotVerified, "token-not-verified", "tokens are authenticated"),
-        (Mutation::RepairKeepsActor, "repair-keeps-actor", "R8"),
-        (Mutation::RepairKeepsClock, "repair-keeps-clock", "R8"),
-        (Mutation::ListingSkips, "listing-skips", "P3"),
-        (Mutation::WriteNewestOnly, "write-newest-only", "invariant 9"),
-        (Mutation::ReadUnsynced, "read-unsynced", "invariant 9"),
-        (Mutation::GiveUpUnconfirmed, "give-up-unconfirmed", "R6"),
-        (Mutation::GainedCountsAtOnce, "gained-counts-at-once", "R6"),
-        (Mutation::LeaverUncovered, "leaver-uncovered", "R6"),
-        (Mutation::SessionOutlivesVoid, "session-outlives-void", "R7"),
-        (Mutation::RestUnsound, "rest-unsound", "R6"),
-        (Mutation::StaleRound, "stale-round", "R6"),
-        (Mutation::DropForgotten, "drop-forgotten", "R12"),
-        (Mutation::SealUnrenewed, "seal-unrenewed", "R10"),
-        (Mutation::SealUnclosed, "seal-unclosed", "R10"),
-        (Mutation::SealIgnoresHints, "seal-ignores-hints", "R10"),
-        (Mutation::SealByMajority, "seal-by-majority", "R10"),
-        (Mutation::SealUnlevel, "seal-unlevel", "R10"),
-        (Mutation::SealCoversFilling, "seal-covers-filling", "R10"),
-        (Mutation::SealedOverBackup, "sealed-over-backup", "R10"),
-        (Mutation::ContextOfLater, "context-of-later", "R10"),
-        (Mutation::BackupUndated, "backup-undated", "R8"),
-        (Mutation::SealKeepsLeftover, "seal-keeps-leftover", "R8"),
-        (Mutation::SealByListing, "seal-by-listing", "R10"),
-        (Mutation::SealIgnoresLeftovers, "seal-ignores-leftovers", "R10"),
-        (Mutation::SealFencesOne, "seal-fences-one", "R10"),
-        (Mutation::SealNoFence, "seal-no-fence", "R10"),
-        (Mutation::HintToAny, "hint-to-any", "R11"),
-        (Mutation::FutureClockAdopted, "future-clock-adopted", "P10"),
-        (Mutation::RetryFailedSync, "retry-failed-sync", "P1"),
-        (Mutation::ExpiryDropsLocally, "expiry-drops-locally", "R16"),
-        (Mutation::ExpiryTakesAll, "expiry-takes-all", "R16"),
+        (Mutation::RepairKeepsActor, "repair-keeps-actor", "clock-reset rule"),
+        (Mutation::RepairKeepsClock, "repair-keeps-clock", "clock-reset rule"),
+        (Mutation::ListingSkips, "listing-skips", "read-your-writes"),
+        (Mutation::WriteNewestOnly, "write-newest-only", "safe membership changes"),
+        (Mutation::ReadUnsynced, "read-unsynced", "safe membership changes"),
+        (Mutation::GiveUpUnconfirmed, "give-up-unconfirmed", "complete-replica rule"),
+        (Mutation::GainedCountsAtOnce, "gained-counts-at-once", "complete-replica rule"),
+        (Mutation::LeaverUncovered, "leaver-uncovered", "complete-replica rule"),
+        (Mutation::SessionOutlivesVoid, "session-outlives-void", "absent-key rule"),
+        (Mutation::RestUnsound, "rest-unsound", "complete-replica rule"),
+        (Mutation::StaleRound, "stale-round", "complete-replica rule"),
+        (Mutation::DropForgotten, "drop-forgotten", "log-ordering rule"),
+        (Mutation::SealUnrenewed, "seal-unrenewed", "actor-GC rule"),
+        (Mutation::SealUnclosed, "seal-unclosed", "actor-GC rule"),
+        (Mutation::SealIgnoresHints, "seal-ignores-hints", "actor-GC rule"),
+        (Mutation::SealByMajority, "seal-by-majority", "actor-GC rule"),
+        (Mutation::SealUnlevel, "seal-unlevel", "actor-GC rule"),
+        (Mutation::SealCoversFilling, "seal-covers-filling", "actor-GC rule"),
+        (Mutation::SealedOverBackup, "sealed-over-backup", "actor-GC rule"),
+        (Mutation::ContextOfLater, "context-of-later", "actor-GC rule"),
+        (Mutation::BackupUndated, "backup-undated", "clock-reset rule"),
+        (Mutation::SealKeepsLeftover, "seal-keeps-leftover", "clock-reset rule"),
+        (Mutation::SealByListing, "seal-by-listing", "actor-GC rule"),
+        (Mutation::SealIgnoresLeftovers, "seal-ignores-leftovers", "actor-GC rule"),
+        (Mutation::SealFencesOne, "seal-fences-one", "actor-GC rule"),
+        (Mutation::SealNoFence, "seal-no-fence", "actor-GC rule"),
+        (Mutation::HintToAny, "hint-to-any", "fallback-record rule"),
+        (Mutation::FutureClockAdopted, "future-clock-adopted", "clock independence"),
+        (Mutation::RetryFailedSync, "retry-failed-sync", "durability"),
+        (Mutation::ExpiryDropsLocally, "expiry-drops-locally", "expiry rule"),
+        (Mutation::ExpiryTakesAll, "expiry-takes-all", "expiry rule"),
     ];
 
-    /// The mutation of this name.
+    /// Returns the mutation with this command-line name.
     pub fn named(name: &str) -> Option<Mutation> {
         Self::ALL.iter().find(|(_, n, _)| *n == name).map(|(m, _, _)| *m)
     }
@@ -171,12 +171,12 @@ mod switch {
 
     thread_local!(static ACTIVE: Cell<Option<Mutation>> = const { Cell::new(None) });
 
-    /// Breaks one rule on this thread, or none.
+    /// Activates a mutation on this thread, or deactivates the current one.
     pub fn activate(mutation: Option<Mutation>) {
         ACTIVE.set(mutation);
     }
 
-    /// Is this rule broken on this thread?
+    /// Returns whether the mutation is active on this thread.
     pub fn broken(mutation: Mutation) -> bool {
         ACTIVE.get() == Some(mutation)
     }
@@ -185,7 +185,7 @@ mod switch {
 #[cfg(any(test, feature = "mutants"))]
 pub use switch::{activate, broken};
 
-/// Is this rule broken on this thread? Without the faults: never.
+/// Always returns false, because mutations are not compiled in.
 #[cfg(not(any(test, feature = "mutants")))]
 #[inline(always)]
 pub const fn broken(_: Mutation) -> bool {

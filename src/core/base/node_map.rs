@@ -1,46 +1,45 @@
-//! A few nodes, and something about each: what every request keeps several of.
+//! Small collections of nodes that do not allocate for a typical replica set.
 
 use super::NodeId;
 use smallvec::SmallVec;
 
-/// So many lie in place: the usual three replicas, and one that is about to take another's seat.
+/// Inline capacity: three replicas, plus one that replaces another during a layout change.
 const INLINE_NODES: usize = 4;
 
-/// A map, ascending by node, that allocates nothing for the replicas of one key. It is searched from its beginning: not for
-/// all members of a cluster.
+/// A map sorted by node id. Lookup is linear, so use it for the replicas of a key and not for a whole cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeMap<V>(SmallVec<[(NodeId, V); INLINE_NODES]>);
 
-/// Nodes in some order, any number of them; the replicas of one key lie in place.
+/// A list of nodes, stored inline up to the size of a typical replica set.
 pub type Nodes = SmallVec<[NodeId; INLINE_NODES]>;
 
 impl<V> NodeMap<V> {
-    /// How many nodes.
+    /// Returns the number of entries.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// No node at all.
+    /// Returns whether the map has no entries.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Is this one in?
+    /// Returns whether the map has an entry for `node`.
     pub fn contains_key(&self, node: &NodeId) -> bool {
         self.get(node).is_some()
     }
 
-    /// What is kept about it.
+    /// Returns the value for `node`.
     pub fn get(&self, node: &NodeId) -> Option<&V> {
         self.0.iter().find(|(known, _)| known == node).map(|(_, value)| value)
     }
 
-    /// The same, to be changed.
+    /// Returns a mutable reference to the value for `node`.
     pub fn get_mut(&mut self, node: &NodeId) -> Option<&mut V> {
         self.0.iter_mut().find(|(known, _)| known == node).map(|(_, value)| value)
     }
 
-    /// Keeps this about it, in place of what was kept.
+    /// Sets the value for `node`, replacing any previous one.
     pub fn insert(&mut self, node: NodeId, value: V) {
         match self.get_mut(&node) {
             Some(kept) => *kept = value,
@@ -48,33 +47,33 @@ impl<V> NodeMap<V> {
         }
     }
 
-    /// Takes out what is kept about it.
+    /// Removes and returns the value for `node`.
     pub fn remove(&mut self, node: &NodeId) -> Option<V> {
         let at = self.keys().position(|known| known == node)?;
         Some(self.0.remove(at).1)
     }
 
-    /// Leaves out the nodes that are not wanted.
+    /// Keeps only the nodes for which `wanted` returns true.
     pub fn retain(&mut self, wanted: impl Fn(NodeId) -> bool) {
         self.0.retain(|(node, _)| wanted(*node));
     }
 
-    /// Each node with its value.
+    /// Returns the entries in node order.
     pub fn iter(&self) -> impl Iterator<Item = (&NodeId, &V)> {
         self.0.iter().map(|(node, value)| (node, value))
     }
 
-    /// The nodes.
+    /// Returns the nodes in order.
     pub fn keys(&self) -> impl Iterator<Item = &NodeId> {
         self.0.iter().map(|(node, _)| node)
     }
 
-    /// The values.
+    /// Returns the values in node order.
     pub fn values(&self) -> impl Iterator<Item = &V> {
         self.0.iter().map(|(_, value)| value)
     }
 
-    /// The same, to be changed.
+    /// Returns mutable references to the values in node order.
     pub fn values_mut(&mut self) -> impl Iterator<Item = &mut V> {
         self.0.iter_mut().map(|(_, value)| value)
     }
@@ -102,7 +101,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_is_an_ordered_map(steps in proptest::collection::vec((0..9_u64, any::<Option<u8>>()), 0..60)) {
+        fn behaves_like_a_btree_map(steps in proptest::collection::vec((0..9_u64, any::<Option<u8>>()), 0..60)) {
             let (mut map, mut model) = (NodeMap::default(), BTreeMap::new());
             for (node, value) in steps {
                 let node = NodeId(node);

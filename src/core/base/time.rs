@@ -1,37 +1,37 @@
-//! Time as the driver tells it. Nothing in floors 0-4 reads a clock.
+//! Time types. The core never reads a clock; the driver passes the current time with each input.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::ops::{Add, Sub};
 use std::time::Duration;
 
-/// Microseconds on the driver's monotonic clock since an arbitrary start. Never crosses nodes.
+/// Monotonic time in microseconds since an arbitrary origin. Not comparable between nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Time(pub u64);
 
-/// Milliseconds since the Unix epoch by the node's wall clock; may jump, may be wrong by years.
+/// Wall-clock time in milliseconds since the Unix epoch. It may jump, and may be wrong by years.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct WallTime(pub u64);
 
-/// A hybrid logical time: 48 bits of milliseconds, 16 bits of counter. It decides only which sibling
-/// is "newest" and what `Last-Modified` shows; never what survives.
+/// A hybrid logical clock value: 48 bits of milliseconds and a 16-bit counter. For data, it only selects the newest
+/// sibling and sets `Last-Modified`; causality is tracked by dots.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct HybridTime(pub u64);
 
-/// Both clocks at the instant of one input.
+/// The readings of both clocks when an input is handled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Now {
-    /// For deadlines.
+    /// Monotonic time, for deadlines.
     pub time: Time,
-    /// For expiry and "newest".
+    /// Wall-clock time, for expiry and write timestamps.
     pub wall: WallTime,
 }
 
 impl Time {
-    /// Further than any deadline.
+    /// A time later than any deadline.
     pub const NEVER: Time = Time(u64::MAX);
 
-    /// Time since `earlier`; zero if it is not earlier.
+    /// Returns the time elapsed since `earlier`, saturating at zero.
     pub fn since(self, earlier: Time) -> Duration {
         Duration::from_micros(self.0.saturating_sub(earlier.0))
     }
@@ -52,12 +52,12 @@ impl Sub<Duration> for Time {
 }
 
 impl HybridTime {
-    /// The hybrid time of a wall-clock instant, counter zero.
+    /// Converts a wall-clock time, with the counter set to zero.
     pub fn from_wall(wall: WallTime) -> Self {
         Self((wall.0 & 0xffff_ffff_ffff) << 16)
     }
 
-    /// The wall-clock part.
+    /// Returns the wall-clock part.
     pub fn wall(self) -> WallTime {
         WallTime(self.0 >> 16)
     }

@@ -1,63 +1,62 @@
-//! One write, named for ever.
+//! Dots, which identify writes, and the actors that allocate them.
 
 use crate::base::limits::MAX_EPOCH;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Bits of an actor that are random; its epoch is above them.
+/// Number of random low bits in an actor. The epoch occupies the remaining high bits.
 const RANDOM_BITS: u32 = 44;
 
-/// Whoever hands out dots: drawn whenever a store opens anew (PROTOCOL R9), or when an older epoch is sealed. Not a node:
-/// a node that has forgotten anything goes on under a new actor.
+/// The identity under which a store allocates dots.
 ///
-/// The high 20 bits are the *epoch* of the newest layout that the node knew when it drew it, the low 44 are random.
+/// A node switches to a new actor whenever it may have lost its counters (unique-dot rule), and in each actor GC round.
+/// The high 20 bits are the *epoch* of the node's newest layout when the actor was created. The low 44 bits are random.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Actor(pub u64);
 
 impl Actor {
-    /// Nobody: its dots are those that a seal adds (docs/causality.md).
+    /// A pseudo-actor whose counter encodes the GC watermark of a [`super::DotSet`]. No write uses it.
     pub const GC_WATERMARK: Actor = Actor(0);
 
-    /// A fresh actor of this epoch, made of 64 random bits.
+    /// Creates an actor of `epoch` from the low bits of `random`.
     pub fn from_random(epoch: u64, random: u64) -> Actor {
         let low = random & ((1 << RANDOM_BITS) - 1);
         Actor(epoch.min(MAX_EPOCH) << RANDOM_BITS | low.max(1))
     }
 
-    /// What a store of this actor goes on under when older epochs than this one are sealed. Everyone can tell it from the
-    /// actor before, and nobody else comes to have it: so whoever has it has forgotten nothing since.
+    /// Returns the actor that replaces this one when actor GC starts `epoch`. The result is deterministic, so peers can
+    /// distinguish this rotation from one caused by data loss.
     pub fn successor(self, epoch: u64) -> Actor {
         Actor::from_random(epoch, xxhash_rust::xxh3::xxh3_64_with_seed(&self.0.to_le_bytes(), epoch))
     }
 
-    /// The same random bits in the last epoch, which is never sealed: for who cannot know which it is.
+    /// Returns this actor moved to the highest epoch, which is never collected. Used when the current epoch is unknown.
     pub fn provisional(self) -> Actor {
         Actor::from_random(MAX_EPOCH, self.0)
     }
 
-    /// Is it of the last epoch?
+    /// Returns whether this actor is in the highest epoch. See [`Self::provisional`].
     pub fn is_provisional(self) -> bool {
         self.epoch() == MAX_EPOCH
     }
 
-    /// Lower than all actors of this epoch and higher than all of older ones.
+    /// Returns a bound that is below all actors of `epoch` and above all older ones.
     pub fn before_epoch(epoch: u64) -> Actor {
         Actor(epoch.min(MAX_EPOCH) << RANDOM_BITS)
     }
 
-    /// Its epoch.
+    /// Returns the actor's epoch.
     pub fn epoch(self) -> u64 {
         self.0 >> RANDOM_BITS
     }
 }
 
-/// The `counter`-th write an actor made in one partition. Counters are contiguous from 1; a dot is
-/// unique for ever within its partition.
+/// The id of one write. It is unique within its partition and is never reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Dot {
-    /// Who wrote.
+    /// The actor that coordinated the write.
     pub actor: Actor,
-    /// Its how-many-th write in the partition, from 1.
+    /// The write's sequence number for this actor and partition, counting from 1 without gaps.
     pub counter: u64,
 }
 

@@ -1,4 +1,4 @@
-//! An exact set of dots: the form of partition clocks, of contexts and of leftovers alike.
+//! Exact sets of dots, used for partition clocks and causal contexts.
 
 use super::entries::{Entries, Entry};
 use super::{Actor, Dot, Intervals};
@@ -8,70 +8,80 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use smallvec::SmallVec;
 use std::fmt;
 
-/// A set of dots, per actor in compact form. A *partition clock* is the set a replica has seen; a
-/// *context* is the set a client or a key has seen. Exact: it never claims a lower counter it was not
-/// given (a plain version vector does, and loses writes).
+/// A set of dots, stored as counter intervals per actor.
 ///
-/// It may have a *floor*: then it holds every dot of every actor of an epoch below, those that nobody has seen included.
-/// The floor is the base of [`Actor::SEAL`]: its dots 1 to the floor are in the set like any others, so sets merge as
-/// ever, and what lies below the floor has no entry of its own (PROTOCOL R10, docs/causality.md).
+/// A *partition clock* is the set of dots that a replica has seen. A *context* is the set that a client or an object
+/// has seen. Unlike a version vector, the set can have gaps, so it never claims a write that it has not seen.
 ///
-/// On the wire and on the disk: a sequence of (actor, base, ranges above it).
+/// A set may have a *GC watermark*. It then implicitly contains every dot of every older epoch and has no entries for
+/// those actors (actor-GC rule). The watermark is stored as the base counter of [`Actor::GC_WATERMARK`], so ordinary
+/// set operations merge it.
+///
+/// Serialized as a sequence of (actor, base, ranges above the base). See docs/internals/causality.md.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct DotSet {
-    /// Ascending by actor; no entry is empty, and none lies below the floor.
+    /// Sorted by actor. No entry is empty or below the GC watermark.
     entries: Entries,
 }
 
-/// Room for three actors with two ranges each, when a set is hashed.
+/// Inline size of the hash buffer: three actors with two ranges each.
 const INLINE_WORDS: usize = 3 * 6;
 
-/// So many actors are added one by one: each moves all those behind it. More are sorted in.
+/// Up to this many actors are inserted one by one. Larger sets are sorted first, because each insertion is linear.
 const FEW_ACTORS: usize = 64;
 
-/// So many dots are added one by one, for the same reason.
+/// Up to this many dots are inserted one by one.
 const FEW_DOTS: usize = 64;
 
-/// As many gaps of an actor are told one by one: more than writes under way make, fewer than a replica that fills has.
+/// Number of ranges per actor up to which a compact difference is exact. Writes in flight cause fewer gaps than this,
+/// and a bootstrap causes more.
 const FEW_GAPS: usize = 8;
 
 impl DotSet {
-    /// The set with no dot.
+    /// The empty set.
     pub const EMPTY: DotSet = DotSet { entries: Entries::One(None) };
 
-    /// No dot at all.
+    /// Returns whether the set is empty.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// Fetches its first entries into the processor's cache.
+    /// Loads the first entries into the CPU cache.
     pub fn prefetch(&self) {
         self.entries.prefetch();
     }
 
-    /// The set of the seal dots of this epoch: every dot of an older one.
+    /// Returns the set of all dots of the epochs before `epoch`.
     pub fn from_gc_watermark(epoch: u64) -> DotSet {
         let mut set = DotSet::default();
         set.insert_all(Actor::GC_WATERMARK, &Intervals::up_to(epoch));
         set
     }
 
-    /// Every dot of an epoch below this is in; 0 if no epoch is sealed.
+    /// Returns the epoch below which all dots are implicitly contained, or 0 if there is none.
     pub fn gc_watermark(&self) -> u64 {
-        // The least of all actors.
-        self.entries.first().filter(|(actor, _)| *actor == Actor::GC_WATERMARK).map_or(0, |(_, seals)| seals.base())
+        // The watermark actor always sorts first.
+        self.entries
+            .first()
+            .filter(|(actor, _)| *actor == Actor::GC_WATERMARK)
+            .map_or(0, |(_, watermark)| watermark.base())
     }
 
-    /// The set with its floor at this epoch at most. It claims less: what was below the old floor has no entry.
+    /// Lowers the GC watermark to at most `epoch`. Dots between the new and the old watermark are no longer contained.
     pub fn cap_gc_watermark(mut self, epoch: u64) -> DotSet {
-        if self.entries.first().is_some_and(|(actor, seals)| *actor == Actor::GC_WATERMARK && seals.highest() > epoch) {
+        if self
+            .entries
+            .first()
+            .is_some_and(|(actor, watermark)| *actor == Actor::GC_WATERMARK && watermark.highest() > epoch)
+        {
             self.entries.retain(|(actor, _)| *actor != Actor::GC_WATERMARK);
             self.insert_all(Actor::GC_WATERMARK, &Intervals::up_to(epoch));
         }
         self
     }
 
-    /// The set without these dots. If the floor covers one of them, it claims nothing below any more but what has a name.
+    /// Returns the set without the dots in `left_out`. If one of them is below the GC watermark, the watermark is
+    /// removed too.
     pub fn without(&self, left_out: &DotSet) -> DotSet {
         if left_out.entries.iter().any(|(actor, _)| self.is_below_watermark(*actor)) {
             return self.clone().cap_gc_watermark(0).difference(left_out);
@@ -79,13 +89,13 @@ impl DotSet {
         self.difference(left_out)
     }
 
-    /// The dots of epochs below this one that are in by name, seal dots left out.
+    /// Returns the explicitly stored dots of the epochs before `epoch`, without the GC watermark.
     pub fn older_than(&self, epoch: u64) -> DotSet {
         let older = self.entries.iter().filter(|(actor, _)| *actor != Actor::GC_WATERMARK && actor.epoch() < epoch);
         DotSet { entries: older.cloned().collect() }
     }
 
-    /// Is this dot in?
+    /// Returns whether the set contains `dot`, explicitly or through the GC watermark.
     pub fn contains(&self, dot: Dot) -> bool {
         self.is_below_watermark(dot.actor) && dot.counter > 0 || self.contains_explicitly(dot)
     }
@@ -99,12 +109,11 @@ impl DotSet {
         })
     }
 
-    /// Are all dots of this actor in, whatever it has minted?
     fn is_below_watermark(&self, actor: Actor) -> bool {
         actor != Actor::GC_WATERMARK && actor.epoch() < self.gc_watermark()
     }
 
-    /// The counters of one actor that are in by name: none if it lies below the floor.
+    /// Returns the explicitly stored counters of `actor`. An actor below the GC watermark has none.
     pub fn of(&self, actor: Actor) -> Option<&Intervals> {
         let at = self.entries.binary_search_by_key(&actor, |(a, _)| *a).ok()?;
         self.entries.get(at).map(|(_, counters)| counters)
@@ -119,7 +128,7 @@ impl DotSet {
         }
     }
 
-    /// Adds dots, in a time that grows with their number also when a peer says which they are.
+    /// Adds several dots. Many dots are collected into a set first, which avoids moving this set's ranges for each one.
     pub fn insert_each(&mut self, dots: impl ExactSizeIterator<Item = Dot>) {
         if dots.len() > FEW_DOTS {
             self.union(&dots.collect());
@@ -130,7 +139,7 @@ impl DotSet {
 
     /// Adds counters of one actor.
     pub fn insert_all(&mut self, actor: Actor, counters: &Intervals) {
-        // Nearly always there is nothing new, and then the entries stay shared.
+        // Checking first avoids copying shared entries in the common case that nothing is new.
         let is_new = || self.of(actor).is_none_or(|own| !counters.is_subset(own));
         if !counters.is_empty() && !self.is_below_watermark(actor) && is_new() {
             self.entry(actor).union(counters);
@@ -138,11 +147,11 @@ impl DotSet {
         }
     }
 
-    /// What was added to this actor may have raised the floor.
+    /// Removes covered entries if an insertion for `added` may have raised the GC watermark.
     fn prune_below_watermark(&mut self, added: Actor) {
         if added == Actor::GC_WATERMARK {
-            let floor = self.gc_watermark();
-            self.entries.retain(|(actor, _)| *actor == Actor::GC_WATERMARK || actor.epoch() >= floor);
+            let watermark = self.gc_watermark();
+            self.entries.retain(|(actor, _)| *actor == Actor::GC_WATERMARK || actor.epoch() >= watermark);
         }
     }
 
@@ -164,7 +173,7 @@ impl DotSet {
         }
     }
 
-    /// The dots of these ranges, which may be in any order.
+    /// Builds a set from inclusive ranges in any order.
     fn from_ranges(mut ranges: Vec<(Actor, (u64, u64))>) -> Self {
         ranges.sort_unstable();
         let mut set = Self::default();
@@ -175,7 +184,7 @@ impl DotSet {
         set
     }
 
-    /// Every dot of `self` is in `other`.
+    /// Returns whether every dot of `self` is in `other`.
     pub fn is_subset(&self, other: &DotSet) -> bool {
         let within = |(actor, counters): &(Actor, Intervals)| {
             other.is_below_watermark(*actor) || other.of(*actor).is_some_and(|theirs| counters.is_subset(theirs))
@@ -183,8 +192,8 @@ impl DotSet {
         self.entries.iter().all(within)
     }
 
-    /// The dots of `self` that are not in `other`. Of a floor that `other` has not, or lower, it has the seal dots that
-    /// `other` lacks: added to `other` they make the floor again.
+    /// Returns the dots of `self` that are not in `other`. If `self` has the higher GC watermark, the result contains
+    /// the missing watermark counters, so a union with `other` restores it.
     pub fn difference(&self, other: &DotSet) -> DotSet {
         if self.entries.are_shared_with(&other.entries) {
             return DotSet::EMPTY;
@@ -201,14 +210,14 @@ impl DotSet {
         DotSet { entries: left.collect() }
     }
 
-    /// What `other` lacks of `self`, and in a few ranges: the [difference](Self::difference) has one for each gap of `other`.
-    /// Where that makes many, all that `self` has of the actor is taken instead. Added to `other` both make the same set.
+    /// Like [`Self::difference`], but returns all of an actor's counters if the exact difference would have many
+    /// ranges. The union with `other` is the same in both cases.
     pub fn compact_difference(&self, other: &DotSet) -> DotSet {
         let above = self.entries.iter().filter(|(actor, _)| !other.is_below_watermark(*actor));
         let left = above.filter_map(|(actor, counters)| {
             let left = match other.of(*actor) {
                 None => counters.clone(),
-                // A floor of its own would claim more than what is lacking, once `other` is void.
+                // Keep this exact: a complete watermark would claim too much if `other` is later reset.
                 Some(theirs) if *actor == Actor::GC_WATERMARK => counters.difference(theirs),
                 Some(theirs) => {
                     let most = counters.ranges().count().max(FEW_GAPS);
@@ -220,7 +229,7 @@ impl DotSet {
         DotSet { entries: left.collect() }
     }
 
-    /// A dot of `self` that is missing in `other`: the last, so that it comes late where dots come in order.
+    /// Returns the last dot of `self` that is missing in `other`. If dots arrive in order, it is the last to arrive.
     pub fn last_missing_in(&self, other: &DotSet) -> Option<Dot> {
         let nothing = Intervals::default();
         self.entries.iter().rev().filter(|(actor, _)| !other.is_below_watermark(*actor)).find_map(
@@ -231,7 +240,7 @@ impl DotSet {
         )
     }
 
-    /// Is each dot in one of these two? `few` has but a few.
+    /// Returns whether every dot of `self` is in `most` or in `few`. Efficient if `few` is small.
     pub fn is_subset_of_union(&self, most: &DotSet, few: &DotSet) -> bool {
         let nothing = Intervals::default();
         self.entries.iter().all(|(actor, counters)| {
@@ -241,29 +250,29 @@ impl DotSet {
         })
     }
 
-    /// How many dots, by name.
+    /// Returns the number of explicitly stored dots.
     pub fn len(&self) -> u64 {
         self.entries.iter().fold(0, |sum: u64, (_, counters)| sum.saturating_add(counters.len()))
     }
 
-    /// Actors with their counters, ascending by actor.
+    /// Returns the actors with their counters, sorted by actor.
     pub fn iter(&self) -> impl Iterator<Item = (Actor, &Intervals)> {
         self.entries.iter().map(|(actor, counters)| (*actor, counters))
     }
 
-    /// Every dot that is in by name, ascending. Only for sets known to be small: differences, not clocks.
+    /// Returns every explicitly stored dot in order. Use it only for small sets such as differences, not for clocks.
     pub fn dots(&self) -> impl Iterator<Item = Dot> + '_ {
         self.iter().flat_map(|(actor, counters)| counters.counters().map(move |counter| Dot { actor, counter }))
     }
 
-    /// How many ranges the compact form has: its size in memory and on the wire.
+    /// Returns the number of stored ranges, which determines the size in memory and on the wire.
     pub fn ranges(&self) -> usize {
         self.entries.iter().map(|(_, counters)| 1 + counters.above().len()).sum()
     }
 
-    /// A hash of the set, the same on every node.
+    /// Returns a platform-independent hash of the set.
     pub fn hash64(&self) -> u64 {
-        // The state for a stream is much larger than what most sets come to.
+        // One-shot hashing is faster here, because the streaming state is larger than most sets.
         let mut words: SmallVec<[[u8; 8]; INLINE_WORDS]> = SmallVec::new();
         for (actor, counters) in self.iter() {
             words.push(actor.0.to_le_bytes());
@@ -284,7 +293,7 @@ impl DotSet {
                 at
             }
         };
-        #[expect(clippy::indexing_slicing, reason = "found or inserted at this very place")]
+        #[expect(clippy::indexing_slicing, reason = "the entry was just found or inserted at this index")]
         &mut self.entries.make_mut()[at].1
     }
 }
@@ -311,8 +320,7 @@ impl Serialize for DotSet {
     }
 }
 
-/// Whatever a peer sends becomes canonical on the way in, at a cost that grows with its length: what is not in the order in
-/// which nodes send it is sorted at the end.
+/// Normalizes untrusted input. Out-of-order entries are sorted once at the end, which keeps decoding O(n log n).
 impl<'de> Deserialize<'de> for DotSet {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_seq(WireEntries)
@@ -335,7 +343,7 @@ impl<'de> Visitor<'de> for WireEntries {
             if set.entries.last().is_some_and(|(last, _)| *last >= actor) {
                 late.extend(counters.ranges().map(|range| (actor, range)));
             } else if !counters.is_empty() && !set.is_below_watermark(actor) {
-                // The seal dots are the least: no entry is there yet when they raise the floor.
+                // The watermark actor sorts first, so no earlier entry can be below the watermark.
                 set.entries.insert(set.entries.len(), (actor, counters));
             }
         }
@@ -347,7 +355,7 @@ impl<'de> Visitor<'de> for WireEntries {
     }
 }
 
-/// Ranges as they come.
+/// One actor's ranges, decoded from any order.
 struct WireRanges(Intervals);
 
 impl<'de> Deserialize<'de> for WireRanges {
@@ -396,7 +404,7 @@ mod tests {
 
     type Naive = BTreeSet<(u64, u64)>;
 
-    /// actor, base, ranges above it
+    /// (actor, base, ranges above the base)
     type WireEntry = (Actor, u64, Vec<(u64, u64)>);
 
     fn built(dots: &Naive) -> DotSet {
@@ -409,41 +417,41 @@ mod tests {
 
     const EPOCHS: u64 = 4;
 
-    /// All there is: (epoch, random part of the actor, counter).
+    /// Returns every dot used in these tests, as (epoch, random bits of the actor, counter).
     fn universe() -> impl Iterator<Item = (u64, u64, u64)> {
         (0..EPOCHS).flat_map(|epoch| (1..3).flat_map(move |low| (1..5).map(move |counter| (epoch, low, counter))))
     }
 
-    /// Some of them by name, and all below a floor.
+    /// Model of a set with explicit dots and a GC watermark.
     #[derive(Debug, Clone)]
-    struct Floored {
-        floor: u64,
+    struct Model {
+        watermark: u64,
         dots: BTreeSet<(u64, u64, u64)>,
     }
 
-    impl Floored {
+    impl Model {
         fn built(&self) -> DotSet {
             let named =
                 self.dots.iter().map(|(epoch, low, c)| Dot { actor: Actor::from_random(*epoch, *low), counter: *c });
             let mut set: DotSet = named.collect();
-            set.union(&DotSet::from_gc_watermark(self.floor));
+            set.union(&DotSet::from_gc_watermark(self.watermark));
             set
         }
 
         fn all(&self) -> BTreeSet<(u64, u64, u64)> {
-            universe().filter(|dot| dot.0 < self.floor || self.dots.contains(dot)).collect()
+            universe().filter(|dot| dot.0 < self.watermark || self.dots.contains(dot)).collect()
         }
 
-        /// What a set says of everything there is.
+        /// Returns the dots of the universe that `set` contains.
         fn seen(&self, set: &DotSet) -> BTreeSet<(u64, u64, u64)> {
             let of = |(epoch, low, counter)| Dot { actor: Actor::from_random(epoch, low), counter };
             universe().filter(|dot| set.contains(of(*dot))).collect()
         }
     }
 
-    fn floored() -> impl Strategy<Value = Floored> {
+    fn models() -> impl Strategy<Value = Model> {
         let dots = prop::collection::btree_set((0..EPOCHS, 1u64..3, 1u64..5), 0..20);
-        (prop::sample::select(vec![0, 0, 1, 2, 3, 4]), dots).prop_map(|(floor, dots)| Floored { floor, dots })
+        (prop::sample::select(vec![0, 0, 1, 2, 3, 4]), dots).prop_map(|(watermark, dots)| Model { watermark, dots })
     }
 
     fn sets() -> impl Strategy<Value = Naive> {
@@ -452,7 +460,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_dot_set_is_a_set(a in sets(), b in sets(), c in sets()) {
+        fn operations_match_a_plain_set(a in sets(), b in sets(), c in sets()) {
             let (x, y) = (built(&a), built(&b));
             prop_assert_eq!(naive(&x), a.clone());
             let mut union = x.clone();
@@ -466,17 +474,17 @@ mod tests {
         }
 
         #[test]
-        fn a_dot_set_with_a_floor_is_a_set(a in floored(), b in floored(), dot in (0..EPOCHS, 1u64..3, 1u64..5)) {
+        fn watermark_sets_match_a_plain_set(a in models(), b in models(), dot in (0..EPOCHS, 1u64..3, 1u64..5)) {
             let (x, y) = (a.built(), b.built());
             let dot = Dot { actor: Actor::from_random(dot.0, dot.1), counter: dot.2 };
-            prop_assert_eq!((a.seen(&x), x.gc_watermark()), (a.all(), a.floor));
+            prop_assert_eq!((a.seen(&x), x.gc_watermark()), (a.all(), a.watermark));
             let mut union = x.clone();
             union.union(&y);
-            let both = Floored { floor: a.floor.max(b.floor), dots: &a.dots | &b.dots };
+            let both = Model { watermark: a.watermark.max(b.watermark), dots: &a.dots | &b.dots };
             prop_assert_eq!(&union, &both.built());
             prop_assert_eq!(a.seen(&union), &a.all() | &b.all());
-            prop_assert_eq!(x.is_subset(&y), a.floor <= b.floor && a.all().is_subset(&b.all()));
-            prop_assert_eq!(x.hash64() == y.hash64(), a.floor == b.floor && a.all() == b.all());
+            prop_assert_eq!(x.is_subset(&y), a.watermark <= b.watermark && a.all().is_subset(&b.all()));
+            prop_assert_eq!(x.hash64() == y.hash64(), a.watermark == b.watermark && a.all() == b.all());
             let mut one_more = x.clone();
             one_more.insert(dot);
             prop_assert!(one_more.contains(dot) && x.is_subset(&one_more));
@@ -484,7 +492,7 @@ mod tests {
         }
 
         #[test]
-        fn a_difference_makes_up_for_what_the_other_lacks_and_claims_no_more(a in floored(), b in floored()) {
+        fn difference_completes_the_other_set_and_claims_no_more(a in models(), b in models()) {
             let (x, y) = (a.built(), b.built());
             let left = x.difference(&y);
             prop_assert!(left.is_subset(&x));
@@ -493,13 +501,13 @@ mod tests {
             again.union(&left);
             union.union(&x);
             prop_assert_eq!(again, union);
-            if a.floor <= b.floor {
+            if a.watermark <= b.watermark {
                 prop_assert_eq!(a.seen(&left), &a.all() - &b.all());
             }
         }
 
         #[test]
-        fn what_is_beyond_makes_up_for_it_too_and_claims_no_more(a in floored(), b in floored()) {
+        fn compact_difference_completes_the_other_set_and_claims_no_more(a in models(), b in models()) {
             let (x, y) = (a.built(), b.built());
             let (left, beyond) = (x.difference(&y), x.compact_difference(&y));
             prop_assert!(left.is_subset(&beyond) && beyond.is_subset(&x));
@@ -513,7 +521,7 @@ mod tests {
         }
 
         #[test]
-        fn beyond_many_gaps_is_all_of_an_actor(gaps in 1u64..30, more in 1u64..5) {
+        fn compact_difference_takes_the_whole_actor_if_there_are_many_gaps(gaps in 1u64..30, more in 1u64..5) {
             let [seen, clock] = [(1, 2 * gaps + more), (2, 2 * gaps)].map(|(first, last)| {
                 let step = first as usize;
                 (1..=last).step_by(step).map(|counter| Dot { actor: Actor(1), counter }).collect::<DotSet>()
@@ -523,11 +531,11 @@ mod tests {
         }
 
         #[test]
-        fn whatever_passes_the_wire_lies_above_the_floor(a in floored(), reversed in any::<bool>()) {
+        fn decoding_drops_entries_below_the_watermark(a in models(), reversed in any::<bool>()) {
             let set = a.built();
             prop_assert_eq!(&rmp_serde::from_slice::<DotSet>(&rmp_serde::to_vec(&set).unwrap()).unwrap(), &set);
             let named = a.dots.iter().map(|(epoch, low, c)| (Actor::from_random(*epoch, *low), 0, vec![(*c, *c)]));
-            let mut entries: Vec<WireEntry> = named.chain([(Actor::GC_WATERMARK, a.floor, Vec::new())]).collect();
+            let mut entries: Vec<WireEntry> = named.chain([(Actor::GC_WATERMARK, a.watermark, Vec::new())]).collect();
             if reversed {
                 entries.reverse();
             }
@@ -535,31 +543,31 @@ mod tests {
         }
 
         #[test]
-        fn what_is_left_out_is_not_in(a in floored(), b in floored()) {
-            let left_out = Floored { floor: 0, ..b };
+        fn without_excludes_the_given_dots(a in models(), b in models()) {
+            let left_out = Model { watermark: 0, ..b };
             let left = a.built().without(&left_out.built());
             prop_assert!(a.seen(&left).is_disjoint(&left_out.dots) && left.is_subset(&a.built()));
-            if left_out.dots.iter().all(|dot| dot.0 >= a.floor) {
+            if left_out.dots.iter().all(|dot| dot.0 >= a.watermark) {
                 prop_assert_eq!(a.seen(&left), &a.all() - &left_out.dots);
             }
         }
 
         #[test]
-        fn a_lowered_floor_claims_no_more(a in floored(), epoch in 0..=EPOCHS) {
+        fn capping_the_watermark_yields_a_subset(a in models(), epoch in 0..=EPOCHS) {
             let (set, lowered) = (a.built(), a.built().cap_gc_watermark(epoch));
-            prop_assert!(lowered.is_subset(&set) && lowered.gc_watermark() == a.floor.min(epoch));
-            prop_assert_eq!(lowered == set, a.floor <= epoch);
+            prop_assert!(lowered.is_subset(&set) && lowered.gc_watermark() == a.watermark.min(epoch));
+            prop_assert_eq!(lowered == set, a.watermark <= epoch);
         }
 
         #[test]
-        fn the_wire_form_is_a_list_of_tuples(a in sets()) {
+        fn wire_format_is_a_list_of_tuples(a in sets()) {
             let set = built(&a);
             let wire: Vec<WireEntry> = set.iter().map(|(actor, c)| (actor, c.base(), c.above().to_vec())).collect();
             prop_assert_eq!(rmp_serde::to_vec(&set).unwrap(), rmp_serde::to_vec(&wire).unwrap());
         }
 
         #[test]
-        fn the_wire_form_comes_back_whatever_its_order(a in sets(), split in any::<bool>()) {
+        fn decoding_accepts_entries_in_any_order(a in sets(), split in any::<bool>()) {
             let set = built(&a);
             let mut wire = rmp_serde::to_vec(&set).unwrap();
             if split {
@@ -571,9 +579,9 @@ mod tests {
         }
     }
 
-    /// Were each put into its place among the others, these would take minutes.
+    /// With one insertion per entry, these inputs would take minutes.
     #[test]
-    fn a_peer_cannot_stop_a_node_by_the_order_of_its_dots() {
+    fn adversarial_order_does_not_cause_quadratic_time() {
         const MANY: u64 = 300_000;
         let ranges: Vec<(u64, u64)> = (1..=MANY).rev().map(|number| (number * 2, number * 2)).collect();
         let actors: Vec<WireEntry> = (1..=MANY).rev().map(|actor| (Actor(actor), 1, Vec::new())).collect();

@@ -1,4 +1,4 @@
-//! The entries of a dot set, cheap to copy.
+//! Copy-on-write storage for the entries of a dot set.
 
 use super::{Actor, Intervals};
 use smallvec::SmallVec;
@@ -8,14 +8,14 @@ use std::hint::black_box;
 use std::ops::Deref;
 use std::sync::Arc;
 
-/// The counters of one actor.
+/// An actor with its counters.
 pub(super) type Entry = (Actor, Intervals);
 
-/// As many are kept in one piece as most clocks have: one of each replica.
+/// Inline capacity of the shared allocation. A typical clock has one entry for each of three replicas.
 const INLINE_ENTRIES: usize = 3;
 
-/// One entry lies in place: the set of a single write takes no allocation. Several are shared by all copies until one of
-/// these changes: a partition's clock is part of every context that is read, sent or compared.
+/// A single entry is stored inline, so the set of one write does not allocate. Several entries are shared between
+/// clones until one changes, because the partition clock is cloned into every context.
 #[derive(Debug, Clone)]
 pub(super) enum Entries {
     One(Option<Entry>),
@@ -23,13 +23,12 @@ pub(super) enum Entries {
 }
 
 impl Entries {
-    /// For certain the same, without a look at them.
+    /// Returns whether both use the same allocation, which implies equality.
     pub(super) fn are_shared_with(&self, other: &Entries) -> bool {
         matches!((self, other), (Entries::Several(own), Entries::Several(theirs)) if Arc::ptr_eq(own, theirs))
     }
 
-    /// Loads a word of each line of memory that the usual ones take. No load needs what another has fetched, but for a branch that is
-    /// easily predicted.
+    /// Touches each cache line of a typical clock. The loads are independent, so the CPU can overlap them.
     pub(super) fn prefetch(&self) {
         if let Entries::Several(several) = self {
             black_box(Arc::strong_count(several));
@@ -39,7 +38,7 @@ impl Entries {
         }
     }
 
-    /// All of them, one of which is about to change.
+    /// Returns the entries for modification, copying them if they are shared.
     pub(super) fn make_mut(&mut self) -> &mut [Entry] {
         match self {
             Entries::One(one) => one.as_mut_slice(),
@@ -47,7 +46,7 @@ impl Entries {
         }
     }
 
-    /// Puts an entry before the one at this place, which is no further than the end.
+    /// Inserts an entry at index `at`, which must not exceed the length.
     pub(super) fn insert(&mut self, at: usize, entry: Entry) {
         match self {
             Entries::One(one @ None) => *one = Some(entry),
@@ -60,7 +59,6 @@ impl Entries {
         }
     }
 
-    /// Leaves out what is not wanted.
     pub(super) fn retain(&mut self, wanted: impl Fn(&Entry) -> bool) {
         match self {
             Entries::One(one) => *one = one.take().filter(wanted),
@@ -136,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_that_changes_leaves_the_others_as_they_were() {
+    fn modifying_a_clone_leaves_the_original_unchanged() {
         let before = of(&[1, 2]);
         let mut copy = before.clone();
         assert!(copy.are_shared_with(&before));
@@ -148,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_equal_does_not_depend_on_how_it_came_to_be() {
+    fn equality_is_independent_of_representation() {
         let mut grown = Entries::default();
         assert_eq!((grown.len(), grown.make_mut().len()), (0, 0));
         grown.insert(0, entry(2));

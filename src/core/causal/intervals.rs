@@ -1,24 +1,24 @@
-//! A set of counters in compact form: a base and the intervals above it.
+//! A compact set of counters.
 
 use smallvec::SmallVec;
 use std::fmt;
 
-/// Counters of one actor: all of `1..=base`, and inclusive ranges above that do not touch one another.
-/// The form is canonical: equal sets are equal values.
+/// A set of positive counters: all of `1..=base`, plus disjoint, non-adjacent inclusive ranges above it. The
+/// representation is canonical, so equal sets compare equal.
 #[derive(PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Intervals {
     base: u64,
     above: Ranges,
 }
 
-/// One is kept in place: that is what the dot of a single write needs, and every record has such a set.
+/// One range is stored inline, which is enough for the dot of a single write.
 type Ranges = SmallVec<[(u64, u64); 1]>;
 
-/// So many ranges are added one by one: each moves all that lie above it. More are sorted in, or a peer's set of a million
-/// would stop a node for minutes.
+/// Up to this many ranges are inserted one by one. Larger sets are sorted first; otherwise a peer could stall the node
+/// with a million ranges.
 const FEW_RANGES: usize = 16;
 
-/// Clocks are copied all the time: as bytes, not range by range.
+/// Implemented by hand so that the ranges are copied with `memcpy`. Clocks are cloned very often.
 impl Clone for Intervals {
     fn clone(&self) -> Self {
         Self { base: self.base, above: Ranges::from_slice(&self.above) }
@@ -26,12 +26,12 @@ impl Clone for Intervals {
 }
 
 impl Intervals {
-    /// The counters `1..=base`.
+    /// Returns the set `1..=base`.
     pub fn up_to(base: u64) -> Self {
         Self { base, above: Ranges::new() }
     }
 
-    /// The counters of these ranges, which may be in any order.
+    /// Builds a set from inclusive ranges in any order.
     pub(super) fn of(mut ranges: Vec<(u64, u64)>) -> Self {
         ranges.sort_unstable();
         let mut set = Self::default();
@@ -39,37 +39,37 @@ impl Intervals {
         set
     }
 
-    /// All of `1..=base` are in.
+    /// Returns the highest counter `n` such that all of `1..=n` are contained.
     pub fn base(&self) -> u64 {
         self.base
     }
 
-    /// The inclusive ranges above the base, ascending.
+    /// Returns the inclusive ranges above the base, in ascending order.
     pub fn above(&self) -> &[(u64, u64)] {
         &self.above
     }
 
-    /// No counter at all.
+    /// Returns whether the set is empty.
     pub fn is_empty(&self) -> bool {
         self.base == 0 && self.above.is_empty()
     }
 
-    /// Every counter up to the highest is in.
+    /// Returns whether the set has no gaps below its highest counter.
     pub fn is_contiguous(&self) -> bool {
         self.above.is_empty()
     }
 
-    /// The highest counter; 0 when empty.
+    /// Returns the highest counter, or 0 if the set is empty.
     pub fn highest(&self) -> u64 {
         self.above.last().map_or(self.base, |(_, end)| *end)
     }
 
-    /// How many counters.
+    /// Returns the number of counters.
     pub fn len(&self) -> u64 {
         self.above.iter().fold(self.base, |sum, (start, end)| sum.saturating_add(end - start + 1))
     }
 
-    /// Is this counter in?
+    /// Returns whether the set contains `counter`.
     pub fn contains(&self, counter: u64) -> bool {
         if counter <= self.base {
             return counter != 0;
@@ -78,18 +78,18 @@ impl Intervals {
         after.checked_sub(1).and_then(|i| self.above.get(i)).is_some_and(|(_, end)| counter <= *end)
     }
 
-    /// Adds one counter; 0 is no counter.
+    /// Adds a counter. Zero is ignored.
     pub fn insert(&mut self, counter: u64) {
         self.insert_range(counter, counter);
     }
 
-    /// Adds `start..=end`; an empty range adds nothing, and 0 is no counter.
+    /// Adds `start..=end`. Zero and empty ranges are ignored.
     pub fn insert_range(&mut self, start: u64, end: u64) {
         let start = start.max(1);
         if end < start || end <= self.base {
             return;
         }
-        // Nearly always: dots come in their order, or a set is of one write.
+        // Fast path: dots usually arrive in order, or the set holds a single write.
         if self.above.is_empty() {
             if start - 1 <= self.base {
                 self.base = end;
@@ -126,22 +126,22 @@ impl Intervals {
         }
     }
 
-    /// Every counter of `self` is in `other`.
+    /// Returns whether every counter of `self` is in `other`.
     pub fn is_subset(&self, other: &Intervals) -> bool {
         self.base <= other.base && self.above.iter().all(|(start, end)| other.contains_range(*start, *end))
     }
 
-    /// The counters of `self` that are not in `other`.
+    /// Returns the counters of `self` that are not in `other`.
     pub fn difference(&self, other: &Intervals) -> Intervals {
         self.bounded_difference(usize::MAX, other).unwrap_or_default()
     }
 
-    /// The same, if it has no more ranges than so many.
+    /// Returns the difference, or `None` if it has more than `most` ranges.
     pub fn bounded_difference(&self, most: usize, other: &Intervals) -> Option<Intervals> {
         let mut left = Intervals::default();
         for (start, end) in self.ranges() {
             let mut next = other.base.checked_add(1).map(|above| above.max(start));
-            // Looked for, not walked to: a clock with gaps has thousands of ranges, and most sets are a single dot.
+            // Binary search, because `other` can have thousands of ranges while `self` is often a single dot.
             let first = other.above.partition_point(|(_, last)| *last < start);
             for (first, last) in other.above.iter().skip(first).take_while(|(first, _)| *first <= end) {
                 next.filter(|from| from < first).inspect(|from| left.insert_range(*from, first - 1));
@@ -155,24 +155,24 @@ impl Intervals {
         (left.ranges().count() <= most).then_some(left)
     }
 
-    /// The highest counter of `self` that is missing in `other`.
+    /// Returns the highest counter of `self` that is missing in `other`.
     pub fn last_missing_in(&self, other: &Intervals) -> Option<u64> {
         let base = (self.base > 0).then_some((1, self.base));
         self.above.iter().rev().copied().chain(base).find_map(|(start, end)| {
             let after = other.above.partition_point(|(first, _)| *first <= end);
-            // Ranges do not touch: before one of them is a gap.
+            // Ranges are never adjacent, so the counter before a range is missing.
             let covering = after.checked_sub(1).and_then(|at| other.above.get(at)).filter(|(_, last)| *last >= end);
             let last = covering.map_or(end, |(first, _)| first - 1);
             (last >= start && last > other.base).then_some(last)
         })
     }
 
-    /// The set as inclusive ranges, ascending; the base is the first.
+    /// Returns the set as inclusive ranges in ascending order, starting with the base.
     pub fn ranges(&self) -> impl Iterator<Item = (u64, u64)> + '_ {
         (self.base > 0).then_some((1, self.base)).into_iter().chain(self.above.iter().copied())
     }
 
-    /// Every counter, ascending.
+    /// Returns every counter in ascending order.
     pub fn counters(&self) -> impl Iterator<Item = u64> + '_ {
         self.ranges().flat_map(|(start, end)| start..=end)
     }
@@ -217,7 +217,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn intervals_are_a_set_of_counters(a in prop::collection::vec((0u64..40, 0u64..6), 0..9),
+        fn operations_match_a_plain_set(a in prop::collection::vec((0u64..40, 0u64..6), 0..9),
                                            b in prop::collection::vec((0u64..40, 0u64..6), 0..9)) {
             let ((a, na), (b, nb)) = (built(&a), built(&b));
             prop_assert!(canonical(&a));
@@ -236,7 +236,7 @@ mod tests {
         }
 
         #[test]
-        fn many_ranges_are_sorted_in(a in prop::collection::vec((0u64..400, 0u64..6), 0..99),
+        fn operations_on_many_ranges_match_a_plain_set(a in prop::collection::vec((0u64..400, 0u64..6), 0..99),
                                      b in prop::collection::vec((0u64..400, 0u64..6), 0..99)) {
             let ((a, na), (b, nb)) = (built(&a), built(&b));
             let mut union = a.clone();
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn the_largest_counter_does_not_overflow() {
+    fn largest_counter_does_not_overflow() {
         let mut set = Intervals::up_to(3);
         set.insert_range(u64::MAX - 1, u64::MAX);
         set.insert_range(5, u64::MAX);

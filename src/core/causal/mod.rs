@@ -1,11 +1,10 @@
-//! Floor 1: causality. Every write is a dot in its partition's clock, and that clock is the truth.
+//! Causality tracking: dots, partition clocks, objects with siblings, and client context tokens.
 //!
-//! Owns: dots, exact dot sets (clocks and contexts), objects with their siblings, the token a client
-//! carries. Must not know: nodes, messages, disks, time-outs. Invariant: a dot is in the clock if and
-//! only if its effect is in the store; contexts are exact sets and never claim a dot nobody showed.
+//! Every write is identified by a dot. Invariants: a dot is in a partition's clock if and only if its effect is in the
+//! store, and a context never contains a dot that its holder has not seen. See docs/internals/causality.md.
 //!
-//! Sources: Gonçalves, Almeida, Baquero, Fonte, "DottedDB" (SRDS 2017); "Concise server-wide causality
-//! management" (2014); Preguiça et al., "Dotted version vectors" (2012); riak_core `dvvset.erl`.
+//! Sources: Gonçalves, Almeida, Baquero and Fonte, "DottedDB" (SRDS 2017) and "Concise server-wide causality
+//! management" (2014); Preguiça et al., "Dotted version vectors" (2012); `dvvset.erl` in riak_core.
 
 mod dot;
 mod dot_set;

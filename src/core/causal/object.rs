@@ -1,4 +1,4 @@
-//! What is stored under a key: its live versions, and what it has seen.
+//! The state of one key: its live versions and its causal context.
 
 use super::{Actor, Dot, DotSet};
 use crate::base::{HybridTime, Key, Mutation, WallTime, broken};
@@ -10,57 +10,58 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-/// What a client stored.
+/// The value and metadata of one version.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Content {
-    /// The bytes.
+    /// The value.
     pub value: Bytes,
-    /// As the client gave it.
+    /// The content type, as given by the client.
     pub content_type: String,
-    /// `Dunlin-Meta-*` pairs, ascending by name.
+    /// The `Dunlin-Meta-*` headers as (name, value), sorted by name.
     pub metadata: Vec<(String, String)>,
-    /// When the coordinator minted it; decides only "newest".
+    /// When the coordinator created the version. Used only to select the newest sibling.
     pub written_at: HybridTime,
-    /// One absolute time fixed at the write (PROTOCOL R16).
+    /// The absolute expiry time, fixed when the version is written (expiry rule).
     pub expires_at: Option<WallTime>,
 }
 
-/// One live version of a key. Its content is shared: a write's passes through a dozen hands. `C = ()` is an outline: the dot
-/// alone.
+/// One live version of a key. The content is reference-counted because it is cloned often. With `C = ()`, only the dot
+/// is present.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Version<C = Arc<Content>> {
-    /// The write that made it.
+    /// The dot of the write that created this version.
     pub dot: Dot,
-    /// What was written.
+    /// The value and metadata.
     pub content: C,
 }
 
-/// Live versions of one key. One is kept in place: nearly every key has just that.
+/// The live versions of a key. One is stored inline, which is the common case.
 pub type Versions<C = Arc<Content>> = SmallVec<[Version<C>; 1]>;
 
-/// A key's state as stored: *stripped*, that is without what the partition clock says anyway.
+/// A key's state as stored on disk. It is *stripped*: the part of its context that the partition clock covers is
+/// omitted.
 #[derive(Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Object {
-    /// Live versions, ascending by dot.
+    /// The live versions, sorted by dot.
     #[serde(deserialize_with = "deserialize_versions")]
     pub versions: Versions,
-    /// What this key has seen and the clock has not. Beside a clock full of gaps it has dots of the clock, too, to stay
-    /// short ([`DotSet::beyond`]). Nearly always empty.
+    /// The residual context: dots that this key has seen but the partition clock has not. Usually empty. It may also
+    /// include dots of the clock if that is more compact (see [`DotSet::compact_difference`]).
     pub residual: DotSet,
 }
 
-/// A key's state as used and sent: *filled*, with its whole context.
+/// A key's state as used in memory and sent to peers. It is *filled*: it has its complete causal context.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(bound(deserialize = "C: Deserialize<'de>"))]
 pub struct Filled<C = Arc<Content>> {
-    /// Live versions, ascending by dot.
+    /// The live versions, sorted by dot.
     #[serde(deserialize_with = "deserialize_versions")]
     pub versions: Versions<C>,
-    /// Every dot this state has seen; covers the dots of its versions.
+    /// Every dot that this state has seen, including those of its versions.
     pub context: DotSet,
 }
 
-/// Makes room for what comes and not for what is announced: a peer may announce anything.
+/// Decodes, sorts and deduplicates versions. Ignores the declared length, which an untrusted peer controls.
 fn deserialize_versions<'de, D: Deserializer<'de>, C: Deserialize<'de>>(
     deserializer: D,
 ) -> Result<Versions<C>, D::Error> {
@@ -87,7 +88,7 @@ fn deserialize_versions<'de, D: Deserializer<'de>, C: Deserialize<'de>>(
     deserializer.deserialize_seq(OneByOne(PhantomData))
 }
 
-/// Nearly always one, for which the general way is long.
+/// Clones versions, with a fast path for a single one.
 fn clone_versions<C: Clone>(versions: &Versions<C>) -> Versions<C> {
     match versions.as_slice() {
         [one] => Versions::from_buf([one.clone()]),
@@ -107,35 +108,35 @@ impl<C: Clone> Clone for Filled<C> {
     }
 }
 
-/// A filled state without the values: enough to decide, cheap to send.
+/// A filled state without values. Sufficient for causality decisions and cheap to send.
 pub type Outline = Filled<()>;
 
 impl Content {
-    /// How long it is: value, type and metadata.
+    /// Returns the combined size of the value, content type and metadata, in bytes.
     pub fn bytes(&self) -> usize {
         bytes_of(&self.value, &self.content_type, &self.metadata)
     }
 }
 
-/// How long a value with this type and metadata is.
+/// Returns the combined size of a value, its content type and its metadata, in bytes.
 pub fn bytes_of(value: &Bytes, content_type: &str, metadata: &[(String, String)]) -> usize {
     let pairs: usize = metadata.iter().map(|(name, value)| name.len() + value.len()).sum();
     value.len() + content_type.len() + pairs
 }
 
-/// How long some versions are together.
+/// Returns the combined content size of the versions, in bytes.
 pub fn bytes_of_all<'a>(versions: impl IntoIterator<Item = &'a Version>) -> usize {
     versions.into_iter().map(|version| version.content.bytes()).sum()
 }
 
 impl Object {
-    /// Nothing to store: no live version, nothing seen beyond the clock.
+    /// Returns whether there is nothing to store: no live version and no residual context.
     pub fn is_empty(&self) -> bool {
         self.versions.is_empty() && self.residual.is_empty()
     }
 
-    /// The state with its context: the clock, the leftover and the live dots. `clock` must be the
-    /// partition clock of the same instant as the object (PROTOCOL R1).
+    /// Restores the complete context from the clock, the residual context and the live dots. `clock` must be the
+    /// partition clock from the same instant as the object (durable-state rule).
     pub fn fill(self, clock: &DotSet) -> Filled {
         let mut context = clock.clone();
         context.union(&self.residual);
@@ -151,18 +152,20 @@ impl<C> Default for Filled<C> {
 }
 
 impl Filled {
-    /// The state to store beside `clock`. A leftover that is all that stays has the whole context but its floor: it may outlive the
-    /// clock, and a delete that no other replica has must not then work without its dot (decision 0067).
+    /// Removes the part of the context that `clock` covers.
+    ///
+    /// If only a residual context remains, it keeps the whole context except the GC watermark. It can outlive a reset
+    /// of the clock, and a delete that no other replica has seen must not take effect without its own dot.
     pub fn strip(self, clock: &DotSet) -> Object {
-        let mut leftover = self.context.compact_difference(clock);
-        if self.versions.is_empty() && !leftover.is_empty() && !broken(Mutation::DeleteForgetsDot) {
-            let minted = self.context.iter().filter(|(actor, _)| *actor != Actor::GC_WATERMARK);
-            minted.for_each(|(actor, counters)| leftover.insert_all(actor, counters));
+        let mut residual = self.context.compact_difference(clock);
+        if self.versions.is_empty() && !residual.is_empty() && !broken(Mutation::DeleteForgetsDot) {
+            let real = self.context.iter().filter(|(actor, _)| *actor != Actor::GC_WATERMARK);
+            real.for_each(|(actor, counters)| residual.insert_all(actor, counters));
         }
-        Object { versions: self.versions, residual: leftover }
+        Object { versions: self.versions, residual }
     }
 
-    /// The state without its values.
+    /// Returns the state without values.
     pub fn outline(&self) -> Outline {
         let versions = self.versions.iter().map(|v| Version { dot: v.dot, content: () }).collect();
         Filled { versions, context: self.context.clone() }
@@ -170,10 +173,10 @@ impl Filled {
 }
 
 impl<C: Clone> Filled<C> {
-    /// Merges two states of one key. A version survives if both have it, or if the side without it
-    /// has not seen it. Commutative, associative, idempotent.
+    /// Merges two states of one key. A version survives if both sides have it, or if the side without it has not seen
+    /// it. The operation is commutative, associative and idempotent.
     pub fn merge(mut self, other: &Filled<C>) -> Filled<C> {
-        // Replicas that agree are the rule.
+        // Skip the work in the common case that the replicas agree.
         if !self.versions.iter().map(|v| v.dot).eq(other.versions.iter().map(|v| v.dot)) {
             self.versions = self.surviving(other);
         }
@@ -189,8 +192,7 @@ impl<C: Clone> Filled<C> {
         versions
     }
 
-    /// A client's write: supersedes exactly the versions in `seen`; `content` is the new version,
-    /// none for a delete.
+    /// Applies a client's write, which supersedes exactly the versions in `seen`. `content` is `None` for a delete.
     pub fn update(mut self, seen: &DotSet, dot: Dot, content: Option<C>) -> Filled<C> {
         self.versions.retain(|v| !seen.contains(v.dot));
         self.context.union(seen);
@@ -204,39 +206,39 @@ impl<C: Clone> Filled<C> {
 }
 
 impl<C> Filled<C> {
-    /// Is this dot one of the live versions?
+    /// Returns whether `dot` belongs to a live version.
     pub fn has(&self, dot: Dot) -> bool {
         self.versions.binary_search_by_key(&dot, |v| v.dot).is_ok()
     }
 
-    /// The dots of the live versions.
+    /// Returns the dots of the live versions.
     pub fn live_dots(&self) -> DotSet {
         self.versions.iter().map(|v| v.dot).collect()
     }
 
-    /// The hash that conditions compare: of the live dots alone.
+    /// Returns the hash of the live dots, which conditional requests compare.
     pub fn live_hash(&self) -> u64 {
         live_hash(self.versions.iter().map(|v| v.dot))
     }
 }
 
-/// Hash of live dots in ascending order, the same on every node; 0 when there are none.
+/// Returns a platform-independent hash of dots given in ascending order, or 0 if there are none.
 pub fn live_hash(mut dots: impl Iterator<Item = Dot>) -> u64 {
     let Some(first) = dots.next() else { return 0 };
-    // Nearly always one: the state for a stream of many is much larger than what it is about.
+    // Fast path for a single dot, which avoids initializing the large streaming state.
     let Some(second) = dots.next() else { return xxhash_rust::xxh3::xxh3_64(&dot_bytes(first)) };
     let mut hasher = xxhash_rust::xxh3::Xxh3::new();
     [first, second].into_iter().chain(dots).for_each(|dot| hasher.update(&dot_bytes(dot)));
     hasher.digest()
 }
 
-/// Actor, then counter, little-endian.
+/// Encodes the actor and then the counter, both little-endian.
 fn dot_bytes(dot: Dot) -> [u8; 16] {
     (u128::from(dot.counter) << 64 | u128::from(dot.actor.0)).to_le_bytes()
 }
 
-/// One key's share of its partition's hash (PROTOCOL R20): the hash of (key, live dots), 0 when
-/// nothing is live. The partition's hash is the exclusive or of its keys' shares, so it needs no order.
+/// Returns one key's contribution to its partition's data hash: a hash of the key and its live dots, or 0 if there are
+/// none. The partition hash is the XOR of all contributions, so order does not matter (data-hash rule).
 pub fn entry_hash(key: &Key, versions: &[Version]) -> u64 {
     if versions.is_empty() {
         return 0;

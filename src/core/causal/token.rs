@@ -1,4 +1,4 @@
-//! What a client carries between a read and a write: opaque, authenticated, bound to its key.
+//! Context tokens, which clients pass from a read to a write. They are opaque, authenticated and bound to one key.
 
 use super::{Actor, Dot, DotSet, Intervals};
 use crate::base::varint::{put_varint, take_u64, take_varint};
@@ -7,44 +7,44 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use std::fmt;
 
-/// Longest token text accepted. A healthy cluster's tokens stay far below (API.md section 2).
+/// Maximum length of a token's text, in bytes. Tokens of a healthy cluster are much shorter.
 pub const MAX_TOKEN_BYTES: usize = 1024;
 
-/// First byte of every token.
+/// The format version, stored in the first byte.
 const FORMAT: u8 = 1;
 
-/// A forged counter would silently erase later writes: 16 bytes make forging hopeless.
+/// Length of the MAC. It must be unforgeable, because a forged counter would silently erase later writes.
 const TAG_BYTES: usize = 16;
 
-/// Room for the clock of three replicas with a few gaps, and the tag.
+/// Initial buffer size: three actors with a few gaps, plus the MAC.
 const TYPICAL_BYTES: usize = 96;
 
-/// The context a client has seen, with the hash of the live dots it was shown.
+/// The contents of a context token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Token {
-    /// What a write with this token supersedes.
+    /// The dots that a write with this token supersedes.
     pub context: DotSet,
-    /// What conditions compare.
+    /// The hash of the live dots that the client read, used by conditional requests.
     pub live_hash: u64,
 }
 
-/// A cluster's secret for tokens: 32 bytes, the same on all nodes.
+/// The 32-byte key that signs tokens. All nodes of a cluster share it.
 #[derive(Clone)]
 pub struct TokenSecret([u8; 32]);
 
-/// A token that is not to be believed. It is refused (400), never ignored.
+/// Why a token is invalid. A request with an invalid token fails with 400; the token is never ignored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    /// Not base64url, too long, truncated or of an unknown format.
-    #[error("not a context token of this cluster's format")]
+    /// The token is not base64url, is too long or truncated, or has an unknown format.
+    #[error("the context token is malformed")]
     Malformed,
-    /// The tag does not fit key, contents and secret.
-    #[error("the context token does not verify for this key; tokens are bound to their key and cluster")]
+    /// The MAC does not match the key, the contents and any of the secrets.
+    #[error("the context token is not valid for this key; tokens are bound to their key and cluster")]
     Forged,
 }
 
 impl TokenSecret {
-    /// Wraps the 32 secret bytes.
+    /// Creates a secret from its raw bytes.
     pub fn new(bytes: [u8; 32]) -> Self {
         Self(bytes)
     }
@@ -67,15 +67,16 @@ impl fmt::Debug for TokenSecret {
 }
 
 impl Token {
-    /// The token of a state a client was shown.
+    /// Creates the token for a state with this context and these live dots.
     pub fn of(context: DotSet, live: &DotSet) -> Token {
         Token { context, live_hash: super::live_hash(live.dots()) }
     }
 
-    /// The text handed to a client. `shown` are the live dots the client was shown: above the size
-    /// limit, other intervals are dropped, never rounded up (PROTOCOL R14): an under-claim gives at
-    /// worst a passing false sibling. Of very many siblings some are left out, too: they outlive the write, and the
-    /// next one covers them.
+    /// Encodes and signs the token in at most [`MAX_TOKEN_BYTES`] (token-size rule).
+    ///
+    /// `shown` contains the live dots returned to the client. If the token is too long, the ranges above each base are
+    /// dropped, except for `shown`. If it is still too long, only some of `shown` are kept. A smaller context is safe:
+    /// at worst the write leaves a sibling, which a later write supersedes.
     pub fn sign(&self, secret: &TokenSecret, key: &Key, shown: &DotSet) -> String {
         let whole = self.encode(secret, key);
         if whole.len() <= MAX_TOKEN_BYTES {
@@ -101,14 +102,14 @@ impl Token {
         }
     }
 
-    /// Reads a client's text; the first of `secrets` that verifies counts (two during a rotation).
+    /// Verifies and decodes a client's token. Any of `secrets` may match; there are two during a secret rotation.
     pub fn verify(secrets: &[TokenSecret], key: &Key, text: &str) -> Result<Token, TokenError> {
         if text.len() > MAX_TOKEN_BYTES {
             return Err(TokenError::Malformed);
         }
         let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| TokenError::Malformed)?;
         let (body, tag) = bytes.split_last_chunk::<TAG_BYTES>().ok_or(TokenError::Malformed)?;
-        // blake3::Hash compares in constant time; the tag must not be guessed byte by byte.
+        // `blake3::Hash` compares in constant time, which prevents guessing the MAC byte by byte.
         let padded = |tag: &[u8; TAG_BYTES]| {
             let mut wide = [0; 32];
             wide.iter_mut().zip(tag).for_each(|(to, from)| *to = *from);
@@ -181,7 +182,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_token_comes_back_for_its_key_alone(context in contexts(), live_hash in any::<u64>()) {
+        fn token_verifies_only_with_its_key_and_secret(context in contexts(), live_hash in any::<u64>()) {
             let (secret, other) = (TokenSecret::new([1; 32]), TokenSecret::new([2; 32]));
             let token = Token { context, live_hash };
             let text = token.sign(&secret, &key("a"), &DotSet::EMPTY);
@@ -191,7 +192,7 @@ mod tests {
         }
 
         #[test]
-        fn one_changed_character_is_refused(context in contexts(), at in any::<prop::sample::Index>()) {
+        fn modified_or_truncated_token_is_rejected(context in contexts(), at in any::<prop::sample::Index>()) {
             let secret = TokenSecret::new([1; 32]);
             let text = Token { context, live_hash: 1 }.sign(&secret, &key("a"), &DotSet::EMPTY);
             let mut bytes = text.clone().into_bytes();
@@ -204,14 +205,14 @@ mod tests {
         }
 
         #[test]
-        fn any_text_is_refused_without_a_panic(text in ".{0,80}", bytes in prop::collection::vec(any::<u8>(), 0..80)) {
+        fn arbitrary_input_is_rejected(text in ".{0,80}", bytes in prop::collection::vec(any::<u8>(), 0..80)) {
             prop_assert!(Token::verify(&[TokenSecret::new([1; 32])], &key("a"), &text).is_err());
             let _ = decode(&bytes);
         }
     }
 
     #[test]
-    fn a_token_for_siblings_of_everybody_is_one_that_is_accepted() {
+    fn token_for_the_maximum_number_of_siblings_fits() {
         let secret = TokenSecret::new([1; 32]);
         let dot = |actor| Dot { actor: Actor(actor), counter: u64::MAX / 2 + actor };
         let shown: DotSet = (1..=MAX_SIBLINGS as u64).map(dot).collect();
@@ -221,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_taken_unverified_is_noticed() {
+    fn mutation_token_not_verified_is_detected() {
         let text =
             Token { context: DotSet::EMPTY, live_hash: 1 }.sign(&TokenSecret::new([2; 32]), &key("a"), &DotSet::EMPTY);
         let open = || Token::verify(&[TokenSecret::new([1; 32])], &key("a"), &text);
@@ -229,11 +230,11 @@ mod tests {
         crate::base::mutation::activate(Some(Mutation::TokenNotVerified));
         let opened = open();
         crate::base::mutation::activate(None);
-        assert!(opened.is_ok(), "the fault is not in the program: the test above would not show it");
+        assert!(opened.is_ok(), "the mutation had no effect");
     }
 
     #[test]
-    fn above_the_limit_a_token_claims_less_never_more() {
+    fn oversized_token_shrinks_to_a_subset() {
         let secret = TokenSecret::new([1; 32]);
         let dot = |actor, counter| Dot { actor: Actor(actor), counter };
         let context: DotSet = (1..2000).map(|c| dot(c % 3, c * 5)).chain((1..9).map(|c| dot(7, c))).collect();

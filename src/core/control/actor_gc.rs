@@ -1,4 +1,4 @@
-//! Who proposes that older epochs are sealed, and when (PROTOCOL R10; docs/sealing.md).
+//! Decides when to start a round of actor GC (actor-GC rule). See docs/internals/actor-gc.md.
 
 use super::{LayoutInput, View};
 use crate::base::{NodeId, Time};
@@ -6,29 +6,29 @@ use crate::membership::MemberTable;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Between two proposals of one node: each is a version of the layout, and everyone draws a new actor.
+/// Minimum interval between proposals. Each one adds a layout version and makes every node rotate its actor.
 const MIN_INTERVAL: Duration = Duration::from_secs(600);
 
-/// The same after one that has sealed nothing: a node is not to seal, or has lost its disk since. Then all clocks have grown by
-/// an actor of each node.
+/// Interval after a round that did not complete, because a node has actor GC disabled or lost its disk. Such a round
+/// only adds one actor per node to every clock.
 const INTERVAL_AFTER_FAILURE: Duration = Duration::from_secs(24 * 3600);
 
-/// The number of the proposals that nobody else has asked for.
+/// The request id of proposals that no operator is waiting for.
 pub(super) const INTERNAL_REQUEST: u64 = u64::MAX;
 
-/// When dead actors are sealed. The same on all nodes.
+/// When dead actors are pruned from clocks. Must be the same on all nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ActorGcMode {
-    /// Not while this node is in the layout. So no backup is older than a seal, and a restored replica takes writes at once;
-    /// else it takes none before it has compared clocks.
+    /// No round can complete while this node is in the layout. A backup then never predates a round, so a restored
+    /// replica accepts writes immediately. In the other modes it first compares clocks with its peers.
     Never,
-    /// When the node is told to.
+    /// Only when explicitly started.
     OnRequest,
-    /// When clocks are full of the dead, too.
+    /// When explicitly started, and whenever clocks contain many dead actors.
     Automatic,
 }
 
-/// What a node remembers of its proposals.
+/// Proposes and rate-limits actor GC layouts.
 #[derive(Debug)]
 pub(super) struct ActorGcProposer {
     mode: ActorGcMode,
@@ -36,26 +36,26 @@ pub(super) struct ActorGcProposer {
 }
 
 impl ActorGcProposer {
-    pub(super) fn new(sealing: ActorGcMode) -> Self {
-        Self { mode: sealing, proposed_at: None }
+    pub(super) fn new(mode: ActorGcMode) -> Self {
+        Self { mode, proposed_at: None }
     }
 
-    /// Clocks are full of the dead: the first node of the layout proposes, if everyone is there and nothing else is under way.
+    /// Proposes a round if this node is first in the layout, all nodes are up, and no layout change is in progress.
     pub(super) fn propose_if_due(&mut self, now: Time, view: &View, members: &MemberTable) -> LayoutInput {
         let nodes = &view.layouts.newest().nodes;
         let first = nodes.first().is_some_and(|node| node.id == view.me);
         let all_up = nodes.iter().all(|node| view.is_up(node.id));
         let quiet = view.layouts.versions.len() == 1 && view.layouts.ending.is_empty();
         let failed = view.layouts.gc_layout().is_some() && view.layouts.closed_gc_layout().is_none();
-        let pause = if failed { INTERVAL_AFTER_FAILURE } else { MIN_INTERVAL };
-        let due = self.proposed_at.is_none_or(|at| now.since(at) >= pause);
+        let interval = if failed { INTERVAL_AFTER_FAILURE } else { MIN_INTERVAL };
+        let due = self.proposed_at.is_none_or(|at| now.since(at) >= interval);
         if self.mode != ActorGcMode::Automatic || !(first && all_up && quiet && due) {
             return LayoutInput::Tick;
         }
         self.propose(now, view, members)
     }
 
-    /// The next version, if it is known under which actor each node is.
+    /// Proposes an actor GC layout, provided that the current actor of every node is known.
     pub(super) fn propose(&mut self, now: Time, view: &View, members: &MemberTable) -> LayoutInput {
         let newest = view.layouts.newest();
         let actor = |node: NodeId| members.get(&node).map(|member| member.identity.actor);

@@ -1,5 +1,4 @@
-//! Who is there, who owns what, and what is agreed on: the detector's verdicts, the standing connections, the layouts and
-//! the policies.
+//! Combines the failure detector, peer connections, layouts and policies into one state machine.
 
 use super::actor_gc::{ActorGcMode, ActorGcProposer, INTERNAL_REQUEST};
 use super::{
@@ -16,11 +15,11 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The node's other machine, beside [`crate::node::Node`]: it runs the failure detector, keeps the layouts and the
-/// policies, and makes the [`View`] that all shards route by. Drivers treat it as they treat the node: inputs in, effects out, a deadline.
+/// The control plane of one node. Runs the failure detector, replicates layouts and policies, and publishes the
+/// [`View`] that the shards route by.
 ///
-/// A peer is up if membership says so *and* a connection to it stands (decision 0021): what is sent to one
-/// that is only believed alive is lost, and with it a request that cannot be sent twice.
+/// A peer is up only if membership reports it reachable *and* a connection to it is open. A request sent without a
+/// connection would be lost, and a forwarded write cannot be retried safely.
 #[derive(Debug)]
 pub struct Control {
     detector: Detector,
@@ -32,176 +31,176 @@ pub struct Control {
     from_detector: Vec<DetectorEffect>,
     from_layouts: Vec<LayoutEffect>,
     actor_gc: ActorGcProposer,
-    /// Under which the store goes on, if that has changed.
+    /// The store's actor, if it was rotated since startup.
     rotated_actor: Option<Actor>,
     from_policies: Vec<PolicyEffect>,
 }
 
-/// How far a shard has come with the layouts.
+/// One shard's progress through a layout change.
 #[derive(Debug, Clone, Copy, Default)]
 struct ShardProgress {
-    /// The last revision that it has reported as drained.
+    /// The last revision reported as drained.
     drained: u64,
-    /// The last version it is filled in, and the revision under which that was seen.
+    /// The last version reported as bootstrapped, and the revision of that report.
     bootstrapped: (u64, u64),
-    /// The last version that it has closed.
+    /// The last version reported as closed.
     closed: u64,
 }
 
-/// Something happened that membership or layout may have to know.
+/// An input to [`Control`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ControlInput {
-    /// For the detector.
+    /// An input for the failure detector.
     Detector(DetectorInput),
-    /// The peers that a connection stands to, each with the random number of its process. All of them, every time.
+    /// The complete set of connected peers, each with its boot id.
     Links(BTreeMap<NodeId, u64>),
-    /// A peer says something about layouts. The driver has authenticated `from`.
+    /// A layout message from a peer.
     Layout {
-        /// Who.
+        /// The sender, authenticated by the driver.
         from: NodeId,
-        /// What.
+        /// The message.
         message: LayoutMessage,
     },
-    /// An operator wants this layout to be the next version. Answered exactly once, by [`ControlEffect::Applied`].
+    /// An operator's request to make a layout the next version. Gets exactly one [`ControlEffect::Applied`].
     Apply {
-        /// The driver's number, unique while it is open.
+        /// A request id chosen by the driver, unique among requests in flight.
         request: u64,
-        /// The version that it was planned from.
+        /// The version that the layout was planned from.
         expected: u64,
-        /// The layout.
+        /// The proposed layout.
         layout: Arc<Layout>,
     },
-    /// An operator stops the transfers of changes in the whole cluster, or lets them go on. Answered by
-    /// [`ControlEffect::Ordered`] once that is durable.
+    /// An operator's request to pause or resume data transfers in the whole cluster. Gets
+    /// [`ControlEffect::TransfersSet`] once the setting is durable.
     SetTransfers {
-        /// The driver's number, unique while it is open.
+        /// A request id chosen by the driver, unique among requests in flight.
         request: u64,
-        /// Which of the two.
+        /// The new mode.
         mode: TransferMode,
     },
-    /// The one answer to [`ControlEffect::Persist`].
+    /// The last [`ControlEffect::Persist`] is durable.
     Persisted,
-    /// For the policies: a peer's message, an operator's change, the one answer to [`PolicyEffect::Persist`].
+    /// An input for the policy replicator.
     Policies(PolicyInput),
-    /// As [`crate::node::Effect::Drained`] says.
+    /// A shard has finished all requests from older revisions and dropped the partitions that it no longer owns.
     Drained {
-        /// Which shard.
+        /// The reporting shard.
         shard: usize,
-        /// Under which revision.
+        /// The revision of [`super::LiveLayouts`] that the shard has drained.
         revision: u64,
     },
-    /// As [`crate::node::Effect::Filled`] says.
+    /// A shard has bootstrapped all its partitions of a layout version.
     Bootstrapped {
-        /// Which shard.
+        /// The reporting shard.
         shard: usize,
-        /// Under which revision.
+        /// The revision of [`super::LiveLayouts`] that the shard was using.
         revision: u64,
-        /// In which version.
+        /// The layout version.
         version: u64,
     },
-    /// As [`crate::node::Effect::Closed`] says.
+    /// A shard has no requests or hints left from before an actor GC layout.
     Closed {
-        /// Which shard.
+        /// The reporting shard.
         shard: usize,
-        /// Which version.
+        /// The version of the actor GC layout.
         version: u64,
     },
-    /// As [`crate::node::Effect::Crowded`] says.
+    /// A shard's clocks contain many dead actors. Starts actor GC in [`ActorGcMode::Automatic`].
     ActorGcNeeded,
-    /// The store goes on under this actor: gossip tells everyone.
+    /// The store has switched to a new actor, which must be gossiped.
     ActorRotated {
-        /// The new one.
+        /// The new actor.
         actor: Actor,
     },
-    /// Propose that older epochs are sealed, as soon as their dots are level: the next version of the layout, which moves nothing.
-    /// Not answered; nothing happens if another change is under way.
+    /// Starts actor GC by proposing a layout that only advances the epoch. Gets no response, and is ignored while
+    /// another layout change is in progress.
     StartActorGc,
 }
 
-/// What [`Control`] asks of its driver.
+/// An action for the driver to perform.
 #[derive(Debug, Clone)]
 pub enum ControlEffect {
-    /// Send one datagram, best effort.
+    /// Send a membership datagram, best effort.
     SendDatagram {
         /// The receiver's membership address.
         to: String,
         /// At most [`crate::membership::MAX_DATAGRAM_BYTES`].
         bytes: Bytes,
     },
-    /// Send one message over a stream of its own, best effort.
+    /// Send a membership full sync message over its own stream, best effort.
     SendFullSync {
         /// The receiver's membership address.
         to: String,
         /// At most [`crate::membership::MAX_FULL_SYNC_BYTES`].
         bytes: Bytes,
     },
-    /// Send to each of these peers, best effort, as [`crate::replication::Message::Layout`].
+    /// Send a [`crate::replication::Message::Layout`], best effort.
     SendLayout {
-        /// To whom.
+        /// The receivers.
         to: Vec<NodeId>,
-        /// What.
+        /// The message.
         message: LayoutMessage,
     },
-    /// Make this durable in place of what was before. Answered once by [`ControlInput::Persisted`], however late; if
-    /// it never can be made durable the process must end.
+    /// Durably replace the stored layout state, then pass [`ControlInput::Persisted`]. The write may be delayed
+    /// indefinitely. If it fails permanently, the process must exit.
     Persist(Box<LayoutState>),
-    /// Send to each of these peers, best effort, as [`crate::replication::Message::Policy`].
+    /// Send a [`crate::replication::Message::Policy`], best effort.
     SendPolicy {
-        /// To whom.
+        /// The receivers.
         to: Vec<NodeId>,
-        /// What.
+        /// The message.
         message: PolicyMessage,
     },
-    /// Make these durable in place of those before. Answered once by [`PolicyInput::Persisted`]; if they cannot be made
-    /// durable the process must end.
+    /// Durably replace the stored policies, then pass [`PolicyInput::Persisted`]. If the write fails, the process must
+    /// exit.
     PersistPolicies(Arc<Policies>),
-    /// These are in force. Only the newest count.
+    /// Apply these policies in place of the previous ones.
     Policies(Arc<Policies>),
-    /// As [`PolicyEffect::Compared`] says.
+    /// The initial policy sync has completed. See [`PolicyEffect::Synced`].
     PoliciesSynced,
-    /// Answers a [`PolicyInput::Write`].
+    /// The response to [`PolicyInput::Write`].
     PolicyWritten {
-        /// As in the input.
+        /// The request id from the input.
         request: u64,
-        /// In force, or why not.
+        /// `Ok` once the write is durable on this node.
         result: Result<(), PolicyError>,
     },
-    /// Answers an [`ControlInput::Apply`].
+    /// The response to [`ControlInput::Apply`].
     Applied {
-        /// As in the input.
+        /// The request id from the input.
         request: u64,
-        /// In force, or why not.
+        /// `Ok` if the layout was chosen.
         result: Result<(), ApplyError>,
     },
-    /// Answers an [`ControlInput::Transfers`].
+    /// The response to [`ControlInput::SetTransfers`].
     TransfersSet {
-        /// As in the input.
+        /// The request id from the input.
         request: u64,
     },
-    /// Hand this to the node: [`crate::node::Input::View`]. Only the newest counts.
+    /// Pass this view to the shards. It supersedes all earlier views.
     View(Arc<View>),
-    /// The members changed in these ways; [`Control::members`] shows how they are now.
+    /// Members have changed. [`Control::members`] returns their current records.
     Members(Vec<MemberEvent>),
-    /// Something about layouts, for logs and metrics.
+    /// A layout event, for logs and metrics.
     LayoutEvent(LayoutEvent),
-    /// What this node says of itself cannot be gossiped.
+    /// An update of this node's identity was invalid and has not been gossiped.
     IdentityRejected(crate::membership::IdentityError),
 }
 
 impl Control {
-    /// Knows nobody yet. `detector` and the keepers must be this node's; it has so many shards.
+    /// Creates the control plane of node `me`, which has `shards` shards. All components must belong to that node.
     pub fn new(
         me: NodeId,
-        keeper: LayoutReplicator,
+        layouts: LayoutReplicator,
         policies: PolicyReplicator,
         detector: Detector,
         shards: usize,
     ) -> Self {
-        let view = Arc::new(View::initial(me, &keeper).with_namespaces(policies.policies()));
+        let view = Arc::new(View::initial(me, &layouts).with_namespaces(policies.policies()));
         let progress = vec![ShardProgress::default(); shards.max(1)];
         Self {
             detector,
-            layouts: keeper,
+            layouts,
             policies,
             progress,
             links: BTreeMap::new(),
@@ -214,42 +213,40 @@ impl Control {
         }
     }
 
-    /// The same, with another rule for when dead actors are sealed.
-    pub fn with_actor_gc(mut self, sealing: ActorGcMode) -> Self {
-        self.actor_gc = ActorGcProposer::new(sealing);
+    /// Sets the actor GC mode. The default is [`ActorGcMode::Never`].
+    pub fn with_actor_gc(mut self, mode: ActorGcMode) -> Self {
+        self.actor_gc = ActorGcProposer::new(mode);
         self
     }
 
-    /// Takes one input, and whatever is due by now.
+    /// Handles one input and all expired timers, and appends the resulting effects.
     pub fn handle(&mut self, now: Now, input: ControlInput, effects: &mut Vec<ControlEffect>) {
-        let (mut to_detector, mut to_keeper, mut to_policies) =
+        let (mut to_detector, mut to_layouts, mut to_policies) =
             (DetectorInput::Tick, LayoutInput::Tick, PolicyInput::Tick);
         match input {
             ControlInput::Detector(input) => to_detector = input,
             ControlInput::Links(links) => self.links = links,
-            ControlInput::Layout { from, message } => to_keeper = LayoutInput::Message { from, message },
+            ControlInput::Layout { from, message } => to_layouts = LayoutInput::Message { from, message },
             ControlInput::Apply { request, expected, layout } => {
-                to_keeper = LayoutInput::Apply { request, expected, layout };
+                to_layouts = LayoutInput::Apply { request, expected, layout };
             }
-            ControlInput::SetTransfers { request, mode: order } => {
-                to_keeper = LayoutInput::SetTransfers { request, mode: order }
-            }
-            ControlInput::Persisted => to_keeper = LayoutInput::Persisted,
+            ControlInput::SetTransfers { request, mode } => to_layouts = LayoutInput::SetTransfers { request, mode },
+            ControlInput::Persisted => to_layouts = LayoutInput::Persisted,
             ControlInput::Policies(input) => to_policies = input,
-            ControlInput::Drained { shard, revision } => to_keeper = self.drained(shard, revision),
+            ControlInput::Drained { shard, revision } => to_layouts = self.drained(shard, revision),
             ControlInput::Bootstrapped { shard, revision, version } => {
-                to_keeper = self.bootstrapped(shard, revision, version)
+                to_layouts = self.bootstrapped(shard, revision, version)
             }
-            ControlInput::Closed { shard, version } => to_keeper = self.closed(shard, version),
+            ControlInput::Closed { shard, version } => to_layouts = self.closed(shard, version),
             ControlInput::ActorRotated { actor } => {
                 self.rotated_actor = Some(actor);
                 self.update_identity(now, effects);
             }
             ControlInput::ActorGcNeeded => {
-                to_keeper = self.actor_gc.propose_if_due(now.time, &self.view, self.detector.members())
+                to_layouts = self.actor_gc.propose_if_due(now.time, &self.view, self.detector.members())
             }
             ControlInput::StartActorGc => {
-                to_keeper = self.actor_gc.propose(now.time, &self.view, self.detector.members())
+                to_layouts = self.actor_gc.propose(now.time, &self.view, self.detector.members())
             }
         }
         self.run_detector(now, to_detector, effects);
@@ -261,7 +258,7 @@ impl Control {
             self.run_policies(now, PolicyInput::Peers(up.clone()), effects);
             self.run_layouts(now, LayoutInput::Peers(up), effects);
         }
-        self.run_layouts(now, to_keeper, effects);
+        self.run_layouts(now, to_layouts, effects);
         self.run_policies(now, to_policies, effects);
     }
 
@@ -273,24 +270,24 @@ impl Control {
     }
 
     fn run_layouts(&mut self, now: Now, input: LayoutInput, effects: &mut Vec<ControlEffect>) {
-        let mut from_keeper = std::mem::take(&mut self.from_layouts);
-        self.layouts.handle(now, input, &mut from_keeper);
-        for effect in from_keeper.drain(..) {
+        let mut from_layouts = std::mem::take(&mut self.from_layouts);
+        self.layouts.handle(now, input, &mut from_layouts);
+        for effect in from_layouts.drain(..) {
             match effect {
                 LayoutEffect::Send { to, message } => effects.push(ControlEffect::SendLayout { to, message }),
                 LayoutEffect::Persist(state) => effects.push(ControlEffect::Persist(Box::new(state))),
-                // Whoever proposes of itself tries again later.
+                // Internal proposals have no client; actor GC retries later.
                 LayoutEffect::Applied { request: INTERNAL_REQUEST, .. } => {}
                 LayoutEffect::Applied { request, result } => effects.push(ControlEffect::Applied { request, result }),
                 LayoutEffect::TransfersSet { request } => effects.push(ControlEffect::TransfersSet { request }),
-                LayoutEffect::Event(notice) => effects.push(ControlEffect::LayoutEvent(notice)),
+                LayoutEffect::Event(event) => effects.push(ControlEffect::LayoutEvent(event)),
                 LayoutEffect::Live(layouts) => {
                     self.publish_view(View { layouts, ..(*self.view).clone() }, effects);
                     self.update_identity(now, effects);
                 }
             }
         }
-        self.from_layouts = from_keeper;
+        self.from_layouts = from_layouts;
         let confirmation = self.layouts.confirmation();
         if confirmation != self.view.confirmation {
             self.publish_view(View { confirmation, ..(*self.view).clone() }, effects);
@@ -317,7 +314,7 @@ impl Control {
         effects.push(ControlEffect::View(Arc::clone(&self.view)));
     }
 
-    /// Gossip says which version each node goes by, and under which actor.
+    /// Gossips this node's newest layout version and its actor if either has changed.
     fn update_identity(&mut self, now: Now, effects: &mut Vec<ControlEffect>) {
         let newest = Arc::clone(self.view.layouts.newest());
         let own = self.detector.members().get(&self.view.me).map(|member| Identity::clone(&member.identity));
@@ -329,7 +326,7 @@ impl Control {
         }
     }
 
-    /// What all shards have drained.
+    /// Returns the newest revision that all shards have drained, as an input for the layout replicator.
     fn drained(&mut self, shard: usize, revision: u64) -> LayoutInput {
         if let Some(progress) = self.progress.get_mut(shard) {
             progress.drained = progress.drained.max(revision);
@@ -340,7 +337,7 @@ impl Control {
         }
     }
 
-    /// What all shards are filled in, by the last of them.
+    /// Returns `Complete` once the last shard has bootstrapped the version.
     fn bootstrapped(&mut self, shard: usize, revision: u64, version: u64) -> LayoutInput {
         if let Some(progress) = self.progress.get_mut(shard) {
             progress.bootstrapped = (version, revision);
@@ -351,7 +348,7 @@ impl Control {
         LayoutInput::Tick
     }
 
-    /// What all shards have closed.
+    /// Returns `Closed` once the last shard has closed the version.
     fn closed(&mut self, shard: usize, version: u64) -> LayoutInput {
         if let Some(progress) = self.progress.get_mut(shard) {
             progress.closed = version;
@@ -360,32 +357,32 @@ impl Control {
         if all { LayoutInput::Closed { version } } else { LayoutInput::Tick }
     }
 
-    /// When to call `handle` with a tick at the latest.
+    /// Returns the latest time at which [`Self::handle`] must be called again.
     pub fn deadline(&self) -> Time {
         self.detector.deadline().min(self.layouts.deadline()).min(self.policies.deadline())
     }
 
-    /// Everyone known, this node included.
+    /// Returns all known members, including this node.
     pub fn members(&self) -> &MemberTable {
         self.detector.members()
     }
 
-    /// How far the nodes of the live layouts have come, as far as this one knows.
+    /// Returns the last known progress of the members of all live layouts.
     pub fn trackers(&self) -> BTreeMap<NodeId, LayoutTracker> {
         self.layouts.trackers()
     }
 
-    /// The policies in force here.
+    /// Returns the policies in effect on this node.
     pub fn policies(&self) -> &Arc<Policies> {
         self.policies.policies()
     }
 
-    /// As [`PolicyKeeper::is_compared`] says.
+    /// Returns whether the initial policy sync has completed.
     pub fn policies_synced(&self) -> bool {
         self.policies.is_synced()
     }
 
-    /// Whom this node takes for up, and the layouts it goes by.
+    /// Returns the current view.
     pub fn view(&self) -> &Arc<View> {
         &self.view
     }
@@ -395,11 +392,11 @@ impl Control {
         others.map(|(node, member)| (*node, self.state_of(*node, member.state)))
     }
 
-    /// The suspect may still answer, so it counts as up.
+    /// A suspected peer counts as up because it may still respond.
     fn state_of(&self, node: NodeId, state: MemberState) -> PeerState {
         match (state, self.links.get(&node)) {
-            (MemberState::Alive | MemberState::Suspect, Some(epoch)) => PeerState::Up { boot_id: *epoch },
-            (MemberState::Left, Some(epoch)) => PeerState::Leaving { boot_id: *epoch },
+            (MemberState::Alive | MemberState::Suspect, Some(boot_id)) => PeerState::Up { boot_id: *boot_id },
+            (MemberState::Left, Some(boot_id)) => PeerState::Leaving { boot_id: *boot_id },
             _ => PeerState::Down,
         }
     }

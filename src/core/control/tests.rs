@@ -1,4 +1,4 @@
-//! Control: two of them, with a post that delivers at once.
+//! Tests of two control planes connected by a network without delay.
 
 use crate::base::{ClusterId, NodeId, Now, Random, Time, WallTime};
 use crate::control::{
@@ -42,9 +42,9 @@ fn control(layout: &Arc<Layout>, node: u64) -> Control {
     let seeds = vec![address(1), address(2)];
     let detector = Detector::new(DetectorConfig::default(), identity, seeds, Random::from_seed(node)).unwrap();
     let state = LayoutState::new(layout.clone());
-    let keeper = LayoutReplicator::new(NodeId(node), LayoutTimings::default(), state, Random::from_seed(node));
+    let layouts = LayoutReplicator::new(NodeId(node), LayoutTimings::default(), state, Random::from_seed(node));
     let policies = PolicyReplicator::new(NodeId(node), Policies::default(), Random::from_seed(node));
-    Control::new(NodeId(node), keeper, policies, detector, 1)
+    Control::new(NodeId(node), layouts, policies, detector, 1)
 }
 
 impl Pair {
@@ -67,14 +67,14 @@ impl Pair {
         self.controls.get_mut(&address(1)).unwrap()
     }
 
-    /// Hands an input to node 1 and lets both talk until they fall silent.
-    fn tell(&mut self, input: ControlInput) {
-        self.tell_node(1, input);
+    /// Passes an input to node 1 and delivers messages until none remain.
+    fn input(&mut self, input: ControlInput) {
+        self.input_at(1, input);
     }
 
-    fn tell_node(&mut self, node: u64, input: ControlInput) {
-        let mut post = VecDeque::from([(address(node), input)]);
-        while let Some((to, input)) = post.pop_front() {
+    fn input_at(&mut self, node: u64, input: ControlInput) {
+        let mut queue = VecDeque::from([(address(node), input)]);
+        while let Some((to, input)) = queue.pop_front() {
             let now = Now { time: self.now, wall: WallTime(1) };
             let mut effects = Vec::new();
             let Some(control) = self.controls.get_mut(&to) else { continue };
@@ -94,21 +94,21 @@ impl Pair {
                     }
                     _ => continue,
                 };
-                post.push_back((to, ControlInput::Detector(input)));
+                queue.push_back((to, ControlInput::Detector(input)));
             }
         }
     }
 
-    /// Time passes for both.
+    /// Advances the clock, ticking node 1.
     fn pass(&mut self, seconds: u64) {
         for _ in 0..seconds * 20 {
             self.now.0 += 50_000;
-            self.tell(ControlInput::Detector(DetectorInput::Tick));
+            self.input(ControlInput::Detector(DetectorInput::Tick));
         }
     }
 
-    fn link(&mut self, epoch: Option<u64>) {
-        self.tell(ControlInput::Links(epoch.map(|epoch| (NodeId(2), epoch)).into_iter().collect()));
+    fn link(&mut self, boot_id: Option<u64>) {
+        self.input(ControlInput::Links(boot_id.map(|boot_id| (NodeId(2), boot_id)).into_iter().collect()));
     }
 
     fn peer(&mut self) -> Option<PeerState> {
@@ -117,7 +117,7 @@ impl Pair {
 }
 
 #[test]
-fn a_peer_is_up_only_with_a_verdict_and_a_connection() {
+fn peer_is_up_only_if_alive_and_connected() {
     let mut pair = Pair::new();
     pair.link(Some(9));
     assert!(pair.peer().is_none_or(|state| state == PeerState::Up { boot_id: 9 }));
@@ -128,11 +128,11 @@ fn a_peer_is_up_only_with_a_verdict_and_a_connection() {
     assert_eq!(pair.peer(), Some(PeerState::Down));
     let before = pair.views;
     pair.pass(2);
-    assert_eq!((pair.views, pair.peer()), (before, Some(PeerState::Down)), "gossip alone is not enough");
+    assert_eq!((pair.views, pair.peer()), (before, Some(PeerState::Down)), "gossip alone must not mark a peer up");
 }
 
 #[test]
-fn a_dead_peer_is_down_though_its_connection_still_stands() {
+fn dead_peer_is_down_even_while_connected() {
     let mut pair = Pair::new();
     pair.link(Some(9));
     pair.pass(2);
@@ -143,11 +143,11 @@ fn a_dead_peer_is_down_though_its_connection_still_stands() {
 }
 
 #[test]
-fn a_peer_that_says_goodbye_finishes_what_it_has_begun() {
+fn leaving_peer_can_finish_requests_in_flight() {
     let mut pair = Pair::new();
     pair.link(Some(9));
     pair.pass(2);
-    pair.tell_node(2, ControlInput::Detector(DetectorInput::Leave));
+    pair.input_at(2, ControlInput::Detector(DetectorInput::Leave));
     assert_eq!(pair.peer(), Some(PeerState::Leaving { boot_id: 9 }));
     let view = Arc::clone(pair.one().view());
     assert!(!view.is_up(NodeId(2)) && view.boot_id_of(NodeId(2)) == Some(9));
@@ -156,7 +156,7 @@ fn a_peer_that_says_goodbye_finishes_what_it_has_begun() {
 }
 
 #[test]
-fn another_process_of_a_peer_is_another_view() {
+fn new_boot_id_of_peer_publishes_new_view() {
     let mut pair = Pair::new();
     pair.link(Some(9));
     pair.pass(2);
@@ -164,7 +164,7 @@ fn another_process_of_a_peer_is_another_view() {
     pair.link(Some(10));
     assert_eq!((pair.views, pair.peer()), (before + 1, Some(PeerState::Up { boot_id: 10 })));
     pair.link(Some(10));
-    assert_eq!(pair.views, before + 1, "nothing new is not told");
+    assert_eq!(pair.views, before + 1, "an unchanged view must not be published again");
 }
 
 #[test]
@@ -173,9 +173,9 @@ fn only_namespace_changes_publish_a_view_and_only_once_durable() {
     pair.pass(2);
     for (name, new_views) in [("user/a", 0), ("namespace/logs/", 1)] {
         let (before, value) = (pair.views, Some(r#"{"ttl_ms":5}"#.into()));
-        pair.tell(ControlInput::Policies(PolicyInput::Write { request: 1, name: name.into(), value }));
+        pair.input(ControlInput::Policies(PolicyInput::Write { request: 1, name: name.into(), value }));
         assert_eq!(pair.views, before, "{name}");
-        pair.tell(ControlInput::Policies(PolicyInput::Persisted));
+        pair.input(ControlInput::Policies(PolicyInput::Persisted));
         assert_eq!(pair.views, before + new_views, "{name}");
     }
     assert_eq!(pair.one().view().namespaces.longest_match(b"logs/a").unwrap().ttl_ms, Some(5));

@@ -1,5 +1,5 @@
-//! Whole clusters of detectors in virtual time: a network with delay, loss, cuts, and processes that
-//! die, sleep and come back. Everything from one seed.
+//! Deterministic tests of whole clusters in virtual time, with delay, packet loss, network partitions, and processes
+//! that crash, pause and restart.
 
 use super::gossip::message::{FORMAT, Header, MessageKind, MessageWriter, tests::ping};
 use super::members::Record;
@@ -12,7 +12,7 @@ use std::time::Duration;
 
 pub(super) const CLUSTER: ClusterId = ClusterId(0xfeed_beef_dead_cafe_feed_beef_dead_cafe);
 
-/// An ordinary identity.
+/// Returns a valid identity.
 pub(super) fn identity(node: u64) -> Identity {
     Identity {
         node: NodeId(node),
@@ -49,7 +49,7 @@ enum Process {
     Paused,
 }
 
-/// A process at a place in the network. Normally place n runs node n.
+/// A process at a network address. Usually address n runs node n.
 struct Host {
     identity: Identity,
     detector: Detector,
@@ -61,25 +61,25 @@ struct World {
     time: Time,
     random: Random,
     hosts: BTreeMap<String, Host>,
-    flying: BTreeMap<(Time, u64), (String, DetectorInput)>,
+    in_flight: BTreeMap<(Time, u64), (String, DetectorInput)>,
     serial: u64,
     loss: f64,
-    /// Ordered pairs of addresses that cannot talk.
+    /// Directed links that drop all messages.
     cut: BTreeSet<(String, String)>,
     seeds: Vec<String>,
     largest_datagram: usize,
-    /// Everything sent and told, if a test wants it.
+    /// A log of all effects, if enabled.
     trace: Option<Vec<String>>,
 }
 
 impl World {
-    /// `count` nodes that are just starting; all they know is the address of node 0 and of node 1.
+    /// Starts `count` nodes whose only seeds are nodes 0 and 1.
     fn new(seed: u64, count: u64) -> Self {
         let mut world = World {
             time: Time(1_000_000),
             random: Random::from_seed(seed),
             hosts: BTreeMap::new(),
-            flying: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
             serial: 0,
             loss: 0.0,
             cut: BTreeSet::new(),
@@ -93,7 +93,7 @@ impl World {
         world
     }
 
-    /// The same, after everybody met.
+    /// Starts `count` nodes and runs until they have converged.
     fn settled(seed: u64, count: u64) -> Self {
         let mut world = World::new(seed, count);
         world.run(seconds(20));
@@ -128,7 +128,7 @@ impl World {
         self.boot(self.host(node).identity.clone(), first_incarnation);
     }
 
-    /// Separates `side` from everyone else.
+    /// Separates `side` from all other nodes.
     fn partition(&mut self, side: &[u64]) {
         let side: BTreeSet<String> = side.iter().map(|node| address(*node)).collect();
         let all: Vec<String> = self.hosts.keys().cloned().collect();
@@ -161,12 +161,12 @@ impl World {
             DetectorEffect::SendDatagram { to, bytes } => {
                 self.largest_datagram = self.largest_datagram.max(bytes.len());
                 if !self.random.chance(self.loss) {
-                    self.fly(to, DetectorInput::Datagram { sender, from: from_address, bytes });
+                    self.transmit(to, DetectorInput::Datagram { sender, from: from_address, bytes });
                 }
             }
             DetectorEffect::SendFullSync { to, bytes } => {
                 assert!(bytes.len() <= MAX_FULL_SYNC_BYTES);
-                self.fly(to, DetectorInput::FullSync { sender, from: from_address, bytes });
+                self.transmit(to, DetectorInput::FullSync { sender, from: from_address, bytes });
             }
             DetectorEffect::Changed(events) => {
                 let time = self.time;
@@ -177,34 +177,34 @@ impl World {
         }
     }
 
-    /// Makes `hearer` believe `state` of a node.
-    fn slander(&mut self, hearer: u64, of: u64, state: MemberState) {
-        let slander = self.host(hearer).detector.members().get(&NodeId(of)).unwrap().with_state(state);
+    /// Injects a false record about node `of` into `receiver`.
+    fn inject_record(&mut self, receiver: u64, of: u64, state: MemberState) {
+        let false_record = self.host(receiver).detector.members().get(&NodeId(of)).unwrap().with_state(state);
         let mut writer = MessageWriter::new(&ping(), MAX_DATAGRAM_BYTES);
-        assert!(writer.push(&Record::full(&slander, None)));
+        assert!(writer.push(&Record::full(&false_record, None)));
         let bytes = writer.finish();
-        self.input(&address(hearer), DetectorInput::Datagram { sender: NodeId(1), from: address(1), bytes });
+        self.input(&address(receiver), DetectorInput::Datagram { sender: NodeId(1), from: address(1), bytes });
     }
 
-    fn fly(&mut self, to: String, input: DetectorInput) {
+    fn transmit(&mut self, to: String, input: DetectorInput) {
         let arrival = self.time + Duration::from_micros(self.random.between(200, 10_000));
         self.serial += 1;
-        self.flying.insert((arrival, self.serial), (to, input));
+        self.in_flight.insert((arrival, self.serial), (to, input));
     }
 
-    /// Lets time pass.
+    /// Advances time by `duration`.
     fn run(&mut self, duration: Duration) {
         let end = self.time + duration;
         loop {
             let up = self.hosts.iter().filter(|(_, host)| host.process == Process::Up);
             let tick = up.map(|(place, host)| (host.detector.deadline(), place)).min();
-            let arrival = self.flying.first_key_value().map_or(Time::NEVER, |((at, _), _)| *at);
+            let arrival = self.in_flight.first_key_value().map_or(Time::NEVER, |((at, _), _)| *at);
             let (due, place) = tick.map_or((Time::NEVER, None), |(at, place)| (at, Some(place.clone())));
             if due.min(arrival) > end {
                 break;
             }
             if arrival <= due {
-                let ((at, _), (to, input)) = self.flying.pop_first().unwrap();
+                let ((at, _), (to, input)) = self.in_flight.pop_first().unwrap();
                 self.time = self.time.max(at);
                 self.arrive(&to, input);
             } else if let Some(place) = place {
@@ -225,11 +225,11 @@ impl World {
         }
     }
 
-    /// Runs until `done`, at most for `limit`; how long it took.
+    /// Runs until `done` and returns the elapsed time. Panics after `limit`.
     fn run_until(&mut self, limit: Duration, done: impl Fn(&World) -> bool) -> Duration {
         let start = self.time;
         while !done(self) {
-            assert!(self.time.since(start) < limit, "not done after {limit:?}: {:#?}", self.beliefs());
+            assert!(self.time.since(start) < limit, "not done after {limit:?}: {:#?}", self.describe());
             self.run(milliseconds(10));
         }
         self.time.since(start)
@@ -239,7 +239,7 @@ impl World {
         self.host(viewer).detector.members().get(&NodeId(of)).map(|member| member.state)
     }
 
-    /// Does everyone up hold the same about everyone, and is it the truth?
+    /// Returns whether all running nodes have the same, correct member table.
     fn agreed(&self) -> bool {
         let viewers: Vec<&Host> = self.hosts.values().filter(|host| host.process == Process::Up).collect();
         viewers.iter().all(|viewer| {
@@ -254,10 +254,10 @@ impl World {
     }
 
     fn assert_agreed(&self) {
-        assert!(self.agreed(), "{:#?}", self.beliefs());
+        assert!(self.agreed(), "{:#?}", self.describe());
     }
 
-    fn beliefs(&self) -> Vec<String> {
+    fn describe(&self) -> Vec<String> {
         let row = |(place, host): (&String, &Host)| {
             let states = host.detector.members().values();
             let states = states.map(|member| format!("{}:{:?}@{}", member.node().0, member.state, member.incarnation));
@@ -271,10 +271,8 @@ impl World {
     }
 }
 
-/// Rule: a new node pings its seeds, takes the whole state from the first that answers, and gossip
-/// tells everyone else. All hold the same records, each node's own included.
 #[test]
-fn clusters_of_any_size_converge_from_one_seed() {
+fn clusters_of_any_size_converge_from_seeds() {
     for (seed, count) in [(1, 2), (2, 3), (3, 5), (4, 20), (5, 50)] {
         let mut world = World::new(seed, count);
         let took = world.run_until(seconds(15), World::agreed);
@@ -282,10 +280,9 @@ fn clusters_of_any_size_converge_from_one_seed() {
     }
 }
 
-/// Rule: a newcomer asks the first member that answers for its whole state, since the rumours about
-/// the others have long died.
+/// The gossip about existing members has expired, so the new node depends on a full sync.
 #[test]
-fn a_newcomer_knows_everyone_at_once() {
+fn new_node_gets_all_members_immediately() {
     let mut world = World::settled(19, 10);
     world.run(seconds(60));
     world.boot(identity(10), 1);
@@ -294,9 +291,8 @@ fn a_newcomer_knows_everyone_at_once() {
     assert!(took <= milliseconds(100), "{took:?}");
 }
 
-/// Rule: a node that answers is never suspected, let alone found down.
 #[test]
-fn nobody_is_suspected_while_no_message_is_lost() {
+fn no_node_is_suspected_without_message_loss() {
     for (seed, count) in [(1, 2), (2, 3), (3, 5), (4, 10), (5, 50)] {
         let mut world = World::settled(seed, count);
         world.run(seconds(60));
@@ -305,11 +301,9 @@ fn nobody_is_suspected_while_no_message_is_lost() {
     }
 }
 
-/// Rule: everyone is probed once per lap by everyone; a probe fails after two ping timeouts; a suspect
-/// has two probe intervals. So a killed node of a small cluster is suspect within about one second and
-/// down everywhere within about two; the worst lap order adds up to a lap.
+/// A probe fails after two ping timeouts, and a suspicion lasts two probe intervals.
 #[test]
-fn a_killed_node_is_found_within_two_seconds() {
+fn killed_node_is_detected_within_about_two_seconds() {
     for count in 3..=5 {
         let (mut suspects, mut downs) = (Vec::new(), Vec::new());
         for seed in 0..100 {
@@ -332,14 +326,12 @@ fn a_killed_node_is_found_within_two_seconds() {
     }
 }
 
-/// Rule: only the owner raises an incarnation. Whoever hears that it is suspect or down raises its own
-/// above the rumour's, and that beats the rumour everywhere.
 #[test]
-fn a_slandered_node_refutes_everywhere() {
+fn false_record_is_refuted_on_all_nodes() {
     for state in [MemberState::Suspect, MemberState::Down, MemberState::Left] {
         let mut world = World::settled(7, 5);
         let incarnation = world.host(0).detector.members().get(&NodeId(3)).unwrap().incarnation;
-        world.slander(0, 3, state);
+        world.inject_record(0, 3, state);
         assert_eq!(world.state(0, 3), Some(state));
         world.run_until(seconds(8), World::agreed);
         assert!(world.host(0).detector.members().get(&NodeId(3)).unwrap().incarnation > incarnation);
@@ -347,10 +339,9 @@ fn a_slandered_node_refutes_everywhere() {
     }
 }
 
-/// Rule: known members, down ones too, are retried for ever with a pause of at most five seconds. So
-/// however long a partition lasted, it heals soon after the network does.
+/// Down members are retried forever, at least every five seconds.
 #[test]
-fn a_partition_of_any_length_heals() {
+fn partition_of_any_length_heals() {
     for (seed, length) in [(1, 3), (2, 30), (3, 600), (4, 3600)] {
         let mut world = World::settled(seed, 5);
         world.partition(&[0, 3]);
@@ -366,9 +357,9 @@ fn a_partition_of_any_length_heals() {
     }
 }
 
-/// Rule: what the other side has believed meanwhile costs this side no request.
+/// Each side has declared the other down, and those records must not affect reachable members.
 #[test]
-fn nobody_is_given_up_when_a_partition_heals() {
+fn healing_a_partition_marks_no_node_down() {
     for (seed, count) in (0..20).zip([5, 12].into_iter().cycle()) {
         let mut world = World::settled(seed, count);
         world.partition(&[0, 3]);
@@ -381,9 +372,8 @@ fn nobody_is_given_up_when_a_partition_heals() {
     }
 }
 
-/// Rule: that needs no seed: members are retried at the addresses they said themselves.
 #[test]
-fn a_partition_heals_when_all_seeds_are_dead() {
+fn partition_heals_when_all_seeds_are_dead() {
     let mut world = World::settled(18, 6);
     world.kill(0);
     world.kill(1);
@@ -395,10 +385,9 @@ fn a_partition_heals_when_all_seeds_are_dead() {
     assert!(took <= seconds(7), "{took:?}");
 }
 
-/// Rule: halves that lost each other while everyone in both restarted, and so forgot the others, find
-/// each other again through the seeds.
+/// All nodes restart during the partition and lose their member tables.
 #[test]
-fn halves_that_forgot_each_other_meet_through_seeds() {
+fn separate_halves_merge_through_seeds() {
     let mut world = World::settled(11, 4);
     world.partition(&[0, 2]);
     for node in 0..4 {
@@ -410,11 +399,10 @@ fn halves_that_forgot_each_other_meet_through_seeds() {
     world.run_until(seconds(10), World::agreed);
 }
 
-/// Rule: a seed that was found is looked at seldom, but for ever: who takes its address is found too.
 #[test]
-fn a_stranger_at_the_address_that_a_seed_has_left_is_found() {
+fn new_node_at_a_former_seed_address_is_found() {
     let mut world = World::settled(12, 3);
-    // Were the member dead, its retries would reach the stranger.
+    // The member moves instead of dying, so that no retries go to its old address.
     world.hosts.remove(&address(0));
     world.seeds = vec![address(1)];
     world.boot(Identity { membership_address: address(77), ..identity(0) }, 1000);
@@ -424,8 +412,6 @@ fn a_stranger_at_the_address_that_a_seed_has_left_is_found() {
     world.run_until(seconds(10), |world| world.state(1, 9) == Some(MemberState::Alive));
 }
 
-/// Rule: a member that cannot be pinged by one node but by others is not suspect: the others ping it
-/// for the one.
 #[test]
 fn indirect_pings_cover_a_broken_link() {
     let mut world = World::settled(5, 5);
@@ -435,10 +421,9 @@ fn indirect_pings_cover_a_broken_link() {
     assert_eq!(world.events().count(), 0, "{:?}", world.events().collect::<Vec<_>>());
 }
 
-/// Rule: a restarted node has a higher incarnation and pings everyone it can think of, so it is found
-/// at once, however slowly the others retry by then.
+/// A restarted node pings its seeds, so detection does not depend on the others' retry delay.
 #[test]
-fn a_restarted_node_is_found_at_once() {
+fn restarted_node_is_found_immediately() {
     let mut world = World::settled(6, 5);
     world.kill(4);
     world.run(seconds(120));
@@ -448,10 +433,9 @@ fn a_restarted_node_is_found_at_once() {
     assert!(took <= seconds(1), "{took:?}");
 }
 
-/// Rule: a node whose restart took a lower incarnation (its wall clock jumped back) hears of its own
-/// past from those it pings and refutes above it.
+/// This happens when the wall clock goes backwards.
 #[test]
-fn a_restart_below_the_old_incarnation_heals() {
+fn restart_with_a_lower_incarnation_recovers() {
     let mut world = World::settled(8, 4);
     world.kill(3);
     world.restart(3, 500);
@@ -463,10 +447,8 @@ fn a_restart_below_the_old_incarnation_heals() {
     assert!(world.host(0).detector.members().get(&NodeId(3)).unwrap().incarnation > 500);
 }
 
-/// Rule: a node's id is in its data directory, its addresses are gossip: with a higher incarnation it
-/// is the same member elsewhere. That is no conflict.
 #[test]
-fn a_member_may_move_to_other_addresses() {
+fn member_can_change_addresses_without_a_conflict() {
     let mut world = World::settled(9, 4);
     world.hosts.remove(&address(3));
     let moved = Identity { membership_address: address(77), peer_address: "10.0.0.77:7000".into(), ..identity(3) };
@@ -476,10 +458,8 @@ fn a_member_may_move_to_other_addresses() {
     assert!(world.host(0).events.iter().any(|(_, event)| *event == MemberEvent::IdentityChanged(NodeId(3))));
 }
 
-/// Rule: two processes with one id outbid each other a few times; then one gives way, falls silent and
-/// says so, and the cluster is calm. Operators are told.
 #[test]
-fn twins_do_not_flap_for_ever() {
+fn one_of_two_processes_with_the_same_id_stops() {
     for (seed, first_incarnation) in [(1, 1), (2, 1), (3, 1), (4, 2), (5, 900)] {
         let mut world = World::settled(seed, 4);
         let twin = Identity {
@@ -491,9 +471,9 @@ fn twins_do_not_flap_for_ever() {
         world.boot(twin, first_incarnation);
         world.run(seconds(120));
         let lost = world.events().filter(|(_, event)| *event == MemberEvent::IdentityLost).count();
-        let told = world.events().filter(|(_, event)| matches!(event, MemberEvent::Conflict { .. })).count();
-        assert_eq!(lost, 1, "incarnation {first_incarnation}: {:#?}", world.beliefs());
-        assert!((1..50).contains(&told), "{told}");
+        let reported = world.events().filter(|(_, event)| matches!(event, MemberEvent::Conflict { .. })).count();
+        assert_eq!(lost, 1, "incarnation {first_incarnation}: {:#?}", world.describe());
+        assert!((1..50).contains(&reported), "{reported}");
         let before = world.events().count();
         world.run(seconds(120));
         assert_eq!(world.events().count(), before, "still flapping");
@@ -501,10 +481,8 @@ fn twins_do_not_flap_for_ever() {
     }
 }
 
-/// Rule: who leaves says so; it is neither suspect nor down, and nobody calls after it. It may come
-/// back with a higher incarnation.
 #[test]
-fn a_member_that_leaves_is_not_down() {
+fn member_that_leaves_is_not_suspected_and_can_return() {
     let mut world = World::settled(10, 5);
     world.input(&address(4), DetectorInput::Leave);
     world.run(seconds(2));
@@ -513,16 +491,15 @@ fn a_member_that_leaves_is_not_down() {
     for viewer in 0..4 {
         assert_eq!(world.state(viewer, 4), Some(MemberState::Left));
     }
-    let grave = |event: &MemberEvent| matches!(event, MemberEvent::Suspect(_) | MemberEvent::Down(_));
-    assert!(!world.events().any(|(_, event)| grave(event)));
+    let is_failure = |event: &MemberEvent| matches!(event, MemberEvent::Suspect(_) | MemberEvent::Down(_));
+    assert!(!world.events().any(|(_, event)| is_failure(event)));
     world.restart(4, 1000);
     world.run_until(seconds(5), World::agreed);
 }
 
-/// Rule (Lifeguard): a failed probe is blamed on its target if the relays say that they live; then nobody
-/// doubts itself for a death of another.
+/// Nacks from the relays show that the prober itself is healthy.
 #[test]
-fn a_death_makes_nobody_doubt_itself() {
+fn failure_of_a_peer_does_not_worsen_local_health() {
     let mut world = World::settled(21, 5);
     world.kill(4);
     world.run(seconds(20));
@@ -531,10 +508,8 @@ fn a_death_makes_nobody_doubt_itself() {
     }
 }
 
-/// Rule (Lifeguard): a node that hears of nobody, not even of its relays, doubts itself and accuses more
-/// slowly; when the others answer again it is soon as it was.
 #[test]
-fn a_node_cut_off_doubts_itself() {
+fn isolated_node_has_poor_health_until_reconnected() {
     let mut world = World::settled(22, 10);
     world.partition(&[3]);
     world.run(seconds(10));
@@ -544,9 +519,8 @@ fn a_node_cut_off_doubts_itself() {
     assert_eq!(world.host(3).detector.health_score(), 0);
 }
 
-/// Rule (Lifeguard): a process that notices that it slept doubts itself, for a while.
 #[test]
-fn a_node_that_slept_doubts_itself() {
+fn pause_worsens_local_health_temporarily() {
     let mut world = World::settled(23, 5);
     world.set(2, Process::Paused);
     world.run(milliseconds(900));
@@ -557,9 +531,8 @@ fn a_node_that_slept_doubts_itself() {
     assert_eq!(world.host(2).detector.health_score(), 0);
 }
 
-/// Rule: whoever lacks more than fits one answer of a full sync asks again at once.
 #[test]
-fn a_newcomer_takes_in_more_than_one_answer_holds() {
+fn full_sync_continues_until_all_members_are_received() {
     let mut world = World::new(24, 1);
     let absent = |node| Member { identity: identity(node).into(), incarnation: 1, state: MemberState::Down };
     world.hosts.get_mut(&address(0)).unwrap().detector.preload((10..3000).map(absent).collect());
@@ -569,12 +542,11 @@ fn a_newcomer_takes_in_more_than_one_answer_holds() {
     assert!(took <= seconds(2), "{took:?}");
 }
 
-/// Rule: a process that slept proves nothing by the silence it did not listen to: waking up, it
-/// condemns nobody. The others have found it down meanwhile; it refutes.
+/// The other nodes declare the paused node down, and it refutes that when it resumes.
 #[test]
-fn a_paused_node_condemns_nobody_when_it_wakes() {
+fn paused_node_declares_no_peer_down_when_it_resumes() {
     let mut world = World::settled(12, 5);
-    world.slander(2, 3, MemberState::Suspect);
+    world.inject_record(2, 3, MemberState::Suspect);
     world.set(2, Process::Paused);
     world.run(seconds(60));
     assert_eq!(world.state(0, 2), Some(MemberState::Down));
@@ -584,9 +556,8 @@ fn a_paused_node_condemns_nobody_when_it_wakes() {
     assert!(!world.events().any(|(_, event)| condemned(event)));
 }
 
-/// Rule: what a node says of itself reaches everyone, and everyone is told that it changed.
 #[test]
-fn an_identity_update_reaches_everyone() {
+fn identity_update_reaches_all_nodes() {
     let mut world = World::settled(13, 5);
     let next = Identity { layout_version: 9, layout_hash: 77, ..identity(1) };
     world.input(&address(1), DetectorInput::UpdateIdentity(next.clone()));
@@ -595,14 +566,13 @@ fn an_identity_update_reaches_everyone() {
     };
     let took = world.run_until(seconds(5), known);
     assert!(took <= seconds(3), "{took:?}");
-    let told = world.events().filter(|(_, event)| *event == MemberEvent::IdentityChanged(NodeId(1))).count();
-    assert_eq!(told, 5);
+    let reported = world.events().filter(|(_, event)| *event == MemberEvent::IdentityChanged(NodeId(1))).count();
+    assert_eq!(reported, 5);
 }
 
-/// Rule: with one message in five lost, verdicts may err, but never for long: the condemned hears of
-/// it at the next retry and refutes. With the loss gone, all is true again.
+/// At 20% packet loss false positives occur, but the affected node refutes them at the next retry.
 #[test]
-fn heavy_loss_leaves_nothing_false_for_ever() {
+fn false_positives_under_heavy_loss_are_temporary() {
     for (seed, count) in [(1, 3), (2, 5), (3, 20)] {
         let mut world = World::settled(seed, count);
         world.loss = 0.2;
@@ -616,7 +586,7 @@ fn heavy_loss_leaves_nothing_false_for_ever() {
                         continue;
                     }
                     let since = *false_since.entry((viewer, of)).or_insert(world.time);
-                    assert!(world.time.since(since) < seconds(30), "{count} nodes: {viewer} holds {of} down");
+                    assert!(world.time.since(since) < seconds(30), "{count} nodes: {viewer} still considers {of} down");
                 }
             }
         }
@@ -625,10 +595,8 @@ fn heavy_loss_leaves_nothing_false_for_ever() {
     }
 }
 
-/// Rule: a datagram never exceeds its limit, however much there is to tell, and what does not fit is
-/// told later.
 #[test]
-fn datagrams_stay_within_their_limit_at_a_hundred_members() {
+fn datagrams_stay_within_the_limit_with_a_hundred_members() {
     let mut world = World::new(14, 100);
     world.run_until(seconds(30), World::agreed);
     for node in 0..50 {
@@ -641,9 +609,8 @@ fn datagrams_stay_within_their_limit_at_a_hundred_members() {
     assert!(world.largest_datagram > MAX_DATAGRAM_BYTES / 2, "the limit was never approached");
 }
 
-/// Rule: the detector asks nothing of the world, so a seed decides everything that is sent and told.
 #[test]
-fn the_same_seed_gives_the_same_trace() {
+fn same_seed_gives_same_trace() {
     let trace = |seed| {
         let mut world = World::new(seed, 6);
         world.trace = Some(Vec::new());
@@ -661,9 +628,8 @@ fn the_same_seed_gives_the_same_trace() {
     assert_ne!(first, trace(16));
 }
 
-/// Rule: another cluster's messages are dropped and counted, and change nothing; nor does garbage.
 #[test]
-fn foreign_and_broken_messages_are_counted_and_change_nothing() {
+fn foreign_and_malformed_messages_are_counted_and_ignored() {
     let mut world = World::settled(16, 3);
     let foreign = Identity { cluster: ClusterId(1), membership_address: address(50), ..identity(50) };
     world.boot(foreign, 1);
@@ -677,31 +643,28 @@ fn foreign_and_broken_messages_are_counted_and_change_nothing() {
     assert_eq!(world.host(0).detector.counters().malformed, 1);
 }
 
-/// Rule: who sent a message is what the transport has proved. One that says it is another's is dropped
-/// whole, on either channel: no verdict in it is believed, nothing is answered.
 #[test]
-fn nobody_speaks_in_the_name_of_another() {
+fn message_with_a_forged_sender_is_dropped() {
     let mut world = World::settled(18, 3);
-    let slander = world.host(0).detector.members().get(&NodeId(2)).unwrap().with_state(MemberState::Down);
+    let false_record = world.host(0).detector.members().get(&NodeId(2)).unwrap().with_state(MemberState::Down);
     for (kind, stream) in [(MessageKind::Ping, false), (MessageKind::SyncResponse, true)] {
         let mut writer = MessageWriter::new(&Header { kind, ..ping() }, MAX_DATAGRAM_BYTES);
-        assert!(writer.push(&Record::full(&slander, None)));
+        assert!(writer.push(&Record::full(&false_record, None)));
         let (sender, from, bytes) = (NodeId(2), address(2), writer.finish());
         let input = match stream {
             true => DetectorInput::FullSync { sender, from, bytes },
             false => DetectorInput::Datagram { sender, from, bytes },
         };
-        let flying = world.flying.len();
+        let in_flight = world.in_flight.len();
         world.input(&address(0), input);
-        assert_eq!(world.flying.len(), flying, "an answer to {kind:?}");
+        assert_eq!(world.in_flight.len(), in_flight, "responded to {kind:?}");
     }
     assert_eq!(world.host(0).detector.counters().false_sender, 2);
     assert_eq!(world.state(0, 2), Some(MemberState::Alive));
 }
 
-/// Rule: a detector that has handled nothing is due at once; a node that left is due never again.
 #[test]
-fn the_deadline_follows_the_life_of_a_detector() {
+fn deadline_is_immediate_at_start_and_never_after_leaving() {
     let mut world = World::new(17, 2);
     assert_eq!(world.host(0).detector.deadline(), Time(0));
     world.run(seconds(2));
@@ -714,10 +677,8 @@ fn the_deadline_follows_the_life_of_a_detector() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// Rule: no bytes on either channel panic a detector or make it due in the past, and no message but
-    /// a well-formed one of its cluster changes its members.
     #[test]
-    fn garbage_never_harms_a_detector(
+    fn arbitrary_bytes_change_neither_members_nor_deadline(
         messages in proptest::collection::vec((any::<bool>(), proptest::collection::vec(any::<u8>(), 0..200)), 1..20),
     ) {
         let mut world = World::new(1, 2);

@@ -1,4 +1,4 @@
-//! The document as a whole.
+//! The policy document: a last-writer-wins map with bounded tombstones.
 
 use super::entry::{MAX_NAME_BYTES, MAX_VALUE_BYTES, PolicyEntry, PolicyVersion};
 use crate::base::{HybridTime, NodeId, WallTime};
@@ -6,24 +6,24 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use xxhash_rust::xxh3::Xxh3;
 
-/// Most entries that say something: every node holds them all, and sends them all to a node that differs.
+/// Maximum number of live entries. Every node stores all of them and sends them to any peer whose hash differs.
 pub const MAX_ENTRIES: usize = 4096;
 
-/// Most bytes of names and values together, for the same reason.
+/// Maximum total size of the names and values of live entries, in bytes.
 pub const MAX_DOCUMENT_BYTES: usize = 1 << 20;
 
-/// Marks of removed entries that are kept. Before the oldest is forgotten, its time becomes the horizon.
+/// Maximum number of tombstones. When the oldest is pruned, the horizon advances to its time.
 pub const MAX_TOMBSTONES: usize = 4096;
 
-/// The two sides of a partition may each fill their document. What is beyond so many of them no honest peer sends.
+/// Each side of a network partition can fill its own document, so a merged one may exceed the limits. Decoding allows
+/// this multiple of them.
 const MAX_MERGED_DOCUMENTS: usize = 4;
 
-/// Entries by name, each with its version. Decoding validates.
+/// Named, versioned text entries. Deserialization validates the limits.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(try_from = "Unchecked")]
 pub struct Policies {
-    /// Everything written up to then is in the document, or was removed: who holds an entry as old that is not here
-    /// has missed its removal.
+    /// Tombstones up to this time have been pruned. An entry this old that is missing here has therefore been removed.
     horizon: HybridTime,
     entries: BTreeMap<String, PolicyEntry>,
 }
@@ -34,45 +34,49 @@ struct Unchecked {
     entries: BTreeMap<String, PolicyEntry>,
 }
 
-/// Why an entry is not written, or a document not taken.
+/// Why a write or a received document was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum PolicyError {
     /// The name is empty or longer than [`MAX_NAME_BYTES`].
-    #[error("the name has {0} bytes; 1 to {MAX_NAME_BYTES} are allowed")]
+    #[error("the name is {0} bytes long; it must be 1 to {MAX_NAME_BYTES} bytes")]
     Name(usize),
-    /// Longer than [`MAX_VALUE_BYTES`].
-    #[error("the entry has {0} bytes; {MAX_VALUE_BYTES} are allowed")]
+    /// The value is longer than [`MAX_VALUE_BYTES`].
+    #[error("the entry is {0} bytes long; the limit is {MAX_VALUE_BYTES} bytes")]
     Value(usize),
-    /// [`MAX_ENTRIES`] or [`MAX_DOCUMENT_BYTES`] is reached.
+    /// The document would exceed [`MAX_ENTRIES`] or [`MAX_DOCUMENT_BYTES`].
     #[error(
-        "the cluster's policies are full: {MAX_ENTRIES} entries of together {MAX_DOCUMENT_BYTES} bytes are allowed; \
-         remove some first"
+        "the cluster's policies are full (limit: {MAX_ENTRIES} entries, {MAX_DOCUMENT_BYTES} bytes in total); \
+         remove some namespaces, users or tokens first"
     )]
     Full,
 }
 
 impl Policies {
-    /// What is under this name; none if nothing is, or no longer.
+    /// Returns the value of an entry, or `None` if it is absent or removed.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.entries.get(name)?.value.as_deref()
     }
 
-    /// The entries that say something, by name.
+    /// Returns the live entries as (name, value), sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.entries.iter().filter_map(|(name, entry)| Some((name.as_str(), entry.value.as_deref()?)))
     }
 
-    /// The version of an entry, also of a removed one.
+    /// Returns the version of an entry or of its tombstone.
     pub fn version(&self, name: &str) -> Option<PolicyVersion> {
         self.entries.get(name).map(|entry| entry.version)
     }
 
-    /// Has nobody ever written anything?
+    /// Returns whether nothing has ever been written.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty() && self.horizon == HybridTime::default()
     }
 
-    /// Puts a value under a name, or removes what is there. Removing is always possible.
+    /// Sets an entry, or removes it if `value` is `None`.
+    ///
+    /// # Errors
+    /// Fails if the name, the value or the document would exceed its limit. Removal succeeds even if the document is
+    /// full.
     pub fn write(
         &mut self,
         now: WallTime,
@@ -99,19 +103,19 @@ impl Policies {
         Ok(())
     }
 
-    /// Later than everything known here, whatever the clock shows.
+    /// Returns a time later than all known versions, even if the wall clock is behind.
     fn next_time(&self, now: WallTime) -> HybridTime {
         let latest = self.entries.values().map(|entry| entry.version.time).max().unwrap_or_default().max(self.horizon);
         HybridTime::from_wall(now).max(HybridTime(latest.0.saturating_add(1)))
     }
 
-    /// Takes what another document has, and drops what it has seen removed.
+    /// Merges another document, including the removals implied by its horizon.
     pub fn merge(&mut self, other: &Policies) {
         let horizon = self.horizon;
         self.entries.retain(|name, entry| entry.version.time > other.horizon || other.entries.contains_key(name));
         for (name, entry) in &other.entries {
             match self.entries.get_mut(name) {
-                // Equal versions are equal entries; if a mad peer sees to it that they are not, all take the same.
+                // Values are compared too, so that nodes converge even if a faulty peer reuses a version.
                 Some(own) if *own < *entry => *own = entry.clone(),
                 Some(_) => {}
                 None if entry.version.time > horizon => {
@@ -124,30 +128,30 @@ impl Policies {
         self.prune_tombstones();
     }
 
-    /// Takes single entries. What is not among them may be anything.
-    pub fn merge_entries(&mut self, news: &BTreeMap<String, PolicyEntry>) {
-        self.merge(&Policies { horizon: HybridTime::default(), entries: news.clone() });
+    /// Merges individual entries. Unlike [`Self::merge`], this infers nothing from missing ones.
+    pub fn merge_entries(&mut self, delta: &BTreeMap<String, PolicyEntry>) {
+        self.merge(&Policies { horizon: HybridTime::default(), entries: delta.clone() });
     }
 
-    /// The entries that `before` has not, or in other versions.
+    /// Returns the entries and tombstones that are new or changed compared with `before`.
     pub fn changes_since(&self, before: &Policies) -> BTreeMap<String, PolicyEntry> {
-        let news = self.entries.iter().filter(|(name, entry)| before.entries.get(*name) != Some(*entry));
-        news.map(|(name, entry)| (name.clone(), entry.clone())).collect()
+        let delta = self.entries.iter().filter(|(name, entry)| before.entries.get(*name) != Some(*entry));
+        delta.map(|(name, entry)| (name.clone(), entry.clone())).collect()
     }
 
     fn prune_tombstones(&mut self) {
         let horizon = self.horizon;
-        let is_mark = |entry: &PolicyEntry| entry.value.is_none();
-        self.entries.retain(|_, entry| !is_mark(entry) || entry.version.time > horizon);
-        let mut marks: Vec<HybridTime> =
-            self.entries.values().filter(|entry| is_mark(entry)).map(|entry| entry.version.time).collect();
-        let Some(surplus) = marks.len().checked_sub(MAX_TOMBSTONES).filter(|surplus| *surplus > 0) else { return };
-        marks.sort_unstable();
-        self.horizon = marks.get(surplus - 1).copied().unwrap_or(horizon);
+        let is_tombstone = |entry: &PolicyEntry| entry.value.is_none();
+        self.entries.retain(|_, entry| !is_tombstone(entry) || entry.version.time > horizon);
+        let mut tombstones: Vec<HybridTime> =
+            self.entries.values().filter(|entry| is_tombstone(entry)).map(|entry| entry.version.time).collect();
+        let Some(surplus) = tombstones.len().checked_sub(MAX_TOMBSTONES).filter(|surplus| *surplus > 0) else { return };
+        tombstones.sort_unstable();
+        self.horizon = tombstones.get(surplus - 1).copied().unwrap_or(horizon);
         self.prune_tombstones();
     }
 
-    /// Of names and versions: equal hashes, equal documents.
+    /// Returns a hash of the horizon, names and versions, which identifies the document.
     pub fn hash(&self) -> u64 {
         let mut hasher = Xxh3::new();
         hasher.update(&self.horizon.0.to_le_bytes());
@@ -194,7 +198,7 @@ mod tests {
     use super::*;
     use crate::base::Random;
 
-    fn wrote(policies: &mut Policies, now: u64, writer: u64, name: &str, value: Option<&str>) {
+    fn put(policies: &mut Policies, now: u64, writer: u64, name: &str, value: Option<&str>) {
         policies.write(WallTime(now), NodeId(writer), name, value.map(str::to_owned)).unwrap();
     }
 
@@ -205,49 +209,48 @@ mod tests {
     }
 
     #[test]
-    fn the_later_version_wins_whatever_the_clocks_show() {
+    fn later_write_wins_despite_clock_skew() {
         let mut here = Policies::default();
-        wrote(&mut here, 1_000, 1, "user/a", Some("1"));
+        put(&mut here, 1_000, 1, "user/a", Some("1"));
         let mut there = here.clone();
-        // This one's clock is slow, and it has seen the other's entry.
-        wrote(&mut there, 5, 2, "user/a", Some("2"));
+        // The second writer has a slow clock but has seen the first write.
+        put(&mut there, 5, 2, "user/a", Some("2"));
         assert_eq!(merged(&here, &there).get("user/a"), Some("2"));
         assert_eq!(merged(&there, &here), merged(&here, &there));
     }
 
     #[test]
-    fn what_was_removed_does_not_come_back() {
+    fn removed_entry_is_not_restored_by_merge() {
         let mut here = Policies::default();
-        wrote(&mut here, 1, 1, "token/a", Some("x"));
+        put(&mut here, 1, 1, "token/a", Some("x"));
         let old = here.clone();
-        wrote(&mut here, 2, 1, "token/a", None);
+        put(&mut here, 2, 1, "token/a", None);
         assert_eq!((here.get("token/a"), here.iter().count()), (None, 0));
         assert_eq!(merged(&old, &here), here);
         assert_eq!(merged(&here, &old), here);
     }
 
     #[test]
-    fn a_removal_counts_also_when_its_mark_is_forgotten() {
+    fn removal_survives_pruning_of_its_tombstone() {
         let mut here = Policies::default();
-        wrote(&mut here, 1, 1, "token/first", Some("x"));
-        wrote(&mut here, 1, 1, "user/kept", Some("x"));
+        put(&mut here, 1, 1, "token/first", Some("x"));
+        put(&mut here, 1, 1, "user/kept", Some("x"));
         let old = here.clone();
-        wrote(&mut here, 2, 1, "token/first", None);
+        put(&mut here, 2, 1, "token/first", None);
         for number in 0..MAX_TOMBSTONES {
             let name = format!("token/{number}");
-            wrote(&mut here, 3, 1, &name, Some("x"));
-            wrote(&mut here, 3, 1, &name, None);
+            put(&mut here, 3, 1, &name, Some("x"));
+            put(&mut here, 3, 1, &name, None);
         }
-        assert_eq!(here.version("token/first"), None, "its mark is forgotten");
+        assert_eq!(here.version("token/first"), None, "the tombstone must be pruned");
         assert_eq!(here.entries.len(), MAX_TOMBSTONES + 1);
         assert_eq!(merged(&old, &here), here);
         assert_eq!(merged(&here, &old), here);
-        assert_eq!(here.get("user/kept"), Some("x"), "old as it is");
+        assert_eq!(here.get("user/kept"), Some("x"), "a live entry older than the horizon must be kept");
     }
 
-    /// Any order, any number of times: all come to the same.
     #[test]
-    fn documents_converge() {
+    fn merge_is_commutative_associative_and_idempotent() {
         for seed in 0..200 {
             let mut random = Random::from_seed(seed);
             let mut nodes = vec![Policies::default(); 4];
@@ -269,21 +272,21 @@ mod tests {
     }
 
     #[test]
-    fn news_bring_others_up_to_date() {
+    fn delta_brings_a_copy_up_to_date() {
         let mut here = Policies::default();
-        wrote(&mut here, 1, 1, "user/a", Some("1"));
-        wrote(&mut here, 1, 1, "user/b", Some("1"));
+        put(&mut here, 1, 1, "user/a", Some("1"));
+        put(&mut here, 1, 1, "user/b", Some("1"));
         let mut there = here.clone();
         let before = here.clone();
-        wrote(&mut here, 2, 1, "user/b", None);
-        let news = here.changes_since(&before);
-        assert_eq!(news.keys().collect::<Vec<_>>(), ["user/b"]);
-        there.merge_entries(&news);
+        put(&mut here, 2, 1, "user/b", None);
+        let delta = here.changes_since(&before);
+        assert_eq!(delta.keys().collect::<Vec<_>>(), ["user/b"]);
+        there.merge_entries(&delta);
         assert_eq!(there, here);
     }
 
     #[test]
-    fn limits_hold_at_their_very_value() {
+    fn limits_are_enforced_at_their_exact_values() {
         let mut policies = Policies::default();
         let mut write =
             |name: &str, bytes: usize| policies.write(WallTime(1), NodeId(1), name, Some("x".repeat(bytes)));
@@ -296,13 +299,13 @@ mod tests {
             assert_eq!(write(&number.to_string(), 1), Ok(()));
         }
         assert_eq!(write("one more", 1), Err(PolicyError::Full));
-        assert_eq!(write("a", 1), Ok(()), "a known name needs no room");
+        assert_eq!(write("a", 1), Ok(()), "overwriting an entry must succeed in a full document");
         assert_eq!(policies.write(WallTime(1), NodeId(1), "a", None), Ok(()));
         assert_eq!(policies.write(WallTime(1), NodeId(1), "one more", Some("x".into())), Ok(()));
     }
 
     #[test]
-    fn bytes_are_limited_together() {
+    fn total_size_is_limited() {
         let mut policies = Policies::default();
         let name = |number: usize| format!("{number:08}");
         let most = MAX_DOCUMENT_BYTES / (MAX_VALUE_BYTES + 8);
@@ -313,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn more_than_any_honest_peer_has_is_refused() {
+    fn oversized_document_fails_to_decode() {
         let entry = PolicyEntry {
             version: PolicyVersion { time: HybridTime(1), writer: NodeId(1) },
             value: Some(String::new()),
@@ -328,9 +331,9 @@ mod tests {
     }
 
     #[test]
-    fn no_value_is_shown_by_debug() {
+    fn debug_output_omits_values() {
         let mut policies = Policies::default();
-        wrote(&mut policies, 1, 1, "user/a", Some("hash of a password"));
+        put(&mut policies, 1, 1, "user/a", Some("hash of a password"));
         assert!(!format!("{policies:?}").contains("password"));
     }
 }

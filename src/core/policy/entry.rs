@@ -1,34 +1,34 @@
-//! One entry of the document.
+//! One entry of the policy document.
 
 use crate::base::{HybridTime, NodeId};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Longest name: a kind, and a key prefix with its bytes escaped.
+/// Maximum length of an entry name, in bytes. A name is a kind followed by an escaped key prefix or id.
 pub const MAX_NAME_BYTES: usize = 1024;
 
-/// Longest value: some dozen rules of one user.
+/// Maximum length of an entry value, in bytes. Enough for a user with several dozen grants.
 pub const MAX_VALUE_BYTES: usize = 8 << 10;
 
-/// When an entry was written, and where. Of two the greater counts.
+/// The version of an entry. The greater version wins a merge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PolicyVersion {
-    /// Later than that of every entry its writer knew.
+    /// The write time, later than that of every entry known to the writer.
     pub time: HybridTime,
-    /// Decides between two that were written at once.
+    /// The writing node, which breaks ties.
     pub writer: NodeId,
 }
 
-/// What is under one name.
+/// A versioned value or tombstone.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PolicyEntry {
-    /// Its age.
+    /// The version of the last write.
     pub version: PolicyVersion,
-    /// What it says; none once it is removed.
+    /// The value, or `None` for a tombstone.
     pub value: Option<String>,
 }
 
-/// Without the value: it may be what a password is checked against.
+/// Omits the value, which may contain a password hash.
 impl fmt::Debug for PolicyEntry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let PolicyVersion { time, writer } = self.version;

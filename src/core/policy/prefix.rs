@@ -1,36 +1,37 @@
-//! Prefixes of keys, and what holds for the keys that have them.
+//! Key prefixes and longest-prefix matching.
 
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// What is not shown as it is: it would break a URL, a shell's word or a line. Other bytes above 127 are escaped too.
+/// ASCII characters that are percent-encoded because they are unsafe in a URL or a shell. Non-ASCII bytes are always
+/// encoded.
 const ESCAPED: &AsciiSet =
     &CONTROLS.add(b' ').add(b'"').add(b'#').add(b'%').add(b'\'').add(b'<').add(b'>').add(b'?').add(b'\\').add(b'`');
 
-/// The first bytes of some keys. Written percent-encoded, like a key in a path.
+/// A key prefix of arbitrary bytes. Its text form is percent-encoded, like a key in a URL path.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct KeyPrefix(Vec<u8>);
 
-/// A `%` without two hexadecimal digits behind it.
+/// The text contains an invalid percent escape.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("a % is not followed by two hexadecimal digits; a percent sign itself is %25")]
+#[error("a % must be followed by two hexadecimal digits; write a literal percent sign as %25")]
 pub struct PrefixError;
 
 impl KeyPrefix {
-    /// These bytes.
+    /// Creates a prefix from raw bytes.
     pub fn new(bytes: impl Into<Vec<u8>>) -> KeyPrefix {
         KeyPrefix(bytes.into())
     }
 
-    /// The bytes.
+    /// Returns the raw bytes.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
 
-    /// Have all keys this prefix?
+    /// Returns whether this is the empty prefix, which matches every key.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -52,8 +53,9 @@ impl FromStr for KeyPrefix {
     type Err = PrefixError;
     fn from_str(text: &str) -> Result<KeyPrefix, PrefixError> {
         let mut escapes = text.split('%').skip(1);
-        let whole = escapes.all(|after| after.as_bytes().get(..2).is_some_and(|d| d.iter().all(u8::is_ascii_hexdigit)));
-        if whole { Ok(KeyPrefix(percent_decode_str(text).collect())) } else { Err(PrefixError) }
+        let is_valid =
+            escapes.all(|after| after.as_bytes().get(..2).is_some_and(|d| d.iter().all(u8::is_ascii_hexdigit)));
+        if is_valid { Ok(KeyPrefix(percent_decode_str(text).collect())) } else { Err(PrefixError) }
     }
 }
 
@@ -70,15 +72,15 @@ impl From<KeyPrefix> for String {
     }
 }
 
-/// Values by prefix; for a key the longest of its prefixes counts.
+/// An immutable map from key prefixes to values, with longest-prefix lookup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PrefixMap<T> {
-    /// Ascending by prefix, each with the place of the longest other one that it begins with.
+    /// Sorted by prefix. The third field is the index of the entry's longest proper prefix.
     entries: Vec<(KeyPrefix, T, Option<usize>)>,
 }
 
 impl<T> PrefixMap<T> {
-    /// Of these; of equal prefixes one counts.
+    /// Builds the map. If a prefix occurs more than once, the first value is kept.
     pub fn new(values: impl IntoIterator<Item = (KeyPrefix, T)>) -> PrefixMap<T> {
         let mut values: Vec<(KeyPrefix, T)> = values.into_iter().collect();
         values.sort_by(|(a, _), (b, _)| a.cmp(b));
@@ -91,24 +93,25 @@ impl<T> PrefixMap<T> {
         map
     }
 
-    /// What holds for a key; none if nothing does.
+    /// Returns the value of the longest prefix of `key`, if any.
     pub fn longest_match(&self, key: &[u8]) -> Option<&T> {
         self.entries.get(self.index_of(key)?).map(|(_, value, _)| value)
     }
 
-    /// All, ascending by prefix.
+    /// Returns all entries, sorted by prefix.
     pub fn iter(&self) -> impl Iterator<Item = (&KeyPrefix, &T)> {
         self.entries.iter().map(|(prefix, value, _)| (prefix, value))
     }
 
-    /// Whatever the key begins with stands before it, and is what the one just before it is, or begins with.
+    /// Any prefix of `key` is also a prefix of the last entry that sorts at or before `key`, so it is enough to follow
+    /// that entry's parents.
     fn index_of(&self, key: &[u8]) -> Option<usize> {
-        let mut place = self.entries.partition_point(|(prefix, _, _)| prefix.as_bytes() <= key).checked_sub(1);
-        while let Some((prefix, _, parent)) = place.and_then(|place| self.entries.get(place)) {
+        let mut index = self.entries.partition_point(|(prefix, _, _)| prefix.as_bytes() <= key).checked_sub(1);
+        while let Some((prefix, _, parent)) = index.and_then(|index| self.entries.get(index)) {
             if key.starts_with(prefix.as_bytes()) {
-                return place;
+                return index;
             }
-            place = *parent;
+            index = *parent;
         }
         None
     }
@@ -126,7 +129,7 @@ mod tests {
     use crate::base::Random;
 
     #[test]
-    fn the_longest_prefix_counts() {
+    fn longest_prefix_wins() {
         let mut random = Random::from_seed(1);
         let mut word =
             |most: u64| -> Vec<u8> { (0..random.below(most)).map(|_| b'a' + random.below(2) as u8).collect() };
@@ -143,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_prefix_is_written_one_way_and_read_in_any() {
+    fn prefix_parses_any_escaping_and_prints_canonically() {
         let every: Vec<u8> = (0..=255).collect();
         let prefix = KeyPrefix::new(every.clone());
         assert_eq!(prefix.to_string().parse::<KeyPrefix>().unwrap().as_bytes(), every);

@@ -1,4 +1,4 @@
-//! What a client asks of the cluster, and what it is answered.
+//! Client requests and their outcomes.
 
 use super::{Explain, Explanation};
 use crate::base::{HybridTime, Key, NodeId, WallTime};
@@ -8,79 +8,81 @@ use crate::store::{KeyPage, KeyQuery};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// One request about one key.
+/// A client request for one key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Command {
     /// The key.
     pub key: Key,
-    /// What to do.
+    /// The operation to perform.
     pub operation: Operation,
-    /// How many must take part, how long to wait.
+    /// Quorums and timeout.
     pub options: Options,
 }
 
-/// One request for a page of keys.
+/// A client request for one page of keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListCommand {
-    /// Which keys, and how many at most: 1 to [`super::MAX_PAGE_KEYS`].
+    /// The key range and the page size, which is 1 to [`super::MAX_PAGE_KEYS`].
     pub query: KeyQuery,
-    /// Of these `r` and the time-out count.
+    /// Only `r` and the timeout apply.
     pub options: Options,
 }
 
-/// Get, put or delete.
+/// A get, put or delete.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Operation {
-    /// Read the live versions.
+    /// Reads the live versions.
     Get,
-    /// Write a version, or with `content: None` delete.
+    /// Writes a new version, or deletes the key.
     Write {
-        /// The new version; none deletes.
+        /// The new version, or `None` for a delete.
         content: Option<NewContent>,
-        /// The client's context: supersede exactly this. None: what the coordinator itself sees.
+        /// The client's context, which selects the versions to supersede. With `None`, the coordinator reads the
+        /// context itself.
         seen: Option<DotSet>,
-        /// Checked against a quorum read before anything is written.
+        /// A precondition, checked against a quorum read before anything is written.
         condition: Condition,
     },
 }
 
-/// A version before it is minted.
+/// The content of a write, before the coordinator assigns its dot and timestamps.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewContent {
-    /// The bytes.
+    /// The value.
     pub value: Bytes,
-    /// As the client gave it.
+    /// The content type, as given by the client.
     pub content_type: String,
-    /// `Dunlin-Meta-*` pairs, ascending by name.
+    /// The `Dunlin-Meta-*` headers as (name, value), sorted by name.
     pub metadata: Vec<(String, String)>,
-    /// Time to live in milliseconds from the moment of the write.
+    /// Time to live in milliseconds, counted from the write.
     pub ttl_ms: Option<u64>,
 }
 
 impl NewContent {
-    /// How long it is: value, type and metadata.
+    /// Returns the combined size of the value, content type and metadata, in bytes.
     pub fn bytes(&self) -> usize {
         bytes_of(&self.value, &self.content_type, &self.metadata)
     }
 }
 
-/// A precondition on the live dots (RFC 9110, best effort in an eventual namespace).
+/// A precondition on the live versions (RFC 9110). It is best effort: concurrent writes can each pass the check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Condition {
-    /// None.
+    /// No precondition.
     Always,
-    /// `If-Match: "t", ...`: the live dots hash to one of these.
+    /// `If-Match: "t", ...`: the hash of the live dots is one of these.
     LiveHashIn(Vec<u64>),
-    /// `If-Match: *`: there is a live version.
+    /// `If-Match: *`: the key has a live version.
     Exists,
-    /// `If-None-Match: *`: there is none.
+    /// `If-None-Match: *`: the key has no live version.
     Absent,
-    /// `If-None-Match: "t", ...`: the live dots hash to none of these.
+    /// `If-None-Match: "t", ...`: the hash of the live dots is none of these.
     LiveHashNotIn(Vec<u64>),
 }
 
 impl Condition {
-    /// Is the key so? What has expired is there no more, as for a reader, though its removal may take a while.
+    /// Returns whether the condition holds. A key whose versions have all expired counts as absent, even before they
+    /// are removed.
     pub fn holds(&self, visible: &Filled, wall: WallTime) -> bool {
         let lives = || visible.versions.iter().any(|version| version.content.expires_at.is_none_or(|at| at > wall));
         match self {
@@ -93,27 +95,27 @@ impl Condition {
     }
 }
 
-/// May fallbacks stand in for primaries that cannot be reached?
+/// Whether fallbacks count toward a quorum in place of unreachable primaries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Sloppiness {
-    /// Yes: a durable hint counts.
+    /// Fallbacks count. For a write, a durable hint is a copy.
     Sloppy,
-    /// No: only primaries count.
+    /// Only primaries count.
     Strict,
 }
 
-/// The knobs of a request.
+/// Per-request settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Options {
-    /// Replicas a read asks; a plain write asks as many for their contexts, a majority at least.
+    /// The read quorum. A plain write reads its context from this many replicas, but from at least a majority.
     pub r: Quorum,
-    /// Durable copies a write waits for.
+    /// The number of durable copies that a write waits for.
     pub w: Quorum,
-    /// Whether fallbacks count.
+    /// Whether fallbacks count toward the quorums.
     pub sloppiness: Sloppiness,
-    /// How long the client waits, in milliseconds.
+    /// The request timeout in milliseconds.
     pub timeout_ms: u64,
-    /// Whether to keep an account of it.
+    /// Whether to return an [`Explanation`] with the outcome.
     #[serde(default, skip_serializing_if = "Explain::is_no")]
     pub explain: Explain,
 }
@@ -143,29 +145,29 @@ impl Default for Options {
     }
 }
 
-/// How a command ended. Every command is answered exactly once.
+/// The result of a command. Every command gets exactly one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
-    /// A read: the merged state; no version means not found.
+    /// The merged state of a read. If it has no versions, the key was not found.
     Read(ReadResult),
-    /// A write that is durable on enough nodes.
+    /// The write is durable on a quorum.
     Written(WriteResult),
-    /// A page of a listing: keys of which some replica holds a version. Not every one of them need be there to a
-    /// reader, and none that is there is missing.
+    /// A page of keys for which some replica has a version. It includes every existing key in its range, and may
+    /// include keys that a read would not find.
     Listed(KeyPage),
-    /// The condition did not hold; nothing was written.
+    /// The precondition did not hold, and nothing was written.
     PreconditionFailed {
-        /// Hash of the live dots there are.
+        /// The hash of the current live dots.
         live_hash: u64,
     },
-    /// No success.
+    /// The command failed.
     Failed(Failure),
-    /// One of the others, with an account of how it came about: only for who asked for it.
+    /// Another outcome together with its explanation. Returned only if [`Options::explain`] is set.
     Explained(Box<Outcome>, Explanation),
 }
 
 impl Outcome {
-    /// The outcome itself, and the account of it if there is one.
+    /// Separates the outcome from its explanation, if it has one.
     pub fn split_explanation(self) -> (Outcome, Option<Explanation>) {
         match self {
             Outcome::Explained(outcome, explanation) => (*outcome, Some(explanation)),
@@ -174,91 +176,92 @@ impl Outcome {
     }
 }
 
-/// What a read found.
+/// The result of a successful read.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReadResult {
-    /// Live versions and context, merged from all who answered.
+    /// The live versions and context, merged from all counted responses.
     pub state: Filled,
-    /// How many answers counted.
+    /// The number of counted responses.
     pub responses: usize,
-    /// N.
+    /// The replication factor N.
     pub replicas: usize,
-    /// How many of the answers came from fallbacks.
+    /// The number of counted responses that came from fallbacks.
     pub hinted: usize,
 }
 
-/// What a write did.
+/// The result of a successful write.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WriteResult {
-    /// Whether the key had no live version before, as the coordinator saw it.
+    /// Whether the coordinator saw no live version before the write.
     pub created: bool,
-    /// What the answer's token covers: what this write superseded, and its own dot (PROTOCOL R4).
+    /// The context for the response's token: the dots that the write superseded, plus its own (write-context rule).
     pub context: DotSet,
-    /// The live dots the client knows of now: its own, none after a delete.
+    /// The write's own dot, or the empty set after a delete.
     pub live: DotSet,
-    /// Durable copies on distinct nodes.
+    /// The number of distinct nodes with a durable copy.
     pub acks: usize,
-    /// N.
+    /// The replication factor N.
     pub replicas: usize,
-    /// How many of the copies are hints.
+    /// The number of copies that are hints.
     pub hinted: usize,
-    /// When it was written.
+    /// The timestamp of the write.
     pub written_at: HybridTime,
-    /// When it expires.
+    /// When the new version expires.
     pub expires_at: Option<WallTime>,
 }
 
-/// Why a command did not succeed, and whether anything may have been written.
+/// Why a command failed, and whether anything may have been written.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Failure {
-    /// Too few replicas could be reached to begin with; nothing was written.
+    /// Too few replicas were reachable to start. Nothing was written.
     TooFewReplicas {
-        /// How many are needed.
+        /// The quorum size.
         required: usize,
-        /// How many can be reached.
+        /// The number of reachable replicas.
         reachable: usize,
     },
-    /// A write began and too few acknowledged in time: it may or may not survive.
+    /// The write started but did not reach a quorum in time. It may or may not take effect.
     OutcomeUnknown {
-        /// How many are needed.
+        /// The quorum size.
         required: usize,
-        /// How many acknowledged.
+        /// The number of acknowledgements received.
         acks: usize,
-        /// The node the write was passed on to, if that is who went away or stayed silent.
+        /// The node that the write was forwarded to, if that node failed or did not respond.
         coordinator: Option<NodeId>,
     },
-    /// A read got too few answers in time.
+    /// The read did not reach a quorum in time.
     ReadTimeout {
-        /// How many are needed.
+        /// The quorum size.
         required: usize,
-        /// How many answered.
+        /// The number of responses received.
         responses: usize,
     },
-    /// `r` or `w` is above N.
+    /// `r` or `w` exceeds the replication factor.
     QuorumTooLarge {
-        /// N.
+        /// The replication factor N.
         replicas: usize,
     },
-    /// The node sheds load; nothing was written.
+    /// The node is shedding load. Nothing was written.
     Overloaded,
-    /// The node is not ready for this key; nothing was written.
+    /// The node cannot serve this key yet. Nothing was written.
     NotReady,
-    /// The disk's reserve is reached; nothing was written.
+    /// Only the disk reserve is left. Nothing was written.
     DiskFull,
-    /// The write would leave more siblings than allowed; nothing was written.
+    /// The write would leave too many siblings. Nothing was written.
     TooManySiblings {
-        /// The limit.
+        /// The maximum number of siblings.
         limit: usize,
     },
-    /// The write would leave siblings too long for one record; nothing was written.
+    /// The siblings would not fit in one record. Nothing was written.
     SiblingsTooLarge {
-        /// The limit on their bytes together.
+        /// The maximum total size of the siblings, in bytes.
         limit: usize,
     },
 }
 
 impl Failure {
-    /// Is it certain that nothing was written? Then another node may be tried (PROTOCOL R18).
+    /// Returns whether it is certain that nothing was written, so that another coordinator may be tried (forward-once
+    /// rule).
     pub fn nothing_written(&self) -> bool {
         !matches!(self, Failure::OutcomeUnknown { .. })
     }

@@ -1,84 +1,84 @@
-//! Who took part in a command, for a client that wants to know.
+//! Per-request traces of replica calls, returned for `?explain`.
 
 use super::{ReadReply, StoreReply};
 use crate::base::NodeId;
 use crate::causal::Dot;
 use serde::{Deserialize, Serialize};
 
-/// Most versions named per answer: it goes out as a header.
+/// Maximum number of dots recorded per response, because the explanation is returned in an HTTP header.
 const MAX_DOTS: usize = 8;
 
-/// Is an account of the command wanted?
+/// Whether a client requests an [`Explanation`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Explain {
-    /// No: nothing is kept, nothing is sent.
+    /// Nothing is recorded.
     #[default]
     No,
-    /// Yes.
+    /// The replica calls are recorded and returned.
     Yes,
 }
 
 impl Explain {
-    /// For serde, which then leaves it out: whoever does not ask pays nothing.
+    /// Lets serde omit the default value.
     pub(super) fn is_no(&self) -> bool {
         *self == Explain::No
     }
 }
 
-/// What the coordinator of a command asked of whom, in order.
+/// The replica calls that the coordinator made for one command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Explanation {
-    /// Who coordinated.
+    /// The coordinating node.
     pub coordinator: NodeId,
-    /// From its beginning there to its outcome, in microseconds.
+    /// The time that the command took on the coordinator, in microseconds.
     pub took_us: u64,
-    /// Everything asked, the coordinator's own part included.
+    /// All calls in order, including those to the coordinator's own replica.
     pub calls: Vec<ReplicaCall>,
 }
 
-/// One thing asked of one node.
+/// One request to one replica, and its result.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaCall {
-    /// Of whom.
+    /// The replica.
     pub node: NodeId,
-    /// What for.
+    /// The kind of request.
     pub kind: CallKind,
-    /// When, in microseconds since the beginning.
+    /// When the request was sent, in microseconds since the command started.
     pub sent_us: u64,
-    /// When it answered; none: not before the outcome.
+    /// When the response arrived, or `None` if the command finished first.
     pub responded_us: Option<u64>,
-    /// What it said.
+    /// The response.
     pub result: CallResult,
 }
 
-/// What a node was asked for.
+/// The kind of request sent to a replica.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CallKind {
-    /// What it has of the key.
+    /// Read the key's state.
     State,
-    /// To store the write.
+    /// Store the write.
     Copy,
-    /// To hold a hint for these nodes.
+    /// Store a hint for these nodes.
     Hint(Vec<NodeId>),
 }
 
-/// What a node answered.
+/// A summary of a replica's response.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CallResult {
-    /// Nothing yet.
+    /// No response has arrived.
     Nothing,
-    /// The live versions it has, the first few.
+    /// The dots of the replica's first few live versions.
     Versions(Vec<Dot>),
-    /// The same versions as the coordinator.
+    /// The replica has the same versions as the coordinator.
     Same,
-    /// The write is durable there.
+    /// The write is durable on the replica.
     Stored,
-    /// It does not count, or could not.
+    /// The replica rejected the request or failed.
     Refused,
 }
 
 impl CallResult {
-    /// These live versions.
+    /// Returns `Versions` with the first few of `dots`.
     pub fn versions(dots: impl Iterator<Item = Dot>) -> CallResult {
         CallResult::Versions(dots.take(MAX_DOTS).collect())
     }

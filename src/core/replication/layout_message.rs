@@ -1,4 +1,4 @@
-//! What nodes say to one another about layouts. One page: docs/layout.md.
+//! Messages for agreeing on layouts and gossiping them. See docs/internals/layout-changes.md.
 
 use crate::base::NodeId;
 use crate::paxos::Ballot;
@@ -7,17 +7,18 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// How far one node has come with the versions. No part ever goes back, so two of them merge by the greater.
+/// One node's progress through the layout versions. Fields never decrease, so trackers merge by taking the maximum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LayoutTracker {
-    /// The node routes by this version, and none of its requests begun under an older newest one is open.
+    /// The node routes by this version and has finished all requests that it started before adopting it.
     pub acknowledged: u64,
-    /// The node is complete in all its partitions of this version, by exchanges begun after everyone acknowledged it.
+    /// The node has bootstrapped all its partitions of this version, using transfers that started after all active
+    /// members acknowledged it.
     pub synced: u64,
-    /// The node reads by this version, and none of its requests begun under an older view is open.
+    /// The node reads from this version and has finished all requests that it started before switching.
     pub sync_acknowledged: u64,
-    /// The node lives by this version alone, which seals, and nothing is left with it of the requests and hints from
-    /// before everyone had acknowledged it (docs/layout.md).
+    /// This actor GC layout is the node's only live version, and the node has no requests or hints left from before all
+    /// active members acknowledged it.
     pub closed: u64,
 }
 
@@ -31,42 +32,42 @@ impl LayoutTracker {
     }
 }
 
-/// What a node's layouts come to: equal summaries, equal layouts and trackers.
+/// A summary of a node's layout state. Equal digests imply equal layouts and trackers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LayoutDigest {
     /// The oldest live version.
     pub oldest: u64,
-    /// The newest version.
+    /// The newest live version.
     pub newest: u64,
-    /// The hash of the newest version.
+    /// The hash of the newest layout.
     pub newest_hash: u64,
-    /// A hash of the trackers of all members.
+    /// The hash of the trackers of all members.
     pub trackers: u64,
-    /// The number of the last order to pause or resume transfers; of two the greater counts. Odd: they pause.
+    /// Orders changes of the transfer mode; the highest stamp wins. Odd while transfers are paused.
     pub transfer_stamp: u64,
 }
 
-/// What a node knows of the layouts. Whatever is in it is decided: a layout travels here only once it is chosen.
+/// A node's layout state as gossiped. It contains only layouts that have been chosen.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LayoutUpdate {
-    /// The sender's summary.
+    /// The sender's digest.
     pub digest: LayoutDigest,
-    /// Live versions that the receiver lacks, as far as the sender knows; ascending, the last is the newest. None if
-    /// it lacks none, or if nobody knows what it lacks: then it asks, by a digest.
+    /// The live layouts that the receiver lacks, ascending up to the newest. Empty in an unsolicited update; a receiver
+    /// that is behind then responds with its digest.
     pub versions: Vec<Arc<Layout>>,
-    /// The version the sender reads by.
+    /// The sender's read version.
     pub reading: u64,
     /// The trackers of the members of all live versions.
     pub trackers: BTreeMap<NodeId, LayoutTracker>,
 }
 
-/// What a proposer has heard of what the voters remember.
+/// Whether a proposer has accounted for the acceptor state of every voter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum VoterCoverage {
-    /// Not of all.
+    /// Some voter may hold state that the proposer has not seen.
     #[default]
     Partial,
-    /// Each has told it, or has forgotten, or is declared dead by the change that is proposed.
+    /// Every voter has promised, has reported lost votes, or is declared dead by the proposed layout.
     Complete,
 }
 
@@ -76,64 +77,64 @@ impl VoterCoverage {
     }
 }
 
-/// A message between two nodes about layouts. Lost, late, repeated and re-ordered ones are all in order.
+/// A layout message between nodes. The protocol tolerates loss, delay, duplication and reordering.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LayoutMessage {
-    /// Promise to take part in no lower attempt to decide this version.
+    /// Paxos phase 1a: requests a promise to reject lower ballots.
     Prepare {
-        /// The version to decide.
+        /// The version being decided.
         version: u64,
-        /// The attempt.
+        /// The proposer's ballot.
         ballot: Ballot,
-        /// Whether the receiver may help it though it has forgotten.
+        /// If complete, the receiver may vote even though it has lost its earlier votes.
         #[serde(default, skip_serializing_if = "VoterCoverage::is_partial")]
         coverage: VoterCoverage,
     },
-    /// Promised, durably.
+    /// Paxos phase 1b: the promise is durable.
     Promise {
-        /// As in the prepare.
+        /// The version from the request.
         version: u64,
-        /// As in the prepare.
+        /// The ballot from the request.
         ballot: Ballot,
-        /// The layout accepted before, in the highest attempt that was.
+        /// The last accepted layout with its ballot, if any.
         accepted: Option<(Ballot, Arc<Layout>)>,
     },
-    /// Accept this layout as the next version, unless a higher attempt was promised.
+    /// Paxos phase 2a: requests acceptance of a layout.
     Accept {
-        /// The version to decide.
+        /// The version being decided.
         version: u64,
-        /// The attempt.
+        /// The proposer's ballot.
         ballot: Ballot,
-        /// The layout.
+        /// The proposed layout.
         layout: Arc<Layout>,
     },
-    /// Accepted, durably.
+    /// Paxos phase 2b: the acceptance is durable.
     Accepted {
-        /// As in the accept.
+        /// The version from the request.
         version: u64,
-        /// As in the accept.
+        /// The ballot from the request.
         ballot: Ballot,
-        /// The version that the acceptor read by then.
+        /// The acceptor's read version when it accepted.
         reading: u64,
     },
-    /// A higher attempt was promised.
+    /// The acceptor has promised a higher ballot.
     Rejected {
-        /// As in the question.
+        /// The version from the request.
         version: u64,
-        /// As in the question.
+        /// The ballot from the request.
         ballot: Ballot,
-        /// What the next attempt must be above.
+        /// The promised ballot, which the next attempt must exceed.
         promised: Ballot,
     },
-    /// This is what I have: answer with the news if you have other.
+    /// The sender's digest. The receiver responds with an update if its own differs.
     Digest(LayoutDigest),
-    /// What I know.
+    /// The sender's layout state.
     Update(LayoutUpdate),
-    /// No promise: the disk was lost that had those before.
+    /// The acceptor cannot promise, because it lost its earlier votes with its disk.
     VotesLost {
-        /// As in the prepare.
+        /// The version from the request.
         version: u64,
-        /// As in the prepare.
+        /// The ballot from the request.
         ballot: Ballot,
     },
 }

@@ -1,4 +1,4 @@
-//! Which replicas a listing asks for which partitions, and what their answers add up to.
+//! Selects the replicas for a key listing and merges their pages.
 
 use crate::base::{Key, Mutation, NodeId, broken};
 use crate::ring::{Layout, PartitionId};
@@ -6,61 +6,62 @@ use crate::store::{KeyPage, PageEnd};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Most keys on one page of a listing: what a node holds in memory for it, and reads one by one.
+/// Maximum number of keys in one page. Bounds the memory and the number of reads per listing.
 pub const MAX_PAGE_KEYS: usize = 1000;
 
-/// A listing needs R complete replicas of every partition: then whatever W replicas hold is listed by one of them.
-/// Pure: says whom to ask, takes their answers, merges.
+/// Tracks one page of a listing, which needs responses from R complete replicas of every partition. If R + W > N, every
+/// key written to W replicas then appears in at least one response.
 #[derive(Debug, Clone)]
 pub struct ListingTally {
-    /// Whose owners are asked: one version, from beginning to end.
+    /// The layout used for the whole page.
     layout: Arc<Layout>,
     required: usize,
-    /// A row for each partition, in the order of its primaries. Every page goes through all of them, however short it is.
+    /// One row per partition, in the order of its primaries. A flat array, because every page visits all partitions.
     statuses: Vec<ReplicaStatus>,
     pages: Vec<KeyPage>,
     responders: BTreeSet<NodeId>,
 }
 
-/// What a replica is to a listing.
+/// The status of one replica of one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ReplicaStatus {
-    /// It may be asked.
+    /// No request has been sent.
     Idle,
-    /// It is asked.
+    /// A request is in flight.
     Requested,
-    /// It is asked, and another is asked in its place if there is one.
+    /// The request is overdue, so another replica is tried if there is one.
     Late,
-    /// It has answered.
+    /// The replica has responded.
     Responded,
-    /// It cannot be counted: filling, down, or its store failed.
+    /// The replica is bootstrapping, is down, or failed to read its store.
     Unavailable,
 }
 
-/// A partition that too few replicas are left for.
+/// A partition has too few available replicas to reach the quorum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Uncovered {
-    /// How many are needed.
+    /// The quorum size.
     pub required: usize,
-    /// How many there are.
+    /// The number of available replicas.
     pub reachable: usize,
 }
 
 impl ListingTally {
-    /// A cover by `required` primaries of each partition of this layout.
+    /// Creates a tally that needs `required` primaries of each partition of `layout`.
     pub fn new(layout: Arc<Layout>, required: usize) -> Self {
-        let standings = vec![ReplicaStatus::Idle; layout.partitioning.count() as usize * layout.copies()];
-        ListingTally { layout, required, statuses: standings, pages: Vec::new(), responders: BTreeSet::new() }
+        let statuses = vec![ReplicaStatus::Idle; layout.partitioning.count() as usize * layout.copies()];
+        ListingTally { layout, required, statuses, pages: Vec::new(), responders: BTreeSet::new() }
     }
 
-    /// Whom to ask for what, besides those who were. Of a partition's replicas those that `rank` lowest come first;
-    /// those it does not rank cannot be asked. Ranking them alike everywhere, few nodes are asked. Late ones may answer
-    /// yet: with nobody to stand in for them they are waited for.
+    /// Returns the further requests needed, as a list of partitions per node.
+    ///
+    /// Nodes with a lower `rank` are preferred, which concentrates the requests on few nodes. Nodes without a rank are
+    /// unreachable. A late replica is waited for if no other can replace it.
     pub fn missing(
         &self,
         rank: impl Fn(NodeId) -> Option<u64>,
     ) -> Result<BTreeMap<NodeId, Vec<PartitionId>>, Uncovered> {
-        let mut asks: BTreeMap<NodeId, Vec<PartitionId>> = BTreeMap::new();
+        let mut requests: BTreeMap<NodeId, Vec<PartitionId>> = BTreeMap::new();
         let mut new: Vec<(u64, NodeId)> = Vec::new();
         for (partition, row) in self.rows() {
             let (have, late) = (
@@ -71,87 +72,87 @@ impl ListingTally {
                 continue;
             }
             let primaries = self.layout.primaries(partition).iter().zip(row);
-            let unasked = primaries.filter(|(_, standing)| **standing == ReplicaStatus::Idle);
-            new.extend(unasked.filter_map(|(node, _)| Some((rank(*node)?, *node))));
+            let idle = primaries.filter(|(_, status)| **status == ReplicaStatus::Idle);
+            new.extend(idle.filter_map(|(node, _)| Some((rank(*node)?, *node))));
             let reachable = have + late + new.len();
             if reachable < self.required {
                 return Err(Uncovered { required: self.required, reachable });
             }
             new.sort_unstable();
             for (_, node) in new.drain(..).take(self.required - have) {
-                asks.entry(node).or_default().push(partition);
+                requests.entry(node).or_default().push(partition);
             }
         }
-        Ok(asks)
+        Ok(requests)
     }
 
-    /// A node is asked for these partitions.
+    /// Records that a request for these partitions was sent to `node`.
     pub fn mark_requested(&mut self, node: NodeId, partitions: &[PartitionId]) {
         self.set(node, partitions, ReplicaStatus::Requested);
     }
 
-    /// It takes long: whatever it was asked for is asked of others, too, as far as there are others.
+    /// Records that a request is overdue, so that [`Self::missing`] selects other replicas where possible.
     pub fn mark_late(&mut self, node: NodeId, partitions: &[PartitionId]) {
         self.set(node, partitions, ReplicaStatus::Late);
     }
 
-    /// It will not answer for these partitions.
+    /// Records that `node` cannot serve these partitions.
     pub fn mark_unavailable(&mut self, node: NodeId, partitions: &[PartitionId]) {
         self.set(node, partitions, ReplicaStatus::Unavailable);
     }
 
-    /// Its keys of these partitions.
+    /// Adds a node's page of keys for these partitions.
     pub fn add_response(&mut self, node: NodeId, partitions: &[PartitionId], page: KeyPage) {
         self.set(node, partitions, ReplicaStatus::Responded);
         self.responders.insert(node);
         self.pages.push(page);
     }
 
-    /// Has every partition enough answers?
+    /// Returns whether every partition has a quorum of responses.
     pub fn is_complete(&self) -> bool {
         self.rows().all(|(_, row)| count(row, ReplicaStatus::Responded) >= self.required)
     }
 
-    /// The layout that it covers.
+    /// Returns the layout that the listing uses.
     pub fn layout(&self) -> &Layout {
         &self.layout
     }
 
-    /// How many replicas of each partition are needed.
+    /// Returns the number of responses needed per partition.
     pub fn required(&self) -> usize {
         self.required
     }
 
-    /// How many nodes have answered.
+    /// Returns the number of nodes that have responded.
     pub fn responses(&self) -> usize {
         self.responders.len()
     }
 
-    /// The keys of all answers, in order, as far as every answer is complete, and `limit` at most. A key is one that
-    /// some replica holds a version of: whether it exists is for a read to say.
+    /// Merges the responses into one sorted page of at most `limit` keys, ending where the shortest response ends. A
+    /// listed key has a version on some replica, but only a read can show that it still exists.
     pub fn merged(self, limit: usize) -> KeyPage {
         let through = self.pages.iter().filter_map(|page| page.reach.through());
-        let border = if broken(Mutation::ListingSkips) { through.max() } else { through.min() }.cloned();
-        let within = |key: &Key| border.as_ref().is_none_or(|border| key <= border);
+        let end = if broken(Mutation::ListingSkips) { through.max() } else { through.min() }.cloned();
+        let within = |key: &Key| end.as_ref().is_none_or(|end| key <= end);
         let keys: BTreeSet<&Key> = self.pages.iter().flat_map(|page| &page.keys).filter(|key| within(key)).collect();
         let cut = keys.len() > limit;
         let keys: Vec<Key> = keys.into_iter().take(limit).cloned().collect();
-        let reach = match (cut, border) {
+        let reach = match (cut, end) {
             (true, _) => keys.last().cloned().map_or(PageEnd::End, PageEnd::Through),
-            (false, Some(border)) => PageEnd::Through(border),
+            (false, Some(end)) => PageEnd::Through(end),
             (false, None) => PageEnd::End,
         };
         KeyPage { keys, reach }
     }
 
-    /// What is said of a node that is no primary of a partition, or of no partition at all, counts for nothing.
-    fn set(&mut self, node: NodeId, partitions: &[PartitionId], standing: ReplicaStatus) {
+    /// Ignores partitions that do not exist or of which `node` is not a primary.
+    fn set(&mut self, node: NodeId, partitions: &[PartitionId], status: ReplicaStatus) {
         let copies = self.layout.copies();
         for partition in partitions {
             let column = self.layout.primaries(*partition).iter().position(|primary| *primary == node);
             if let Some(held) = column.and_then(|column| self.statuses.get_mut(partition.0 as usize * copies + column))
             {
-                *held = standing;
+                *held = status;
             }
         }
     }
@@ -166,8 +167,8 @@ impl ListingTally {
     }
 }
 
-fn count(row: &[ReplicaStatus], standing: ReplicaStatus) -> usize {
-    row.iter().filter(|held| **held == standing).count()
+fn count(row: &[ReplicaStatus], status: ReplicaStatus) -> usize {
+    row.iter().filter(|held| **held == status).count()
 }
 
 #[cfg(test)]
@@ -195,65 +196,65 @@ mod tests {
     }
 
     #[test]
-    fn as_few_nodes_are_asked_as_hold_every_partition_often_enough() {
-        let cover = ListingTally::new(layout(3), 2);
-        let asks = cover.missing(|node| Some(node.0)).unwrap();
-        assert_eq!(asks.keys().copied().collect::<Vec<_>>(), [NodeId(1), NodeId(2)]);
-        assert!(asks.values().all(|partitions| partitions.len() == 16));
+    fn requests_go_to_as_few_nodes_as_possible() {
+        let tally = ListingTally::new(layout(3), 2);
+        let requests = tally.missing(|node| Some(node.0)).unwrap();
+        assert_eq!(requests.keys().copied().collect::<Vec<_>>(), [NodeId(1), NodeId(2)]);
+        assert!(requests.values().all(|partitions| partitions.len() == 16));
         let down = |node: NodeId| (node != NodeId(2)).then_some(node.0);
-        assert_eq!(cover.missing(down).unwrap().into_keys().collect::<Vec<_>>(), [NodeId(1), NodeId(3)]);
+        assert_eq!(tally.missing(down).unwrap().into_keys().collect::<Vec<_>>(), [NodeId(1), NodeId(3)]);
     }
 
     #[test]
-    fn a_partition_with_too_few_replicas_left_is_uncovered() {
-        let mut cover = ListingTally::new(layout(4), 2);
+    fn partition_with_too_few_available_replicas_is_uncovered() {
+        let mut tally = ListingTally::new(layout(4), 2);
         let partition = PartitionId(0);
-        let primaries = cover.layout().primaries(partition).to_vec();
-        cover.mark_unavailable(primaries[0], &[partition]);
-        let asks = cover.missing(|node| Some(node.0)).unwrap();
-        assert!(!asks.get(&primaries[0]).is_some_and(|partitions| partitions.contains(&partition)));
-        cover.mark_unavailable(primaries[1], &[partition]);
-        let uncovered = cover.missing(|node| Some(node.0));
+        let primaries = tally.layout().primaries(partition).to_vec();
+        tally.mark_unavailable(primaries[0], &[partition]);
+        let requests = tally.missing(|node| Some(node.0)).unwrap();
+        assert!(!requests.get(&primaries[0]).is_some_and(|partitions| partitions.contains(&partition)));
+        tally.mark_unavailable(primaries[1], &[partition]);
+        let uncovered = tally.missing(|node| Some(node.0));
         assert_eq!(uncovered, Err(Uncovered { required: 2, reachable: 1 }));
     }
 
     #[test]
-    fn a_late_node_that_nobody_can_stand_in_for_is_waited_for() {
-        let mut cover = ListingTally::new(layout(3), 3);
-        let all: Vec<PartitionId> = cover.layout().partitioning.all().collect();
-        [1, 2, 3].into_iter().for_each(|node| cover.mark_requested(NodeId(node), &all));
-        cover.mark_late(NodeId(2), &all);
-        cover.add_response(NodeId(1), &all, page(&[], None));
-        assert_eq!(cover.missing(|node| Some(node.0)), Ok(BTreeMap::new()));
-        cover.mark_unavailable(NodeId(2), &all);
-        let uncovered = cover.missing(|node| Some(node.0));
+    fn late_node_is_awaited_if_it_has_no_replacement() {
+        let mut tally = ListingTally::new(layout(3), 3);
+        let all: Vec<PartitionId> = tally.layout().partitioning.all().collect();
+        [1, 2, 3].into_iter().for_each(|node| tally.mark_requested(NodeId(node), &all));
+        tally.mark_late(NodeId(2), &all);
+        tally.add_response(NodeId(1), &all, page(&[], None));
+        assert_eq!(tally.missing(|node| Some(node.0)), Ok(BTreeMap::new()));
+        tally.mark_unavailable(NodeId(2), &all);
+        let uncovered = tally.missing(|node| Some(node.0));
         assert_eq!(uncovered, Err(Uncovered { required: 3, reachable: 2 }));
     }
 
     #[test]
-    fn a_late_node_is_replaced_and_counts_once_it_answers() {
-        let mut cover = ListingTally::new(layout(3), 2);
-        for (node, partitions) in cover.missing(|node| Some(node.0)).unwrap() {
-            cover.mark_requested(node, &partitions);
+    fn late_node_is_replaced_but_its_response_still_counts() {
+        let mut tally = ListingTally::new(layout(3), 2);
+        for (node, partitions) in tally.missing(|node| Some(node.0)).unwrap() {
+            tally.mark_requested(node, &partitions);
         }
-        assert!(cover.missing(|node| Some(node.0)).unwrap().is_empty());
-        let all: Vec<PartitionId> = cover.layout().partitioning.all().collect();
-        cover.mark_late(NodeId(2), &all);
-        assert_eq!(cover.missing(|node| Some(node.0)).unwrap().into_keys().collect::<Vec<_>>(), [NodeId(3)]);
-        cover.add_response(NodeId(1), &all, page(&[], None));
-        assert!(!cover.is_complete());
-        cover.add_response(NodeId(2), &all, page(&[], None));
-        assert!(cover.is_complete() && cover.responses() == 2);
+        assert!(tally.missing(|node| Some(node.0)).unwrap().is_empty());
+        let all: Vec<PartitionId> = tally.layout().partitioning.all().collect();
+        tally.mark_late(NodeId(2), &all);
+        assert_eq!(tally.missing(|node| Some(node.0)).unwrap().into_keys().collect::<Vec<_>>(), [NodeId(3)]);
+        tally.add_response(NodeId(1), &all, page(&[], None));
+        assert!(!tally.is_complete());
+        tally.add_response(NodeId(2), &all, page(&[], None));
+        assert!(tally.is_complete() && tally.responses() == 2);
     }
 
     #[test]
-    fn only_a_primary_of_a_partition_that_exists_counts() {
-        let mut cover = ListingTally::new(layout(4), 3);
+    fn only_primaries_of_existing_partitions_count() {
+        let mut tally = ListingTally::new(layout(4), 3);
         let named: Vec<PartitionId> = (0..32).chain([u32::MAX]).map(PartitionId).collect();
-        [1, 2, 3, 9].into_iter().for_each(|node| cover.add_response(NodeId(node), &named, page(&[], None)));
-        let of_the_fourth = cover.layout().partitions_of(NodeId(4)).collect();
-        assert_eq!(cover.missing(|node| Some(node.0)), Ok(BTreeMap::from([(NodeId(4), of_the_fourth)])));
-        assert!(!cover.is_complete());
+        [1, 2, 3, 9].into_iter().for_each(|node| tally.add_response(NodeId(node), &named, page(&[], None)));
+        let of_the_fourth = tally.layout().partitions_of(NodeId(4)).collect();
+        assert_eq!(tally.missing(|node| Some(node.0)), Ok(BTreeMap::from([(NodeId(4), of_the_fourth)])));
+        assert!(!tally.is_complete());
     }
 
     fn pages_are_merged() {
@@ -269,12 +270,12 @@ mod tests {
     }
 
     #[test]
-    fn a_merged_page_ends_where_the_first_of_its_parts_does() {
+    fn merged_page_ends_where_the_shortest_response_ends() {
         pages_are_merged();
     }
 
     #[test]
-    fn a_page_that_goes_beyond_one_of_its_parts_is_noticed() {
+    fn mutation_listing_skips_is_detected() {
         crate::base::mutation::activate(Some(Mutation::ListingSkips));
         let outcome = std::panic::catch_unwind(pages_are_merged);
         crate::base::mutation::activate(None);

@@ -1,8 +1,9 @@
-//! Floor 3: the decisions of replication, and nothing else.
+//! The vocabulary and quorum logic of replication.
 //!
-//! Owns: what a client asks and is answered ([`Command`], [`Outcome`]), what replicas say to one another
-//! ([`Message`]), the quorum tallies of reads and writes. Must not know: shards, drivers, time-outs'
-//! clocks. Invariant: an acknowledgement counts once per node and disk, and only a durable one counts.
+//! Defines client requests ([`Command`], [`Outcome`]), messages between nodes ([`Message`]), and the tallies that
+//! decide when a read, write or listing has reached its quorum. Scheduling and timeouts are in [`crate::node`].
+//!
+//! Invariant: only durable acknowledgements count, and each node counts at most once.
 
 mod command;
 mod explanation;

@@ -1,21 +1,21 @@
-//! What nodes say to one another about the cluster's policies. One page: docs/policies.md.
+//! Messages for gossiping the policy document. See docs/internals/policies.md.
 
 use crate::policy::{Policies, PolicyEntry};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// A message between two nodes. Lost, late, repeated and re-ordered ones are all in order.
+/// A policy message between nodes. The protocol tolerates loss, delay, duplication and reordering.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PolicyMessage {
-    /// My document has this hash: answer with yours if it has another.
+    /// The hash of the sender's document. The receiver responds with its document if its hash differs.
     Digest(u64),
-    /// These entries are new here.
+    /// Entries that have just changed on the sender.
     Delta(BTreeMap<String, PolicyEntry>),
-    /// All I have.
+    /// The sender's whole document.
     Document(Arc<Policies>),
-    /// I have just started: what do you have?
+    /// Requests the receiver's document. Sent during the initial sync.
     Request,
-    /// All I have, but I have just started, too: others may know more.
+    /// The whole document of a sender that has not completed its initial sync, so it may be outdated.
     UnsyncedDocument(Arc<Policies>),
 }

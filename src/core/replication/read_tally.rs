@@ -1,4 +1,4 @@
-//! What do the answers to a read add up to, and who was behind?
+//! Merges the responses to a read and finds the replicas that need read repair.
 
 use super::{KnownState, ReadReply};
 use crate::base::{HybridTime, NodeId, NodeMap};
@@ -6,36 +6,38 @@ use crate::causal::{Content, DotSet, Filled, Outline, Version};
 use bytes::Bytes;
 use std::sync::Arc;
 
-/// Merges the answers to one read. Pure: replies in, state out.
+/// Counts and merges the responses to one read.
 #[derive(Debug, Clone)]
 pub struct ReadTally {
     required: usize,
-    /// What the asker held when it asked; "same" means exactly this (PROTOCOL R15).
+    /// The coordinator's state when it sent the requests. A `Same` response refers to exactly this state
+    /// (unchanged-response rule).
     own: Option<Filled>,
     merged: Filled,
-    /// Live hash of each counted answer.
+    /// The live hash of each counted response.
     responses: NodeMap<u64>,
 }
 
 impl ReadTally {
-    /// A tally that needs `required` answers.
+    /// Creates a tally that needs `required` responses.
     pub fn new(required: usize) -> Self {
         Self { required, own: None, merged: Filled::default(), responses: NodeMap::default() }
     }
 
-    /// The asker's own state, which counts as an answer.
+    /// Counts the coordinator's own state as a response.
     pub fn count_own(&mut self, node: NodeId, state: &Filled) {
         self.own = Some(state.clone());
         self.count(node, state);
     }
 
-    /// What the request to others says the asker has.
+    /// Returns the hashes of the coordinator's state, which let replicas respond with `Same`.
     pub fn known(&self) -> Option<KnownState> {
         let own = self.own.as_ref()?;
         Some(KnownState { live_hash: own.live_hash(), context_hash: own.context.hash64() })
     }
 
-    /// A replica's reply. False if it does not count: filling, failed, or "same" as nothing.
+    /// Adds a replica's response. Returns false if it does not count: the replica is bootstrapping or failed, or it
+    /// responded with `Same` although the coordinator sent no state.
     pub fn add_response(&mut self, node: NodeId, reply: ReadReply) -> bool {
         let state = match reply {
             ReadReply::Same => self.own.clone(),
@@ -53,37 +55,37 @@ impl ReadTally {
         true
     }
 
-    /// Enough answers.
+    /// Returns whether the quorum has been reached.
     pub fn is_enough(&self) -> bool {
         self.responses.len() >= self.required
     }
 
-    /// How many are needed.
+    /// Returns the quorum size.
     pub fn required(&self) -> usize {
         self.required
     }
 
-    /// How many counted.
+    /// Returns the number of counted responses.
     pub fn responses(&self) -> usize {
         self.responses.len()
     }
 
-    /// Has this node's answer counted?
+    /// Returns whether a response from `node` has been counted.
     pub fn has(&self, node: NodeId) -> bool {
         self.responses.contains_key(&node)
     }
 
-    /// The merged state so far.
+    /// Returns the state merged so far.
     pub fn merged(&self) -> &Filled {
         &self.merged
     }
 
-    /// Everything any answer has seen of the key.
+    /// Returns the union of the contexts of all counted responses.
     pub fn context(&self) -> &DotSet {
         &self.merged.context
     }
 
-    /// Nodes whose live versions are not the merged ones: read repair pushes the merge to them.
+    /// Returns the nodes whose live versions differ from the merged ones. Read repair sends them the merged state.
     pub fn stale_nodes(&self) -> Vec<NodeId> {
         let whole = self.merged.live_hash();
         self.responses.iter().filter(|(_, live)| **live != whole).map(|(node, _)| *node).collect()
@@ -95,7 +97,7 @@ impl ReadTally {
     }
 }
 
-/// An outline as a state: good for deciding, never to be stored or shown.
+/// Converts an outline to a state with empty values. The result must never be stored or returned to a client.
 fn without_values(outline: Outline) -> Filled {
     let nothing = Arc::new(Content {
         value: Bytes::new(),
@@ -123,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn same_means_exactly_what_the_asker_had() {
+    fn same_response_counts_as_the_coordinator_state() {
         let mut tally = ReadTally::new(2);
         tally.count_own(NodeId(1), &state(&[2], &[1, 2]));
         assert!(!tally.is_enough());
@@ -133,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_context_alone_can_supersede_what_the_others_show() {
+    fn context_without_versions_supersedes_other_responses() {
         let mut tally = ReadTally::new(2);
         tally.count_own(NodeId(1), &state(&[1], &[1]));
         tally.add_response(NodeId(2), ReadReply::State(state(&[], &[1, 2])));
@@ -142,11 +144,14 @@ mod tests {
     }
 
     #[test]
-    fn a_filling_replica_and_a_failed_one_do_not_count() {
+    fn bootstrapping_and_failed_replicas_do_not_count() {
         let mut tally = ReadTally::new(1);
         assert!(!tally.add_response(NodeId(1), ReadReply::NotReady));
         assert!(!tally.add_response(NodeId(2), ReadReply::Failed));
-        assert!(!tally.add_response(NodeId(3), ReadReply::Same), "the asker had nothing to be the same as");
+        assert!(
+            !tally.add_response(NodeId(3), ReadReply::Same),
+            "`Same` must not count if the coordinator has no state"
+        );
         assert!(!tally.is_enough());
     }
 }

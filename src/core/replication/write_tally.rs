@@ -1,4 +1,4 @@
-//! Is this write durable on enough distinct nodes?
+//! Decides whether a write is durable on enough distinct nodes.
 
 use crate::base::{Mutation, NodeId, NodeMap, Nodes, broken};
 use crate::causal::Actor;
@@ -7,86 +7,79 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Sloppiness;
 
-/// Counts durable copies of one write by distinct node and disk, in each live version of the layout. Pure:
-/// acknowledgements in, count out.
+/// Counts the durable copies of one write, separately for each live layout version. Each node counts once, and a copy
+/// on a disk that has since been lost does not count.
 #[derive(Debug, Clone)]
 pub struct WriteTally {
     /// Never empty.
     rows: Vec<TallyRow>,
     sloppiness: Sloppiness,
-    /// Which disk of each node has it, and as what.
+    /// For each node that acknowledged: the actor of its store, and the kind of copy.
     copies: NodeMap<(Actor, CopyKind)>,
-    /// For whom each holder of a hint was asked to stand in.
+    /// For each fallback, the primaries that it was asked to hold a hint for.
     hint_targets: BTreeMap<NodeId, BTreeSet<NodeId>>,
-    /// The actors under which acknowledgers have helped nodes to fill. Their numbers do not tell which is the newest.
+    /// Actors under which nodes are reported to have been rebuilt. Actor ids do not reveal which is the newest.
     rebuilt: BTreeSet<(NodeId, Actor)>,
-    /// Pairs of one node's actors of which the first is known not to be the newer.
+    /// Pairs of one node's actors where the first is known not to be newer than the second.
     in_order: BTreeSet<(Actor, Actor)>,
     hint_acknowledgements: usize,
 }
 
-/// The owners of the key in one live version of the layout, and how many of them must have the write. A replica that
-/// moves and its replacement are one slot: each version counts its own, so nothing more is needed than at rest.
+/// The write quorum in one live layout version. Versions are counted independently, so a moving replica and its
+/// replacement never both have to acknowledge for the same version.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TallyRow {
-    /// The version.
+    /// The layout version.
     pub version: u64,
-    /// Durable copies it needs.
+    /// The number of durable copies needed.
     pub required: usize,
-    /// Its owners.
+    /// The key's primaries in this version.
     pub replicas: Nodes,
 }
 
-/// What an acknowledged copy is.
+/// The kind of an acknowledged copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CopyKind {
-    /// A primary's own.
+    /// A regular copy on a primary.
     Primary,
-    /// A hint held for a primary.
+    /// A hint on a fallback.
     Hint,
 }
 
-/// A copy that would count, were its node not said to have another disk. Which of the two is the lost one, only the node can show.
+/// An acknowledged copy whose node is reported to have been rebuilt under another actor. It counts only after the node
+/// confirms it, because either actor could be the one of the lost disk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnconfirmedCopy {
-    /// Who has acknowledged it.
+    /// The node that acknowledged.
     pub node: NodeId,
-    /// For whom, if it is a hint.
+    /// The primaries that the copy is a hint for. Empty for a regular copy.
     pub hint_for: Vec<NodeId>,
-    /// The actors that the node is said to have had by now.
+    /// The actors reported for the node so far.
     pub rebuilt: Vec<Actor>,
 }
 
 impl WriteTally {
-    /// A tally that needs enough copies in each of these rows, of which there is one at least.
+    /// Creates a tally that needs a quorum in each of `rows`, which must not be empty.
     pub fn new(rows: Vec<TallyRow>, sloppiness: Sloppiness) -> Self {
-        let (copies, stand_ins, refilled, in_order) = Default::default();
-        Self {
-            rows,
-            sloppiness,
-            copies,
-            hint_targets: stand_ins,
-            rebuilt: refilled,
-            in_order,
-            hint_acknowledgements: 0,
-        }
+        let (copies, hint_targets, rebuilt, in_order) = Default::default();
+        Self { rows, sloppiness, copies, hint_targets, rebuilt, in_order, hint_acknowledgements: 0 }
     }
 
-    /// This fallback is asked to hold a hint for these.
+    /// Records that `fallback` was asked to hold a hint for `targets`.
     pub fn add_fallback(&mut self, fallback: NodeId, targets: impl IntoIterator<Item = NodeId>) {
         self.hint_targets.entry(fallback).or_default().extend(targets);
     }
 
-    /// Versions before this one have ended: nobody reads by them any more.
+    /// Drops the rows of versions before `oldest`, which have ended, unless no row would remain.
     pub fn forget_before(&mut self, oldest: u64) {
         if self.rows.iter().any(|row| row.version >= oldest) {
             self.rows.retain(|row| row.version >= oldest);
         }
     }
 
-    /// A durable acknowledgement. `refilled` names nodes whose earlier disk is lost: acknowledgements
-    /// given by that disk count no more (PROTOCOL R5).
-    pub fn acknowledge(&mut self, node: NodeId, actor: Actor, copy: CopyKind, refilled: &[(NodeId, Actor)]) {
+    /// Counts a durable acknowledgement. `rebuilt` lists nodes that lost a disk, each with its new actor. Their
+    /// acknowledgements under other actors stop counting (acknowledgement-counting rule).
+    pub fn acknowledge(&mut self, node: NodeId, actor: Actor, copy: CopyKind, rebuilt: &[(NodeId, Actor)]) {
         if copy == CopyKind::Hint {
             self.hint_acknowledgements += 1;
         }
@@ -94,10 +87,10 @@ impl WriteTally {
         if known != Some(CopyKind::Primary) {
             self.copies.insert(node, (actor, copy));
         }
-        self.rebuilt.extend(refilled);
+        self.rebuilt.extend(rebuilt);
     }
 
-    /// The copies that count no more, or not until their nodes have been asked again.
+    /// Returns the copies that do not count until their nodes confirm them.
     pub fn unconfirmed(&self) -> impl Iterator<Item = UnconfirmedCopy> {
         let lost = self.copies.iter().filter(|(node, (actor, _))| self.may_be_lost(**node, *actor));
         lost.filter(|(node, (_, copy))| self.rows.iter().any(|row| self.is_for(row, **node, *copy))).map(
@@ -109,54 +102,55 @@ impl WriteTally {
         )
     }
 
-    /// The node has acknowledged a request that was sent after this doubt arose: so under none of the actors before those named in it.
-    pub fn reconfirm(&mut self, doubted: &UnconfirmedCopy, actor: Actor, refilled: &[(NodeId, Actor)]) {
-        let copy = if doubted.hint_for.is_empty() { CopyKind::Primary } else { CopyKind::Hint };
-        // A late answer of a lost disk does not take the place of the next one's.
-        if self.copies.get(&doubted.node).is_none_or(|(known, _)| self.may_be_lost(doubted.node, *known)) {
-            self.copies.insert(doubted.node, (actor, copy));
+    /// Counts the acknowledgement of a request that was resent for `copy`. It proves that `actor` is not older than the
+    /// actors listed there.
+    pub fn reconfirm(&mut self, unconfirmed: &UnconfirmedCopy, actor: Actor, rebuilt: &[(NodeId, Actor)]) {
+        let copy = if unconfirmed.hint_for.is_empty() { CopyKind::Primary } else { CopyKind::Hint };
+        // A delayed response from the lost disk must not replace one from the new disk.
+        if self.copies.get(&unconfirmed.node).is_none_or(|(known, _)| self.may_be_lost(unconfirmed.node, *known)) {
+            self.copies.insert(unconfirmed.node, (actor, copy));
         }
-        self.in_order.extend(doubted.rebuilt.iter().map(|earlier| (*earlier, actor)));
-        self.rebuilt.extend(refilled);
+        self.in_order.extend(unconfirmed.rebuilt.iter().map(|earlier| (*earlier, actor)));
+        self.rebuilt.extend(rebuilt);
     }
 
-    /// What this node acknowledged under another actor is lost.
+    /// Records that `node` switched to `actor`, so that its acknowledgements under other actors stop counting.
     pub fn actor_rotated(&mut self, node: NodeId, actor: Actor) {
         self.rebuilt.insert((node, actor));
     }
 
-    /// Durable copies on distinct nodes, in the version that lacks most.
+    /// Returns the number of counted copies in the version that is furthest from its quorum.
     pub fn acks(&self) -> usize {
         self.weakest_row().map_or(0, |row| self.acks_of(row))
     }
 
-    /// How many of them are hints.
+    /// Returns how many of the copies in [`Self::acks`] are hints.
     pub fn hinted(&self) -> usize {
         self.weakest_row().map_or(0, |row| self.counting(row).filter(|copy| *copy == CopyKind::Hint).count())
     }
 
-    /// Of how many owners there.
+    /// Returns the number of primaries in the version that is furthest from its quorum.
     pub fn replicas(&self) -> usize {
         self.weakest_row().map_or(0, |row| row.replicas.len())
     }
 
-    /// How many are needed there.
+    /// Returns the quorum size of the version that is furthest from its quorum.
     pub fn required(&self) -> usize {
         self.weakest_row().map_or(0, |row| row.required)
     }
 
-    /// Enough copies in every version.
+    /// Returns whether every version has reached its quorum.
     pub fn is_enough(&self) -> bool {
         let mut counted = self.rows.iter().filter(|row| !broken(Mutation::WriteNewestOnly) || self.is_newest(row));
         counted.all(|row| self.acks_of(row) >= row.required)
     }
 
-    /// Has this node acknowledged?
+    /// Returns whether `node` has acknowledged.
     pub fn has(&self, node: NodeId) -> bool {
         self.copies.contains_key(&node)
     }
 
-    /// The row that lacks most copies, the first of equals.
+    /// Returns the row that lacks the most copies, preferring the oldest version.
     fn weakest_row(&self) -> Option<&TallyRow> {
         self.rows.iter().max_by_key(|row| (row.required.saturating_sub(self.acks_of(row)), Reverse(row.version)))
     }
@@ -179,7 +173,7 @@ impl WriteTally {
         })
     }
 
-    /// A hint counts where one of those it is for is an owner.
+    /// Returns whether a copy counts in `row`. A hint counts if one of its targets is a primary there.
     fn is_for(&self, row: &TallyRow, node: NodeId, copy: CopyKind) -> bool {
         match copy {
             CopyKind::Primary => row.replicas.contains(&node),
@@ -188,14 +182,14 @@ impl WriteTally {
     }
 
     fn may_be_lost(&self, node: NodeId, actor: Actor) -> bool {
-        // The disk that was filled may have gone on under the next actor since.
+        // Actor GC rotates the actor without a change of disk.
         let is_same_disk = |other: Actor| other == actor || other.successor(actor.epoch()) == actor;
         let may_be_newer = |other: Actor| !is_same_disk(other) && !self.in_order.contains(&(other, actor));
         self.rebuilt_actors(node).any(may_be_newer) && !broken(Mutation::AckOldDisk)
     }
 
     fn rebuilt_actors(&self, node: NodeId) -> impl Iterator<Item = Actor> {
-        self.rebuilt.iter().filter(move |(refilled, _)| *refilled == node).map(|(_, actor)| *actor)
+        self.rebuilt.iter().filter(move |(rebuilt, _)| *rebuilt == node).map(|(_, actor)| *actor)
     }
 
     fn holds_hint_for(&self, row: &TallyRow, holder: NodeId) -> bool {
@@ -212,7 +206,7 @@ mod tests {
     const C: NodeId = NodeId(3);
     const D: NodeId = NodeId(4);
 
-    /// One version, whose owners are A, C and D; B is asked for hints for C.
+    /// Returns a tally with the primaries A, C and D, where B is the fallback for C.
     fn tally(required: usize, sloppiness: Sloppiness) -> WriteTally {
         let mut tally =
             WriteTally::new(vec![TallyRow { version: 1, required, replicas: vec![A, C, D].into() }], sloppiness);
@@ -221,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_counts_once_however_many_hints_it_holds() {
+    fn node_counts_once_regardless_of_its_hints() {
         let mut tally = tally(3, Sloppiness::Sloppy);
         tally.acknowledge(A, Actor(1), CopyKind::Primary, &[]);
         tally.acknowledge(B, Actor(2), CopyKind::Hint, &[]);
@@ -231,16 +225,16 @@ mod tests {
     }
 
     #[test]
-    fn a_strict_write_counts_primaries_only() {
+    fn strict_write_counts_only_primaries() {
         let mut tally = tally(2, Sloppiness::Strict);
         tally.acknowledge(A, Actor(1), CopyKind::Primary, &[]);
         tally.acknowledge(B, Actor(2), CopyKind::Hint, &[]);
         assert!(!tally.is_enough());
     }
 
-    /// Rule: invariant 9. A, B and C own the key until now, A, B and D from now on.
+    /// The primaries change from A, B and C to A, B and D.
     #[test]
-    fn a_write_needs_its_quorum_in_every_live_version() {
+    fn write_needs_a_quorum_in_every_live_version() {
         let row = |version, replicas: [NodeId; 3]| TallyRow {
             version,
             required: 2,
@@ -249,20 +243,20 @@ mod tests {
         let mut tally = WriteTally::new(vec![row(1, [A, B, C]), row(2, [A, B, D])], Sloppiness::Sloppy);
         tally.acknowledge(A, Actor(1), CopyKind::Primary, &[]);
         tally.acknowledge(C, Actor(3), CopyKind::Primary, &[]);
-        assert_eq!((tally.acks(), tally.is_enough()), (1, false), "enough of the old version alone");
+        assert_eq!((tally.acks(), tally.is_enough()), (1, false), "a quorum in the old version alone is not enough");
         tally.add_fallback(NodeId(5), [D]);
         tally.acknowledge(NodeId(5), Actor(5), CopyKind::Hint, &[]);
         assert_eq!((tally.acks(), tally.hinted(), tally.is_enough()), (2, 0, true));
         let mut other = WriteTally::new(vec![row(1, [A, B, C]), row(2, [A, B, D])], Sloppiness::Strict);
         other.acknowledge(D, Actor(4), CopyKind::Primary, &[]);
         other.acknowledge(B, Actor(2), CopyKind::Primary, &[]);
-        assert!(!other.is_enough(), "enough of the new version alone");
+        assert!(!other.is_enough(), "a quorum in the new version alone is not enough");
         other.forget_before(2);
-        assert!(other.is_enough(), "the old version has ended");
+        assert!(other.is_enough(), "an ended version needs no quorum");
     }
 
     #[test]
-    fn while_n_changes_copies_are_told_of_one_version() {
+    fn counts_refer_to_one_version_while_the_replication_factor_changes() {
         let row = |version, required, replicas: &[NodeId]| TallyRow { version, required, replicas: replicas.into() };
         let mut tally = WriteTally::new(vec![row(1, 2, &[A, B, C]), row(2, 3, &[A, B, C, D])], Sloppiness::Sloppy);
         for (node, actor) in [(A, 1), (B, 2)] {
@@ -276,17 +270,17 @@ mod tests {
     }
 
     #[test]
-    fn an_acknowledgement_of_a_lost_disk_counts_no_more() {
+    fn acknowledgement_from_a_lost_disk_stops_counting() {
         let mut tally = tally(2, Sloppiness::Sloppy);
         tally.acknowledge(A, Actor(1), CopyKind::Primary, &[]);
         tally.acknowledge(D, Actor(2), CopyKind::Primary, &[(A, Actor(9))]);
-        assert_eq!(tally.acks(), 1, "D has helped A's new disk to fill, so A's old one is gone");
+        assert_eq!(tally.acks(), 1, "D reports that A was rebuilt, so A's copy is lost");
         tally.acknowledge(NodeId(3), Actor(3), CopyKind::Primary, &[]);
         assert!(tally.is_enough());
     }
 
     #[test]
-    fn who_knows_only_the_lost_disk_does_not_make_it_count_again() {
+    fn report_of_the_old_actor_does_not_restore_a_lost_copy() {
         let mut tally = tally(3, Sloppiness::Sloppy);
         tally.acknowledge(A, Actor(1), CopyKind::Primary, &[]);
         tally.acknowledge(C, Actor(3), CopyKind::Primary, &[(A, Actor(9))]);
@@ -295,29 +289,29 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_settles_only_what_was_said_before_the_question() {
+    fn confirmation_covers_only_reports_from_before_its_request() {
         let mut tally = tally(3, Sloppiness::Sloppy);
         tally.acknowledge(B, Actor(2), CopyKind::Hint, &[]);
         tally.acknowledge(A, Actor(1), CopyKind::Primary, &[(B, Actor(8))]);
-        let doubted = UnconfirmedCopy { node: B, hint_for: vec![C], rebuilt: vec![Actor(8)] };
-        assert_eq!(Vec::from_iter(tally.unconfirmed()), std::slice::from_ref(&doubted));
+        let unconfirmed = UnconfirmedCopy { node: B, hint_for: vec![C], rebuilt: vec![Actor(8)] };
+        assert_eq!(Vec::from_iter(tally.unconfirmed()), std::slice::from_ref(&unconfirmed));
         let mut undisturbed = tally.clone();
-        undisturbed.reconfirm(&doubted, Actor(2), &[]);
+        undisturbed.reconfirm(&unconfirmed, Actor(2), &[]);
         assert_eq!((undisturbed.acks(), undisturbed.hinted(), undisturbed.unconfirmed().count()), (2, 1, 0));
         tally.acknowledge(D, Actor(4), CopyKind::Primary, &[(B, Actor(9))]);
-        tally.reconfirm(&doubted, Actor(2), &[]);
-        assert_eq!((tally.acks(), tally.hinted()), (2, 0), "the disk may have been lost after its second answer");
+        tally.reconfirm(&unconfirmed, Actor(2), &[]);
+        assert_eq!((tally.acks(), tally.hinted()), (2, 0), "the disk may have been lost after the confirmation");
     }
 
     #[test]
-    fn a_disk_that_goes_on_under_the_next_actor_is_not_lost() {
+    fn actor_gc_rotation_is_not_a_lost_disk() {
         let mut tally = tally(1, Sloppiness::Sloppy);
         tally.acknowledge(A, Actor(9).successor(3), CopyKind::Primary, &[(A, Actor(9))]);
         assert!(tally.is_enough());
     }
 
     #[test]
-    fn counting_a_hint_holder_twice_is_caught() {
+    fn mutation_count_hint_holder_twice_is_detected() {
         crate::base::mutation::activate(Some(Mutation::CountHintHolderTwice));
         let mut tally = tally(3, Sloppiness::Sloppy);
         tally.acknowledge(B, Actor(2), CopyKind::Hint, &[]);

@@ -1,26 +1,26 @@
-//! Evening out: copies move along shortest chains of nodes until every node holds its quota.
+//! Balances the placement table by moving copies until every node holds its quota.
 //!
-//! This is the minimum-cost-flow method of successive shortest paths on a graph of nodes. An arc a → b of
-//! cost c says that some partition's copy may move from a to b and then c copies more must be transferred.
-//! A table in which every row keeps as many old copies as it can has no cycle of negative cost, moving
-//! along a cheapest chain makes none, and so the last table transfers the fewest copies its quotas allow.
+//! This is minimum-cost flow by successive shortest paths on a graph of nodes. An arc a → b of cost c means that some
+//! partition's copy can move from a to b, which adds c transfers. The initial table keeps as many old copies as
+//! possible and so has no negative cycle. Moving along a cheapest path creates none, so the result needs the fewest
+//! transfers for its quotas.
 
-#![allow(clippy::indexing_slicing, reason = "every index is a node or a partition of the table that is planned")]
+#![allow(clippy::indexing_slicing, reason = "all indices are nodes or partitions of the table being planned")]
 
 use super::LayoutError;
 use super::order::RingOrder;
 use super::table::Table;
 
-/// What an arc can cost; [`Table::cost`] plus one is the index.
+/// Number of possible arc costs (-1, 0 and 1). The index is [`Table::cost`] plus one.
 const COSTS: usize = 3;
 
-/// How many partitions stand behind each arc, by cost.
+/// For each pair of nodes and each cost, the number of partitions that can move.
 struct Arcs {
     nodes: usize,
     counts: Vec<[u32; COSTS]>,
 }
 
-/// The cheapest way found to a node: cost, then number of steps, and the node before.
+/// The best known path to a node: its (cost, steps), and the previous node.
 #[derive(Clone, Copy)]
 struct Reach {
     length: (i32, u32),
@@ -50,8 +50,8 @@ impl Arcs {
         (-1..).zip(counts).find(|(_, count)| **count > 0).map(|(cost, _)| cost)
     }
 
-    /// The shortest chain from any node of `over` to any of `under`: cheapest, then fewest steps
-    /// (a chain with needless steps could pass one partition twice). Bellman and Ford, since costs may be negative.
+    /// Returns the cheapest path from a node above its quota to one below it. Ties go to fewer steps, because a longer
+    /// path could move one partition twice. Uses Bellman-Ford, since costs can be negative.
     fn shortest_chain(&self, over: &[bool], under: &[bool]) -> Option<Vec<usize>> {
         let start = |&over: &bool| over.then_some(Reach { length: (0, 0), before: None });
         let mut reached: Vec<Option<Reach>> = over.iter().map(start).collect();
@@ -66,7 +66,7 @@ impl Arcs {
         while let Some(before) = reached[chain[chain.len() - 1]].and_then(|reach| reach.before) {
             chain.push(before);
             if chain.len() > self.nodes {
-                return None; // A cycle of negative cost: there is none while the invariant above holds.
+                return None; // A negative cycle, which the module's invariant rules out.
             }
         }
         chain.reverse();
@@ -93,7 +93,7 @@ impl Arcs {
 /// Moves copies until every node holds its quota. All rows must be complete.
 ///
 /// # Errors
-/// [`LayoutError::Stuck`] if quotas and zones contradict each other, which [`super::quota`] rules out.
+/// [`LayoutError::Stuck`] if the quotas conflict with the zone constraints, which [`super::quota`] prevents.
 pub(super) fn even_out(table: &mut Table<'_>, quotas: &[usize], order: &RingOrder) -> Result<(), LayoutError> {
     let mut arcs = Arcs::of(table);
     loop {
@@ -104,7 +104,7 @@ pub(super) fn even_out(table: &mut Table<'_>, quotas: &[usize], order: &RingOrde
         }
         let chain = arcs.shortest_chain(&over, &under).ok_or(LayoutError::Stuck)?;
         let (first, last) = (chain[0], chain[chain.len() - 1]);
-        // A single step stays the shortest chain until one of its ends is served.
+        // A direct arc remains the shortest path until one of its ends reaches its quota.
         let times = match chain.len() {
             2 => (table.load()[first] - quotas[first]).min(quotas[last] - table.load()[last]),
             _ => 1,
@@ -115,8 +115,8 @@ pub(super) fn even_out(table: &mut Table<'_>, quotas: &[usize], order: &RingOrde
     }
 }
 
-/// Moves up to `times` partitions one step, the cheapest only, those first that the ring would rather
-/// have at `to`.
+/// Moves up to `times` partitions along one arc at its lowest cost, preferring those where `to` ranks early in ring
+/// order.
 fn pass_on(
     table: &mut Table<'_>,
     arcs: &mut Arcs,

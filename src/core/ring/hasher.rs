@@ -1,10 +1,10 @@
-//! The ring's own hash: the same on every machine, in every build, for ever.
+//! A stable hasher for the consistent hash ring.
 
 use std::hash::{BuildHasher, Hasher};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// xxh3 over what is written, each piece seeded with the hash of those before it; integers little-endian.
-/// The standard library's integers are in the machine's order and its hashers may change.
+/// Chained XXH3: each write is seeded with the previous hash, and integers are little-endian. The standard library's
+/// hashers depend on byte order and may change between releases.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct RingHasher(u64);
 
@@ -53,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn the_order_of_pieces_matters() {
+    fn order_of_writes_matters() {
         let hasher = RingHasher::default();
         assert_ne!(hasher.hash_one((1u32, 2u32)), hasher.hash_one((2u32, 1u32)));
     }

@@ -1,4 +1,4 @@
-//! The layout: a versioned list of nodes and the placement table that belongs to it.
+//! The layout: a versioned list of nodes with its placement table.
 
 use super::record::LayoutRecord;
 use super::spread::Spread;
@@ -9,141 +9,140 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use xxhash_rust::xxh3::Xxh3;
 
-/// Most nodes of a layout. Planning counts pairs of nodes, and every node talks to every other.
+/// Maximum number of nodes in a layout. Planning and peer connections both grow quadratically with it.
 pub const MAX_NODES: usize = 512;
 
-/// Most replicas. Every write goes to all of them; more than this is a broadcast, not replication.
+/// Maximum replication factor. Every write is sent to all replicas.
 pub const MAX_REPLICAS: usize = 16;
 
-/// Who owns what, in one version. Decoding validates: a layout that breaks its rules does not come in.
+/// One version of the assignment of partitions to nodes. Deserialization validates it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "LayoutRecord", into = "LayoutRecord")]
 pub struct Layout {
-    /// 1 for the first layout, one more with every change.
+    /// Starts at 1 and increases by one with each change.
     pub version: u64,
-    /// The cluster it belongs to.
+    /// The cluster that the layout belongs to.
     pub cluster: ClusterId,
-    /// How the hash space is cut; the same in all versions.
+    /// The number of partitions, which is the same in all versions.
     pub partitioning: Partitioning,
-    /// Copies wanted of every partition (N), 1 to [`MAX_REPLICAS`]. There are fewer when nodes are fewer.
+    /// The replication factor N, 1 to [`MAX_REPLICAS`]. See [`Self::copies`] for clusters with fewer nodes.
     pub replicas: usize,
-    /// The nodes, in the order of their ids.
+    /// The nodes, sorted by id.
     pub nodes: Vec<LayoutNode>,
-    /// Where every partition lives.
+    /// The primaries and fallbacks of every partition.
     pub placement: Placement,
-    /// Nodes of the version before that the operator declared dead, ascending; none of them is in this one. Nobody
-    /// waits for what they say of the change, and nothing that they still coordinate is taken.
+    /// Nodes of earlier versions that this version declares dead, sorted by id. The change does not wait for them, and
+    /// their requests are rejected.
     pub dead: Vec<NodeId>,
-    /// Actors drawn under this version are of this epoch. It grows by one with a version that seals the older ones
-    /// (docs/layout.md), and never goes back.
+    /// The epoch of actors created under this version. Each actor GC layout increases it by one.
     pub epoch: u64,
-    /// In a version that seals: the actor that each of `nodes` had when it was proposed, in their order. Else none.
+    /// In an actor GC layout, the actor that each of `nodes` had when it was proposed. Otherwise empty.
     pub actors: Vec<u64>,
 }
 
-/// A node as the layout knows it.
+/// A node's entry in a layout.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LayoutNode {
-    /// Made with the node's data directory.
+    /// The node's id.
     pub id: NodeId,
-    /// The operator's name for it, unique in the layout.
+    /// The operator's name for the node, unique within the layout.
     pub name: String,
-    /// What fails together: rack, room, region. Equal texts are one zone.
+    /// The failure domain, such as a rack or region. Nodes with equal strings are in the same zone.
     pub zone: String,
-    /// Weight of the node's share, at least 1; only the proportions matter.
+    /// The node's relative share of the data, at least 1.
     pub capacity: u32,
-    /// Where peers reach it, `host:port`.
+    /// The peer address, as `host:port`.
     pub address: String,
-    /// Where membership reaches it, `host:port`.
+    /// The membership address, as `host:port`.
     pub membership_address: String,
 }
 
-/// Why there is no such layout.
+/// Why a layout is invalid or cannot be planned.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LayoutError {
-    /// No node at all.
+    /// The layout has no nodes.
     #[error("a layout needs at least one node")]
     NoNodes,
-    /// More than [`MAX_NODES`].
-    #[error("{0} nodes; at most {MAX_NODES} are allowed")]
+    /// The layout has more than [`MAX_NODES`] nodes.
+    #[error("the layout has {0} nodes; at most {MAX_NODES} are allowed")]
     TooManyNodes(usize),
-    /// Not 1 to [`MAX_REPLICAS`].
-    #[error("{0} replicas; 1 to {MAX_REPLICAS} are allowed")]
+    /// The replication factor is not 1 to [`MAX_REPLICAS`].
+    #[error("{0} replicas requested; 1 to {MAX_REPLICAS} are allowed")]
     Replicas(usize),
-    /// Capacity zero: such a node could never hold anything. Remove it instead.
+    /// A node has capacity zero. Remove the node instead.
     #[error("node {0:?} has capacity 0; at least 1 is required")]
     ZeroCapacity(String),
-    /// A node without a name.
+    /// A node's name is empty.
     #[error("node {0} has no name")]
     Nameless(NodeId),
-    /// One id twice.
+    /// Two nodes have the same id.
     #[error("two nodes have the id {0}")]
     DuplicateId(NodeId),
-    /// One name twice.
+    /// Two nodes have the same name.
     #[error("two nodes have the name {0:?}")]
     DuplicateName(String),
-    /// Nodes are not in the order of their ids.
-    #[error("the nodes are not in the order of their ids")]
+    /// The nodes are not sorted by id.
+    #[error("the nodes are not sorted by id")]
     Unordered,
-    /// Version 0 does not exist, and the last one has no successor.
-    #[error("version {0} is not possible here")]
+    /// The version is 0, or its successor would overflow.
+    #[error("layout version {0} is out of range")]
     Version(u64),
-    /// The number of partitions is wrong.
+    /// The number of partitions is invalid.
     #[error(transparent)]
     Partitioning(#[from] PartitioningError),
-    /// The table does not have one row for each partition.
-    #[error("the placement table has {found} rows; {expected} are expected")]
+    /// The table does not have exactly one row per partition.
+    #[error("the placement table has {found} rows, expected {expected}")]
     RowCount {
-        /// Partitions.
+        /// The number of partitions.
         expected: u32,
-        /// Rows.
+        /// The number of rows.
         found: usize,
     },
-    /// A row is shorter than its primaries, longer than the nodes, or not as long as the others.
+    /// A row has too few primaries, has more entries than there are nodes, or differs in length from the others.
     #[error("the row of partition {partition} has the wrong length")]
     RowLength {
-        /// The row.
+        /// The partition of the invalid row.
         partition: PartitionId,
     },
-    /// A row names a node that is not in the layout.
-    #[error("the row of partition {partition} names an unknown node")]
+    /// A row refers to a node that is not in the layout.
+    #[error("the row of partition {partition} refers to an unknown node")]
     UnknownNode {
-        /// The row.
+        /// The partition of the invalid row.
         partition: PartitionId,
     },
-    /// A row names a node twice.
-    #[error("the row of partition {partition} names a node twice")]
+    /// A row contains a node twice.
+    #[error("the row of partition {partition} contains a node twice")]
     RepeatedNode {
-        /// The row.
+        /// The partition of the invalid row.
         partition: PartitionId,
     },
-    /// The primaries of a row share a zone although zones would allow them not to.
+    /// A row's primaries are not spread over the zones as evenly as possible.
     #[error("the copies of partition {partition} are not spread over the zones")]
     CrowdedZone {
-        /// The row.
+        /// The partition of the invalid row.
         partition: PartitionId,
     },
-    /// A node declared dead is in the layout, or they are not in order.
-    #[error("node {0} cannot be declared dead: it is in the layout, or named twice")]
+    /// A node declared dead is still in the layout, or the list of dead nodes is not strictly ascending.
+    #[error("node {0} cannot be declared dead: it is still in the layout, or is listed twice")]
     Dead(NodeId),
-    /// It seals, and names no actor for some node or too many; or there is no such epoch.
-    #[error("a layout of epoch {epoch} with {actors} actors is not possible")]
+    /// The epoch is out of range, or an actor GC layout does not have exactly one actor per node.
+    #[error("invalid actor GC layout: epoch {epoch} with {actors} actors")]
     ActorGc {
-        /// Its epoch.
+        /// The layout's epoch.
         epoch: u64,
-        /// How many actors it names.
+        /// The number of actors in the layout.
         actors: usize,
     },
-    /// Two points of the hash ring coincide. With random ids this does not happen.
+    /// Two virtual nodes have the same position on the hash ring. This is extremely unlikely with random ids.
     #[error("two nodes collide on the hash ring; give one of them another id")]
     RingCollision,
-    /// The planner found no way to even out: a defect of the planner, reported instead of a wrong table.
-    #[error("the planner is stuck: please report the nodes of this layout")]
+    /// The planner could not balance the table, which indicates a bug.
+    #[error("the planner could not balance the placement; please report this bug with the list of nodes")]
     Stuck,
 }
 
 impl Layout {
-    /// Plans the first layout of a cluster. Nodes may come in any order.
+    /// Plans the first layout of a cluster. `nodes` may be in any order.
     pub fn first(
         cluster: ClusterId,
         partitioning: Partitioning,
@@ -153,27 +152,27 @@ impl Layout {
         Self::planned(1, cluster, partitioning, replicas, nodes, None)
     }
 
-    /// Plans the next version from this one: other nodes, capacities, zones, addresses or another number
-    /// of replicas. Transfers the fewest copies that the new shares allow.
+    /// Plans the next version with a new node list and replication factor. The result transfers the fewest copies
+    /// possible for the new quotas.
     pub fn change(&self, nodes: Vec<LayoutNode>, replicas: usize) -> Result<Self, LayoutError> {
         self.change_replacing(nodes, replicas, &[])
     }
 
-    /// The same, and of each pair the second takes the place of the first, which is not among `nodes`.
+    /// Like [`Self::change`], but in each pair of `replacements` the second node inherits the copies of the first.
     pub(super) fn change_replacing(
         &self,
         nodes: Vec<LayoutNode>,
         replicas: usize,
-        heirs: &[(NodeId, NodeId)],
+        replacements: &[(NodeId, NodeId)],
     ) -> Result<Self, LayoutError> {
         let version = self.version.checked_add(1).ok_or(LayoutError::Version(self.version))?;
-        let before = self.placement.with_replacements(heirs);
+        let before = self.placement.with_replacements(replacements);
         let next = Self::planned(version, self.cluster, self.partitioning, replicas, nodes, Some(&before))?;
         Ok(Self { epoch: self.epoch, ..next })
     }
 
-    /// The next version if nothing changes but the epoch: behind it the dots of older epochs can be sealed. `actors`
-    /// are those of the nodes now, in their order.
+    /// Returns the next version for a round of actor GC, with the same placement and the next epoch. `actors` contains
+    /// the current actor of each node, in order.
     pub fn next_for_actor_gc(&self, actors: Vec<u64>) -> Result<Self, LayoutError> {
         let version = self.version.checked_add(1).ok_or(LayoutError::Version(self.version))?;
         let next = Self { version, epoch: self.epoch + 1, actors, dead: Vec::new(), ..self.clone() };
@@ -181,12 +180,12 @@ impl Layout {
         Ok(next)
     }
 
-    /// The actor that a node had when this version was proposed, if it seals.
+    /// Returns the actor that `node` had when this layout was proposed, if it is an actor GC layout.
     pub fn actor_before(&self, node: NodeId) -> Option<u64> {
         self.actors.get(self.index_of(node)?).copied()
     }
 
-    /// The same, with these nodes of the version before declared dead.
+    /// Returns this layout with the given former nodes declared dead.
     pub fn declaring_dead(mut self, dead: impl IntoIterator<Item = NodeId>) -> Result<Self, LayoutError> {
         self.dead = dead.into_iter().collect();
         self.dead.sort_unstable();
@@ -211,8 +210,8 @@ impl Layout {
         Ok(layout)
     }
 
-    /// Checks everything that every node relies on. Decoding calls it; balance is not checked, since the
-    /// table is data and not to be planned again.
+    /// Checks all invariants of a layout. Balance is not checked, because the table is stored data and a later planner
+    /// may balance differently.
     pub fn validate(&self) -> Result<(), LayoutError> {
         if self.version == 0 {
             return Err(LayoutError::Version(0));
@@ -242,19 +241,18 @@ impl Layout {
         if self.primaries(partition).len() != self.copies() || row.len() > self.nodes.len() {
             return Err(LayoutError::RowLength { partition });
         }
-        let places: Vec<usize> = row.iter().filter_map(|&id| self.index_of(id)).collect();
-        if places.len() != row.len() {
+        let indices: Vec<usize> = row.iter().filter_map(|&id| self.index_of(id)).collect();
+        if indices.len() != row.len() {
             return Err(LayoutError::UnknownNode { partition });
         }
-        if places.iter().collect::<BTreeSet<_>>().len() != row.len() {
+        if indices.iter().collect::<BTreeSet<_>>().len() != row.len() {
             return Err(LayoutError::RepeatedNode { partition });
         }
-        let primaries = places.get(..self.copies()).unwrap_or_default();
+        let primaries = indices.get(..self.copies()).unwrap_or_default();
         if spread.allows(primaries) { Ok(()) } else { Err(LayoutError::CrowdedZone { partition }) }
     }
 
-    /// A hash of the whole layout, the same on every machine: equal layouts have equal hashes. It reads
-    /// the whole table, so keep the answer.
+    /// Returns a platform-independent hash of the layout. It reads the whole table, so cache the result.
     pub fn hash(&self) -> u64 {
         let mut hash = Xxh3::new();
         let mut number = |value: u64| hash.update(&value.to_le_bytes());
@@ -278,37 +276,37 @@ impl Layout {
         hash.digest()
     }
 
-    /// Copies there are of every partition: the replicas wanted, or all nodes if they are fewer.
+    /// Returns the number of copies of each partition: the replication factor, capped at the number of nodes.
     pub fn copies(&self) -> usize {
         self.replicas.min(self.nodes.len())
     }
 
-    /// The node with this id.
+    /// Returns the node with this id.
     pub fn node(&self, id: NodeId) -> Option<&LayoutNode> {
         self.index_of(id).and_then(|index| self.nodes.get(index))
     }
 
-    /// The node with this name.
+    /// Returns the node with this name.
     pub fn node_named(&self, name: &str) -> Option<&LayoutNode> {
         self.nodes.iter().find(|node| node.name == name)
     }
 
-    /// The nodes that own the partition, the leader first. Empty for a partition that does not exist.
+    /// Returns the partition's primaries, leader first. Empty if the partition does not exist.
     pub fn primaries(&self, partition: PartitionId) -> &[NodeId] {
         self.placement.primaries(partition)
     }
 
-    /// The nodes that stand in for primaries, in this order, at most [`super::MAX_FALLBACKS`].
+    /// Returns the partition's fallbacks in order of preference, at most [`super::MAX_FALLBACKS`].
     pub fn fallbacks(&self, partition: PartitionId) -> &[NodeId] {
         self.placement.fallbacks(partition)
     }
 
-    /// Does the node own the partition?
+    /// Returns whether `node` is a primary of the partition.
     pub fn is_primary(&self, partition: PartitionId, node: NodeId) -> bool {
         self.primaries(partition).contains(&node)
     }
 
-    /// The partitions the node owns, in order. Reads the whole table.
+    /// Returns the partitions of which `node` is a primary, in order. Reads the whole table.
     pub fn partitions_of(&self, node: NodeId) -> impl Iterator<Item = PartitionId> + '_ {
         self.partitioning.all().filter(move |&partition| self.is_primary(partition, node))
     }
@@ -318,7 +316,7 @@ impl Layout {
     }
 }
 
-/// Counts, names, capacities, and the order by id on which look-up relies.
+/// Checks the counts, names and capacities, and the order by id that lookups rely on.
 fn check_nodes(nodes: &[LayoutNode], replicas: usize) -> Result<(), LayoutError> {
     match nodes.len() {
         0 => return Err(LayoutError::NoNodes),
@@ -350,7 +348,7 @@ fn check_nodes(nodes: &[LayoutNode], replicas: usize) -> Result<(), LayoutError>
     Ok(())
 }
 
-/// Texts with their length before them, so that no two layouts write the same bytes.
+/// Strings are length-prefixed so that different nodes never produce the same input.
 fn hash_node(hash: &mut Xxh3, node: &LayoutNode) {
     hash.update(&node.id.0.to_le_bytes());
     hash.update(&node.capacity.to_le_bytes());
@@ -377,21 +375,21 @@ pub(super) mod testing {
     use super::*;
     use crate::base::Random;
 
-    /// `count` nodes of one zone and equal capacity, sorted by their (random) ids.
+    /// Returns `count` nodes with equal capacity in one zone, sorted by their random ids.
     pub(in crate::ring) fn nodes(count: usize) -> Vec<LayoutNode> {
         zoned(&[count])
     }
 
-    /// As many nodes as the numbers say in each zone, named and sorted zone by zone.
+    /// Returns `sizes[z]` nodes for each zone `z`, with names and ids ascending across the zones.
     pub(in crate::ring) fn zoned(sizes: &[usize]) -> Vec<LayoutNode> {
         let zones = sizes.iter().enumerate().flat_map(|(zone, &size)| std::iter::repeat_n(zone, size));
         let mut random = Random::from_seed(1);
         let mut ids: Vec<u64> = (0..sizes.iter().sum()).map(|_| random.u64()).collect();
         ids.sort_unstable();
-        zones.zip(ids).enumerate().map(|(place, (zone, id))| node(id, &format!("n{place}"), zone)).collect()
+        zones.zip(ids).enumerate().map(|(index, (zone, id))| node(id, &format!("n{index}"), zone)).collect()
     }
 
-    /// A node of capacity 1.
+    /// Returns a node with capacity 1.
     pub(in crate::ring) fn node(id: u64, name: &str, zone: usize) -> LayoutNode {
         LayoutNode {
             id: NodeId(id),
@@ -403,7 +401,7 @@ pub(super) mod testing {
         }
     }
 
-    /// A first layout.
+    /// Returns the first layout of a cluster.
     pub(in crate::ring) fn layout(partitions: u32, replicas: usize, nodes: Vec<LayoutNode>) -> Layout {
         Layout::first(ClusterId(1), Partitioning::new(partitions).unwrap(), replicas, nodes).unwrap()
     }
@@ -415,7 +413,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_layout_survives_its_encoding() {
+    fn layout_round_trips_through_encoding() {
         let layout = layout(64, 3, zoned(&[3, 2, 2]));
         let bytes = rmp_serde::to_vec(&layout).unwrap();
         let decoded: Layout = rmp_serde::from_slice(&bytes).unwrap();
@@ -424,19 +422,19 @@ mod tests {
     }
 
     #[test]
-    fn decoding_refuses_what_validation_refuses() {
-        let refusal = |change: fn(&mut Layout)| {
+    fn decoding_validates_the_layout() {
+        let rejection = |change: fn(&mut Layout)| {
             let mut layout = layout(8, 3, nodes(5));
             change(&mut layout);
             rmp_serde::from_slice::<Layout>(&rmp_serde::to_vec(&layout).unwrap()).unwrap_err().to_string()
         };
-        assert!(refusal(|l| l.nodes[2].capacity = 0).contains("capacity 0"));
-        assert!(refusal(|l| l.nodes.truncate(3)).contains("unknown node"));
-        assert!(refusal(|l| l.replicas = usize::MAX).contains("replicas"));
+        assert!(rejection(|l| l.nodes[2].capacity = 0).contains("capacity 0"));
+        assert!(rejection(|l| l.nodes.truncate(3)).contains("unknown node"));
+        assert!(rejection(|l| l.replicas = usize::MAX).contains("replicas"));
     }
 
     #[test]
-    fn validation_refuses_each_broken_rule() {
+    fn validation_rejects_each_broken_invariant() {
         let good = layout(8, 2, zoned(&[2, 2]));
         let broken = |change: fn(&mut Layout)| {
             let mut layout = good.clone();
@@ -450,8 +448,8 @@ mod tests {
         assert_eq!(broken(|l| l.replicas = 3), Err(LayoutError::RowLength { partition }));
         assert_eq!(broken(|l| l.nodes[1].capacity = 0), Err(LayoutError::ZeroCapacity("n1".into())));
         assert_eq!(broken(|l| l.nodes[1].name = "n0".into()), Err(LayoutError::DuplicateName("n0".into())));
-        assert_eq!(broken(|l| l.nodes[1].name.clear()), Err(LayoutError::Nameless(l_id(1))));
-        assert_eq!(broken(|l| l.nodes[1].id = l.nodes[0].id), Err(LayoutError::DuplicateId(l_id(0))));
+        assert_eq!(broken(|l| l.nodes[1].name.clear()), Err(LayoutError::Nameless(id_at(1))));
+        assert_eq!(broken(|l| l.nodes[1].id = l.nodes[0].id), Err(LayoutError::DuplicateId(id_at(0))));
         assert_eq!(broken(|l| l.nodes.swap(0, 1)), Err(LayoutError::Unordered));
         assert_eq!(broken(|l| l.nodes[3].id.0 += 1), Err(LayoutError::UnknownNode { partition }));
         let halved = |l: &mut Layout| l.partitioning = Partitioning::new(4).unwrap();
@@ -463,12 +461,12 @@ mod tests {
         assert!(matches!(broken(crowded), Err(LayoutError::CrowdedZone { .. })));
     }
 
-    fn l_id(place: usize) -> NodeId {
-        zoned(&[2, 2])[place].id
+    fn id_at(index: usize) -> NodeId {
+        zoned(&[2, 2])[index].id
     }
 
     #[test]
-    fn the_dead_are_others_than_those_in_the_layout_and_named_once() {
+    fn dead_nodes_must_be_distinct_and_outside_the_layout() {
         let layout = layout(8, 2, nodes(3));
         let there = layout.nodes[0].id;
         let declared = |dead: &[u64]| layout.clone().declaring_dead(dead.iter().copied().map(NodeId));
@@ -481,24 +479,24 @@ mod tests {
     }
 
     #[test]
-    fn a_version_that_seals_moves_nothing_and_names_an_actor_for_each_node() {
+    fn actor_gc_layout_moves_nothing_and_has_one_actor_per_node() {
         let layout = layout(8, 2, nodes(3));
-        let sealing = layout.next_for_actor_gc(vec![7, 8, 9]).unwrap();
-        assert_eq!((sealing.version, sealing.epoch), (2, 1));
-        assert!(sealing.placement == layout.placement);
-        assert_eq!(sealing.actor_before(layout.nodes[1].id), Some(8));
-        assert_ne!(sealing.hash(), Layout { epoch: 0, actors: Vec::new(), ..sealing.clone() }.hash());
+        let gc_layout = layout.next_for_actor_gc(vec![7, 8, 9]).unwrap();
+        assert_eq!((gc_layout.version, gc_layout.epoch), (2, 1));
+        assert!(gc_layout.placement == layout.placement);
+        assert_eq!(gc_layout.actor_before(layout.nodes[1].id), Some(8));
+        assert_ne!(gc_layout.hash(), Layout { epoch: 0, actors: Vec::new(), ..gc_layout.clone() }.hash());
         assert_eq!(layout.next_for_actor_gc(vec![7, 8]), Err(LayoutError::ActorGc { epoch: 1, actors: 2 }));
-        let next = sealing.change(layout.nodes.clone(), 2).unwrap();
+        let next = gc_layout.change(layout.nodes.clone(), 2).unwrap();
         assert_eq!((next.epoch, next.actors.len()), (1, 0));
-        for layout in [sealing, next] {
+        for layout in [gc_layout, next] {
             let bytes = rmp_serde::to_vec(&layout).unwrap();
             assert_eq!(rmp_serde::from_slice::<Layout>(&bytes).unwrap(), layout);
         }
     }
 
     #[test]
-    fn rows_that_repeat_a_node_or_differ_in_length_are_refused() {
+    fn rows_with_repeated_nodes_or_wrong_length_are_rejected() {
         let nodes = nodes(3);
         let with = |rows: &[Vec<u16>]| {
             let mut layout = layout(2, 2, nodes.clone());
@@ -513,7 +511,7 @@ mod tests {
     }
 
     #[test]
-    fn the_hash_covers_every_field_of_a_node() {
+    fn hash_covers_every_field_of_a_node() {
         let base = layout(8, 2, nodes(3));
         let changes: [fn(&mut Layout); 8] = [
             |l| l.version += 1,
@@ -534,7 +532,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_are_found_by_id_and_name_and_nothing_else() {
+    fn lookups_find_existing_nodes_and_partitions_only() {
         let layout = layout(8, 2, vec![node(9, "b", 0), node(4, "a", 0)]);
         assert_eq!(layout.nodes[0].name, "a");
         assert_eq!(layout.node(NodeId(9)), layout.node_named("b"));

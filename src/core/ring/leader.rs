@@ -1,13 +1,13 @@
-//! Who comes first in each row. The first primary is asked first, so each node leads its share of the
-//! partitions it holds. Re-ordering a row moves no data.
+//! Chooses the leader, or first primary, of each partition. Requests try the leader first, so each node should lead an
+//! equal fraction of its partitions. Changing a leader moves no data.
 
-#![allow(clippy::indexing_slicing, reason = "every index is a node or a partition of the table that is planned")]
+#![allow(clippy::indexing_slicing, reason = "all indices are nodes or partitions of the table being planned")]
 
 use super::LayoutError;
 use super::order::RingOrder;
 use std::collections::VecDeque;
 
-/// A choice of leaders in the making.
+/// A partial assignment of leaders.
 struct Leaders<'a> {
     rows: &'a [Vec<usize>],
     order: &'a RingOrder,
@@ -15,11 +15,11 @@ struct Leaders<'a> {
     led: Vec<usize>,
     least: Vec<usize>,
     most: Vec<usize>,
-    /// For `a * nodes + b`: how many rows a leads that b could lead.
+    /// At index `a * nodes + b`: the number of partitions led by `a` of which `b` is also a primary.
     passable: Vec<u32>,
 }
 
-/// Orders each row: its leader, then the others in ring order. `before` holds the previous leaders.
+/// Sorts each row: the leader first, then the others in ring order. `before` contains the previous leaders.
 pub(super) fn arrange(
     rows: &[Vec<usize>],
     load: &[usize],
@@ -43,7 +43,7 @@ pub(super) fn arrange(
 }
 
 impl Leaders<'_> {
-    /// Whoever led a row before and still holds it leads it again, up to its share.
+    /// Keeps each previous leader that is still a primary, up to its share.
     fn keep(&mut self, before: &[Option<usize>]) {
         for (partition, leader) in before.iter().enumerate() {
             let still = leader.filter(|leader| self.rows[partition].contains(leader));
@@ -53,22 +53,22 @@ impl Leaders<'_> {
         }
     }
 
-    /// Rows without a leader get the one furthest below its share, the ring breaking ties.
+    /// Gives each remaining row to the primary that is furthest below its share. Ring order breaks ties.
     fn choose(&mut self) {
         for partition in 0..self.rows.len() {
             if self.of[partition].is_some() {
                 continue;
             }
             let row = self.rows[partition].iter().copied();
-            let wish =
+            let preference =
                 |&node: &usize| (self.led[node] as i64 - self.most[node] as i64, self.order.rank(partition, node));
-            if let Some(leader) = row.min_by_key(wish) {
+            if let Some(leader) = row.min_by_key(preference) {
                 self.lead(partition, leader);
             }
         }
     }
 
-    /// First nobody leads more than its share rounded up, then nobody less than its share rounded down.
+    /// Reassigns leaders until each node leads its share, rounded up or down.
     fn even_out(&mut self) -> Result<(), LayoutError> {
         while self.led.iter().zip(&self.most).any(|(led, most)| led > most) {
             self.pass_along(
@@ -85,7 +85,7 @@ impl Leaders<'_> {
         Ok(())
     }
 
-    /// Passes one lead along the shortest chain of nodes from one that may give to one that may take.
+    /// Shifts one leadership along the shortest path from a node that `gives` to a node that `takes`.
     fn pass_along(
         &mut self,
         gives: impl Fn(&Self, usize) -> bool,
@@ -97,7 +97,7 @@ impl Leaders<'_> {
         let mut seen: Vec<bool> = (0..nodes).map(|node| gives(self, node)).collect();
         while let Some(node) = queue.pop_front() {
             if takes(self, node) {
-                self.hand_over(&before, node);
+                self.shift_leaders(&before, node);
                 return Ok(());
             }
             for next in 0..nodes {
@@ -111,12 +111,13 @@ impl Leaders<'_> {
         Err(LayoutError::Stuck)
     }
 
-    /// Each node of the chain that ends in `end` takes the lead of one row from the node before it.
-    fn hand_over(&mut self, before: &[Option<usize>], mut end: usize) {
+    /// Makes each node on the path to `end` take over one partition from its predecessor.
+    fn shift_leaders(&mut self, before: &[Option<usize>], mut end: usize) {
         while let Some(giver) = before[end] {
-            let wish = |&partition: &usize| (self.order.rank(partition, end), partition);
+            let preference = |&partition: &usize| (self.order.rank(partition, end), partition);
             let led = (0..self.rows.len()).filter(|&partition| self.of[partition] == Some(giver));
-            if let Some(partition) = led.filter(|&partition| self.rows[partition].contains(&end)).min_by_key(wish) {
+            if let Some(partition) = led.filter(|&partition| self.rows[partition].contains(&end)).min_by_key(preference)
+            {
                 self.count(partition, giver, u32::saturating_sub);
                 self.led[giver] -= 1;
                 self.lead(partition, end);

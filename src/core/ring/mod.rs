@@ -1,11 +1,11 @@
-//! Floor 1: who owns what.
+//! Data placement: partitions, layouts, and the planner that assigns partitions to nodes.
 //!
-//! Owns: partitions of the hash space, the layout (a versioned list of nodes and the placement table
-//! that belongs to it), the changes staged for the next one, the rule that plans its table, what that means,
-//! and the preference list of a partition.
-//! Must not know: who is up (it is told), how a layout travels or comes into force.
-//! Invariant: a table is data. It is planned once, by whoever stages a change, and checked by everyone;
-//! a row names distinct nodes, in distinct zones when zones allow. docs/placement.md explains the rule.
+//! A key's hash selects its partition, and a [`Layout`] lists the primaries and fallbacks of every partition. The
+//! placement table is stored data: the node that stages a change plans it once, and all other nodes only validate it.
+//! Every row contains distinct nodes, spread over the zones as evenly as possible.
+//!
+//! The planner computes a `quota` per node, fills the `table` in ring `order`, runs `balance`, and picks each `leader`.
+//! See docs/internals/placement.md.
 
 mod balance;
 mod change;

@@ -1,4 +1,4 @@
-//! Ring order: for each partition, all nodes in the order in which the ring offers them.
+//! Ring order: for each partition, the order in which a walk around the consistent hash ring visits the nodes.
 
 use super::hasher::RingHasher;
 use super::{LayoutError, LayoutNode, PartitionId, Partitioning};
@@ -6,20 +6,20 @@ use crate::base::NodeId;
 use consistent_hash_ring::{Ring, RingBuilder};
 use std::hash::{Hash, Hasher};
 
-/// Points on the ring for a node of average capacity: enough that neighbours are well mixed.
+/// Virtual nodes for a node of average capacity. Enough to mix the successors well.
 const POINTS_PER_NODE: u64 = 128;
 
-/// Most points on the ring. It inserts into a sorted vector, so its cost grows with the square.
+/// Maximum number of virtual nodes. Building the ring is quadratic, because it inserts into a sorted vector.
 const MAX_POINTS: u64 = 16_384;
 
-/// For each partition the nodes (as indices) in ring order, and each node's rank in it.
+/// For each partition, the node indices in ring order and the rank of each node.
 pub(super) struct RingOrder {
     nodes: usize,
     order: Vec<u16>,
     rank: Vec<u16>,
 }
 
-/// A node on the ring, told apart from the hashes with which the ring finds further points.
+/// A node on the ring. Its hash input is tagged so that it differs from the inputs that derive further virtual nodes.
 #[derive(Clone, PartialEq, Eq)]
 struct RingNode {
     id: NodeId,
@@ -34,8 +34,8 @@ impl Hash for RingNode {
 }
 
 impl RingOrder {
-    /// Asks the ring once per partition. Errors if two points of the ring fall on one place, since a
-    /// node without any point would be searched for ever.
+    /// Walks the ring once per partition. Fails if two virtual nodes collide, because the walk would never end for a
+    /// node without any.
     pub(super) fn of(partitioning: Partitioning, nodes: &[LayoutNode]) -> Result<Self, LayoutError> {
         let ring = ring_of(nodes)?;
         let mut order = Vec::with_capacity(partitioning.count() as usize * nodes.len());
@@ -51,12 +51,12 @@ impl RingOrder {
         Ok(Self { nodes: nodes.len(), order, rank })
     }
 
-    /// All nodes in the ring order of the partition.
+    /// Returns all nodes in the partition's ring order.
     pub(super) fn nodes_of(&self, partition: usize) -> impl Iterator<Item = usize> + '_ {
         self.order.iter().skip(partition * self.nodes).take(self.nodes).map(|&index| usize::from(index))
     }
 
-    /// The place of the node in the ring order of the partition.
+    /// Returns the node's position in the partition's ring order.
     pub(super) fn rank(&self, partition: usize, node: usize) -> u16 {
         self.rank.get(partition * self.nodes + node).copied().unwrap_or(u16::MAX)
     }
@@ -78,7 +78,7 @@ mod tests {
     use crate::ring::layout::testing::nodes;
 
     #[test]
-    fn every_node_has_one_place_in_every_order() {
+    fn every_node_appears_once_in_every_order() {
         let order = RingOrder::of(Partitioning::new(64).unwrap(), &nodes(9)).unwrap();
         for partition in 0..64 {
             let mut seen: Vec<usize> = order.nodes_of(partition).collect();
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tiny_capacity_beside_a_huge_one_still_has_a_point() {
+    fn node_with_tiny_relative_capacity_is_still_on_the_ring() {
         let mut nodes = nodes(3);
         nodes[0].capacity = u32::MAX;
         let order = RingOrder::of(Partitioning::new(16).unwrap(), &nodes).unwrap();

@@ -1,4 +1,4 @@
-//! The placement table, and how the next one is planned.
+//! The placement table and the top level of its planner.
 
 use super::balance;
 use super::leader;
@@ -9,11 +9,11 @@ use super::table::Table;
 use super::{LayoutError, LayoutNode, PartitionId, Partitioning};
 use crate::base::NodeId;
 
-/// Most fallbacks kept in a row. A write needs a handful at most, and the table of 100 nodes would
-/// otherwise be five times as long.
+/// Maximum number of fallbacks per partition. A write needs only a few, and listing all of 100 nodes would make the
+/// table five times larger.
 pub const MAX_FALLBACKS: usize = 16;
 
-/// For every partition its primaries, then its fallbacks in ring order. All rows are equally long.
+/// One row per partition: its primaries, followed by its fallbacks in ring order. All rows have the same length.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Placement {
     primaries: usize,
@@ -22,35 +22,35 @@ pub struct Placement {
 }
 
 impl Placement {
-    /// The nodes of a partition that own it, the leader first. Empty for a partition that does not exist.
+    /// Returns the partition's primaries, leader first. Empty if the partition does not exist.
     pub fn primaries(&self, partition: PartitionId) -> &[NodeId] {
         self.row(partition).get(..self.primaries).unwrap_or_default()
     }
 
-    /// The nodes that stand in, in this order. Empty for a partition that does not exist.
+    /// Returns the partition's fallbacks in order of preference. Empty if the partition does not exist.
     pub fn fallbacks(&self, partition: PartitionId) -> &[NodeId] {
         self.row(partition).get(self.primaries..).unwrap_or_default()
     }
 
-    /// Primaries and fallbacks.
+    /// Returns the partition's primaries followed by its fallbacks.
     pub fn row(&self, partition: PartitionId) -> &[NodeId] {
         let start = (partition.0 as usize).saturating_mul(self.row_length);
         self.nodes.get(start..).and_then(|rest| rest.get(..self.row_length)).unwrap_or_default()
     }
 
-    /// Rows in the order of partitions.
+    /// Returns all rows in partition order.
     pub(super) fn rows(&self) -> impl Iterator<Item = &[NodeId]> {
         self.nodes.chunks(self.row_length.max(1))
     }
 
-    /// The table as it would be had the second of each pair always been in the place of the first. A plan that starts
-    /// from it leaves the heir what it can of that place, roundings and leads included.
-    pub(super) fn with_replacements(&self, heirs: &[(NodeId, NodeId)]) -> Self {
-        let heir_of = |id: NodeId| heirs.iter().find(|(gone, _)| *gone == id).map_or(id, |(_, heir)| *heir);
-        Self { nodes: self.nodes.iter().map(|&id| heir_of(id)).collect(), ..*self }
+    /// Returns the table with the first node of each pair replaced by the second. Planning from this table lets a
+    /// replacement inherit the old node's copies and leaderships.
+    pub(super) fn with_replacements(&self, replacements: &[(NodeId, NodeId)]) -> Self {
+        let replacement_of = |id: NodeId| replacements.iter().find(|(gone, _)| *gone == id).map_or(id, |(_, new)| *new);
+        Self { nodes: self.nodes.iter().map(|&id| replacement_of(id)).collect(), ..*self }
     }
 
-    /// Takes rows from elsewhere: indices into `nodes`. They must be equally long and name nodes only;
+    /// Builds a table from rows of indices into `nodes`. Checks only the row lengths and the indices;
     /// [`super::Layout::validate`] checks the rest.
     pub(super) fn from_rows(
         primaries: usize,
@@ -70,7 +70,7 @@ impl Placement {
         Ok(Self { primaries, row_length, nodes: ids })
     }
 
-    /// Plans the table of these nodes (sorted by id) so that it takes the fewest transfers from `before`.
+    /// Plans the table for `nodes`, which are sorted by id, with the fewest transfers from `before`.
     pub(super) fn plan(
         partitioning: Partitioning,
         replicas: usize,
@@ -100,7 +100,7 @@ impl Placement {
     }
 }
 
-/// The previous table in terms of the new nodes: those that left are not in it.
+/// The previous primaries and leaders as indices into the new nodes. Removed nodes are omitted.
 struct Before {
     rows: Vec<Vec<usize>>,
     leaders: Vec<Option<usize>>,
@@ -125,8 +125,8 @@ fn load_of(nodes: usize, rows: &[Vec<usize>]) -> Vec<usize> {
     load
 }
 
-/// Every row keeps as many of its old copies as fit; where not all fit, those of crowded nodes go.
-/// Taking any that fits keeps the most: what fits into a row is the independent set of a matroid.
+/// Keeps as many old copies per row as the zone constraints allow, dropping those of overloaded nodes first. The greedy
+/// choice is optimal because the valid rows form a matroid.
 fn keep(table: &mut Table<'_>, before: &[Vec<usize>], quotas: &[usize]) {
     let load = load_of(quotas.len(), before);
     let crowding: Vec<i64> = load.iter().zip(quotas).map(|(&load, &quota)| load as i64 - quota as i64).collect();
@@ -141,7 +141,7 @@ fn keep(table: &mut Table<'_>, before: &[Vec<usize>], quotas: &[usize]) {
     }
 }
 
-/// Empty slots go to the first node in ring order that is under its quota, or else to the first that fits.
+/// Fills each empty slot with the first eligible node in ring order, preferring nodes below their quota.
 fn fill(table: &mut Table<'_>, quotas: &[usize], order: &RingOrder) {
     for partition in 0..table.rows().len() {
         while table.lacks(partition) {

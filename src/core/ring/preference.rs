@@ -1,37 +1,37 @@
-//! The preference list: whom to ask for a partition, given who is up. After `riak_core_apl`.
+//! The preference list: the nodes to contact for a partition, given which nodes are up. Modeled on `riak_core_apl`.
 
 use super::{Layout, PartitionId};
 use crate::base::NodeId;
 
-/// A node to ask, and as what.
+/// One entry of a preference list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Candidate {
-    /// Whom to ask.
+    /// The node to contact.
     pub node: NodeId,
-    /// As what.
+    /// The node's role for this request.
     pub role: Role,
 }
 
-/// As what a node is asked.
+/// The role of a node in a preference list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// It owns the partition.
+    /// The node owns the partition.
     Primary,
-    /// It holds hints for a primary that is down.
+    /// The node holds hints for a primary that is down.
     Fallback {
-        /// That primary.
+        /// The primary that it substitutes for.
         primary: NodeId,
     },
 }
 
-/// The primaries that are up in the order of the row, then for each primary that is down the next
-/// fallback that is up. Shorter than the row when fallbacks run out. `up` is asked once per node needed.
+/// Returns the primaries that are up, followed by one fallback that is up for each primary that is down. The list is
+/// shorter than N if the fallbacks run out. `up` is called at most once per node.
 pub fn preference(layout: &Layout, partition: PartitionId, up: impl Fn(NodeId) -> bool) -> Vec<Candidate> {
     let (reachable, down): (Vec<NodeId>, Vec<NodeId>) = layout.primaries(partition).iter().partition(|&&node| up(node));
     let fallbacks = layout.fallbacks(partition).iter().copied().filter(|&node| up(node));
-    let stand_in = |(stands_in_for, node)| Candidate { node, role: Role::Fallback { primary: stands_in_for } };
+    let fallback = |(primary, node)| Candidate { node, role: Role::Fallback { primary } };
     let primaries = reachable.into_iter().map(|node| Candidate { node, role: Role::Primary });
-    primaries.chain(down.into_iter().zip(fallbacks).map(stand_in)).collect()
+    primaries.chain(down.into_iter().zip(fallbacks).map(fallback)).collect()
 }
 
 #[cfg(test)]
@@ -42,7 +42,7 @@ mod tests {
     const PARTITION: PartitionId = PartitionId(5);
 
     #[test]
-    fn with_all_up_the_list_is_the_primaries() {
+    fn list_is_the_primaries_if_all_are_up() {
         let layout = layout(8, 3, nodes(5));
         let list = preference(&layout, PARTITION, |_| true);
         assert!(list.iter().all(|candidate| candidate.role == Role::Primary));
@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn the_list_is_short_when_too_few_are_up() {
+    fn list_is_short_if_too_few_nodes_are_up() {
         let layout = layout(8, 3, nodes(4));
         let lone = layout.fallbacks(PARTITION)[0];
         let first = layout.primaries(PARTITION)[0];

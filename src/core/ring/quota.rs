@@ -1,10 +1,10 @@
-//! How many partitions each node shall hold: its share by capacity, rounded.
+//! Computes each node's quota: the number of partitions that it should hold according to its capacity.
 
 use super::LayoutNode;
 use super::spread::Spread;
 
-/// An exact share: `numerator / denominator` partitions. With at most 2^16 partitions, 2^9 nodes and
-/// 32-bit capacities, every product below stays under 2^120.
+/// An exact number of partitions as a fraction. With at most 2^16 partitions, 2^9 nodes and 32-bit capacities, all
+/// products stay below 2^120.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Share {
     numerator: u128,
@@ -29,7 +29,7 @@ impl Share {
     }
 }
 
-/// One that shares: how much it weighs and what bounds it.
+/// The weight and the bounds of a zone or node in a proportional division.
 #[derive(Debug, Clone, Copy)]
 struct Claim {
     weight: u128,
@@ -37,9 +37,8 @@ struct Claim {
     most: usize,
 }
 
-/// The number of partitions each node shall hold, of `partitions` in all. Zones share first, then the
-/// nodes of each zone; each quota is its exact share rounded down or up, and those who can keep a copy by it are
-/// rounded up first, which keeps data where it is.
+/// Returns each node's quota. Copies are divided among the zones first and then among each zone's nodes. Every quota is
+/// the exact share rounded up or down. Rounding up is preferred where it lets a node keep a copy in `held`.
 pub(super) fn quotas(partitions: usize, nodes: &[LayoutNode], spread: &Spread, held: &[usize]) -> Vec<usize> {
     let zone_shares = zone_shares(partitions, nodes, spread);
     let zones: Vec<Zone> = zone_shares
@@ -49,16 +48,16 @@ pub(super) fn quotas(partitions: usize, nodes: &[LayoutNode], spread: &Spread, h
             let members: Vec<usize> = (0..nodes.len()).filter(|&node| spread.zone_of(node) == zone).collect();
             let shares = node_shares(partitions, share, members.iter().filter_map(|&node| nodes.get(node)));
             let keeps = |(share, &node): (&Share, &usize)| held.get(node).is_some_and(|&held| held > share.floor());
-            let keepers = shares.iter().zip(&members).map(keeps).collect();
-            Zone { members, shares, keepers }
+            let retains = shares.iter().zip(&members).map(keeps).collect();
+            Zone { members, shares, retains }
         })
         .collect();
-    let keepers: Vec<bool> = zone_shares.iter().zip(&zones).map(|(share, zone)| zone.keeps_one_more(*share)).collect();
-    let zone_quotas = round(&zone_shares, partitions * spread.copies(), &keepers);
+    let retains: Vec<bool> = zone_shares.iter().zip(&zones).map(|(share, zone)| zone.keeps_one_more(*share)).collect();
+    let zone_quotas = round(&zone_shares, partitions * spread.copies(), &retains);
 
     let mut quotas = vec![0; nodes.len()];
     for (zone, quota) in zones.iter().zip(zone_quotas) {
-        for (&node, rounded) in zone.members.iter().zip(round(&zone.shares, quota, &zone.keepers)) {
+        for (&node, rounded) in zone.members.iter().zip(round(&zone.shares, quota, &zone.retains)) {
             if let Some(quota) = quotas.get_mut(node) {
                 *quota = rounded;
             }
@@ -67,24 +66,24 @@ pub(super) fn quotas(partitions: usize, nodes: &[LayoutNode], spread: &Spread, h
     quotas
 }
 
-/// The nodes of a zone, the share of each, and who holds more than that rounded down.
+/// The nodes of a zone, their shares, and whether each currently holds more than its share rounded down.
 struct Zone {
     members: Vec<usize>,
     shares: Vec<Share>,
-    keepers: Vec<bool>,
+    retains: Vec<bool>,
 }
 
 impl Zone {
-    /// If the zone's share is rounded up, does one more of its nodes keep a copy? Otherwise the copy would be a new
-    /// one. What the zone holds in all does not tell: a node that must give up much may hold it.
+    /// Returns whether rounding up the zone's share lets one more node keep a copy. The zone's total load does not show
+    /// this, because it may be concentrated on one overloaded node.
     fn keeps_one_more(&self, share: Share) -> bool {
         let rounded_up = share.floor().saturating_sub(self.shares.iter().map(|share| share.floor()).sum());
-        let fractions = self.shares.iter().zip(&self.keepers).filter(|(share, _)| share.remainder() > 0);
+        let fractions = self.shares.iter().zip(&self.retains).filter(|(share, _)| share.remainder() > 0);
         fractions.filter(|(_, keeps)| **keeps).count() > rounded_up
     }
 }
 
-/// The share of each node before it is rounded, for people to compare with what it holds.
+/// Returns each node's share before rounding, for display.
 pub(super) fn fair_shares(partitions: usize, nodes: &[LayoutNode], spread: &Spread) -> Vec<f64> {
     let mut shares = vec![0.0; nodes.len()];
     for (zone, share) in zone_shares(partitions, nodes, spread).into_iter().enumerate() {
@@ -99,7 +98,7 @@ pub(super) fn fair_shares(partitions: usize, nodes: &[LayoutNode], spread: &Spre
     shares
 }
 
-/// The exact share of each zone: by the capacity of its nodes, within what a zone may hold.
+/// Returns each zone's exact share, proportional to its capacity within the zone constraints.
 fn zone_shares(partitions: usize, nodes: &[LayoutNode], spread: &Spread) -> Vec<Share> {
     let mut claims: Vec<Claim> = (0..spread.zones())
         .map(|zone| Claim {
@@ -116,14 +115,14 @@ fn zone_shares(partitions: usize, nodes: &[LayoutNode], spread: &Spread) -> Vec<
     share(Share::whole(partitions * spread.copies()), &claims)
 }
 
-/// The exact share of each node of one zone: by capacity, at most one copy of each partition.
+/// Returns the exact share of each node of one zone, proportional to capacity and at most one copy per partition.
 fn node_shares<'a>(partitions: usize, total: Share, nodes: impl Iterator<Item = &'a LayoutNode>) -> Vec<Share> {
     let claim = |node: &LayoutNode| Claim { weight: u128::from(node.capacity), least: 0, most: partitions };
     share(total, &nodes.map(claim).collect::<Vec<_>>())
 }
 
-/// Shares `total` by weight within bounds: whoever would get less than its least or more than its most
-/// gets that, and the others share the rest. Each round settles those on the side that is further off.
+/// Divides `total` by weight within bounds. Each round fixes the claims that violate their bounds on the side with the
+/// larger total violation, and the rest is divided again.
 fn share(total: Share, claims: &[Claim]) -> Vec<Share> {
     let mut settled: Vec<Option<usize>> = vec![None; claims.len()];
     loop {
@@ -151,17 +150,17 @@ fn share(total: Share, claims: &[Claim]) -> Vec<Share> {
     }
 }
 
-/// Rounds the shares down, then hands out what is missing to `total`, one each: first to those who keep
-/// a copy by it, then by the larger remainder.
-fn round(shares: &[Share], total: usize, keepers: &[bool]) -> Vec<usize> {
+/// Rounds the shares down and distributes the remainder of `total`: first to claims that keep a copy that way, then by
+/// largest fraction.
+fn round(shares: &[Share], total: usize, retains: &[bool]) -> Vec<usize> {
     let mut rounded: Vec<usize> = shares.iter().map(|share| share.floor()).collect();
     let missing = total.saturating_sub(rounded.iter().sum());
     let mut claims: Vec<(bool, u128, usize)> = (0..)
-        .zip(shares.iter().zip(keepers))
+        .zip(shares.iter().zip(retains))
         .filter(|(_, (share, _))| share.remainder() > 0)
         .map(|(index, (share, &keeps))| (keeps, share.remainder(), index))
         .collect();
-    // All remainders have one denominator here: whoever is at a bound has a whole share.
+    // The fractions are comparable: all have the same denominator, because a share at a bound is whole.
     claims.sort_by(|a, b| (b.0, b.1).cmp(&(a.0, a.1)).then(a.2.cmp(&b.2)));
     for (_, _, index) in claims.into_iter().take(missing) {
         if let Some(quota) = rounded.get_mut(index) {
@@ -182,32 +181,32 @@ mod tests {
     }
 
     #[test]
-    fn equal_nodes_share_equally() {
+    fn equal_nodes_get_equal_quotas() {
         assert_eq!(quotas_of(1024, &nodes(4), 3), [768; 4]);
     }
 
     #[test]
-    fn a_node_never_holds_a_partition_twice_however_large_it_is() {
+    fn quota_never_exceeds_the_partition_count() {
         let mut nodes = nodes(4);
         nodes[2].capacity = u32::MAX;
         assert_eq!(quotas_of(300, &nodes, 3), [200, 200, 300, 200]);
     }
 
     #[test]
-    fn zones_share_before_nodes() {
-        // Three zones and three copies: a copy in each, so the lone node holds everything.
+    fn copies_are_divided_among_zones_before_nodes() {
+        // Each of the three zones gets one copy, so the node that is alone in its zone holds every partition.
         assert_eq!(quotas_of(60, &zoned(&[1, 2, 3]), 3), [60, 30, 30, 20, 20, 20]);
     }
 
     #[test]
-    fn the_remainder_goes_to_who_holds_more_already() {
+    fn remainder_goes_to_the_node_that_already_holds_more() {
         let nodes = nodes(3);
         assert_eq!(quotas(1, &nodes, &Spread::of(&nodes, 1), &[0, 1, 0]), [0, 1, 0]);
     }
 
     #[test]
-    fn the_zone_is_rounded_up_whose_nodes_can_keep_a_copy_by_it() {
-        // Both zones hold two and shall have one and a half; but in the first one node holds both.
+    fn zone_is_rounded_up_if_that_keeps_a_copy() {
+        // Both zones hold 2 copies and have a share of 1.5, but in the first zone one node holds both.
         let nodes = zoned(&[2, 2]);
         assert_eq!(quotas(3, &nodes, &Spread::of(&nodes, 1), &[2, 0, 1, 1]), [1, 0, 1, 1]);
     }

@@ -1,11 +1,11 @@
-//! The layout as it is stored and sent: rows are indices into the nodes, one or two bytes each.
+//! The serialized form of a layout.
 
 use super::layout::{Layout, LayoutError, LayoutNode};
 use super::{Partitioning, Placement};
 use crate::base::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 
-/// The written form. Reading it back checks everything.
+/// A layout whose rows are stored as compact indices into `nodes`. Converting it back validates it.
 #[derive(Serialize, Deserialize)]
 pub(super) struct LayoutRecord {
     version: u64,
@@ -14,10 +14,10 @@ pub(super) struct LayoutRecord {
     replicas: usize,
     nodes: Vec<LayoutNode>,
     rows: Vec<Vec<u16>>,
-    /// Written only if there are any, or something follows, so that other layouts keep their bytes.
+    /// Omitted if empty, unless `actor_gc` follows in a positional encoding.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     dead: Option<Vec<NodeId>>,
-    /// Epoch and actors; written only above epoch 0, for the same reason.
+    /// The epoch and the actors. Omitted in epoch 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     actor_gc: Option<(u64, Vec<u64>)>,
 }
@@ -25,7 +25,7 @@ pub(super) struct LayoutRecord {
 impl From<Layout> for LayoutRecord {
     fn from(layout: Layout) -> Self {
         let index = |id| layout.index_of(id).and_then(|index| u16::try_from(index).ok());
-        // A node that is not in the layout gets an index that decoding refuses.
+        // An unknown node gets an index that decoding rejects.
         let rows = layout.placement.rows().map(|row| row.iter().map(|&id| index(id).unwrap_or(u16::MAX)).collect());
         let actor_gc = (layout.epoch > 0).then(|| (layout.epoch, layout.actors.clone()));
         Self {

@@ -1,10 +1,10 @@
-//! The table while it is planned: which nodes hold which partition, and what may still be put where.
+//! The planner's working table.
 
-#![allow(clippy::indexing_slicing, reason = "every index is counted from this table's own partitions, nodes and zones")]
+#![allow(clippy::indexing_slicing, reason = "all indices are partitions, nodes or zones of this table")]
 
 use super::spread::Spread;
 
-/// The primaries of every partition, as unordered rows of node indices, with what planning asks often.
+/// The primaries of every partition as unordered rows of node indices, with counters for fast constraint checks.
 pub(super) struct Table<'a> {
     spread: &'a Spread,
     rows: Vec<Vec<usize>>,
@@ -16,7 +16,7 @@ pub(super) struct Table<'a> {
 }
 
 impl<'a> Table<'a> {
-    /// A table without any copy; `before` are the rows of the previous one, of nodes that still exist.
+    /// Creates an empty table. `before` contains the previous rows, without removed nodes.
     pub(super) fn new(spread: &'a Spread, before: &[Vec<usize>]) -> Self {
         let (partitions, nodes) = (before.len(), spread.nodes());
         let mut held_before = vec![false; partitions * nodes];
@@ -36,32 +36,31 @@ impl<'a> Table<'a> {
         }
     }
 
-    /// The number of nodes.
     pub(super) fn nodes(&self) -> usize {
         self.load.len()
     }
 
-    /// The holders of each partition.
+    /// Returns the primaries of each partition.
     pub(super) fn rows(&self) -> &[Vec<usize>] {
         &self.rows
     }
 
-    /// Partitions held, by node.
+    /// Returns the number of partitions that each node holds.
     pub(super) fn load(&self) -> &[usize] {
         &self.load
     }
 
-    /// Does the partition still lack a copy?
+    /// Returns whether the partition needs another copy.
     pub(super) fn lacks(&self, partition: usize) -> bool {
         self.rows[partition].len() < self.spread.copies()
     }
 
-    /// Does the node hold the partition?
     pub(super) fn holds(&self, partition: usize, node: usize) -> bool {
         self.holds[partition * self.nodes() + node]
     }
 
-    /// May the node take a copy that the partition lacks, and the zones still come out right?
+    /// Returns whether the node can take another copy of the partition without making the zone constraints
+    /// unsatisfiable.
     pub(super) fn fits(&self, partition: usize, node: usize) -> bool {
         let zone = self.spread.zone_of(node);
         let held = self.in_zone(partition, zone);
@@ -70,7 +69,7 @@ impl<'a> Table<'a> {
             && (held < self.spread.floor(zone) || (held < self.spread.ceiling(zone) && spare_left))
     }
 
-    /// May the partition's copy move between these nodes? Its row must be complete.
+    /// Returns whether the partition's copy may move between these nodes. The row must be complete.
     pub(super) fn may_move(&self, partition: usize, from: usize, to: usize) -> bool {
         let (left, entered) = (self.spread.zone_of(from), self.spread.zone_of(to));
         let zones_allow = left == entered
@@ -79,14 +78,14 @@ impl<'a> Table<'a> {
         zones_allow && self.holds(partition, from) && !self.holds(partition, to)
     }
 
-    /// Copies to be transferred more (or fewer) if the partition's copy moves: moving on a copy that is
-    /// not yet there costs nothing, and moving it home saves one.
+    /// Returns the change in the number of transfers if the copy moves: 1 if it leaves a previous holder for a new one,
+    /// -1 for the reverse, and otherwise 0.
     pub(super) fn cost(&self, partition: usize, from: usize, to: usize) -> i32 {
         let new = |node: usize| i32::from(!self.held_before[partition * self.nodes() + node]);
         new(to) - new(from)
     }
 
-    /// Gives the node a copy of the partition, which it must not hold.
+    /// Adds a copy of the partition to a node that does not hold it.
     pub(super) fn put(&mut self, partition: usize, node: usize) {
         let (slot, zone) = (partition * self.nodes() + node, self.spread.zone_of(node));
         let held = &mut self.in_zone[partition * self.spread.zones() + zone];
@@ -124,20 +123,20 @@ mod tests {
     use crate::ring::layout::testing::zoned;
 
     #[test]
-    fn a_copy_fits_only_where_the_other_zones_still_come_out_right() {
-        // Four copies in three zones: one each, and one zone holds a second.
+    fn copy_fits_only_if_the_other_zones_can_still_be_satisfied() {
+        // Four copies in three zones: each zone holds one, and one zone holds a second.
         let spread = Spread::of(&zoned(&[3, 3, 3]), 4);
         let mut table = Table::new(&spread, &[vec![]]);
         table.put(0, 0);
         table.put(0, 1);
         assert!(!table.fits(0, 2) && table.fits(0, 3));
         table.put(0, 3);
-        assert!(!table.fits(0, 4), "the last copy belongs to the third zone");
+        assert!(!table.fits(0, 4), "the last copy must go to the third zone");
         assert!(table.fits(0, 6) && table.lacks(0));
     }
 
     #[test]
-    fn moving_costs_only_for_copies_that_are_not_there() {
+    fn only_moves_to_new_holders_have_a_cost() {
         let spread = Spread::of(&zoned(&[3]), 1);
         let mut table = Table::new(&spread, &[vec![0]]);
         table.put(0, 0);

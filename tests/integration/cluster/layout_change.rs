@@ -377,7 +377,7 @@ fn second_of_two_conflicting_layout_changes_is_rejected() {
     let output = dunlin().args(["cluster", "apply", "--url", &b.url()]).output().unwrap();
     let text = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(1), "{text}");
-    assert!(text.contains("staged on layout 1, but layout 2 is in force"), "{text}");
+    assert!(text.contains("staged on layout 1, but the current layout is 2"), "{text}");
     operate(&b, &["abort"]);
     let output = dunlin().args(["cluster", "leave", "z", "--url", &b.url()]).output().unwrap();
     let text = String::from_utf8_lossy(&output.stderr).into_owned();

@@ -1,11 +1,11 @@
-//! The laws of merging, and equivalence with a naive model of explicit sets.
+//! Tests of the merge laws, and comparison with a naive model.
 
 use super::*;
 use crate::causal::Actor;
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The reference: a state is a map of live writes and an explicit set of writes seen.
+/// The reference model: a map of live writes and an explicit set of seen writes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 struct Naive {
     live: BTreeMap<(u64, u64), u8>,
@@ -45,7 +45,7 @@ fn filled(naive: &Naive) -> Filled {
     Filled { versions, context: naive.seen.iter().map(|d| dot(*d)).collect() }
 }
 
-/// Histories in which a dot has one value for ever, as the protocol guarantees.
+/// Generates states in which a dot always has the same value, as the protocol guarantees.
 fn states() -> impl Strategy<Value = Naive> {
     prop::collection::btree_map((1u64..4, 1u64..6), any::<bool>(), 0..12).prop_map(|seen| Naive {
         live: seen.iter().filter(|(_, live)| **live).map(|((a, c), _)| ((*a, *c), (a * 16 + c) as u8)).collect(),
@@ -55,13 +55,13 @@ fn states() -> impl Strategy<Value = Naive> {
 
 proptest! {
     #[test]
-    fn merge_equals_the_naive_model(a in states(), b in states()) {
+    fn merge_matches_the_naive_model(a in states(), b in states()) {
         prop_assert_eq!(filled(&a).merge(&filled(&b)), filled(&a.merge(&b)));
     }
 
-    /// Merging looks for dots in them, and would take hours for a peer's million if it could not rely on their order.
+    /// Merging uses binary search, so decoding must establish the order.
     #[test]
-    fn versions_come_in_order_and_once_whatever_a_peer_sends(a in states()) {
+    fn decoding_sorts_and_deduplicates_versions(a in states()) {
         let state = filled(&a);
         let mut sent = state.clone();
         sent.versions.reverse();
@@ -80,7 +80,7 @@ proptest! {
     }
 
     #[test]
-    fn strip_then_fill_gives_the_state_back(a in states(), clock in states()) {
+    fn fill_reverses_strip(a in states(), clock in states()) {
         let mut clock = filled(&clock).context;
         let state = filled(&a);
         let stripped = state.clone().strip(&clock);
@@ -93,7 +93,7 @@ proptest! {
     }
 
     #[test]
-    fn a_write_supersedes_exactly_what_it_has_seen(a in states(), seen in states()) {
+    fn write_supersedes_exactly_the_seen_versions(a in states(), seen in states()) {
         let (before, seen) = (filled(&a), filled(&seen).context);
         let new = dot((9, 1));
         let after = before.clone().update(&seen, new, Some(content(255)));
@@ -106,26 +106,26 @@ proptest! {
     }
 
     #[test]
-    fn outlines_merge_as_their_objects_do(a in states(), b in states()) {
+    fn outlines_merge_like_full_states(a in states(), b in states()) {
         let (a, b) = (filled(&a), filled(&b));
         prop_assert_eq!(a.outline().merge(&b.outline()), a.merge(&b).outline());
     }
 }
 
 #[test]
-fn a_covered_delete_leaves_nothing_to_store() {
+fn delete_covered_by_the_clock_leaves_nothing_to_store() {
     let clock = DotSet::from(dot((1, 1)));
     let put = Filled::default().update(&DotSet::EMPTY, dot((1, 1)), Some(content(1)));
     let seen = put.context.clone();
     let deleted = put.update(&seen, dot((1, 2)), None);
-    assert!(!deleted.clone().strip(&clock).is_empty(), "until the clock covers the delete, its dot must be kept");
+    assert!(!deleted.clone().strip(&clock).is_empty(), "the delete's dot must be stored until the clock covers it");
     let mut clock = clock;
     clock.insert(dot((1, 2)));
     assert!(deleted.strip(&clock).is_empty());
 }
 
 #[test]
-fn the_partition_hash_needs_no_order_and_sees_every_change() {
+fn entry_hash_depends_on_key_and_live_dots() {
     let key = |k: &str| Key::new(k).unwrap();
     let one = filled(&Naive { live: [((1, 1), 1)].into(), seen: [(1, 1)].into() });
     let two = filled(&Naive { live: [((1, 2), 1)].into(), seen: [(1, 2)].into() });
@@ -135,7 +135,7 @@ fn the_partition_hash_needs_no_order_and_sees_every_change() {
 }
 
 #[test]
-fn one_dot_is_hashed_as_a_stream_of_one() {
+fn live_hash_fast_path_matches_the_streaming_hash() {
     let streamed = |dots: &[Dot]| {
         let mut hasher = xxhash_rust::xxh3::Xxh3::new();
         for Dot { actor, counter } in dots {

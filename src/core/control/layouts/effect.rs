@@ -1,4 +1,4 @@
-//! What a keeper of layouts asks of its driver.
+//! Effects, events and errors of the layout replicator.
 
 use super::live::LiveLayouts;
 use super::state::LayoutState;
@@ -7,136 +7,137 @@ use crate::replication::LayoutMessage;
 use crate::ring::LayoutError;
 use std::sync::Arc;
 
-/// One thing to do.
+/// An action for the driver to perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LayoutEffect {
-    /// Send to each of these, best effort.
+    /// Send a message, best effort.
     Send {
-        /// Peers, never oneself.
+        /// The receivers. Never includes this node.
         to: Vec<NodeId>,
-        /// What.
+        /// The message.
         message: LayoutMessage,
     },
-    /// Make this durable in place of the state before: exactly one [`super::LayoutInput::Persisted`] answers. There
-    /// is never more than one unanswered. A full disk delays it; if it fails otherwise the process ends.
+    /// Durably replace the stored state, then pass [`super::LayoutInput::Persisted`]. At most one write is in flight. A
+    /// full disk may delay it; on any other failure the process must exit.
     Persist(LayoutState),
-    /// Hand this to the shards, and say [`super::LayoutInput::Drained`] of it in time. Only the newest counts.
+    /// Pass these layouts to the shards, and report [`super::LayoutInput::Drained`] once they have switched. Supersedes
+    /// earlier revisions.
     Live(Arc<LiveLayouts>),
-    /// Answers an [`super::LayoutInput::Apply`].
+    /// The response to [`super::LayoutInput::Apply`].
     Applied {
-        /// As in the input.
+        /// The request id from the input.
         request: u64,
-        /// In force, or why not.
+        /// `Ok` if the layout was chosen.
         result: Result<(), ApplyError>,
     },
-    /// Answers an [`super::LayoutInput::Transfers`]: the order is durable here, and on its way to the others.
+    /// The response to [`super::LayoutInput::SetTransfers`]. The setting is durable locally and is being gossiped.
     TransfersSet {
-        /// As in the input.
+        /// The request id from the input.
         request: u64,
     },
-    /// For logs and metrics.
+    /// An event for logs and metrics.
     Event(LayoutEvent),
 }
 
-/// What an operator may want to read about.
+/// A layout event of interest to operators.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LayoutEvent {
-    /// This version is live here.
+    /// A version became live on this node.
     Adopted {
-        /// The version.
+        /// The new version.
         version: u64,
     },
-    /// This version has ended here.
+    /// A version is no longer live on this node.
     Ended {
-        /// The version.
+        /// The ended version.
         version: u64,
     },
-    /// Reads go by this version.
+    /// Reads have switched to a newer version.
     ReadsSwitched {
-        /// The version.
+        /// The new read version.
         version: u64,
     },
-    /// A peer has another layout under the same number, or of another cluster. It cannot be, short of a lost or copied
-    /// disk; nothing is taken from that peer.
+    /// A peer has a different layout for the same version, or a layout of another cluster. This can happen only after a
+    /// disk was lost or copied. The peer's message is ignored.
     Conflict {
-        /// The peer.
+        /// The peer that sent the layout.
         from: NodeId,
-        /// The version.
+        /// The conflicting version.
         version: u64,
     },
-    /// The cluster goes on without this node, which was declared dead. Nothing of that was taken, so that its data are as
-    /// they were; the process must end.
+    /// This node was declared dead, and the process must exit. The newer layouts were not adopted, so the local data is
+    /// intact.
     Removed {
-        /// The newest version there.
+        /// The cluster's newest version.
         version: u64,
     },
-    /// Peers remember more of this node than it does itself: its state was lost or set back. It must treat every
-    /// partition of its as filling (PROTOCOL R6), unless its store is known to be whole.
+    /// Peers have recorded more progress for this node than its own state shows, so that state was lost or rolled back.
+    /// Unless its store is known to be intact, the node must bootstrap all its partitions (complete-replica rule).
     RolledBack,
 }
 
-/// Why a layout is not in force.
+/// Why a layout was not applied, or may not have been.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ApplyError {
-    /// Planned from a version that is not the newest: plan again.
-    #[error("the layout in force is version {newest}: plan the change again from it")]
+    /// The layout was planned from an outdated version.
+    #[error("the current layout is version {newest}; plan the change again")]
     Stale {
-        /// The newest version.
+        /// The current version.
         newest: u64,
     },
-    /// Not the version after the newest, or of another cluster or partitioning.
-    #[error("layout {version} cannot follow layout {newest} of this cluster")]
+    /// The layout is not the next version, or has a different cluster id or partition count.
+    #[error("layout {version} is not a valid successor of this cluster's layout {newest}")]
     Unrelated {
-        /// Its number.
+        /// The version of the proposed layout.
         version: u64,
-        /// The newest version.
+        /// The current version.
         newest: u64,
     },
-    /// It breaks a rule of layouts.
+    /// The layout failed validation.
     #[error(transparent)]
     Invalid(#[from] LayoutError),
-    /// [`super::MAX_LIVE_LAYOUTS`] would be live, or one less and the change declares nobody dead: the last place is kept for one
-    /// that does. Wait for the oldest to end.
-    #[error(
-        "the change before is still under way: wait until the older layout has ended, or declare the dead node dead"
-    )]
+    /// Too many versions are live. The last of the [`super::MAX_LIVE_LAYOUTS`] slots is reserved for a change that
+    /// declares a node dead.
+    #[error("the previous layout change is still in progress; wait for it to finish, or declare the failed node dead")]
     TooManyLive,
-    /// This node is still giving up what it owned in an ended version: try again in a moment.
-    #[error("an older layout is just ending on this node: try again in a moment")]
+    /// This node is still dropping the partitions of an ended version.
+    #[error("this node is still cleaning up after the previous layout change; try again in a moment")]
     Ending,
-    /// This node is proposing another change: try again in a moment.
-    #[error("this node is proposing another change: try again in a moment")]
+    /// This node has another proposal in progress.
+    #[error("this node is proposing another change; try again in a moment")]
     Busy,
-    /// Another layout came into force under this number.
-    #[error("another change came first: layout {version} has the hash {winner:016x}; abort and stage this one again")]
+    /// A different layout was chosen for this version.
+    #[error(
+        "another change came first (layout {version}, hash {winner:016x}); abort and stage this change \
+     again"
+    )]
     Lost {
-        /// The number.
+        /// The contested version.
         version: u64,
-        /// The hash of that layout.
+        /// The hash of the chosen layout.
         winner: u64,
     },
-    /// No majority of the nodes in force answered in time, and none was asked to accept the change: it will not come
-    /// into force unless it is applied again.
+    /// Paxos phase 1 timed out. The layout was never sent for acceptance, so it cannot take effect.
     #[error(
-        "no majority in time ({reachable} of {nodes} nodes could vote): nothing has changed. A node whose disk was replaced votes again \
-         once it has heard from enough others, usually within a minute"
+        "no majority before the timeout ({reachable} of {nodes} nodes could vote); nothing has changed. A node \
+         with a replaced disk can vote again after it has synchronized with its peers, usually within a minute"
     )]
     NoMajority {
-        /// How many of the nodes in force voted in the last attempt, this node included if it is one.
+        /// The number of nodes that voted in the last attempt, including this one.
         reachable: usize,
-        /// How many nodes are in force.
+        /// The number of nodes in the current layout.
         nodes: usize,
     },
-    /// Some nodes were asked to accept the change, and no majority is known to have. The outcome is unknown: it may still
-    /// come into force, as soon as a majority can reach one another. Look at the layout before trying again.
+    /// The layout was sent for acceptance, but no majority confirmed it. It may still take effect once a majority is
+    /// reachable.
     #[error(
-        "the outcome is unknown ({reachable} of {nodes} nodes answered): the change may still come into force; look at \
-         the layout before trying again"
+        "the outcome is unknown ({reachable} of {nodes} nodes responded) and the change may still take effect; \
+         check the current layout before retrying"
     )]
     OutcomeUnknown {
-        /// As above.
+        /// The number of nodes that responded in the last attempt.
         reachable: usize,
-        /// As above.
+        /// The number of nodes in the current layout.
         nodes: usize,
     },
 }

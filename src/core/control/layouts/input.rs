@@ -1,4 +1,4 @@
-//! What can happen to a keeper of layouts.
+//! Inputs and timing parameters of the layout replicator.
 
 use super::live::TransferMode;
 use crate::base::NodeId;
@@ -8,76 +8,77 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// One thing that happened.
+/// An input to [`super::LayoutReplicator`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LayoutInput {
-    /// A peer says something. The driver has authenticated `from`.
+    /// A message from a peer.
     Message {
-        /// Who.
+        /// The sender, authenticated by the driver.
         from: NodeId,
-        /// What.
+        /// The message.
         message: LayoutMessage,
     },
-    /// An operator wants this layout to be the next version. Answered exactly once, by [`super::LayoutEffect::Applied`],
-    /// unless the process ends before.
+    /// An operator's request to make a layout the next version. Gets exactly one [`super::LayoutEffect::Applied`]
+    /// unless the process exits first.
     Apply {
-        /// The driver's number, unique while it is open.
+        /// A request id chosen by the driver, unique among requests in flight.
         request: u64,
-        /// The version the operator planned from.
+        /// The version that the layout was planned from.
         expected: u64,
-        /// The next version.
+        /// The proposed layout.
         layout: Arc<Layout>,
     },
-    /// An operator stops the transfers of changes in the whole cluster, or lets them go on. Answered by
-    /// [`super::LayoutEffect::Ordered`] once that is durable.
+    /// An operator's request to pause or resume data transfers in the whole cluster. Gets
+    /// [`super::LayoutEffect::TransfersSet`] once the setting is durable.
     SetTransfers {
-        /// The driver's number, unique while it is open.
+        /// A request id chosen by the driver, unique among requests in flight.
         request: u64,
-        /// Which of the two.
+        /// The new mode.
         mode: TransferMode,
     },
-    /// The oldest [`super::LayoutEffect::Persist`] not yet answered is durable.
+    /// The last [`super::LayoutEffect::Persist`] is durable.
     Persisted,
-    /// On all shards every request begun under a revision older than this one has ended, and whatever
-    /// `LiveLayouts::gives_up` names under this one is given up, durably. The driver says so once for each
-    /// revision that its shards have taken, the first included; revisions may be passed over.
+    /// All shards have finished the requests that started under older revisions, and have durably dropped the
+    /// partitions selected by [`super::LiveLayouts::must_drop`]. The driver reports this for every revision that the
+    /// shards use, including the first. The shards may skip revisions.
     Drained {
-        /// A revision that was published.
+        /// A published revision.
         revision: u64,
     },
-    /// This node is complete in all its partitions of the newest version of this revision, which was settled, by
-    /// exchanges begun under that or an earlier settled revision of the same newest version. A node that owns none is
-    /// complete once what only it had, hints for example, is taken from it.
+    /// This node has bootstrapped all its partitions of the newest version, using only transfers that started after
+    /// that version was settled. A node that owns no partitions is complete once it has handed off the data that only
+    /// it holds, such as hints.
     Complete {
-        /// The revision under which that was seen.
+        /// The revision that the shards were using.
         revision: u64,
-        /// Its newest version.
+        /// The newest version in that revision.
         version: u64,
     },
-    /// On all shards nothing is left of what was under way or held in hints when this node came to live by this version
-    /// alone, which seals ([`super::LiveLayouts::sealing`]).
+    /// No shard has requests or hints left from before the actor GC layout became the only live version. See
+    /// [`super::LiveLayouts::gc_layout`].
     Closed {
-        /// The version.
+        /// The version of the actor GC layout.
         version: u64,
     },
-    /// Who is up, this node left out or not. All of them, every time.
+    /// The complete set of peers that are up. May include this node.
     Peers(BTreeSet<NodeId>),
-    /// The deadline that the keeper named has come.
+    /// The deadline has passed.
     Tick,
 }
 
-/// How long a keeper waits for what, each with its reason.
+/// Timeouts and intervals of the layout replicator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LayoutTimings {
-    /// Between two digests to a random peer: how late a lost message is made good. Ten times as long while nothing happens.
+    /// Interval between digests to a random peer, which repair lost messages. Ten times longer while the cluster is
+    /// idle.
     pub digest_interval: Duration,
-    /// An attempt without a majority for so long has lost its messages, or its rivals are faster; it is made again
-    /// after a random pause of up to as long. Well above a round trip and a sync.
+    /// Timeout of one Paxos phase, and the maximum random backoff before the next attempt. Must be well above a round
+    /// trip plus an fsync.
     pub attempt_timeout: Duration,
-    /// How long an operator waits for a majority.
+    /// How long an apply request waits for a majority.
     pub apply_timeout: Duration,
-    /// A layout accepted for so long without word of the outcome has lost its proposer: its acceptor proposes
-    /// it. Longer than `apply_timeout`, so as not to compete with one who is still at it.
+    /// How long an accepted layout may stay undecided before the acceptor proposes it itself. Longer than
+    /// `apply_timeout`, so that the acceptor does not compete with an active proposer.
     pub resolve_after: Duration,
 }
 

@@ -1,4 +1,4 @@
-//! The live versions as the shards see them.
+//! The live layout versions, as published to the shards.
 
 use super::state::LayoutFreshness;
 use crate::base::{NodeId, Nodes};
@@ -7,50 +7,50 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Most versions live at once: a change is refused while so many are. An ordinary change has two; one more is kept for a
-/// change that declares a node dead, so that one whose new node has died for good can be mended.
+/// Maximum number of live versions. A normal change needs two. The third is reserved for declaring a node dead, so that
+/// a change blocked by a failed node can be repaired.
 pub const MAX_LIVE_LAYOUTS: usize = 3;
 
-/// What shards route by: immutable, replaced as a whole. All of it is durable before it is published.
+/// An immutable snapshot of the live layouts. Its contents are durable before it is published.
 ///
-/// Writes go to a quorum in each of `versions`, reads to one of `reading`. There is always at least one version, and
-/// `reading` is one of them.
+/// A write needs a quorum in each of `versions`, and a read needs a quorum in `reading`. There is always at least one
+/// version, and `reading` is one of them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LiveLayouts {
-    /// Grows with every change of anything below; 1 at the start of the process.
+    /// Increases with each published snapshot. Starts at 1 in every process.
     pub revision: u64,
-    /// The live versions, ascending and without a gap.
+    /// The live versions, ascending and consecutive.
     pub versions: Vec<Arc<Layout>>,
-    /// Versions that have ended, and whose partitions may not have been given up yet. Empty once they have.
+    /// Ended versions whose partitions this node may not have dropped yet.
     pub ending: Vec<Arc<Layout>>,
-    /// The number of the version to read by.
+    /// The version that reads use.
     pub reading: u64,
-    /// Every node that counts has acknowledged this version. It may lie outside of `versions`.
+    /// The newest version that all active members have acknowledged. Not necessarily live.
     pub settled: u64,
-    /// This node has acknowledged this version: what it owns by later ones alone it must first give up, for whatever is
-    /// here of it is from another time. It may lie outside of `versions`, and is no reason to publish.
+    /// The newest version that this node has acknowledged. Not necessarily live. Local data of partitions that it owns
+    /// only in later versions is stale and must be dropped first. A change to this field alone is not published.
     pub acknowledged: u64,
-    /// Every node that counts has closed this version.
+    /// The newest version that all active members have closed for actor GC.
     pub closed: u64,
-    /// Whether replicas fill.
+    /// Whether bootstrap transfers are running or paused.
     pub transfers: TransferMode,
-    /// Without them this node asks nobody for anything.
+    /// Whether these layouts are known to be current. If not, this node sends no requests to peers.
     pub freshness: LayoutFreshness,
 }
 
-/// What becomes of the transfers of a change.
+/// Whether the data transfers of layout changes may run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum TransferMode {
-    /// They go on.
+    /// Transfers run.
     #[default]
     Running,
-    /// An operator has stopped them, until they are told to go on. Requests are served as before.
+    /// An operator has paused transfers. Client requests are unaffected.
     Paused,
 }
 
 impl LiveLayouts {
-    /// One version alone, settled: a cluster at rest.
+    /// Returns the snapshot of a cluster with one settled version and no change in progress.
     pub fn single(layout: Arc<Layout>) -> Self {
         let version = layout.version;
         let (versions, ending) = (vec![layout], Vec::new());
@@ -67,57 +67,57 @@ impl LiveLayouts {
         }
     }
 
-    /// The version in force: whose nodes decide the next one.
+    /// Returns the newest version, whose nodes vote on the next one.
     pub fn newest(&self) -> &Arc<Layout> {
         self.versions.last().expect("there is always a live version")
     }
 
-    /// The oldest live version: requests of an older one are refused.
+    /// Returns the oldest live version. Requests routed by an older version are rejected.
     pub fn oldest(&self) -> &Arc<Layout> {
         self.versions.first().expect("there is always a live version")
     }
 
-    /// The version to read by.
+    /// Returns the layout that reads use.
     pub fn reading(&self) -> &Arc<Layout> {
         self.version(self.reading).unwrap_or_else(|| self.oldest())
     }
 
-    /// The live version of this number.
+    /// Returns the layout with this version number, if it is live.
     pub fn version(&self, number: u64) -> Option<&Arc<Layout>> {
         self.versions.iter().find(|layout| layout.version == number)
     }
 
-    /// Has every node that counts acknowledged the newest version? Exchanges begun from then on make a partition
-    /// complete in it.
+    /// Returns whether all active members have acknowledged the newest version. Only transfers that start afterwards
+    /// can complete a bootstrap.
     pub fn is_settled(&self) -> bool {
         self.settled >= self.newest().version
     }
 
-    /// The version that this node lives by alone, if that one seals the epochs before its own.
+    /// Returns the actor GC layout, if it is settled and the only live version.
     pub fn gc_layout(&self) -> Option<&Arc<Layout>> {
         let alone = self.versions.len() == 1 && self.ending.is_empty();
         Some(self.newest()).filter(|newest| alone && self.is_settled() && !newest.actors.is_empty())
     }
 
-    /// The same, once every node has closed it: from then on nothing can bring a dot of an older epoch that is not with
-    /// some owner already.
+    /// Returns the actor GC layout once all active members have closed it. From then on, every dot of an older epoch
+    /// that can still appear is already stored on some replica.
     pub fn closed_gc_layout(&self) -> Option<&Arc<Layout>> {
         self.gc_layout().filter(|newest| self.closed >= newest.version)
     }
 
-    /// Was this node away while the others may have sealed epochs that it minted in? They did not wait for it, so what it
-    /// still holds for them may be what they have given up.
+    /// Returns whether an actor GC round may have completed without this node. Data that it still holds for other nodes
+    /// may then contain dots that they have pruned.
     pub fn missed_actor_gc(&self) -> bool {
         let (oldest, before) = (self.oldest(), self.ending.last());
         self.acknowledged < oldest.version && before.is_some_and(|before| before.epoch < oldest.epoch)
     }
 
-    /// Does the node own the partition in any live version?
+    /// Returns whether `node` owns the partition in any live version.
     pub fn is_replica(&self, partition: PartitionId, node: NodeId) -> bool {
         self.versions.iter().any(|layout| layout.is_primary(partition, node))
     }
 
-    /// The owners of a partition in any live version: those of the version to read by first, each once.
+    /// Returns the distinct owners of the partition in all live versions, starting with those of the read version.
     pub fn replicas(&self, partition: PartitionId) -> Nodes {
         let mut replicas = Nodes::from_slice(self.reading().primaries(partition));
         for node in self.versions.iter().flat_map(|layout| layout.primaries(partition)) {
@@ -128,13 +128,12 @@ impl LiveLayouts {
         replicas
     }
 
-    /// The oldest live version in which the node owns the partition.
+    /// Returns the oldest live version in which `node` owns the partition.
     pub fn owned_since(&self, partition: PartitionId, node: NodeId) -> Option<u64> {
         self.versions.iter().find(|layout| layout.is_primary(partition, node)).map(|layout| layout.version)
     }
 
-    /// Did the node own the partition in a version that has ended, and does it own it again after one in which it did not? In
-    /// between it has missed writes.
+    /// Returns whether `node` owned the partition, lost it, and now owns it again. It has missed the writes in between.
     pub fn regained(&self, partition: PartitionId, node: NodeId) -> bool {
         let Some(since) = self.owned_since(partition, node) else { return false };
         let before = self.ending.iter().chain(&self.versions).filter(|layout| layout.version < since);
@@ -142,39 +141,38 @@ impl LiveLayouts {
         owned.contains(&true) && owned.last() == Some(&false)
     }
 
-    /// Did the node own the partition in a version that has ended, and owns it in no live one?
+    /// Returns whether `node` owned the partition in an ended version and owns it in no live one.
     pub fn must_drop(&self, partition: PartitionId, node: NodeId) -> bool {
         self.ending.iter().any(|layout| layout.is_primary(partition, node)) && !self.is_replica(partition, node)
     }
 
-    /// Is the node declared dead? Nothing it still coordinates is taken, and nobody waits for it.
+    /// Returns whether `node` was declared dead. Its requests are rejected, and layout changes do not wait for it.
     pub fn declared_dead(&self, node: NodeId) -> bool {
         declared_dead(&self.versions, node)
     }
 
-    /// Does a peer that nobody waits for, since it is in no live version, still read by a version that this node no longer
-    /// reads by? Others may have ended it already, and write past its owners.
+    /// Returns whether `peer` is in no live version and reads from a version older than this node's read version.
+    /// Layout changes do not wait for such a peer, so its version may have ended and its owners may be missing writes.
     pub fn is_stale_non_member(&self, peer: NodeId, layout: u64) -> bool {
         layout < self.reading && self.versions.iter().all(|version| version.node(peer).is_none())
     }
 
-    /// The nodes of all live versions, the dead included.
+    /// Returns the nodes of all live versions, including those declared dead.
     pub fn members(&self) -> BTreeSet<NodeId> {
         members(&self.versions)
     }
 
-    /// Those who count: nodes of a live version that are not declared dead.
+    /// Returns the nodes of all live versions that are not declared dead. Layout changes wait for these.
     pub fn active_members(&self) -> BTreeSet<NodeId> {
         active_members(&self.versions)
     }
 }
 
-/// The nodes of these versions.
 pub(super) fn members(versions: &[Arc<Layout>]) -> BTreeSet<NodeId> {
     versions.iter().flat_map(|layout| &layout.nodes).map(|node| node.id).collect()
 }
 
-/// Did one of these versions declare the node dead, and does none since contain it again?
+/// Returns whether one of `versions` declares `node` dead and no later one contains it.
 pub(super) fn declared_dead(versions: &[Arc<Layout>], node: NodeId) -> bool {
     let verdict = |layout: &Arc<Layout>| match layout.node(node) {
         Some(_) => Some(false),
@@ -183,7 +181,6 @@ pub(super) fn declared_dead(versions: &[Arc<Layout>], node: NodeId) -> bool {
     versions.iter().rev().find_map(verdict).unwrap_or(false)
 }
 
-/// Those whose trackers are waited for.
 pub(super) fn active_members(versions: &[Arc<Layout>]) -> BTreeSet<NodeId> {
     members(versions).into_iter().filter(|node| !declared_dead(versions, *node)).collect()
 }

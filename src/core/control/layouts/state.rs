@@ -1,4 +1,4 @@
-//! What a node knows of the layouts, all of it durable.
+//! The persisted layout state of a node.
 
 use super::live::{MAX_LIVE_LAYOUTS, TransferMode, active_members, members};
 use super::trackers::Trackers;
@@ -11,61 +11,61 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Orders are numbered by the wall clock up to here, in milliseconds: beyond the year 10,000, and no clock that is wrong uses
-/// the numbers up.
+/// Upper bound on the wall-clock time used in a transfer stamp, in milliseconds (after the year 10,000). Keeps a wrong
+/// clock from exhausting the stamps.
 pub(super) const MAX_CHANGE_TIME_MS: u64 = 1 << 48;
 
-/// The durable state of a [`super::LayoutKeeper`]. Decoding validates.
+/// The durable state of a [`super::LayoutReplicator`]. Deserialization validates it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "Unchecked")]
 pub struct LayoutState {
-    /// The live versions, ascending, without a gap, at least one.
+    /// The live versions: at least one, ascending and consecutive.
     pub(super) versions: Vec<Arc<Layout>>,
-    /// Versions that have ended here, until this node has given up what it owned in them alone.
+    /// Ended versions, retained until this node has dropped the partitions that it no longer owns.
     pub(super) ending: Vec<Arc<Layout>>,
-    /// The version read by; never goes back.
+    /// The version that reads use. Never decreases.
     pub(super) reading: u64,
     pub(super) trackers: Trackers,
     pub(super) acceptor: Acceptor<Arc<Layout>>,
-    /// The number of the last order to pause or resume transfers, in the whole cluster; odd while they pause.
+    /// Orders the cluster-wide changes of the transfer mode; the highest stamp wins. Odd while transfers are paused.
     pub(super) transfer_stamp: u64,
-    /// None once others have told what matters of it.
+    /// Set after disk loss, until the lost state has been recovered from peers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) lost: Option<LostState>,
-    /// The actor of the store for which it was last asked whether anything is forgotten.
+    /// The store actor for which the disk loss check last ran.
     #[serde(skip_serializing_if = "Option::is_none")]
     checked_actor: Option<Actor>,
 }
 
-/// What a node has lost with a disk on which it knew more than now.
+/// Recovery progress after disk loss.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct LostState {
     pub(super) loss: DiskLoss,
     pub(super) freshness: LayoutFreshness,
 }
 
-/// How a node came to forget what it knew of the layouts.
+/// How a node lost its layout state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum DiskLoss {
-    /// Its disk is that of an earlier time.
+    /// The disk was restored from a backup.
     Restored,
-    /// Its disk is a new one.
+    /// The disk was replaced with an empty one.
     Empty,
 }
 
-/// Does a node know which versions others go by?
+/// Whether a node's layouts can be trusted for routing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LayoutFreshness {
-    /// As well as any node does.
+    /// The layouts are as current as those of any other member.
     Current,
-    /// Not since its disk was lost: the others may have active on it to go by a newer version, and no longer serve its older
-    /// one in full.
+    /// The node lost its disk and has not synchronized with a peer since. It may have acknowledged newer versions
+    /// before, which would have allowed the cluster to end the ones that it has now.
     Unknown,
 }
 
-/// A state as it is read.
+/// A deserialized state before validation.
 #[derive(Deserialize)]
 struct Unchecked {
     versions: Vec<Arc<Layout>>,
@@ -80,26 +80,25 @@ struct Unchecked {
     checked_actor: Option<Actor>,
 }
 
-/// Why bytes are no state.
+/// Why a deserialized layout state is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LayoutStateError {
-    /// None, or more than [`MAX_LIVE_LAYOUTS`].
-    #[error("{0} live layouts; 1 to {MAX_LIVE_LAYOUTS} are expected")]
+    /// There are no live versions, or more than [`MAX_LIVE_LAYOUTS`].
+    #[error("found {0} live layouts, expected 1 to {MAX_LIVE_LAYOUTS}")]
     Count(usize),
-    /// The versions do not follow one another, or belong to different clusters.
-    #[error("layout {0} does not follow the one before it")]
+    /// The versions are not consecutive, or belong to different clusters.
+    #[error("layout {0} does not follow the previous layout")]
     Order(u64),
-    /// What is read by is not live.
-    #[error("layout {0} is read by and is not live")]
+    /// The read version is not live.
+    #[error("the read version {0} is not a live layout")]
     Reading(u64),
-    /// More trackers than there can be nodes.
-    #[error("{0} trackers: there cannot be so many nodes")]
+    /// There are more trackers than the live layouts can have nodes.
+    #[error("found {0} progress trackers, which exceeds the maximum number of nodes")]
     Trackers(usize),
 }
 
 impl LayoutState {
-    /// The state of a node that knows this layout and nothing else: the first of a new cluster, or the one given to
-    /// a node that is about to join.
+    /// Creates the initial state from the first layout of a new cluster, or from the layout given to a joining node.
     pub fn new(layout: Arc<Layout>) -> Self {
         Self {
             reading: layout.version,
@@ -113,27 +112,27 @@ impl LayoutState {
         }
     }
 
-    /// The same, of a node that may once have known more. One that is alone has nobody to ask.
+    /// Marks the state as possibly outdated by disk loss. Has no effect in a single-node cluster, which has no peers to
+    /// recover from.
     pub fn after_loss(mut self, loss: DiskLoss) -> Self {
         if self.newest().nodes.len() == 1 {
             return self;
         }
-        // Its promises of that time are not the last that it gave.
         self.acceptor.discard_promise();
         Self { lost: Some(LostState { loss, freshness: LayoutFreshness::Unknown }), ..self }
     }
 
-    /// Has it been settled what a store under this actor may have forgotten?
+    /// Returns whether the disk loss check has already run for a store with this actor.
     pub fn is_checked_for(&self, actor: Actor) -> bool {
         self.checked_actor == Some(actor)
     }
 
-    /// The same, and that is settled.
+    /// Records that the disk loss check has run for a store with this actor.
     pub fn checked_for(self, actor: Actor) -> Self {
         Self { checked_actor: Some(actor), ..self }
     }
 
-    /// Has it not heard yet all that it may have known?
+    /// Returns whether state lost with a disk has yet to be recovered from peers.
     pub fn is_recovering(&self) -> bool {
         self.lost.is_some()
     }
@@ -144,7 +143,8 @@ impl LayoutState {
         }
     }
 
-    /// By now its own word is what others count on, and it has data that may be missed.
+    /// Ends the special treatment of an empty disk once this node has acknowledged a live version. From then on the
+    /// cluster relies on its acknowledgements, and it may hold the last copy of some data.
     pub(super) fn note_caught_up(&mut self, own: LayoutTracker) {
         let oldest = self.oldest();
         let is_current = |lost: &&mut LostState| lost.freshness == LayoutFreshness::Current;
@@ -157,30 +157,29 @@ impl LayoutState {
         self.lost.map_or(LayoutFreshness::Current, |lost| lost.freshness)
     }
 
-    /// Whether replicas fill.
     pub(super) fn transfers(&self) -> TransferMode {
         if self.transfer_stamp.is_multiple_of(2) { TransferMode::Running } else { TransferMode::Paused }
     }
 
-    /// An operator's order. Its number is above all that have been heard of, and follows the clock: of two orders at nodes
-    /// that had not heard of one another's the later holds, as far as their clocks agree.
+    /// Sets the transfer mode with a stamp above all known ones. The stamp follows the wall clock, so the later of two
+    /// concurrent changes wins if the clocks agree.
     pub(super) fn set_transfers(&mut self, transfers: TransferMode, wall: WallTime) {
         let lowest = self.transfer_stamp.saturating_add(1).max(wall.0.min(MAX_CHANGE_TIME_MS) * 2);
         let pause = u64::from(transfers == TransferMode::Paused);
         self.transfer_stamp = lowest.saturating_add(u64::from(lowest % 2 != pause));
     }
 
-    /// The version in force.
+    /// Returns the newest layout.
     pub fn newest(&self) -> &Arc<Layout> {
         self.versions.last().expect("there is always a live version")
     }
 
-    /// The number of the version read by.
+    /// Returns the version that reads use.
     pub fn reading(&self) -> u64 {
         self.reading
     }
 
-    /// The live versions, ascending.
+    /// Returns the live layouts in ascending order.
     pub fn versions(&self) -> &[Arc<Layout>] {
         &self.versions
     }
@@ -197,30 +196,30 @@ impl LayoutState {
         members(&self.versions)
     }
 
-    /// What everyone who counts has acknowledged.
+    /// Returns the newest version that all active members have acknowledged.
     pub(super) fn settled(&self) -> u64 {
         self.trackers.minimum(&active_members(&self.versions), |tracker| tracker.acknowledged)
     }
 
-    /// What everyone who counts has closed.
+    /// Returns the newest version that all active members have closed.
     pub(super) fn closed(&self) -> u64 {
         self.trackers.minimum(&active_members(&self.versions), |tracker| tracker.closed)
     }
 
-    /// Can it be the version after the newest?
+    /// Returns whether `layout` is a valid successor of the newest layout.
     pub(super) fn follows(&self, layout: &Layout) -> bool {
         follows(self.newest(), layout)
     }
 
-    /// Is the node in no live version, or in the newest only? Then nobody who knows less counts it, and it has to
-    /// take over what the others read by.
+    /// Returns whether `node` is in no live version other than the newest. Nodes without that version do not wait for
+    /// it.
     fn is_newcomer(&self, node: NodeId) -> bool {
         let older = self.versions.len().saturating_sub(1);
         self.versions.iter().take(older).all(|layout| layout.node(node).is_none())
     }
 
-    /// Raises the read version to one reported by peers. This applies only to a newcomer and to a node that has lost its
-    /// disk; other members advance by the trackers alone.
+    /// Raises the read version to one reported by peers. This applies only to a newcomer and to a node that has lost
+    /// its disk; other members advance by the trackers alone.
     pub(super) fn adopt_reading(&mut self, me: NodeId, reading: u64) {
         let is_newcomer = self.is_newcomer(me) && self.acceptor.accepted().is_none();
         if (is_newcomer || self.lost.is_some()) && self.version(reading).is_some() {
@@ -228,27 +227,27 @@ impl LayoutState {
         }
     }
 
-    /// Does what the trackers allow: reads by the newest version, ends old ones.
+    /// Switches reads to the newest version and ends old versions, as far as the trackers allow.
     ///
-    /// Only the newest is ever gone over to, and not by who has accepted a next one. Otherwise old nodes could come
-    /// to read by a version, and end those before it, while a node new in the next version, whom they do not count
-    /// yet, still reads by an older one (docs/layout.md, "Two changes at once").
+    /// Reads switch only to the newest version, and not while a next one is accepted. Otherwise the existing nodes
+    /// could end a version that a node joining in the next one still reads from, because they do not wait for that node
+    /// yet.
     pub(super) fn advance(&mut self) {
         let newest = self.newest().version;
         let active = active_members(&self.versions);
         let has_accepted = self.acceptor.accepted().is_some();
-        // The others may be complete in a version that this node has not heard of yet, and not in this one.
+        // The trackers may refer to a newer version, in which case they say nothing about this one.
         let is_behind = active.iter().any(|node| self.trackers.of(*node).acknowledged > newest);
         if !has_accepted && !is_behind && self.trackers.minimum(&active, |tracker| tracker.synced) >= newest {
             self.reading = newest;
         }
-        // One end at a time: with a version those who were in it alone stop counting, and that is to be seen first.
+        // End one batch at a time: ending a version changes the set of active members.
         if self.ending.is_empty() {
             self.end_before(self.trackers.minimum(&active, |tracker| tracker.sync_acknowledged));
         }
     }
 
-    /// Ends the versions older than this one. The newest never ends.
+    /// Ends all versions older than `version`, except the newest.
     pub(super) fn end_before(&mut self, version: u64) {
         let version = version.min(self.newest().version);
         let (ended, live) = std::mem::take(&mut self.versions).into_iter().partition(|l| l.version < version);
@@ -257,19 +256,19 @@ impl LayoutState {
         self.reading = self.reading.max(self.oldest());
     }
 
-    /// Is there room for another version, and is nothing half given up? A partition that this node owned in an ended
-    /// version and would own again in the next could otherwise look complete there.
+    /// Returns whether another version can be adopted. Ended versions must be cleaned up first, or a partition that
+    /// this node regains could appear complete.
     pub(super) fn can_adopt(&self) -> bool {
         self.ending.is_empty() && self.versions.len() < MAX_LIVE_LAYOUTS
     }
 
-    /// Takes the version after the newest. What was promised about it is done with.
+    /// Appends the next version and resets the acceptor for the one after it.
     pub(super) fn adopt(&mut self, layout: Arc<Layout>) {
         self.versions.push(layout);
         self.acceptor = Acceptor::default();
     }
 
-    /// Takes others' live versions, all newer than its own, in place of its own.
+    /// Ends all local versions and replaces them with a peer's newer ones.
     pub(super) fn replace(&mut self, versions: Vec<Arc<Layout>>) {
         self.ending.append(&mut self.versions);
         self.versions = versions;
@@ -277,13 +276,13 @@ impl LayoutState {
         self.reading = self.reading.max(self.oldest());
     }
 
-    /// What was owned in these versions and no live one is given up.
+    /// Removes ended versions whose partitions have been dropped.
     pub(super) fn remove_ended(&mut self, ended: &[Arc<Layout>]) {
         let newest = ended.last().map_or(0, |layout| layout.version);
         self.ending.retain(|layout| layout.version > newest);
     }
 
-    /// Forgets the trackers of others who have left.
+    /// Removes the trackers of other nodes that are in no live version.
     pub(super) fn prune_trackers(&mut self, me: NodeId) {
         let members = self.members();
         self.trackers.retain(|node| node == me || members.contains(&node));
@@ -313,7 +312,7 @@ impl LayoutState {
     }
 }
 
-/// Is the second the next version of the first, as far as that can be told?
+/// Returns whether `after` is a valid successor of `before`.
 pub(super) fn follows(before: &Layout, after: &Layout) -> bool {
     before.version.checked_add(1) == Some(after.version)
         && before.cluster == after.cluster

@@ -1,13 +1,13 @@
-//! How the cluster's policies spread and are kept. One page: docs/policies.md.
+//! Replicates the policy document by gossip. See docs/internals/policies.md.
 //!
 //! ```text
-//!  write, messages -----> +---------------------+ ----> send (best effort)
-//!  persisted -----------> |  PolicyKeeper       | ----> persist (one answer each)
-//!  peers, time ---------> +---------------------+ ----> policies in force, compared, written (once per write)
+//!  write, messages -----> +--------------------+ ----> send (best effort)
+//!  persisted -----------> |  PolicyReplicator  | ----> persist
+//!  peers, tick ---------> +--------------------+ ----> publish, synced, written
 //! ```
 //!
-//! Owns: this node's copy of the document. Must not know: what its entries say. Invariant: nothing is told to a peer, an
-//! operator or the drivers before it is durable here; so a restart takes nothing back.
+//! Entry values are opaque here. Invariant: a change is durable before it is sent, published or acknowledged, so a
+//! restart never reverts it.
 
 mod initial_sync;
 mod replicator;

@@ -1,4 +1,4 @@
-//! The keeper of a node's copy as one machine: inputs in, effects out.
+//! The policy replication state machine.
 
 use super::initial_sync::InitialSync;
 use crate::base::{NodeId, Now, Random, Time};
@@ -8,105 +8,107 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Between two digests to a random peer: how late a lost message is made good.
+/// Interval between digests to a random peer, which repair lost messages.
 const DIGEST_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Most peers told at once of what is new here; they tell others.
+/// Maximum number of peers that a change is pushed to. They forward it to others.
 const MAX_FANOUT: usize = 16;
 
-/// More entries than an operator changes at once: who has learnt so many was behind, and others know them.
+/// Maximum number of entries pushed as a delta. A larger change means that this node was catching up, so a digest is
+/// sent instead.
 const MAX_DELTA_ENTRIES: usize = 64;
 
-/// One node's copy of the policies. The same inputs at the same times give the same effects.
+/// Replicates the policy document on one node. Deterministic: the same inputs at the same times produce the same
+/// effects.
 #[derive(Debug)]
 pub struct PolicyReplicator {
     me: NodeId,
     random: Random,
-    /// Ahead of what is durable.
+    /// The working copy, which may not be durable yet.
     state: Arc<Policies>,
-    /// What is durable: all that is sent and published is taken from it.
+    /// The durable copy. Only this copy is sent and published.
     saved: Arc<Policies>,
     saved_hash: u64,
-    /// On its way to the disk.
+    /// The copy being written.
     saving: Option<Arc<Policies>>,
-    /// What waits for the state on its way to the disk.
+    /// Actions waiting for `saving` to become durable.
     deferred_by_saving: Vec<Deferred>,
-    /// What waits for the state as it is now.
+    /// Actions waiting for `state` to become durable.
     deferred: Vec<Deferred>,
     peers: BTreeSet<NodeId>,
     next_digest: Time,
-    /// Under way since the start, until this copy can be gone by.
+    /// `Some` from startup until the local copy has been synced with peers.
     initial_sync: Option<InitialSync>,
 }
 
-/// What may only leave once the state it rests on is durable.
+/// An action that may run only after the state it depends on is durable.
 #[derive(Debug, PartialEq, Eq)]
 enum Deferred {
-    /// The answer to a write.
+    /// Respond to a write request.
     Written(u64),
-    /// The whole document, to a peer that lacks some of it.
+    /// Send the whole document to a peer.
     SendDocument(NodeId),
-    /// That others have been heard.
+    /// Complete the initial sync.
     Synced,
 }
 
-/// One thing that happened.
+/// An input to [`PolicyReplicator`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PolicyInput {
-    /// A peer says something. The driver has authenticated `from`.
+    /// A message from a peer.
     Message {
-        /// Who.
+        /// The sender, authenticated by the driver.
         from: NodeId,
-        /// What.
+        /// The message.
         message: PolicyMessage,
     },
-    /// An operator puts a value under a name, or removes what is there. Answered exactly once, by
-    /// [`PolicyEffect::Written`], unless the process ends before.
+    /// An operator's request to set or remove an entry. Gets exactly one [`PolicyEffect::Written`] unless the process
+    /// exits first.
     Write {
-        /// The driver's number, unique while it is open.
+        /// A request id chosen by the driver, unique among requests in flight.
         request: u64,
-        /// Under which name.
+        /// The entry's name.
         name: String,
-        /// None removes.
+        /// The new value, or `None` to remove the entry.
         value: Option<String>,
     },
-    /// The one [`PolicyEffect::Persist`] not yet answered is durable.
+    /// The last [`PolicyEffect::Persist`] is durable.
     Persisted,
-    /// Who is up, this node left out. All of them, every time.
+    /// The complete set of peers that are up.
     Peers(BTreeSet<NodeId>),
-    /// The deadline that the keeper named has come.
+    /// The deadline has passed.
     Tick,
 }
 
-/// One thing to do.
+/// An action for the driver to perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PolicyEffect {
-    /// Send to each of these, best effort.
+    /// Send a message, best effort.
     Send {
-        /// Peers, never oneself.
+        /// The receivers. Never includes this node.
         to: Vec<NodeId>,
-        /// What.
+        /// The message.
         message: PolicyMessage,
     },
-    /// Make this durable in place of what was before: exactly one [`PolicyInput::Persisted`] answers. There is never
-    /// more than one unanswered. If it fails the process ends.
+    /// Durably replace the stored policies, then pass [`PolicyInput::Persisted`]. At most one write is in flight. If it
+    /// fails, the process must exit.
     Persist(Arc<Policies>),
-    /// These are in force.
+    /// Apply these policies in place of the previous ones.
     Publish(Arc<Policies>),
-    /// What is in force is what the cluster has agreed on, as far as others have told since the start. Once, and only from a
-    /// keeper [`PolicyKeeper::among`] others.
+    /// The published policies now include the changes that peers reported at startup. Emitted once, and only after
+    /// [`PolicyReplicator::with_initial_sync`].
     Synced,
-    /// Answers a [`PolicyInput::Write`].
+    /// The response to [`PolicyInput::Write`].
     Written {
-        /// As in the input.
+        /// The request id from the input.
         request: u64,
-        /// In force here, and on its way to the others; or why not.
+        /// `Ok` once the write is durable locally and is being gossiped.
         result: Result<(), PolicyError>,
     },
 }
 
 impl PolicyReplicator {
-    /// A keeper for the node `me` that goes on from this durable document.
+    /// Creates the replicator for node `me` from its durable document.
     pub fn new(me: NodeId, policies: Policies, random: Random) -> Self {
         let saved = Arc::new(policies);
         Self {
@@ -124,24 +126,24 @@ impl PolicyReplicator {
         }
     }
 
-    /// The same in a cluster of these nodes: they may have agreed on something while this one was away, so it asks them
-    /// first, and says [`PolicyEffect::Compared`] when it knows.
+    /// Requests the documents of the other `nodes` at startup, because policies may have changed while this node was
+    /// down. [`PolicyEffect::Synced`] reports completion.
     pub fn with_initial_sync(mut self, nodes: impl IntoIterator<Item = NodeId>) -> Self {
         self.initial_sync = InitialSync::with(self.me, nodes);
         self
     }
 
-    /// Is what is in force what the cluster has agreed on, as far as others have told?
+    /// Returns whether the initial sync has completed or was not needed.
     pub fn is_synced(&self) -> bool {
         self.initial_sync.is_none()
     }
 
-    /// What is in force here.
+    /// Returns the durable policies, which are the ones in effect.
     pub fn policies(&self) -> &Arc<Policies> {
         &self.saved
     }
 
-    /// Takes one input, and whatever is due by now.
+    /// Handles one input and all expired timers, and appends the resulting effects.
     pub fn handle(&mut self, now: Now, input: PolicyInput, effects: &mut Vec<PolicyEffect>) {
         match input {
             PolicyInput::Message { from, message } => self.receive(now.time, from, message, effects),
@@ -155,14 +157,14 @@ impl PolicyReplicator {
             PolicyInput::Peers(peers) => self.set_peers(peers, effects),
             PolicyInput::Tick => {}
         }
-        if self.initial_sync.as_ref().is_some_and(|comparison| comparison.is_complete(now.time)) {
+        if self.initial_sync.as_ref().is_some_and(|sync| sync.is_complete(now.time)) {
             self.defer(Deferred::Synced);
         }
         self.save(effects);
         self.gossip(now.time, effects);
     }
 
-    /// When to call `handle` with a tick at the latest.
+    /// Returns the latest time at which [`Self::handle`] must be called again.
     pub fn deadline(&self) -> Time {
         self.next_digest
     }
@@ -171,7 +173,7 @@ impl PolicyReplicator {
         match message {
             PolicyMessage::Digest(hash) if hash == self.saved_hash => {}
             PolicyMessage::Digest(_) => self.send_document(from, effects),
-            PolicyMessage::Delta(news) => self.update(|state| state.merge_entries(&news)),
+            PolicyMessage::Delta(delta) => self.update(|state| state.merge_entries(&delta)),
             PolicyMessage::Request => self.defer(Deferred::SendDocument(from)),
             PolicyMessage::Document(theirs) => {
                 self.merge(from, &theirs);
@@ -181,7 +183,7 @@ impl PolicyReplicator {
             }
             PolicyMessage::UnsyncedDocument(theirs) => {
                 self.merge(from, &theirs);
-                self.initial_sync.iter_mut().for_each(|comparison| comparison.on_starting_peer(now, from));
+                self.initial_sync.iter_mut().for_each(|sync| sync.on_starting_peer(now, from));
             }
         }
     }
@@ -193,14 +195,14 @@ impl PolicyReplicator {
         }
     }
 
-    /// Until the state as it is now is durable. Once is enough.
-    fn defer(&mut self, held: Deferred) {
-        if !self.deferred.contains(&held) {
-            self.deferred.push(held);
+    /// Defers an action until the working copy is durable, ignoring duplicates.
+    fn defer(&mut self, deferred: Deferred) {
+        if !self.deferred.contains(&deferred) {
+            self.deferred.push(deferred);
         }
     }
 
-    /// Leaves the state as it is, the very same, if there is nothing new.
+    /// Applies `change`, keeping the same `Arc` if nothing changed.
     fn update(&mut self, change: impl FnOnce(&mut Policies)) {
         let mut merged = Policies::clone(&self.state);
         change(&mut merged);
@@ -214,8 +216,8 @@ impl PolicyReplicator {
             return;
         }
         if self.state == self.saved {
-            let held = std::mem::take(&mut self.deferred);
-            return self.release(held, effects);
+            let deferred = std::mem::take(&mut self.deferred);
+            return self.release(deferred, effects);
         }
         self.saving = Some(Arc::clone(&self.state));
         self.deferred_by_saving = std::mem::take(&mut self.deferred);
@@ -224,23 +226,23 @@ impl PolicyReplicator {
 
     fn persisted(&mut self, effects: &mut Vec<PolicyEffect>) {
         let Some(saved) = self.saving.take() else { return };
-        let news = saved.changes_since(&self.saved);
+        let delta = saved.changes_since(&self.saved);
         (self.saved_hash, self.saved) = (saved.hash(), saved);
         effects.push(PolicyEffect::Publish(Arc::clone(&self.saved)));
-        let message = if news.len() > MAX_DELTA_ENTRIES {
+        let message = if delta.len() > MAX_DELTA_ENTRIES {
             PolicyMessage::Digest(self.saved_hash)
         } else {
-            PolicyMessage::Delta(news)
+            PolicyMessage::Delta(delta)
         };
         let to = self.sample(self.peers.iter().copied().collect());
         send(to, message, effects);
-        let held = std::mem::take(&mut self.deferred_by_saving);
-        self.release(held, effects);
+        let deferred = std::mem::take(&mut self.deferred_by_saving);
+        self.release(deferred, effects);
     }
 
-    fn release(&mut self, held: Vec<Deferred>, effects: &mut Vec<PolicyEffect>) {
-        for held in held {
-            match held {
+    fn release(&mut self, deferred: Vec<Deferred>, effects: &mut Vec<PolicyEffect>) {
+        for deferred in deferred {
+            match deferred {
                 Deferred::Written(request) => effects.push(PolicyEffect::Written { request, result: Ok(()) }),
                 Deferred::SendDocument(peer) => self.send_document(peer, effects),
                 Deferred::Synced => effects.extend(self.initial_sync.take().map(|_| PolicyEffect::Synced)),
@@ -255,18 +257,19 @@ impl PolicyReplicator {
         send(vec![peer], message, effects);
     }
 
-    /// Tells whoever has just come up what there is.
+    /// Replaces the set of peers that are up, and starts gossip with the new ones.
     fn set_peers(&mut self, mut peers: BTreeSet<NodeId>, effects: &mut Vec<PolicyEffect>) {
         peers.remove(&self.me);
         let new: Vec<NodeId> = peers.difference(&self.peers).copied().collect();
         self.peers = peers;
-        if let Some(greeting) = self.gossip_message() {
+        if let Some(message) = self.gossip_message() {
             let some = self.sample(new);
-            send(some, greeting, effects);
+            send(some, message, effects);
         }
     }
 
-    /// What there is to say unasked. Who has nothing has nothing to say: those who have something ask.
+    /// Returns the message that starts a gossip round. A node with an empty document sends none and waits for its
+    /// peers' digests.
     fn gossip_message(&self) -> Option<PolicyMessage> {
         if !self.is_synced() {
             return Some(PolicyMessage::Request);
@@ -274,9 +277,10 @@ impl PolicyReplicator {
         (!self.saved.is_empty()).then_some(PolicyMessage::Digest(self.saved_hash))
     }
 
-    /// When it is time: a digest to one random peer, or questions to some as long as no answer will do.
+    /// Sends the periodic digest to one random peer. Until the initial sync completes, sends requests to several
+    /// instead.
     fn gossip(&mut self, now: Time, effects: &mut Vec<PolicyEffect>) {
-        let Some(greeting) = self.gossip_message() else {
+        let Some(message) = self.gossip_message() else {
             self.next_digest = Time::NEVER;
             return;
         };
@@ -284,14 +288,14 @@ impl PolicyReplicator {
             return;
         }
         let due = self.next_digest != Time::NEVER;
-        // Spread, so that a cluster started at once does not speak at once for ever.
+        // Jitter keeps nodes that started together from sending in lockstep.
         let micros = u64::try_from(DIGEST_INTERVAL.as_micros()).unwrap_or(u64::MAX);
         self.next_digest = now + Duration::from_micros(self.random.between(micros / 2, micros + micros / 2));
         let peers: Vec<NodeId> = self.peers.iter().copied().collect();
         let one = self.random.pick(&peers).copied();
         if due {
             let to = if self.is_synced() { one.into_iter().collect() } else { self.sample(peers) };
-            send(to, greeting, effects);
+            send(to, message, effects);
         }
     }
 

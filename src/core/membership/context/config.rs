@@ -1,56 +1,54 @@
-//! The detector's settings.
+//! Configuration of the failure detector.
 
 use crate::base::Random;
 use std::time::Duration;
 
-/// Is Lifeguard on? Its parts: local health, suspicion that starts long and shrinks with confirmations,
-/// relays that say that they live. Off is plain SWIM, to compare with.
+/// Whether the Lifeguard extensions are enabled: local health, suspicion timeouts that shrink with confirmations, and
+/// nacks from relays.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lifeguard {
-    /// As shipped.
+    /// Lifeguard is enabled. This is the default.
     On,
-    /// Every suspicion takes its shortest time, and this node never doubts itself.
+    /// Plain SWIM, for comparison. Suspicions use the minimum timeout, and local health is ignored.
     Off,
 }
 
-/// Up to so many members each down one is retried at the pauses set here. In a larger cluster, where as
-/// many more retry it, and as many more may be down, the pauses are as many times longer: what a node
-/// sends, and what a dead one is sent, stays the same.
+/// Retry delays are multiplied by the number of members divided by this, rounded up. That keeps the retry traffic per
+/// node independent of the cluster size.
 const RETRY_SCALE_MEMBERS: usize = 8;
 
-/// Timings and fan-outs. The defaults find a killed node of a small cluster suspect within about one
-/// second and down within about two.
+/// Timeouts and fan-outs. With the defaults, a small cluster suspects a killed node within about one second and
+/// declares it down within about two.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DetectorConfig {
-    /// The incarnation to start with. Must be above every one of earlier lives of this node: persist
-    /// it, or take the wall clock's milliseconds. If it is not, the node refutes its own past, which
-    /// costs a few messages.
+    /// The initial incarnation. It should exceed those of earlier runs, for example by using the wall clock in
+    /// milliseconds. Otherwise the node must refute its old records, which costs a few messages.
     pub first_incarnation: u64,
-    /// The time from one round of probing to the next. Shorter finds failures sooner and sends more; all
-    /// other durations should be chosen with it.
+    /// The interval between probe rounds. A shorter one detects failures sooner and sends more messages. The other
+    /// durations should be scaled with it.
     pub probe_interval: Duration,
-    /// How many members are probed in one round, at least 1. With two, in a cluster of up to five
-    /// everyone is probed by everyone each second; a killed node is seldom found late by bad luck.
+    /// The number of members probed per round, at least 1. With 2, every node of a five-node cluster is probed by every
+    /// other node about once per second.
     pub probes_per_round: usize,
-    /// How long the direct ping, and after it the indirect ones, may take: well above a round trip.
-    /// Twice this should stay below `probe_interval`; otherwise rounds stretch.
+    /// The timeout of the direct pings, and then of the indirect ones. It must be well above a round trip, and should
+    /// be less than half of `probe_interval`.
     pub ping_timeout: Duration,
-    /// How many others are asked to ping a member that did not answer. 0: none.
+    /// The number of relays asked to ping a member that did not respond. 0 disables indirect probes.
     pub indirect_probes: usize,
-    /// How many probe intervals a suspect has to refute in a small cluster, at least. Lower finds failures sooner
-    /// and condemns slow or badly connected nodes more often.
+    /// The minimum suspicion timeout of a small cluster, in probe intervals. A lower value detects failures sooner but
+    /// causes more false positives.
     pub suspicion_multiplier: u32,
-    /// How often the whole state is compared with that of one random member.
+    /// The interval between full syncs with a random neighbour.
     pub full_sync_interval: Duration,
-    /// Is Lifeguard on?
+    /// Whether the Lifeguard extensions are enabled.
     pub lifeguard: Lifeguard,
-    /// First pause before a down member or a silent seed is tried again; it doubles.
+    /// The initial delay before retrying a down member or an unresponsive seed. It doubles with each attempt.
     pub retry_base: Duration,
-    /// Longest such pause, in a small cluster: how late a healed partition may be noticed.
+    /// The maximum retry delay in a small cluster. Bounds the time to notice that a network partition has healed.
     pub retry_cap: Duration,
 }
 
-/// A zero duration would make the detector spin; this is the least any of them counts as.
+/// Lower bound on all durations. A zero duration would make the detector spin.
 const MIN_DURATION: Duration = Duration::from_millis(1);
 
 impl Default for DetectorConfig {
@@ -71,7 +69,7 @@ impl Default for DetectorConfig {
 }
 
 impl DetectorConfig {
-    /// The same with no duration below a millisecond.
+    /// Returns the configuration with every duration raised to at least one millisecond.
     pub(crate) fn clamped(mut self) -> Self {
         for duration in [
             &mut self.probe_interval,
@@ -85,12 +83,12 @@ impl DetectorConfig {
         self
     }
 
-    /// The pause after the `attempt`-th unanswered try: doubling up to the cap, less up to a quarter by
-    /// chance, so that nodes cut off together do not all call at once. `members` are all that are known.
+    /// Returns the delay after `attempt` failed retries in a cluster of `members` nodes. It grows exponentially up to
+    /// the cap, and is reduced by up to 25% of jitter.
     pub(crate) fn retry_delay(&self, attempt: u32, members: usize, random: &mut Random) -> Duration {
-        let crowds = u32::try_from(members.div_ceil(RETRY_SCALE_MEMBERS).max(1)).unwrap_or(u32::MAX);
-        let whole = self.retry_base.saturating_mul(1 << attempt.min(16)).min(self.retry_cap).saturating_mul(crowds);
-        let micros = u64::try_from(whole.as_micros()).unwrap_or(u64::MAX);
+        let scale = u32::try_from(members.div_ceil(RETRY_SCALE_MEMBERS).max(1)).unwrap_or(u32::MAX);
+        let base = self.retry_base.saturating_mul(1 << attempt.min(16)).min(self.retry_cap).saturating_mul(scale);
+        let micros = u64::try_from(base.as_micros()).unwrap_or(u64::MAX);
         Duration::from_micros(random.between(micros - micros / 4, micros))
     }
 }
@@ -99,22 +97,20 @@ impl DetectorConfig {
 mod tests {
     use super::*;
 
-    /// Rule: retries slow down to the cap and go on at it for ever.
     #[test]
-    fn retries_double_up_to_the_cap() {
+    fn retry_delay_doubles_up_to_the_cap() {
         let (config, mut random) = (DetectorConfig::default(), Random::from_seed(1));
         for attempt in [0, 1, 2, 9, u32::MAX] {
-            let pause = config.retry_delay(attempt, 5, &mut random);
-            let whole = config.retry_base.saturating_mul(1 << attempt.min(4)).min(config.retry_cap);
-            assert!(pause <= whole && pause * 4 >= whole * 3, "attempt {attempt}: {pause:?}");
+            let delay = config.retry_delay(attempt, 5, &mut random);
+            let base = config.retry_base.saturating_mul(1 << attempt.min(4)).min(config.retry_cap);
+            assert!(delay <= base && delay * 4 >= base * 3, "attempt {attempt}: {delay:?}");
         }
     }
 
-    /// Rule: ten times the members retry ten times as seldom each.
     #[test]
-    fn a_larger_cluster_retries_as_often_in_all() {
+    fn retry_delay_grows_with_the_cluster_size() {
         let (config, mut random) = (DetectorConfig::default(), Random::from_seed(1));
-        let pause = config.retry_delay(u32::MAX, 10 * RETRY_SCALE_MEMBERS, &mut random);
-        assert!(pause <= config.retry_cap * 10 && pause * 4 >= config.retry_cap * 30, "{pause:?}");
+        let delay = config.retry_delay(u32::MAX, 10 * RETRY_SCALE_MEMBERS, &mut random);
+        assert!(delay <= config.retry_cap * 10 && delay * 4 >= config.retry_cap * 30, "{delay:?}");
     }
 }

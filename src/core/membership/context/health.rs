@@ -1,35 +1,32 @@
-//! How well this node itself does: Lifeguard's local health.
+//! Lifeguard's local health multiplier.
 
 use std::time::Duration;
 
-/// The worst score: timeouts of nine times their length. More would leave a slow node without any
-/// probes, and so without a way to find that it is well again.
+/// The worst score, at which timeouts are nine times as long. With longer ones, a node would probe too rarely to
+/// recover.
 const MAX_SCORE: u32 = 8;
 
-/// 0 when all is well. A node whose own probes fail, whose relays are silent, or who is suspected, is
-/// likelier slow itself than surrounded by slow ones: it waits longer before it accuses anyone.
+/// An estimate of how likely this node is to be slow itself; 0 is healthy. Failed probes, missing nacks and being
+/// suspected raise it, so that the node waits longer before suspecting others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Health {
     score: u32,
 }
 
 impl Health {
-    /// Something went wrong that may be this node's own fault.
     pub(crate) fn worsen(&mut self, by: u32) {
         self.score = self.score.saturating_add(by).min(MAX_SCORE);
     }
 
-    /// Something went well.
     pub(crate) fn improve(&mut self) {
         self.score = self.score.saturating_sub(1);
     }
 
-    /// A duration, as long as this node's health makes it.
+    /// Multiplies a timeout by `score + 1`.
     pub(crate) fn scale(self, duration: Duration) -> Duration {
         duration.saturating_mul(self.score + 1)
     }
 
-    /// The score.
     pub(crate) fn score(self) -> u32 {
         self.score
     }
@@ -39,9 +36,8 @@ impl Health {
 mod tests {
     use super::*;
 
-    /// Rule: patience grows with every doubt, up to a limit, and comes back step by step.
     #[test]
-    fn patience_grows_and_comes_back() {
+    fn timeouts_grow_with_the_score_up_to_a_limit_and_recover() {
         let (mut health, second) = (Health::default(), Duration::from_secs(1));
         assert_eq!(health.scale(second), second);
         health.worsen(3);

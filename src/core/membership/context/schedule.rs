@@ -1,26 +1,25 @@
-//! What is due when.
+//! The detector's timers.
 
 use crate::base::{NodeId, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Something that will be due. Each exists at most once, and relays are
-/// bounded, which bounds the schedule.
+/// A timer. Each is set at most once, so the schedule is bounded by the numbers of members, relays and seeds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Timer {
-    /// The next periodic full sync.
+    /// Run the periodic full sync.
     FullSync,
-    /// A suspect has had its time to refute.
+    /// Declare a suspect down.
     Suspicion(NodeId),
-    /// A suspect or down member is pinged again.
+    /// Ping a suspect or down member again.
     Retry(NodeId),
-    /// The target of a relayed ping, by the ping's number, has had its time: the asker hears that.
+    /// Send a nack for the relayed ping with this sequence number.
     Nack(u64),
-    /// A seed is pinged again; its place in the list.
+    /// Ping the seed with this index.
     Seed(usize),
 }
 
-/// All timers that are set.
+/// The pending timers.
 #[derive(Debug, Default)]
 pub(crate) struct Schedule {
     by_time: BTreeSet<(Time, Timer)>,
@@ -28,32 +27,29 @@ pub(crate) struct Schedule {
 }
 
 impl Schedule {
-    /// When the first timer is due, or [`Time::NEVER`].
+    /// Returns when the next timer is due, or [`Time::NEVER`].
     pub(crate) fn deadline(&self) -> Time {
         self.by_time.first().map_or(Time::NEVER, |(at, _)| *at)
     }
 
-    /// Sets a timer, in place of an earlier setting.
+    /// Sets a timer, replacing its previous deadline.
     pub(crate) fn set(&mut self, timer: Timer, at: Time) {
         self.cancel(timer);
         self.by_time.insert((at, timer));
         self.by_timer.insert(timer, at);
     }
 
-    /// Unsets a timer.
     pub(crate) fn cancel(&mut self, timer: Timer) {
         if let Some(at) = self.by_timer.remove(&timer) {
             self.by_time.remove(&(at, timer));
         }
     }
 
-    /// Unsets all.
     pub(crate) fn clear(&mut self) {
         *self = Self::default();
     }
 
-    /// Takes all that is due by now, earliest first. What they set anew is for the next call, so a
-    /// call always ends.
+    /// Removes and returns all due timers, earliest first. Timers that their handlers set wait for the next call.
     pub(crate) fn take_due(&mut self, now: Time) -> Vec<Timer> {
         let due: Vec<Timer> = self.by_time.iter().take_while(|(at, _)| *at <= now).map(|(_, timer)| *timer).collect();
         for timer in &due {
@@ -62,7 +58,7 @@ impl Schedule {
         due
     }
 
-    /// Moves everything into the future: time in which this node slept is nobody's fault.
+    /// Delays all timers.
     pub(crate) fn postpone(&mut self, by: Duration) {
         let timers: Vec<(Timer, Time)> = self.by_timer.iter().map(|(timer, at)| (*timer, *at + by)).collect();
         for (timer, at) in timers {
@@ -75,9 +71,8 @@ impl Schedule {
 mod tests {
     use super::*;
 
-    /// Rule: a timer exists once; setting it again moves it.
     #[test]
-    fn a_timer_set_twice_is_due_once() {
+    fn setting_a_timer_again_moves_it() {
         let mut schedule = Schedule::default();
         schedule.set(Timer::Seed(1), Time(5));
         schedule.set(Timer::FullSync, Time(7));

@@ -1,5 +1,5 @@
-//! What detectors say to each other, as bytes: a format byte, a header, then records until the end.
-//! No counts are sent, so none can be believed: memory grows only with bytes that came.
+//! The wire format of membership messages: a format byte, a header, and records until the end. There are no count
+//! fields, so decoding allocates only in proportion to the bytes received.
 
 use crate::base::{ClusterId, NodeId};
 use crate::membership::members::{
@@ -10,95 +10,91 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::io::Cursor;
 
-/// Largest datagram: fits the smallest QUIC path (1,200 bytes of UDP) with its headers.
+/// Maximum datagram size in bytes. With QUIC overhead it fits the minimum UDP payload of 1,200 bytes.
 pub const MAX_DATAGRAM_BYTES: usize = 1100;
 
-/// Largest message of a full sync: a bucket of the largest cluster, 256 records of at most 512 bytes, and
-/// the header. Whoever lacks more asks again.
+/// Maximum size of a full sync message in bytes: the header plus one bucket of the largest cluster. A node that lacks
+/// more sends another request.
 pub const MAX_FULL_SYNC_BYTES: usize = MAX_MEMBERS / BUCKETS * MAX_RECORD_BYTES + 1024;
 
-/// Most messages are no longer: a header and a little news.
+/// Initial buffer size, enough for a header and a few brief records.
 const TYPICAL_MESSAGE_BYTES: usize = 256;
 
-/// The format of all messages; another one is refused.
+/// The format version. Messages with another one are rejected.
 pub(crate) const FORMAT: u8 = 3;
 
-/// What a message wants.
+/// The type of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum MessageKind {
-    /// Answer with `Ack`.
+    /// Requests an `Ack`.
     #[serde(rename = "p")]
     Ping,
-    /// I am here.
+    /// The response to a `Ping`.
     #[serde(rename = "a")]
     Ack,
-    /// What I have just heard; no answer is wanted.
+    /// Carries only records and gets no response.
     #[serde(rename = "w")]
     Gossip,
-    /// Ping this member for me.
+    /// Asks the receiver to ping this member.
     #[serde(rename = "r")]
     PingRequest(NodeId),
-    /// This member answered my ping.
+    /// This member responded to a relayed ping.
     #[serde(rename = "f")]
     ForwardedAck(NodeId),
-    /// This member has not answered my ping so far, and I am well.
+    /// This member has not responded to a relayed ping yet. Shows the requester that the relay is reachable.
     #[serde(rename = "n")]
     Nack(NodeId),
-    /// What I hold, in short; answer with what differs. Streams only.
+    /// Carries the sender's fingerprints. Sent only over streams.
     #[serde(rename = "q")]
     SyncRequest,
-    /// What I hold where we differ, as much as fits. Streams only.
+    /// Carries the records of the buckets that differ, as many as fit. Sent only over streams.
     #[serde(rename = "s")]
     SyncResponse,
 }
 
-/// The first part of every message.
+/// The header of every message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Header {
-    /// The sender's cluster.
     pub(crate) cluster: ClusterId,
-    /// What it wants.
     pub(crate) kind: MessageKind,
-    /// Chosen by whoever began; answers repeat it.
+    /// Chosen by the requester and repeated in the response.
     pub(crate) sequence: u64,
-    /// The sender.
     pub(crate) sender: NodeId,
-    /// The sender's own incarnation.
+    /// The sender's incarnation.
     pub(crate) incarnation: u64,
-    /// Whom the sender means; none: whoever is there (a seed).
+    /// The intended receiver, or `None` for a seed address.
     pub(crate) addressee: Option<NodeId>,
-    /// The incarnation of the addressee that the sender holds. If that is not the addressee's newest,
-    /// its next message brings its record.
+    /// The addressee's incarnation in the sender's table. If it is outdated, the addressee attaches its record to its
+    /// next message.
     pub(crate) known_incarnation: Option<u64>,
 }
 
-/// A message that came, decoded and checked.
+/// A decoded and validated message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Message {
     pub(crate) header: Header,
     pub(crate) body: Body,
 }
 
-/// What follows the header.
+/// The part of a message after the header.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Body {
-    /// Of all messages but one.
     Records(Vec<Record>),
-    /// Of a request for a full sync.
+    /// The body of a `SyncRequest`.
     Fingerprints(Box<Fingerprints>),
 }
 
-/// Why bytes are not a message for this node. Nothing of such a message is used.
+/// Why a message was rejected as a whole.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum MessageError {
-    /// Not decodable, too long, too many records, another format, a record beyond its limits.
+    /// The message is undecodable, too long, in another format, or contains an invalid record.
     Malformed,
-    /// Well formed, of another cluster.
+    /// The message is from another cluster.
     ForeignCluster,
 }
 
 impl Message {
-    /// Decodes and checks a message of at most `limit` bytes for a node of `cluster`.
+    /// Decodes and validates a message of at most `limit` bytes for a node of `cluster`.
     pub(crate) fn decode(bytes: &[u8], limit: usize, cluster: ClusterId) -> Result<Message, MessageError> {
         let Some((&FORMAT, body)) = bytes.split_first() else { return Err(MessageError::Malformed) };
         if bytes.len() > limit {
@@ -121,14 +117,14 @@ impl Message {
     }
 }
 
-/// A message being written, up to a limit.
+/// Builds a message within a size limit.
 pub(crate) struct MessageWriter {
     bytes: Vec<u8>,
     limit: usize,
 }
 
 impl MessageWriter {
-    /// Begins with the header, of at most 80 bytes.
+    /// Starts a message with its header, which takes at most 80 bytes.
     pub(crate) fn new(header: &Header, limit: usize) -> Self {
         let mut bytes = Vec::with_capacity(TYPICAL_MESSAGE_BYTES);
         bytes.push(FORMAT);
@@ -136,17 +132,17 @@ impl MessageWriter {
         Self { bytes, limit }
     }
 
-    /// Bytes still free.
+    /// Returns the number of bytes that still fit.
     pub(crate) fn remaining(&self) -> usize {
         self.limit.saturating_sub(self.bytes.len())
     }
 
-    /// Appends a record if it fits.
+    /// Appends a record and returns true, unless it does not fit.
     pub(crate) fn push(&mut self, record: &Record) -> bool {
         self.push_encoded(&encode_one(record))
     }
 
-    /// Appends a record or a body encoded before, if it fits.
+    /// Appends encoded bytes and returns true, unless they do not fit.
     pub(crate) fn push_encoded(&mut self, record: &[u8]) -> bool {
         let fits = record.len() <= self.remaining();
         if fits {
@@ -155,7 +151,6 @@ impl MessageWriter {
         fits
     }
 
-    /// The whole message.
     pub(crate) fn finish(self) -> Bytes {
         self.bytes.into()
     }
@@ -221,14 +216,13 @@ pub(crate) mod tests {
         Member { identity: identity.into(), incarnation: MAX_INCARNATION - 1, state: MemberState::Suspect }
     }
 
-    fn whole(member: &Member) -> Record {
+    fn full(member: &Member) -> Record {
         Record::full(member, Some(NodeId(u64::MAX)))
     }
 
-    /// Rule: the largest header and the two largest records, the addressee's and the sender's own, fit
-    /// one datagram, so both can always be told; and a full sync holds all members.
+    /// The addressee's record and the sender's own must always fit together.
     #[test]
-    fn two_of_the_largest_records_fit_a_datagram() {
+    fn two_of_the_largest_records_fit_in_a_datagram() {
         let header = Header {
             cluster: ClusterId(u128::MAX),
             kind: MessageKind::PingRequest(NodeId(u64::MAX)),
@@ -240,67 +234,62 @@ pub(crate) mod tests {
         };
         let mut writer = MessageWriter::new(&header, MAX_DATAGRAM_BYTES);
         assert!(MAX_DATAGRAM_BYTES - writer.remaining() <= 100);
-        let addressee = whole(&largest_record());
-        // Nobody calls itself suspect, so its own record has no accuser.
+        let addressee = full(&largest_record());
+        // A node's own record is never `Suspect`, so it has no accuser.
         let own = Record::full(&largest_record().with_state(MemberState::Alive), Some(NodeId(u64::MAX)));
         assert!(writer.push(&addressee) && writer.push(&own), "{} left", writer.remaining());
         assert!(encode_one(&addressee).len() <= MAX_RECORD_BYTES);
     }
 
-    /// Rule: what is written is what is read.
     #[test]
-    fn a_message_survives_its_bytes() {
+    fn message_round_trips_through_encoding() {
         let mut writer = MessageWriter::new(&ping(), MAX_DATAGRAM_BYTES);
         let member = Member { identity: identity(2).into(), ..largest_record() };
-        let records = vec![whole(&member), Record::brief(&member, None)];
+        let records = vec![full(&member), Record::brief(&member, None)];
         assert!(records.iter().all(|record| writer.push(record)));
         let message = Message { header: ping(), body: Body::Records(records) };
         assert_eq!(Message::decode(&writer.finish(), MAX_DATAGRAM_BYTES, CLUSTER), Ok(message));
     }
 
-    /// Rule: another cluster's message is told from garbage, before its records are looked at.
     #[test]
-    fn another_clusters_message_is_foreign() {
+    fn message_from_another_cluster_is_reported_as_foreign() {
         let bytes = MessageWriter::new(&ping(), MAX_DATAGRAM_BYTES).finish();
         assert_eq!(Message::decode(&bytes, MAX_DATAGRAM_BYTES, ClusterId(99)), Err(MessageError::ForeignCluster));
     }
 
-    /// Rule: a message over its limit, of another format, cut short or with a record beyond its limits
-    /// is refused as a whole.
     #[test]
-    fn a_broken_message_is_refused_as_a_whole() {
+    fn invalid_message_is_rejected_as_a_whole() {
         let too_long = Identity { zone: "z".repeat(MAX_ZONE_BYTES + 1), ..identity(1) };
-        let refused = [
+        let invalid = [
             Member { identity: too_long.into(), incarnation: 1, state: MemberState::Alive },
             Member { identity: Identity { cluster: ClusterId(99), ..identity(1) }.into(), ..largest_record() },
             Member { incarnation: MAX_INCARNATION, ..largest_record() },
         ];
-        for record in refused.iter().map(whole) {
+        for record in invalid.iter().map(full) {
             let mut writer = MessageWriter::new(&ping(), MAX_DATAGRAM_BYTES);
             assert!(writer.push(&record));
             assert_eq!(Message::decode(&writer.finish(), MAX_DATAGRAM_BYTES, CLUSTER), Err(MessageError::Malformed));
         }
-        let whole = MessageWriter::new(&ping(), MAX_DATAGRAM_BYTES).finish();
-        for cut in 0..whole.len() {
-            assert_eq!(Message::decode(&whole[..cut], MAX_DATAGRAM_BYTES, CLUSTER), Err(MessageError::Malformed));
+        let full = MessageWriter::new(&ping(), MAX_DATAGRAM_BYTES).finish();
+        for cut in 0..full.len() {
+            assert_eq!(Message::decode(&full[..cut], MAX_DATAGRAM_BYTES, CLUSTER), Err(MessageError::Malformed));
         }
-        assert_eq!(Message::decode(&whole, whole.len() - 1, CLUSTER), Err(MessageError::Malformed));
+        assert_eq!(Message::decode(&full, full.len() - 1, CLUSTER), Err(MessageError::Malformed));
     }
 
     proptest! {
-        /// Rule: no bytes panic the decoder, not even a real message with some bytes changed.
         #[test]
-        fn garbage_never_panics(
+        fn arbitrary_and_mutated_bytes_never_panic(
             garbage in proptest::collection::vec(any::<u8>(), 0..1200),
             changes in proptest::collection::vec((any::<usize>(), any::<u8>()), 0..8),
         ) {
             let _ = Message::decode(&garbage, MAX_DATAGRAM_BYTES, CLUSTER);
             let mut writer = MessageWriter::new(&ping(), MAX_DATAGRAM_BYTES);
-            writer.push(&whole(&Member { identity: identity(2).into(), incarnation: 3, state: MemberState::Down }));
+            writer.push(&full(&Member { identity: identity(2).into(), incarnation: 3, state: MemberState::Down }));
             let mut bytes = writer.finish().to_vec();
-            for (place, byte) in changes {
-                let place = place % bytes.len();
-                bytes[place] = byte;
+            for (index, byte) in changes {
+                let index = index % bytes.len();
+                bytes[index] = byte;
             }
             let _ = Message::decode(&bytes, MAX_DATAGRAM_BYTES, CLUSTER);
         }

@@ -1,28 +1,27 @@
-//! How long a suspect has to refute: the formula and who confirmed; the timer is elsewhere.
+//! The suspicion timeout, which depends on the cluster size and on the number of independent accusers.
 
 use crate::base::{NodeId, Time};
 use crate::membership::context::{DetectorConfig, Lifeguard};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Up to this many doublings the cluster counts as small: 7 members.
+/// Clusters of up to 7 members use the base timeout.
 const SMALL_CLUSTER_DOUBLINGS: u32 = 3;
 
-/// Beyond so many, 1,000 members, no more time is needed: news takes some round trips and one lap of pings.
+/// The timeout stops growing at about 1,000 members, where gossip takes a few round trips plus one probe round.
 const LARGE_CLUSTER_DOUBLINGS: u32 = 10;
 
-/// Each further doubling gives a suspect so many fifths more: 6.6 times the small cluster's time at 1,000
-/// members. A pause of five seconds is refuted there; in a small one a quick verdict is worth more, since
-/// fewer nodes pause at all.
+/// Each further doubling adds this many fifths of the base timeout, up to a factor of 6.6. A large cluster thus
+/// tolerates five-second pauses. In a small one, pauses are rarer and fast detection matters more.
 const FIFTHS_PER_DOUBLING: u32 = 4;
 
-/// Lifeguard: so many others must confirm a suspicion before it runs at its shortest.
+/// Lifeguard: the number of confirmations that reduce the timeout to its minimum.
 const CONFIRMATIONS: usize = 3;
 
-/// Lifeguard: an unconfirmed suspicion takes so many times the shortest.
+/// Lifeguard: the timeout of an unconfirmed suspicion, as a multiple of the minimum.
 const MAX_MULTIPLIER: u32 = 3;
 
-/// One suspicion under way.
+/// An active suspicion of one member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Suspicion {
     since: Time,
@@ -30,17 +29,17 @@ pub(super) struct Suspicion {
     accusers: BTreeSet<NodeId>,
 }
 
-/// Between what a suspicion's time lies.
+/// The range of a suspicion's timeout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Limits {
     shortest: Duration,
     longest: Duration,
-    /// How many must confirm until it is the shortest.
+    /// The number of confirmations at which the timeout is `shortest`.
     wanted: usize,
 }
 
 impl Suspicion {
-    /// Begins, in a cluster of `reachable` members.
+    /// Starts a suspicion in a cluster of `reachable` members.
     pub(super) fn new(config: &DetectorConfig, reachable: usize, accuser: Option<NodeId>, now: Time) -> Self {
         let shortest = shortest_timeout(config.probe_interval, config.suspicion_multiplier, reachable);
         // The suspect and its first accuser cannot confirm.
@@ -52,34 +51,33 @@ impl Suspicion {
         Self { since: now, limits, accusers: accuser.into_iter().collect() }
     }
 
-    /// Counts another accuser; true if that makes the time shorter.
+    /// Counts another accuser. Returns whether that shortened the timeout.
     pub(super) fn confirm(&mut self, accuser: NodeId) -> bool {
         self.confirmations() < self.limits.wanted && self.accusers.insert(accuser)
     }
 
-    /// Who accused, the lowest id of them.
+    /// Returns the accuser with the lowest id.
     pub(super) fn accuser(&self) -> Option<NodeId> {
         self.accusers.first().copied()
     }
 
-    /// When the suspect's time is over.
+    /// Returns when the suspect is declared down.
     pub(super) fn deadline(&self) -> Time {
         self.since + self.limits.timeout(self.confirmations())
     }
 
-    /// Gives it time back in which this node slept.
     pub(super) fn postpone(&mut self, by: Duration) {
         self.since = self.since + by;
     }
 
-    /// The first accuser confirms nothing.
+    /// The first accuser is not a confirmation.
     fn confirmations(&self) -> usize {
         self.accusers.len().saturating_sub(1)
     }
 }
 
 impl Limits {
-    /// Shrinks with the logarithm of the confirmations: the first tells most.
+    /// The timeout decreases with the logarithm of the number of confirmations.
     fn timeout(&self, confirmations: usize) -> Duration {
         if confirmations >= self.wanted {
             return self.shortest;
@@ -89,14 +87,14 @@ impl Limits {
     }
 }
 
-/// The time a suspect has at least, in a cluster of `reachable` members: a refutation must travel there
-/// and back by gossip, which takes rounds that grow with the logarithm of the size.
+/// Returns the minimum timeout in a cluster of `reachable` members. It grows logarithmically, like the time for a
+/// suspicion and its refutation to spread.
 fn shortest_timeout(probe_interval: Duration, multiplier: u32, reachable: usize) -> Duration {
     let further = doublings(reachable).min(LARGE_CLUSTER_DOUBLINGS).saturating_sub(SMALL_CLUSTER_DOUBLINGS);
     probe_interval.saturating_mul(multiplier.max(1)).saturating_mul(5 + FIFTHS_PER_DOUBLING * further) / 5
 }
 
-/// `ceil(log2(members + 1))`: rounds in which gossip that doubles reaches everyone.
+/// Returns `ceil(log2(members + 1))`, the number of rounds in which ideal gossip reaches all members.
 pub(super) fn doublings(members: usize) -> u32 {
     usize::BITS - members.leading_zeros()
 }
@@ -105,7 +103,6 @@ pub(super) fn doublings(members: usize) -> u32 {
 mod tests {
     use super::*;
 
-    /// Rule: gossip doubles its hearers, so n members need ceil(log2(n+1)) rounds.
     #[test]
     fn doublings_are_the_rounded_up_logarithm() {
         for (members, expected) in [(0, 0), (1, 1), (2, 2), (3, 2), (4, 3), (7, 3), (8, 4), (100, 7)] {
@@ -113,9 +110,8 @@ mod tests {
         }
     }
 
-    /// Rule: the time to refute is constant in small clusters, then grows with the logarithm, up to a limit.
     #[test]
-    fn a_larger_cluster_gives_suspects_more_time() {
+    fn timeout_grows_with_the_cluster_size_up_to_a_limit() {
         let timeout = |members| shortest_timeout(Duration::from_millis(500), 2, members).as_millis();
         assert_eq!([3, 5, 7].map(timeout), [1000; 3]);
         assert_eq!([50, 1000, 10_000].map(timeout), [3400, 6600, 6600]);
@@ -130,10 +126,8 @@ mod tests {
         suspicion.deadline().0 / 1000
     }
 
-    /// Rule: a suspicion starts long and shrinks with the logarithm of those who confirm it; who said it
-    /// before confirms nothing, and more than enough change nothing.
     #[test]
-    fn confirmations_shorten_a_suspicion() {
+    fn distinct_confirmations_shorten_the_timeout() {
         let mut suspicion = suspicion(Lifeguard::On, 1000);
         assert_eq!(milliseconds(&suspicion), 19_800);
         assert!(!suspicion.confirm(NodeId(1)));
@@ -145,9 +139,8 @@ mod tests {
         assert!(!suspicion.confirm(NodeId(5)));
     }
 
-    /// Rule: where nobody else could confirm, and without Lifeguard, the shortest time holds at once.
     #[test]
-    fn without_others_the_shortest_time_holds() {
+    fn minimum_timeout_applies_without_confirmers_or_lifeguard() {
         assert_eq!(milliseconds(&suspicion(Lifeguard::On, 2)), 1000);
         assert_eq!(milliseconds(&suspicion(Lifeguard::Off, 1000)), 6600);
     }

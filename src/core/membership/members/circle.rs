@@ -1,45 +1,41 @@
-//! Who talks to whom: all reachable members stand on a circle, and each has a few neighbours there.
+//! The gossip topology. Reachable members are arranged on a circle, and each monitors a few neighbours.
 
 use crate::base::NodeId;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The next so many on either side watch each other. Six watchers: with two of them gone, four still find a
-/// death by themselves, as many as Lifeguard wants. And any two that watch each other have two in common at
-/// least, who can be asked without a new connection.
+/// Number of near neighbours on each side. With six monitors, two can fail and the four that Lifeguard needs remain.
+/// Any two near neighbours also share at least two others, which can relay pings over existing connections.
 const NEAR: usize = 3;
 
-/// Links across the circle, each to another place. News would take a sixth of the circle's length in steps
-/// without them; with them about as many as the length has doublings.
+/// Number of links to distant members. They reduce the gossip diameter from n/6 hops to about log2(n).
 const FAR: usize = 2;
 
-/// All reachable members, this node among them, in order of their places. All who know the same members see
-/// the same circle, so connections stand, as many at 10,000 members as at ten.
+/// All reachable members including this node, sorted by position. Nodes with the same members compute the same circle,
+/// so connections are stable and their number does not grow with the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Circle(Vec<NodeId>);
 
-/// What a neighbour is there for.
+/// The kind of link to a neighbour.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Proximity {
-    /// Both watch each other, and accuse each other if they must.
+    /// Both nodes probe each other and raise suspicions.
     Near,
-    /// It is told news. Its silence is left to its own near ones.
+    /// The link only carries gossip. Suspicion is left to the member's near neighbours.
     Far,
 }
 
 impl Circle {
-    /// Of members in any order.
     pub(crate) fn new(members: impl Iterator<Item = NodeId>) -> Self {
         let mut members: Vec<NodeId> = members.collect();
         members.sort_unstable_by_key(|node| position(*node));
         Self(members)
     }
 
-    /// How many stand on it.
     pub(crate) fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Adds a member; false if it was there.
+    /// Adds a member. Returns false if it was already present.
     pub(crate) fn insert(&mut self, node: NodeId) -> bool {
         let found = self.find(position(node));
         found.is_err_and(|at| {
@@ -48,7 +44,7 @@ impl Circle {
         })
     }
 
-    /// Takes a member away; false if it was not there.
+    /// Removes a member. Returns false if it was not present.
     pub(crate) fn remove(&mut self, node: NodeId) -> bool {
         let found = self.find(position(node));
         found.is_ok_and(|at| {
@@ -57,7 +53,7 @@ impl Circle {
         })
     }
 
-    /// The near neighbours of a member: everyone, if there are no more.
+    /// Returns a member's near neighbours. In a small cluster these are all other members.
     pub(crate) fn near(&self, node: NodeId) -> impl Iterator<Item = NodeId> {
         let (Ok(at) | Err(at)) = self.find(position(node));
         let others = self.len().saturating_sub(1);
@@ -66,7 +62,7 @@ impl Circle {
         (1..=after).chain(self.len() - before..self.len()).filter_map(move |step| self.step(at, step))
     }
 
-    /// All neighbours of a member.
+    /// Returns a member's near and far neighbours.
     pub(crate) fn neighbours(&self, node: NodeId) -> Vec<(NodeId, Proximity)> {
         let mut found: Vec<(NodeId, Proximity)> = self.near(node).map(|near| (near, Proximity::Near)).collect();
         for link in 0..FAR as u64 {
@@ -86,8 +82,7 @@ impl Circle {
     }
 }
 
-/// Ids may be alike; their places are spread: a multiplication by an odd number is a permutation, and by
-/// this one, the golden ratio's, it takes equal steps far apart.
+/// Maps an id to its position by Fibonacci hashing, a bijection that spreads similar ids evenly.
 fn position(node: NodeId) -> u64 {
     node.0.wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
@@ -105,10 +100,8 @@ mod tests {
         circle.near(NodeId(node)).collect()
     }
 
-    /// Rule: in a small cluster everyone watches everyone; in a larger one each has six watchers, whom it
-    /// watches itself.
     #[test]
-    fn near_ones_watch_each_other() {
+    fn near_neighbours_are_symmetric_and_at_most_six() {
         for members in 1..=50 {
             let circle = circle(members);
             for node in 0..members {
@@ -119,9 +112,8 @@ mod tests {
         }
     }
 
-    /// Rule: two that watch each other have at least two others in common to ask.
     #[test]
-    fn near_ones_have_others_in_common() {
+    fn near_neighbours_share_at_least_two_others() {
         for members in 4..=50 {
             let circle = circle(members);
             let watched = near(&circle, 1);
@@ -131,9 +123,8 @@ mod tests {
         }
     }
 
-    /// Rule: when one member is gone, hardly anybody has other neighbours than before: connections stand.
     #[test]
-    fn one_death_moves_few_neighbours() {
+    fn removing_a_member_changes_few_neighbour_sets() {
         let (before, mut after) = (circle(1000), circle(1000));
         assert!(after.remove(NodeId(5)) && !after.remove(NodeId(5)));
         let moved = (0..1000).filter(|node| before.neighbours(NodeId(*node)) != after.neighbours(NodeId(*node)));
@@ -142,9 +133,8 @@ mod tests {
         assert_eq!(before, after);
     }
 
-    /// Rule: news passed on by all neighbours has reached everyone after few steps.
     #[test]
-    fn everyone_is_a_few_steps_away() {
+    fn every_member_is_within_a_few_hops() {
         let circle = circle(1000);
         let mut reached = BTreeSet::from([NodeId(0)]);
         let mut steps = 0;

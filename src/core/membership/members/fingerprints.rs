@@ -1,15 +1,15 @@
-//! What is held, in short: enough to find where two rosters differ.
+//! Per-bucket hashes of the member table, used to find where two tables differ.
 
 use super::member::Member;
 use super::record::{Record, encode_one};
 use crate::base::NodeId;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Members are dealt into so many buckets by their ids. Then a request for a full sync is half a kilobyte
-/// whatever the cluster's size, and a bucket of the largest cluster fits one answer.
+/// Number of buckets. A full sync request is then about 512 bytes for any cluster size, and one bucket of the largest
+/// cluster fits in one response.
 pub(crate) const BUCKETS: usize = 64;
 
-/// One number for each bucket, the same wherever the same records are held.
+/// The XOR of the record hashes in each bucket.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Fingerprints([u64; BUCKETS]);
 
@@ -19,31 +19,30 @@ impl Default for Fingerprints {
     }
 }
 
-/// The bucket of a node.
 pub(crate) fn bucket_of(node: NodeId) -> usize {
     (node.0 % BUCKETS as u64) as usize
 }
 
 impl Fingerprints {
-    /// Adds a record, or takes away one that was added before: it is the same.
+    /// Adds a record's hash, or removes it if it was added before.
     pub(crate) fn toggle(&mut self, member: &Member) {
         if let Some(bucket) = self.0.get_mut(bucket_of(member.node())) {
             *bucket ^= xxh3_64(&encode_one(&Record::full(member, None)));
         }
     }
 
-    /// The buckets in which the other holds something else.
+    /// Returns the buckets whose fingerprints differ.
     pub(crate) fn differing(&self, other: &Fingerprints) -> Vec<usize> {
         let pairs = self.0.iter().zip(&other.0).enumerate();
         pairs.filter(|(_, (mine, theirs))| mine != theirs).map(|(bucket, _)| bucket).collect()
     }
 
-    /// As bytes, little-endian, bucket by bucket.
+    /// Encodes the fingerprints as little-endian integers.
     pub(crate) fn to_bytes(&self) -> Vec<u8> {
         self.0.iter().flat_map(|bucket| bucket.to_le_bytes()).collect()
     }
 
-    /// From bytes; none if there are too few or too many.
+    /// Decodes fingerprints. Returns `None` if the length is wrong.
     pub(crate) fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let (numbers, rest) = bytes.as_chunks::<8>();
         let numbers: Vec<u64> = numbers.iter().map(|number| u64::from_le_bytes(*number)).collect();
@@ -61,10 +60,8 @@ mod tests {
         Member { identity: identity(node).into(), incarnation: 1, state: MemberState::Alive }
     }
 
-    /// Rule: the same records give the same fingerprints in whatever order they came, and a difference
-    /// shows in its own bucket alone.
     #[test]
-    fn a_difference_shows_in_its_bucket() {
+    fn fingerprints_ignore_order_and_differ_only_in_the_changed_bucket() {
         let (mut here, mut there) = (Fingerprints::default(), Fingerprints::default());
         (0..200).for_each(|node| here.toggle(&alive(node)));
         (0..200).rev().for_each(|node| there.toggle(&alive(node)));

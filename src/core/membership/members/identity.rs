@@ -1,69 +1,69 @@
-//! What a node says of itself to all others.
+//! The description of itself that a node gossips.
 
 use crate::base::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 
-/// Longest name. All limits here together let two whole records share one datagram.
+/// Maximum length of a node name, in bytes. These limits ensure that two full records fit in one datagram.
 pub const MAX_NAME_BYTES: usize = 64;
 
-/// Longest address, `host:port`.
+/// Maximum length of a `host:port` address, in bytes.
 pub const MAX_ADDRESS_BYTES: usize = 96;
 
-/// Longest zone.
+/// Maximum length of a zone name, in bytes.
 pub const MAX_ZONE_BYTES: usize = 32;
 
-/// Longest program version.
+/// Maximum length of the program version, in bytes.
 pub const MAX_VERSION_BYTES: usize = 32;
 
-/// A node's description of itself. Only its owner changes it, each time with a raised incarnation.
+/// A node's description of itself. Only that node changes it, and raises its incarnation each time.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Identity {
-    /// The node; never changes.
+    /// The node's id, which never changes.
     pub node: NodeId,
-    /// Its cluster; records of another are refused.
+    /// The node's cluster. Records of other clusters are rejected.
     pub cluster: ClusterId,
-    /// For people.
+    /// The operator's name for the node.
     pub name: String,
-    /// Where peers send data requests.
+    /// The address for data requests from peers.
     pub peer_address: String,
-    /// Where this failure detector listens.
+    /// The address of the failure detector.
     pub membership_address: String,
-    /// Where clients are served.
+    /// The address of the HTTP API.
     pub http_address: String,
-    /// What fails together with it.
+    /// The node's failure domain.
     pub zone: String,
-    /// Relative share of the data it takes.
+    /// The node's relative share of the data.
     pub capacity: u32,
-    /// Program version.
+    /// The version of the Dunlin binary.
     pub version: String,
-    /// The actor of its store (PROTOCOL R9); a new one tells that its store was opened anew.
+    /// The current actor of the node's store (unique-dot rule).
     pub actor: u64,
-    /// The newest layout it holds.
+    /// The node's newest layout version.
     pub layout_version: u64,
-    /// The hash of that layout's placement; equal versions must have equal hashes.
+    /// The hash of that layout. Equal versions must have equal hashes.
     pub layout_hash: u64,
 }
 
-/// Why an identity cannot be gossiped.
+/// Why an identity is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum IdentityError {
-    /// A text is longer than its limit.
-    #[error("{field} has {bytes} bytes; at most {limit} are allowed")]
+    /// A field exceeds its length limit.
+    #[error("{field} is {bytes} bytes long; at most {limit} are allowed")]
     TooLong {
         /// The field's name.
         field: &'static str,
-        /// Its length.
+        /// The field's length in bytes.
         bytes: usize,
-        /// What is allowed.
+        /// The limit in bytes.
         limit: usize,
     },
-    /// An update named another node or another cluster.
-    #[error("a node's id and cluster id never change")]
+    /// An update tried to change the node id or the cluster id.
+    #[error("the node id and the cluster id cannot be changed")]
     IdChanged,
 }
 
 impl Identity {
-    /// Are all texts within their limits?
+    /// Checks that all fields are within their length limits.
     pub fn check(&self) -> Result<(), IdentityError> {
         let texts = [
             ("name", &self.name, MAX_NAME_BYTES),
@@ -79,7 +79,7 @@ impl Identity {
         }
     }
 
-    /// May `next` replace this identity: the same node of the same cluster, within the limits?
+    /// Checks that `next` is valid and has the same node and cluster ids.
     pub(crate) fn check_update(&self, next: &Identity) -> Result<(), IdentityError> {
         if (next.node, next.cluster) != (self.node, self.cluster) {
             return Err(IdentityError::IdChanged);
@@ -87,7 +87,7 @@ impl Identity {
         next.check()
     }
 
-    /// Do both name the same endpoints? One process has one set of them; two sets are two processes.
+    /// Returns whether all addresses are equal. Different addresses indicate different processes.
     pub(crate) fn same_addresses(&self, other: &Identity) -> bool {
         self.peer_address == other.peer_address
             && self.membership_address == other.membership_address
@@ -100,9 +100,8 @@ mod tests {
     use super::*;
     use crate::membership::tests::identity;
 
-    /// Rule: every text has a limit, and the error says which one was broken and by how much.
     #[test]
-    fn a_text_over_its_limit_is_named() {
+    fn error_names_the_field_that_is_too_long() {
         let long = Identity { zone: "z".repeat(MAX_ZONE_BYTES + 1), ..identity(1) };
         assert_eq!(
             long.check(),
@@ -110,9 +109,8 @@ mod tests {
         );
     }
 
-    /// Rule: an update may change everything but who the node is.
     #[test]
-    fn an_update_never_changes_who_a_node_is() {
+    fn update_cannot_change_the_node_id() {
         let me = identity(1);
         assert_eq!(me.check_update(&identity(2)), Err(IdentityError::IdChanged));
         assert_eq!(me.check_update(&Identity { capacity: 9, ..me.clone() }), Ok(()));

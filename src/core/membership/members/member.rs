@@ -1,4 +1,4 @@
-//! A member as known here, and which of two records about it is the truth.
+//! Member records and their order of precedence.
 
 use super::identity::Identity;
 use crate::base::NodeId;
@@ -6,58 +6,58 @@ use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-/// Most members known, down and left ones included: none is ever removed by time, and each costs about
-/// 1 KiB here. Nothing that is sent grows with them, so the limit is memory alone: 16 MiB. Further ones
-/// are not taken in, and counted.
+/// Maximum number of members, including those that are down or have left. Members are never removed and take about 1
+/// KiB each. Further members are ignored and counted.
 pub const MAX_MEMBERS: usize = 16_384;
 
-/// Incarnations are below this, so that there is always one above to refute with.
+/// Exclusive upper bound on incarnations, which prevents overflow when a node refutes.
 pub const MAX_INCARNATION: u64 = 1 << 62;
 
-/// What is believed of a member. The order matters: at equal incarnations the later state wins.
+/// The state of a member. At equal incarnations, a later variant takes precedence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum MemberState {
-    /// It answers.
+    /// The member responds to probes.
     #[serde(rename = "a")]
     Alive,
-    /// It did not answer somebody; it has a while to refute. Still counts as reachable.
+    /// The member failed a probe and has time to refute. It still counts as reachable.
     #[serde(rename = "s")]
     Suspect,
-    /// It did not refute in time. Not reachable; retried for ever.
+    /// The member did not refute in time. It is unreachable and is retried forever.
     #[serde(rename = "d")]
     Down,
-    /// It said that it leaves. Not reachable; not retried.
+    /// The member left gracefully. It is unreachable and is not retried.
     #[serde(rename = "l")]
     Left,
 }
 
-/// What is held of a member.
+/// The local record of a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
-    /// What it says of itself at this incarnation. Shared by all records it did not change between.
+    /// The member's identity, shared with its other records while it is unchanged.
     pub identity: Arc<Identity>,
-    /// Raised by its owner alone: to refute, to change its identity, to leave, at every restart.
+    /// Raised only by the member itself, when it restarts, refutes, changes its identity or leaves.
     pub incarnation: u64,
-    /// What is believed of it at this incarnation.
+    /// The member's state at this incarnation.
     pub state: MemberState,
 }
 
 impl MemberState {
-    /// May queries be sent there?
+    /// Returns whether requests may be sent to a member in this state.
     pub fn is_reachable(self) -> bool {
         matches!(self, MemberState::Alive | MemberState::Suspect)
     }
 }
 
 impl Member {
-    /// The member's node.
+    /// Returns the member's node id.
     pub fn node(&self) -> NodeId {
         self.identity.node
     }
 
-    /// Does this record replace `held`, one about the same node? A total order, so that the greatest
-    /// record is the same in whatever order they arrive. Equal but for the identity means that two
-    /// processes claim one id; then any fixed choice keeps everyone from flapping.
+    /// Returns whether this record replaces `held`, a record of the same node.
+    ///
+    /// The order is total, so all nodes keep the same record regardless of arrival order. Records that differ only in
+    /// identity come from two processes with the same id, and the tie is broken arbitrarily but consistently.
     pub fn supersedes(&self, held: &Member) -> bool {
         match (self.incarnation.cmp(&held.incarnation), self.state.cmp(&held.state)) {
             (Ordering::Greater, _) => true,
@@ -68,7 +68,7 @@ impl Member {
         }
     }
 
-    /// The same member at the same incarnation in another state: what a verdict says.
+    /// Returns this record with another state and the same incarnation.
     pub(crate) fn with_state(&self, state: MemberState) -> Member {
         Member { state, ..self.clone() }
     }
@@ -98,25 +98,21 @@ mod tests {
         })
     }
 
-    /// Rule: at one incarnation suspicion beats alive, down beats suspicion, left beats down; any
-    /// higher incarnation beats them all, since only the owner can have raised it.
     #[test]
-    fn precedence_is_incarnation_first_and_then_the_graver_state() {
+    fn precedence_is_by_incarnation_and_then_by_state() {
         let ascending = [(1, Alive), (1, Suspect), (1, Down), (1, Left), (2, Alive), (2, Suspect)];
         for (position, (incarnation, state)) in ascending.into_iter().enumerate() {
             for (lower_incarnation, lower_state) in ascending.into_iter().take(position) {
                 let (high, low) = (record(incarnation, state), record(lower_incarnation, lower_state));
-                assert!(high.supersedes(&low), "{high:?} over {low:?}");
-                assert!(!low.supersedes(&high), "{low:?} over {high:?}");
+                assert!(high.supersedes(&low), "{high:?} must supersede {low:?}");
+                assert!(!low.supersedes(&high), "{low:?} must not supersede {high:?}");
             }
         }
     }
 
     proptest! {
-        /// Rule (the precedence law): merging rumours is commutative, associative and idempotent, so
-        /// nodes that heard the same rumours in any order, any number of times, believe the same.
         #[test]
-        fn merging_is_a_join(a in any_record(), b in any_record(), c in any_record()) {
+        fn merge_is_commutative_associative_and_idempotent(a in any_record(), b in any_record(), c in any_record()) {
             prop_assert_eq!(merge(a.clone(), b.clone()), merge(b.clone(), a.clone()));
             prop_assert_eq!(
                 merge(merge(a.clone(), b.clone()), c.clone()),

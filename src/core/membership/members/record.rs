@@ -1,4 +1,4 @@
-//! What one message says of one member.
+//! Member records as sent on the wire.
 
 use super::identity::Identity;
 use super::member::{MAX_INCARNATION, Member, MemberState};
@@ -7,37 +7,36 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// No record is larger, encoded: room for it at once instead of by doubling.
+/// Upper bound on the size of an encoded record, in bytes.
 pub(crate) const MAX_RECORD_BYTES: usize = 512;
 
-/// One record on the wire. Most news changes no identity, and names it by its hash: a fifth of the bytes.
+/// A gossiped member record. If the identity is unchanged it is replaced by its hash, which saves about 80% of the
+/// bytes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Record {
     pub(crate) subject: Subject,
     pub(crate) incarnation: u64,
     pub(crate) state: MemberState,
-    /// Of a suspect: who could not reach it. Different accusers confirm each other.
+    /// For a suspect, the node whose probe failed. Records from different accusers confirm a suspicion.
     pub(crate) accuser: Option<NodeId>,
 }
 
-/// Whom a record is about.
+/// The member that a record describes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Subject {
-    /// With all it says of itself.
+    /// The complete identity.
     #[serde(rename = "w")]
     Full(Arc<Identity>),
-    /// For those who hold the identity with this hash; others cannot use the record.
+    /// The node id and the hash of its identity. Usable only by receivers that have that identity.
     #[serde(rename = "b")]
     Brief(NodeId, u64),
 }
 
 impl Record {
-    /// All of `member`.
     pub(crate) fn full(member: &Member, accuser: Option<NodeId>) -> Self {
         Self::of(Subject::Full(Arc::clone(&member.identity)), member, accuser)
     }
 
-    /// `member` for those who know its identity.
     pub(crate) fn brief(member: &Member, accuser: Option<NodeId>) -> Self {
         Self::of(Subject::Brief(member.node(), hash_of(&member.identity)), member, accuser)
     }
@@ -47,7 +46,6 @@ impl Record {
         Self { subject, incarnation: member.incarnation, state: member.state, accuser }
     }
 
-    /// The member's node.
     pub(crate) fn node(&self) -> NodeId {
         match &self.subject {
             Subject::Full(identity) => identity.node,
@@ -55,14 +53,14 @@ impl Record {
         }
     }
 
-    /// Does it say nothing newer than `held`, nor anything else of its identity?
+    /// Returns whether this is a brief record that is no newer than `held`.
     pub(crate) fn repeats(&self, held: &Member) -> bool {
         let is_newer = (self.incarnation, self.state) > (held.incarnation, held.state);
         !is_newer && matches!(self.subject, Subject::Brief(..))
     }
 
-    /// The member that is meant, given what is held of it; none if the record is brief and means an
-    /// identity that is not held. A brief record that says nothing newer is not looked at so closely.
+    /// Expands the record, using the identity in `held` if it is brief. Returns `None` if that identity is missing or
+    /// different. The hash is compared only if the record is newer.
     pub(crate) fn resolve(&self, held: Option<&Member>) -> Option<Member> {
         let (incarnation, state) = (self.incarnation, self.state);
         let identity = match &self.subject {
@@ -79,7 +77,7 @@ impl Record {
         Some(Member { identity, incarnation, state })
     }
 
-    /// Is it within its limits, and of this cluster as far as it says?
+    /// Returns whether the record is within all limits and, if it is full, belongs to `cluster`.
     pub(crate) fn is_valid(&self, cluster: ClusterId) -> bool {
         let described = match &self.subject {
             Subject::Full(identity) => identity.cluster == cluster && identity.check().is_ok(),
@@ -89,12 +87,11 @@ impl Record {
     }
 }
 
-/// Tells identities apart.
 fn hash_of(identity: &Identity) -> u64 {
     xxh3_64(&encode_one(identity))
 }
 
-/// One value as MessagePack; structs are arrays.
+/// Encodes a value as MessagePack, with structs as arrays.
 pub(crate) fn encode_one<T: Serialize>(value: &T) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(MAX_RECORD_BYTES);
     encode_into(&mut bytes, value);
@@ -103,7 +100,7 @@ pub(crate) fn encode_one<T: Serialize>(value: &T) -> Vec<u8> {
 
 pub(crate) fn encode_into<T: Serialize>(bytes: &mut Vec<u8>, value: &T) {
     let written = rmp_serde::encode::write(bytes, value);
-    written.expect("a Vec takes every byte and none of our types has an unknown length");
+    written.expect("encoding into a Vec cannot fail for these types");
 }
 
 #[cfg(test)]
@@ -115,10 +112,9 @@ mod tests {
         Member { identity: identity(1).into(), incarnation: 5, state: MemberState::Alive }
     }
 
-    /// Rule: a brief record counts only for those who hold the identity it means: nobody takes a new
-    /// incarnation for an old address.
+    /// Otherwise a new incarnation could be combined with an old address.
     #[test]
-    fn a_brief_record_means_one_identity() {
+    fn brief_record_resolves_only_with_the_matching_identity() {
         let moved = Member { identity: Identity { zone: "b".into(), ..identity(1) }.into(), incarnation: 6, ..held() };
         let raised = Member { incarnation: 6, ..held() };
         assert_eq!(Record::brief(&raised, None).resolve(Some(&held())), Some(raised.clone()));
@@ -127,9 +123,9 @@ mod tests {
         assert_eq!(Record::full(&moved, None).resolve(Some(&held())), Some(moved));
     }
 
-    /// Rule: a brief record repeats whatever is as new or newer; one with an identity may bring another one.
+    /// A full record is never a repetition, because it may carry another identity.
     #[test]
-    fn only_a_brief_record_of_nothing_newer_repeats() {
+    fn only_a_brief_record_that_is_not_newer_is_a_repetition() {
         let suspect = held().with_state(MemberState::Suspect);
         assert!(Record::brief(&held(), None).repeats(&held()));
         assert!(Record::brief(&held(), None).repeats(&suspect));
@@ -137,9 +133,8 @@ mod tests {
         assert!(!Record::full(&held(), None).repeats(&held()));
     }
 
-    /// Rule: only suspicion has an accuser.
     #[test]
-    fn only_a_suspect_has_an_accuser() {
+    fn only_a_suspect_record_has_an_accuser() {
         let suspect = held().with_state(MemberState::Suspect);
         assert_eq!(Record::brief(&suspect, Some(NodeId(2))).accuser, Some(NodeId(2)));
         assert_eq!(Record::brief(&held(), Some(NodeId(2))).accuser, None);

@@ -1,4 +1,4 @@
-//! Everyone known, and what each of them is known to know.
+//! The member table, together with per-peer protocol state.
 
 use super::circle::Circle;
 use super::event::MemberEvent;
@@ -9,55 +9,52 @@ use crate::base::NodeId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// All members, this node among them, and a contact for each other one.
+/// All members including this node, and the state of the direct exchanges with them.
 #[derive(Debug)]
 pub(crate) struct Roster {
-    /// This node's record, at hand for every message.
+    /// A copy of this node's record, because every message needs it.
     own: Member,
     members: MemberTable,
-    /// All that are alive or suspect, and this node.
+    /// This node and all reachable members.
     circle: Circle,
     contacts: BTreeMap<NodeId, Contact>,
 }
 
-/// What passed directly between this node and another.
+/// State from direct exchanges with one peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Contact {
-    /// The incarnation of this node that the other said it holds.
+    /// This node's incarnation as last reported by the peer.
     pub(crate) known_incarnation: Option<u64>,
-    /// The other's own incarnation as it last said itself.
+    /// The peer's incarnation as last reported by the peer itself.
     pub(crate) claimed_incarnation: Option<u64>,
-    /// Unanswered retries since it went down.
+    /// The number of retries since the peer went down.
     pub(crate) attempts: u32,
-    /// Is its identity missing, or not the one it has now?
     pub(crate) lacks: Lacks,
-    /// The incarnation at which two of it were seen and reported.
+    /// The incarnation for which an id conflict was last reported.
     conflict: Option<u64>,
 }
 
-/// What is missing here of another node.
+/// Whether a peer's current identity is missing locally.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum Lacks {
-    /// Nothing.
     #[default]
     Nothing,
-    /// It was said to have an identity that is not held.
+    /// A brief record referred to an identity that is not in the table.
     Identity,
 }
 
-/// What hearing a record did.
+/// The result of merging a record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Merged {
-    /// Nothing new.
+    /// The record was not newer.
     Known,
-    /// An unknown member, and no room for it.
+    /// The member is new, but the table is full.
     Full,
-    /// The record was taken; the one before it, if any.
+    /// The record was stored. Contains the previous one, if any.
     Changed(Option<Box<Member>>),
 }
 
 impl Roster {
-    /// This node alone.
     pub(crate) fn new(own: Member) -> Self {
         Self {
             circle: Circle::new([own.node()].into_iter()),
@@ -67,11 +64,11 @@ impl Roster {
         }
     }
 
-    /// Takes in others, all at once; of those known already nothing.
+    /// Adds members in bulk. Existing records are kept.
     pub(crate) fn extend(&mut self, others: MemberTable) {
         let known = std::mem::replace(&mut self.members, others);
         for member in known.values() {
-            // What is equal stays shared.
+            // Skipping equal records keeps their pages shared.
             if self.members.get(&member.node()) != Some(member) {
                 self.members.insert(member.clone());
             }
@@ -81,28 +78,26 @@ impl Roster {
         self.circle = Circle::new(reachable.map(Member::node));
     }
 
-    /// Everyone.
     pub(crate) fn members(&self) -> &MemberTable {
         &self.members
     }
 
-    /// A member's record.
     pub(crate) fn get(&self, node: NodeId) -> Option<&Member> {
         self.members.get(&node)
     }
 
-    /// This node's record.
+    /// Returns this node's record.
     pub(crate) fn own(&self) -> &Member {
         &self.own
     }
 
-    /// Replaces this node's record; the caller raised its incarnation.
+    /// Replaces this node's record. The caller must have raised the incarnation.
     pub(crate) fn set_own(&mut self, own: Member) {
         self.own = own.clone();
         self.replace(own);
     }
 
-    /// The contact with another node; none before it is a member.
+    /// Returns a peer's contact state, creating it if necessary. Returns `None` for this node and for non-members.
     pub(crate) fn contact(&mut self, node: NodeId) -> Option<&mut Contact> {
         if !self.contacts.contains_key(&node) && (node == self.own.node() || self.members.get(&node).is_none()) {
             return None;
@@ -110,27 +105,25 @@ impl Roster {
         Some(self.contacts.entry(node).or_default())
     }
 
-    /// The same, but only if there was any contact: few of thousands ever speak to each other.
+    /// Returns a peer's contact state without creating it. In a large cluster, most pairs never exchange messages.
     pub(crate) fn existing_contact(&mut self, node: NodeId) -> Option<&mut Contact> {
         self.contacts.get_mut(&node)
     }
 
-    /// What is missing here of another node.
     pub(crate) fn lacks(&self, node: NodeId) -> Lacks {
         self.contacts.get(&node).map_or(Lacks::Nothing, |contact| contact.lacks)
     }
 
-    /// Is it known, alive or suspect?
+    /// Returns whether `node` is a member that is alive or suspect.
     pub(crate) fn is_reachable(&self, node: NodeId) -> bool {
         self.get(node).is_some_and(|member| member.state.is_reachable())
     }
 
-    /// All reachable members and this node.
     pub(crate) fn circle(&self) -> &Circle {
         &self.circle
     }
 
-    /// Takes a record of another node if it supersedes what is held.
+    /// Stores another node's record if it supersedes the current one.
     pub(crate) fn merge(&mut self, record: &Member) -> Merged {
         let held = self.get(record.node());
         match held {
@@ -144,11 +137,11 @@ impl Roster {
         }
     }
 
-    /// Puts a record in the place of the one before it.
+    /// Stores a record and returns the previous one.
     fn replace(&mut self, member: Member) -> Option<Member> {
         let (node, is_reachable) = (member.node(), member.state.is_reachable());
         let before = self.members.insert(member);
-        // Most news is of those that stay where they are.
+        // Most updates do not change reachability.
         let was_reachable = before.as_ref().is_some_and(|before| before.state.is_reachable());
         if node != self.own.node() && was_reachable != is_reachable {
             match is_reachable {
@@ -159,8 +152,8 @@ impl Roster {
         before
     }
 
-    /// Two processes claim the node of `record`: both at one incarnation, at different addresses.
-    /// Told once per incarnation.
+    /// Returns a conflict event if `record` has the stored incarnation but other addresses. Reported once per
+    /// incarnation.
     pub(crate) fn conflict(&mut self, record: &Member) -> Option<MemberEvent> {
         let held = self.get(record.node())?;
         if held.incarnation != record.incarnation || held.identity.same_addresses(&record.identity) {
@@ -168,12 +161,11 @@ impl Roster {
         }
         let event = conflict_event(held, record);
         let contact = self.contact(record.node())?;
-        let told_before = contact.conflict.replace(record.incarnation) == Some(record.incarnation);
-        (!told_before).then_some(event)
+        let was_reported = contact.conflict.replace(record.incarnation) == Some(record.incarnation);
+        (!was_reported).then_some(event)
     }
 }
 
-/// The event that shows both claims.
 pub(crate) fn conflict_event(held: &Member, heard: &Member) -> MemberEvent {
     MemberEvent::Conflict {
         node: held.node(),
@@ -183,7 +175,7 @@ pub(crate) fn conflict_event(held: &Member, heard: &Member) -> MemberEvent {
     }
 }
 
-/// What the change from `before` to `after` means to others.
+/// Returns the events for a change from `before` to `after`.
 pub(crate) fn events(before: Option<&Member>, after: &Member) -> Vec<MemberEvent> {
     let node = after.node();
     let mut events = Vec::new();
@@ -215,9 +207,8 @@ mod tests {
         Member { identity: identity(node).into(), incarnation: 1, state: MemberState::Alive }
     }
 
-    /// Rule: members are never removed, so a full roster refuses new ones; news of known ones goes on.
     #[test]
-    fn a_full_roster_refuses_only_unknown_members() {
+    fn full_roster_rejects_only_new_members() {
         let mut roster = Roster::new(alive(0));
         for node in 1..MAX_MEMBERS as u64 {
             assert_eq!(roster.merge(&alive(node)), Merged::Changed(None));
@@ -227,10 +218,8 @@ mod tests {
         assert_eq!(roster.merge(&down), Merged::Changed(Some(Box::new(alive(5)))));
     }
 
-    /// Rule: one node at one incarnation has one set of addresses. Two sets are two processes; that is
-    /// told once per incarnation, and the same one is kept whatever came first.
     #[test]
-    fn a_conflict_is_told_once_and_settled_alike_everywhere() {
+    fn id_conflict_is_reported_once_and_resolved_independently_of_order() {
         let twin = Member { identity: Identity { peer_address: "twin".into(), ..identity(5) }.into(), ..alive(5) };
         let mut kept = Vec::new();
         for (first, second) in [(alive(5), twin.clone()), (twin, alive(5))] {

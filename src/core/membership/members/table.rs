@@ -1,65 +1,64 @@
-//! The records of all members, by node: looked up with every record that is heard, copied as a whole for
-//! every snapshot of them.
+//! The member table, optimized for lookups and cheap snapshots.
 
 use super::fingerprints::Fingerprints;
 use super::member::{MAX_MEMBERS, Member};
 use crate::base::NodeId;
 use std::sync::Arc;
 
-/// So many records are copied when one of them changes that a clone shares: 768 bytes.
+/// Records per copy-on-write page (768 bytes).
 const PAGE: usize = 32;
 
-/// One record of each member. A clone shares all records, and each page of [`PAGE`] of them until one of
-/// the two changes it: a snapshot costs a pointer for each page, and simulated nodes that know the same
-/// share one memory. No member is ever taken out.
+/// One record per member. Members are never removed.
+///
+/// Clones share pages of records until one is modified, so a snapshot costs one pointer per page, and simulated nodes
+/// with equal tables share their memory.
 #[derive(Debug, Clone, Default)]
 pub struct MemberTable {
-    /// Sorted by node: where its record is. Shared until there is a new member.
-    places: Arc<Vec<(NodeId, usize)>>,
-    /// The records in the order in which their members came; every page but the last is full.
+    /// Each node with the index of its record, sorted by node. Shared between clones until a member is added.
+    index: Arc<Vec<(NodeId, usize)>>,
+    /// The records in insertion order. Every page except the last is full.
     pages: Vec<Arc<[Member]>>,
     fingerprints: Fingerprints,
 }
 
 impl MemberTable {
-    /// How many members.
+    /// Returns the number of members.
     pub fn len(&self) -> usize {
-        self.places.len()
+        self.index.len()
     }
 
-    /// Is nobody known?
+    /// Returns whether the table is empty.
     pub fn is_empty(&self) -> bool {
-        self.places.is_empty()
+        self.index.is_empty()
     }
 
-    /// A member's record.
+    /// Returns a member's record.
     pub fn get(&self, node: &NodeId) -> Option<&Member> {
-        self.find(*node).ok().and_then(|place| self.at(place))
+        self.find(*node).ok().and_then(|slot| self.at(slot))
     }
 
-    /// All, in order of id.
+    /// Returns all nodes with their records, sorted by id.
     pub fn iter(&self) -> impl Iterator<Item = (&NodeId, &Member)> {
-        self.places.iter().filter_map(|(node, place)| Some((node, self.at(*place)?)))
+        self.index.iter().filter_map(|(node, slot)| Some((node, self.at(*slot)?)))
     }
 
-    /// All records, in order of id.
+    /// Returns all records, sorted by id.
     pub fn values(&self) -> impl Iterator<Item = &Member> {
         self.iter().map(|(_, member)| member)
     }
 
-    /// What is held, in short.
     pub(crate) fn fingerprints(&self) -> &Fingerprints {
         &self.fingerprints
     }
 
-    /// Puts a record in the place of the one before it.
+    /// Stores a record and returns the previous one.
     pub(crate) fn insert(&mut self, member: Member) -> Option<Member> {
         self.fingerprints.toggle(&member);
         let before = match self.find(member.node()) {
-            Ok(place) => self.replace(place, member),
-            Err(among) => {
-                let place = self.places.len();
-                Arc::make_mut(&mut self.places).insert(among, (member.node(), place));
+            Ok(slot) => self.replace(slot, member),
+            Err(position) => {
+                let slot = self.index.len();
+                Arc::make_mut(&mut self.index).insert(position, (member.node(), slot));
                 self.append(member);
                 None
             }
@@ -68,19 +67,19 @@ impl MemberTable {
         before
     }
 
-    /// The place of a node's record, or where among the sorted nodes it belongs.
+    /// Returns the index of a node's record, or else the node's insertion point in the sorted index.
     fn find(&self, node: NodeId) -> Result<usize, usize> {
-        let among = self.places.binary_search_by_key(&node, |(node, _)| *node)?;
-        self.places.get(among).map(|(_, place)| *place).ok_or(among)
+        let position = self.index.binary_search_by_key(&node, |(node, _)| *node)?;
+        self.index.get(position).map(|(_, slot)| *slot).ok_or(position)
     }
 
-    fn at(&self, place: usize) -> Option<&Member> {
-        self.pages.get(place / PAGE)?.get(place % PAGE)
+    fn at(&self, slot: usize) -> Option<&Member> {
+        self.pages.get(slot / PAGE)?.get(slot % PAGE)
     }
 
-    fn replace(&mut self, place: usize, member: Member) -> Option<Member> {
-        let page = Arc::make_mut(self.pages.get_mut(place / PAGE)?);
-        page.get_mut(place % PAGE).map(|held| std::mem::replace(held, member))
+    fn replace(&mut self, slot: usize, member: Member) -> Option<Member> {
+        let page = Arc::make_mut(self.pages.get_mut(slot / PAGE)?);
+        page.get_mut(slot % PAGE).map(|held| std::mem::replace(held, member))
     }
 
     fn append(&mut self, member: Member) {
@@ -91,7 +90,7 @@ impl MemberTable {
     }
 }
 
-/// Of two records of one node the later one holds; nodes beyond [`MAX_MEMBERS`] are left out.
+/// A later record of a node replaces an earlier one. Nodes beyond [`MAX_MEMBERS`] are ignored.
 impl FromIterator<Member> for MemberTable {
     fn from_iter<I: IntoIterator<Item = Member>>(members: I) -> Self {
         let mut table = Self::default();
@@ -104,7 +103,7 @@ impl FromIterator<Member> for MemberTable {
     }
 }
 
-/// The same records, in whatever order they came.
+/// Equality ignores the insertion order.
 impl PartialEq for MemberTable {
     fn eq(&self, other: &Self) -> bool {
         self.values().eq(other.values())
@@ -123,9 +122,8 @@ mod tests {
         Member { identity: identity(node).into(), incarnation: 1, state: MemberState::Alive }
     }
 
-    /// Rule: in whatever order members came, they are found, and told in order of id.
     #[test]
-    fn members_are_in_order_of_id() {
+    fn members_are_sorted_by_id() {
         let numbers = [70, 3, 9, 41, 40, 1].into_iter().chain(100..200).chain(10..40);
         let table: MemberTable = numbers.clone().map(alive).collect();
         assert!(table.values().map(Member::node).is_sorted());
@@ -137,25 +135,22 @@ mod tests {
         assert_eq!((sorted.fingerprints(), &sorted), (table.fingerprints(), &table));
     }
 
-    /// Rule: a clone is a snapshot: what changes later in one does not show in the other, and all else
-    /// stays shared.
     #[test]
-    fn a_clone_shares_what_neither_changes() {
+    fn clone_is_a_snapshot_that_shares_unchanged_pages() {
         let before: MemberTable = (0..3 * PAGE as u64).map(alive).collect();
         let mut after = before.clone();
         let down = alive(1).with_state(MemberState::Down);
         assert_eq!(after.insert(down.clone()), Some(alive(1)));
         assert_eq!((before.get(&NodeId(1)), after.get(&NodeId(1))), (Some(&alive(1)), Some(&down)));
         let shared = before.pages.iter().zip(&after.pages).filter(|(a, b)| Arc::ptr_eq(a, b)).count();
-        assert_eq!((shared, Arc::ptr_eq(&before.places, &after.places)), (2, true));
+        assert_eq!((shared, Arc::ptr_eq(&before.index, &after.index)), (2, true));
         assert_ne!(before.fingerprints(), after.fingerprints());
         assert_eq!(after.insert(alive(999)), None);
         assert_eq!((before.len() + 1, before.get(&NodeId(999))), (after.len(), None));
     }
 
-    /// Rule: no more members are taken in than the limit; those known are still replaced.
     #[test]
-    fn a_table_holds_no_more_than_the_limit() {
+    fn full_table_ignores_new_members_but_updates_known_ones() {
         let limit = MAX_MEMBERS as u64;
         let down = alive(7).with_state(MemberState::Down);
         let table: MemberTable = (0..limit + 5).map(alive).chain([down.clone()]).collect();

@@ -1,39 +1,39 @@
-//! One probe under way. No clock here.
+//! The progress of one probe.
 
-/// A silent neighbour is pinged so often before it is accused; others ping it with the third. Where one in
-/// twenty packets is lost, one ping in ten fails; four of them and the others, one in a million times.
+/// Number of pings before a silent neighbour is suspected. Indirect pings accompany the third. At 5% packet loss, one
+/// ping in ten fails, and about one probe in a million.
 const PINGS: u32 = 4;
 
-/// Pings without an answer after which others are asked.
+/// Number of failed direct pings before indirect ones are sent.
 const DIRECT_PINGS: u32 = 2;
 
-/// A probe of a neighbour: pings, then also those of others.
+/// A probe of one neighbour.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Probe {
     sequence: u64,
     pings: u32,
-    /// Relays asked that have not said that they live.
+    /// The number of relays that have not sent a nack, or `None` if no relay was asked.
     silent_relays: Option<u32>,
 }
 
-/// What to do about a target that is still silent.
+/// The next step for a target that has not responded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Next {
     /// Ping it again.
     Ping,
-    /// The same, and ask others.
+    /// Ping it again, and also through relays.
     PingIndirectly,
-    /// Nobody reached it.
+    /// The probe has failed.
     GiveUp,
 }
 
 impl Probe {
-    /// The first ping, carrying `sequence` as all of this probe, has been sent.
+    /// Starts a probe after its first ping. All its pings use `sequence`.
     pub(super) fn new(sequence: u64) -> Self {
         Self { sequence, pings: 1, silent_relays: None }
     }
 
-    /// The target had its time to answer the last ping.
+    /// Advances the probe after a ping has timed out.
     pub(super) fn next(&mut self) -> Next {
         self.pings += 1;
         match self.pings {
@@ -43,23 +43,20 @@ impl Probe {
         }
     }
 
-    /// So many relays were asked.
     pub(super) fn set_relays(&mut self, relays: u32) {
         self.silent_relays = Some(relays);
     }
 
-    /// A relay says that it lives and that the target has not answered it.
     pub(super) fn on_nack(&mut self) {
         self.silent_relays = self.silent_relays.map(|silent| silent.saturating_sub(1));
     }
 
-    /// How much a failure says against this node itself: a silent relay is as suspicious as a silent
-    /// target. Where nobody could be asked, the failure alone.
+    /// Returns how much a failure of this probe worsens local health: one per missing nack, or one if there were no
+    /// relays.
     pub(super) fn health_penalty(&self) -> u32 {
         self.silent_relays.unwrap_or(1)
     }
 
-    /// The number its pings carry.
     pub(super) fn sequence(&self) -> u64 {
         self.sequence
     }
@@ -69,17 +66,14 @@ impl Probe {
 mod tests {
     use super::*;
 
-    /// Rule: a silent target is pinged four times, and others are asked halfway.
     #[test]
-    fn others_are_asked_halfway() {
+    fn indirect_pings_start_with_the_third_of_four_pings() {
         let mut probe = Probe::new(1);
         assert_eq!([(); 4].map(|()| probe.next()), [Next::Ping, Next::PingIndirectly, Next::Ping, Next::GiveUp]);
     }
 
-    /// Rule: a failure speaks against this node as far as relays are silent too; if there was nobody to ask,
-    /// it does so itself.
     #[test]
-    fn silent_relays_are_doubts() {
+    fn missing_nacks_worsen_local_health() {
         let mut probe = Probe::new(1);
         assert_eq!(probe.health_penalty(), 1);
         probe.set_relays(2);

@@ -180,8 +180,8 @@ impl Prober {
     }
 }
 
-/// Returns how long a neighbour may be silent before it is probed: one probe interval, or proportionally longer if there
-/// are more neighbours than one round covers.
+/// Returns how long a neighbour may be silent before it is probed: one probe interval, or proportionally longer if
+/// there are more neighbours than one round covers.
 fn silence_limit(config: &DetectorConfig, neighbours: usize) -> Duration {
     let (others, probes) = (neighbours.saturating_sub(1), config.probes_per_round.max(1));
     config.probe_interval * others.max(probes) as u32 / probes as u32

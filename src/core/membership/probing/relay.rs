@@ -1,34 +1,32 @@
-//! Pings made on behalf of others.
+//! Pings sent on behalf of other members.
 
 use crate::base::{NodeId, Time};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Most indirect pings under way. An honest cluster has a handful; a flood of requests must not grow
-/// memory. Beyond it requests are ignored: the asker has asked others too.
+/// Maximum number of relayed pings in flight, which bounds memory under a flood. Further requests are ignored; the
+/// requester has other relays.
 const MAX_RELAYS: usize = 256;
 
-/// Whom to tell when the target answers.
+/// An indirect ping request that is waiting for the target's ack.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Relay {
-    /// Who asked.
     pub(super) requester: NodeId,
-    /// Where the asker is.
+    /// The requester's address.
     pub(super) address: String,
-    /// The asker's number of the probe.
+    /// The sequence number of the requester's probe.
     pub(super) sequence: u64,
-    /// Who was pinged.
     pub(super) target: NodeId,
 }
 
-/// The relays under way, by the number of the ping made for each.
+/// The relayed pings in flight, by their own sequence number.
 #[derive(Debug, Default)]
 pub(super) struct Relays {
     waiting: BTreeMap<u64, (Time, Relay)>,
 }
 
 impl Relays {
-    /// Remembers a relay until `now + lifetime`; false when full.
+    /// Stores a relay until `now + lifetime`. Returns false if the table is full.
     pub(super) fn insert(&mut self, sequence: u64, relay: Relay, now: Time, lifetime: Duration) -> bool {
         self.waiting.retain(|_, (expires, _)| *expires > now);
         if self.waiting.len() >= MAX_RELAYS {
@@ -38,12 +36,11 @@ impl Relays {
         true
     }
 
-    /// The relay of ping `sequence`, if its target has not answered.
     pub(super) fn get(&self, sequence: u64) -> Option<&Relay> {
         self.waiting.get(&sequence).map(|(_, relay)| relay)
     }
 
-    /// The relay whose target just answered ping `sequence`; once.
+    /// Removes and returns the relay for `sequence` if its target is `target`.
     pub(super) fn take(&mut self, sequence: u64, target: NodeId) -> Option<Relay> {
         match self.waiting.get(&sequence) {
             Some((_, relay)) if relay.target == target => self.waiting.remove(&sequence).map(|(_, relay)| relay),
@@ -60,9 +57,8 @@ mod tests {
         Relay { requester: NodeId(1), address: "a".into(), sequence: 7, target: NodeId(2) }
     }
 
-    /// Rule: only the target's own answer is passed on, and once.
     #[test]
-    fn only_the_target_answers_a_relay() {
+    fn only_the_target_completes_a_relay_and_only_once() {
         let mut relays = Relays::default();
         assert!(relays.insert(5, relay(), Time(0), Duration::from_secs(1)));
         assert_eq!(relays.take(5, NodeId(3)), None);
@@ -70,7 +66,6 @@ mod tests {
         assert_eq!(relays.take(5, NodeId(2)), None);
     }
 
-    /// Rule: relays are bounded, and time makes room again.
     #[test]
     fn relays_are_bounded_and_expire() {
         let mut relays = Relays::default();

@@ -1,64 +1,63 @@
-//! What the loss of one node, or of one zone, would do before, during and after a change.
+//! Computes the impact of a node or zone failure before, during and after a layout change.
 
 use crate::base::NodeId;
 use crate::ring::{Layout, LayoutNode, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// R or W: as many as there are copies, whatever N is.
+/// A value for R or W that means all copies, for any N.
 pub const ALL_COPIES: usize = usize::MAX;
 
-/// How many copies a request needs of a row; a majority without a number. A number above N is never reached.
+/// The read and write quorums. `None` means a majority, and a number above N is never reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Quorums {
-    /// R.
     pub(super) reads: Option<usize>,
-    /// W.
     pub(super) writes: Option<usize>,
 }
 
-/// A change and the moment it is made in.
+/// A planned change and the current state of the cluster.
 #[derive(Clone, Copy)]
 pub(super) struct Transition<'a> {
-    /// The version that reads go by: its owners have whole copies, and those of later ones may have nothing yet.
+    /// The layout that reads use. Its primaries have complete copies; those of later versions may not.
     pub(super) reading: &'a Layout,
-    /// In force.
+    /// The current layout.
     pub(super) from: &'a Layout,
-    /// Planned.
+    /// The planned layout.
     pub(super) to: &'a Layout,
-    /// Nodes that have all of their copies by the version in force.
+    /// Nodes that have bootstrapped all their partitions of the current layout.
     pub(super) synced: &'a [NodeId],
-    /// Nodes that nobody reaches. A change does not end before they are back.
+    /// Unreachable nodes. The change cannot finish until they return.
     pub(super) down: &'a [NodeId],
-    pub(super) needs: Quorums,
+    pub(super) quorums: Quorums,
 }
 
-/// What something would do to partitions.
+/// The partitions affected by a failure in one phase of a change.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Impact {
-    /// Of so many too few copies are left to read from.
+    /// The number of partitions that lose their read quorum.
     pub reads: usize,
-    /// Of so many too few are left to write to.
+    /// The number of partitions that lose their write quorum.
     pub writes: usize,
-    /// So many do not survive: none of their whole copies is left.
+    /// The number of partitions that lose all complete copies.
     pub copies: usize,
-    /// Which those are.
+    /// The partitions that lose all complete copies.
     #[serde(default)]
     pub lost: Vec<PartitionId>,
 }
 
-/// The partitions that would be hurt in addition to those that are hurt already.
+/// The impact of a failure in each phase of a change. Partitions that are already affected are not counted.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailureImpact {
-    /// As things are. A change that is still under way counts as below.
+    /// The impact now, including any earlier change that is still in progress.
     pub before: Impact,
-    /// While copies are under way: reads need the old row, writes each, and only the old row is whole.
+    /// The impact during the transfer. Reads use the old primaries, writes need both sets, and only the old copies are
+    /// complete.
     pub during: Impact,
-    /// With the new rows alone.
+    /// The impact once the change has finished.
     pub after: Impact,
 }
 
-/// What is hurt anyway, and the losses of every node and every zone.
+/// The impact of the existing failures, and the additional impact of each node and zone failing.
 #[derive(Default)]
 pub(super) struct FailureAnalysis {
     pub(super) baseline: FailureImpact,
@@ -66,7 +65,7 @@ pub(super) struct FailureAnalysis {
     pub(super) zones: BTreeMap<String, FailureImpact>,
 }
 
-/// The state of one partition in one phase.
+/// Whether one partition has a read quorum, a write quorum and a complete copy.
 #[derive(Clone, Copy)]
 struct State {
     reads: bool,
@@ -74,7 +73,7 @@ struct State {
     copies: bool,
 }
 
-/// The state of one partition in all three.
+/// One partition's state before, during and after the change.
 struct States([State; 3]);
 
 impl States {
@@ -90,7 +89,7 @@ impl Quorums {
         }
     }
 
-    /// So many copies of a row, whichever they are, have every acknowledged write.
+    /// Returns the smallest number of copies that is certain to contain every acknowledged write.
     pub(super) fn covering_copies(self, copies: usize) -> usize {
         (copies + 1).saturating_sub(Self::of(self.writes, copies)).max(1)
     }
@@ -99,44 +98,44 @@ impl Quorums {
 impl FailureImpact {
     fn add(&mut self, partition: PartitionId, with: &States, without: &States) {
         let phases = [&mut self.before, &mut self.during, &mut self.after];
-        for ((harm, with), without) in phases.into_iter().zip(with.0).zip(without.0) {
-            harm.reads += usize::from(with.reads && !without.reads);
-            harm.writes += usize::from(with.writes && !without.writes);
-            harm.lost.extend((with.copies && !without.copies).then_some(partition));
-            harm.copies = harm.lost.len();
+        for ((impact, with), without) in phases.into_iter().zip(with.0).zip(without.0) {
+            impact.reads += usize::from(with.reads && !without.reads);
+            impact.writes += usize::from(with.writes && !without.writes);
+            impact.lost.extend((with.copies && !without.copies).then_some(partition));
+            impact.copies = impact.lost.len();
         }
     }
 
-    /// Does it hurt nothing at any time?
+    /// Returns whether no partition is affected in any phase.
     pub fn is_harmless(&self) -> bool {
         *self == Self::default()
     }
 }
 
 impl<'a> Transition<'a> {
-    /// Was it declared dead, by this change or by the one before?
+    /// Returns whether this change or the previous one declares `node` dead.
     pub(super) fn is_dead(&self, node: &NodeId) -> bool {
         self.to.dead.contains(node) || self.from.dead.contains(node)
     }
 
-    /// Can it be counted on now?
+    /// Returns whether `node` is reachable and not declared dead.
     pub(super) fn is_available(&self, node: &NodeId) -> bool {
         !self.is_dead(node) && !self.down.contains(node)
     }
 
-    /// Every node of any of the versions, in the order of their ids, as the newest version has it that does.
+    /// Returns the nodes of all three layouts, each with its newest entry.
     pub(super) fn nodes(&self) -> BTreeMap<NodeId, &'a LayoutNode> {
         let layouts = [self.reading, self.from, self.to].into_iter();
         layouts.flat_map(|layout| &layout.nodes).map(|node| (node.id, node)).collect()
     }
 
-    /// Who has a whole copy, dead or alive.
+    /// Returns the nodes that have a complete copy of the partition, including dead ones.
     pub(super) fn complete_replicas(&self, partition: PartitionId) -> BTreeSet<NodeId> {
         let newcomers = self.from.primaries(partition).iter().filter(|node| self.synced.contains(node));
         self.reading.primaries(partition).iter().chain(newcomers).copied().collect()
     }
 
-    /// How the partition is without the living nodes that are `gone`.
+    /// Returns the partition's states if the nodes selected by `gone` fail too.
     fn states(&self, partition: PartitionId, gone: impl Fn(&NodeId) -> bool) -> States {
         let [reading, old, new] = [self.reading, self.from, self.to].map(|layout| layout.primaries(partition));
         let now = |node: &NodeId| self.is_available(node) && !gone(node);
@@ -144,7 +143,7 @@ impl<'a> Transition<'a> {
         let enough = |wanted: Option<usize>, row: &[NodeId], up: &dyn Fn(&NodeId) -> bool| {
             row.iter().filter(|node| up(node)).count() >= Quorums::of(wanted, row.len())
         };
-        let Quorums { reads, writes } = self.needs;
+        let Quorums { reads, writes } = self.quorums;
         let before = State {
             reads: enough(reads, reading, &now),
             writes: enough(writes, reading, &now) && enough(writes, old, &now),
@@ -161,26 +160,26 @@ impl<'a> Transition<'a> {
 }
 
 impl FailureAnalysis {
-    /// Takes away every living node and every zone, one at a time.
-    pub(super) fn of(situation: &Transition<'_>) -> Self {
-        let (mut losses, nodes) = (Self::default(), situation.nodes());
-        situation.to.partitioning.all().for_each(|partition| losses.count(situation, &nodes, partition));
-        losses
+    /// Simulates the failure of each surviving node and of each zone.
+    pub(super) fn of(transition: &Transition<'_>) -> Self {
+        let (mut failures, nodes) = (Self::default(), transition.nodes());
+        transition.to.partitioning.all().for_each(|partition| failures.count(transition, &nodes, partition));
+        failures
     }
 
-    fn count(&mut self, situation: &Transition<'_>, nodes: &BTreeMap<NodeId, &LayoutNode>, partition: PartitionId) {
-        let rows = [situation.reading, situation.from, situation.to].map(|layout| layout.primaries(partition));
-        let living = rows.into_iter().flatten().copied().filter(|node| !situation.is_dead(node));
+    fn count(&mut self, transition: &Transition<'_>, nodes: &BTreeMap<NodeId, &LayoutNode>, partition: PartitionId) {
+        let rows = [transition.reading, transition.from, transition.to].map(|layout| layout.primaries(partition));
+        let living = rows.into_iter().flatten().copied().filter(|node| !transition.is_dead(node));
         let touched: BTreeSet<NodeId> = living.collect();
-        let with = situation.states(partition, |_| false);
+        let with = transition.states(partition, |_| false);
         self.baseline.add(partition, &States::HEALTHY, &with);
         for &node in &touched {
-            let without = situation.states(partition, |gone| *gone == node);
+            let without = transition.states(partition, |gone| *gone == node);
             self.nodes.entry(node).or_default().add(partition, &with, &without);
         }
         let zone_of = |node: &NodeId| nodes.get(node).map(|node| node.zone.as_str());
         for zone in touched.iter().filter_map(zone_of).collect::<BTreeSet<&str>>() {
-            let without = situation.states(partition, |gone| zone_of(gone) == Some(zone));
+            let without = transition.states(partition, |gone| zone_of(gone) == Some(zone));
             self.zones.entry(zone.to_owned()).or_default().add(partition, &with, &without);
         }
     }
@@ -191,83 +190,84 @@ mod tests {
     use super::*;
     use crate::ring::layout::testing::{layout, nodes, zoned};
 
-    /// At rest, everyone there, majorities.
+    /// Returns a change in a healthy, idle cluster with majority quorums.
     fn change<'a>(from: &'a Layout, to: &'a Layout) -> Transition<'a> {
-        Transition { reading: from, from, to, synced: &[], down: &[], needs: Quorums { reads: None, writes: None } }
+        Transition { reading: from, from, to, synced: &[], down: &[], quorums: Quorums { reads: None, writes: None } }
     }
 
-    /// Not one partition of it survives.
+    /// Returns the impact of losing every partition.
     fn all_of(layout: &Layout) -> Impact {
         let all: Vec<PartitionId> = layout.partitioning.all().collect();
         Impact { reads: all.len(), writes: all.len(), copies: all.len(), lost: all }
     }
 
     #[test]
-    fn three_copies_in_three_zones_survive_any_one_loss() {
+    fn three_copies_in_three_zones_survive_any_single_failure() {
         let nodes = zoned(&[2, 2, 2]);
         let from = layout(32, 3, nodes[..5].to_vec());
         let to = from.change(nodes, 3).unwrap();
-        let losses = FailureAnalysis::of(&change(&from, &to));
-        assert_eq!((losses.nodes.len(), losses.zones.len()), (6, 3));
-        assert!(losses.nodes.values().chain(losses.zones.values()).all(FailureImpact::is_harmless));
+        let failures = FailureAnalysis::of(&change(&from, &to));
+        assert_eq!((failures.nodes.len(), failures.zones.len()), (6, 3));
+        assert!(failures.nodes.values().chain(failures.zones.values()).all(FailureImpact::is_harmless));
     }
 
     #[test]
-    fn in_one_zone_everything_is_lost_with_it() {
+    fn failure_of_the_only_zone_loses_everything() {
         let layout = layout(32, 3, nodes(4));
-        let losses = FailureAnalysis::of(&change(&layout, &layout));
+        let failures = FailureAnalysis::of(&change(&layout, &layout));
         let all = all_of(&layout);
-        assert_eq!(losses.zones["z0"], FailureImpact { before: all.clone(), during: all.clone(), after: all });
-        assert!(losses.nodes.values().all(FailureImpact::is_harmless));
+        assert_eq!(failures.zones["z0"], FailureImpact { before: all.clone(), during: all.clone(), after: all });
+        assert!(failures.nodes.values().all(FailureImpact::is_harmless));
     }
 
     #[test]
-    fn while_copies_are_under_way_only_the_old_rows_are_whole() {
+    fn only_old_copies_are_complete_during_a_change() {
         let nodes = nodes(2);
         let from = layout(8, 1, nodes[..1].to_vec());
         let to = from.change(nodes.clone(), 2).unwrap();
-        let losses = FailureAnalysis::of(&change(&from, &to)).nodes;
+        let failures = FailureAnalysis::of(&change(&from, &to)).nodes;
         let all = all_of(&from);
         let after = Impact { copies: 0, lost: Vec::new(), ..all };
-        assert_eq!(losses[&nodes[0].id], FailureImpact { before: all.clone(), during: all, after });
-        assert_eq!(losses[&nodes[1].id].during, Impact { writes: 8, ..Impact::default() });
+        assert_eq!(failures[&nodes[0].id], FailureImpact { before: all.clone(), during: all, after });
+        assert_eq!(failures[&nodes[1].id].during, Impact { writes: 8, ..Impact::default() });
     }
 
     #[test]
-    fn newcomers_of_a_change_under_way_have_nothing_yet() {
+    fn new_nodes_of_an_unfinished_change_have_no_complete_copies() {
         let nodes = nodes(3);
         let first = layout(8, 1, nodes[..1].to_vec());
         let second = first.change(nodes[1..2].to_vec(), 1).unwrap();
         let third = second.change(nodes[1..].to_vec(), 1).unwrap();
-        let losses = FailureAnalysis::of(&Transition { reading: &first, ..change(&second, &third) });
+        let failures = FailureAnalysis::of(&Transition { reading: &first, ..change(&second, &third) });
         let all = all_of(&first);
         assert_eq!(
-            losses.nodes[&nodes[0].id],
+            failures.nodes[&nodes[0].id],
             FailureImpact { before: all.clone(), during: all, after: Impact::default() }
         );
-        assert_eq!(losses.nodes[&nodes[1].id].before, Impact { writes: 8, ..Impact::default() });
+        assert_eq!(failures.nodes[&nodes[1].id].before, Impact { writes: 8, ..Impact::default() });
     }
 
     #[test]
-    fn beside_one_that_is_not_reached_another_loss_takes_the_quorum() {
+    fn second_failure_with_one_node_down_loses_the_quorum() {
         let nodes = nodes(3);
         let layout = layout(32, 3, nodes.clone());
-        let losses = FailureAnalysis::of(&Transition { down: &[nodes[0].id], ..change(&layout, &layout) });
-        assert_eq!(losses.nodes[&nodes[0].id], FailureImpact::default());
-        let harm = Impact { reads: 32, writes: 32, ..Impact::default() };
-        // The change does not end before it is back.
-        let loss = FailureImpact { before: harm.clone(), during: harm, after: Impact::default() };
-        assert_eq!((&losses.nodes[&nodes[1].id], losses.baseline), (&loss, FailureImpact::default()));
+        let failures = FailureAnalysis::of(&Transition { down: &[nodes[0].id], ..change(&layout, &layout) });
+        assert_eq!(failures.nodes[&nodes[0].id], FailureImpact::default());
+        let impact = Impact { reads: 32, writes: 32, ..Impact::default() };
+        // The change finishes only after the down node has returned.
+        let loss = FailureImpact { before: impact.clone(), during: impact, after: Impact::default() };
+        assert_eq!((&failures.nodes[&nodes[1].id], failures.baseline), (&loss, FailureImpact::default()));
     }
 
     #[test]
-    fn what_is_stopped_without_any_further_loss_is_told() {
+    fn baseline_reports_quorums_lost_without_further_failures() {
         let nodes = nodes(3);
         let from = layout(32, 3, nodes.clone());
         let to = from.change(nodes.clone(), 2).unwrap();
-        let needs = Quorums { reads: None, writes: Some(3) };
+        let quorums = Quorums { reads: None, writes: Some(3) };
         let stopped = Impact { writes: 32, ..Impact::default() };
-        let anyway = |down: &[NodeId]| FailureAnalysis::of(&Transition { needs, down, ..change(&from, &to) }).baseline;
+        let anyway =
+            |down: &[NodeId]| FailureAnalysis::of(&Transition { quorums, down, ..change(&from, &to) }).baseline;
         assert_eq!(
             anyway(&[]),
             FailureImpact { before: Impact::default(), during: stopped.clone(), after: stopped.clone() }
@@ -276,14 +276,14 @@ mod tests {
     }
 
     #[test]
-    fn beside_the_dead_one_more_loss_takes_the_quorum() {
+    fn second_failure_with_one_node_dead_loses_the_quorum() {
         let nodes = nodes(4);
         let from = layout(32, 3, nodes.clone());
         let to = from.change(nodes[1..].to_vec(), 3).unwrap().declaring_dead([nodes[0].id]).unwrap();
-        let losses = FailureAnalysis::of(&change(&from, &to));
-        assert!(!losses.nodes.contains_key(&nodes[0].id));
+        let failures = FailureAnalysis::of(&change(&from, &to));
+        assert!(!failures.nodes.contains_key(&nodes[0].id));
         let shared = |node: NodeId| from.partitions_of(nodes[0].id).filter(|&p| from.is_primary(p, node)).count();
-        for (&node, loss) in &losses.nodes {
+        for (&node, loss) in &failures.nodes {
             assert_eq!((loss.before.reads, loss.during.reads), (shared(node), shared(node)));
             assert_eq!(loss.after, Impact::default());
         }

@@ -1,18 +1,18 @@
-//! What a change of the layout transfers.
+//! The data transfers of a layout change.
 
 use crate::base::NodeId;
 use crate::ring::{Layout, PartitionId};
 
-/// A copy gained: the node must come to hold the partition.
+/// One copy that a node must receive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Move {
-    /// What is copied.
+    /// The partition to copy.
     pub partition: PartitionId,
-    /// Who gains the copy.
+    /// The receiving node.
     pub node: NodeId,
 }
 
-/// The copies gained from one layout to another of the same cluster, in the order of partitions.
+/// Returns the copies that are in `to` but not in `from`, sorted by partition.
 pub fn moves(from: &Layout, to: &Layout) -> Vec<Move> {
     let gained = |partition| {
         let gainers = to.primaries(partition).iter().filter(move |&&node| !from.is_primary(partition, node));
@@ -27,7 +27,7 @@ mod tests {
     use crate::ring::layout::testing::{layout, nodes};
 
     #[test]
-    fn a_new_node_gains_exactly_what_it_then_owns() {
+    fn new_node_receives_exactly_its_partitions() {
         let all = nodes(4);
         let three = layout(64, 3, all[..3].to_vec());
         let four = three.change(all.clone(), 3).unwrap();

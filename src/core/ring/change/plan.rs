@@ -1,4 +1,4 @@
-//! What a change means before it is made: what moves, how long that takes, and what may fail meanwhile.
+//! Previews a layout change: the data to transfer, the duration, and the effect on fault tolerance.
 
 use super::impact::{FailureAnalysis, Quorums, Transition};
 use crate::base::NodeId;
@@ -8,155 +8,155 @@ use crate::ring::{FailureImpact, Layout, LayoutNode, PartitionId, moves};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What is known besides the two layouts.
+/// Optional information about the cluster that refines a [`ChangePlan`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Estimates<'a> {
-    /// Bytes of one copy of each partition, in order. Without them moves are told in partitions alone.
+    /// The size in bytes of one copy of each partition. Without it, the plan counts only partitions.
     pub bytes: Option<&'a [u64]>,
-    /// Bytes per second that a node sends, and as many that it receives.
+    /// The rate at which a node sends and receives, in bytes per second.
     pub rate: Option<u64>,
-    /// R; without it, a majority of the copies; [`ALL_COPIES`](super::ALL_COPIES) of any N.
+    /// The read quorum R. `None` means a majority; see also [`super::ALL_COPIES`].
     pub reads: Option<usize>,
-    /// W, likewise.
+    /// The write quorum W, in the same form.
     pub writes: Option<usize>,
-    /// Nodes that nobody reaches now.
+    /// The nodes that are currently unreachable.
     pub down: &'a [NodeId],
-    /// The version that reads go by, if a change before this one is under way: only its owners have whole copies.
+    /// The layout that reads use, if an earlier change is in progress. Only its primaries have complete copies.
     pub reading: Option<&'a Layout>,
-    /// Nodes that have all of their copies by the layout in force all the same.
+    /// The nodes that have already bootstrapped their partitions of the current layout.
     pub synced: &'a [NodeId],
 }
 
-/// A number in the layout in force, and in the next.
+/// A value in the current and in the planned layout.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BeforeAfter<T> {
-    /// In force.
+    /// The value in the current layout.
     pub before: T,
-    /// Planned.
+    /// The value in the planned layout.
     pub after: T,
 }
 
-/// What a change means.
+/// The preview of a layout change.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ChangePlan {
-    /// Versions.
+    /// The layout version.
     pub version: BeforeAfter<u64>,
-    /// Slices of the hash space.
+    /// The number of partitions.
     pub partitions: u32,
-    /// Copies wanted of each partition.
+    /// The replication factor.
     pub replicas: BeforeAfter<usize>,
-    /// Copies there are of each: fewer than wanted when nodes are fewer.
+    /// The number of copies per partition: the replication factor, capped at the number of nodes.
     pub copies: BeforeAfter<usize>,
-    /// Over how many zones the copies of a partition are spread, at least.
+    /// The minimum number of zones that the copies of a partition span.
     pub spread: BeforeAfter<usize>,
-    /// Copies that are transferred.
+    /// The number of partition copies to transfer.
     pub moves: usize,
-    /// Bytes that are transferred, if sizes are known. What is written meanwhile comes on top.
+    /// The bytes to transfer, if sizes are known. Excludes writes during the change.
     pub bytes: Option<u64>,
-    /// How long the busiest node is busy at the pace, if both are known.
+    /// The estimated duration for the busiest node in seconds, if sizes and rate are known.
     pub seconds: Option<u64>,
-    /// Every node of either version, by name.
+    /// The nodes of both layouts, sorted by name.
     pub nodes: Vec<NodePlan>,
-    /// Every zone of either version, by name.
+    /// The zones of both layouts, sorted by name.
     pub zones: Vec<ZonePlan>,
-    /// Who sends to whom.
+    /// The transfers between each pair of nodes.
     pub links: Vec<TransferLink>,
-    /// What the dead took with them.
+    /// The data that may have been lost with the nodes declared dead.
     pub risk: DataAtRisk,
-    /// Nodes, by name, that nobody reaches now and nobody has declared dead: until they are back, nothing moves.
+    /// The names of unreachable nodes that are not declared dead. No data moves until they return.
     #[serde(default)]
     pub waits_for: Vec<String>,
-    /// What is hurt without any further loss.
+    /// The partitions that are unavailable even without a further failure.
     #[serde(default)]
     pub stopped: FailureImpact,
 }
 
-/// What a change means for one node.
+/// The effect of a change on one node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NodePlan {
-    /// Which.
+    /// The node's id.
     #[serde(with = "as_text")]
     pub id: NodeId,
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// Where it stands, or stood.
+    /// The node's zone in the newest layout that contains it.
     pub zone: String,
-    /// Its weight, or the one it had.
+    /// The node's capacity in the newest layout that contains it.
     pub capacity: u32,
-    /// Was it declared dead?
+    /// Whether the change declares the node dead.
     pub dead: bool,
-    /// What it holds; nothing if it is not in that version.
+    /// The node's partitions, or `None` for a layout that does not contain it.
     pub held: BeforeAfter<Option<Ownership>>,
-    /// Copies it must receive.
+    /// The number of copies that it receives.
     pub receives: usize,
-    /// Copies it may drop when the change is complete.
+    /// The number of copies that it drops after the change.
     pub drops: usize,
-    /// Copies others take from it.
+    /// The number of copies that it sends.
     pub sends: usize,
-    /// Bytes it receives, if sizes are known.
+    /// The bytes that it receives, if sizes are known.
     pub bytes_in: Option<u64>,
-    /// Bytes it sends, if sizes are known.
+    /// The bytes that it sends, if sizes are known.
     pub bytes_out: Option<u64>,
-    /// What its loss would do; none if it is dead already.
+    /// The impact of its failure, or `None` if it is declared dead.
     pub loss: Option<FailureImpact>,
 }
 
-/// What a node holds and what would be fair.
+/// A node's actual and ideal number of partitions.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub struct Ownership {
-    /// Partitions it holds.
+    /// The number of partitions of which the node is a primary.
     pub partitions: usize,
-    /// Its share by capacity, zones first.
+    /// The ideal number for its capacity, subject to the zone constraints.
     pub share: f64,
 }
 
-/// What a change means for one zone.
+/// The effect of a change on one zone.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ZonePlan {
-    /// Its name.
+    /// The zone's name.
     pub name: String,
-    /// Nodes in it.
+    /// The number of nodes in the zone.
     pub nodes: BeforeAfter<usize>,
-    /// Copies in it.
+    /// The number of partition copies in the zone.
     pub copies: BeforeAfter<usize>,
-    /// Most copies of one partition in it.
+    /// The maximum number of copies of one partition in the zone.
     pub most: BeforeAfter<usize>,
-    /// What its loss would do.
+    /// The impact of the zone's failure.
     pub loss: FailureImpact,
 }
 
-/// What one node sends to another. Any old primary that lives can serve; this is as if each copy came from the one
-/// that has the least to send so far.
+/// The estimated transfers from one node to another. The estimate assigns each copy to the surviving old primary with
+/// the least to send so far.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransferLink {
-    /// Who sends.
+    /// The sending node.
     #[serde(with = "as_text")]
     pub from: NodeId,
-    /// Who receives.
+    /// The receiving node.
     #[serde(with = "as_text")]
     pub to: NodeId,
-    /// Copies.
+    /// The number of partition copies.
     pub partitions: usize,
-    /// Their bytes, if sizes are known.
+    /// Their size in bytes, if known.
     pub bytes: Option<u64>,
 }
 
-/// Partitions of which the dead held so much that something may be lost. Empty if nobody is declared dead. Only whole copies count.
+/// The partitions that may lose data because nodes are declared dead. Only complete copies are considered.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DataAtRisk {
-    /// So few copies are reached that the latest writes may be on none of them: then they are gone, unless others come back.
+    /// Partitions with so few reachable copies that recent writes may be on none of them.
     pub below_quorum: Vec<PartitionId>,
-    /// No copy lives: everything is gone, unless one of the dead comes back.
+    /// Partitions whose complete copies are all on dead nodes.
     pub no_copy: Vec<PartitionId>,
 }
 
 impl ChangePlan {
-    /// What going from one layout to the next of the same cluster means.
+    /// Computes the preview of changing from a layout to its successor.
     pub fn of(from: &Layout, to: &Layout, estimates: &Estimates<'_>) -> Self {
-        let needs = Quorums { reads: estimates.reads, writes: estimates.writes };
+        let quorums = Quorums { reads: estimates.reads, writes: estimates.writes };
         let Estimates { down, synced, .. } = *estimates;
-        let situation = Transition { reading: estimates.reading.unwrap_or(from), from, to, synced, down, needs };
-        let losses = FailureAnalysis::of(&situation);
+        let transition = Transition { reading: estimates.reading.unwrap_or(from), from, to, synced, down, quorums };
+        let failures = FailureAnalysis::of(&transition);
         let mut plan = Self {
             version: BeforeAfter { before: from.version, after: to.version },
             partitions: to.partitioning.count(),
@@ -166,14 +166,14 @@ impl ChangePlan {
             moves: 0,
             bytes: estimates.bytes.map(|_| 0),
             seconds: None,
-            nodes: node_plans(&situation, &losses, estimates),
-            zones: zone_plans(&situation, &losses),
+            nodes: node_plans(&transition, &failures, estimates),
+            zones: zone_plans(&transition, &failures),
             links: Vec::new(),
-            risk: DataAtRisk::of(&situation),
+            risk: DataAtRisk::of(&transition),
             waits_for: Vec::new(),
-            stopped: losses.baseline,
+            stopped: failures.baseline,
         };
-        plan.count_moves(&situation, estimates);
+        plan.count_moves(&transition, estimates);
         let busiest = plan.nodes.iter().flat_map(|node| [node.bytes_in, node.bytes_out]).flatten().max();
         plan.seconds = busiest.zip(estimates.rate).map(|(bytes, pace)| bytes.div_ceil(pace.max(1)));
         plan.nodes.sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
@@ -182,9 +182,9 @@ impl ChangePlan {
         plan
     }
 
-    /// Counts what every node receives and sends. The nodes are still in the order of their ids.
-    fn count_moves(&mut self, situation: &Transition<'_>, estimates: &Estimates<'_>) {
-        let Transition { reading, from, to, .. } = *situation;
+    /// Counts the transfers of each node. `self.nodes` must still be sorted by id.
+    fn count_moves(&mut self, transition: &Transition<'_>, estimates: &Estimates<'_>) {
+        let Transition { reading, from, to, .. } = *transition;
         let mut links: BTreeMap<(NodeId, NodeId), TransferLink> = BTreeMap::new();
         let mut sent: BTreeMap<NodeId, (u64, usize)> = BTreeMap::new();
         let bytes_of = |partition: PartitionId| {
@@ -198,7 +198,7 @@ impl ChangePlan {
                 node.receives += 1;
                 add(&mut node.bytes_in, bytes);
             }
-            let living = reading.primaries(gain.partition).iter().copied().filter(|node| !situation.is_dead(node));
+            let living = reading.primaries(gain.partition).iter().copied().filter(|node| !transition.is_dead(node));
             let Some(source) = living.min_by_key(|node| sent.get(node).copied().unwrap_or_default()) else { continue };
             let so_far = sent.entry(source).or_default();
             *so_far = (so_far.0.saturating_add(bytes.unwrap_or_default()), so_far.1 + 1);
@@ -226,20 +226,20 @@ impl ChangePlan {
 }
 
 impl DataAtRisk {
-    fn of(situation: &Transition<'_>) -> Self {
+    fn of(transition: &Transition<'_>) -> Self {
         let mut risk = Self::default();
-        if situation.to.dead.is_empty() {
+        if transition.to.dead.is_empty() {
             return risk;
         }
-        for partition in situation.from.partitioning.all() {
-            let (whole, copies) =
-                (situation.complete_replicas(partition), situation.reading.primaries(partition).len());
-            if whole.iter().all(|node| situation.is_dead(node)) {
+        for partition in transition.from.partitioning.all() {
+            let (complete, copies) =
+                (transition.complete_replicas(partition), transition.reading.primaries(partition).len());
+            if complete.iter().all(|node| transition.is_dead(node)) {
                 risk.no_copy.push(partition);
                 continue;
             }
-            let reached = whole.iter().filter(|node| situation.is_available(node)).count();
-            if reached < situation.needs.covering_copies(copies) {
+            let reached = complete.iter().filter(|node| transition.is_available(node)).count();
+            if reached < transition.quorums.covering_copies(copies) {
                 risk.below_quorum.push(partition);
             }
         }
@@ -251,9 +251,9 @@ fn add(sum: &mut Option<u64>, bytes: Option<u64>) {
     *sum = sum.zip(bytes).map(|(sum, bytes)| sum.saturating_add(bytes));
 }
 
-/// All nodes of the versions in the order of their ids, nothing moved yet.
-fn node_plans(situation: &Transition<'_>, losses: &FailureAnalysis, estimates: &Estimates<'_>) -> Vec<NodePlan> {
-    let Transition { from, to, .. } = *situation;
+/// Returns an entry without transfers for each node, sorted by id.
+fn node_plans(transition: &Transition<'_>, failures: &FailureAnalysis, estimates: &Estimates<'_>) -> Vec<NodePlan> {
+    let Transition { from, to, .. } = *transition;
     let (before, after) = (held(from), held(to));
     let plan = |(id, node): (NodeId, &LayoutNode)| NodePlan {
         id,
@@ -267,9 +267,9 @@ fn node_plans(situation: &Transition<'_>, losses: &FailureAnalysis, estimates: &
         sends: 0,
         bytes_in: estimates.bytes.map(|_| 0),
         bytes_out: estimates.bytes.map(|_| 0),
-        loss: (!to.dead.contains(&id)).then(|| losses.nodes.get(&id).cloned().unwrap_or_default()),
+        loss: (!to.dead.contains(&id)).then(|| failures.nodes.get(&id).cloned().unwrap_or_default()),
     };
-    situation.nodes().into_iter().map(plan).collect()
+    transition.nodes().into_iter().map(plan).collect()
 }
 
 fn held(layout: &Layout) -> BTreeMap<NodeId, Ownership> {
@@ -285,9 +285,9 @@ fn held(layout: &Layout) -> BTreeMap<NodeId, Ownership> {
     held
 }
 
-fn zone_plans(situation: &Transition<'_>, losses: &FailureAnalysis) -> Vec<ZonePlan> {
-    let Transition { from, to, .. } = *situation;
-    let names: BTreeSet<&str> = situation.nodes().into_values().map(|node| node.zone.as_str()).collect();
+fn zone_plans(transition: &Transition<'_>, failures: &FailureAnalysis) -> Vec<ZonePlan> {
+    let Transition { from, to, .. } = *transition;
+    let names: BTreeSet<&str> = transition.nodes().into_values().map(|node| node.zone.as_str()).collect();
     let (before, after) = (zones_of(from), zones_of(to));
     let plan = |name: &str| {
         let (before, after) = (before.get(name).copied(), after.get(name).copied());
@@ -297,13 +297,13 @@ fn zone_plans(situation: &Transition<'_>, losses: &FailureAnalysis) -> Vec<ZoneP
             nodes: BeforeAfter { before: before.nodes, after: after.nodes },
             copies: BeforeAfter { before: before.copies, after: after.copies },
             most: BeforeAfter { before: before.most, after: after.most },
-            loss: losses.zones.get(name).cloned().unwrap_or_default(),
+            loss: failures.zones.get(name).cloned().unwrap_or_default(),
         }
     };
     names.into_iter().map(plan).collect()
 }
 
-/// One zone in one version.
+/// Statistics of one zone in one layout.
 #[derive(Clone, Copy, Default)]
 struct ZoneCount {
     nodes: usize,
@@ -336,7 +336,7 @@ fn least_spread(layout: &Layout) -> usize {
     layout.partitioning.all().map(|partition| copies_by_zone(layout, partition).len()).min().unwrap_or_default()
 }
 
-/// Node ids as their text: as numbers they exceed what many readers of JSON can hold.
+/// Serializes node ids as strings, because many JSON parsers cannot represent 64-bit integers.
 mod as_text {
     use crate::base::NodeId;
     use serde::de::Error;
@@ -357,7 +357,7 @@ mod tests {
     use crate::ring::layout::testing::{layout, nodes, zoned};
 
     #[test]
-    fn a_join_is_told_by_node_link_bytes_and_time() {
+    fn join_is_reported_per_node_and_link_with_bytes_and_duration() {
         let all = nodes(4);
         let from = layout(64, 3, all[..3].to_vec());
         let to = from.change(all.clone(), 3).unwrap();
@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn without_sizes_there_are_no_bytes_and_no_time() {
+    fn bytes_and_duration_are_absent_without_sizes() {
         let all = nodes(4);
         let from = layout(64, 3, all[..3].to_vec());
         let to = from.change(all, 3).unwrap();
@@ -384,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn the_dead_send_nothing_and_what_they_alone_held_is_named() {
+    fn dead_nodes_send_nothing_and_their_partitions_are_at_risk() {
         let all = nodes(5);
         let from = layout(64, 3, all.clone());
         let dead = [all[0].id, all[1].id, all[2].id];
@@ -400,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_that_was_never_made_saves_nothing() {
+    fn unfinished_copy_does_not_reduce_the_risk() {
         let all = nodes(3);
         let first = layout(16, 1, all[..1].to_vec());
         let second = first.change(all[1..2].to_vec(), 1).unwrap();
@@ -410,19 +410,19 @@ mod tests {
         };
         assert_eq!(plan(Some(&first), &[]).no_copy.len(), 16);
         assert_eq!(plan(None, &[]), DataAtRisk::default());
-        // It has got everything already, although reads do not go by it yet.
+        // The new node has finished bootstrapping, although reads have not switched to it yet.
         let synced = Estimates { reading: Some(&first), synced: &[all[1].id], ..Estimates::default() };
         assert_eq!(ChangePlan::of(&second, &third, &synced).risk, DataAtRisk::default());
-        // Who leaves is still needed, and told of.
+        // A leaving node is still needed, so the plan includes it.
         let leaver = ChangePlan::of(&second, &second, &Estimates { reading: Some(&first), ..Estimates::default() });
         let needed = leaver.nodes.iter().find(|node| node.id == all[0].id).and_then(|node| node.loss.clone());
         assert_eq!(needed.unwrap().before.copies, 16);
-        // It may come back with everything.
+        // A down node may return with its data.
         assert_eq!(plan(None, &[all[1].id]).below_quorum.len(), 16);
     }
 
     #[test]
-    fn what_one_disk_has_acknowledged_is_at_risk_with_any_of_the_dead() {
+    fn any_dead_node_puts_data_at_risk_with_write_quorum_one() {
         let all = nodes(4);
         let from = layout(16, 3, all.clone());
         let to = from.change(all[1..].to_vec(), 3).unwrap().declaring_dead([all[0].id]).unwrap();
@@ -432,7 +432,7 @@ mod tests {
     }
 
     #[test]
-    fn zones_are_told_with_their_copies() {
+    fn zones_are_reported_with_their_copies() {
         let all = zoned(&[2, 2, 1]);
         let from = layout(64, 3, all[..4].to_vec());
         let to = from.change(all, 3).unwrap();
@@ -444,12 +444,12 @@ mod tests {
             (BeforeAfter { before: 0, after: 1 }, BeforeAfter { before: 0, after: 64 })
         );
         assert_eq!((plan.zones[0].most, plan.zones[0].copies.after), (BeforeAfter { before: 2, after: 1 }, 64));
-        // One zone held two copies of some partitions: while the change lasts its loss stops them.
+        // One zone held two copies of some partitions, so its failure blocks them until the change finishes.
         assert!(plan.zones[0].loss.during.reads > 0 && plan.zones[0].loss.after.reads == 0);
     }
 
     #[test]
-    fn a_plan_survives_its_encoding() {
+    fn plan_round_trips_through_encoding() {
         let all = nodes(4);
         let from = layout(16, 3, all[..3].to_vec());
         let plan = ChangePlan::of(&from, &from.change(all, 3).unwrap(), &Estimates::default());

@@ -1,149 +1,155 @@
-//! Changes that are staged: what an operator wants of the next layout, as data.
+//! Changes that an operator has staged for the next layout.
 
 use crate::base::NodeId;
 use crate::ring::{Layout, LayoutError, LayoutNode, MAX_NODES, MAX_REPLICAS};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// Most changes staged at once: every node of the largest layout may leave and another join.
+/// Maximum number of staged changes. Enough to replace every node of the largest layout.
 pub const MAX_STAGED: usize = 2 * MAX_NODES;
 
-/// One thing that shall be different in the next version.
+/// One change to the layout.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Change {
-    /// A node comes.
+    /// Adds a node.
     Join {
-        /// Which, with its zone, capacity and addresses.
+        /// The new node.
         node: LayoutNode,
     },
-    /// A node goes.
+    /// Removes a node.
     Leave {
-        /// Which.
+        /// The node to remove.
         node: NodeId,
-        /// Can it still be copied from?
+        /// Whether the node can still serve as a source of data.
         declared: Departure,
     },
-    /// A node takes the place of another: if their shares are equal, its copies and no others move.
+    /// Replaces a node. If both have the same zone and capacity, only the old node's copies move.
     Replace {
-        /// Who goes.
+        /// The node to remove.
         old: NodeId,
-        /// Who comes.
+        /// The node that takes its place.
         new: LayoutNode,
-        /// Can the old one still be copied from?
+        /// Whether the old node can still serve as a source of data.
         declared: Departure,
     },
-    /// A node's share becomes larger or smaller.
+    /// Changes a node's capacity.
     Weight {
-        /// Whose.
+        /// The node to change.
         node: NodeId,
-        /// At least 1.
+        /// The new capacity, at least 1.
         capacity: u32,
     },
-    /// A node stands, or is said to stand, elsewhere.
+    /// Changes a node's zone.
     Zone {
-        /// Which node.
+        /// The node to change.
         node: NodeId,
-        /// Where.
+        /// The new zone.
         zone: String,
     },
-    /// Another number of copies (N), 1 to [`MAX_REPLICAS`].
+    /// Changes the replication factor N, which must be 1 to [`MAX_REPLICAS`].
     Replicas(usize),
 }
 
-/// What the operator says of a node that goes. Only a person can know that a node is dead for good.
+/// How a node leaves. Only an operator can decide that a node has failed permanently.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Departure {
-    /// It answers, or will again: it stays until all it has is copied.
+    /// The node is up or will return. The change waits until its data has been copied.
     Alive,
-    /// It never comes back: nobody waits for it, and what only it had is lost.
+    /// The node will not return. The change does not wait for it, and data that only it held is lost.
     Dead,
 }
 
-/// Changes in the order in which they were staged, and the version of the layout they start from.
+/// A list of staged changes and the layout version that they apply to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StagedChanges {
-    /// The version they change. With another one in force they are void.
+    /// The base version. The changes become invalid once another version is current.
     pub base: u64,
-    /// Each is possible after those before it.
+    /// The changes in staging order. Each is valid after the preceding ones.
     pub changes: Vec<Change>,
 }
 
-/// Why a change is not possible, and what would be.
+/// Why a change cannot be staged or planned.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
-    /// They were staged on another version.
-    #[error("staged on layout {base}, but layout {current} is in force; abort and stage again")]
+    /// The layout has changed since staging.
+    #[error(
+        "the changes were staged on layout {base}, but the current layout is {current}; abort and stage them again"
+    )]
     Outdated {
-        /// Staged on this version.
+        /// The version that the changes were staged on.
         base: u64,
-        /// The version in force.
+        /// The current version.
         current: u64,
     },
-    /// Nothing is staged.
+    /// There are no changes to plan.
     #[error("nothing is staged; stage a change first")]
     NothingStaged,
-    /// [`MAX_STAGED`] reached.
-    #[error("{MAX_STAGED} changes are staged, and no more are allowed; apply them or abort")]
+    /// The limit of [`MAX_STAGED`] changes has been reached.
+    #[error("at most {MAX_STAGED} changes can be staged; apply or abort them first")]
     TooMany,
-    /// There is no such node.
-    #[error("node {0} is not in the layout; only its nodes can be changed")]
+    /// The node is not in the layout.
+    #[error("node {0} is not in the layout")]
     Unknown(NodeId),
-    /// It goes with these changes.
-    #[error("node {0} leaves with these changes; to keep it, abort and stage the others again")]
+    /// An earlier staged change removes the node.
+    #[error("node {0} is already staged to leave; to keep it, abort and stage the other changes again")]
     Leaving(NodeId),
-    /// It comes with these changes, so it cannot also go.
-    #[error("node {0:?} only joins with these changes; to leave it out, abort and stage the others again")]
+    /// An earlier staged change adds the node, so it cannot be removed.
+    #[error("node {0:?} is only staged to join; to omit it, abort and stage the other changes again")]
     Newcomer(String),
-    /// A node with this id is there.
-    #[error("node {id} is in the layout already, as {name:?}")]
+    /// A node with this id is already in the layout.
+    #[error("node {id} is already in the layout as {name:?}")]
     AlreadyThere {
-        /// Its id.
+        /// The node's id.
         id: NodeId,
-        /// Its name.
+        /// The node's name.
         name: String,
     },
-    /// It was declared dead, and what it has was given up.
-    #[error("node {0} was declared dead; it may come back with an empty data directory, under a new id")]
+    /// The node was declared dead, so its id cannot be reused.
+    #[error("node {0} was declared dead; it can rejoin with an empty data directory and a new id")]
     DeclaredDead(NodeId),
-    /// Another node has this name.
+    /// Another node has the same name.
     #[error("the name {name:?} is taken by node {by}; choose another")]
     NameTaken {
-        /// The name.
+        /// The duplicate name.
         name: String,
-        /// Whose it is.
+        /// The node that has the name.
         by: NodeId,
     },
-    /// An address that another node, or the same one, has already.
-    #[error("the address {address:?} is taken by node {by:?}; every node needs two of its own")]
+    /// An address is used twice, by two nodes or by the same one.
+    #[error(
+        "the address {address:?} is already used by node {by:?}; each node needs its own peer and membership \
+     addresses"
+    )]
     AddressTaken {
-        /// The address.
+        /// The duplicate address.
         address: String,
-        /// The name of the node that has it.
+        /// The name of the node that uses it.
         by: String,
     },
-    /// A node without an address.
-    #[error("node {0:?} lacks an address; every node needs one for data and one for membership")]
+    /// One of the node's addresses is empty.
+    #[error("node {0:?} is missing an address; each node needs a peer address and a membership address")]
     NoAddress(String),
-    /// Nobody would be left.
-    #[error("node {0:?} is the last one; let another join first")]
+    /// The change would remove the last node.
+    #[error("node {0:?} is the last node; add another one first")]
     LastNode(String),
-    /// It is so already.
+    /// The change would have no effect.
     #[error("{0} already; there is nothing to change")]
     Same(String),
-    /// The layout would not be one.
+    /// The resulting layout would be invalid.
     #[error(transparent)]
     Layout(#[from] LayoutError),
 }
 
 impl StagedChanges {
-    /// Nothing staged yet.
+    /// Creates an empty list based on `layout`.
     pub fn on(layout: &Layout) -> Self {
         Self { base: layout.version, changes: Vec::new() }
     }
 
-    /// Adds a change that is possible after those staged; otherwise nothing is altered. `layout` is the one in force.
+    /// Validates `change` against the current `layout` and the staged changes, and appends it. On error the list is
+    /// unchanged.
     pub fn stage(&mut self, layout: &Layout, change: Change) -> Result<(), ChangeError> {
         if self.changes.len() >= MAX_STAGED {
             return Err(ChangeError::TooMany);
@@ -153,8 +159,8 @@ impl StagedChanges {
         Ok(())
     }
 
-    /// Plans the version in which all of this is so. `layout` is the one in force; every change is checked anew, since
-    /// what was staged may have come from elsewhere.
+    /// Plans the successor of the current `layout` with all changes applied. The changes are validated again, because
+    /// they may have been deserialized.
     pub fn plan(&self, layout: &Layout) -> Result<Layout, ChangeError> {
         match self.changes.len() {
             0 => return Err(ChangeError::NothingStaged),
@@ -162,8 +168,8 @@ impl StagedChanges {
             _ => return Err(ChangeError::TooMany),
         }
         let draft = self.draft(layout)?;
-        let heirs = draft.replacements();
-        let next = layout.change_replacing(draft.nodes, draft.replicas, &heirs)?;
+        let replacements = draft.replacements();
+        let next = layout.change_replacing(draft.nodes, draft.replicas, &replacements)?;
         Ok(next.declaring_dead(draft.dead)?)
     }
 
@@ -183,13 +189,13 @@ impl StagedChanges {
     }
 }
 
-/// The next layout in the making.
+/// The node list and replication factor after some of the staged changes.
 struct Draft<'a> {
     layout: &'a Layout,
     nodes: Vec<LayoutNode>,
     replicas: usize,
     dead: BTreeSet<NodeId>,
-    /// Who goes, and who takes its place.
+    /// Pairs of (replaced node, replacement).
     replaced: Vec<(NodeId, NodeId)>,
 }
 
@@ -197,7 +203,7 @@ impl Draft<'_> {
     fn apply(&mut self, change: &Change) -> Result<(), ChangeError> {
         match change {
             Change::Join { node } => self.add_node(node, None),
-            // It left with an earlier change and is still waited for. Whether that is so, the caller knows.
+            // The node left in an earlier change that may still be waiting for it. The caller checks that.
             Change::Leave { node, declared: Departure::Dead } if self.has_left(*node) => {
                 self.dead.insert(*node);
                 Ok(())
@@ -232,8 +238,8 @@ impl Draft<'_> {
         }
     }
 
-    /// Adds a node; `place` goes, so that its name and addresses are free.
-    fn add_node(&mut self, node: &LayoutNode, place: Option<NodeId>) -> Result<(), ChangeError> {
+    /// Adds a node. It may reuse the name and addresses of the node that it replaces.
+    fn add_node(&mut self, node: &LayoutNode, index: Option<NodeId>) -> Result<(), ChangeError> {
         if let Some(there) = self.nodes.iter().find(|there| there.id == node.id) {
             return Err(ChangeError::AlreadyThere { id: node.id, name: there.name.clone() });
         }
@@ -243,7 +249,7 @@ impl Draft<'_> {
         if self.layout.dead.contains(&node.id) {
             return Err(ChangeError::DeclaredDead(node.id));
         }
-        let others = || self.nodes.iter().filter(|other| Some(other.id) != place);
+        let others = || self.nodes.iter().filter(|other| Some(other.id) != index);
         if node.name.is_empty() {
             return Err(LayoutError::Nameless(node.id).into());
         }
@@ -295,14 +301,14 @@ impl Draft<'_> {
             return Err(LayoutError::Replicas(replicas).into());
         }
         if self.replicas == replicas {
-            return Err(ChangeError::Same(format!("there are {replicas} replicas")));
+            return Err(ChangeError::Same(format!("the replication factor is {replicas}")));
         }
         self.replicas = replicas;
         Ok(())
     }
 
-    /// Those that can have the place of the one they replace: in another zone it would not be theirs, and copies that
-    /// may stay where they are would make way for them.
+    /// Returns the replacements within one zone. A replacement in another zone must not inherit the old node's copies,
+    /// because that would displace copies that could stay.
     fn replacements(&self) -> Vec<(NodeId, NodeId)> {
         let zone_of = |id: NodeId| self.nodes.iter().find(|node| node.id == id).map(|node| node.zone.as_str());
         let same =
@@ -347,7 +353,7 @@ mod tests {
         Ok(staged)
     }
 
-    fn refusal(layout: &Layout, changes: &[Change]) -> ChangeError {
+    fn rejection(layout: &Layout, changes: &[Change]) -> ChangeError {
         staged(layout, changes).unwrap_err()
     }
 
@@ -360,9 +366,9 @@ mod tests {
     }
 
     #[test]
-    fn all_that_is_staged_is_so_in_the_next_version() {
+    fn plan_applies_all_staged_changes() {
         let layout = layout(64, 3, nodes(5));
-        let id = |place: usize| layout.nodes[place].id;
+        let id = |index: usize| layout.nodes[index].id;
         let changes = [
             join(7, "x"),
             Change::Leave { node: id(0), declared: Departure::Dead },
@@ -380,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_staged_survives_its_encoding() {
+    fn staged_changes_round_trip_through_encoding() {
         let layout = layout(8, 2, nodes(3));
         let changes = [join(7, "x"), leave(layout.nodes[0].id), Change::Replicas(1)];
         let staged = staged(&layout, &changes).unwrap();
@@ -389,8 +395,8 @@ mod tests {
     }
 
     #[test]
-    fn who_replaces_another_takes_its_place_and_nothing_else_moves() {
-        // 192 copies do not divide by these zones: the roundings must stay where they are.
+    fn replacement_inherits_all_copies_and_nothing_else_moves() {
+        // 192 copies do not divide evenly among these zones, so the rounding must be inherited too.
         for replaced in 0..7 {
             let layout = layout(64, 3, zoned(&[3, 2, 2]));
             let old = layout.nodes[replaced].clone();
@@ -407,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn who_replaces_another_may_have_its_name_and_addresses() {
+    fn replacement_may_reuse_name_and_addresses() {
         let layout = layout(8, 2, nodes(3));
         let new = LayoutNode { id: NodeId(1), ..layout.nodes[0].clone() };
         let change = Change::Replace { old: layout.nodes[0].id, new, declared: Departure::Dead };
@@ -415,36 +421,36 @@ mod tests {
     }
 
     #[test]
-    fn what_is_impossible_is_refused_by_name_and_alters_nothing() {
+    fn invalid_change_gets_a_specific_error_and_is_not_staged() {
         let layout = layout(8, 2, nodes(3));
         let there = layout.nodes[0].clone();
         let id = there.id;
-        let stranger = NodeId(9);
-        assert_eq!(refusal(&layout, &[leave(stranger)]), ChangeError::Unknown(stranger));
-        assert_eq!(refusal(&layout, &[leave(id), leave(id)]), ChangeError::Leaving(id));
-        assert_eq!(refusal(&layout, &[join(9, "x"), leave(stranger)]), ChangeError::Newcomer("x".into()));
+        let unknown = NodeId(9);
+        assert_eq!(rejection(&layout, &[leave(unknown)]), ChangeError::Unknown(unknown));
+        assert_eq!(rejection(&layout, &[leave(id), leave(id)]), ChangeError::Leaving(id));
+        assert_eq!(rejection(&layout, &[join(9, "x"), leave(unknown)]), ChangeError::Newcomer("x".into()));
         let again = Change::Join { node: there.clone() };
-        assert!(matches!(refusal(&layout, std::slice::from_ref(&again)), ChangeError::AlreadyThere { .. }));
-        assert_eq!(refusal(&layout, &[leave(id), again]), ChangeError::Leaving(id));
-        assert!(matches!(refusal(&layout, &[join(9, "n1")]), ChangeError::NameTaken { .. }));
-        assert_eq!(refusal(&layout, &[join(9, "")]), LayoutError::Nameless(stranger).into());
+        assert!(matches!(rejection(&layout, std::slice::from_ref(&again)), ChangeError::AlreadyThere { .. }));
+        assert_eq!(rejection(&layout, &[leave(id), again]), ChangeError::Leaving(id));
+        assert!(matches!(rejection(&layout, &[join(9, "n1")]), ChangeError::NameTaken { .. }));
+        assert_eq!(rejection(&layout, &[join(9, "")]), LayoutError::Nameless(unknown).into());
         let moved = Change::Join { node: LayoutNode { address: there.address.clone(), ..node(9, "x", 0) } };
-        assert!(matches!(refusal(&layout, &[moved]), ChangeError::AddressTaken { by, .. } if by == "n0"));
+        assert!(matches!(rejection(&layout, &[moved]), ChangeError::AddressTaken { by, .. } if by == "n0"));
         let everybody: Vec<Change> = layout.nodes.iter().map(|node| leave(node.id)).collect();
-        assert_eq!(refusal(&layout, &everybody), ChangeError::LastNode("n2".into()));
+        assert_eq!(rejection(&layout, &everybody), ChangeError::LastNode("n2".into()));
         let weightless = Change::Weight { node: id, capacity: 0 };
-        assert_eq!(refusal(&layout, &[weightless]), LayoutError::ZeroCapacity("n0".into()).into());
-        assert!(matches!(refusal(&layout, &[Change::Weight { node: id, capacity: 1 }]), ChangeError::Same(_)));
-        assert!(matches!(refusal(&layout, &[Change::Zone { node: id, zone: "z0".into() }]), ChangeError::Same(_)));
-        assert!(matches!(refusal(&layout, &[Change::Replicas(2)]), ChangeError::Same(_)));
-        assert_eq!(refusal(&layout, &[Change::Replicas(17)]), LayoutError::Replicas(17).into());
+        assert_eq!(rejection(&layout, &[weightless]), LayoutError::ZeroCapacity("n0".into()).into());
+        assert!(matches!(rejection(&layout, &[Change::Weight { node: id, capacity: 1 }]), ChangeError::Same(_)));
+        assert!(matches!(rejection(&layout, &[Change::Zone { node: id, zone: "z0".into() }]), ChangeError::Same(_)));
+        assert!(matches!(rejection(&layout, &[Change::Replicas(2)]), ChangeError::Same(_)));
+        assert_eq!(rejection(&layout, &[Change::Replicas(17)]), LayoutError::Replicas(17).into());
         let mut staged = staged(&layout, &[Change::Replicas(1)]).unwrap();
-        assert!(staged.stage(&layout, leave(stranger)).is_err());
+        assert!(staged.stage(&layout, leave(unknown)).is_err());
         assert_eq!(staged.changes, [Change::Replicas(1)]);
     }
 
     #[test]
-    fn only_the_version_they_were_staged_on_can_be_changed() {
+    fn changes_apply_only_to_their_base_version() {
         let layout = layout(8, 2, nodes(3));
         let staged = staged(&layout, &[Change::Replicas(3)]).unwrap();
         let next = staged.plan(&layout).unwrap();
@@ -453,23 +459,23 @@ mod tests {
     }
 
     #[test]
-    fn who_dies_while_it_leaves_can_still_be_declared_dead() {
+    fn leaving_node_can_be_declared_dead() {
         let layout = layout(8, 2, nodes(4));
         let id = layout.nodes[0].id;
         let leaves = |declared| [Change::Leave { node: id, declared }];
         let next = staged(&layout, &leaves(Departure::Alive)).unwrap().plan(&layout).unwrap();
-        assert_eq!(refusal(&next, &leaves(Departure::Alive)), ChangeError::Unknown(id));
+        assert_eq!(rejection(&next, &leaves(Departure::Alive)), ChangeError::Unknown(id));
         let after = staged(&next, &leaves(Departure::Dead)).unwrap().plan(&next).unwrap();
         assert_eq!((after.dead, after.nodes), (vec![id], next.nodes));
-        assert!(after.placement == next.placement, "nothing moves");
+        assert!(after.placement == next.placement, "no copies may move");
     }
 
     #[test]
-    fn who_was_declared_dead_does_not_come_back_as_the_same() {
+    fn dead_node_cannot_rejoin_with_the_same_id() {
         let layout = layout(8, 2, nodes(3));
         let dead = layout.nodes[0].clone();
         let change = Change::Leave { node: dead.id, declared: Departure::Dead };
         let next = staged(&layout, &[change]).unwrap().plan(&layout).unwrap();
-        assert_eq!(refusal(&next, &[Change::Join { node: dead.clone() }]), ChangeError::DeclaredDead(dead.id));
+        assert_eq!(rejection(&next, &[Change::Join { node: dead.clone() }]), ChangeError::DeclaredDead(dead.id));
     }
 }

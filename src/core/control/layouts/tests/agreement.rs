@@ -1,6 +1,6 @@
-//! One step of an agreement at a time.
+//! Tests of individual Paxos steps.
 
-use super::{Scene, first, is_persist, message_of, next, send};
+use super::{Fixture, first, is_persist, message_of, next, send};
 use crate::base::NodeId;
 use crate::control::layouts::durable::MAX_DEFERRED;
 use crate::control::layouts::{ApplyError, LayoutEffect, LayoutEvent, LayoutInput, TransferMode};
@@ -33,7 +33,7 @@ fn apply(layout: &Arc<Layout>) -> LayoutInput {
     LayoutInput::Apply { request: 9, expected: layout.version - 1, layout: Arc::clone(layout) }
 }
 
-fn answer(effects: &[LayoutEffect]) -> Option<Result<(), ApplyError>> {
+fn response(effects: &[LayoutEffect]) -> Option<Result<(), ApplyError>> {
     effects.iter().find_map(|effect| match effect {
         LayoutEffect::Applied { request: 9, result } => Some(result.clone()),
         _ => None,
@@ -41,224 +41,224 @@ fn answer(effects: &[LayoutEffect]) -> Option<Result<(), ApplyError>> {
 }
 
 #[test]
-fn a_promise_and_an_acceptance_wait_for_the_disk() {
+fn promise_and_acceptance_are_sent_only_when_durable() {
     let one = first(&[1, 2, 3]);
     let two = next(&one, &[1, 2, 3, 4]);
-    let mut scene = Scene::of(2, &one);
+    let mut fixture = Fixture::of(2, &one);
     let at = ballot(1, 1);
-    assert!(is_persist(&scene.feed(message_of(1, prepare(at)))));
-    assert_eq!(scene.feed(LayoutInput::Persisted), [send(&[1], promise(at, None))]);
-    assert!(is_persist(&scene.feed(message_of(1, accept(at, &two)))));
-    assert_eq!(scene.feed(LayoutInput::Persisted), [send(&[1], accepted(at))]);
+    assert!(is_persist(&fixture.feed(message_of(1, prepare(at)))));
+    assert_eq!(fixture.feed(LayoutInput::Persisted), [send(&[1], promise(at, None))]);
+    assert!(is_persist(&fixture.feed(message_of(1, accept(at, &two)))));
+    assert_eq!(fixture.feed(LayoutInput::Persisted), [send(&[1], accepted(at))]);
 }
 
 #[test]
-fn what_comes_while_the_disk_writes_waits_for_the_next_write() {
-    let mut scene = Scene::of(2, &first(&[1, 2, 3]));
-    assert!(is_persist(&scene.feed(message_of(1, prepare(ballot(1, 1))))));
-    assert_eq!(scene.feed(message_of(3, prepare(ballot(1, 3)))), []);
-    let effects = scene.feed(LayoutInput::Persisted);
+fn vote_during_a_write_waits_for_the_next_write() {
+    let mut fixture = Fixture::of(2, &first(&[1, 2, 3]));
+    assert!(is_persist(&fixture.feed(message_of(1, prepare(ballot(1, 1))))));
+    assert_eq!(fixture.feed(message_of(3, prepare(ballot(1, 3)))), []);
+    let effects = fixture.feed(LayoutInput::Persisted);
     assert_eq!(effects[0], send(&[1], promise(ballot(1, 1), None)));
     assert!(is_persist(&effects[1..]));
-    assert_eq!(scene.feed(LayoutInput::Persisted), [send(&[3], promise(ballot(1, 3), None))]);
+    assert_eq!(fixture.feed(LayoutInput::Persisted), [send(&[3], promise(ballot(1, 3), None))]);
 }
 
 #[test]
-fn a_repeated_prepare_is_silent_and_a_lower_one_refused() {
-    let mut scene = Scene::of(2, &first(&[1, 2, 3]));
-    scene.hear(3, prepare(ballot(4, 3)));
-    assert_eq!(scene.hear(3, prepare(ballot(4, 3))), []);
-    let refused = LayoutMessage::Rejected { version: 2, ballot: ballot(3, 1), promised: ballot(4, 3) };
-    assert_eq!(scene.hear(1, prepare(ballot(3, 1))), [send(&[1], refused)]);
+fn duplicate_prepare_is_ignored_and_lower_ballot_is_rejected() {
+    let mut fixture = Fixture::of(2, &first(&[1, 2, 3]));
+    fixture.receive(3, prepare(ballot(4, 3)));
+    assert_eq!(fixture.receive(3, prepare(ballot(4, 3))), []);
+    let rejected = LayoutMessage::Rejected { version: 2, ballot: ballot(3, 1), promised: ballot(4, 3) };
+    assert_eq!(fixture.receive(1, prepare(ballot(3, 1))), [send(&[1], rejected)]);
 }
 
 #[test]
-fn a_vote_is_given_to_the_proposer_alone_and_by_members_alone() {
+fn only_members_vote_and_only_for_the_ballot_owner() {
     let one = first(&[1, 2, 3]);
-    assert_eq!(Scene::of(2, &one).hear(3, prepare(ballot(1, 1))), []);
-    assert_eq!(Scene::of(9, &one).hear(1, prepare(ballot(1, 1))), []);
+    assert_eq!(Fixture::of(2, &one).receive(3, prepare(ballot(1, 1))), []);
+    assert_eq!(Fixture::of(9, &one).receive(1, prepare(ballot(1, 1))), []);
 }
 
 #[test]
-fn the_next_proposer_hears_what_was_accepted() {
+fn promise_includes_the_accepted_layout() {
     let one = first(&[1, 2, 3]);
     let two = next(&one, &[1, 2, 3, 4]);
-    let mut scene = Scene::of(2, &one);
-    scene.hear(1, accept(ballot(1, 1), &two));
+    let mut fixture = Fixture::of(2, &one);
+    fixture.receive(1, accept(ballot(1, 1), &two));
     let shown = promise(ballot(2, 3), Some((ballot(1, 1), two)));
-    assert_eq!(scene.hear(3, prepare(ballot(2, 3))), [send(&[3], shown)]);
+    assert_eq!(fixture.receive(3, prepare(ballot(2, 3))), [send(&[3], shown)]);
 }
 
 #[test]
-fn a_majority_brings_the_layout_into_force() {
+fn majority_makes_the_layout_live() {
     let one = first(&[1, 2, 3]);
     let two = next(&one, &[1, 2, 3, 4]);
-    let mut scene = Scene::of(1, &one);
+    let mut fixture = Fixture::of(1, &one);
     let at = ballot(1, 1);
-    assert!(is_persist(&scene.feed(apply(&two))));
-    assert_eq!(scene.settle(LayoutInput::Persisted), [send(&[2, 3], prepare(at))]);
-    assert_eq!(scene.hear(3, promise(at, None)), [send(&[2, 3], accept(at, &two))]);
-    let effects = scene.hear(2, accepted(at));
+    assert!(is_persist(&fixture.feed(apply(&two))));
+    assert_eq!(fixture.settle(LayoutInput::Persisted), [send(&[2, 3], prepare(at))]);
+    assert_eq!(fixture.receive(3, promise(at, None)), [send(&[2, 3], accept(at, &two))]);
+    let effects = fixture.receive(2, accepted(at));
     assert!(effects.contains(&LayoutEffect::Event(LayoutEvent::Adopted { version: 2 })));
     assert_eq!(effects.last(), Some(&LayoutEffect::Applied { request: 9, result: Ok(()) }));
-    assert_eq!(scene.versions(), [1, 2]);
+    assert_eq!(fixture.versions(), [1, 2]);
 }
 
 #[test]
-fn the_first_ballot_is_known_only_once_it_is_durable() {
+fn ballot_is_used_only_once_it_is_durable() {
     let one = first(&[1, 2, 3]);
-    let mut scene = Scene::of(1, &one);
-    assert!(is_persist(&scene.feed(apply(&next(&one, &[1, 2])))));
-    assert_eq!(scene.feed(message_of(2, promise(ballot(1, 1), None))), []);
+    let mut fixture = Fixture::of(1, &one);
+    assert!(is_persist(&fixture.feed(apply(&next(&one, &[1, 2])))));
+    assert_eq!(fixture.feed(message_of(2, promise(ballot(1, 1), None))), []);
 }
 
 #[test]
-fn a_proposer_carries_out_what_was_accepted_and_its_operator_has_lost() {
+fn proposer_finishes_accepted_layout_and_reports_its_own_as_lost() {
     let one = first(&[1, 2, 3]);
-    let (wished, other) = (next(&one, &[1, 2, 3, 4]), next(&one, &[1, 2, 3, 5]));
-    let mut scene = Scene::of(1, &one);
-    scene.settle(apply(&wished));
+    let (requested, other) = (next(&one, &[1, 2, 3, 4]), next(&one, &[1, 2, 3, 5]));
+    let mut fixture = Fixture::of(1, &one);
+    fixture.settle(apply(&requested));
     let at = ballot(1, 1);
     let shown = promise(at, Some((ballot(0, 3), Arc::clone(&other))));
-    assert_eq!(scene.hear(3, shown), [send(&[2, 3], accept(at, &other))]);
-    let effects = scene.hear(3, accepted(at));
-    assert_eq!(answer(&effects), Some(Err(ApplyError::Lost { version: 2, winner: other.hash() })));
-    assert_eq!(scene.live().newest(), &other);
+    assert_eq!(fixture.receive(3, shown), [send(&[2, 3], accept(at, &other))]);
+    let effects = fixture.receive(3, accepted(at));
+    assert_eq!(response(&effects), Some(Err(ApplyError::Lost { version: 2, winner: other.hash() })));
+    assert_eq!(fixture.live().newest(), &other);
 }
 
 #[test]
-fn a_refusal_is_followed_by_a_higher_attempt() {
+fn rejection_is_followed_by_a_higher_ballot() {
     let one = first(&[1, 2, 3]);
-    let mut scene = Scene::of(1, &one);
-    scene.settle(apply(&next(&one, &[1, 2])));
-    scene.hear(2, LayoutMessage::Rejected { version: 2, ballot: ballot(1, 1), promised: ballot(7, 2) });
-    let effects = scene.wait();
+    let mut fixture = Fixture::of(1, &one);
+    fixture.settle(apply(&next(&one, &[1, 2])));
+    fixture.receive(2, LayoutMessage::Rejected { version: 2, ballot: ballot(1, 1), promised: ballot(7, 2) });
+    let effects = fixture.wait();
     assert_eq!(effects, [send(&[2, 3], prepare(ballot(8, 1)))]);
 }
 
 #[test]
-fn a_gateway_proposes_and_has_no_voice() {
+fn gateway_can_propose_but_does_not_vote() {
     let one = first(&[1, 2, 3]);
     let two = next(&one, &[1, 2, 3, 9]);
-    let mut scene = Scene::of(9, &one);
+    let mut fixture = Fixture::of(9, &one);
     let at = ballot(1, 9);
-    assert_eq!(scene.settle(apply(&two)), [send(&[1, 2, 3], prepare(at))]);
-    assert_eq!(scene.hear(1, promise(at, None)), []);
-    assert_eq!(scene.hear(2, promise(at, None)), [send(&[1, 2, 3], accept(at, &two))]);
-    assert_eq!(answer(&scene.hear(1, accepted(at))), None);
-    assert_eq!(answer(&scene.hear(3, accepted(at))), Some(Ok(())));
+    assert_eq!(fixture.settle(apply(&two)), [send(&[1, 2, 3], prepare(at))]);
+    assert_eq!(fixture.receive(1, promise(at, None)), []);
+    assert_eq!(fixture.receive(2, promise(at, None)), [send(&[1, 2, 3], accept(at, &two))]);
+    assert_eq!(response(&fixture.receive(1, accepted(at))), None);
+    assert_eq!(response(&fixture.receive(3, accepted(at))), Some(Ok(())));
 }
 
 #[test]
-fn one_voice_counts_once() {
+fn each_voter_counts_once() {
     let one = first(&[1, 2, 3, 4, 5]);
-    let mut scene = Scene::of(1, &one);
-    scene.settle(apply(&next(&one, &[1, 2])));
+    let mut fixture = Fixture::of(1, &one);
+    fixture.settle(apply(&next(&one, &[1, 2])));
     for _ in 0..3 {
-        assert_eq!(scene.hear(2, promise(ballot(1, 1), None)), []);
-        assert_eq!(scene.hear(9, promise(ballot(1, 1), None)), []);
+        assert_eq!(fixture.receive(2, promise(ballot(1, 1), None)), []);
+        assert_eq!(fixture.receive(9, promise(ballot(1, 1), None)), []);
     }
 }
 
 #[test]
-fn without_a_majority_the_operator_learns_whether_anything_was_asked() {
+fn timeout_error_depends_on_whether_phase_two_started() {
     let one = first(&[1, 2, 3]);
     let two = next(&one, &[1, 2]);
-    let until_answered =
-        |scene: &mut Scene| (0..200).find_map(|_| answer(&scene.wait())).expect("there is always an answer");
-    let mut scene = Scene::of(1, &one);
-    scene.settle(apply(&two));
-    assert!(matches!(until_answered(&mut scene), Err(ApplyError::NoMajority { nodes: 3, .. })));
+    let until_response =
+        |fixture: &mut Fixture| (0..200).find_map(|_| response(&fixture.wait())).expect("apply must get a response");
+    let mut fixture = Fixture::of(1, &one);
+    fixture.settle(apply(&two));
+    assert!(matches!(until_response(&mut fixture), Err(ApplyError::NoMajority { nodes: 3, .. })));
 
-    let mut scene = Scene::of(1, &one);
-    scene.settle(apply(&two));
-    scene.hear(2, promise(ballot(1, 1), None));
-    assert!(matches!(until_answered(&mut scene), Err(ApplyError::OutcomeUnknown { nodes: 3, .. })));
+    let mut fixture = Fixture::of(1, &one);
+    fixture.settle(apply(&two));
+    fixture.receive(2, promise(ballot(1, 1), None));
+    assert!(matches!(until_response(&mut fixture), Err(ApplyError::OutcomeUnknown { nodes: 3, .. })));
 }
 
 #[test]
-fn an_acceptor_left_without_an_outcome_proposes_what_it_accepted() {
+fn acceptor_proposes_an_undecided_layout_itself() {
     let one = first(&[1, 2, 3]);
     let two = next(&one, &[1, 2, 3, 4]);
-    let mut scene = Scene::of(2, &one);
-    scene.hear(1, accept(ballot(1, 1), &two));
+    let mut fixture = Fixture::of(2, &one);
+    fixture.receive(1, accept(ballot(1, 1), &two));
     let at = ballot(2, 2);
-    let asked = (0..40).any(|_| scene.wait().contains(&send(&[1, 3], prepare(at))));
+    let asked = (0..40).any(|_| fixture.wait().contains(&send(&[1, 3], prepare(at))));
     assert!(asked);
-    assert_eq!(scene.hear(3, promise(at, None)), [send(&[1, 3], accept(at, &two))]);
+    assert_eq!(fixture.receive(3, promise(at, None)), [send(&[1, 3], accept(at, &two))]);
 }
 
-/// It came back while others were still deciding that it is dead, and nobody has told it since.
+/// The node returned while its death was being decided, and has not received the result.
 #[test]
-fn who_carries_out_that_it_is_dead_itself_takes_nothing() {
+fn node_does_not_adopt_the_layout_that_declares_it_dead() {
     let one = first(&[1, 2, 3]);
     let two = Arc::new(Layout::clone(&next(&one, &[1, 3])).declaring_dead([NodeId(2)]).unwrap());
-    let mut scene = Scene::of(2, &one);
-    scene.hear(1, accept(ballot(1, 1), &two));
+    let mut fixture = Fixture::of(2, &one);
+    fixture.receive(1, accept(ballot(1, 1), &two));
     let at = ballot(2, 2);
-    assert!((0..40).any(|_| scene.wait().contains(&send(&[1, 3], prepare(at)))));
-    scene.hear(3, promise(at, None));
-    assert_eq!(scene.hear(3, accepted(at)), []);
-    assert_eq!(scene.versions(), [1]);
-    // Its vote may be what the others lack.
+    assert!((0..40).any(|_| fixture.wait().contains(&send(&[1, 3], prepare(at)))));
+    fixture.receive(3, promise(at, None));
+    assert_eq!(fixture.receive(3, accepted(at)), []);
+    assert_eq!(fixture.versions(), [1]);
+    // The node keeps voting, because the others may need its vote.
     let later = ballot(9, 3);
-    let news = scene.hear(3, prepare(later));
-    assert!(news.iter().any(|effect| matches!(effect, LayoutEffect::Send { .. })), "{news:?}");
+    let update = fixture.receive(3, prepare(later));
+    assert!(update.iter().any(|effect| matches!(effect, LayoutEffect::Send { .. })), "{update:?}");
 }
 
 #[test]
-fn who_knows_the_version_tells_it_instead_of_voting() {
+fn prepare_for_a_decided_version_gets_an_update() {
     let one = first(&[1, 2, 3]);
     let two = next(&one, &[1, 2, 3, 4]);
-    let mut scene = Scene::of(1, &one);
-    scene.settle(apply(&two));
-    scene.hear(2, promise(ballot(1, 1), None));
-    scene.hear(2, accepted(ballot(1, 1)));
-    let effects = scene.hear(3, prepare(ballot(5, 3)));
-    let [LayoutEffect::Send { to, message: LayoutMessage::Update(news) }] = &effects[..] else {
+    let mut fixture = Fixture::of(1, &one);
+    fixture.settle(apply(&two));
+    fixture.receive(2, promise(ballot(1, 1), None));
+    fixture.receive(2, accepted(ballot(1, 1)));
+    let effects = fixture.receive(3, prepare(ballot(5, 3)));
+    let [LayoutEffect::Send { to, message: LayoutMessage::Update(update) }] = &effects[..] else {
         panic!("{effects:?}");
     };
-    assert_eq!((&to[..], &news.versions[..]), (&[NodeId(3)][..], &[two][..]));
+    assert_eq!((&to[..], &update.versions[..]), (&[NodeId(3)][..], &[two][..]));
 }
 
 #[test]
-fn what_cannot_be_the_next_version_is_refused_at_once() {
+fn invalid_successor_is_rejected_immediately() {
     let one = first(&[1, 2, 3]);
     let two = next(&one, &[1, 2, 3, 4]);
     let three = next(&two, &[1, 2, 3]);
-    let refusal = |scene: &mut Scene, input| answer(&scene.settle(input)).unwrap().unwrap_err();
-    let mut scene = Scene::of(1, &one);
-    assert_eq!(refusal(&mut scene, apply(&three)), ApplyError::Stale { newest: 1 });
+    let rejection = |fixture: &mut Fixture, input| response(&fixture.settle(input)).unwrap().unwrap_err();
+    let mut fixture = Fixture::of(1, &one);
+    assert_eq!(rejection(&mut fixture, apply(&three)), ApplyError::Stale { newest: 1 });
     let skipping = LayoutInput::Apply { request: 9, expected: 1, layout: Arc::clone(&three) };
-    assert_eq!(refusal(&mut scene, skipping), ApplyError::Unrelated { version: 3, newest: 1 });
-    scene.settle(apply(&two));
-    assert_eq!(refusal(&mut scene, apply(&two)), ApplyError::Busy);
+    assert_eq!(rejection(&mut fixture, skipping), ApplyError::Unrelated { version: 3, newest: 1 });
+    fixture.settle(apply(&two));
+    assert_eq!(rejection(&mut fixture, apply(&two)), ApplyError::Busy);
 }
 
 #[test]
-fn the_last_place_is_kept_for_a_change_that_declares_a_death() {
+fn last_live_slot_is_reserved_for_declaring_a_node_dead() {
     let one = first(&[1, 2, 3]);
     let two = next(&one, &[1, 2, 3, 4]);
-    let mut scene = Scene::of(1, &one);
-    scene.settle(apply(&two));
-    scene.hear(2, promise(ballot(1, 1), None));
-    scene.hear(2, accepted(ballot(1, 1)));
+    let mut fixture = Fixture::of(1, &one);
+    fixture.settle(apply(&two));
+    fixture.receive(2, promise(ballot(1, 1), None));
+    fixture.receive(2, accepted(ballot(1, 1)));
     let three = next(&two, &[1, 2, 3]);
-    assert_eq!(answer(&scene.settle(apply(&three))), Some(Err(ApplyError::TooManyLive)));
-    let mending = Arc::new(Layout::clone(&three).declaring_dead([NodeId(4)]).unwrap());
-    assert_eq!(answer(&scene.settle(apply(&mending))), None);
+    assert_eq!(response(&fixture.settle(apply(&three))), Some(Err(ApplyError::TooManyLive)));
+    let repair = Arc::new(Layout::clone(&three).declaring_dead([NodeId(4)]).unwrap());
+    assert_eq!(response(&fixture.settle(apply(&repair))), None);
 }
 
 #[test]
-fn votes_do_not_pile_up_behind_a_full_disk_and_no_operator_is_forgotten() {
-    let mut scene = Scene::of(2, &first(&[1, 2, 3]));
-    assert!(is_persist(&scene.feed(message_of(1, prepare(ballot(1, 1))))));
-    scene.feed(LayoutInput::SetTransfers { request: 9, mode: TransferMode::Paused });
+fn full_disk_drops_deferred_votes_but_not_operator_responses() {
+    let mut fixture = Fixture::of(2, &first(&[1, 2, 3]));
+    assert!(is_persist(&fixture.feed(message_of(1, prepare(ballot(1, 1))))));
+    fixture.feed(LayoutInput::SetTransfers { request: 9, mode: TransferMode::Paused });
     for round in 2..=1_000 {
-        assert_eq!(scene.feed(message_of(1, prepare(ballot(round, 1)))), []);
-        assert!(scene.keeper.durable().deferred().len() <= MAX_DEFERRED);
+        assert_eq!(fixture.feed(message_of(1, prepare(ballot(round, 1)))), []);
+        assert!(fixture.replicator.durable().deferred().len() <= MAX_DEFERRED);
     }
-    let effects = scene.settle(LayoutInput::Persisted);
+    let effects = fixture.settle(LayoutInput::Persisted);
     assert!(effects.contains(&LayoutEffect::TransfersSet { request: 9 }));
     assert!(effects.contains(&send(&[1], promise(ballot(1_000, 1), None))));
 }

@@ -1,49 +1,52 @@
-//! Whose word tells a new process that its node still belongs.
+//! Tests of how a restarted node confirms that it is still a member.
 
-use super::{Scene, first, next};
+use super::{Fixture, first, next};
 use crate::base::NodeId;
 use crate::control::layouts::{Confirmation, DiskLoss, LayoutEffect, LayoutInput, LayoutState};
 use crate::paxos::Ballot;
 use crate::replication::LayoutMessage;
 
 #[test]
-fn a_member_confirms_in_one_round_trip_though_it_has_nothing_new() {
+fn member_with_equal_state_confirms_in_one_round_trip() {
     let one = first(&[1, 2, 3]);
-    let mut scene = Scene::of(1, &one);
-    assert_eq!(scene.keeper.confirmation(), Confirmation::Pending);
-    assert_eq!(meet(&mut scene, Scene::of(2, &one)), Confirmation::Confirmed);
-    assert_eq!(scene.keeper.probing_digest(), scene.keeper.digest());
+    let mut fixture = Fixture::of(1, &one);
+    assert_eq!(fixture.replicator.confirmation(), Confirmation::Pending);
+    assert_eq!(exchange_digests(&mut fixture, Fixture::of(2, &one)), Confirmation::Confirmed);
+    assert_eq!(fixture.replicator.probing_digest(), fixture.replicator.digest());
 }
 
 #[test]
-fn no_stranger_confirms_nor_a_member_that_has_forgotten_or_knows_better() {
+fn non_member_restored_member_and_newer_member_do_not_confirm() {
     let one = first(&[1, 2, 3]);
-    let restored = Scene::new(2, LayoutState::new(one.clone()).after_loss(DiskLoss::Restored));
-    for peer in [Scene::of(9, &one), restored, Scene::of(2, &next(&one, &[2, 3]))] {
-        assert_eq!(meet(&mut Scene::of(1, &one), peer), Confirmation::Pending);
+    let restored = Fixture::new(2, LayoutState::new(one.clone()).after_loss(DiskLoss::Restored));
+    for peer in [Fixture::of(9, &one), restored, Fixture::of(2, &next(&one, &[2, 3]))] {
+        assert_eq!(exchange_digests(&mut Fixture::of(1, &one), peer), Confirmation::Pending);
     }
 }
 
 #[test]
-fn one_of_two_needs_nobody_unless_it_may_have_voted() {
+fn node_of_a_pair_confirms_itself_unless_it_may_have_voted() {
     let one = first(&[1, 2]);
-    let mut scene = Scene::of(1, &one);
-    assert_eq!(scene.keeper.confirmation(), Confirmation::Confirmed);
-    let restored = Scene::new(1, LayoutState::new(one.clone()).after_loss(DiskLoss::Restored));
-    assert_eq!(restored.keeper.confirmation(), Confirmation::Pending);
+    let mut fixture = Fixture::of(1, &one);
+    assert_eq!(fixture.replicator.confirmation(), Confirmation::Confirmed);
+    let restored = Fixture::new(1, LayoutState::new(one.clone()).after_loss(DiskLoss::Restored));
+    assert_eq!(restored.replicator.confirmation(), Confirmation::Pending);
     let ballot = Ballot { round: 1, proposer: NodeId(2) };
-    scene.hear(2, LayoutMessage::Accept { version: 2, ballot, layout: next(&one, &[1, 2, 3]) });
-    assert_eq!(Scene::new(1, scene.keeper.durable().saved().clone()).keeper.confirmation(), Confirmation::Pending);
+    fixture.receive(2, LayoutMessage::Accept { version: 2, ballot, layout: next(&one, &[1, 2, 3]) });
+    assert_eq!(
+        Fixture::new(1, fixture.replicator.durable().saved().clone()).replicator.confirmation(),
+        Confirmation::Pending
+    );
 }
 
-/// The peer comes up, is asked, and answers.
-fn meet(scene: &mut Scene, mut peer: Scene) -> Confirmation {
+/// Brings the peer up and runs one digest round trip.
+fn exchange_digests(fixture: &mut Fixture, mut peer: Fixture) -> Confirmation {
     let sent = |effects: Vec<LayoutEffect>| match &effects[..] {
         [LayoutEffect::Send { message, .. }] => message.clone(),
         other => panic!("{other:?}"),
     };
-    let question = sent(scene.settle(LayoutInput::Peers([peer.keeper.me()].into())));
-    let answer = sent(peer.hear(scene.keeper.me().0, question));
-    scene.hear(peer.keeper.me().0, answer);
-    scene.keeper.confirmation()
+    let question = sent(fixture.settle(LayoutInput::Peers([peer.replicator.me()].into())));
+    let response = sent(peer.receive(fixture.replicator.me().0, question));
+    fixture.receive(peer.replicator.me().0, response);
+    fixture.replicator.confirmation()
 }

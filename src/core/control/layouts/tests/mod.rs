@@ -1,4 +1,4 @@
-//! The keeper of layouts: single steps, and whole clusters of them on a bad network.
+//! Tests of the layout replicator: single steps, and simulated clusters on a faulty network.
 
 mod agreement;
 mod confirmation;
@@ -31,39 +31,39 @@ fn first(ids: &[u64]) -> Arc<Layout> {
     Arc::new(Layout::first(ClusterId(7), Partitioning::new(2).unwrap(), 2, nodes).unwrap())
 }
 
-/// The layout after this one, of these nodes.
+/// Returns the successor of `layout` with these nodes.
 fn next(layout: &Layout, ids: &[u64]) -> Arc<Layout> {
     Arc::new(layout.change(ids.iter().map(|id| node(*id)).collect(), 2).unwrap())
 }
 
-/// One keeper, its disk as slow as the test wants.
-struct Scene {
-    keeper: LayoutReplicator,
+/// One replicator whose disk writes complete when the test decides.
+struct Fixture {
+    replicator: LayoutReplicator,
     now: Time,
 }
 
-impl Scene {
+impl Fixture {
     fn new(me: u64, state: LayoutState) -> Self {
-        let keeper = LayoutReplicator::new(NodeId(me), LayoutTimings::default(), state, Random::from_seed(me));
-        let mut scene = Self { keeper, now: Time(1) };
-        // Peers are not known yet, so the first digest goes to nobody.
-        let effects = scene.feed(LayoutInput::Tick);
+        let replicator = LayoutReplicator::new(NodeId(me), LayoutTimings::default(), state, Random::from_seed(me));
+        let mut fixture = Self { replicator, now: Time(1) };
+        // No peers are up yet, so the first digest is not sent.
+        let effects = fixture.feed(LayoutInput::Tick);
         assert!(effects.is_empty() || is_persist(&effects), "{effects:?}");
-        scene
+        fixture
     }
 
     fn of(me: u64, layout: &Arc<Layout>) -> Self {
         Self::new(me, LayoutState::new(Arc::clone(layout)))
     }
 
-    /// What follows from an input.
+    /// Handles an input and returns its effects.
     fn feed(&mut self, input: LayoutInput) -> Vec<LayoutEffect> {
         let mut effects = Vec::new();
-        self.keeper.handle(Now { time: self.now, wall: WallTime(0) }, input, &mut effects);
+        self.replicator.handle(Now { time: self.now, wall: WallTime(0) }, input, &mut effects);
         effects
     }
 
-    /// What follows from an input and from the state being durable, as often as there is one.
+    /// Handles an input, completes all resulting disk writes, and returns the other effects.
     fn settle(&mut self, input: LayoutInput) -> Vec<LayoutEffect> {
         let mut effects = self.feed(input);
         let mut all = Vec::new();
@@ -77,21 +77,21 @@ impl Scene {
         }
     }
 
-    fn hear(&mut self, from: u64, message: LayoutMessage) -> Vec<LayoutEffect> {
+    fn receive(&mut self, from: u64, message: LayoutMessage) -> Vec<LayoutEffect> {
         self.settle(message_of(from, message))
     }
 
     fn live(&self) -> Arc<LiveLayouts> {
-        Arc::clone(self.keeper.live())
+        Arc::clone(self.replicator.live())
     }
 
     fn versions(&self) -> Vec<u64> {
         self.live().versions.iter().map(|layout| layout.version).collect()
     }
 
-    /// Time passes until it wants to be looked at.
+    /// Advances time to the next deadline.
     fn wait(&mut self) -> Vec<LayoutEffect> {
-        self.now = self.now.max(self.keeper.deadline());
+        self.now = self.now.max(self.replicator.deadline());
         self.settle(LayoutInput::Tick)
     }
 }

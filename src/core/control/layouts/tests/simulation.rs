@@ -1,63 +1,62 @@
-//! Thousands of clusters, each from its seed.
+//! Runs the simulated cluster with many seeds.
 
-use super::world::{Weather, World};
+use super::world::{Network, World};
 
-/// The faults' time, in microseconds of the simulation.
-const FOUL: u64 = 30_000_000;
+/// Duration of the fault phase, in simulated microseconds.
+const FAULT_PHASE: u64 = 30_000_000;
 
-/// How long a cluster may take to come to rest once the network is well and every operator has given up.
-const PATIENCE: u64 = 90_000_000;
+/// Time allowed for convergence after faults and operator requests have stopped, in simulated microseconds.
+const CONVERGENCE_TIMEOUT: u64 = 90_000_000;
 
-/// What one run came to.
+/// Statistics of one run.
 #[derive(Default)]
 struct Tally {
     versions: usize,
     applied: usize,
-    mended: usize,
-    answers: usize,
+    repaired: usize,
+    responses: usize,
 }
 
 fn run(seed: u64) -> Result<Tally, String> {
     let mut world = World::new(seed);
-    world.plan(FOUL);
-    let mut until = FOUL + PATIENCE;
-    let mut operator = FOUL + 12_000_000;
+    world.plan(FAULT_PHASE);
+    let mut until = FAULT_PHASE + CONVERGENCE_TIMEOUT;
+    let mut operator = FAULT_PHASE + 12_000_000;
     while world.now.0 < until {
         if !world.step() {
             break;
         }
-        if world.weather == Weather::Fair && world.now.0 >= operator && world.needs_mending() {
+        if world.network == Network::Healthy && world.now.0 >= operator && world.needs_repair() {
             world.apply();
             operator = world.now.0 + 1_000_000;
-            until = world.now.0 + PATIENCE;
+            until = world.now.0 + CONVERGENCE_TIMEOUT;
         }
-        if world.now.0 > FOUL + 40_000_000 && world.weather == Weather::Fair && world.is_at_rest() {
+        if world.now.0 > FAULT_PHASE + 40_000_000 && world.network == Network::Healthy && world.has_converged() {
             break;
         }
-        if world.now.0 > FOUL + 4 * PATIENCE {
+        if world.now.0 > FAULT_PHASE + 4 * CONVERGENCE_TIMEOUT {
             break;
         }
     }
-    world.check_answers();
+    world.check_responses();
     if let Some(failure) = &world.failure {
         return Err(format!("seed {seed}: {failure}\n{}", world.describe()));
     }
-    if !world.is_at_rest() {
-        return Err(format!("seed {seed}: no rest\n{}", world.describe()));
+    if !world.has_converged() {
+        return Err(format!("seed {seed}: did not converge\n{}", world.describe()));
     }
     Ok(Tally {
         versions: world.chosen.len() - 1,
-        applied: world.answers.values().filter(|answer| answer.is_ok()).count(),
-        mended: usize::from(world.killed.is_some_and(|killed| world.newest().node(killed).is_none())),
-        answers: world.answers.len(),
+        applied: world.responses.values().filter(|response| response.is_ok()).count(),
+        repaired: usize::from(world.killed.is_some_and(|killed| world.newest().node(killed).is_none())),
+        responses: world.responses.len(),
     })
 }
 
-/// Rule: whatever the network, the disks and the operators do, there is one layout per number, one operator is told
-/// that it was its, nobody reads by what another has ended, nothing counts as settled or complete that is not;
-/// and afterwards everyone comes to rest at the newest.
+/// Under network, disk and operator faults: each version has one layout, at most one operator gets success for it, no
+/// node reads from an ended version, and progress is never overstated. Afterwards all nodes converge.
 #[test]
-fn clusters_agree_and_come_to_rest() {
+fn clusters_agree_and_converge() {
     let seeds: u64 = std::env::var("LAYOUT_SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(400);
     let begin: u64 = std::env::var("LAYOUT_BEGIN").ok().and_then(|text| text.parse().ok()).unwrap_or(0);
     let (mut failures, mut total) = (Vec::new(), Tally::default());
@@ -66,8 +65,8 @@ fn clusters_agree_and_come_to_rest() {
             Ok(tally) => {
                 total.versions += tally.versions;
                 total.applied += tally.applied;
-                total.mended += tally.mended;
-                total.answers += tally.answers;
+                total.repaired += tally.repaired;
+                total.responses += tally.responses;
             }
             Err(failure) => failures.push(failure),
         }
@@ -77,11 +76,15 @@ fn clusters_agree_and_come_to_rest() {
         failures.len(),
         total.versions,
         total.applied,
-        total.answers,
-        total.mended
+        total.responses,
+        total.repaired
     );
     let some = failures.iter().take(12).map(|failure| failure.lines().next().unwrap_or_default());
     let some: Vec<&str> = some.collect();
     assert!(failures.is_empty(), "{} of {seeds} failed:\n{}\n{}", failures.len(), some.join("\n"), failures[0]);
-    assert!(total.versions as u64 > seeds, "{} versions: too little happens", total.versions);
+    assert!(
+        total.versions as u64 > seeds,
+        "only {} versions were decided, too few for a meaningful test",
+        total.versions
+    );
 }

@@ -1,4 +1,4 @@
-//! What is durable, and what of it is taken back.
+//! Tests of the encoding and validation of the persisted state.
 
 use super::{first, next};
 use crate::base::NodeId;
@@ -11,7 +11,7 @@ fn decoded(state: &LayoutState) -> Result<LayoutState, String> {
 }
 
 #[test]
-fn a_state_survives_its_encoding() {
+fn state_round_trips_through_encoding() {
     let one = first(&[1, 2, 3]);
     let two = next(&one, &[1, 2, 3, 4]);
     let mut state = LayoutState::new(one);
@@ -23,20 +23,20 @@ fn a_state_survives_its_encoding() {
 }
 
 #[test]
-fn decoding_refuses_each_broken_rule() {
+fn decoding_rejects_each_invalid_state() {
     let one = first(&[1, 2, 3]);
     let two = next(&one, &[1, 2, 3, 4]);
     let three = next(&two, &[1, 2]);
-    let refusal = |change: &dyn Fn(&mut LayoutState)| {
+    let rejection = |change: &dyn Fn(&mut LayoutState)| {
         let mut state = LayoutState::new(Arc::clone(&one));
         change(&mut state);
         decoded(&state).unwrap_err()
     };
-    assert!(refusal(&|state| state.versions.clear()).contains("0 live layouts"));
-    assert!(refusal(&|state| state.versions = vec![Arc::clone(&one); 4]).contains("4 live layouts"));
-    assert!(refusal(&|state| state.versions.push(Arc::clone(&three))).contains("layout 3 does not follow"));
-    assert!(refusal(&|state| state.ending.push(Arc::clone(&two))).contains("layout 2 does not follow"));
-    assert!(refusal(&|state| state.reading = 2).contains("layout 2 is read by"));
+    assert!(rejection(&|state| state.versions.clear()).contains("0 live layouts"));
+    assert!(rejection(&|state| state.versions = vec![Arc::clone(&one); 4]).contains("4 live layouts"));
+    assert!(rejection(&|state| state.versions.push(Arc::clone(&three))).contains("layout 3 does not follow"));
+    assert!(rejection(&|state| state.ending.push(Arc::clone(&two))).contains("layout 2 does not follow"));
+    assert!(rejection(&|state| state.reading = 2).contains("read version 2 is not"));
     let ballot = Ballot { round: 1, proposer: NodeId(1) };
-    assert!(refusal(&|state| _ = state.acceptor.accept(ballot, Arc::clone(&three))).contains("layout 3"));
+    assert!(rejection(&|state| _ = state.acceptor.accept(ballot, Arc::clone(&three))).contains("layout 3"));
 }

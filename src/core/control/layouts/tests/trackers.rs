@@ -1,6 +1,6 @@
-//! When a version is settled, read by, ended.
+//! Tests of when a version is settled, read from and ended.
 
-use super::{Scene, first, next, tracker};
+use super::{Fixture, first, next, tracker};
 use crate::base::NodeId;
 use crate::control::layouts::trackers::Trackers;
 use crate::control::layouts::{LayoutEffect, LayoutEvent, LayoutInput, LayoutState};
@@ -8,123 +8,123 @@ use crate::replication::LayoutTracker;
 use crate::ring::Layout;
 use std::sync::Arc;
 
-/// Node 1 with versions 1 and 2 live, the others' trackers as given.
-fn changing(two: &Arc<Layout>, one: &Arc<Layout>, others: &[(u64, LayoutTracker)]) -> Scene {
+/// Returns node 1 with versions 1 and 2 live and the given trackers.
+fn changing(two: &Arc<Layout>, one: &Arc<Layout>, others: &[(u64, LayoutTracker)]) -> Fixture {
     let mut state = LayoutState::new(Arc::clone(one));
     state.adopt(Arc::clone(two));
     state.trackers = Trackers::default();
     for (node, tracker) in others {
         state.trackers.raise(NodeId(*node), *tracker);
     }
-    Scene::new(1, state)
+    Fixture::new(1, state)
 }
 
-fn own(scene: &Scene) -> LayoutTracker {
-    scene.keeper.trackers()[&NodeId(1)]
+fn own(fixture: &Fixture) -> LayoutTracker {
+    fixture.replicator.trackers()[&NodeId(1)]
 }
 
 #[test]
-fn a_drained_revision_is_acknowledged() {
+fn drained_revision_is_acknowledged() {
     let one = first(&[1, 2, 3]);
-    let mut scene = changing(&next(&one, &[1, 2, 3, 4]), &one, &[]);
-    scene.settle(LayoutInput::Drained { revision: 1 });
-    assert_eq!(own(&scene), LayoutTracker { acknowledged: 2, ..tracker(1) });
-    assert!(!scene.live().is_settled());
+    let mut fixture = changing(&next(&one, &[1, 2, 3, 4]), &one, &[]);
+    fixture.settle(LayoutInput::Drained { revision: 1 });
+    assert_eq!(own(&fixture), LayoutTracker { acknowledged: 2, ..tracker(1) });
+    assert!(!fixture.live().is_settled());
 }
 
 #[test]
-fn a_node_is_complete_only_in_what_is_settled() {
+fn completion_counts_only_for_a_settled_version() {
     let one = first(&[1, 2, 3]);
     let two = next(&one, &[1, 2, 3]);
     let acknowledged = LayoutTracker { acknowledged: 2, ..tracker(1) };
-    let mut scene = changing(&two, &one, &[(2, acknowledged), (3, acknowledged)]);
-    scene.settle(LayoutInput::Complete { revision: 1, version: 2 });
-    assert_eq!(own(&scene).synced, 1);
-    scene.settle(LayoutInput::Drained { revision: 1 });
-    let live = scene.live();
+    let mut fixture = changing(&two, &one, &[(2, acknowledged), (3, acknowledged)]);
+    fixture.settle(LayoutInput::Complete { revision: 1, version: 2 });
+    assert_eq!(own(&fixture).synced, 1);
+    fixture.settle(LayoutInput::Drained { revision: 1 });
+    let live = fixture.live();
     assert!(live.is_settled());
-    scene.settle(LayoutInput::Complete { revision: live.revision, version: 1 });
-    assert_eq!(own(&scene).synced, 1);
-    scene.settle(LayoutInput::Complete { revision: live.revision, version: 2 });
-    assert_eq!(own(&scene).synced, 2);
+    fixture.settle(LayoutInput::Complete { revision: live.revision, version: 1 });
+    assert_eq!(own(&fixture).synced, 1);
+    fixture.settle(LayoutInput::Complete { revision: live.revision, version: 2 });
+    assert_eq!(own(&fixture).synced, 2);
 }
 
 #[test]
-fn everyone_who_counts_must_be_complete_before_it_is_read_by() {
+fn reads_switch_only_after_all_active_members_are_synced() {
     let one = first(&[1, 2, 3]);
     let two = next(&one, &[1, 2, 4]);
     let complete = LayoutTracker { sync_acknowledged: 1, closed: 1, ..tracker(2) };
     let all = [(1, complete), (2, complete), (3, complete), (4, complete)];
     for missing in 0..4 {
         let some: Vec<_> = all.iter().enumerate().filter(|(at, _)| *at != missing).map(|(_, it)| *it).collect();
-        let mut scene = changing(&two, &one, &some);
-        scene.settle(LayoutInput::Tick);
-        assert_eq!(scene.live().reading, 1);
+        let mut fixture = changing(&two, &one, &some);
+        fixture.settle(LayoutInput::Tick);
+        assert_eq!(fixture.live().reading, 1);
     }
-    let mut scene = changing(&two, &one, &all);
-    assert!(scene.live().is_settled());
-    let effects = scene.settle(LayoutInput::Persisted);
+    let mut fixture = changing(&two, &one, &all);
+    assert!(fixture.live().is_settled());
+    let effects = fixture.settle(LayoutInput::Persisted);
     assert!(effects.contains(&LayoutEffect::Event(LayoutEvent::ReadsSwitched { version: 2 })));
-    assert_eq!((scene.live().reading, scene.versions()), (2, vec![1, 2]));
+    assert_eq!((fixture.live().reading, fixture.versions()), (2, vec![1, 2]));
 }
 
 #[test]
-fn nobody_waits_for_the_dead() {
+fn change_does_not_wait_for_dead_nodes() {
     let one = first(&[1, 2, 3]);
     let two = Arc::new(Layout::clone(&next(&one, &[1, 2])).declaring_dead([NodeId(3)]).unwrap());
-    let mut scene = changing(&two, &one, &[(1, tracker(2)), (2, tracker(2))]);
-    scene.settle(LayoutInput::Persisted);
-    assert_eq!(scene.versions(), [2]);
+    let mut fixture = changing(&two, &one, &[(1, tracker(2)), (2, tracker(2))]);
+    fixture.settle(LayoutInput::Persisted);
+    assert_eq!(fixture.versions(), [2]);
 }
 
 #[test]
-fn who_comes_back_after_its_death_counts() {
+fn dead_node_that_is_added_again_is_active() {
     let one = first(&[1, 2, 3]);
     let two = Arc::new(Layout::clone(&next(&one, &[1, 2])).declaring_dead([NodeId(3)]).unwrap());
     let three = next(&two, &[1, 2, 3]);
     let mut state = LayoutState::new(one);
     state.adopt(Arc::clone(&two));
-    let scene = Scene::new(1, state.clone());
-    assert!(scene.live().declared_dead(NodeId(3)));
+    let fixture = Fixture::new(1, state.clone());
+    assert!(fixture.live().declared_dead(NodeId(3)));
     state.adopt(three);
-    let scene = Scene::new(1, state);
-    assert!(!scene.live().declared_dead(NodeId(3)));
-    assert!(scene.live().active_members().contains(&NodeId(3)));
+    let fixture = Fixture::new(1, state);
+    assert!(!fixture.live().declared_dead(NodeId(3)));
+    assert!(fixture.live().active_members().contains(&NodeId(3)));
 }
 
 #[test]
-fn an_ended_version_is_given_up_and_then_forgotten() {
+fn ended_version_is_removed_after_its_partitions_are_dropped() {
     let one = first(&[1, 2, 3]);
     let two = next(&one, &[2, 3]);
-    let mut scene = changing(&two, &one, &[(1, tracker(2)), (2, tracker(2)), (3, tracker(2))]);
-    let effects = scene.settle(LayoutInput::Persisted);
+    let mut fixture = changing(&two, &one, &[(1, tracker(2)), (2, tracker(2)), (3, tracker(2))]);
+    let effects = fixture.settle(LayoutInput::Persisted);
     assert!(effects.contains(&LayoutEffect::Event(LayoutEvent::Ended { version: 1 })));
-    let live = scene.live();
-    assert_eq!((scene.versions(), &live.ending[..]), (vec![2], &[Arc::clone(&one)][..]));
+    let live = fixture.live();
+    assert_eq!((fixture.versions(), &live.ending[..]), (vec![2], &[Arc::clone(&one)][..]));
     let owned: Vec<_> = one.partitions_of(NodeId(1)).collect();
     assert!(!owned.is_empty() && owned.iter().all(|partition| live.must_drop(*partition, NodeId(1))));
     let lasting: Vec<_> = two.partitions_of(NodeId(2)).collect();
     assert!(!lasting.iter().any(|partition| live.must_drop(*partition, NodeId(2))));
 
-    scene.settle(LayoutInput::Drained { revision: live.revision });
-    assert!(scene.live().ending.is_empty());
-    assert!(scene.live().revision > live.revision);
+    fixture.settle(LayoutInput::Drained { revision: live.revision });
+    assert!(fixture.live().ending.is_empty());
+    assert!(fixture.live().revision > live.revision);
 }
 
 #[test]
-fn who_has_accepted_the_next_version_stays_at_what_it_reads_by() {
+fn reads_do_not_switch_while_a_next_layout_is_accepted() {
     use crate::paxos::Ballot;
     use crate::replication::LayoutMessage;
     let one = first(&[1, 2, 3]);
     let two = next(&one, &[1, 2, 3]);
     let complete = LayoutTracker { sync_acknowledged: 1, closed: 1, ..tracker(2) };
-    let mut scene = changing(&two, &one, &[(2, complete)]);
+    let mut fixture = changing(&two, &one, &[(2, complete)]);
     let three = Arc::new(Layout::clone(&next(&two, &[1, 2])).declaring_dead([NodeId(3)]).unwrap());
     let ballot = Ballot { round: 1, proposer: NodeId(2) };
-    scene.hear(2, LayoutMessage::Accept { version: 3, ballot, layout: three });
+    fixture.receive(2, LayoutMessage::Accept { version: 3, ballot, layout: three });
     for node in [1, 3] {
-        scene.keeper.durable().current_mut().trackers.raise(NodeId(node), complete);
+        fixture.replicator.durable().current_mut().trackers.raise(NodeId(node), complete);
     }
-    scene.settle(LayoutInput::Tick);
-    assert_eq!(scene.live().reading, 1);
+    fixture.settle(LayoutInput::Tick);
+    assert_eq!(fixture.live().reading, 1);
 }

@@ -1,5 +1,5 @@
-//! A cluster of keepers in one thread: a network that loses, repeats and re-orders, disks that a crash cuts short,
-//! shards that take their time. It checks after every step what must always hold, knowing nothing of trackers.
+//! A simulated cluster of layout replicators, with a network that drops, duplicates and reorders messages, crashes
+//! during disk writes, and slow shards. Invariants are checked after every step without relying on the trackers.
 
 use super::{first, node};
 use crate::base::{NodeId, Now, Random, Time, WallTime};
@@ -14,10 +14,10 @@ use std::sync::Arc;
 
 pub(super) enum Event {
     Deliver { from: NodeId, to: NodeId, message: LayoutMessage },
-    Persisted { node: NodeId, life: u64 },
-    Drained { node: NodeId, life: u64, revision: u64 },
-    Complete { node: NodeId, life: u64, revision: u64 },
-    Tick { node: NodeId, life: u64 },
+    Persisted { node: NodeId, boot: u64 },
+    Drained { node: NodeId, boot: u64, revision: u64 },
+    Complete { node: NodeId, boot: u64, revision: u64 },
+    Tick { node: NodeId, boot: u64 },
     Apply,
     Crash,
     CrashOf { node: NodeId },
@@ -29,28 +29,28 @@ pub(super) enum Event {
     Peers { node: NodeId },
 }
 
-/// How bad the network is.
+/// Whether the network currently injects faults.
 #[derive(Clone, Copy, PartialEq, Debug)]
-pub(super) enum Weather {
-    Foul,
-    Fair,
+pub(super) enum Network {
+    Faulty,
+    Healthy,
 }
 
-/// One node: its machine, its disk, and what its shards are at.
+/// One node: its replicator, its disk and the state of its shards.
 pub(super) struct Host {
-    keeper: Option<LayoutReplicator>,
-    life: u64,
+    replicator: Option<LayoutReplicator>,
+    boot: u64,
     pub(super) disk: LayoutState,
-    /// Asked to be durable, in this order.
+    /// Disk writes in flight, oldest first.
     queue: VecDeque<LayoutState>,
-    /// Views under which requests may be open: the newest last.
+    /// Revisions that may still have requests in flight, oldest first.
     open: Vec<Arc<LiveLayouts>>,
-    /// The version for which an exchange is under way or has ended.
+    /// The last version for which a bootstrap was started.
     syncing: u64,
     next_tick: Time,
-    /// Versions that ended in this life and were not given up yet.
-    owed: BTreeSet<u64>,
-    given_up: BTreeSet<u64>,
+    /// Versions that ended in this process and whose partitions have not been dropped yet.
+    undropped: BTreeSet<u64>,
+    dropped: BTreeSet<u64>,
 }
 
 pub(super) struct World {
@@ -59,34 +59,34 @@ pub(super) struct World {
     events: BTreeMap<(Time, u64), Event>,
     sequence: u64,
     pub(super) hosts: BTreeMap<NodeId, Host>,
-    pub(super) weather: Weather,
-    /// Nodes on the other side of a split.
-    aside: BTreeSet<NodeId>,
-    /// Dead for good: gone, or cut off and not knowing it.
+    pub(super) network: Network,
+    /// The nodes on the far side of a network partition.
+    partitioned: BTreeSet<NodeId>,
+    /// A permanently failed node, either stopped or isolated.
     pub(super) killed: Option<NodeId>,
     pub(super) chosen: BTreeMap<u64, Arc<Layout>>,
-    /// Whom a chosen layout declares dead.
+    /// The nodes that a chosen layout declares dead.
     declared: BTreeSet<NodeId>,
-    /// Who was complete in what.
+    /// Each node with the versions that it has bootstrapped.
     complete: BTreeSet<(NodeId, u64)>,
-    wishes: BTreeMap<u64, Arc<Layout>>,
-    pub(super) answers: BTreeMap<u64, Result<(), ApplyError>>,
+    proposals: BTreeMap<u64, Arc<Layout>>,
+    pub(super) responses: BTreeMap<u64, Result<(), ApplyError>>,
     requests: u64,
-    /// For each version that was the oldest anywhere, the oldest anywhere before it.
+    /// Maps each version that became the oldest on some node to the previous such version.
     oldest: BTreeMap<u64, u64>,
-    /// Changes begin while others are under way, by the excuse of declaring a stranger dead.
-    hasty: bool,
-    /// Nodes crash often, and just before something is durable; splits come and go.
-    fragile: bool,
-    /// Disks are lost, one after the other, and their nodes come back with what they began with.
+    /// Whether changes overlap. They use the reserved slot by declaring a nonexistent node dead.
+    overlapping: bool,
+    /// Whether network partitions and crashes during disk writes are frequent.
+    crash_prone: bool,
+    /// Whether disks are lost, one at a time. The node restarts with the first layout.
     wipes: bool,
     pub(super) failure: Option<String>,
 }
 
 const GATEWAYS: u64 = 3;
 
-/// A node that never was.
-const STRANGER: NodeId = NodeId(999);
+/// A node that does not exist.
+const UNKNOWN_NODE: NodeId = NodeId(999);
 
 impl World {
     pub(super) fn new(seed: u64) -> Self {
@@ -100,32 +100,32 @@ impl World {
             events: BTreeMap::new(),
             sequence: 0,
             hosts: BTreeMap::new(),
-            weather: Weather::Foul,
-            aside: BTreeSet::new(),
+            network: Network::Faulty,
+            partitioned: BTreeSet::new(),
             killed: None,
             chosen: [(1, Arc::clone(&layout))].into(),
             declared: BTreeSet::new(),
             complete: BTreeSet::new(),
-            wishes: BTreeMap::new(),
-            answers: BTreeMap::new(),
+            proposals: BTreeMap::new(),
+            responses: BTreeMap::new(),
             requests: 0,
             oldest: [(1, 1)].into(),
-            hasty: seed.is_multiple_of(2),
-            fragile: seed % 4 == 1,
+            overlapping: seed.is_multiple_of(2),
+            crash_prone: seed % 4 == 1,
             wipes: seed.is_multiple_of(3),
             failure: None,
         };
         for id in (1..=members + GATEWAYS).map(NodeId) {
             let host = Host {
-                keeper: None,
-                life: 0,
+                replicator: None,
+                boot: 0,
                 disk: LayoutState::new(Arc::clone(&layout)),
                 queue: VecDeque::new(),
                 open: Vec::new(),
                 syncing: 0,
                 next_tick: Time::NEVER,
-                owed: BTreeSet::new(),
-                given_up: BTreeSet::new(),
+                undropped: BTreeSet::new(),
+                dropped: BTreeSet::new(),
             };
             world.hosts.insert(id, host);
             world.after(0, Event::Start { node: id });
@@ -133,7 +133,7 @@ impl World {
         world
     }
 
-    /// Schedules the faults and the operators of a run.
+    /// Schedules the faults and operator requests of a run.
     pub(super) fn plan(&mut self, length: u64) {
         for _ in 0..self.random.between(2, 8) {
             let at = self.random.below(length);
@@ -146,11 +146,11 @@ impl World {
             let at = self.random.below(length);
             self.after(at, Event::Crash);
         }
-        for _ in 0..self.random.below(if self.fragile { 20 } else { 4 }) {
+        for _ in 0..self.random.below(if self.crash_prone { 20 } else { 4 }) {
             let at = self.random.below(length);
             self.after(at, Event::Split);
         }
-        if !self.hasty && self.random.chance(0.5) {
+        if !self.overlapping && self.random.chance(0.5) {
             let at = self.random.below(length);
             self.after(at, Event::Kill);
         }
@@ -161,16 +161,16 @@ impl World {
         self.after(length, Event::Heal);
     }
 
-    /// One event; false when something is wrong.
+    /// Handles one event. Returns false on failure or when no events remain.
     pub(super) fn step(&mut self) -> bool {
         let Some(((at, _), event)) = self.events.pop_first() else { return false };
         self.now = at;
         match event {
             Event::Deliver { from, to, message } => self.input(to, LayoutInput::Message { from, message }),
-            Event::Persisted { node, life } => self.persisted(node, life),
-            Event::Drained { node, life, revision } => self.drained(node, life, revision),
-            Event::Complete { node, life, revision } => self.completed(node, life, revision),
-            Event::Tick { node, life } => self.tick(node, life),
+            Event::Persisted { node, boot } => self.persisted(node, boot),
+            Event::Drained { node, boot, revision } => self.drained(node, boot, revision),
+            Event::Complete { node, boot, revision } => self.completed(node, boot, revision),
+            Event::Tick { node, boot } => self.tick(node, boot),
             Event::Apply => self.apply(),
             Event::Crash => self.crash(),
             Event::CrashOf { node } => self.crash_of(node),
@@ -198,7 +198,7 @@ impl World {
         self.failure.get_or_insert(what);
     }
 
-    // The nodes
+    // Nodes
 
     fn start(&mut self, id: NodeId) {
         if self.is_gone(id) {
@@ -206,86 +206,86 @@ impl World {
         }
         let random = self.random.fork();
         let Some(host) = self.hosts.get_mut(&id) else { return };
-        if host.keeper.is_some() {
+        if host.replicator.is_some() {
             return;
         }
         if host.disk.lost.is_some() {
-            // Connections end with their process: nothing reaches the next one that was not sent to it.
+            // Connections close with their process, so messages in flight do not reach the new one.
             self.events.retain(|_, event| !matches!(event, Event::Deliver { to, .. } if *to == id));
         }
-        host.life += 1;
+        host.boot += 1;
         host.disk = rmp_serde::from_slice(&rmp_serde::to_vec_named(&host.disk).unwrap()).unwrap();
-        let keeper = LayoutReplicator::new(id, LayoutTimings::default(), host.disk.clone(), random);
-        let live = Arc::clone(keeper.live());
-        host.keeper = Some(keeper);
+        let replicator = LayoutReplicator::new(id, LayoutTimings::default(), host.disk.clone(), random);
+        let live = Arc::clone(replicator.live());
+        host.replicator = Some(replicator);
         host.next_tick = Time::NEVER;
         host.syncing = 0;
-        host.owed.clear();
-        host.given_up.clear();
+        host.undropped.clear();
+        host.dropped.clear();
         self.take_live(id, live);
-        self.tell_peers();
+        self.update_peers();
     }
 
     fn input(&mut self, id: NodeId, input: LayoutInput) {
         let now = Now { time: self.now, wall: WallTime(1_000_000 + self.now.0 / 1_000) };
         let mut effects = Vec::new();
         let Some(host) = self.hosts.get_mut(&id) else { return };
-        let Some(keeper) = &mut host.keeper else { return };
-        keeper.handle(now, input, &mut effects);
-        let (deadline, life) = (keeper.deadline(), host.life);
+        let Some(replicator) = &mut host.replicator else { return };
+        replicator.handle(now, input, &mut effects);
+        let (deadline, boot) = (replicator.deadline(), host.boot);
         if deadline <= now.time {
             return self.fail(format!("{id} spins"));
         }
         if deadline != host.next_tick {
             host.next_tick = deadline;
-            self.after(deadline.0.saturating_sub(now.time.0).max(1), Event::Tick { node: id, life });
+            self.after(deadline.0.saturating_sub(now.time.0).max(1), Event::Tick { node: id, boot });
         }
         for effect in effects {
-            self.effect(id, life, effect);
+            self.effect(id, boot, effect);
         }
     }
 
-    fn tick(&mut self, id: NodeId, life: u64) {
-        let due = self.hosts.get(&id).is_some_and(|host| host.life == life && host.next_tick == self.now);
+    fn tick(&mut self, id: NodeId, boot: u64) {
+        let due = self.hosts.get(&id).is_some_and(|host| host.boot == boot && host.next_tick == self.now);
         if due {
             self.hosts.get_mut(&id).unwrap().next_tick = Time::NEVER;
             self.input(id, LayoutInput::Tick);
         }
     }
 
-    fn effect(&mut self, id: NodeId, life: u64, effect: LayoutEffect) {
+    fn effect(&mut self, id: NodeId, boot: u64, effect: LayoutEffect) {
         match effect {
-            LayoutEffect::Send { to, message } => to.into_iter().for_each(|to| self.post(id, to, &message)),
+            LayoutEffect::Send { to, message } => to.into_iter().for_each(|to| self.transmit(id, to, &message)),
             LayoutEffect::Persist(state) => {
                 let host = self.hosts.get_mut(&id).unwrap();
                 host.queue.push_back(state);
                 if host.queue.len() > 1 {
-                    self.fail(format!("{id} has two states on the way"));
+                    self.fail(format!("{id} has two disk writes in flight"));
                 }
-                let slow = if self.weather == Weather::Foul && self.random.chance(0.1) { 400_000 } else { 30_000 };
-                self.soon(slow, Event::Persisted { node: id, life });
-                // Just before something is durable is when a crash tells.
-                let crashes = if self.fragile { 0.2 } else { 0.02 };
-                if self.weather == Weather::Foul && self.random.chance(crashes) {
+                let slow = if self.network == Network::Faulty && self.random.chance(0.1) { 400_000 } else { 30_000 };
+                self.soon(slow, Event::Persisted { node: id, boot });
+                // Crashes during a write are the most likely to expose bugs.
+                let crashes = if self.crash_prone { 0.2 } else { 0.02 };
+                if self.network == Network::Faulty && self.random.chance(crashes) {
                     self.soon(slow, Event::CrashOf { node: id });
                 }
             }
             LayoutEffect::Live(live) => self.take_live(id, live),
-            LayoutEffect::Applied { request, result } => self.answered(request, result),
+            LayoutEffect::Applied { request, result } => self.on_response(request, result),
             LayoutEffect::Event(LayoutEvent::Conflict { version, .. }) => {
-                self.fail(format!("{id} sees two layouts under {version}"));
+                self.fail(format!("{id} reports a conflict for version {version}"));
             }
             LayoutEffect::Event(LayoutEvent::RolledBack) if !self.wipes => {
-                self.fail(format!("{id} takes itself for set back"));
+                self.fail(format!("{id} wrongly reports a rollback"));
             }
             LayoutEffect::TransfersSet { .. } | LayoutEffect::Event(_) => {}
         }
     }
 
-    fn post(&mut self, from: NodeId, to: NodeId, message: &LayoutMessage) {
-        let (copies, delay) = match self.weather {
-            Weather::Fair => (1, 20_000),
-            Weather::Foul => match self.random.below(10) {
+    fn transmit(&mut self, from: NodeId, to: NodeId, message: &LayoutMessage) {
+        let (copies, delay) = match self.network {
+            Network::Healthy => (1, 20_000),
+            Network::Faulty => match self.random.below(10) {
                 0 | 1 => (0, 0),
                 2 => (2, 3_000_000),
                 3 => (1, 2_000_000),
@@ -293,7 +293,7 @@ impl World {
             },
         };
         if from == to {
-            self.fail(format!("{from} writes to itself"));
+            self.fail(format!("{from} sends a message to itself"));
         }
         if self.connected(from, to) {
             for _ in 0..copies {
@@ -302,9 +302,9 @@ impl World {
         }
     }
 
-    fn persisted(&mut self, id: NodeId, life: u64) {
+    fn persisted(&mut self, id: NodeId, boot: u64) {
         let host = self.hosts.get_mut(&id).unwrap();
-        if host.life != life || host.keeper.is_none() {
+        if host.boot != boot || host.replicator.is_none() {
             return;
         }
         if let Some(state) = host.queue.pop_front() {
@@ -313,13 +313,13 @@ impl World {
         }
     }
 
-    // The shards
+    // Shards
 
     fn take_live(&mut self, id: NodeId, live: Arc<LiveLayouts>) {
         for layout in &live.versions {
             let known = self.chosen.entry(layout.version).or_insert_with(|| Arc::clone(layout));
             if known != layout {
-                return self.fail(format!("{id} has another layout {}", layout.version));
+                return self.fail(format!("{id} has a different layout for version {}", layout.version));
             }
             self.declared.extend(&layout.dead);
         }
@@ -330,32 +330,32 @@ impl World {
             self.oldest.insert(oldest, before);
         }
         let newest = live.newest().version;
-        let (life, sync) = {
+        let (boot, sync) = {
             let host = self.hosts.get_mut(&id).unwrap();
             let before = host.open.last().map_or(newest, |before| before.newest().version);
-            if newest > before && !host.owed.is_empty() {
-                self.failure = Some(format!("{id} goes on before it has given up {:?}", host.owed));
+            if newest > before && !host.undropped.is_empty() {
+                self.failure = Some(format!("{id} adopts a version before dropping {:?}", host.undropped));
                 return;
             }
             let ending = live.ending.iter().map(|layout| layout.version);
-            host.owed.extend(ending.filter(|version| !host.given_up.contains(version)));
+            host.undropped.extend(ending.filter(|version| !host.dropped.contains(version)));
             host.open.push(live);
             let sync = settled && host.syncing < newest;
             if sync {
                 host.syncing = newest;
             }
-            (host.life, sync)
+            (host.boot, sync)
         };
-        self.soon(200_000, Event::Drained { node: id, life, revision });
+        self.soon(200_000, Event::Drained { node: id, boot, revision });
         if sync {
-            self.soon(800_000, Event::Complete { node: id, life, revision });
+            self.soon(800_000, Event::Complete { node: id, boot, revision });
         }
         self.check(id);
     }
 
-    fn drained(&mut self, id: NodeId, life: u64, revision: u64) {
+    fn drained(&mut self, id: NodeId, boot: u64, revision: u64) {
         let host = self.hosts.get_mut(&id).unwrap();
-        if host.life != life || host.keeper.is_none() {
+        if host.boot != boot || host.replicator.is_none() {
             return;
         }
         let ended: BTreeSet<u64> = host
@@ -364,15 +364,15 @@ impl World {
             .filter(|live| live.revision == revision)
             .flat_map(|live| live.ending.iter().map(|layout| layout.version))
             .collect();
-        host.owed.retain(|version| !ended.contains(version));
-        host.given_up.extend(ended);
+        host.undropped.retain(|version| !ended.contains(version));
+        host.dropped.extend(ended);
         host.open.retain(|live| live.revision >= revision);
         self.input(id, LayoutInput::Drained { revision });
     }
 
-    fn completed(&mut self, id: NodeId, life: u64, revision: u64) {
+    fn completed(&mut self, id: NodeId, boot: u64, revision: u64) {
         let host = self.hosts.get_mut(&id).unwrap();
-        if host.life != life || host.keeper.is_none() {
+        if host.boot != boot || host.replicator.is_none() {
             return;
         }
         let version = host.syncing;
@@ -380,9 +380,9 @@ impl World {
         self.input(id, LayoutInput::Complete { revision, version });
     }
 
-    // What must hold
+    // Invariants
 
-    /// Checks one node's new view against everyone, and everyone's against its.
+    /// Checks one node's new revision against all other nodes, in both directions.
     fn check(&mut self, changed: NodeId) {
         let ids: Vec<NodeId> = self.hosts.keys().copied().collect();
         for id in ids {
@@ -391,32 +391,35 @@ impl World {
         }
     }
 
-    /// The first goes by its newest view; requests of the second may be open.
+    /// Checks the newest revision of `one` against all revisions that `other` may still be using.
     fn check_pair(&mut self, one: NodeId, other: NodeId) {
         let (Some(host), Some(peer)) = (self.hosts.get(&one), self.hosts.get(&other)) else { return };
         let (Some(live), Some(theirs)) = (host.open.last(), peer.open.last()) else { return };
         let counts = theirs.active_members().contains(&other) && !self.declared.contains(&other);
-        // Before it joined, and once its last version has ended for others, it is a gateway: nobody waits for it, and
-        // replicas refuse what it reads by.
+        // A node that has not joined yet, or whose last version has ended, is a gateway. Changes do not wait for it,
+        // and replicas reject its stale requests.
         let floor = self.oldest.get(&live.oldest().version).copied().unwrap_or(1);
         let member = |view: &&Arc<LiveLayouts>| {
             let owner = |layout: &Arc<Layout>| layout.version >= floor && layout.node(other).is_some();
-            // Without bearings it asks nobody.
+            // A node of unknown freshness sends no requests.
             view.freshness == LayoutFreshness::Current && view.versions.iter().any(owner)
         };
         let as_member: Vec<_> = peer.open.iter().filter(member).collect();
         let reads_by = as_member.iter().map(|view| view.reading).min().unwrap_or(u64::MAX);
         let routes_by = as_member.iter().map(|view| view.newest().version).min().unwrap_or(u64::MAX);
         let mut wrong = None;
-        if counts && peer.keeper.is_some() && reads_by < live.oldest().version {
-            wrong = Some(format!("{other} reads by {reads_by} and {one} has ended it"));
+        if counts && peer.replicator.is_some() && reads_by < live.oldest().version {
+            wrong = Some(format!("{other} reads from version {reads_by}, which {one} has ended"));
         }
         let counted = live.active_members();
-        // One whose disk was lost writes nothing before it has filled.
+        // A node that lost its disk coordinates no writes until it has bootstrapped.
         if counted.contains(&other) && counts && peer.disk.lost.is_none() {
-            let routes_by = if peer.keeper.is_some() { routes_by } else { peer.disk.newest().version };
+            let routes_by = if peer.replicator.is_some() { routes_by } else { peer.disk.newest().version };
             if live.is_settled() && routes_by < live.settled.min(live.newest().version) {
-                wrong = Some(format!("{one} takes {} for settled and {other} routes by {routes_by}", live.settled));
+                wrong = Some(format!(
+                    "{one} considers version {} settled, but {other} routes by version {routes_by}",
+                    live.settled
+                ));
             }
         }
         let version = live.reading;
@@ -424,7 +427,7 @@ impl World {
         if live.versions.len() > 1 && version > 1 && owner && counts && counted.contains(&other) {
             let taken_over = version == live.oldest().version;
             if !taken_over && !self.complete.contains(&(other, version)) {
-                wrong = Some(format!("{one} reads by {version} and {other} is not complete"));
+                wrong = Some(format!("{one} reads from version {version}, which {other} has not bootstrapped"));
             }
         }
         if let Some(wrong) = wrong {
@@ -432,21 +435,21 @@ impl World {
         }
     }
 
-    fn answered(&mut self, request: u64, result: Result<(), ApplyError>) {
-        if self.answers.insert(request, result).is_some() {
-            self.fail(format!("request {request} is answered twice"));
+    fn on_response(&mut self, request: u64, result: Result<(), ApplyError>) {
+        if self.responses.insert(request, result).is_some() {
+            self.fail(format!("request {request} got two responses"));
         }
     }
 
-    /// What the operators were told, when all is over.
-    pub(super) fn check_answers(&mut self) {
+    /// Checks the responses to operators against the layouts that were chosen.
+    pub(super) fn check_responses(&mut self) {
         let mut applied = BTreeSet::new();
         let mut wrong = Vec::new();
-        for (request, result) in &self.answers {
-            let wish = &self.wishes[request];
-            let in_force = self.chosen.get(&wish.version).is_some_and(|layout| layout == wish);
+        for (request, result) in &self.responses {
+            let proposal = &self.proposals[request];
+            let in_force = self.chosen.get(&proposal.version).is_some_and(|layout| layout == proposal);
             let right = match result {
-                Ok(()) => in_force && applied.insert(wish.version),
+                Ok(()) => in_force && applied.insert(proposal.version),
                 Err(ApplyError::OutcomeUnknown { .. }) => true,
                 Err(ApplyError::Lost { version, winner }) => {
                     !in_force && self.chosen.get(version).is_some_and(|layout| layout.hash() == *winner)
@@ -454,24 +457,27 @@ impl World {
                 Err(_) => !in_force,
             };
             if !right {
-                wrong.push(format!("request {request} for {} was told {result:?}", wish.version));
+                wrong.push(format!(
+                    "request {request} for version {} got the wrong result {result:?}",
+                    proposal.version
+                ));
             }
         }
         wrong.into_iter().for_each(|wrong| self.fail(wrong));
     }
 
-    /// Has everyone alive come to rest at the newest version?
-    pub(super) fn is_at_rest(&self) -> bool {
+    /// Returns whether all surviving nodes have converged on the newest version.
+    pub(super) fn has_converged(&self) -> bool {
         let newest = self.newest();
         self.hosts.iter().filter(|(id, _)| self.killed != Some(**id)).all(|(_, host)| {
-            let Some(keeper) = &host.keeper else { return false };
-            let live = keeper.live();
+            let Some(replicator) = &host.replicator else { return false };
+            let live = replicator.live();
             live.versions.len() == 1
                 && live.newest() == newest
                 && live.ending.is_empty()
                 && live.is_settled()
                 && live.reading == newest.version
-                && keeper.trackers().values().all(|t| t.sync_acknowledged == newest.version)
+                && replicator.trackers().values().all(|t| t.sync_acknowledged == newest.version)
         })
     }
 
@@ -479,8 +485,8 @@ impl World {
         self.chosen.last_key_value().unwrap().1
     }
 
-    /// Does the newest layout still count on the node killed?
-    pub(super) fn needs_mending(&self) -> bool {
+    /// Returns whether the killed node is in a recent layout and has not been declared dead.
+    pub(super) fn needs_repair(&self) -> bool {
         self.killed.is_some_and(|killed| {
             let declared = self.declared.contains(&killed);
             let matters = self.chosen.iter().rev().take(3).any(|(_, layout)| layout.node(killed).is_some());
@@ -489,22 +495,22 @@ impl World {
     }
 
     pub(super) fn describe(&self) -> String {
-        let line = |(id, host): (&NodeId, &Host)| match &host.keeper {
+        let line = |(id, host): (&NodeId, &Host)| match &host.replicator {
             None => format!("{id} down\n"),
-            Some(keeper) => {
-                let live = keeper.live();
+            Some(replicator) => {
+                let live = replicator.live();
                 let versions: Vec<u64> = live.versions.iter().map(|layout| layout.version).collect();
                 let ending: Vec<u64> = live.ending.iter().map(|layout| layout.version).collect();
                 format!(
-                    "{id} {versions:?} ending {ending:?} reads {} settled {} trackers {:?}\n",
+                    "{id} {versions:?} ending {ending:?} reading {} settled {} trackers {:?}\n",
                     live.reading,
                     live.settled,
-                    keeper.trackers()
+                    replicator.trackers()
                 )
             }
         };
-        let answers: Vec<String> =
-            self.answers.iter().map(|(r, a)| format!("{r} (v{}): {a:?}\n", self.wishes[r].version)).collect();
+        let responses: Vec<String> =
+            self.responses.iter().map(|(r, a)| format!("{r} (v{}): {a:?}\n", self.proposals[r].version)).collect();
         format!(
             "at {:?}, killed {:?}, newest {:?}, dead {:?}\n{}{}",
             self.now,
@@ -512,31 +518,31 @@ impl World {
             self.newest().nodes.iter().map(|n| n.id).collect::<Vec<_>>(),
             self.declared,
             self.hosts.iter().map(line).collect::<String>(),
-            answers.concat(),
+            responses.concat(),
         )
     }
 
     // Operators and faults
 
-    /// An operator plans a change at some node, from what that node has.
+    /// Applies a change at a random node, planned from that node's newest layout.
     pub(super) fn apply(&mut self) {
-        let ids: Vec<NodeId> = self.hosts.keys().copied().filter(|id| self.hosts[id].keeper.is_some()).collect();
+        let ids: Vec<NodeId> = self.hosts.keys().copied().filter(|id| self.hosts[id].replicator.is_some()).collect();
         let Some(&id) = self.random.pick(&ids) else { return };
-        let keeper = self.hosts[&id].keeper.as_ref().unwrap();
-        let live = Arc::clone(keeper.live());
+        let replicator = self.hosts[&id].replicator.as_ref().unwrap();
+        let live = Arc::clone(replicator.live());
         let newest = Arc::clone(live.newest());
         self.requests += 1;
         let request = self.requests;
         let Some(layout) = self.change_of(&live, request) else { return };
         let layout = Arc::new(layout);
-        self.wishes.insert(request, Arc::clone(&layout));
+        self.proposals.insert(request, Arc::clone(&layout));
         self.input(id, LayoutInput::Apply { request, expected: newest.version, layout });
     }
 
     fn change_of(&mut self, live: &LiveLayouts, request: u64) -> Option<Layout> {
         let newest = live.newest();
         let mut nodes = newest.nodes.clone();
-        // Also one that has just left: its old version cannot end without it.
+        // This includes a node that is leaving, because its old version cannot end without it.
         let dead = self.killed.filter(|killed| live.active_members().contains(killed));
         if let Some(dead) = dead {
             nodes.retain(|node| node.id != dead);
@@ -551,12 +557,12 @@ impl World {
         if nodes.len() > 3 && self.random.chance(0.6) {
             nodes.remove(self.random.below(nodes.len() as u64) as usize);
         }
-        // No two operators ever want the same.
+        // Makes every proposed layout unique.
         nodes.first_mut()?.name = format!("request-{request}");
         let layout = newest.change(nodes, 2).ok()?;
         match dead {
             Some(dead) => layout.declaring_dead([dead]).ok(),
-            None if self.hasty => layout.declaring_dead([STRANGER]).ok(),
+            None if self.overlapping => layout.declaring_dead([UNKNOWN_NODE]).ok(),
             None => Some(layout),
         }
     }
@@ -568,7 +574,7 @@ impl World {
         }
     }
 
-    /// A disk is lost, with all that its node had said, once everyone remembers what there was to remember.
+    /// Wipes a random node's disk, unless a voter is still recovering from an earlier wipe.
     fn wipe(&mut self) {
         let newest = Arc::clone(self.newest());
         let remembers = |(id, host): (&NodeId, &Host)| host.disk.lost.is_none() || newest.node(*id).is_none();
@@ -581,23 +587,23 @@ impl World {
 
     fn crash_of(&mut self, id: NodeId) {
         self.stop(id);
-        let pause = if self.fragile || self.random.chance(0.5) { 500_000 } else { 15_000_000 };
+        let pause = if self.crash_prone || self.random.chance(0.5) { 500_000 } else { 15_000_000 };
         self.soon(pause, Event::Start { node: id });
     }
 
     fn stop(&mut self, id: NodeId) {
         let host = self.hosts.get_mut(&id).unwrap();
-        host.keeper = None;
+        host.replicator = None;
         host.open.clear();
-        // What was asked to be written may have been, although nobody was told.
+        // A write in flight may or may not have reached the disk.
         if let Some(state) = host.queue.pop_front().filter(|_| self.random.chance(0.5)) {
             self.hosts.get_mut(&id).unwrap().disk = state;
         }
         self.hosts.get_mut(&id).unwrap().queue.clear();
-        self.tell_peers();
+        self.update_peers();
     }
 
-    /// Somebody is gone for good: the machine, or only every way to it.
+    /// Fails a random node permanently, by stopping or isolating it.
     fn kill(&mut self) {
         let members: Vec<NodeId> = self.hosts.keys().copied().collect();
         let Some(&id) = self.random.pick(&members) else { return };
@@ -605,24 +611,24 @@ impl World {
         if self.random.chance(0.7) {
             self.stop(id);
         }
-        self.tell_peers();
+        self.update_peers();
     }
 
     fn split(&mut self) {
         let ids: Vec<NodeId> = self.hosts.keys().copied().collect();
-        self.aside = ids.into_iter().filter(|_| self.random.chance(0.4)).collect();
+        self.partitioned = ids.into_iter().filter(|_| self.random.chance(0.4)).collect();
         if self.random.chance(0.3) {
-            self.aside.clear();
+            self.partitioned.clear();
         }
-        self.tell_peers();
+        self.update_peers();
     }
 
     fn heal(&mut self) {
-        self.weather = Weather::Fair;
-        self.aside.clear();
+        self.network = Network::Healthy;
+        self.partitioned.clear();
         let ids: Vec<NodeId> = self.hosts.keys().copied().collect();
         ids.into_iter().for_each(|id| self.start(id));
-        self.tell_peers();
+        self.update_peers();
     }
 
     fn is_gone(&self, id: NodeId) -> bool {
@@ -631,15 +637,15 @@ impl World {
 
     fn connected(&self, one: NodeId, other: NodeId) -> bool {
         let cut_off = self.is_gone(one) || self.is_gone(other);
-        !cut_off && self.aside.contains(&one) == self.aside.contains(&other)
+        !cut_off && self.partitioned.contains(&one) == self.partitioned.contains(&other)
     }
 
     fn reachable_from(&self, id: NodeId) -> BTreeSet<NodeId> {
-        let up = |other: &NodeId| self.hosts[other].keeper.is_some() && self.connected(id, *other);
+        let up = |other: &NodeId| self.hosts[other].replicator.is_some() && self.connected(id, *other);
         self.hosts.keys().copied().filter(up).collect()
     }
 
-    fn tell_peers(&mut self) {
+    fn update_peers(&mut self) {
         let ids: Vec<NodeId> = self.hosts.keys().copied().collect();
         for node in ids {
             self.soon(1_500_000, Event::Peers { node });
