@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use dunlin::base::{ClusterId, HybridTime, Key, NodeId};
 use dunlin::causal::{Actor, Content, Dot, DotSet, Filled, Version};
-use dunlin::replication::{ClockEntry, Message};
+use dunlin::replication::{AntiEntropyMessage, ClockEntry, Message, ReplicateRequest, RequestId, WriteId};
 use dunlin::runtime::tls::certificates::{Authority, IssuedCertificate, TlsFiles, cluster_name, node_name};
 use dunlin::runtime::transport::detector::{DetectorEndpoint, DetectorPacket};
 use dunlin::runtime::transport::limits::{IDLE_TIMEOUT, KEEP_ALIVE, max_frame_bytes};
@@ -160,7 +160,7 @@ async fn within<T>(future: impl Future<Output = T>) -> T {
 }
 
 fn small(number: u64) -> Message {
-    Message::ClockQuery { session: number, clocks: Vec::<ClockEntry>::new() }
+    Message::AntiEntropy(AntiEntropyMessage::ClockQuery { session: number, clocks: Vec::<ClockEntry>::new() })
 }
 
 fn with_value(number: u64, bytes: usize) -> Message {
@@ -172,20 +172,20 @@ fn with_value(number: u64, bytes: usize) -> Message {
         expires_at: None,
     };
     let dot = Dot { actor: Actor(1), counter: 1 };
-    Message::Replicate {
-        request: number,
+    Message::Replicate(ReplicateRequest {
+        request: Some(RequestId::Write(WriteId(number))),
         key: Key::new(&b"key"[..]).unwrap(),
         state: Filled { versions: [Version { dot, content: content.into() }].into(), context: DotSet::EMPTY },
         dots: DotSet::EMPTY,
         hint_for: Vec::new(),
         layout: 1,
-    }
+    })
 }
 
 fn number(message: &Message) -> u64 {
     match message {
-        Message::ClockQuery { session, .. } => *session,
-        Message::Replicate { request, .. } => *request,
+        Message::AntiEntropy(AntiEntropyMessage::ClockQuery { session, .. }) => *session,
+        Message::Replicate(ReplicateRequest { request: Some(request), .. }) => request.number(),
         other => panic!("unexpected message: {other:?}"),
     }
 }

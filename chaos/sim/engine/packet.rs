@@ -1,7 +1,9 @@
 //! Messages in transit, optionally in their wire encoding.
 
 use crate::config::Encoding;
-use dunlin_core::replication::Message;
+use dunlin_core::replication::{
+    AntiEntropyMessage, ListMessage, Message, PullRequest, PullResponse, ReadRequest, ReplicateRequest, RequestId,
+};
 use std::rc::Rc;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -42,31 +44,39 @@ pub(crate) fn fingerprint(message: &Message) -> u64 {
     let numbers: [u64; 4] = match message {
         Message::Forward { request, command, .. } => [*request, command.key.hash64(), command.options.timeout_ms, 0],
         Message::ForwardResponse { request, .. } => [*request, 0, 0, 0],
-        Message::Read { request, key, known, .. } => [*request, key.hash64(), known.map_or(0, |k| k.context_hash), 0],
-        Message::ReadResponse { request, .. } => [*request, 0, 0, 0],
-        Message::Replicate { request, key, state, dots, .. } => {
-            [*request, key.hash64(), state.context.hash64() ^ state.live_hash(), dots.hash64()]
+        Message::Read(ReadRequest { request, key, known, .. }) => {
+            [request.number(), key.hash64(), known.map_or(0, |k| k.context_hash), 0]
         }
-        Message::ReplicateResponse { request, .. } => [*request, 0, 0, 0],
-        Message::ClockDigest { session, digest } => [*session, *digest, 0, 0],
-        Message::ClocksDiffer { session } => [*session, 0, 0, 0],
-        Message::ClockQuery { session, clocks } => {
+        Message::ReadResponse { request, .. } => [request.number(), 0, 0, 0],
+        Message::Replicate(ReplicateRequest { request, key, state, dots, .. }) => [
+            request.map_or(0, RequestId::number),
+            key.hash64(),
+            state.context.hash64() ^ state.live_hash(),
+            dots.hash64(),
+        ],
+        Message::ReplicateResponse { request, .. } => [request.number(), 0, 0, 0],
+        Message::AntiEntropy(AntiEntropyMessage::ClockDigest { session, digest }) => [*session, *digest, 0, 0],
+        Message::AntiEntropy(AntiEntropyMessage::ClocksDiffer { session }) => [*session, 0, 0, 0],
+        Message::AntiEntropy(AntiEntropyMessage::ClockQuery { session, clocks }) => {
             [*session, clocks.len() as u64, clocks.iter().fold(0, |sum, clock| sum ^ clock.clock_hash), 0]
         }
-        Message::ClockResponse { session, clocks, .. } => {
+        Message::AntiEntropy(AntiEntropyMessage::ClockResponse { session, clocks, .. }) => {
             [*session, clocks.len() as u64, clocks.iter().fold(0, |sum, report| sum ^ report.clock.hash64()), 0]
         }
-        Message::Pull { session, dots, full_sync_from: listing_from, .. } => {
-            [*session, dots.hash64(), listing_from.unwrap_or(1), 0]
-        }
-        Message::PullResponse { session, objects, next, .. } => {
+        Message::AntiEntropy(AntiEntropyMessage::Pull(PullRequest {
+            session,
+            dots,
+            full_sync_from: listing_from,
+            ..
+        })) => [*session, dots.hash64(), listing_from.unwrap_or(1), 0],
+        Message::AntiEntropy(AntiEntropyMessage::PullResponse(PullResponse { session, objects, next, .. })) => {
             let states = objects.iter().fold(0, |sum, object| sum ^ object.state.live_hash());
             [*session, objects.len() as u64, states, next.unwrap_or(1)]
         }
-        Message::List { request, query, partitions, .. } => {
+        Message::List(ListMessage::Request { request, query, partitions, .. }) => {
             [*request, query.limit as u64, xxh3_64(&query.from), partitions.len() as u64]
         }
-        Message::ListResponse { request, page, refused } => {
+        Message::List(ListMessage::Response { request, page, refused }) => {
             let keys = page.iter().flat_map(|page| &page.keys).fold(0, |sum, key| sum ^ key.hash64());
             [*request, keys, u64::from(page.is_some()), refused.len() as u64]
         }
@@ -89,7 +99,7 @@ mod tests {
 
     #[test]
     fn truncated_encoding_is_reported() {
-        let message = Message::ClockQuery { session: 7, clocks: Vec::new() };
+        let message = Message::AntiEntropy(AntiEntropyMessage::ClockQuery { session: 7, clocks: Vec::new() });
         let Ok(Packet::Encoded(bytes)) = Packet::pack(message.clone(), Encoding::Wire) else {
             panic!("expected an encoded packet")
         };

@@ -183,7 +183,7 @@ impl Machine for DunlinMachine {
         let opened = open(self.disk.clone(), self.open_options(boot, actor)).ok()?;
         let options = NodeOptions {
             node: boot.node,
-            epoch: boot.epoch,
+            boot_id: boot.epoch,
             shards: boot.shards,
             seed: boot.seed,
             config: boot.config,

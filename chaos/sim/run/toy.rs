@@ -9,8 +9,8 @@ use dunlin_core::base::{HybridTime, Key, NodeId, Now, Random, Time};
 use dunlin_core::causal::{Actor, Content, Dot, DotSet, Filled, Object, entry_hash};
 use dunlin_core::node::{Effect, Input, StoreResponse, View};
 use dunlin_core::replication::{
-    Command, Condition, Eligibility, Failure, Message, Operation, Outcome, ReadReply, ReadResult, StoreReply, Want,
-    WriteResult,
+    Command, Condition, Eligibility, Failure, Message, Operation, Outcome, ReadId, ReadReply, ReadRequest, ReadResult,
+    ReplicateRequest, RequestId, StoreReply, Want, WriteId, WriteResult,
 };
 use dunlin_core::ring::PartitionId;
 use dunlin_core::store::{Body, Record, RecordLocation, Sequence};
@@ -88,7 +88,7 @@ enum Stage {
 
 enum Then {
     Own(u64, Key),
-    Replica(NodeId, u64, Key),
+    Replica(NodeId, Option<RequestId>, Key),
 }
 
 impl ToyMachine {
@@ -160,7 +160,7 @@ impl Process for Toy {
         if now.time >= self.push_at {
             self.push_at = now.time + PUSH;
             let keys: Vec<Key> = self.durable.keys().cloned().collect();
-            keys.into_iter().for_each(|key| self.replicate(0, &key, effects));
+            keys.into_iter().for_each(|key| self.replicate(None, &key, effects));
         }
     }
     fn deadline(&self) -> Time {
@@ -242,7 +242,13 @@ impl Toy {
         self.jobs.insert(number, job);
         effects.push(Effect::Send {
             to: to.into(),
-            message: Message::Read { request: number, key, known: None, want: Want::Values, layout: 1 },
+            message: Message::Read(ReadRequest {
+                request: RequestId::Read(ReadId(number)),
+                key,
+                known: None,
+                want: Want::Values,
+                layout: 1,
+            }),
         });
         self.gathered(number, effects);
     }
@@ -257,29 +263,29 @@ impl Toy {
                     finish(job.origin, outcome, effects);
                 }
             }
-            Message::Read { request, key, .. } => {
+            Message::Read(ReadRequest { request, key, .. }) => {
                 let reply = ReadReply::State(self.durable.get(&key).cloned().unwrap_or_default());
                 effects.push(Effect::Send { to: vec![from].into(), message: Message::ReadResponse { request, reply } });
             }
-            Message::ReadResponse { request, reply: ReadReply::State(state) } => {
+            Message::ReadResponse { request: RequestId::Read(ReadId(request)), reply: ReadReply::State(state) } => {
                 if let Some(job) = self.jobs.get_mut(&request).filter(|job| matches!(job.stage, Stage::Gather)) {
                     job.from.insert(from);
                     job.state = std::mem::take(&mut job.state).merge(&state);
                     self.gathered(request, effects);
                 }
             }
-            Message::Replicate { request, key, mut state, .. } => {
+            Message::Replicate(ReplicateRequest { request, key, mut state, .. }) => {
                 if self.flaw == Flaw::ForgetsContexts {
                     state.context = state.live_dots();
                 }
                 let before = self.pending.get(&key).cloned().unwrap_or_default();
                 let merged = before.clone().merge(&state);
-                if merged == before && request == 0 {
+                if merged == before && request.is_none() {
                     return;
                 }
                 self.append(Then::Replica(from, request, key.clone()), &key, merged, effects);
             }
-            Message::ReplicateResponse { request, .. } => {
+            Message::ReplicateResponse { request: RequestId::Write(WriteId(request)), .. } => {
                 if let Some(job) = self.jobs.get_mut(&request) {
                     job.from.insert(from);
                     self.replicated(request, effects);
@@ -406,10 +412,10 @@ impl Toy {
                 if let Some(job) = self.jobs.get_mut(&number) {
                     job.from.insert(self.view.me);
                 }
-                self.replicate(number, &key, effects);
+                self.replicate(Some(RequestId::Write(WriteId(number))), &key, effects);
                 self.replicated(number, effects);
             }
-            Then::Replica(to, request, _) if request != 0 => {
+            Then::Replica(to, Some(request), _) => {
                 let reply = StoreReply::Durable { actor: self.actor, rebuilt: Vec::new() };
                 effects
                     .push(Effect::Send { to: vec![to].into(), message: Message::ReplicateResponse { request, reply } });
@@ -418,16 +424,16 @@ impl Toy {
         }
     }
 
-    fn replicate(&mut self, request: u64, key: &Key, effects: &mut Vec<Effect>) {
+    fn replicate(&mut self, request: Option<RequestId>, key: &Key, effects: &mut Vec<Effect>) {
         let Some(state) = self.durable.get(key).cloned() else { return };
-        let message = Message::Replicate {
+        let message = Message::Replicate(ReplicateRequest {
             request,
             key: key.clone(),
             state,
             dots: DotSet::EMPTY,
             hint_for: Vec::new(),
             layout: 1,
-        };
+        });
         effects.push(Effect::Send { to: self.others(key).into(), message });
     }
 

@@ -15,7 +15,7 @@ use dunlin_core::membership::DetectorInput;
 use dunlin_core::node::{
     ControlEffect, ControlInput, DiskSpace, Effect, Input, LayoutEvent, LayoutState, PolicyInput, StoreResponse,
 };
-use dunlin_core::replication::{Message, ReadReply};
+use dunlin_core::replication::{AntiEntropyMessage, Message, PullResponse, ReadReply, ReplicateRequest};
 use dunlin_core::ring::Layout;
 use dunlin_core::store::Durability;
 use std::collections::{BTreeMap, VecDeque};
@@ -198,9 +198,9 @@ impl World {
         };
         let workload = self.clients.workload_mut();
         match &message {
-            Message::Replicate { key, state, .. } => workload.delivered(to, key, state),
+            Message::Replicate(ReplicateRequest { key, state, .. }) => workload.delivered(to, key, state),
             Message::ReadResponse { reply: ReadReply::State(state), .. } => workload.read_response_delivered(to, state),
-            Message::PullResponse { objects, .. } => {
+            Message::AntiEntropy(AntiEntropyMessage::PullResponse(PullResponse { objects, .. })) => {
                 objects.iter().for_each(|object| workload.delivered(to, &object.key, &object.state));
             }
             _ => {}
@@ -278,9 +278,9 @@ impl World {
         let (target, cx) = (&mut self.nodes[node], &mut self.cx);
         match effect {
             Effect::Send { to, message } => {
-                if let Message::Replicate { request, state, dots, .. } = &message {
+                if let Message::Replicate(ReplicateRequest { request, state, dots, .. }) = &message {
                     self.clients.workload_mut().replicated(state, dots);
-                    if to.len() > 1 && *request == 0 {
+                    if to.len() > 1 && request.is_none() {
                         cx.count("read repair: several replicas");
                     }
                 }

@@ -2,7 +2,7 @@
 
 use crate::config::{MAX_DELAY, NetworkFaults};
 use dunlin_core::base::{Random, Time};
-use dunlin_core::replication::Message;
+use dunlin_core::replication::{AntiEntropyMessage, ListMessage, Message};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -204,16 +204,18 @@ pub(super) fn kind_of(message: &Message) -> &'static str {
     match message {
         Message::Forward { .. } => "forward",
         Message::ForwardResponse { .. } => "forward response",
-        Message::Read { .. } => "read",
+        Message::Read(_) => "read",
         Message::ReadResponse { .. } => "read response",
-        Message::Replicate { .. } => "replicate",
+        Message::Replicate(_) => "replicate",
         Message::ReplicateResponse { .. } => "replicate response",
-        Message::ClockDigest { .. } | Message::ClockQuery { .. } => "clock query",
-        Message::ClocksDiffer { .. } | Message::ClockResponse { .. } => "clock response",
-        Message::Pull { .. } => "pull",
-        Message::PullResponse { .. } => "pull response",
-        Message::List { .. } => "list",
-        Message::ListResponse { .. } => "list response",
+        Message::AntiEntropy(AntiEntropyMessage::ClockDigest { .. })
+        | Message::AntiEntropy(AntiEntropyMessage::ClockQuery { .. }) => "clock query",
+        Message::AntiEntropy(AntiEntropyMessage::ClocksDiffer { .. })
+        | Message::AntiEntropy(AntiEntropyMessage::ClockResponse { .. }) => "clock response",
+        Message::AntiEntropy(AntiEntropyMessage::Pull(_)) => "pull",
+        Message::AntiEntropy(AntiEntropyMessage::PullResponse(_)) => "pull response",
+        Message::List(ListMessage::Request { .. }) => "list",
+        Message::List(ListMessage::Response { .. }) => "list response",
         Message::Layout(_) => "layout",
         Message::Policy(_) => "policy",
     }

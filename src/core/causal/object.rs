@@ -239,7 +239,7 @@ fn dot_bytes(dot: Dot) -> [u8; 16] {
 
 /// Returns one key's contribution to its partition's data hash: a hash of the key and its live dots, or 0 if there are
 /// none. The partition hash is the XOR of all contributions, so order does not matter (data-hash rule).
-pub fn entry_hash(key: &Key, versions: &[Version]) -> u64 {
+pub fn entry_hash<C>(key: &Key, versions: &[Version<C>]) -> u64 {
     if versions.is_empty() {
         return 0;
     }

@@ -1,347 +1,315 @@
-//! The node: shards behind one door.
+//! The [`Node`]: distributes inputs over its shards and handles the work that spans them.
 
-use super::counting::Counting;
-use super::dating::OwnTime;
-use super::listings::{Listings, Scope};
-use super::shard::{Identity, Minting, Shard, Shared, Turn};
-use super::{ClientActivity, Effect, Input, NodeConfig, Transfer, View};
-use crate::base::{Key, NodeId, Now, Random, Time};
-use crate::causal::{Actor, DotSet};
-use crate::replication::Message;
-use crate::ring::{PartitionId, Partitioning};
-use crate::store::{OpenOutcome, RecordLocation, RecordOwner, Recovered, RotationReason};
+use super::context::{ClientActivity, Context, Effect, Identity, Input, NodeConfig, NodeEvent};
+use super::coordinator::{ListingContext, Listings};
+use super::local::{LocalStore, ReadablePartitions};
+use super::rebalance::Transfer;
+use super::shard::Shard;
+use super::sharding::{Route, Sharding};
+use crate::base::{NodeId, Now, Random, Time};
+use crate::causal::DotSet;
+use crate::control::View;
+use crate::replication::{AntiEntropyMessage, Message};
+use crate::ring::PartitionId;
+use crate::store::{RecordLocation, RecordOwner, Recovered};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// One node of a cluster, without the world around it; or, after [`Node::into_parts`], one of its shards.
+/// One node of a cluster or, after [`Node::into_parts`], one of its shards.
 ///
-/// Drivers call [`Node::handle`] for everything that happens, carry out the effects, and call it with
-/// [`Input::Tick`] when [`Node::deadline`] has come. Time must not go backwards; the wall clock may.
-/// Every append and every read is answered exactly once, a shard's appends in their order. Price of the
-/// one owner: whoever holds the node holds up all its shards, so drivers must not wait inside a call.
+/// A driver calls [`Node::handle`] for every input, executes the resulting effects, and passes [`Input::Tick`] once
+/// [`Node::deadline`] is reached. Monotonic time must not go backwards; the wall clock may. The driver must complete
+/// every append and read exactly once, and each shard's appends in order.
 #[derive(Debug)]
 pub struct Node {
-    /// Those from `offset` on, in their order.
+    /// Consecutive shards, starting with the one at index `offset`.
     shards: Vec<Shard>,
     offset: usize,
     sharding: Sharding,
     listings: Listings,
-    counting: Counting,
-    client_activity: ClientActivity,
+    readable: ReadablePartitions,
+    activity: ClientActivity,
     view: Arc<View>,
-    /// The epoch for which a new actor was asked last.
-    followed: Option<u64>,
+    /// The last GC epoch for which an actor rotation was requested.
+    rotated_for_epoch: Option<u64>,
 }
 
-/// Which shard whatever happens is about.
-#[derive(Debug, Clone, Copy)]
-pub struct Sharding {
-    partitioning: Partitioning,
-    shards: usize,
-}
-
-/// Who is to be given an input.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Route {
-    /// This shard.
-    One(usize),
-    /// Each takes what is its own.
-    All,
-}
-
-/// What a node is started with.
+/// Startup parameters of a node.
 #[derive(Debug, Clone, Copy)]
 pub struct NodeOptions {
-    /// Who it is.
+    /// This node's id.
     pub node: NodeId,
-    /// Random per process: sessions die with it.
-    pub epoch: u64,
-    /// How many shards, at least 1.
+    /// A random number that identifies this process. Peers abort their anti-entropy sessions when it changes.
+    pub boot_id: u64,
+    /// Number of shards, at least 1.
     pub shards: usize,
-    /// For its random choices.
+    /// Seed for all random choices.
     pub seed: u64,
-    /// Periods and patiences.
+    /// Intervals, timeouts and size limits.
     pub config: NodeConfig,
 }
 
-/// A node as operators see it.
+/// Summary of a node's state for status pages and metrics.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NodeStatus {
-    /// Hints and their bytes held for each target.
+    /// Number and total bytes of the hints held for each target node.
     pub hints: BTreeMap<NodeId, (u64, u64)>,
-    /// Partitions that do not count towards R yet.
+    /// Partitions that do not count towards read quorums yet.
     pub bootstrapping: Vec<PartitionId>,
-    /// What came to them, by source.
+    /// Bootstrap progress by source node.
     pub transfers: BTreeMap<NodeId, Transfer>,
-    /// For how long nothing has, although something should.
+    /// How long bootstrap has been stalled.
     pub transfer_idle: Duration,
-    /// Keys that have seen dots their clock has not.
+    /// Number of keys whose context has dots that the partition clock lacks.
     pub residual_contexts: usize,
-    /// Keys held.
+    /// Number of keys stored.
     pub keys: usize,
 }
 
-/// One partition's durable state in figures.
+/// Summary of one partition's durable state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionReport {
-    /// Its clock.
+    /// The partition clock.
     pub clock: DotSet,
-    /// Whether it counts towards R.
+    /// Whether the replica counts towards read quorums.
     pub complete: bool,
-    /// Its data hash (PROTOCOL R20).
+    /// Order-independent hash of all keys and their live dots (data-hash rule).
     pub data_hash: u64,
-    /// Keys with a leftover.
+    /// Number of keys whose context has dots that the partition clock lacks.
     pub residual_contexts: usize,
-    /// Keys held, deletes that are not covered yet included.
+    /// Number of keys, including deleted keys that still have a residual context.
     pub keys: usize,
-    /// Their records in the log, by lengths as the index rounds them.
+    /// Total size of the keys' current records, using the index's rounded lengths.
     pub bytes: u64,
 }
 
 impl Node {
-    /// A node that goes on where its store left off.
+    /// Creates a node from the state that was recovered from its store.
     pub fn new(options: NodeOptions, view: Arc<View>, recovered: Recovered) -> Self {
         let mut random = Random::from_seed(options.seed);
-        let shards = options.shards.max(1);
-        let counting = Counting::none_of(view.layout().partitioning.count());
+        let sharding = Sharding::new(view.layout().partitioning, options.shards);
+        let readable = ReadablePartitions::new(view.layout().partitioning.count());
         if recovered.complete_by_default {
-            counting.set_all();
+            readable.set_all();
         }
-        let presence = ClientActivity::default();
-        let shared = Shared { counting: counting.clone(), presence: presence.clone() };
-        let mut shards: Vec<Shard> = (0..shards)
-            .map(|shard| {
-                let (node, epoch) = (options.node, options.epoch);
-                let me = Identity { node, actor: recovered.actor, epoch, shard, shards };
-                Shard::new(me, options.config, Arc::clone(&view), shared.clone(), random.fork())
-            })
-            .collect();
-        let count = shards.len();
-        for shard in &mut shards {
-            shard.complete_by_default = recovered.complete_by_default;
-        }
-        let restored = recovered.outcome == OpenOutcome::NewActor { reason: RotationReason::Restored };
-        // So it was in an earlier process, and what it began to fill then may not be full.
-        let timeless = restored || recovered.actor.is_provisional();
+        let activity = ClientActivity::default();
+        let new_shard = |shard| {
+            let NodeOptions { node, boot_id, config, .. } = options;
+            let me = Identity { node, actor: recovered.actor, boot_id, shard, shards: sharding.shards() };
+            let cx = Context::new(me, config, Arc::clone(&view), activity.clone(), random.fork());
+            let store = LocalStore::new(&cx, readable.clone(), &recovered);
+            Shard::new(cx, store)
+        };
+        let mut shards: Vec<Shard> = (0..sharding.shards()).map(new_shard).collect();
         for (partition, table) in recovered.tables {
-            if let Some(shard) = shards.get_mut(partition.0 as usize % count) {
-                if timeless && !table.complete {
-                    shard.dating.begins(partition);
-                }
-                shard.adopt(partition, table);
+            if let Some(shard) = shards.get_mut(sharding.of(partition)) {
+                shard.recover_partition(partition, table);
             }
         }
         for (sequence, hint) in recovered.hints {
-            if let Some(shard) = shards.get_mut(hint.partition.0 as usize % count) {
-                shard.hints.recover(sequence, hint);
+            if let Some(shard) = shards.get_mut(sharding.of(hint.partition)) {
+                shard.recover_hint(sequence, hint);
             }
         }
-        let listings = Listings::new(options.node, &mut random);
-        let sharding = Sharding::new(view.layout().partitioning, count);
-        Self { shards, offset: 0, sharding, listings, counting, client_activity: presence, view, followed: None }
+        let listings = Listings::new(&mut random);
+        Self { shards, offset: 0, sharding, listings, readable, activity, view, rotated_for_epoch: None }
     }
 
-    /// Its shards, each to be driven by itself: each has all that is about it, and only that, told by its driver as
-    /// [`Sharding`] says; what is of no one shard, all are told. The first has the listings and asks for new actors; whoever tells of damage tells it
-    /// last, since nobody may mint any more under the old one when it asks.
+    /// Splits the node into one `Node` per shard, so that each can run on its own thread.
+    ///
+    /// The driver must route inputs as [`Sharding`] specifies. The first part also coordinates listings and requests
+    /// actor rotations. It must receive [`Input::Corrupted`] last, because all shards must have stopped allocating dots
+    /// before the rotation is requested.
     pub fn into_parts(self) -> Vec<Node> {
-        let Node { shards, sharding, listings, counting, client_activity: presence, view, .. } = self;
+        let Node { shards, sharding, listings, readable, activity, view, .. } = self;
         let mut listings = Some(listings);
         let part = |(offset, shard): (usize, Shard)| Node {
             offset,
             sharding,
-            listings: listings.take().unwrap_or_else(|| Listings::none(shard.me.node)),
-            counting: counting.clone(),
-            client_activity: presence.clone(),
+            listings: listings.take().unwrap_or_default(),
+            readable: readable.clone(),
+            activity: activity.clone(),
             view: Arc::clone(&view),
-            followed: None,
+            rotated_for_epoch: None,
             shards: vec![shard],
         };
         shards.into_iter().enumerate().map(part).collect()
     }
 
-    /// Whether clients are served here, for whoever works beside it.
+    /// Returns a handle that lets background threads check whether the node is serving clients.
     pub fn client_activity(&self) -> ClientActivity {
-        self.client_activity.clone()
+        self.activity.clone()
     }
 
-    /// These inputs are about to be handled: what they need is fetched into the processor's cache. Changes nothing, and may be left out.
+    /// Loads the state that `inputs` will need into the CPU cache. This is an optional optimization without side
+    /// effects.
     pub fn prefetch(&self, inputs: &[Input]) {
         self.shards.iter().for_each(|shard| shard.prefetch(inputs));
     }
 
-    /// Something happened. Returns promptly and cannot fail; what is to be done is pushed to `effects`.
+    /// Handles one input and pushes the resulting effects onto `effects`. Never blocks or fails.
     pub fn handle(&mut self, now: Now, input: Input, effects: &mut Vec<Effect>) {
-        self.client_activity.note(now.time, &input);
-        let turn = &mut Turn { now, effects };
+        self.activity.record(now.time, &input);
+        let sharding = self.sharding;
         match input {
-            Input::View(view) => self.change_view(turn, &view),
-            Input::Relocated(moved) => {
-                for shard in &mut self.shards {
-                    let own = moved.iter().filter(|moved| self.sharding.of(moved.partition) == shard.me.shard);
-                    shard.handle(turn, Input::Relocated(own.cloned().collect()));
-                }
+            Input::View(view) => {
+                let previous = std::mem::replace(&mut self.view, Arc::clone(&view));
+                self.broadcast(now, effects, |_| Some(Input::View(Arc::clone(&view))));
+                self.with_listings(now, effects, |listings, cx| listings.on_view_change(cx, &previous));
             }
-            Input::Corrupted(partitions) => self.damaged(turn, &partitions),
+            Input::Relocated(moved) => self.broadcast(now, effects, |shard| {
+                Some(Input::Relocated(
+                    moved.iter().filter(|moved| sharding.of(moved.partition) == shard).cloned().collect(),
+                ))
+            }),
+            Input::Lost(lost) => self.broadcast(now, effects, |shard| {
+                Some(Input::Lost(lost.iter().filter(|lost| sharding.of(lost.partition) == shard).cloned().collect()))
+            }),
+            Input::Corrupted(partitions) => self.on_corruption(now, effects, &partitions),
             Input::ActorRotated { actor } => {
-                if self.leads() {
-                    turn.notice(super::NodeEvent::ActorRotated);
+                if self.offset == 0 {
+                    effects.push(Effect::Event(NodeEvent::ActorRotated));
                 }
-                self.shards.iter_mut().for_each(|shard| shard.handle(turn, Input::ActorRotated { actor }));
+                self.broadcast(now, effects, |_| Some(Input::ActorRotated { actor }));
             }
-            Input::Lost(lost) => {
-                for shard in &mut self.shards {
-                    let own = lost.iter().filter(|lost| self.sharding.of(lost.partition) == shard.me.shard);
-                    shard.handle(turn, Input::Lost(own.cloned().collect()));
-                }
-            }
-            Input::Space(space) => self.shards.iter_mut().for_each(|shard| shard.handle(turn, Input::Space(space))),
-            Input::Tick => self.shards.iter_mut().for_each(|shard| shard.handle(turn, Input::Tick)),
+            Input::Space(space) => self.broadcast(now, effects, |_| Some(Input::Space(space))),
+            Input::Tick => self.broadcast(now, effects, |_| Some(Input::Tick)),
             Input::List { request, command } => {
-                let (listings, scope) = &mut self.listings();
-                listings.begin(turn, scope, request, command);
+                self.with_listings(now, effects, |listings, cx| listings.start(cx, request, command))
             }
             Input::Listed { id, page } => {
-                let (listings, scope) = &mut self.listings();
-                listings.listed(turn, scope, id, page);
+                self.with_listings(now, effects, |listings, cx| listings.on_local_page(cx, id, page))
             }
-            Input::Message { from, message: Message::List { request, query, partitions, layout } } => {
-                let (listings, scope) = &mut self.listings();
-                listings.serve(turn, scope, (from, request), query, partitions, layout);
+            Input::Message { from, message: Message::List(message) } => {
+                self.with_listings(now, effects, |listings, cx| listings.on_message(cx, from, message))
             }
-            Input::Message { from, message: Message::ListResponse { request, page, refused } } => {
-                let (listings, scope) = &mut self.listings();
-                listings.answered(turn, scope, (from, request), page, &refused);
-            }
-            Input::Message { from, message: Message::ClockQuery { session, clocks } } => {
-                // Shards of two nodes need not match: each answers for its own partitions.
-                for shard in &mut self.shards {
-                    let own = clocks.iter().filter(|entry| self.sharding.of(entry.partition) == shard.me.shard);
-                    let clocks: Vec<_> = own.copied().collect();
-                    if !clocks.is_empty() {
-                        let message = Message::ClockQuery { session, clocks };
-                        shard.handle(turn, Input::Message { from, message });
-                    }
-                }
-            }
+            // The peer may have a different shard count, so each shard responds for its own partitions.
+            Input::Message {
+                from,
+                message: Message::AntiEntropy(AntiEntropyMessage::ClockQuery { session, clocks }),
+            } => self.broadcast(now, effects, |shard| {
+                let clocks: Vec<_> =
+                    clocks.iter().filter(|entry| sharding.of(entry.partition) == shard).copied().collect();
+                (!clocks.is_empty()).then(|| Input::Message {
+                    from,
+                    message: AntiEntropyMessage::ClockQuery { session, clocks }.into(),
+                })
+            }),
             input => {
-                if let Route::One(shard) = self.sharding.route(&input)
+                if let Route::One(shard) = sharding.route(&input)
                     && let Some(shard) = shard.checked_sub(self.offset).and_then(|at| self.shards.get_mut(at))
                 {
-                    shard.handle(turn, input);
+                    shard.handle(now, input, effects);
                 }
             }
         }
-        self.follow_epoch(turn);
-        let (listings, scope) = &mut self.listings();
-        listings.tick(turn, scope);
+        self.rotate_actor_if_outdated(effects);
+        self.with_listings(now, effects, Listings::fire_timers);
     }
 
-    /// Before a node acknowledges a layout of a new epoch, it goes on under an actor of that one: so when everyone has, the
-    /// older epochs mint no more, and can be sealed. One of the last epoch was drawn by a node that did not know which it was; it
-    /// is never sealed, so the node gives it up as soon as it knows.
-    fn follow_epoch(&mut self, turn: &mut Turn<'_>) {
+    /// Passes each shard the input that `input_for` builds from the shard's index.
+    fn broadcast(&mut self, now: Now, effects: &mut Vec<Effect>, input_for: impl Fn(usize) -> Option<Input>) {
+        for (index, shard) in (self.offset..).zip(&mut self.shards) {
+            if let Some(input) = input_for(index) {
+                shard.handle(now, input, effects);
+            }
+        }
+    }
+
+    fn with_listings(
+        &mut self,
+        now: Now,
+        effects: &mut Vec<Effect>,
+        run: impl FnOnce(&mut Listings, &mut ListingContext<'_>),
+    ) {
+        run(
+            &mut self.listings,
+            &mut ListingContext { now: now.time, view: &self.view, readable: &self.readable, effects },
+        );
+    }
+
+    /// Requests an actor of the newest GC epoch. A node acknowledges a layout only after this rotation. Once all nodes
+    /// have acknowledged, no actor of an older epoch can allocate dots, and those actors can be collected.
+    fn rotate_actor_if_outdated(&mut self, effects: &mut Vec<Effect>) {
         let epoch = self.view.layouts.newest().epoch;
-        let Some(me) = self.shards.first().filter(|shard| shard.minting == Minting::Allowed).map(|shard| shard.me)
-        else {
-            return;
-        };
-        let knows_its_time = self.shards.first().is_some_and(|shard| shard.dating.time() == OwnTime::Known);
-        let outdated = me.actor.epoch() < epoch || (knows_its_time && me.actor.is_provisional());
-        if self.leads() && outdated && self.followed < Some(epoch) {
-            self.followed = Some(epoch);
-            turn.effects.push(Effect::RotateActor { actor: me.actor.successor(epoch) });
+        if self.offset == 0
+            && self.rotated_for_epoch < Some(epoch)
+            && let Some(actor) = self.shards.first().and_then(|shard| shard.outdated_actor(epoch))
+        {
+            self.rotated_for_epoch = Some(epoch);
+            effects.push(Effect::RotateActor { actor: actor.successor(epoch) });
         }
     }
 
-    fn change_view(&mut self, turn: &mut Turn<'_>, view: &Arc<View>) {
-        let before = std::mem::replace(&mut self.view, Arc::clone(view));
-        for shard in &mut self.shards {
-            shard.handle(turn, Input::View(Arc::clone(view)));
-        }
-        let (listings, scope) = &mut self.listings();
-        listings.view_changed(turn, scope, &before);
-    }
-
-    fn damaged(&mut self, turn: &mut Turn<'_>, partitions: &BTreeSet<PartitionId>) {
-        // The actor that it draws now may be behind the one that was asked for.
-        self.followed = None;
-        for shard in &mut self.shards {
-            let own = partitions.iter().filter(|partition| self.sharding.of(**partition) == shard.me.shard);
-            shard.handle(turn, Input::Corrupted(own.copied().collect()));
-        }
-        if self.leads()
+    fn on_corruption(&mut self, now: Now, effects: &mut Vec<Effect>, partitions: &BTreeSet<PartitionId>) {
+        // The actor drawn below replaces any actor requested earlier, so the epoch must be checked again.
+        self.rotated_for_epoch = None;
+        let sharding = self.sharding;
+        self.broadcast(now, effects, |shard| {
+            Some(Input::Corrupted(
+                partitions.iter().filter(|partition| sharding.of(**partition) == shard).copied().collect(),
+            ))
+        });
+        if self.offset == 0
             && let Some(shard) = self.shards.first_mut()
         {
-            let actor = Actor::from_random(self.view.layouts.newest().epoch, shard.random.u64());
-            let actor = if shard.is_timeless() { actor.provisional() } else { actor };
-            turn.effects.push(Effect::RotateActor { actor });
+            effects.push(Effect::RotateActor { actor: shard.random_actor(self.view.layouts.newest().epoch) });
         }
     }
 
-    /// Does it speak for the node as a whole?
-    fn leads(&self) -> bool {
-        self.offset == 0
+    fn store_of(&self, partition: PartitionId) -> Option<&LocalStore> {
+        self.shards.get(self.sharding.of(partition).checked_sub(self.offset)?).map(Shard::store)
     }
 
-    fn shard_of(&self, partition: PartitionId) -> Option<&Shard> {
-        self.shards.get(self.sharding.of(partition).checked_sub(self.offset)?)
-    }
-
-    /// The listings, and the node around them.
-    fn listings(&mut self) -> (&mut Listings, Scope<'_>) {
-        (&mut self.listings, Scope { view: &self.view, counting: &self.counting })
-    }
-
-    /// When to call `handle` with a tick at the latest.
+    /// Returns the latest time at which the driver must pass [`Input::Tick`].
     pub fn deadline(&self) -> Time {
-        let shards = self.shards.iter().map(Shard::deadline);
-        shards.chain([self.listings.deadline()]).min().unwrap_or(Time::NEVER)
+        self.shards.iter().map(Shard::deadline).fold(self.listings.deadline(), Time::min)
     }
 
-    /// About how much memory the hints held here take.
+    /// Returns an estimate of the memory used by hints, in bytes.
     pub fn hint_memory_bytes(&self) -> u64 {
-        self.shards.iter().map(|shard| shard.hints.memory_bytes()).sum()
+        self.shards.iter().map(|shard| shard.store().hints().memory_bytes()).sum()
     }
 
-    /// What operators ask.
+    /// Returns a summary of the node's state.
     pub fn status(&mut self) -> NodeStatus {
         let mut status = NodeStatus::default();
         for shard in &mut self.shards {
-            for (target, (count, bytes)) in shard.hints.held() {
-                let held = status.hints.entry(*target).or_default();
-                *held = (held.0 + count, held.1 + bytes);
+            status.bootstrapping.extend(shard.bootstrapping());
+            for (target, (count, bytes)) in shard.store().hints().by_target() {
+                let total = status.hints.entry(*target).or_default();
+                *total = (total.0 + count, total.1 + bytes);
             }
-            status.bootstrapping.extend(shard.filling());
-            let transfers = &shard.exchange.filling.transfers;
-            for (source, transfer) in transfers.sources() {
+            for (source, transfer) in shard.transfers().sources() {
                 status.transfers.entry(*source).or_default().add(transfer);
             }
-            status.transfer_idle = status.transfer_idle.max(transfers.idle());
-            for (_, replica) in shard.replicas.iter() {
-                status.residual_contexts += replica.table.residuals.len();
-                status.keys += replica.table.index.len();
+            status.transfer_idle = status.transfer_idle.max(shard.transfers().idle());
+            for (_, replica) in shard.store().replicas() {
+                status.residual_contexts += replica.table().residuals.len();
+                status.keys += replica.table().index.len();
             }
         }
         status.bootstrapping.sort_unstable();
         status
     }
 
-    /// Does a key's slot or an open hint name this place? Compaction copies only such records, and deletes, which
-    /// no slot names. A record whose append this node has not been told of is named by nothing yet: ask only
-    /// about segments that ended before an answer which this node has handled.
-    pub fn is_current(&self, partition: PartitionId, holder: &RecordOwner, place: RecordLocation) -> bool {
-        self.shard_of(partition).is_some_and(|shard| shard.is_current(partition, holder, place))
+    /// Returns whether the record at `location` is the current record of its key or an undelivered hint. Compaction
+    /// copies only these records, and deletes.
+    ///
+    /// The result is `false` for a record whose append has not been confirmed to the node yet. Call this only for
+    /// segments that were sealed before an append confirmation that the node has handled.
+    pub fn is_current(&self, partition: PartitionId, owner: &RecordOwner, location: RecordLocation) -> bool {
+        self.store_of(partition).is_some_and(|store| store.is_current(partition, owner, location))
     }
 
-    /// A partition's durable state, if anything is known of it here.
+    /// Returns a summary of a partition's durable state, or `None` if the node has no state for it.
     pub fn partition_report(&self, partition: PartitionId) -> Option<PartitionReport> {
-        let replica = self.shard_of(partition)?.replicas.get(partition)?;
-        let table = &replica.table;
+        let replica = self.store_of(partition)?.get(partition)?;
+        let table = replica.table();
         Some(PartitionReport {
             clock: table.clock.clone(),
-            complete: replica.is_whole(),
+            complete: replica.is_healthy(),
             data_hash: table.hash,
             residual_contexts: table.residuals.len(),
             keys: table.index.len(),
@@ -352,65 +320,5 @@ impl Node {
     #[cfg(test)]
     pub(super) fn shard(&self, at: usize) -> &Shard {
         &self.shards[at]
-    }
-}
-
-impl Sharding {
-    /// So many shards, at least one.
-    pub fn new(partitioning: Partitioning, shards: usize) -> Sharding {
-        Sharding { partitioning, shards: shards.max(1) }
-    }
-
-    /// Everything is one shard's.
-    pub fn one() -> Sharding {
-        Sharding::new(Partitioning::default(), 1)
-    }
-
-    /// The shard of a partition.
-    pub fn of(&self, partition: PartitionId) -> usize {
-        partition.0 as usize % self.shards
-    }
-
-    /// How many shards there are.
-    pub fn shards(&self) -> usize {
-        self.shards
-    }
-
-    /// Whom an input is for.
-    fn route(&self, input: &Input) -> Route {
-        match input {
-            Input::Command { command, .. } => Route::One(self.of_key(&command.key)),
-            Input::Store { shard, .. } => Route::One(*shard),
-            Input::Message { message, .. } => self.route_message(message),
-            Input::List { .. } | Input::Listed { .. } => Route::One(0),
-            Input::View(_) | Input::Relocated(_) | Input::Space(_) | Input::Tick => Route::All,
-            Input::Corrupted(_) | Input::ActorRotated { .. } | Input::Lost(_) => Route::All,
-        }
-    }
-
-    /// Whom a peer's message is for. Numbers lead back to the shard that gave them out.
-    pub fn route_message(&self, message: &Message) -> Route {
-        Route::One(match message {
-            Message::Forward { command, .. } => self.of_key(&command.key),
-            Message::Read { key, .. } | Message::Replicate { key, .. } => self.of_key(key),
-            Message::Pull { partition, .. } => self.of(*partition),
-            Message::ForwardResponse { request, .. }
-            | Message::ReadResponse { request, .. }
-            | Message::ReplicateResponse { request, .. } => self.of_number(*request),
-            Message::ClockResponse { session, .. } | Message::PullResponse { session, .. } => self.of_number(*session),
-            // Where two nodes have not as many shards, another one's digest is compared, and differs.
-            Message::ClockDigest { session, .. } | Message::ClocksDiffer { session } => self.of_number(*session),
-            Message::ClockQuery { .. } => return Route::All,
-            Message::List { .. } | Message::ListResponse { .. } | Message::Layout(_) | Message::Policy(_) => 0,
-        })
-    }
-
-    /// The shard of a key.
-    pub fn of_key(&self, key: &Key) -> usize {
-        self.of(self.partitioning.of(key))
-    }
-
-    fn of_number(&self, number: u64) -> usize {
-        (number % self.shards as u64) as usize
     }
 }

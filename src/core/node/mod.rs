@@ -1,78 +1,44 @@
-//! Floor 4: one node, the only thing drivers touch.
+//! A Dunlin node as a deterministic state machine: [`Input`]s go in, [`Effect`]s come out.
 //!
-//! ```text
-//!              Input                                    Effect
-//!  command ------------> +---------------------+ ------------> send (best effort)
-//!  message ------------> |  Node               | ------------> append, read (one answer each)
-//!  store answer -------> |   Shard .. Shard    | ------------> answer a client (exactly once)
-//!  view, time ---------> |                     | ------------> notice (logs, metrics, status)
-//!                        +---------------------+
-//!                                  ^ view
-//!  gossip, links, time-> +---------------------+ ------------> gossip (best effort)
-//!                        |  Control            | ------------> members (logs, metrics, status)
-//!                        +---------------------+
-//! ```
+//! A [`Node`] consists of shards, and each partition belongs to one shard. A shard routes inputs to its components. A
+//! folder depends only on the folders below it in this table:
 //!
-//! In production each shard is driven by itself, as a `Node` of one shard (`Node::into_parts`, decision 0035).
+//! | Folder | Responsibility |
+//! |---|---|
+//! | `actor_gc` | Removes dead actors from partition clocks |
+//! | `anti_entropy` | Compares replicas and pulls missing data |
+//! | `rebalance` | Applies layout changes and tracks bootstrapping replicas |
+//! | `handoff` | Hinted handoff: delivers hints to their targets |
+//! | `replica` | Serves coordinators' requests, expires versions and discards corrupt records |
+//! | `coordinator` | Client reads, writes and listings: quorums, forwarding and read repair |
+//! | `local` | The shard's view of its log: partition state, hints, appends and reads in flight |
+//! | `context` | Types that all components share: time, view, timers, effects and configuration |
 //!
-//! Owns: shards, routing, what happens when; who is up, the layout and the policies in force. Must not know: sockets, files, threads, clocks. Invariant:
-//! whatever claims durability is produced only while a storage answer is handled.
+//! A node performs no I/O and reads no clock. It reports a write as durable only after the driver has confirmed the
+//! append.
 
-mod appends;
-mod change;
-mod clock_digests;
-mod comparison;
+mod actor_gc;
+mod anti_entropy;
+mod context;
+mod coordinator;
 mod core;
-mod counting;
-mod damage;
-mod dating;
-mod effect;
-mod exchange;
-mod expiry;
-mod explain;
-mod fill;
-mod forwards;
-mod hash_range;
-mod heads;
-mod hedge_delay;
-mod hint;
-mod hints;
-mod input;
-mod listings;
-mod loads;
-mod pace;
-mod peers;
-mod pending_keys;
-mod prefetch;
-mod presence;
-mod pulls;
-mod reads;
-mod recent_deletes;
-mod repair;
+mod handoff;
+mod local;
+mod rebalance;
 mod replica;
-mod replicas;
-mod rows;
-mod seals;
-mod serving;
 mod shard;
-mod shown_clocks;
-mod timers;
-mod timings;
-mod transfer;
-mod writes;
-
+mod sharding;
 #[cfg(test)]
 mod tests;
 
-pub use self::core::{Node, NodeOptions, NodeStatus, PartitionReport, Route, Sharding};
+pub use self::core::{Node, NodeOptions, NodeStatus, PartitionReport};
 pub use crate::control::{
     ActorGcMode, ApplyError, Confirmation, Control, ControlEffect, ControlInput, DiskLoss, LayoutEffect, LayoutEvent,
     LayoutFreshness, LayoutInput, LayoutReplicator, LayoutState, LayoutStateError, LayoutTimings, LiveLayouts,
     MAX_LIVE_LAYOUTS, PeerState, PolicyEffect, PolicyInput, PolicyReplicator, TransferMode, View,
 };
-pub use effect::{Effect, NodeEvent, Reuse};
-pub use input::{DiskSpace, Input, StoreResponse};
-pub use pace::transfer_cost;
-pub use presence::ClientActivity;
-pub use timings::NodeConfig;
-pub use transfer::{Transfer, TransferError};
+pub use context::{
+    ClientActivity, DiskSpace, Effect, Input, NodeConfig, NodeEvent, Reuse, StoreResponse, transfer_cost,
+};
+pub use rebalance::{Transfer, TransferError};
+pub use sharding::{Route, Sharding};

@@ -1,437 +1,465 @@
-//! One shard: the partitions `p % shards`, with everything that goes on in them.
+//! The [`Shard`]: routes inputs, timers and storage completions to the components that handle them.
 
-use super::appends::Appends;
-use super::change::Change;
-use super::clock_digests::ClockDigests;
-use super::counting::Counting;
-use super::dating::Dating;
-use super::exchange::Exchange;
-use super::expiry::Expiry;
-use super::explain::Accounts;
-use super::forwards::Forward;
-use super::heads::Blank;
-use super::hints::Hints;
-use super::loads::{Load, UpdateStep};
-use super::pace::Pace;
-use super::peers::{Peers, Work};
-use super::pulls::PullJob;
-use super::reads::Read;
-use super::replica::Replica;
-use super::replicas::Replicas;
-use super::seals::Seals;
-use super::timers::{Timer, Timers};
-use super::writes::{Recheck, Write};
-use super::{ClientActivity, DiskSpace, Effect, Input, NodeConfig, NodeEvent, StoreResponse, View};
-use crate::base::limits::{MAX_OPEN_COMMANDS, MAX_TIMEOUT_MS};
-use crate::base::{HybridTime, Key, Mutation, NodeId, Nodes, Now, Random, Time, broken};
+use super::actor_gc::{ActorGc, report_large_clocks};
+use super::anti_entropy::{AntiEntropy, Comparison, SyncKind, SyncSessions, SyncSource};
+use super::context::{
+    AntiEntropyTimer, Context, Effect, ForwardId, Input, NodeEvent, Origin, QueryId, StoreResponse, Timer,
+};
+use super::coordinator::Coordinator;
+use super::handoff::Handoff;
+use super::local::{
+    Commit, Completion, Loaded, LoadedUpdates, LocalRead, LocalStore, MergeOrigin, ReadTag, RestoredClock, Update,
+};
+use super::rebalance::{Rebalance, TransferProgress, Transition};
+use super::replica::{Expiry, ReplicaService, discard_lost_records, refuse, respond_to_read, serve_read};
+use crate::base::{Mutation, NodeId, Now, Time, broken};
 use crate::causal::Actor;
-use crate::replication::{Command, Eligibility, Failure, Message, Operation, Outcome};
+use crate::control::View;
+use crate::replication::{
+    AntiEntropyMessage, ClockReport, Eligibility, Failure, Message, ReadRequest, Refusal, ReplicateRequest, RequestId,
+};
 use crate::ring::PartitionId;
-use crate::store::{PartitionTable, RecordLocation, RecordOwner, Relocation};
-use std::collections::{BTreeMap, BTreeSet};
+use crate::store::{PartitionTable, RecoveredHint, Sequence};
+use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
-/// Owns its partitions' states and every command, hint and exchange about them. Shares nothing with
-/// the other shards but the marks of which partitions count and when clients came; sees membership and layout as an immutable snapshot.
+/// Owns the partitions `p` with `p % shards == shard`, and all work in progress on them.
+///
+/// Components never receive the shard itself. They borrow the [`Context`] and the [`LocalStore`], and the shard
+/// sequences the few operations that involve several of them. Storage completions are dispatched within the call that
+/// produced them, so an object and its partition clock always come from the same instant (durable-state rule).
 #[derive(Debug)]
 pub(super) struct Shard {
-    pub(super) me: Identity,
-    pub(super) timings: NodeConfig,
-    pub(super) view: Arc<View>,
-    pub(super) replicas: Replicas,
-    /// Partitions without a table are complete: the store was born with its cluster.
-    pub(super) complete_by_default: bool,
-    /// What the replicas say of themselves to the rest of the node.
-    pub(super) counting: Counting,
-    pub(super) presence: ClientActivity,
-    pub(super) blank: Blank,
-    pub(super) appends: Appends,
-    pub(super) loads: BTreeMap<u64, Load>,
-    /// Steps that wait for their key's object; a key is in here while its load is under way.
-    pub(super) updating: BTreeMap<Key, Vec<UpdateStep>>,
-    /// Apart: a map moves its values whenever one comes or goes.
-    pub(super) writes: BTreeMap<u64, Box<Write>>,
-    /// By their own request numbers. They end with their write, which has one for each actor that it is told of at most.
-    pub(super) rechecks: BTreeMap<u64, Recheck>,
-    pub(super) reads: BTreeMap<u64, Box<Read>>,
-    pub(super) forwards: BTreeMap<u64, Forward>,
-    pub(super) accounts: Accounts,
-    pub(super) hints: Hints,
-    pub(super) exchange: Exchange,
-    pub(super) clock_digests: ClockDigests,
-    pub(super) pull_jobs: BTreeMap<u64, PullJob>,
-    pub(super) peers: Peers,
-    pub(super) timers: Timers,
-    pub(super) random: Random,
-    /// Filling peers served, with their new actor and when (PROTOCOL R5).
-    pub(super) refilled: BTreeMap<NodeId, (Actor, Time)>,
-    pub(super) space: DiskSpace,
-    pub(super) minting: Minting,
-    pub(super) change: Change,
-    pub(super) seals: Seals,
-    pub(super) dating: Dating,
-    pub(super) expiry: Expiry,
-    clock: HybridTime,
-    next_number: u64,
+    cx: Context,
+    store: LocalStore,
+    coordinator: Coordinator,
+    replica: ReplicaService,
+    expiry: Expiry,
+    handoff: Handoff,
+    anti_entropy: AntiEntropy,
+    sessions: SyncSessions,
+    source: SyncSource,
+    rebalance: Rebalance,
+    actor_gc: ActorGc,
 }
-
-/// Who this shard is.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Identity {
-    pub(super) node: NodeId,
-    /// The store's actor.
-    pub(super) actor: Actor,
-    /// Random per process.
-    pub(super) epoch: u64,
-    pub(super) shard: usize,
-    pub(super) shards: usize,
-}
-
-/// What the shards of a node have in common.
-#[derive(Debug, Clone)]
-pub(super) struct Shared {
-    pub(super) counting: Counting,
-    pub(super) presence: ClientActivity,
-}
-
-/// Whether this node may hand out dots.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Minting {
-    Allowed,
-    /// Its actor may have forgotten something; the next one is on its way.
-    Stopped,
-}
-
-/// One call of `handle`: the instant, and where effects go.
-pub(super) struct Turn<'a> {
-    pub(super) now: Now,
-    pub(super) effects: &'a mut Vec<Effect>,
-}
-
-/// Who is to be answered.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Origin {
-    Client {
-        request: u64,
-    },
-    Peer {
-        node: NodeId,
-        request: u64,
-    },
-    /// Nobody waits: the node itself wants it.
-    Own,
-}
-
-impl Turn<'_> {
-    pub(super) fn send(&mut self, to: &[NodeId], message: Message) {
-        if !to.is_empty() {
-            self.effects.push(Effect::Send { to: Nodes::from_slice(to), message });
-        }
-    }
-
-    pub(super) fn notice(&mut self, notice: NodeEvent) {
-        self.effects.push(Effect::Event(notice));
-    }
-
-    pub(super) fn answer(&mut self, origin: Origin, outcome: Outcome) {
-        match origin {
-            Origin::Client { request } => self.effects.push(Effect::Respond { request, outcome }),
-            Origin::Peer { node, request } => self.send(&[node], Message::ForwardResponse { request, outcome }),
-            Origin::Own => {}
-        }
-    }
-
-    pub(super) fn fail(&mut self, origin: Origin, failure: Failure) {
-        self.answer(origin, Outcome::Failed(failure));
-    }
-}
-
-/// Furthest into the future another node's hybrid time is followed. Beyond, its clock is broken, and
-/// following it would carry the fault on (promise P10).
-const FOLLOWED_SKEW_MS: u64 = 60_000;
 
 impl Shard {
-    pub(super) fn new(me: Identity, timings: NodeConfig, view: Arc<View>, shared: Shared, mut random: Random) -> Self {
-        let Shared { counting, presence } = shared;
-        // Each by itself: what fills must not wait for repair, nor either for hints.
-        let pace = |times| Pace::new(times * timings.bootstrap_bytes_per_second / me.shards as u64, presence.clone());
-        // Of a change of the layout everybody takes a part at once; few repair or come back at the same time.
-        let (hints, exchange) =
-            (Hints::new(timings.hint_bytes.div_ceil(me.shards as u64), pace(2)), Exchange::new(pace(1), pace(2)));
-        // Numbers are unique across processes, or a late answer to a dead process' request would be
-        // taken for an answer to this one's.
-        let next_number = random.u64() >> 16;
-        let mut timers = Timers::default();
-        timers.set(Time::default(), Timer::Exchange);
-        timers.set(Time::default(), Timer::Hints);
-        timers.set(Time::default(), Timer::Layouts);
-        timers.set(Time::default(), Timer::Expiry);
+    pub(super) fn new(mut cx: Context, store: LocalStore) -> Self {
+        for timer in [AntiEntropyTimer::Round.into(), Timer::Handoff, Timer::Rebalance, Timer::Expiry] {
+            cx.timers.set(Time::default(), timer);
+        }
         Self {
-            me,
-            timings,
-            view,
-            replicas: Replicas::default(),
-            complete_by_default: false,
-            counting,
-            presence,
-            blank: Blank::default(),
-            appends: Appends::default(),
-            loads: BTreeMap::new(),
-            updating: BTreeMap::new(),
-            writes: BTreeMap::new(),
-            reads: BTreeMap::new(),
-            forwards: BTreeMap::new(),
-            accounts: Accounts::default(),
-            hints,
-            exchange,
-            clock_digests: ClockDigests::default(),
-            pull_jobs: BTreeMap::new(),
-            peers: Peers::default(),
-            timers,
-            random,
-            refilled: BTreeMap::new(),
-            rechecks: BTreeMap::new(),
-            space: DiskSpace::default(),
-            minting: Minting::Allowed,
-            change: Change::default(),
-            seals: Seals::default(),
-            dating: Dating::default(),
-            expiry: Expiry::new(PartitionId(me.shard as u32)),
-            clock: HybridTime::default(),
-            next_number,
+            coordinator: Coordinator::default(),
+            replica: ReplicaService::default(),
+            expiry: Expiry::new(PartitionId(cx.me.shard as u32)),
+            handoff: Handoff::new(&cx),
+            anti_entropy: AntiEntropy::default(),
+            sessions: SyncSessions::new(&cx),
+            source: SyncSource::default(),
+            rebalance: Rebalance::default(),
+            actor_gc: ActorGc::default(),
+            cx,
+            store,
         }
     }
 
-    /// One thing happened.
-    pub(super) fn handle(&mut self, turn: &mut Turn<'_>, input: Input) {
-        let before = turn.effects.len();
+    pub(super) fn recover_partition(&mut self, partition: PartitionId, table: PartitionTable) {
+        self.store.recover_partition(partition, table);
+    }
+
+    pub(super) fn recover_hint(&mut self, sequence: Sequence, hint: RecoveredHint) {
+        self.store.hints_mut().recover(sequence, hint);
+        self.handoff.enqueue(&self.store, sequence);
+    }
+
+    /// Handles one input, then fires all timers that are due.
+    pub(super) fn handle(&mut self, now: Now, input: Input, effects: &mut Vec<Effect>) {
+        self.cx.enter(now, effects);
         if input.may_change_data() {
-            self.clock_digests = ClockDigests::Changed;
+            self.anti_entropy.invalidate_digests();
         }
-        self.take_layouts(turn);
+        self.apply_layouts();
+        let Self { cx, store, .. } = self;
         match input {
             Input::Command { request, command } => {
-                self.begin(turn, Origin::Client { request }, command, Eligibility::Complete);
+                self.coordinator.start(cx, store, Origin::Client { request }, command, Eligibility::Complete)
             }
-            Input::Message { from, message } => self.message(turn, from, message),
-            Input::Store { id, response: answer, .. } => self.stored(turn, id, answer),
-            Input::View(view) => self.change_view(turn, view),
-            Input::Relocated(moved) => moved.iter().for_each(|moved| self.relocate(moved)),
-            Input::Corrupted(partitions) => self.found_damaged(&partitions),
-            Input::ActorRotated { actor } => self.renewed(turn, actor),
-            Input::Lost(lost) => self.bury(turn, &lost),
-            Input::Space(space) => self.space = space,
-            // Of the node as a whole.
+            Input::Message { from, message } => self.on_message(from, message),
+            Input::Store { id, response, .. } => self.on_store_response(id, response),
+            Input::View(view) => self.on_view(view),
+            Input::Relocated(moved) => moved.iter().for_each(|moved| store.relocate(moved)),
+            Input::Corrupted(partitions) => store.mark_corrupt(&partitions),
+            Input::ActorRotated { actor } => self.on_actor_rotated(actor),
+            Input::Lost(lost) => discard_lost_records(cx, store, &lost),
+            Input::Space(space) => store.set_space(space),
+            // `Node` handles listings.
             Input::List { .. } | Input::Listed { .. } | Input::Tick => {}
         }
-        while let Some(timer) = self.timers.due(turn.now.time) {
-            self.timer(turn, timer);
+        while let Some(timer) = self.cx.timers.due(now.time) {
+            self.on_timer(timer);
         }
-        self.account_for(turn, before);
+        self.cx.exit(effects);
+    }
+
+    fn on_message(&mut self, from: NodeId, message: Message) {
+        let Self { cx, store, coordinator, .. } = self;
+        cx.peers.on_message(from);
+        cx.traces.on_message(from, &message, cx.now.time);
+        match message {
+            Message::Forward { request, command, eligibility } => {
+                coordinator.start(cx, store, Origin::Peer { node: from, request }, command, eligibility)
+            }
+            Message::ForwardResponse { request, outcome } => {
+                coordinator.on_forward_response(cx, store, from, ForwardId(request), outcome)
+            }
+            Message::Read(request) => serve_read(cx, store, from, &request),
+            Message::ReadResponse { request, reply } => coordinator.on_read_response(cx, store, from, request, reply),
+            Message::Replicate(request) => self.replica.serve_replicate(cx, store, from, request),
+            Message::ReplicateResponse { request, reply } => match request {
+                RequestId::Write(write) => coordinator.on_replicate_response(cx, store, from, write, reply),
+                RequestId::Recheck(write, recheck) => coordinator.on_recheck_response(cx, from, write, recheck, reply),
+                RequestId::Handoff(id) => self.handoff.on_response(cx, store, from, id, &reply),
+                RequestId::ActorGc(id) => self.actor_gc.on_residual_response(from, id, &reply),
+                RequestId::Read(_) => {}
+            },
+            Message::AntiEntropy(message) => self.on_anti_entropy_message(from, message),
+            // `Node` handles listings, and `Control` handles layouts and policies.
+            Message::List(_) | Message::Layout(_) | Message::Policy(_) => {}
+        }
+    }
+
+    fn on_anti_entropy_message(&mut self, from: NodeId, message: AntiEntropyMessage) {
+        let Self { cx, store, .. } = self;
+        match message {
+            AntiEntropyMessage::ClockDigest { session, digest } if self.anti_entropy.digest_matches(from, digest) => {
+                self.source.serve_clocks(cx, store, from, session, &[])
+            }
+            AntiEntropyMessage::ClockDigest { session, .. } => {
+                cx.send(&[from], AntiEntropyMessage::ClocksDiffer { session })
+            }
+            AntiEntropyMessage::ClocksDiffer { .. } => {
+                self.anti_entropy.on_digest_mismatch(cx, store, &self.sessions, &self.rebalance, from)
+            }
+            AntiEntropyMessage::ClockQuery { session, clocks } => {
+                self.source.serve_clocks(cx, store, from, session, &clocks)
+            }
+            AntiEntropyMessage::ClockResponse { session, source, clocks, wall } => {
+                self.expiry.record_peer_clock(from, wall, cx.now);
+                self.on_clocks(from, QueryId(session), source, clocks);
+            }
+            AntiEntropyMessage::Pull(pull) => {
+                if let Some(actor) = pull.bootstrapping {
+                    self.replica.record_rebuilt(from, actor, cx.now.time);
+                }
+                self.source.serve_pull(cx, store, from, &pull);
+            }
+            AntiEntropyMessage::PullResponse(response) => self.sessions.on_pull_response(cx, store, from, response),
+        }
+    }
+
+    /// Passes a peer's partition clocks to every component that uses them.
+    fn on_clocks(&mut self, from: NodeId, query: QueryId, source: (Actor, u64), mut clocks: Vec<ClockReport>) {
+        if !clocks.is_empty() {
+            self.anti_entropy.skip_next_digest();
+        }
+        if self.actor_gc.sent_query(query) {
+            return self.actor_gc.on_clocks(&mut self.cx, &mut self.store, from, source, &clocks);
+        }
+        let Some(diverged) = self.anti_entropy.on_clocks(&mut self.cx, from, query, &clocks) else { return };
+        self.sessions.prioritize(&mut self.cx, &self.store, from, &mut clocks);
+        for report in clocks {
+            let partition = report.partition;
+            self.actor_gc.on_peer_clock(&mut self.cx, &mut self.store, source.0, &report);
+            if self.store.compare_restored(&self.cx, from, &report) == RestoredClock::Stale {
+                self.reset_partition(partition);
+            }
+            self.rebalance.on_peer_clock(&self.cx, from, &report);
+            let kind = if diverged.contains(&partition) { SyncKind::Diverged } else { SyncKind::Dots };
+            self.sessions.start(&mut self.cx, &mut self.store, &self.rebalance, (from, source), report, kind);
+        }
+    }
+
+    fn on_timer(&mut self, timer: Timer) {
+        let Self { cx, store, .. } = self;
+        match timer {
+            Timer::Coordinator(timer) => self.coordinator.on_timer(cx, store, timer),
+            Timer::AntiEntropy(AntiEntropyTimer::Session(id)) => self.sessions.on_timeout(cx, store, id),
+            Timer::AntiEntropy(AntiEntropyTimer::Round) => self.run_anti_entropy_round(),
+            Timer::AntiEntropy(AntiEntropyTimer::Bootstrap) => {
+                self.anti_entropy.continue_bootstrap(cx, store, &mut self.sessions, &self.rebalance)
+            }
+            Timer::Handoff => self.handoff.deliver(cx, store),
+            Timer::Expiry => self.expiry.on_timer(cx, store, self.coordinator.internal_writes()),
+            Timer::Rebalance => {
+                for partition in self.rebalance.check_drained(cx, store, self.coordinator.oldest_revision()) {
+                    self.reset_partition(partition);
+                }
+                self.rebalance.advance(&mut self.cx, &mut self.store);
+            }
+        }
+    }
+
+    /// Compares clocks with a peer. Other periodic work runs here too, so that an idle shard wakes up only once.
+    fn run_anti_entropy_round(&mut self) {
+        if self.anti_entropy.start_round(&mut self.cx, &self.store) == Comparison::ByPartition {
+            // The records that complete a replica or reset its clock may have failed to append, so retry them.
+            self.sessions.bootstrap().complete_all(&mut self.cx, &mut self.store, &self.rebalance);
+            self.reset_corrupt_partitions();
+            self.sessions.bootstrap_mut().track_stall(&self.cx, &self.store, &self.rebalance);
+            report_large_clocks(&mut self.cx, &self.store);
+            self.anti_entropy.query_peers(&mut self.cx, &mut self.store, &self.sessions, &self.rebalance);
+        }
+        let Self { cx, store, .. } = self;
+        let oldest_request = self.coordinator.oldest_request().into_iter().chain(self.sessions.oldest()).min();
+        self.actor_gc.on_round(cx, store, &self.rebalance, oldest_request);
+        self.sessions.pull_queued(cx, store);
+        AntiEntropy::schedule_round(cx);
+    }
+
+    fn on_store_response(&mut self, id: u64, response: StoreResponse) {
+        let loaded = match response {
+            StoreResponse::Appended { place, sequence } => {
+                if let Some(commit) = self.store.on_appended(&mut self.cx, id, place, sequence) {
+                    self.on_commit(&commit);
+                }
+                return;
+            }
+            StoreResponse::AppendFailed => return self.on_append_failed(id),
+            StoreResponse::Read(record) => self.store.on_read(&mut self.cx, id, Some(record)),
+            StoreResponse::ReadFailed => self.store.on_read(&mut self.cx, id, None),
+        };
+        match loaded {
+            Some(Loaded::Read(read)) => self.on_local_read(read),
+            Some(Loaded::Updates(updates)) => self.on_updates_loaded(updates),
+            Some(Loaded::Hint(hint)) => self.handoff.on_hint_loaded(&mut self.cx, &mut self.store, hint),
+            None => {}
+        }
+    }
+
+    /// Publishes a durable record to the subscribers, then notifies the component that appended it.
+    fn on_commit(&mut self, commit: &Commit) {
+        let Self { cx, store, .. } = self;
+        self.source.on_commit(cx, commit);
+        self.handoff.on_commit(cx, store, commit);
+        self.expiry.on_commit(commit);
+        match commit.completion {
+            Completion::None => {}
+            Completion::Write(id) => self.coordinator.on_write_durable(cx, store, id),
+            Completion::Acknowledge(ack) => self.replica.acknowledge(cx, ack),
+            Completion::Join(id) => self.sessions.on_joined(cx, store, &self.rebalance, id),
+            Completion::HintDelivered => cx.emit(NodeEvent::HintDelivered),
+            Completion::HintMerged(id) => self.handoff.on_hint_merged(cx, store, id),
+        }
+    }
+
+    /// Fails the append `id` and all later ones (failed-append rule).
+    fn on_append_failed(&mut self, id: u64) {
+        let Self { cx, store, .. } = self;
+        let Some(failed) = store.on_append_failed(cx, id) else { return };
+        if !broken(Mutation::AppendFailMiddle) {
+            if !broken(Mutation::AppendFailKeepsSessions) {
+                self.sessions.abort_all(cx, store);
+            }
+            cx.push(Effect::Resume { shard: cx.me.shard });
+        }
+        for (record, completion) in failed {
+            self.handoff.on_append_failed(store, &record);
+            match completion {
+                Completion::Write(id) => self.coordinator.fail_write(cx, id, Failure::DiskFull),
+                Completion::Acknowledge(ack) => refuse(cx, ack, Refusal::DiskFull),
+                Completion::None | Completion::Join(_) | Completion::HintDelivered | Completion::HintMerged(_) => {}
+            }
+        }
+    }
+
+    fn on_local_read(&mut self, read: LocalRead) {
+        let Self { cx, store, .. } = self;
+        let LocalRead { partition, tag, found } = read;
+        match tag {
+            ReadTag::Peer(read) => respond_to_read(cx, read, found),
+            ReadTag::Coordinator(id) => self.coordinator.on_local_read(cx, store, id, found),
+            ReadTag::Pull(id) => self.source.on_local_read(cx, store, id, found),
+            ReadTag::AbsentKey(id) => self.sessions.on_local_key(cx, store, id, found.into_state().map(|(key, _)| key)),
+            ReadTag::Residual => self.actor_gc.on_local_read(cx, partition, found),
+            ReadTag::Expiry => {
+                if let Some(delete) = self.expiry.on_local_read(cx, store, partition, found) {
+                    self.coordinator.start_write(cx, store, Origin::Internal, delete, Eligibility::Complete);
+                }
+            }
+        }
+    }
+
+    /// Runs the updates that waited for a key to be read. Each one sees the result of the previous one.
+    fn on_updates_loaded(&mut self, loaded: LoadedUpdates) {
+        let Self { cx, store, .. } = self;
+        let LoadedUpdates { partition, key, base, updates } = loaded;
+        for update in updates {
+            let base = store.rebase(cx, partition, &key, &base);
+            match update {
+                Update::Write(id) => self.coordinator.on_write_base(cx, store, id, base),
+                Update::Merge(merge) => match merge.origin {
+                    MergeOrigin::Local => _ = store.apply(cx, merge, base),
+                    MergeOrigin::Peer(ack) => {
+                        let result = store.apply(cx, merge, base);
+                        self.replica.on_merge_result(cx, ack, result);
+                    }
+                    MergeOrigin::Handoff(id) => {
+                        let result = store.apply(cx, merge, base);
+                        self.handoff.on_merge_result(cx, store, id, result);
+                    }
+                    MergeOrigin::Session(id) => self.sessions.apply(cx, store, id, merge, base),
+                },
+            }
+        }
+    }
+
+    fn on_view(&mut self, view: Arc<View>) {
+        let Self { cx, store, .. } = self;
+        let previous = std::mem::replace(&mut cx.view, view);
+        let peers: BTreeSet<NodeId> = previous.peers.keys().chain(cx.view.peers.keys()).copied().collect();
+        for peer in peers {
+            let (before, after) = (previous.boot_id_of(peer), cx.view.boot_id_of(peer));
+            if before == after {
+                continue;
+            }
+            // A peer that restarted between two views has lost its requests in flight, like one that is down.
+            if before.is_some() {
+                self.coordinator.fail_forwards_to(cx, peer);
+                self.sessions.on_peer_down(cx, store, peer);
+                self.coordinator.hint_writes_for(cx, store, peer);
+            }
+            if after.is_some() {
+                self.handoff.on_peer_up(store, peer);
+            }
+        }
+        self.apply_layouts();
+        let Self { cx, store, .. } = self;
+        if previous.layouts.freshness != cx.view.layouts.freshness {
+            // A replica without other owners only waits for the layout to be confirmed as current.
+            self.sessions.bootstrap().complete_all(cx, store, &self.rebalance);
+        }
+        cx.timers.set(cx.now.time, Timer::Handoff);
+    }
+
+    /// Reacts to a new layout revision. The clocks of gained and lost partitions are reset first, so that the resets
+    /// precede in the log every write that is acknowledged under the new layout.
+    fn apply_layouts(&mut self) {
+        if !self.rebalance.start_revision(&self.cx, &mut self.store) {
+            return;
+        }
+        for partition in self.cx.shard_partitions() {
+            let Self { cx, store, .. } = self;
+            match self.rebalance.transition(cx, store, partition) {
+                Transition::None => {}
+                Transition::Reset => self.reset_partition(partition),
+                Transition::Bootstrap => {
+                    self.sessions.restart_bootstrap(cx, store, partition);
+                    if store.replica(partition).pending_clock().is_empty() {
+                        self.sessions.bootstrap_mut().start_from_empty_clock(store, partition);
+                    }
+                }
+                Transition::Release => {
+                    self.sessions.abort_partition(cx, store, partition);
+                    if !store.replica(partition).pending_clock().is_empty() {
+                        self.reset_partition(partition);
+                    }
+                }
+            }
+        }
+        let Self { cx, store, .. } = self;
+        self.coordinator.forget_ended_layouts(cx);
+        self.handoff.on_layout_change(cx, store);
+        cx.timers.set(cx.now.time, AntiEntropyTimer::Bootstrap);
+        cx.timers.set(cx.now.time, Timer::Rebalance);
+    }
+
+    /// Clears a partition's clock (clock-reset rule). Its keys and its dot counter are kept.
+    fn reset_partition(&mut self, partition: PartitionId) {
+        let Self { cx, store, .. } = self;
+        self.sessions.restart_bootstrap(cx, store, partition);
+        self.sessions.bootstrap_mut().start_from_empty_clock(store, partition);
+        self.coordinator.on_clock_reset(cx, partition);
+        store.reset_clock(cx, partition);
+    }
+
+    /// Aborts the sessions in which this node pulls. Peers that pull from it abort theirs when a response carries the
+    /// new actor (anti-entropy commit rule).
+    fn on_actor_rotated(&mut self, actor: Actor) {
+        self.store.rotate_actor(&mut self.cx, actor);
+        self.sessions.abort_all(&mut self.cx, &mut self.store);
+        self.reset_corrupt_partitions();
+    }
+
+    /// Clears the clocks of partitions that have lost records, so that they bootstrap from the other replicas.
+    fn reset_corrupt_partitions(&mut self) {
+        for partition in self.store.partitions_to_reset() {
+            self.sessions.bootstrap_mut().forget(partition);
+            self.rebalance.on_clock_reset(partition);
+            self.coordinator.on_clock_reset(&mut self.cx, partition);
+            self.store.reset_clock(&mut self.cx, partition);
+        }
+    }
+
+    /// Returns the current actor if it must be replaced by one of GC epoch `epoch`. A provisional actor is never
+    /// collected, so it is replaced as soon as the node has learned the current epoch.
+    pub(super) fn outdated_actor(&self, epoch: u64) -> Option<Actor> {
+        let actor = self.cx.me.actor;
+        let outdated = actor.epoch() < epoch || (actor.is_provisional() && self.actor_gc.knows_current_epoch());
+        (outdated && !self.store.awaits_rotation()).then_some(actor)
+    }
+
+    /// Draws the actor that replaces the current one after corruption.
+    pub(super) fn random_actor(&mut self, epoch: u64) -> Actor {
+        let actor = Actor::from_random(epoch, self.cx.random.u64());
+        if self.cx.me.actor.is_provisional() { actor.provisional() } else { actor }
+    }
+
+    /// Loads the state of the keys that `inputs` refer to into the CPU cache.
+    pub(super) fn prefetch(&self, inputs: &[Input]) {
+        let mut appended = self.store.appended_keys();
+        let keys = inputs.iter().filter_map(|input| match input {
+            Input::Store { response: StoreResponse::Appended { .. }, .. } => appended.next().flatten(),
+            Input::Command { command, .. } => Some(&command.key),
+            Input::Message { message, .. } => match message {
+                Message::Read(ReadRequest { key, .. }) | Message::Replicate(ReplicateRequest { key, .. }) => Some(key),
+                Message::ReadResponse { request: RequestId::Write(id), .. } => self.coordinator.key_of(*id),
+                _ => None,
+            },
+            _ => None,
+        });
+        self.store.prefetch(self.cx.view.layout(), keys);
     }
 
     pub(super) fn deadline(&self) -> Time {
-        self.timers.next()
+        self.cx.timers.next()
     }
 
-    fn message(&mut self, turn: &mut Turn<'_>, from: NodeId, message: Message) {
-        self.peers.heard(from);
-        self.accounts.heard(from, &message, turn.now.time);
-        match message {
-            Message::Forward { request, command, eligibility: claim } => {
-                self.begin(turn, Origin::Peer { node: from, request }, command, claim);
-            }
-            Message::ForwardResponse { request, outcome } => self.forwarded(turn, from, request, outcome),
-            Message::Read { request, key, known, want, layout } => {
-                self.serve_read(turn, super::serving::Question { from, request, key, known, want, layout });
-            }
-            Message::ReadResponse { request, reply } => self.read_answered(turn, from, request, reply),
-            Message::Replicate { request, key, state, dots, hint_for, layout } => {
-                let incoming = super::serving::Incoming { from, request, key, state, dots, layout };
-                self.serve_replicate(turn, incoming, hint_for);
-            }
-            Message::ReplicateResponse { request, reply } => self.replicated(turn, from, request, reply),
-            Message::ClockDigest { session, digest } => self.serve_digest(turn, from, session, digest),
-            Message::ClocksDiffer { .. } => self.clocks_differ(turn, from),
-            Message::ClockQuery { session, clocks } => self.serve_clocks(turn, from, session, &clocks),
-            Message::ClockResponse { session, source, clocks, wall } => {
-                self.expiry.heard_clock(from, wall, turn.now);
-                if !clocks.is_empty() {
-                    self.clock_digests.skip_next_round();
-                }
-                self.clocks_answered(turn, from, session, source, clocks);
-            }
-            Message::Pull { session, partition, dots, full_sync_from: listing_from, bootstrapping: filling } => {
-                let asker = super::pulls::Asker { node: from, session, filling };
-                self.serve_pull(turn, asker, partition, &dots, listing_from);
-            }
-            Message::PullResponse {
-                session,
-                partition: _,
-                source,
-                objects,
-                unknown_dots: unplaced,
-                next,
-                failed,
-                resets: voids,
-                clients,
-            } => {
-                let batch = super::exchange::Batch { objects, unplaced, next, failed, voids, clients };
-                self.pulled(turn, from, session, source, batch);
-            }
-            // Of the node as a whole.
-            Message::List { .. } | Message::ListResponse { .. } | Message::Layout(_) | Message::Policy(_) => {}
-        }
+    pub(super) fn store(&self) -> &LocalStore {
+        &self.store
     }
 
-    fn stored(&mut self, turn: &mut Turn<'_>, id: u64, answer: StoreResponse) {
-        match answer {
-            StoreResponse::Appended { place, sequence } => self.appended(turn, id, place, sequence),
-            StoreResponse::AppendFailed => self.append_failed(turn, id),
-            StoreResponse::Read(record) => self.loaded(turn, id, Some(record)),
-            StoreResponse::ReadFailed => self.loaded(turn, id, None),
-        }
+    pub(super) fn transfers(&self) -> &TransferProgress {
+        self.sessions.bootstrap().progress()
     }
 
-    fn timer(&mut self, turn: &mut Turn<'_>, timer: Timer) {
-        match timer {
-            Timer::Exchange => self.exchange_round(turn),
-            Timer::Fill => self.fill_on(turn),
-            Timer::Session(id) => self.session_overdue(turn, id),
-            Timer::Hints => self.drain_hints(turn),
-            Timer::Layouts => self.look_at_layouts(turn),
-            Timer::Expiry => self.expire(turn),
-            Timer::WriteContexts(id) => self.contexts_overdue(turn, id),
-            Timer::WriteHint(id) => self.hint_unacknowledged(turn, id),
-            Timer::WriteAgain(id) => self.tell_unaware(turn, id),
-            Timer::WriteDeadline(id) => self.write_overdue(turn, id),
-            Timer::ReadHedge(id) => self.hedge_read(turn, id),
-            Timer::ReadDeadline(id) => self.read_overdue(turn, id),
-            Timer::ForwardDeadline(id) => self.forward_overdue(turn, id),
-        }
+    /// Returns the owned partitions that do not count towards read quorums yet.
+    pub(super) fn bootstrapping(&mut self) -> Vec<PartitionId> {
+        let mut partitions = self.cx.owned_partitions();
+        partitions.retain(|partition| !self.store.replica(*partition).is_healthy());
+        partitions
     }
 
-    /// A command begins: a client's here, or one that another node passes on.
-    fn begin(&mut self, turn: &mut Turn<'_>, origin: Origin, command: Command, claim: Eligibility) {
-        if self.writes.len() + self.reads.len() + self.forwards.len() >= MAX_OPEN_COMMANDS {
-            turn.notice(NodeEvent::Overloaded);
-            return turn.fail(origin, Failure::Overloaded);
-        }
-        match command.operation {
-            Operation::Get => self.begin_read(turn, origin, command),
-            Operation::Write { .. } => self.begin_write(turn, origin, command, claim),
-        }
+    #[cfg(test)]
+    pub(super) fn actor(&self) -> Actor {
+        self.cx.me.actor
     }
 
-    fn change_view(&mut self, turn: &mut Turn<'_>, view: Arc<View>) {
-        let before = std::mem::replace(&mut self.view, view);
-        let nodes: BTreeSet<NodeId> = before.peers.keys().chain(self.view.peers.keys()).copied().collect();
-        for node in nodes {
-            let (was, is) = (before.boot_id_of(node), self.view.boot_id_of(node));
-            if was == is {
-                continue;
-            }
-            // A process that was replaced between two looks has taken its open requests with it.
-            if was.is_some() {
-                self.peer_down(turn, node);
-            }
-            if is.is_some() {
-                self.hints.retry(node);
-            }
-        }
-        self.take_layouts(turn);
-        if before.layouts.freshness != self.view.layouts.freshness {
-            // The only owner has waited for nothing else.
-            self.own_partitions().into_iter().for_each(|partition| self.complete_if_pulled(turn, partition));
-        }
-        self.timers.set(turn.now.time, Timer::Hints);
-    }
-
-    fn peer_down(&mut self, turn: &mut Turn<'_>, node: NodeId) {
-        self.end_forwards_to(turn, node);
-        self.abort_sessions_with(turn, node);
-        let open: Vec<u64> = self.writes.keys().copied().collect();
-        for id in open {
-            self.stand_in_for(turn, id, node);
-        }
-    }
-
-    fn relocate(&mut self, moved: &Relocation) {
-        match &moved.owner {
-            RecordOwner::Key(key) => {
-                if let Some(replica) = self.replicas.get_mut(moved.partition) {
-                    replica.relocate(key, moved.from, moved.to);
-                }
-            }
-            RecordOwner::Hint(sequence) => self.hints.relocate(*sequence, moved.from, moved.to),
-        }
-    }
-
-    /// Does a slot or an open hint name this place?
-    pub(super) fn is_current(&self, partition: PartitionId, holder: &RecordOwner, place: RecordLocation) -> bool {
-        match holder {
-            RecordOwner::Key(key) => {
-                self.replicas.get(partition).is_some_and(|replica| replica.table.index.holds(key.hash64(), place))
-            }
-            RecordOwner::Hint(sequence) => {
-                self.hints.place_of(*sequence).is_some_and(|held| held.is_same_record(&place))
-            }
-        }
-    }
-
-    /// A partition's state as the store had it when it opened.
-    pub(super) fn adopt(&mut self, partition: PartitionId, table: PartitionTable) {
-        let mark = self.counting.mark(partition);
-        self.replicas.get_or_make(partition, || Replica::new(table, mark));
-    }
-
-    /// The state of a partition here, made on first use.
-    pub(super) fn replica(&mut self, partition: PartitionId) -> &mut Replica {
-        let (complete, counting) = (self.complete_by_default, &self.counting);
-        self.replicas.get_or_make(partition, || {
-            let mut table = PartitionTable::default();
-            table.complete = complete;
-            Replica::new(table, counting.mark(partition))
-        })
-    }
-
-    /// Does this node own the partition in the version that reads go by?
-    pub(super) fn is_primary(&self, partition: PartitionId) -> bool {
-        self.view.layout().primaries(partition).contains(&self.me.node)
-    }
-
-    /// Up nodes, those that answer soon before the slow and the silent, else in the order given.
-    pub(super) fn askable(&self, nodes: &[NodeId], work: Work, now: Time) -> Nodes {
-        let up = nodes.iter().copied().filter(|node| *node != self.me.node && self.view.is_up(*node));
-        self.peers.in_order(up.collect(), work, now, self.timings.unresponsive_after)
-    }
-
-    /// The other primaries that are up, in the order in which they are asked about a key.
-    pub(super) fn primaries_to_read(&self, partition: PartitionId, now: Time) -> Nodes {
-        self.askable(&self.peers.just_asked_first(self.view.layout().primaries(partition), now), Work::Read, now)
-    }
-
-    /// A number for a request, a session or a load: unique for ever, and it leads back to this shard.
-    pub(super) fn number(&mut self) -> u64 {
-        self.next_number += 1;
-        self.next_number * self.me.shards as u64 + self.me.shard as u64
-    }
-
-    /// Nodes whose earlier disk is lost, with their new actor, as acknowledgements name them. No write lives
-    /// longer than a client waits: after that nobody counts the lost disk any more.
-    pub(super) fn refilled(&mut self, now: Time) -> Vec<(NodeId, Actor)> {
-        self.refilled.retain(|_, (_, served)| now.since(*served) <= Duration::from_millis(MAX_TIMEOUT_MS));
-        self.refilled.iter().map(|(node, (actor, _))| (*node, *actor)).collect()
-    }
-
-    /// The next hybrid time; follows what it has seen, within reason.
-    pub(super) fn hybrid_now(&mut self, now: Now, seen: impl Iterator<Item = HybridTime>) -> HybridTime {
-        let followed = if broken(Mutation::FutureClockAdopted) { u64::MAX } else { FOLLOWED_SKEW_MS };
-        let limit = HybridTime::from_wall(crate::base::WallTime(now.wall.0.saturating_add(followed)));
-        let seen = seen.filter(|time| *time <= limit).max().unwrap_or_default();
-        let floor = seen.max(self.clock.min(limit));
-        self.clock = HybridTime::from_wall(now.wall).max(HybridTime(floor.0 + 1));
-        self.clock
+    /// Returns whether no command, trace, disk read or pull is in flight.
+    #[cfg(test)]
+    pub(super) fn is_idle(&self) -> bool {
+        self.coordinator.open_commands() == 0
+            && self.cx.traces.is_empty()
+            && self.store.loads().is_idle()
+            && self.source.is_idle()
     }
 }

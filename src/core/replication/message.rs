@@ -1,175 +1,134 @@
-//! What nodes say to one another about data. One page: docs/replication.md.
+//! The messages that nodes exchange about data. See docs/internals/replication.md.
 
-use super::{Command, Outcome};
-use crate::base::{Key, NodeId, WallTime};
+use super::{AntiEntropyMessage, Command, LayoutMessage, Outcome, PolicyMessage};
+use crate::base::{Key, NodeId};
 use crate::causal::{Actor, DotSet, Filled, Outline};
 use crate::ring::PartitionId;
 use crate::store::{KeyPage, KeyQuery};
 use serde::{Deserialize, Serialize};
 
-/// A message between two nodes. `request` and `session` are the sender's numbers; the answer carries
-/// them back. Delivery is best effort: lost, late, repeated and re-ordered messages are all in order.
+/// A message between two nodes. A response echoes the `request` id of its request.
+///
+/// Delivery is best effort. Messages may be lost, delayed or reordered, and all but [`Message::Forward`] may be
+/// duplicated. The messages of client reads and writes are top-level variants, which keeps their encoding short.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message {
-    /// A client's command for a key whose coordinator the receiver can be. The one message that must not
-    /// be repeated: the receiver would carry it out twice. Transports send a message at most once.
+    /// A client's command for the receiver to coordinate. Transports must deliver it at most once, because a duplicate
+    /// would be executed twice.
     Forward {
-        /// Sender's number.
+        /// The sender's id for this attempt.
         request: u64,
-        /// The command, its time-out reduced to what is left.
+        /// The command, with its timeout reduced to the remaining time.
         command: Command,
-        /// Whether a filling replica should take it.
+        /// Whether a bootstrapping replica may coordinate it.
         eligibility: Eligibility,
     },
-    /// The end of a forwarded command.
+    /// The response to [`Message::Forward`].
     ForwardResponse {
-        /// As in the forward.
+        /// The id from the request.
         request: u64,
-        /// How it ended.
+        /// The result of the command.
         outcome: Outcome,
     },
-    /// Asks for a key's durable state.
-    Read {
-        /// Sender's number.
-        request: u64,
-        /// The key.
-        key: Key,
-        /// What the asker has already.
-        known: Option<KnownState>,
-        /// With values or without.
-        want: Want,
-        /// The layout version that the asker reads by.
-        layout: u64,
-    },
-    /// Answers a read, from the durable state at one instant.
+    /// Requests a key's durable state.
+    Read(ReadRequest),
+    /// The response to [`Message::Read`].
     ReadResponse {
-        /// As in the read.
-        request: u64,
-        /// The state.
+        /// The id from the request.
+        request: RequestId,
+        /// The durable state at one instant.
         reply: ReadReply,
     },
-    /// The whole filled state of a key, for the receiver to merge and make durable.
-    Replicate {
-        /// Sender's number; 0 wants no answer.
-        request: u64,
-        /// The key.
-        key: Key,
-        /// Its state.
-        state: Filled,
-        /// Dots whose effect the state is.
-        dots: DotSet,
-        /// Empty: the receiver is a primary. Else it holds a hint for these.
-        hint_for: Vec<NodeId>,
-        /// The newest layout version that the sender counts copies by.
-        layout: u64,
-    },
-    /// Answers a replicate.
+    /// Requests that the receiver durably stores a key's state.
+    Replicate(ReplicateRequest),
+    /// The response to [`Message::Replicate`].
     ReplicateResponse {
-        /// As in the replicate.
-        request: u64,
-        /// Durable, or why not.
+        /// The id from the request.
+        request: RequestId,
+        /// Whether the state is durable.
         reply: StoreReply,
     },
-    /// Is all that we share at yours as it is here? An empty `ClockAnswer` says yes.
-    ClockDigest {
-        /// The asker's round. It names the asker's shard, and so the partitions meant.
-        session: u64,
-        /// One hash over their numbers, clocks and data.
-        digest: u64,
-    },
-    /// It is not, or the receiver cannot tell: ask about each partition.
-    ClocksDiffer {
-        /// As in the digest.
-        session: u64,
-    },
-    /// Which of these partitions' clocks differ from yours?
-    ClockQuery {
-        /// The asker's round.
-        session: u64,
-        /// The asker's clocks by hash.
-        clocks: Vec<ClockEntry>,
-    },
-    /// The differing ones.
-    ClockResponse {
-        /// As in the query.
-        session: u64,
-        /// Who answers: sessions die with the process or the actor (PROTOCOL R2).
-        source: (Actor, u64),
-        /// The answerer's durable clocks, where they differ.
-        clocks: Vec<ClockReport>,
-        /// Its wall clock (PROTOCOL R16).
-        wall: WallTime,
-    },
-    /// Asks for objects of one partition: of these dots, or with `listing_from` all from a key hash on.
-    Pull {
-        /// The asker's session.
-        session: u64,
-        /// The partition.
-        partition: PartitionId,
-        /// Dots the asker lacks. In a listing: the clock that it is going to join, if that was reported with leftovers.
-        dots: DotSet,
-        /// A full listing, from this hash on.
-        full_sync_from: Option<u64>,
-        /// The asker's actor if it is filling: an acknowledgement of an older one counts no more (R5).
-        bootstrapping: Option<Actor>,
-    },
-    /// Objects of one partition, read from the durable state.
-    PullResponse {
-        /// As in the pull.
-        session: u64,
-        /// The partition.
-        partition: PartitionId,
-        /// Who answers.
-        source: (Actor, u64),
-        /// The objects: in a listing, every key whose hash lies in the range covered.
-        objects: Vec<PulledObject>,
-        /// Dots asked for that the source cannot place: the asker needs a listing.
-        unknown_dots: DotSet,
-        /// Where the listing goes on; none at its end.
-        next: Option<u64>,
-        /// The source could not read some of it: the session ends without a join.
-        failed: bool,
-        /// As in the clock's report, but after the last object was read.
-        resets: u32,
-        /// Who would feel it if the asker took more at once.
-        clients: Clients,
-    },
-    /// Asks for the next keys that the receiver holds in these partitions.
-    List {
-        /// Sender's number.
-        request: u64,
-        /// Which keys.
-        query: KeyQuery,
-        /// Of which partitions.
-        partitions: Vec<PartitionId>,
-        /// The layout version that the asker reads by.
-        layout: u64,
-    },
-    /// Answers a list.
-    ListResponse {
-        /// As in the list.
-        request: u64,
-        /// The keys; none if they could not be read.
-        page: Option<KeyPage>,
-        /// Partitions asked for that the receiver is no complete replica of: their keys may be missing.
-        refused: Vec<PartitionId>,
-    },
-    /// About layouts: for the node's control, not for a shard.
-    Layout(super::LayoutMessage),
-    /// About the cluster's policies: for the node's control, too.
-    Policy(super::PolicyMessage),
+    /// A message of the anti-entropy protocol.
+    AntiEntropy(AntiEntropyMessage),
+    /// A message of a key listing.
+    List(ListMessage),
+    /// A message about layouts, handled by the control plane.
+    Layout(LayoutMessage),
+    /// A message about policies, handled by the control plane.
+    Policy(PolicyMessage),
 }
 
-/// Which primaries may take a forwarded command (PROTOCOL R6).
+impl From<AntiEntropyMessage> for Message {
+    fn from(message: AntiEntropyMessage) -> Self {
+        Message::AntiEntropy(message)
+    }
+}
+
+/// Identifies a read or replicate request, and the component of the sender that handles the response.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RequestId {
+    /// A client read.
+    Read(ReadId),
+    /// A client write, which reads contexts and then replicates.
+    Write(WriteId),
+    /// A write that is resent, under a new number, to confirm a copy.
+    Recheck(WriteId, u64),
+    /// The delivery of a hint.
+    Handoff(HandoffId),
+    /// A key that is pushed to the other owners before actor GC.
+    ActorGc(u64),
+}
+
+impl RequestId {
+    /// Returns the request's number. It is unique on the sender and identifies the sender's shard.
+    pub fn number(self) -> u64 {
+        match self {
+            RequestId::Read(ReadId(number))
+            | RequestId::Write(WriteId(number))
+            | RequestId::Recheck(_, number)
+            | RequestId::Handoff(HandoffId(number))
+            | RequestId::ActorGc(number) => number,
+        }
+    }
+}
+
+/// Identifies a read on its coordinator.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ReadId(pub u64);
+
+/// Identifies a write on its coordinator.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct WriteId(pub u64);
+
+/// Identifies one attempt to deliver a hint.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct HandoffId(pub u64);
+
+/// The primaries that may coordinate a forwarded write (complete-replica rule).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Eligibility {
-    /// Complete ones only; others answer "not ready", nothing written.
+    /// Only complete primaries. Others fail it as not ready, without writing anything.
     Complete,
-    /// Any: no complete primary could be reached.
+    /// Any owner, because no complete primary was available.
     Any,
 }
 
-/// The state an asker holds already.
+/// A request for a key's durable state.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReadRequest {
+    /// The sender's id for the request.
+    pub request: RequestId,
+    /// The key to read.
+    pub key: Key,
+    /// The state that the sender already has, which the response may omit.
+    pub known: Option<KnownState>,
+    /// Whether the response must include values.
+    pub want: Want,
+    /// The layout version that the sender uses for reads.
+    pub layout: u64,
+}
+
+/// Hashes of the state that a coordinator already has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KnownState {
     /// Hash of its live dots.
@@ -178,121 +137,108 @@ pub struct KnownState {
     pub context_hash: u64,
 }
 
-/// Values, or only what decides.
+/// The parts of a key's state that a read requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Want {
-    /// Versions with values.
+    /// The versions with their values, and the context.
     Values,
-    /// Dots and context.
+    /// Only the live dots and the context.
     Outline,
 }
 
-/// A replica's answer to a read.
+/// A replica's response to a read.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReadReply {
-    /// Exactly what the asker named (PROTOCOL R15).
+    /// The state equals the request's [`KnownState`] (unchanged-response rule).
     Same,
-    /// The live dots are the asker's; the context differs.
+    /// The live dots equal the known ones, but the context differs.
     SameVersions {
         /// The replica's context.
         context: DotSet,
     },
-    /// The state.
+    /// The full state.
     State(Filled),
     /// The state without values.
     Outline(Outline),
-    /// The replica is filling: it does not count (PROTOCOL R6). Nor does one to which the asker's layout is history.
+    /// The response does not count towards R: the replica is bootstrapping, or it rejects the sender's layout version
+    /// (complete-replica rule).
     NotReady,
-    /// It could not be read: an error is never "not found".
+    /// The record could not be read. This never means "not found".
     Failed,
 }
 
-/// Whether a state became durable at the receiver.
+/// A key's state for the receiver to merge, or to hold as a hint.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicateRequest {
+    /// The sender's id for the request, or `None` if it wants no response.
+    pub request: Option<RequestId>,
+    /// The key to update.
+    pub key: Key,
+    /// The key's versions and full context.
+    pub state: Filled,
+    /// Dots whose full effect is contained in `state`.
+    pub dots: DotSet,
+    /// The primaries for which the receiver must hold a hint. Empty if the receiver is itself an owner.
+    pub hint_for: Vec<NodeId>,
+    /// The sender's newest layout version or, for read repair, the version that the read used.
+    pub layout: u64,
+}
+
+/// A replica's response to a replicate request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StoreReply {
-    /// fdatasync returned.
+    /// The state is durable.
     Durable {
-        /// The receiver's actor: which disk it is.
+        /// The replica's actor, which identifies its disk.
         actor: Actor,
-        /// Filling nodes the receiver has served, with their new actor: an acknowledgement that such a
-        /// node gave under another actor came from a disk lost since, and counts no more (PROTOCOL R5).
+        /// The bootstrapping nodes that recently pulled from the replica, with their new actors. An acknowledgement
+        /// that such a node sent under another actor may refer to a lost disk (acknowledgement-counting rule).
         rebuilt: Vec<(NodeId, Actor)>,
     },
-    /// Not stored, for this reason.
+    /// The state was not stored.
     Refused(Refusal),
 }
 
-/// Why a state was not stored.
+/// The reason why a replica did not store a state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Refusal {
-    /// No space, or the append failed.
+    /// The disk is full, the append failed, or the merged siblings are too large for a record.
     DiskFull,
-    /// The hint budget is spent.
+    /// The hint budget is used up.
     HintsFull,
-    /// Too much is waiting.
+    /// Too many updates are waiting for the key.
     Overloaded,
-    /// The receiver cannot read what it holds of the key.
+    /// The replica cannot read or trust its own state of the key.
     Unreadable,
-    /// The receiver is not what the sender takes it for under its layout, or that layout has ended.
+    /// The replica does not have the role that the sender assumed, the sender's layout version has ended, or the sender
+    /// has been declared dead.
     NotOwner,
-    /// The write is of an epoch that the receiver has sealed (PROTOCOL R10).
+    /// The write's actor has been collected on the replica (actor-GC rule).
     Collected,
 }
 
-/// One clock in a query.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ClockEntry {
-    /// The partition.
-    pub partition: PartitionId,
-    /// Hash of the asker's durable clock.
-    pub clock_hash: u64,
-    /// Hash of the asker's data, if it is complete (PROTOCOL R20).
-    pub data_hash: Option<u64>,
-    /// Why the asker asks.
-    pub need: ClockNeed,
-}
-
-/// What an asker needs of a partition.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ClockNeed {
-    /// The clock, if it differs.
-    IfDifferent,
-    /// The clock in any case: the asker is filling and wants a full listing, or it is about to leave the partition and
-    /// wants to know who has all it has (PROTOCOL R6).
-    Always,
-}
-
-/// Whether clients are served at a node now.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Clients {
-    /// Somebody waits for it, or has within the last second.
-    Active,
-    /// Nobody has.
-    Idle,
-}
-
-/// One clock in an answer.
+/// A message of a key listing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ClockReport {
-    /// The partition.
-    pub partition: PartitionId,
-    /// The durable clock now, before any object is read.
-    pub clock: DotSet,
-    /// Whether the source is complete there.
-    pub complete: bool,
-    /// Whether a key there has seen dots that the clock has not (PROTOCOL R12f): no pull of dots brings these.
-    pub has_residuals: bool,
-    /// How often the clock there has become void in the source's process.
-    pub resets: u32,
-}
-
-/// One object in a pull.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PulledObject {
-    /// The key.
-    pub key: Key,
-    /// Its state, filled with the clock of the instant it was read.
-    pub state: Filled,
-    /// Dots asked for whose effect this is.
-    pub dots: DotSet,
+pub enum ListMessage {
+    /// Requests the receiver's next keys in some partitions.
+    Request {
+        /// The sender's id for the request.
+        request: u64,
+        /// The key range and page size.
+        query: KeyQuery,
+        /// The partitions to list.
+        partitions: Vec<PartitionId>,
+        /// The layout version that the sender uses for reads.
+        layout: u64,
+    },
+    /// The response to [`ListMessage::Request`].
+    Response {
+        /// The id from the request.
+        request: u64,
+        /// The keys, or `None` if none of the partitions could be listed.
+        page: Option<KeyPage>,
+        /// The requested partitions for which the page must not be counted, because the sender has no complete replica
+        /// of them.
+        refused: Vec<PartitionId>,
+    },
 }

@@ -5,6 +5,7 @@
 //!
 //! Invariant: only durable acknowledgements count, and each node counts at most once.
 
+mod anti_entropy_message;
 mod command;
 mod explanation;
 mod layout_message;
@@ -15,6 +16,9 @@ mod read_tally;
 mod write_tally;
 
 pub use crate::policy::Quorum;
+pub use anti_entropy_message::{
+    AntiEntropyMessage, Clients, ClockEntry, ClockNeed, ClockReport, PullRequest, PullResponse, PulledObject,
+};
 pub use command::{
     Command, Condition, Failure, ListCommand, NewContent, Operation, Options, Outcome, ReadResult, Sloppiness,
     WriteResult,
@@ -23,8 +27,8 @@ pub use explanation::{CallKind, CallResult, Explain, Explanation, ReplicaCall};
 pub use layout_message::{LayoutDigest, LayoutMessage, LayoutTracker, LayoutUpdate, VoterCoverage};
 pub use listing_tally::{ListingTally, MAX_PAGE_KEYS, Uncovered};
 pub use message::{
-    Clients, ClockEntry, ClockNeed, ClockReport, Eligibility, KnownState, Message, PulledObject, ReadReply, Refusal,
-    StoreReply, Want,
+    Eligibility, HandoffId, KnownState, ListMessage, Message, ReadId, ReadReply, ReadRequest, Refusal,
+    ReplicateRequest, RequestId, StoreReply, Want, WriteId,
 };
 pub use policy_message::PolicyMessage;
 pub use read_tally::ReadTally;

@@ -72,7 +72,7 @@ impl Drivers {
 
         let actor_gc = settings.cluster.actor_gc;
         let config = NodeConfig { actor_gc, cached_versions: cache.versions, ..settings.repair.timings() };
-        let options = NodeOptions { node: view.me, epoch, shards, seed: rand::random(), config };
+        let options = NodeOptions { node: view.me, boot_id: epoch, shards, seed: rand::random(), config };
         let node = Node::new(options, Arc::clone(&view), recovered);
         let started = Instant::now();
 

@@ -1,7 +1,7 @@
 //! Schedules a driver's periodic housekeeping: often while the shard is active, rarely while it is idle.
 
 use crate::node::{Input, StoreResponse};
-use crate::replication::Message;
+use crate::replication::{AntiEntropyMessage, Message};
 use std::time::Duration;
 use tokio::time::{Interval, MissedTickBehavior};
 
@@ -64,9 +64,16 @@ impl HousekeepingTimer {
 pub(super) fn is_routine(input: &Input) -> bool {
     match input {
         Input::Tick | Input::Store { response: StoreResponse::Read(_), .. } => true,
-        Input::Message { message: Message::ClockResponse { clocks, .. }, .. } => clocks.is_empty(),
+        Input::Message { message: Message::AntiEntropy(AntiEntropyMessage::ClockResponse { clocks, .. }), .. } => {
+            clocks.is_empty()
+        }
         Input::Message { message, .. } => {
-            matches!(message, Message::ClockDigest { .. } | Message::ClocksDiffer { .. } | Message::ClockQuery { .. })
+            matches!(
+                message,
+                Message::AntiEntropy(AntiEntropyMessage::ClockDigest { .. })
+                    | Message::AntiEntropy(AntiEntropyMessage::ClocksDiffer { .. })
+                    | Message::AntiEntropy(AntiEntropyMessage::ClockQuery { .. })
+            )
         }
         _ => false,
     }

@@ -61,12 +61,15 @@ impl Inboxes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replication::{Refusal, StoreReply};
+    use crate::replication::{AntiEntropyMessage, Refusal, RequestId, StoreReply, WriteId};
     use crate::ring::Partitioning;
     use tokio::sync::Semaphore;
 
     fn replicated(request: u64) -> Message {
-        Message::ReplicateResponse { request, reply: StoreReply::Refused(Refusal::DiskFull) }
+        Message::ReplicateResponse {
+            request: RequestId::Write(WriteId(request)),
+            reply: StoreReply::Refused(Refusal::DiskFull),
+        }
     }
 
     #[test]
@@ -75,7 +78,7 @@ mod tests {
         let (inboxes, mut received) = Inboxes::new(Sharding::new(Partitioning::default(), 2), 1);
         let budget = Arc::new(Semaphore::new(10));
         let share = Arc::new(Arc::clone(&budget).try_acquire_many_owned(10).unwrap());
-        let query = Message::ClockQuery { session: 1, clocks: Vec::new() };
+        let query = Message::AntiEntropy(AntiEntropyMessage::ClockQuery { session: 1, clocks: Vec::new() });
         let messages = vec![replicated(4), query.clone(), replicated(3), replicated(2)];
         assert!(runtime.block_on(inboxes.deliver(NodeId(7), messages, share)).is_ok());
         let first = received[0].try_recv().unwrap();

@@ -14,7 +14,7 @@ use super::reader::StreamReader;
 use super::received::Received;
 use crate::base::{ClusterId, NodeId};
 use crate::node::Sharding;
-use crate::replication::Message;
+use crate::replication::{AntiEntropyMessage, Message};
 use crate::runtime::tls::certificates::{CertificateError, TlsFiles, node_name};
 use bytes::Bytes;
 use quinn::{ClientConfig, Endpoint};
@@ -272,7 +272,7 @@ impl Drop for Transport {
 /// Anti-entropy data uses the bulk stream, because it is large and no client is waiting for it.
 fn default_priority(message: &Message) -> Priority {
     match message {
-        Message::PullResponse { .. } => Priority::Bulk,
+        Message::AntiEntropy(AntiEntropyMessage::PullResponse(_)) => Priority::Bulk,
         _ => Priority::Foreground,
     }
 }

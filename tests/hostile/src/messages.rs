@@ -5,10 +5,11 @@ use dunlin::causal::{Actor, Content, Dot, DotSet, Filled, Version};
 use dunlin::paxos::Ballot;
 use dunlin::policy::Policies;
 use dunlin::replication::{
-    CallKind, CallResult, Clients, ClockEntry, ClockNeed, ClockReport, Command, Condition, Eligibility, Explanation,
-    Failure, KnownState, LayoutDigest, LayoutMessage, LayoutTracker, LayoutUpdate, Message, NewContent, Operation,
-    Options, Outcome, PolicyMessage, PulledObject, ReadReply, ReadResult, Refusal, ReplicaCall, StoreReply,
-    VoterCoverage, Want, WriteResult,
+    AntiEntropyMessage, CallKind, CallResult, Clients, ClockEntry, ClockNeed, ClockReport, Command, Condition,
+    Eligibility, Explanation, Failure, KnownState, LayoutDigest, LayoutMessage, LayoutTracker, LayoutUpdate,
+    ListMessage, Message, NewContent, Operation, Options, Outcome, PolicyMessage, PullRequest, PullResponse,
+    PulledObject, ReadReply, ReadRequest, ReadResult, Refusal, ReplicaCall, ReplicateRequest, RequestId, StoreReply,
+    VoterCoverage, Want, WriteId, WriteResult,
 };
 use dunlin::ring::{Layout, LayoutNode, PartitionId, Partitioning};
 use dunlin::store::{KeyPage, KeyQuery, PageEnd};
@@ -173,17 +174,19 @@ fn replica_messages() -> Vec<Message> {
         StoreReply::Durable { actor: Actor(3), rebuilt: vec![(NodeId(2), Actor(4))] },
         StoreReply::Refused(Refusal::HintsFull),
     ];
-    let (request, layout) = (2, 1);
-    let replicate = |hint_for| Message::Replicate {
-        request,
-        key: key("k"),
-        state: state(),
-        dots: dot(1, 5).into(),
-        hint_for,
-        layout,
+    let (request, layout) = (RequestId::Write(WriteId(2)), 1);
+    let replicate = |hint_for| {
+        Message::Replicate(ReplicateRequest {
+            request: Some(request),
+            key: key("k"),
+            state: state(),
+            dots: dot(1, 5).into(),
+            hint_for,
+            layout,
+        })
     };
     let mut messages = vec![
-        Message::Read { request, key: key("k"), known, want: Want::Values, layout },
+        Message::Read(ReadRequest { request, key: key("k"), known, want: Want::Values, layout }),
         replicate(Vec::new()),
         replicate(vec![NodeId(3)]),
     ];
@@ -200,10 +203,21 @@ fn anti_entropy_messages() -> Vec<Message> {
     let query = KeyQuery { prefix: b"a"[..].into(), from: b"ab"[..].into(), limit: 10 };
     let page = KeyPage { keys: vec![key("ab"), key("ac")], reach: PageEnd::Through(key("ac")) };
     vec![
-        Message::ClockQuery { session, clocks: vec![entry] },
-        Message::ClockResponse { session, source, clocks: vec![report], wall: WallTime(1 << 40) },
-        Message::Pull { session, partition, dots: dots(), full_sync_from: Some(0), bootstrapping: Some(Actor(3)) },
-        Message::PullResponse {
+        Message::AntiEntropy(AntiEntropyMessage::ClockQuery { session, clocks: vec![entry] }),
+        Message::AntiEntropy(AntiEntropyMessage::ClockResponse {
+            session,
+            source,
+            clocks: vec![report],
+            wall: WallTime(1 << 40),
+        }),
+        Message::AntiEntropy(AntiEntropyMessage::Pull(PullRequest {
+            session,
+            partition,
+            dots: dots(),
+            full_sync_from: Some(0),
+            bootstrapping: Some(Actor(3)),
+        })),
+        Message::AntiEntropy(AntiEntropyMessage::PullResponse(PullResponse {
             session,
             partition,
             source,
@@ -213,10 +227,10 @@ fn anti_entropy_messages() -> Vec<Message> {
             failed: false,
             resets: 0,
             clients: Clients::Idle,
-        },
-        Message::List { request: 4, query, partitions: vec![partition], layout: 1 },
-        Message::ListResponse { request: 4, page: Some(page), refused: vec![PartitionId(2)] },
-        Message::ClockDigest { session, digest: 1 },
-        Message::ClocksDiffer { session },
+        })),
+        Message::List(ListMessage::Request { request: 4, query, partitions: vec![partition], layout: 1 }),
+        Message::List(ListMessage::Response { request: 4, page: Some(page), refused: vec![PartitionId(2)] }),
+        Message::AntiEntropy(AntiEntropyMessage::ClockDigest { session, digest: 1 }),
+        Message::AntiEntropy(AntiEntropyMessage::ClocksDiffer { session }),
     ]
 }

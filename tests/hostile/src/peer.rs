@@ -71,7 +71,7 @@ impl TestNode {
         let layouts = Arc::new(LiveLayouts::single(layouts()[0].clone()));
         let peers = [2, 3].map(|id| (NodeId(id), PeerState::Up { boot_id: id })).into();
         let recovered = Recovered::empty(Actor(1));
-        let options = NodeOptions { node: ME, epoch: 1, shards: 1, seed: 1, config: NodeConfig::default() };
+        let options = NodeOptions { node: ME, boot_id: 1, shards: 1, seed: 1, config: NodeConfig::default() };
         let node = Node::new(
             options,
             Arc::new(View {

@@ -115,7 +115,7 @@ impl BenchNode {
     fn new(view: Arc<View>) -> Self {
         let recovered = Recovered::empty(super::samples::actor(view.me.0));
         let timings = NodeConfig { anti_entropy_interval: ANTI_ENTROPY_INTERVAL, ..NodeConfig::default() };
-        let options = NodeOptions { node: view.me, epoch: view.me.0, shards: 1, seed: view.me.0, config: timings };
+        let options = NodeOptions { node: view.me, boot_id: view.me.0, shards: 1, seed: view.me.0, config: timings };
         Self { node: Node::new(options, view, recovered), records: vec![None; LOG_RECORDS as usize], appended: 0 }
     }
 

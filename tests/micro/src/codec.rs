@@ -4,8 +4,8 @@ use super::samples::{actor, dot, filled, key, new_content};
 use super::{Case, Operation, operation};
 use dunlin::causal::DotSet;
 use dunlin::replication::{
-    Command, Condition, Eligibility, KnownState, Message, Operation as KeyOperation, Options, ReadReply, StoreReply,
-    Want,
+    Command, Condition, Eligibility, KnownState, Message, Operation as KeyOperation, Options, ReadId, ReadReply,
+    ReadRequest, ReplicateRequest, RequestId, StoreReply, Want, WriteId,
 };
 use serde::{Deserialize, Serialize};
 use std::hint::black_box;
@@ -57,11 +57,17 @@ fn forward() -> Message {
 
 fn read() -> Message {
     let known = KnownState { live_hash: u64::MAX / 3, context_hash: u64::MAX / 5 };
-    Message::Read { request: 1 << 20, key: key(1), known: Some(known), want: Want::Values, layout: 1 }
+    Message::Read(ReadRequest {
+        request: RequestId::Read(ReadId(1 << 20)),
+        key: key(1),
+        known: Some(known),
+        want: Want::Values,
+        layout: 1,
+    })
 }
 
 fn response(reply: ReadReply) -> Message {
-    Message::ReadResponse { request: 1 << 20, reply }
+    Message::ReadResponse { request: RequestId::Read(ReadId(1 << 20)), reply }
 }
 
 fn state() -> ReadReply {
@@ -72,10 +78,17 @@ fn state() -> ReadReply {
 pub(crate) fn replicate() -> Message {
     let dot = dot(0, 1000);
     let (state, dots) = (filled(dot), DotSet::from(dot));
-    Message::Replicate { request: 1 << 20, key: key(1), state, dots, hint_for: Vec::new(), layout: 1 }
+    Message::Replicate(ReplicateRequest {
+        request: Some(RequestId::Write(WriteId(1 << 20))),
+        key: key(1),
+        state,
+        dots,
+        hint_for: Vec::new(),
+        layout: 1,
+    })
 }
 
 fn replicated() -> Message {
     let reply = StoreReply::Durable { actor: actor(1), rebuilt: Vec::new() };
-    Message::ReplicateResponse { request: 1 << 20, reply }
+    Message::ReplicateResponse { request: RequestId::Write(WriteId(1 << 20)), reply }
 }

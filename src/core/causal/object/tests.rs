@@ -131,7 +131,7 @@ fn entry_hash_depends_on_key_and_live_dots() {
     let two = filled(&Naive { live: [((1, 2), 1)].into(), seen: [(1, 2)].into() });
     assert_ne!(entry_hash(&key("a"), &one.versions), entry_hash(&key("a"), &two.versions));
     assert_ne!(entry_hash(&key("a"), &one.versions), entry_hash(&key("b"), &one.versions));
-    assert_eq!(entry_hash(&key("a"), &[]), 0);
+    assert_eq!(entry_hash::<()>(&key("a"), &[]), 0);
 }
 
 #[test]

@@ -1,129 +1,109 @@
-//! One hash over all that two nodes share, in place of a question about each partition (decision 0080).
+//! Lets idle replicas compare all shared partitions with a single hash.
 //!
-//! ```text
-//! nothing has changed here for a round --> ClockDigest --> equal: an empty ClockAnswer
-//!                                                      \-> else:  ClocksDiffer --> ClockQuery, as ever
-//! ```
-//!
-//! A digest only spares a question whose answer would be empty: nothing is pulled, joined or concluded by it.
+//! A digest only avoids a clock query whose response would be empty. Nothing is pulled or joined because of it.
 
-use super::shard::{Shard, Turn};
 use crate::base::NodeId;
-use crate::replication::Message;
-use crate::ring::PartitionId;
+use crate::node::context::Context;
+use crate::node::local::LocalStore;
+use crate::replication::AntiEntropyMessage;
 use std::collections::{BTreeMap, BTreeSet};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Of so many rounds one asks its peer about each partition all the same: a source forgets what it keeps for listings when it is
-/// asked, and no defect of the digests can hide a difference for ever.
-pub(super) const ROUNDS_PER_QUERY: u32 = 32;
+/// One round in this many compares by partition regardless of digests. Sources expire their full-sync state when they
+/// are queried, and a hash collision cannot hide a difference forever.
+pub(crate) const ROUNDS_PER_QUERY: u32 = 32;
 
-/// What a shard's partitions come to, while they stay as they are.
 #[derive(Debug, Default)]
 pub(super) enum ClockDigests {
-    /// They may have changed since the last round. Under load all digests would differ, so none is made.
+    /// The data may have changed since the last round. Under load all digests would differ, so none is computed.
     #[default]
     Changed,
-    /// They have not.
+    /// Nothing has changed since the last round.
     Unchanged,
-    /// Nor in the round before; all are whole, and none changes its owners.
-    Made(Digests),
+    /// Nothing has changed for more than a round, all replicas are healthy, and no layout change is in progress.
+    Computed(Digests),
 }
 
-/// One for each other owner.
 #[derive(Debug)]
 pub(super) struct Digests {
     by_peer: BTreeMap<NodeId, u64>,
-    /// Until one asks about each partition.
+    /// Rounds until the next comparison by partition.
     rounds_left: u32,
-    /// Who was sent one and has not said since that it differs. On a slow link that comes rounds later.
-    sent_to: BTreeSet<NodeId>,
+    /// Peers that were sent a digest and have not reported a mismatch. On a slow link that may take several rounds.
+    pending: BTreeSet<NodeId>,
 }
 
-/// What a round of exchange asks by.
+/// How an anti-entropy round compares replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum AskedBy {
-    Digest,
-    Partition,
+pub(crate) enum Comparison {
+    ByDigest,
+    ByPartition,
 }
 
 impl ClockDigests {
-    /// A peer has reported a difference: until that is repaired, a digest would only cost a round trip.
+    pub(super) fn start_round(&mut self, cx: &mut Context, store: &LocalStore) -> Comparison {
+        match self {
+            ClockDigests::Changed => *self = ClockDigests::Unchanged,
+            ClockDigests::Computed(digests) if digests.rounds_left > 0 => {
+                digests.rounds_left -= 1;
+                digests.send(cx);
+                return Comparison::ByDigest;
+            }
+            ClockDigests::Computed(_) | ClockDigests::Unchanged => {
+                *self = Digests::compute(cx, store).map_or(ClockDigests::Unchanged, ClockDigests::Computed)
+            }
+        }
+        Comparison::ByPartition
+    }
+
     pub(super) fn skip_next_round(&mut self) {
-        if let ClockDigests::Made(digests) = self {
+        if let ClockDigests::Computed(digests) = self {
             digests.rounds_left = 0;
         }
     }
+
+    /// Without computed digests this returns `false`, because serving a clock query is as cheap as computing them.
+    pub(super) fn matches(&self, peer: NodeId, digest: u64) -> bool {
+        matches!(self, ClockDigests::Computed(own) if own.by_peer.get(&peer) == Some(&digest))
+    }
+
+    /// Returns whether a digest sent to `peer` was pending. After a local change none is, and the next round queries
+    /// anyway.
+    pub(super) fn take_pending(&mut self, peer: NodeId) -> bool {
+        match self {
+            ClockDigests::Computed(digests) => digests.pending.remove(&peer),
+            ClockDigests::Changed | ClockDigests::Unchanged => false,
+        }
+    }
 }
 
-impl Shard {
-    /// A round begins.
-    pub(super) fn advance_digests(&mut self) -> AskedBy {
-        match &mut self.clock_digests {
-            ClockDigests::Changed => self.clock_digests = ClockDigests::Unchanged,
-            ClockDigests::Made(digests) if digests.rounds_left > 0 => {
-                digests.rounds_left -= 1;
-                return AskedBy::Digest;
-            }
-            ClockDigests::Made(_) | ClockDigests::Unchanged => {
-                let made = self.digests().map(|by_peer| Digests {
-                    by_peer,
-                    rounds_left: ROUNDS_PER_QUERY - 1,
-                    sent_to: BTreeSet::new(),
-                });
-                self.clock_digests = made.map_or(ClockDigests::Unchanged, ClockDigests::Made);
-            }
-        }
-        AskedBy::Partition
-    }
-
-    /// To one of the other owners that are up.
-    pub(super) fn send_digest(&mut self, turn: &mut Turn<'_>) {
-        let session = self.number();
-        let ClockDigests::Made(digests) = &mut self.clock_digests else { return };
-        let up: Vec<_> = digests.by_peer.iter().filter(|(peer, _)| self.view.is_up(**peer)).collect();
-        let Some(&(&peer, &digest)) = self.random.pick(&up) else { return };
-        digests.sent_to.insert(peer);
-        self.peers.asked(peer, turn.now.time);
-        turn.send(&[peer], Message::ClockDigest { session, digest });
-    }
-
-    /// Without a digest of its own a shard says that they differ: it is as cheap to answer the question itself as to make one.
-    pub(super) fn serve_digest(&mut self, turn: &mut Turn<'_>, from: NodeId, session: u64, digest: u64) {
-        match &self.clock_digests {
-            ClockDigests::Made(own) if own.by_peer.get(&from) == Some(&digest) => {
-                self.serve_clocks(turn, from, session, &[]);
-            }
-            _ => turn.send(&[from], Message::ClocksDiffer { session }),
-        }
-    }
-
-    /// If something has changed here meanwhile, the next round asks anyway.
-    pub(super) fn clocks_differ(&mut self, turn: &mut Turn<'_>, from: NodeId) {
-        let ClockDigests::Made(digests) = &mut self.clock_digests else { return };
-        if digests.sent_to.remove(&from) {
-            self.query_clocks(turn, from, &self.own_partitions());
-        }
-    }
-
-    /// None while a round has more to do than to compare: something fills, is damaged, or changes its owners.
-    fn digests(&self) -> Option<BTreeMap<NodeId, u64>> {
-        if self.view.layouts.versions.len() > 1 || self.replicas.iter().any(|(_, replica)| replica.is_damaged()) {
+impl Digests {
+    /// Returns `None` if rounds have other work to do: a replica is bootstrapping or corrupt, or the layout is
+    /// changing.
+    fn compute(cx: &Context, store: &LocalStore) -> Option<Digests> {
+        if cx.view.layouts.versions.len() > 1 || store.replicas().any(|(_, replica)| replica.is_corrupt()) {
             return None;
         }
         let mut by_peer = BTreeMap::new();
-        for partition in self.own_partitions() {
-            let replica = self.replicas.get(partition).filter(|replica| replica.is_whole())?;
-            let share = share_of(partition, replica.shown_clock().hash64(), replica.table.hash);
-            for peer in self.replicas(partition).into_iter().filter(|node| *node != self.me.node) {
-                *by_peer.entry(peer).or_default() ^= share;
+        for partition in cx.owned_partitions() {
+            let replica = store.get(partition).filter(|replica| replica.is_healthy())?;
+            // The data hash is included to detect different data under equal clocks (data-hash rule).
+            let words = [u64::from(partition.0), replica.reported_clock().hash64(), replica.table().hash];
+            let hash = xxh3_64(words.map(u64::to_le_bytes).as_flattened());
+            for peer in cx.other_replicas(partition) {
+                *by_peer.entry(peer).or_default() ^= hash;
             }
         }
-        Some(by_peer)
+        Some(Digests { by_peer, rounds_left: ROUNDS_PER_QUERY - 1, pending: BTreeSet::new() })
     }
-}
 
-/// With the data's hash, or equal clocks over other data would pass (PROTOCOL R20).
-fn share_of(partition: PartitionId, clock_hash: u64, data_hash: u64) -> u64 {
-    xxh3_64([u64::from(partition.0), clock_hash, data_hash].map(u64::to_le_bytes).as_flattened())
+    /// Sends one random peer that is up its digest.
+    fn send(&mut self, cx: &mut Context) {
+        let session = cx.next_id();
+        let up: Vec<_> = self.by_peer.iter().filter(|(peer, _)| cx.view.is_up(**peer)).collect();
+        let Some(&(&peer, &digest)) = cx.random.pick(&up) else { return };
+        self.pending.insert(peer);
+        cx.peers.on_request(peer, cx.now.time);
+        cx.send(&[peer], AntiEntropyMessage::ClockDigest { session, digest });
+    }
 }

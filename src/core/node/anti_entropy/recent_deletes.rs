@@ -1,26 +1,27 @@
-//! The keys that were deleted lately, which listings name (PROTOCOL R7, decision 0071).
+//! Remembers recently deleted keys, so that a full sync can include them (absent-key rule).
 
-use super::hash_range::HashRange;
 use crate::base::{Key, Time};
+use crate::node::local::HashRange;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// How long a delete is remembered: by then it has reached every replica that can be reached (P4).
-const PATIENCE: Duration = Duration::from_secs(60);
+/// How long a delete is remembered. By then it has reached every reachable replica.
+const RETENTION: Duration = Duration::from_secs(60);
 
-/// Most keys of one partition, at 32 bytes each if they are short. Beyond, the one goes whose delete has had most time to spread.
+/// Maximum number of keys per partition, at 32 bytes per short key. The oldest is evicted.
 const MAX_KEYS: usize = 64;
 
-/// The keys of one partition whose last version went lately, oldest first.
+/// One partition's recently deleted keys, oldest first.
 ///
-/// A listing is read later than its clock. If it were silent about a key deleted in between, its puller would have the effect of
-/// that delete without its dot: the clock of a replica that still has the key, over other data.
+/// A full sync reads its pages after its clock was reported. If it omitted a key that was deleted in between, the
+/// requester would apply the delete without its dot. It would then have the same clock as a replica that still has the
+/// key.
 #[derive(Debug, Default)]
 pub(super) struct RecentDeletes(VecDeque<(Key, Time)>);
 
 impl RecentDeletes {
-    /// A record that has taken this key's last version is durable.
-    pub(super) fn remember(&mut self, key: &Key, now: Time) {
+    /// Records that a key's last version was durably removed.
+    pub(super) fn insert(&mut self, key: &Key, now: Time) {
         self.0.retain(|(other, _)| other != key);
         if self.0.len() >= MAX_KEYS {
             self.0.pop_front();
@@ -28,14 +29,14 @@ impl RecentDeletes {
         self.0.push_back((key.clone(), now));
     }
 
-    /// Those that a page of a listing has to name.
-    pub(super) fn keys_of(&self, page: HashRange) -> impl Iterator<Item = &Key> {
+    /// Iterates over the keys in `page`.
+    pub(super) fn keys_in(&self, page: HashRange) -> impl Iterator<Item = &Key> {
         self.0.iter().map(|(key, _)| key).filter(move |key| page.covers(key.hash64()))
     }
 
-    /// Forgets those of long ago, and with the last gives the room back.
-    pub(super) fn forget_old(&mut self, now: Time) {
-        while self.0.front().is_some_and(|(_, at)| now.since(*at) > PATIENCE) {
+    /// Removes old entries, and frees the memory once none is left.
+    pub(super) fn expire(&mut self, now: Time) {
+        while self.0.front().is_some_and(|(_, at)| now.since(*at) > RETENTION) {
             self.0.pop_front();
         }
         if self.0.is_empty() {
@@ -53,31 +54,31 @@ mod tests {
     }
 
     fn all(deletes: &RecentDeletes) -> Vec<Key> {
-        deletes.keys_of(HashRange { from: 0, next: None }).cloned().collect()
+        deletes.keys_in(HashRange { from: 0, next: None }).cloned().collect()
     }
 
     #[test]
-    fn the_oldest_makes_room_and_a_key_deleted_again_takes_none() {
+    fn oldest_key_is_evicted_and_repeated_deletes_take_one_entry() {
         let mut deletes = RecentDeletes::default();
-        (0..MAX_KEYS).chain([0, 0, MAX_KEYS]).for_each(|number| deletes.remember(&key(number), Time(0)));
+        (0..MAX_KEYS).chain([0, 0, MAX_KEYS]).for_each(|number| deletes.insert(&key(number), Time(0)));
         assert_eq!(all(&deletes), (2..MAX_KEYS).chain([0, MAX_KEYS]).map(key).collect::<Vec<_>>());
     }
 
     #[test]
-    fn a_delete_is_remembered_for_a_while() {
+    fn delete_is_remembered_for_the_retention_period() {
         let mut deletes = RecentDeletes::default();
-        deletes.remember(&key(0), Time(0));
-        deletes.remember(&key(1), Time(1));
-        deletes.forget_old(Time(1) + PATIENCE);
+        deletes.insert(&key(0), Time(0));
+        deletes.insert(&key(1), Time(1));
+        deletes.expire(Time(1) + RETENTION);
         assert_eq!(all(&deletes), [key(1)]);
     }
 
     #[test]
-    fn a_page_has_its_own_keys() {
+    fn page_includes_only_keys_in_its_range() {
         let mut deletes = RecentDeletes::default();
-        deletes.remember(&key(0), Time(0));
+        deletes.insert(&key(0), Time(0));
         let hash = key(0).hash64();
-        let count = |from, next| deletes.keys_of(HashRange { from, next }).count();
+        let count = |from, next| deletes.keys_in(HashRange { from, next }).count();
         assert_eq!([count(0, Some(hash)), count(hash, Some(hash + 1)), count(hash + 1, None)], [0, 1, 0]);
     }
 }

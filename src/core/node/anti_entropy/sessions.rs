@@ -1,604 +1,356 @@
-//! The puller's side of an exchange: what a peer has seen and this replica has not (PROTOCOL R2, R6, R7).
-//!
-//! ```text
-//! clocks? -> clocks that differ -> pull objects of missing dots (or list all) -> apply each -> join
-//! ```
-//!
-//! A dot enters the clock only with its effect, or in the session's one join record, which follows every
-//! object of the session in the log. A session cut short joins nothing.
+//! Starts, rate-limits and ends the anti-entropy sessions in which this node pulls from peers.
 
-use super::NodeEvent;
-use super::appends::{After, Apply};
-use super::clock_digests::AskedBy;
-use super::comparison::{Compared, Suspects};
-use super::fill::{Filling, SourceState};
-use super::hash_range::HashRange;
-use super::loads::{Look, UpdateStep};
-use super::pace::Pace;
-use super::seals::Brought;
-use super::shard::{Shard, Turn};
-use super::timers::Timer;
-use super::transfer::TransferError;
-use crate::base::{Key, Mutation, NodeId, Time, broken};
-use crate::causal::{Actor, DotSet, Filled, Versions};
-use crate::replication::{Clients, ClockEntry, ClockNeed, ClockReport, Message, PulledObject};
+use super::session::{Session, SessionStep, SyncKind};
+use crate::base::{Key, NodeId};
+use crate::causal::{Actor, bytes_of_all};
+use crate::node::context::{AntiEntropyTimer, Context, NodeEvent, PullId, RateLimiter, SessionId, transfer_cost};
+use crate::node::local::{Base, LocalStore, Merge, UpdateError};
+use crate::node::rebalance::{Bootstrap, BootstrapStep, Rebalance, TransferError, is_bootstrap_paused};
+use crate::replication::{ClockReport, PullResponse};
 use crate::ring::PartitionId;
-use crate::store::{Body, PreviousEntry, RecordLocation};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// Sessions at once in one shard: repair yields to clients, and what waits is asked for next round.
+/// Maximum number of sessions per shard. Partitions that get no session are compared again in a later round.
 const MAX_SESSIONS: usize = 32;
 
-/// Rounds whose answer is awaited. Answers to older ones are ignored: clocks grow stale.
-const MAX_ROUNDS: usize = 64;
+/// Maximum number of those sessions that bootstrap. It is enough to keep pages flowing while some sessions join.
+const MAX_BOOTSTRAP_SESSIONS: usize = 8;
 
-/// Own slots looked at together for what a listing did not name: where a source has deleted much, its one page
-/// covers all that this replica holds, and each look is a read with a record in memory.
-const MAX_LOOKED_AT: usize = 256;
+/// Maximum number of bootstrap pages in flight: one is applied while the source reads the next. Eight pages that
+/// arrived together stalled the shard's clients for 40 ms.
+const MAX_BOOTSTRAP_PAGES: usize = 2;
 
-/// Running sessions and what they have achieved.
+/// A page stops counting against [`MAX_BOOTSTRAP_PAGES`] after this long, because its source may be dead.
+const SLOW_PAGE: Duration = Duration::from_millis(500);
+
+/// Delay between the end of a bootstrap session and the start of the next ones, so that they start in batches.
+const BOOTSTRAP_BATCH_DELAY: Duration = Duration::from_millis(10);
+
+/// One shard's running sessions. There is at most one per partition.
 #[derive(Debug)]
-pub(super) struct Exchange {
-    rounds: BTreeMap<u64, Round>,
-    sessions: BTreeMap<u64, Session>,
-    /// Pulls under way, with their session.
-    pulls: BTreeMap<u64, u64>,
-    pub(super) filling: Filling,
-    pub(super) repair: Pace,
-    suspects: Suspects,
+pub(crate) struct SyncSessions {
+    sessions: BTreeMap<SessionId, Session>,
+    /// Page requests in flight.
+    pulls: BTreeMap<PullId, SessionId>,
+    /// Bootstrap sessions that are waiting for permission to request their next page.
+    queued: VecDeque<SessionId>,
+    bootstrap: Bootstrap,
+    /// Limits the sessions of complete replicas. It only delays new sessions; running ones continue.
+    repair_limiter: RateLimiter,
 }
 
-/// One question for clocks.
-#[derive(Debug)]
-struct Round {
-    peer: NodeId,
-    /// The layouts that it was asked under. A clock from before they were settled may lack a write that nobody who fills
-    /// would hear of.
-    revision: u64,
-    /// What it compared.
-    asked: BTreeMap<PartitionId, Compared>,
-}
-
-/// One partition being pulled from one peer.
-#[derive(Debug)]
-struct Session {
-    peer: NodeId,
-    /// The peer's actor and process: the session dies with either.
-    source: (Actor, u64),
-    /// How often its clock had become void: the session dies when it does.
-    voids: u32,
-    /// Keys had seen more than the clock that is to be joined: a listing names the clock, and the source these keys.
-    leftovers: bool,
-    source_state: SourceState,
-    partition: PartitionId,
-    /// The peer's durable clock before the first object was read: what is joined at the end.
-    clock: DotSet,
-    need: Need,
-    mode: Mode,
-    stage: Stage,
-    /// Objects received and not yet appended.
-    applying: usize,
-    /// Keys the current batch named.
-    named: BTreeSet<Key>,
-    /// Where named keys were found: such a slot holds no other key.
-    found: BTreeSet<RecordLocation>,
-    /// What the current batch, a listing's, covers: set until its objects are applied.
-    unchecked: Option<HashRange>,
-    /// What it covers, once the own keys in it are looked at.
-    checked: Option<HashRange>,
-    progress_at: Time,
-}
-
-/// Why a session is begun.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Need {
-    /// The peer has seen dots that this replica has not.
-    Dots,
-    /// This replica fills, and wants all of it.
-    Listing,
-    /// This replica fills, and lacks no more of what the peer has than the dots that its clock lacks.
-    Rest,
-    /// Equal clocks over different data.
-    Data,
-}
-
-#[derive(Debug)]
-enum Mode {
-    /// These dots are still to be pulled.
-    Dots(DotSet),
-    /// A full listing, from this hash on.
-    Listing(u64),
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Stage {
-    Pulling,
-    Received,
-    Joining,
-}
-
-/// One answer of a pull.
-#[derive(Debug)]
-pub(super) struct Batch {
-    pub(super) objects: Vec<PulledObject>,
-    pub(super) unplaced: DotSet,
-    pub(super) next: Option<u64>,
-    pub(super) failed: bool,
-    pub(super) voids: u32,
-    pub(super) clients: Clients,
-}
-
-impl Exchange {
-    /// Nothing runs. Replicas fill, and complete ones are repaired, at these paces.
-    pub(super) fn new(filling: Pace, repair: Pace) -> Self {
-        let (rounds, sessions, pulls, suspects) = Default::default();
-        Self { rounds, sessions, pulls, filling: Filling::new(filling), repair, suspects }
-    }
-
-    /// The partitions that sessions are about.
-    pub(super) fn partitions(&self) -> impl Iterator<Item = PartitionId> + '_ {
-        self.sessions.values().map(|session| session.partition)
-    }
-
-    /// The peer and the partition of a session.
-    pub(super) fn subject_of(&self, session: u64) -> Option<(NodeId, PartitionId)> {
-        self.sessions.get(&session).map(|session| (session.peer, session.partition))
-    }
-
-    /// The partitions of which a page is under way, with when it was asked for.
-    pub(super) fn pulled_now(&self) -> impl Iterator<Item = (PartitionId, Time)> + '_ {
-        let sessions = self.pulls.values().filter_map(|session| self.sessions.get(session));
-        sessions.map(|session| (session.partition, session.progress_at))
-    }
-
-    /// The number of the session that has run longest.
-    pub(super) fn oldest_session(&self) -> Option<u64> {
-        self.sessions.keys().next().copied()
-    }
-
-    /// Does the session run?
-    pub(super) fn runs(&self, session: u64) -> bool {
-        self.sessions.contains_key(&session)
-    }
-
-    /// Is the partition being pulled?
-    pub(super) fn pulls(&self, partition: PartitionId) -> bool {
-        self.sessions.values().any(|session| session.partition == partition)
-    }
-}
-
-impl Shard {
-    /// Compares with one peer, and looks after what else has to be done now and then.
-    pub(super) fn exchange_round(&mut self, turn: &mut Turn<'_>) {
-        match self.advance_digests() {
-            AskedBy::Digest => self.send_digest(turn),
-            AskedBy::Partition => self.ask_by_partition(turn),
-        }
-        self.tend_seals(turn);
-        self.tell_the_time();
-        self.pull_waiting(turn);
-        let interval = self.timings.anti_entropy_interval;
-        let jitter = Duration::from_micros(self.random.below(interval.as_micros() as u64 / 4 + 1));
-        self.timers.set(turn.now.time + interval + jitter, Timer::Exchange);
-    }
-
-    /// Asks one peer for the clocks of all shared partitions, and every peer for those of partitions that fill or are
-    /// being left.
-    fn ask_by_partition(&mut self, turn: &mut Turn<'_>) {
-        let mine = self.own_partitions();
-        let mut peers: BTreeSet<NodeId> = mine.iter().flat_map(|partition| self.replicas(*partition)).collect();
-        peers.retain(|node| *node != self.me.node && self.view.is_up(*node));
-        // A single replica has nobody to learn from; a record of completion may have failed.
-        mine.iter().for_each(|partition| self.complete_if_pulled(turn, *partition));
-        // So may the one that voids a clock.
-        self.void_damaged(turn);
-        self.watch_transfers(turn.now.time);
-        self.report_crowding(turn);
-        let peers: Vec<NodeId> = peers.into_iter().collect();
-        let (routine, pressing) = (self.random.pick(&peers).copied(), self.pressing(&mine));
-        for peer in peers {
-            let asked = if Some(peer) == routine { &mine } else { &pressing };
-            if !asked.is_empty() {
-                self.query_clocks(turn, peer, asked);
-            }
+impl SyncSessions {
+    pub(crate) fn new(cx: &Context) -> Self {
+        // Repair gets twice the rate: all nodes bootstrap during a layout change, but few need repair at once.
+        Self {
+            sessions: BTreeMap::new(),
+            pulls: BTreeMap::new(),
+            queued: VecDeque::new(),
+            bootstrap: Bootstrap::new(cx.rate_limiter(1)),
+            repair_limiter: cx.rate_limiter(2),
         }
     }
 
-    /// The partitions that a change of the layout, or a damage, waits for.
-    fn pressing(&mut self, mine: &[PartitionId]) -> Vec<PartitionId> {
-        let pause = self.fills_pause();
-        let fills = |shard: &mut Shard, partition| !pause && !shard.replica(partition).counts();
-        mine.iter().copied().filter(|partition| self.is_uncovered(*partition) || fills(self, *partition)).collect()
+    pub(crate) fn bootstrap(&self) -> &Bootstrap {
+        &self.bootstrap
     }
 
-    pub(super) fn query_clocks(&mut self, turn: &mut Turn<'_>, peer: NodeId, mine: &[PartitionId]) {
-        let (mut clocks, mut asked) = (Vec::new(), BTreeMap::new());
-        let view = std::sync::Arc::clone(&self.view);
-        for partition in mine.iter().filter(|p| view.layouts.is_replica(**p, peer)) {
-            let listed = self.exchange.filling.listed_as(*partition, peer) == Some(SourceState::Complete);
-            let uncovered = self.is_uncovered(*partition);
-            let replica = self.replica(*partition);
-            let enough = (replica.table.complete || listed) && !uncovered;
-            let need = if enough { ClockNeed::IfDifferent } else { ClockNeed::Always };
-            let (table, clock_hash) = (&replica.table, replica.shown_clock().hash64());
-            // What fills has data and a clock that need not belong together yet.
-            let data_hash = replica.is_whole().then_some(table.hash);
-            // Of these alone a report of an equal clock says that the data differ: others are reported in any case.
-            if need == ClockNeed::IfDifferent && data_hash.is_some() {
-                asked.insert(*partition, Compared { clock_hash, leftovers: !table.residuals.is_empty() });
-            }
-            clocks.push(ClockEntry { partition: *partition, clock_hash, data_hash, need });
-        }
-        let session = self.number();
-        let revision = self.view.layouts.revision;
-        self.exchange.rounds.insert(session, Round { peer, revision, asked });
-        while self.exchange.rounds.len() > MAX_ROUNDS {
-            self.exchange.rounds.pop_first();
-        }
-        self.peers.asked(peer, turn.now.time);
-        turn.send(&[peer], Message::ClockQuery { session, clocks });
+    pub(crate) fn bootstrap_mut(&mut self) -> &mut Bootstrap {
+        &mut self.bootstrap
     }
 
-    pub(super) fn clocks_answered(
+    /// Returns the id of the oldest session.
+    pub(crate) fn oldest(&self) -> Option<u64> {
+        self.sessions.keys().next().map(|id| id.0)
+    }
+
+    pub(super) fn is_syncing(&self, partition: PartitionId) -> bool {
+        self.sessions.values().any(|session| session.partition() == partition)
+    }
+
+    /// Orders a peer's reports for starting sessions: partly bootstrapped partitions that need this peer first, and
+    /// otherwise randomly. Under load all clocks differ, so a fixed order would starve the last partitions.
+    pub(crate) fn prioritize(&self, cx: &mut Context, store: &LocalStore, peer: NodeId, reports: &mut [ClockReport]) {
+        cx.random.shuffle(reports);
+        reports.sort_by_cached_key(|report| {
+            !(self.bootstrap.is_partial(store, report.partition)
+                && self.bootstrap.source_state(report.partition, peer).is_none())
+        });
+    }
+
+    /// Starts a session if the peer's report shows data to pull and the limits allow it. `source` is the peer with its
+    /// actor and boot id. `kind` applies if the local replica is complete.
+    pub(crate) fn start(
         &mut self,
-        turn: &mut Turn<'_>,
-        from: NodeId,
-        round: u64,
-        source: (Actor, u64),
-        mut clocks: Vec<ClockReport>,
-    ) {
-        if self.is_look(round) {
-            return self.looked_at(turn, from, source, &clocks);
-        }
-        // Each shard of the peer answers for itself, so the round stays open until it is too old.
-        let Some(round) = self.exchange.rounds.get(&round).filter(|round| round.peer == from) else { return };
-        if round.revision != self.view.layouts.revision && !broken(Mutation::StaleRound) {
-            return;
-        }
-        let unequal = self.exchange.suspects.unequal(turn, from, &round.asked, &clocks);
-        // In any order, but for those partly filled: under load all clocks differ, and the first would take every session.
-        self.random.shuffle(&mut clocks);
-        clocks.sort_by_cached_key(|report| !self.is_further_source(from, report.partition));
-        for report in clocks {
-            self.take_floor(turn, &report);
-            self.date(turn, from, source.0, &report);
-            self.clock_shown(from, report.partition, &report.clock);
-            let running = self.exchange.pulls(report.partition);
-            if self.exchange.sessions.len() < MAX_SESSIONS && !running && self.is_replica(report.partition) {
-                let unequal = unequal.contains(&report.partition);
-                self.begin_session(turn, from, source, report, if unequal { Need::Data } else { Need::Dots });
-            }
-        }
-    }
-
-    fn begin_session(
-        &mut self,
-        turn: &mut Turn<'_>,
-        peer: NodeId,
-        source: (Actor, u64),
+        cx: &mut Context,
+        store: &mut LocalStore,
+        rebalance: &Rebalance,
+        source: (NodeId, (Actor, u64)),
         report: ClockReport,
-        need: Need,
+        kind: SyncKind,
     ) {
-        let partition = report.partition;
-        let replica = self.replica(partition);
-        if replica.is_damaged() {
-            // What it would join now is void with the rest of the clock.
+        let (peer, partition) = (source.0, report.partition);
+        if self.sessions.len() >= MAX_SESSIONS || self.is_syncing(partition) || !cx.is_replica(partition) {
             return;
         }
-        // Seal dots are of no key: they come with a join.
+        let replica = store.replica(partition);
+        if replica.is_corrupt() {
+            // Anything joined now would be cleared by the pending clock reset.
+            return;
+        }
+        // The GC watermark belongs to no key, so it cannot be pulled.
         let missing = report.clock.difference(replica.pending_clock()).cap_gc_watermark(0);
-        let wanted = match (replica.table.complete, report.complete) {
-            (false, _) => self.wanted_to_fill(peer, &report, &missing),
-            // A damaged source offers its versions without what they had superseded (PROTOCOL R8). Taken here,
-            // their dots would be in this clock without their whole effect, and no exchange would ever bring
-            // it: complete replicas show the other versions under the same clock. Once the source has filled,
-            // it knows what the others know, and then its dots are taken.
-            (true, false) => None,
-            (true, true) => Some(need).filter(|need| *need == Need::Data || !missing.is_empty()),
+        let kind = if replica.is_complete() {
+            // An incomplete source may hold versions without their full contexts (clock-reset rule). Their dots would
+            // enter this clock without their full effect, and no later session would fix that.
+            let has_work = report.complete && (kind == SyncKind::Diverged || !missing.is_empty());
+            let is_allowed = self.repair_limiter.busy_until(cx.now.time + cx.config.anti_entropy_interval).is_none();
+            (has_work && is_allowed).then_some(kind)
+        } else if rebalance.may_bootstrap(cx, partition)
+            && cx.primaries(partition).contains(&peer)
+            && self.bootstrap_room(cx, store) > 0
+        {
+            self.bootstrap.next_step(store.replica(partition), peer, &report, &missing).map(|step| match step {
+                BootstrapStep::FullSync => SyncKind::Bootstrap,
+                BootstrapStep::Remainder => SyncKind::BootstrapRemainder,
+                BootstrapStep::CatchUp => SyncKind::Dots,
+            })
+        } else {
+            None
         };
-        // What waits is asked for again in the next round.
-        let waits = self.replica(partition).table.complete && !self.may_repair(turn.now.time);
-        let Some(need) = wanted.filter(|_| !waits) else { return };
-        let ClockReport { clock, complete, resets: voids, .. } = report;
-        let listing = matches!(need, Need::Listing | Need::Data);
-        let id = self.number();
-        turn.notice(NodeEvent::AntiEntropyStarted);
-        turn.notice(if listing { NodeEvent::AntiEntropyFullSync } else { NodeEvent::AntiEntropyByDots });
-        if broken(Mutation::JoinFirst) {
-            self.append(
-                turn,
-                partition,
-                Body::Join { dots: missing.clone() },
-                PreviousEntry::default(),
-                After::Nothing,
+        let Some(kind) = kind else { return };
+        let session = Session::start(cx, store, source, report, kind, missing);
+        let id = session.id();
+        self.sessions.insert(id, session);
+        self.request_page(cx, store, id, partition);
+    }
+
+    /// Returns how many more bootstrap sessions may start.
+    fn bootstrap_room(&self, cx: &Context, store: &LocalStore) -> usize {
+        let running = self.sessions.values().filter(|session| store.is_bootstrapping(session.partition())).count();
+        if is_bootstrap_paused(cx) { 0 } else { MAX_BOOTSTRAP_SESSIONS.saturating_sub(running) }
+    }
+
+    /// Requests a session's next page: immediately for a complete replica, and through the queue for a bootstrapping
+    /// one.
+    fn request_page(&mut self, cx: &mut Context, store: &mut LocalStore, id: SessionId, partition: PartitionId) {
+        if !store.is_bootstrapping(partition) {
+            self.pull(cx, store, id);
+        } else if is_bootstrap_paused(cx) {
+            // A session that waited for the operator would block the repair of other partitions.
+            self.abort(cx, store, id);
+        } else {
+            self.queued.push_back(id);
+            self.pull_queued(cx, store);
+        }
+    }
+
+    /// Requests pages for queued bootstrap sessions, as far as the page and rate limits allow.
+    pub(crate) fn pull_queued(&mut self, cx: &mut Context, store: &LocalStore) {
+        while let Some(&id) = self.queued.front()
+            && !is_bootstrap_paused(cx)
+            && self.bootstrap_pages(cx, store) < MAX_BOOTSTRAP_PAGES
+        {
+            if let Some(free_at) = self.bootstrap.busy_until(cx.now.time) {
+                return cx.timers.set(free_at, AntiEntropyTimer::Bootstrap);
+            }
+            self.queued.pop_front();
+            self.pull(cx, store, id);
+        }
+    }
+
+    fn bootstrap_pages(&self, cx: &Context, store: &LocalStore) -> usize {
+        let pulling = self.pulls.values().filter_map(|id| self.sessions.get(id));
+        pulling
+            .filter(|session| {
+                store.is_bootstrapping(session.partition()) && cx.now.time.since(session.progress_at()) < SLOW_PAGE
+            })
+            .count()
+    }
+
+    /// Continues the queued bootstrap sessions, or aborts them if bootstrap is paused. Returns how many new ones may
+    /// start now.
+    pub(super) fn resume_bootstrap(&mut self, cx: &mut Context, store: &mut LocalStore) -> usize {
+        if is_bootstrap_paused(cx) {
+            std::mem::take(&mut self.queued).into_iter().for_each(|id| self.abort(cx, store, id));
+            return 0;
+        }
+        self.pull_queued(cx, store);
+        if self.queued.len() >= MAX_BOOTSTRAP_PAGES {
+            // More sessions would only wait in the queue while their clocks become stale.
+            return 0;
+        }
+        if let Some(free_at) = self.bootstrap.busy_until(cx.now.time) {
+            cx.timers.set(free_at, AntiEntropyTimer::Bootstrap);
+            return 0;
+        }
+        self.bootstrap_room(cx, store)
+    }
+
+    fn pull(&mut self, cx: &mut Context, store: &LocalStore, id: SessionId) {
+        let Some(session) = self.sessions.get_mut(&id) else { return };
+        if !store.is_bootstrapping(session.partition()) {
+            // The per-object cost is charged up front, and the bytes when the page arrives.
+            self.repair_limiter
+                .spend(cx.now.time, transfer_cost(session.expected_objects(cx.config.page_objects as u64), 0));
+        }
+        self.pulls.insert(session.pull(cx, store), id);
+    }
+
+    pub(crate) fn on_pull_response(
+        &mut self,
+        cx: &mut Context,
+        store: &mut LocalStore,
+        from: NodeId,
+        response: PullResponse,
+    ) {
+        let now = cx.now.time;
+        let Some(id) = self.pulls.remove(&PullId(response.session)) else { return };
+        let Some(session) = self.sessions.get_mut(&id).filter(|session| session.peer() == from) else { return };
+        if let Err(error) = session.validate(now, &response) {
+            return self.fail(cx, store, id, error);
+        }
+        if store.is_bootstrapping(session.partition()) {
+            self.bootstrap.on_page(
+                now,
+                from,
+                session.partition(),
+                session.full_sync_from(),
+                &response.objects,
+                response.clients,
             );
-        }
-        let session = Session {
-            peer,
-            source,
-            voids,
-            leftovers: report.has_residuals && need != Need::Data,
-            source_state: if complete { SourceState::Complete } else { SourceState::Filling },
-            partition,
-            clock,
-            need,
-            mode: if listing { Mode::Listing(0) } else { Mode::Dots(missing) },
-            stage: Stage::Pulling,
-            applying: 0,
-            named: BTreeSet::new(),
-            found: BTreeSet::new(),
-            unchecked: None,
-            checked: None,
-            progress_at: turn.now.time,
-        };
-        self.exchange.sessions.insert(id, session);
-        self.timers.set(turn.now.time + self.timings.session_timeout, Timer::Session(id));
-        self.pull_in_turn(turn, id);
-    }
-
-    pub(super) fn pull(&mut self, turn: &mut Turn<'_>, id: u64) {
-        let actor = self.me.actor;
-        let Some(session) = self.exchange.sessions.get_mut(&id) else { return };
-        session.progress_at = turn.now.time;
-        let (peer, partition) = (session.peer, session.partition);
-        let (dots, listing_from) = match &session.mode {
-            Mode::Dots(dots) => (dots.clone(), None),
-            Mode::Listing(from) => (DotSet::EMPTY, Some(*from)),
-        };
-        let shown = (listing_from.is_some() && session.leftovers).then(|| session.clock.clone());
-        let filling = (!self.replica(partition).table.complete).then_some(actor);
-        if filling.is_none() {
-            self.repair_asked(turn.now.time, &dots);
-        }
-        let (pull, dots) = (self.number(), shown.unwrap_or(dots));
-        self.exchange.pulls.insert(pull, id);
-        self.peers.asked(peer, turn.now.time);
-        turn.send(
-            &[peer],
-            Message::Pull { session: pull, partition, dots, full_sync_from: listing_from, bootstrapping: filling },
-        );
-    }
-
-    pub(super) fn pulled(&mut self, turn: &mut Turn<'_>, from: NodeId, pull: u64, source: (Actor, u64), batch: Batch) {
-        // Each pull has a number of its own: a repeated answer is never taken for the next one.
-        let Some(id) = self.exchange.pulls.remove(&pull) else { return };
-        let Some(session) = self.exchange.sessions.get_mut(&id).filter(|session| session.peer == from) else { return };
-        let voided = session.voids != batch.voids && !broken(Mutation::SessionOutlivesVoid);
-        let ended = match () {
-            () if session.source != source => Some(TransferError::Restarted),
-            () if voided => Some(TransferError::ClockReset),
-            () if batch.failed => Some(TransferError::Unreadable),
-            () => None,
-        };
-        if let Some(why) = ended {
-            return self.fail_session(turn, id, why);
-        }
-        session.progress_at = turn.now.time;
-        let partition = session.partition;
-        if broken(Mutation::LateJoinClock) {
-            batch.objects.iter().for_each(|object| session.clock.union(&object.state.context));
-        }
-        let listing_from = match session.mode {
-            Mode::Dots(_) => None,
-            Mode::Listing(at) => Some(at),
-        };
-        if self.fills(partition) {
-            self.exchange.filling.source_serves(turn.now.time, batch.clients);
-            self.exchange.filling.taken(turn.now.time, (from, partition), listing_from, &batch.objects);
         } else {
-            self.repair_came(turn.now.time, &batch);
+            let bytes: usize = response.objects.iter().map(|object| bytes_of_all(&object.state.versions)).sum();
+            self.repair_limiter.record_source(now, response.clients);
+            self.repair_limiter.spend(now, bytes as u64);
         }
-        self.pull_waiting(turn);
-        match listing_from {
-            None => self.dots_pulled(turn, id, batch),
-            Some(at) => self.listing_pulled(turn, id, at, batch),
-        }
-    }
-
-    fn dots_pulled(&mut self, turn: &mut Turn<'_>, id: u64, batch: Batch) {
-        let Some(session) = self.exchange.sessions.get_mut(&id) else { return };
-        let Mode::Dots(wanted) = &session.mode else { return };
-        let mut left = wanted.clone();
-        for object in &batch.objects {
-            left = left.difference(&object.dots);
-        }
-        if !batch.unplaced.is_empty() {
-            turn.notice(NodeEvent::AntiEntropyFullSync);
-            session.mode = Mode::Listing(0);
-        } else if left.is_empty() || broken(Mutation::JoinOnBudget) {
-            session.stage = Stage::Received;
-        } else if left == *wanted {
-            return self.fail_session(turn, id, TransferError::NoProgress);
-        } else {
-            session.mode = Mode::Dots(left);
-        }
-        self.take_batch(turn, id, batch.objects, None);
-    }
-
-    fn listing_pulled(&mut self, turn: &mut Turn<'_>, id: u64, from: u64, batch: Batch) {
-        let Some(session) = self.exchange.sessions.get_mut(&id) else { return };
-        let range = HashRange { from, next: batch.next };
-        if batch.next.is_some_and(|next| next <= from) {
-            return self.fail_session(turn, id, TransferError::NoProgress);
-        }
-        match batch.next {
-            Some(next) if !broken(Mutation::JoinOnBudget) => session.mode = Mode::Listing(next),
-            _ => session.stage = Stage::Received,
-        }
-        // Where clocks are equal and data differ, some clock claims more than its data show: then "I hold
-        // nothing of it" is no proof that a key was deleted, and must not delete it here (PROTOCOL R20).
-        let listed = (session.need != Need::Data).then_some(range);
-        // A recent delete that is named with nothing but that clock says no more than silence.
-        let says_more = |state: &Filled| !state.versions.is_empty() || !state.context.is_subset(&session.clock);
-        let mut objects = batch.objects;
-        objects.retain(|object| listed.is_some() || says_more(&object.state));
-        self.take_batch(turn, id, objects, listed);
-    }
-
-    /// Applies the objects of a batch; then, of a listing, whatever it says by not naming it.
-    fn take_batch(&mut self, turn: &mut Turn<'_>, id: u64, objects: Vec<PulledObject>, listed: Option<HashRange>) {
-        let Some(session) = self.exchange.sessions.get_mut(&id) else { return };
-        let partition = session.partition;
-        session.named = objects.iter().map(|object| object.key.clone()).collect();
-        session.found.clear();
-        session.unchecked = listed.filter(|_| !broken(Mutation::NoAbsentKeys));
-        // One for the batch itself, so that the session cannot go on while its steps are being issued.
-        session.applying += objects.len() + 1;
-        for PulledObject { key, state, dots } in objects {
-            let apply = Apply { key: key.clone(), state, dots, after: After::Nothing };
-            self.update(turn, partition, &key, UpdateStep::Pulled { session: id, apply });
-        }
-        self.session_applied(turn, id);
-    }
-
-    /// An object of a session was looked for, and its key's record lies here.
-    pub(super) fn object_found(&mut self, id: u64, place: Option<RecordLocation>) {
-        if let Some(session) = self.exchange.sessions.get_mut(&id) {
-            session.found.extend(place);
-        }
-    }
-
-    /// Looks at every own key of a listing's range that the listing may not have named (PROTOCOL R7). An
-    /// index does not tell all keys apart, so a slot is left out only if a named key was found in it, and
-    /// a slot at either end of the range may hold a key beyond it.
-    fn check_absent(&mut self, turn: &mut Turn<'_>, id: u64, range: HashRange) {
-        let Some(session) = self.exchange.sessions.get(&id) else { return };
-        let (partition, found) = (session.partition, session.found.clone());
-        let replica = self.replica(partition);
-        let in_range = replica.table.index.from(range.from).take_while(|(hash, _)| range.ends_behind(*hash));
-        let (mut slots, mut rest): (Vec<(u64, RecordLocation)>, Option<u64>) = (Vec::new(), None);
-        for (hash, place) in in_range {
-            if slots.len() >= MAX_LOOKED_AT && slots.last().is_none_or(|(last, _)| *last != hash) {
-                rest = Some(hash);
-                break;
+        self.pull_queued(cx, store);
+        match self.sessions.get_mut(&id).map(|session| session.advance(cx, response)) {
+            Some(Ok(merges)) => {
+                merges.into_iter().for_each(|merge| self.merge(cx, store, id, merge));
+                self.finish_one(cx, store, id);
             }
-            if !found.contains(&place) {
-                slots.push((hash, place));
+            Some(Err(error)) => self.fail(cx, store, id, error),
+            None => {}
+        }
+    }
+
+    fn merge(&mut self, cx: &mut Context, store: &mut LocalStore, id: SessionId, merge: Merge) {
+        if let Some((merge, base)) = store.prepare_merge(cx, merge) {
+            self.apply(cx, store, id, merge, base);
+        }
+    }
+
+    /// Applies one of a session's merges. It is discarded if the session has ended, because the clock may have been
+    /// reset since.
+    pub(crate) fn apply(
+        &mut self,
+        cx: &mut Context,
+        store: &mut LocalStore,
+        id: SessionId,
+        merge: Merge,
+        base: Result<Base, UpdateError>,
+    ) {
+        let Some(session) = self.sessions.get_mut(&id) else { return };
+        match session.apply(cx, store, merge, base) {
+            Ok(()) => self.finish_one(cx, store, id),
+            Err(error) => self.fail(cx, store, id, error),
+        }
+    }
+
+    /// Checks whether a full sync omitted a local key. `key` is `None` if its record could not be read.
+    pub(crate) fn on_local_key(&mut self, cx: &mut Context, store: &mut LocalStore, id: SessionId, key: Option<Key>) {
+        let Some(session) = self.sessions.get(&id) else { return };
+        let Some(key) = key else { return self.fail(cx, store, id, TransferError::LocalStore) };
+        match session.delete_if_absent(key) {
+            Some(delete) => self.merge(cx, store, id, delete),
+            None => self.finish_one(cx, store, id),
+        }
+    }
+
+    fn finish_one(&mut self, cx: &mut Context, store: &mut LocalStore, id: SessionId) {
+        let Some(session) = self.sessions.get_mut(&id) else { return };
+        let partition = session.partition();
+        match session.finish_one(cx, store) {
+            SessionStep::Wait => {}
+            SessionStep::CheckKeys(keys) => {
+                keys.into_iter().for_each(|key| self.on_local_key(cx, store, id, Some(key)));
+                self.finish_one(cx, store, id);
             }
+            SessionStep::PullNextPage => self.request_page(cx, store, id, partition),
+            SessionStep::Abort => self.abort(cx, store, id),
         }
-        let checked = HashRange { from: range.from, next: rest.or(range.next) };
-        let last = checked.next.map_or(u64::MAX, |next| next - 1);
-        let pending: Vec<Key> = replica.pending_keys(range.from, last).cloned().collect();
-        if let Some(session) = self.exchange.sessions.get_mut(&id) {
-            session.checked = Some(checked);
-            session.unchecked = rest.map(|from| HashRange { from, next: range.next });
-            // One for the check itself.
-            session.applying += slots.len() + pending.len() + 1;
-        }
-        for slot in slots {
-            self.look_slot(turn, partition, slot, Look::Absent { session: id });
-        }
-        for key in pending {
-            self.absent_checked(turn, partition, id, Some(key));
-        }
-        self.session_applied(turn, id);
     }
 
-    /// What running listings have said by now of a key of this hash: named or not, their sources have seen this
-    /// much of it. A write that comes late, of a key that is held no more, must not outlive the join.
-    pub(super) fn listed(&self, partition: PartitionId, hash: u64) -> DotSet {
-        let mut said = DotSet::EMPTY;
-        if broken(Mutation::ListingForgotten) {
-            return said;
+    /// Ends a session whose join record has become durable.
+    pub(crate) fn on_joined(&mut self, cx: &mut Context, store: &mut LocalStore, rebalance: &Rebalance, id: SessionId) {
+        let Some(session) = self.sessions.remove(&id) else { return };
+        store.full_syncs_mut().remove(id);
+        cx.emit(NodeEvent::AntiEntropyCompleted);
+        let partition = session.partition();
+        if let Some(state) = session.synced_source()
+            && store.is_bootstrapping(partition)
+        {
+            self.bootstrap.on_source_synced(cx.now.time, partition, session.peer(), state);
+            self.bootstrap.complete_if_synced(cx, store, rebalance, partition);
+            cx.timers.set(cx.now.time + BOOTSTRAP_BATCH_DELAY, AntiEntropyTimer::Bootstrap);
         }
-        let sessions = self.exchange.sessions.values().filter(|session| session.partition == partition);
-        let past = sessions.filter(|session| session.checked.is_some_and(|range| range.ends_behind(hash)));
-        past.for_each(|session| said.union(&session.clock));
-        said
     }
 
-    /// One of this replica's keys: if the listing did not name it, the source has seen everything its
-    /// clock says of it and holds nothing.
-    pub(super) fn absent_checked(&mut self, turn: &mut Turn<'_>, partition: PartitionId, id: u64, key: Option<Key>) {
-        let Some(session) = self.exchange.sessions.get(&id) else { return };
-        let Some(key) = key else { return self.fail_session(turn, id, TransferError::LocalStore) };
-        let covered = session.checked.is_some_and(|range| range.covers(key.hash64()));
-        if !covered || session.named.contains(&key) {
-            return self.session_applied(turn, id);
+    /// Fails a session that has made no progress within the timeout. Time spent queued or joining does not count.
+    pub(crate) fn on_timeout(&mut self, cx: &mut Context, store: &mut LocalStore, id: SessionId) {
+        let Some(session) = self.sessions.get(&id) else { return };
+        let now = cx.now.time;
+        let due = if self.queued.contains(&id) { now } else { session.progress_at() } + cx.config.session_timeout;
+        if due <= now && !session.is_joining() {
+            return self.fail(cx, store, id, TransferError::Timeout);
         }
-        let state = Filled { versions: Versions::new(), context: session.clock.clone() };
-        let apply = Apply { key: key.clone(), state, dots: DotSet::EMPTY, after: After::Nothing };
-        self.update(turn, partition, &key, UpdateStep::Pulled { session: id, apply });
+        cx.timers.set(due.max(now + cx.config.anti_entropy_interval), AntiEntropyTimer::Session(id));
     }
 
-    /// One object of a session is appended; after the last, the session looks for what its batch did not name,
-    /// and then pulls on or joins.
-    pub(super) fn session_applied(&mut self, turn: &mut Turn<'_>, id: u64) {
-        let Some(session) = self.exchange.sessions.get_mut(&id) else { return };
-        session.applying -= 1;
-        session.progress_at = turn.now.time;
-        if session.applying > 0 {
+    pub(crate) fn on_peer_down(&mut self, cx: &mut Context, store: &mut LocalStore, peer: NodeId) {
+        self.select(|session| session.peer() == peer)
+            .into_iter()
+            .for_each(|id| self.fail(cx, store, id, TransferError::Down));
+    }
+
+    /// Discards a partition's bootstrap progress and aborts its session.
+    pub(crate) fn restart_bootstrap(&mut self, cx: &mut Context, store: &mut LocalStore, partition: PartitionId) {
+        self.bootstrap.forget(partition);
+        self.abort_partition(cx, store, partition);
+    }
+
+    pub(crate) fn abort_partition(&mut self, cx: &mut Context, store: &mut LocalStore, partition: PartitionId) {
+        self.select(|session| session.partition() == partition).into_iter().for_each(|id| self.abort(cx, store, id));
+    }
+
+    pub(crate) fn abort_all(&mut self, cx: &mut Context, store: &mut LocalStore) {
+        self.select(|_| true).into_iter().for_each(|id| self.abort(cx, store, id));
+    }
+
+    fn select(&self, predicate: impl Fn(&Session) -> bool) -> Vec<SessionId> {
+        self.sessions.values().filter(|session| predicate(session)).map(Session::id).collect()
+    }
+
+    /// Aborts a session, and records the error in the bootstrap statistics if it applies.
+    fn fail(&mut self, cx: &mut Context, store: &mut LocalStore, id: SessionId, error: TransferError) {
+        if let Some(session) = self.sessions.get(&id).filter(|session| store.is_bootstrapping(session.partition())) {
+            self.bootstrap.on_failure(session.peer(), error);
+        }
+        self.abort(cx, store, id);
+    }
+
+    /// Ends a session without a join. The objects that it has applied are kept.
+    fn abort(&mut self, cx: &mut Context, store: &mut LocalStore, id: SessionId) {
+        if self.sessions.remove(&id).is_none() {
             return;
         }
-        if let Some(range) = session.unchecked.take() {
-            return self.check_absent(turn, id, range);
-        }
-        match session.stage {
-            Stage::Pulling => self.pull_in_turn(turn, id),
-            Stage::Received if !self.view.layouts.is_replica(session.partition, self.me.node) => {
-                self.abort_session(turn, id);
-            }
-            Stage::Received => {
-                session.stage = Stage::Joining;
-                let (partition, clock) = (session.partition, session.clock.clone());
-                let listed = matches!(session.mode, Mode::Listing(_)) && session.need != Need::Data;
-                let brought = if listed { Brought::Everything } else { Brought::Dots };
-                let clock = self.joinable(partition, clock, brought);
-                let dots = clock.difference(self.replica(partition).pending_clock());
-                let after = After::Joined { session: id };
-                self.append(turn, partition, Body::Join { dots }, PreviousEntry::default(), after);
-            }
-            Stage::Joining => {}
-        }
-    }
-
-    /// The join is durable: the session has done its work.
-    pub(super) fn joined(&mut self, turn: &mut Turn<'_>, partition: PartitionId, id: u64) {
-        let Some(session) = self.exchange.sessions.remove(&id) else { return };
-        turn.notice(NodeEvent::AntiEntropyCompleted);
-        let full = matches!(session.mode, Mode::Listing(_)) || session.need == Need::Rest;
-        if full && !self.replica(partition).table.complete {
-            self.source_joined(turn, partition, session.peer, session.source_state);
-        }
-    }
-
-    /// No progress for too long: messages were lost.
-    pub(super) fn session_overdue(&mut self, turn: &mut Turn<'_>, id: u64) {
-        let Some(session) = self.exchange.sessions.get(&id) else { return };
-        let waits = self.exchange.filling.waits(id);
-        let progress_at = if waits { turn.now.time } else { session.progress_at };
-        let due = progress_at + self.timings.session_timeout;
-        if due <= turn.now.time && session.stage != Stage::Joining {
-            return self.fail_session(turn, id, TransferError::Timeout);
-        }
-        self.timers.set(due.max(turn.now.time + self.timings.anti_entropy_interval), Timer::Session(id));
-    }
-
-    /// Ends a session without a join: only what was applied stays.
-    pub(super) fn abort_session(&mut self, turn: &mut Turn<'_>, id: u64) {
-        if self.exchange.sessions.remove(&id).is_some() {
-            self.exchange.pulls.retain(|_, session| *session != id);
-            self.exchange.filling.forget_session(id);
-            turn.notice(NodeEvent::AntiEntropyAborted);
-            // Its page may have been what others waited for.
-            self.pull_waiting(turn);
-        }
-    }
-
-    pub(super) fn abort_sessions_with(&mut self, turn: &mut Turn<'_>, peer: NodeId) {
-        let with: Vec<u64> = self.exchange.sessions.iter().filter(|(_, s)| s.peer == peer).map(|(id, _)| *id).collect();
-        with.into_iter().for_each(|id| self.fail_session(turn, id, TransferError::Down));
-    }
-
-    pub(super) fn abort_sessions_of(&mut self, turn: &mut Turn<'_>, partition: PartitionId) {
-        let sessions = self.exchange.sessions.iter().filter(|(_, session)| session.partition == partition);
-        let of: Vec<u64> = sessions.map(|(id, _)| *id).collect();
-        of.into_iter().for_each(|id| self.abort_session(turn, id));
-    }
-
-    pub(super) fn abort_all_sessions(&mut self, turn: &mut Turn<'_>) {
-        let all: Vec<u64> = self.exchange.sessions.keys().copied().collect();
-        all.into_iter().for_each(|id| self.abort_session(turn, id));
+        store.full_syncs_mut().remove(id);
+        self.pulls.retain(|_, session| *session != id);
+        self.queued.retain(|session| *session != id);
+        cx.emit(NodeEvent::AntiEntropyAborted);
+        // Its page may have been blocking the queue.
+        self.pull_queued(cx, store);
     }
 }

@@ -1,220 +1,231 @@
-//! The source's side of an exchange: answers from its durable state at once, and keeps no session.
+//! Serves the peers that compare clocks with this node and pull from it. All responses come from the durable state, and
+//! no per-session state is kept.
 
-use super::hash_range::HashRange;
-use super::loads::Look;
-use super::shard::{Shard, Turn};
-use crate::base::{Key, Mutation, NodeId, Time, broken};
-use crate::causal::{Actor, DotSet, Filled, Object};
-use crate::replication::{ClockEntry, ClockNeed, ClockReport, Message, PulledObject};
+use super::recent_deletes::RecentDeletes;
+use super::reported_clocks::ReportedClocks;
+use crate::base::{Key, Mutation, NodeId, broken};
+use crate::causal::{DotSet, Filled, Object};
+use crate::node::context::{Context, PageId};
+use crate::node::local::{Change, Commit, Found, HashRange, LocalStore, ReadTag};
+use crate::replication::{
+    AntiEntropyMessage, Clients, ClockEntry, ClockNeed, ClockReport, PullRequest, PullResponse, PulledObject,
+};
 use crate::ring::PartitionId;
 use crate::store::RecordLocation;
 use std::collections::BTreeMap;
 
-/// Bytes of records after which an answer ends, by lengths as the index rounds them. One record more may
-/// go over it.
-const MAX_PULLED_BYTES: u64 = 1 << 20;
+/// A page ends once its records reach this size, by the index's rounded lengths. The last record may exceed it.
+const MAX_PAGE_BYTES: u64 = 1 << 20;
 
-/// Most keys that one answer names for having vanished, a mebibyte at worst. With more the session fails, and the next begins
-/// with a clock that needs none of them.
-const MAX_VANISHED: usize = 1024;
+/// Maximum number of deleted keys on one page, at most 1 MiB. With more the session fails. The next session starts from
+/// a newer clock, which already covers those deletes.
+const MAX_DELETED_KEYS: usize = 1024;
 
-/// Who pulls.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Asker {
-    pub(super) node: NodeId,
-    pub(super) session: u64,
-    /// Its actor, if it is filling.
-    pub(super) filling: Option<Actor>,
+#[derive(Debug, Default)]
+pub(crate) struct SyncSource {
+    /// Pages that are waiting for disk reads.
+    pages: BTreeMap<PageId, Page>,
+    histories: BTreeMap<PartitionId, History>,
 }
 
-/// One answer being put together.
+/// The keys of a partition that a full sync must include even if they no longer exist (absent-key rule).
+#[derive(Debug, Default)]
+struct History {
+    reported_clocks: ReportedClocks,
+    recent_deletes: RecentDeletes,
+}
+
 #[derive(Debug)]
-pub(super) struct PullJob {
-    asker: Asker,
-    partition: PartitionId,
-    waiting: usize,
-    objects: Vec<PulledObject>,
-    /// Keys that a listing has to name, as they were when its slots were taken if none of these holds them.
-    vanished: BTreeMap<Key, Filled>,
-    /// Dots asked for, by key; empty in a listing.
-    asked: BTreeMap<Key, DotSet>,
-    unplaced: DotSet,
-    next: Option<u64>,
-    failed: bool,
+struct Page {
+    to: NodeId,
+    response: PullResponse,
+    pending_reads: usize,
+    /// Keys from the [`History`], with the empty state to send unless the page finds a record for them.
+    deleted: BTreeMap<Key, Filled>,
+    /// The requested dots by key. Empty in a full sync.
+    requested: BTreeMap<Key, DotSet>,
 }
 
-impl Shard {
-    /// Reports the clocks that differ from the asker's: durable ones, before any object is read.
-    pub(super) fn serve_clocks(&mut self, turn: &mut Turn<'_>, from: NodeId, session: u64, clocks: &[ClockEntry]) {
-        let mut reports = Vec::new();
-        for entry in clocks {
-            if !self.is_replica(entry.partition) {
+impl SyncSource {
+    pub(crate) fn on_commit(&mut self, cx: &Context, commit: &Commit) {
+        if let Change::Deleted { key } = &commit.change {
+            self.histories.entry(commit.partition).or_default().recent_deletes.insert(key, cx.now.time);
+        }
+    }
+
+    /// Responds with the durable clocks that differ from the requester's, or that it wants regardless.
+    pub(crate) fn serve_clocks(
+        &mut self,
+        cx: &mut Context,
+        store: &mut LocalStore,
+        from: NodeId,
+        session: u64,
+        entries: &[ClockEntry],
+    ) {
+        let (mut clocks, now) = (Vec::new(), cx.now.time);
+        for entry in entries.iter().filter(|entry| cx.is_replica(entry.partition)) {
+            let (partition, replica) = (entry.partition, store.replica(entry.partition));
+            let history = self.histories.entry(partition).or_default();
+            history.reported_clocks.expire(now);
+            history.recent_deletes.expire(now);
+            let (table, clock, complete) = (replica.table(), replica.reported_clock(), replica.is_healthy());
+            // Reporting an equal clock signals that the data differs (data-hash rule).
+            let data_differs = complete && entry.data_hash.is_some_and(|hash| hash != table.hash);
+            if clock.hash64() == entry.clock_hash && !data_differs && entry.need == ClockNeed::IfDifferent {
                 continue;
             }
-            let replica = self.replica(entry.partition);
-            replica.shown_clocks.forget_unused(turn.now.time);
-            replica.recent_deletes.forget_old(turn.now.time);
-            let clock = replica.shown_clock().clone();
-            let (table, complete, voids) = (&replica.table, replica.is_whole(), replica.voids());
-            let equal = clock.hash64() == entry.clock_hash;
-            let leftovers = !table.residuals.is_empty();
-            // Reported though the clocks may be equal: the asker lists, and what one of the two has superseded goes.
-            let unequal = complete && entry.data_hash.is_some_and(|hash| hash != table.hash);
-            if !equal || unequal || entry.need == ClockNeed::Always {
-                // Of a replica that fills most keys have leftovers, and nobody lists it who is whole.
-                if leftovers && (complete || entry.data_hash.is_none()) {
-                    replica.shown_clocks.show(clock.hash64(), table.residuals.keys(), turn.now.time);
+            let has_residuals = !table.residuals.is_empty();
+            // Most keys of a bootstrapping replica have residual contexts, but no healthy replica will pull from it.
+            if has_residuals && (complete || entry.data_hash.is_none()) {
+                history.reported_clocks.insert(clock.hash64(), table.residuals.keys(), now);
+            }
+            clocks.push(ClockReport {
+                partition,
+                clock: clock.clone(),
+                complete,
+                has_residuals,
+                resets: replica.resets(),
+            });
+        }
+        let source = (cx.me.actor, cx.me.boot_id);
+        cx.send(&[from], AntiEntropyMessage::ClockResponse { session, source, clocks, wall: cx.now.wall });
+    }
+
+    /// Assembles one page, and sends it once all of its objects have been read.
+    pub(crate) fn serve_pull(&mut self, cx: &mut Context, store: &mut LocalStore, from: NodeId, pull: &PullRequest) {
+        let id = PageId(cx.next_id());
+        let mut page = Page::new(cx, from, pull);
+        match pull.full_sync_from {
+            Some(from) => {
+                page.read_range(cx, store, id, from);
+                if !broken(Mutation::VanishedUnnamed) {
+                    self.add_deleted_keys(cx, store, &mut page, from, &pull.dots);
                 }
-                let partition = entry.partition;
-                reports.push(ClockReport { partition, clock, complete, has_residuals: leftovers, resets: voids });
+            }
+            None => page.read_dots(cx, store, id, &pull.dots),
+        }
+        if page.pending_reads == 0 {
+            page.send(cx, store);
+        } else {
+            self.pages.insert(id, page);
+        }
+    }
+
+    /// Adds the keys in the page's range that were deleted recently, or had a residual context when `clock` was
+    /// reported. The requester passes an empty `clock` if there were no residual contexts.
+    fn add_deleted_keys(&mut self, cx: &Context, store: &mut LocalStore, page: &mut Page, from: u64, clock: &DotSet) {
+        let (partition, range) = (page.response.partition, HashRange { from, next: page.response.next });
+        let history = self.histories.entry(partition).or_default();
+        let empty = store.replica(partition).fill_durable(Object::default());
+        let deleted = |key: &Key| (key.clone(), empty.clone());
+        page.deleted = history.recent_deletes.keys_in(range).map(deleted).collect();
+        if !clock.is_empty() {
+            match history.reported_clocks.keys_in(clock.hash64(), range, cx.now.time) {
+                Some(keys) => page.deleted.extend(keys.map(deleted)),
+                None => page.response.failed = true,
             }
         }
-        let source = (self.me.actor, self.me.epoch);
-        turn.send(&[from], Message::ClockResponse { session, source, clocks: reports, wall: turn.now.wall });
     }
 
-    pub(super) fn serve_pull(
-        &mut self,
-        turn: &mut Turn<'_>,
-        asker: Asker,
-        partition: PartitionId,
-        dots: &DotSet,
-        listing_from: Option<u64>,
-    ) {
-        if let Some(actor) = asker.filling {
-            // Recorded before anything is served: acknowledgements of the disk it had before are void.
-            self.refilled.insert(asker.node, (actor, turn.now.time));
+    pub(crate) fn on_local_read(&mut self, cx: &mut Context, store: &mut LocalStore, id: PageId, found: Found) {
+        let Some(page) = self.pages.get_mut(&id) else { return };
+        page.add(found);
+        page.pending_reads -= 1;
+        if page.pending_reads == 0
+            && let Some(page) = self.pages.remove(&id)
+        {
+            page.send(cx, store);
         }
-        let id = self.number();
-        let job = PullJob {
-            asker,
-            partition,
-            // One for the job itself, so that it cannot end while its reads are being issued.
-            waiting: 1,
+    }
+
+    #[cfg(test)]
+    pub(crate) fn is_idle(&self) -> bool {
+        self.pages.is_empty()
+    }
+}
+
+impl Page {
+    fn new(cx: &Context, to: NodeId, pull: &PullRequest) -> Self {
+        let response = PullResponse {
+            session: pull.session,
+            partition: pull.partition,
+            source: (cx.me.actor, cx.me.boot_id),
             objects: Vec::new(),
-            vanished: BTreeMap::new(),
-            asked: BTreeMap::new(),
-            unplaced: DotSet::default(),
+            unknown_dots: DotSet::default(),
             next: None,
-            failed: !self.is_replica(partition),
+            failed: !cx.is_replica(pull.partition),
+            resets: 0,
+            clients: Clients::Idle,
         };
-        self.pull_jobs.insert(id, job);
-        match listing_from {
-            Some(from) => self.pull_listing(turn, id, partition, from, dots),
-            None => self.pull_dots(turn, id, partition, dots),
-        }
-        self.pull_step(turn, id);
+        Page { to, response, pending_reads: 0, deleted: BTreeMap::new(), requested: BTreeMap::new() }
     }
 
-    fn pull_dots(&mut self, turn: &mut Turn<'_>, id: u64, partition: PartitionId, dots: &DotSet) {
-        let page_objects = self.timings.page_objects;
-        let table = &self.replica(partition).table;
-        let (mut asked, mut unplaced): (BTreeMap<Key, DotSet>, DotSet) = Default::default();
+    /// Reads the keys that the first of `dots` belong to.
+    fn read_dots(&mut self, cx: &mut Context, store: &mut LocalStore, id: PageId, dots: &DotSet) {
+        let partition = self.response.partition;
+        let table = store.replica(partition).table();
         let mut bytes = 0;
-        for dot in dots.dots().take(page_objects) {
-            if bytes >= MAX_PULLED_BYTES {
+        for dot in dots.dots().take(cx.config.page_objects) {
+            if bytes >= MAX_PAGE_BYTES {
                 break;
             }
             let Some(key) = table.recent.key_of(dot) else {
-                unplaced.insert(dot);
+                self.response.unknown_dots.insert(dot);
                 continue;
             };
-            bytes += table.index.candidates(key.hash64()).map(|place| u64::from(place.length)).sum::<u64>();
-            asked.entry(key.clone()).or_default().insert(dot);
+            bytes += table.index.candidates(key.hash64()).map(|location| u64::from(location.length)).sum::<u64>();
+            self.requested.entry(key.clone()).or_default().insert(dot);
         }
-        let keys: Vec<Key> = asked.keys().cloned().collect();
-        let Some(job) = self.pull_jobs.get_mut(&id) else { return };
-        job.waiting += keys.len();
-        (job.asked, job.unplaced) = (asked, unplaced);
-        for key in keys {
-            self.look(turn, partition, &key, Look::Pull { job: id });
+        for key in self.requested.keys().cloned().collect::<Vec<_>>() {
+            match store.read(cx, partition, &key, ReadTag::Pull(id)) {
+                Some(found) => self.add(found),
+                None => self.pending_reads += 1,
+            }
         }
     }
 
-    /// Whole groups of slots only, for an index does not tell the keys of a group apart: every key from
-    /// `from` up to the next group is in the answer, and perhaps some before `from`.
-    fn pull_listing(&mut self, turn: &mut Turn<'_>, id: u64, partition: PartitionId, from: u64, clock: &DotSet) {
-        let mut slots: Vec<(u64, RecordLocation)> = Vec::new();
-        let (mut next, mut bytes, page_objects) = (None, 0, self.timings.page_objects);
-        for (hash, place) in self.replica(partition).table.index.from(from) {
-            let whole = slots.last().is_none_or(|(last, _)| *last != hash);
-            if whole && (slots.len() >= page_objects || bytes >= MAX_PULLED_BYTES) {
-                next = Some(hash);
+    /// Reads the keys from the hash `from` on. The index cannot tell apart keys with the same truncated hash, so a page
+    /// never splits such a group, and it may include keys before `from`.
+    fn read_range(&mut self, cx: &mut Context, store: &mut LocalStore, id: PageId, from: u64) {
+        let partition = self.response.partition;
+        let (mut slots, mut bytes): (Vec<(u64, RecordLocation)>, u64) = (Vec::new(), 0);
+        for (hash, location) in store.replica(partition).table().index.from(from) {
+            let starts_group = slots.last().is_none_or(|(last, _)| *last != hash);
+            if starts_group && (slots.len() >= cx.config.page_objects || bytes >= MAX_PAGE_BYTES) {
+                self.response.next = Some(hash);
                 break;
             }
-            bytes += u64::from(place.length);
-            slots.push((hash, place));
+            bytes += u64::from(location.length);
+            slots.push((hash, location));
         }
-        let Some(job) = self.pull_jobs.get_mut(&id) else { return };
-        job.waiting += slots.len();
-        job.next = next;
-        if !broken(Mutation::VanishedUnnamed) {
-            self.name_vanished(id, HashRange { from, next }, clock, turn.now.time);
-        }
-        for slot in slots {
-            self.look_slot(turn, partition, slot, Look::Pull { job: id });
-        }
+        self.pending_reads += slots.len();
+        slots.into_iter().for_each(|slot| store.read_slot(cx, partition, slot, ReadTag::Pull(id)));
     }
 
-    /// Keys of this range that were deleted lately are named, whatever has become of them (PROTOCOL R7). So are those that had a
-    /// leftover when the clock `shown` was shown. A puller names that clock only if there were such keys.
-    fn name_vanished(&mut self, id: u64, range: HashRange, shown: &DotSet, now: Time) {
-        let Some(job) = self.pull_jobs.get_mut(&id) else { return };
-        let Some(replica) = self.replicas.get_mut(job.partition) else { return };
-        let nothing = replica.fill_durable(Object::default());
-        let named = |key: &Key| (key.clone(), nothing.clone());
-        job.vanished = replica.recent_deletes.keys_of(range).map(named).collect();
-        if shown.is_empty() {
-            return;
-        }
-        let Some(keys) = replica.shown_clocks.keys_of(shown.hash64(), range, now) else {
-            job.failed = true;
+    fn add(&mut self, found: Found) {
+        let Some((key, state)) = found.into_state() else {
+            self.response.failed = true;
             return;
         };
-        job.vanished.extend(keys.map(named));
+        let dots = self.requested.get(&key).cloned().unwrap_or_default();
+        self.deleted.remove(&key);
+        self.response.objects.push(PulledObject { key, state, dots });
     }
 
-    /// One object of a job was read, or could not be.
-    pub(super) fn pull_object(&mut self, turn: &mut Turn<'_>, id: u64, found: Option<(Key, Filled)>) {
-        let Some(job) = self.pull_jobs.get_mut(&id) else { return };
-        match found {
-            Some((key, state)) => {
-                let dots = job.asked.get(&key).cloned().unwrap_or_default();
-                job.vanished.remove(&key);
-                job.objects.push(PulledObject { key, state, dots });
-            }
-            None => job.failed = true,
-        }
-        self.pull_step(turn, id);
-    }
-
-    fn pull_step(&mut self, turn: &mut Turn<'_>, id: u64) {
-        let Some(job) = self.pull_jobs.get_mut(&id) else { return };
-        job.waiting -= 1;
-        if job.waiting > 0 {
-            return;
-        }
-        let Some(mut job) = self.pull_jobs.remove(&id) else { return };
-        job.failed |= job.vanished.len() > MAX_VANISHED;
-        if !job.failed {
-            job.objects.extend(job.vanished.into_iter().map(|(key, state)| PulledObject {
+    fn send(self, cx: &mut Context, store: &mut LocalStore) {
+        let Page { to, mut response, deleted, .. } = self;
+        response.failed |= deleted.len() > MAX_DELETED_KEYS;
+        if !response.failed {
+            response.objects.extend(deleted.into_iter().map(|(key, state)| PulledObject {
                 key,
                 state,
                 dots: DotSet::EMPTY,
             }));
         }
-        let voids = self.replica(job.partition).voids();
-        let message = Message::PullResponse {
-            session: job.asker.session,
-            partition: job.partition,
-            source: (self.me.actor, self.me.epoch),
-            objects: job.objects,
-            unknown_dots: job.unplaced,
-            next: job.next,
-            failed: job.failed,
-            resets: voids,
-            clients: self.presence.clients(turn.now.time),
-        };
-        turn.send(&[job.asker.node], message);
+        // These are set after the last read, so that the requester notices a rotation or reset during the reads.
+        response.source = (cx.me.actor, cx.me.boot_id);
+        response.resets = store.replica(response.partition).resets();
+        response.clients = cx.activity.clients(cx.now.time);
+        cx.send(&[to], AntiEntropyMessage::PullResponse(response));
     }
 }

@@ -1,41 +1,40 @@
-//! How long a node waits for what, each with its reason.
+//! A node's intervals, timeouts and size limits.
 
-use super::ActorGcMode;
+use crate::control::ActorGcMode;
 use std::time::Duration;
 
-/// The core's periods, patiences and sizes. All may be set; the defaults suit one data centre.
+/// Configuration of a node. The defaults suit a cluster in one data center.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NodeConfig {
-    /// Between two rounds of exchange. Short enough to heal in seconds, long enough to cost nothing idle.
+    /// Time between two anti-entropy rounds, before up to 25% jitter is added.
     pub anti_entropy_interval: Duration,
-    /// An exchange session without an answer for so long has lost its messages, and ends.
+    /// An anti-entropy session fails after this long without progress.
     pub session_timeout: Duration,
-    /// How long an up primary may take to acknowledge before a fallback is asked to hold a hint.
+    /// How long a write waits for a primary's acknowledgement before it sends a hint to a fallback.
     pub hint_delay: Duration,
-    /// Between two looks at the hints that can be drained.
+    /// Time between two attempts to deliver hints.
     pub hint_interval: Duration,
-    /// A hint sent and not acknowledged for so long is sent again.
+    /// A hint is sent again if it is not acknowledged within this time.
     pub hint_timeout: Duration,
-    /// A peer that owes an answer for so long, without having been heard meanwhile, is passed over while
-    /// others can be asked. It only re-orders, so it may be short: a forward sent to a node that has just
-    /// died cannot be sent again, and under load a living one is heard every millisecond or two.
+    /// A peer that has sent nothing for this long after a request is tried last. This only affects ordering, so it can
+    /// be short. That matters because a write that was forwarded to a dead node cannot be retried.
     pub unresponsive_after: Duration,
-    /// The shortest wait before another replica is asked besides the first.
+    /// Minimum delay before a read is also sent to another replica.
     pub min_hedge_delay: Duration,
-    /// Most objects in one answer of an exchange, and so in one page of a listing: some milliseconds at
-    /// either end, for which clients wait.
+    /// Maximum number of objects per anti-entropy page. A page occupies a shard for a few milliseconds on both nodes.
     pub page_objects: usize,
-    /// Most recent dots remembered per partition, at most 128. An exchange that misses older ones falls back to a
-    /// full listing.
+    /// Number of recent dots per partition that can be mapped to their keys, at most 128. A peer that lacks older dots
+    /// needs a full sync.
     pub recent_dots: usize,
-    /// Most keys of a partition of which a write knows what it supersedes without reading, at most 128.
+    /// Number of keys per partition whose version metadata is cached, at most 128.
     pub cached_versions: usize,
-    /// Bytes a second that the filling replicas of a node take, their costs included (`node::pace`): a change of the
-    /// layout must not be felt by clients. Twice as much goes to the repair of the others, and into hints handed over.
+    /// Rate limit for bootstrap, per node, including the fixed costs of [`super::transfer_cost`]. Anti-entropy between
+    /// complete replicas and hinted handoff each get twice this rate.
     pub bootstrap_bytes_per_second: u64,
-    /// Whether dead actors are sealed.
+    /// Whether and when dead actors are collected.
     pub actor_gc: ActorGcMode,
-    /// How many bytes of hints this node holds, on disk and in memory together; beyond, it refuses, and the coordinator asks another.
+    /// Budget for hints, on disk and in memory together, in bytes. Above it, the node refuses new hints and the
+    /// coordinator tries another fallback.
     pub hint_bytes: u64,
 }
 

@@ -1,4 +1,4 @@
-//! Everything a node asks of its driver.
+//! The [`Effect`]s that a node returns to its driver.
 
 use crate::base::Nodes;
 use crate::causal::Actor;
@@ -6,112 +6,113 @@ use crate::replication::{Message, Outcome};
 use crate::ring::PartitionId;
 use crate::store::{KeyQuery, Record, RecordLocation};
 
-/// One thing to do.
+/// An action that the driver must perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
-    /// Send to each of these, best effort: encoded once, lost without a word if it must be.
+    /// Sends a message to each recipient. Delivery is best effort, and losses are not reported.
     Send {
-        /// To whom.
+        /// The recipients.
         to: Nodes,
-        /// What.
+        /// The message.
         message: Message,
     },
-    /// Append and make durable. Answered once by `Input::Store` with this shard and id, in
-    /// order of the shard's appends.
+    /// Appends a record and makes it durable. The driver completes it with exactly one `Input::Store`, in the order of
+    /// the shard's appends.
     Append {
-        /// Whose request it is.
+        /// The requesting shard.
         shard: usize,
-        /// The request's number within the shard.
+        /// The operation's id, unique within the shard.
         id: u64,
-        /// What.
+        /// The record to append.
         record: Record,
     },
-    /// Read a record. Answered once; at once if the page cache has it, else in any order.
+    /// Reads a record. The driver completes it with exactly one `Input::Store`, in any order.
     Read {
-        /// Whose request it is.
+        /// The requesting shard.
         shard: usize,
-        /// The request's number within the shard.
+        /// The operation's id, unique within the shard.
         id: u64,
-        /// Where.
+        /// The record's location.
         place: RecordLocation,
-        /// Whether it is worth keeping in memory.
+        /// Whether the record is worth caching.
         reuse: Reuse,
     },
-    /// List the store's keys of these partitions. Answered once by `Input::Listed`, in any order. What is listed is
-    /// the state of an instant after this: an append answered before is in it.
+    /// Lists stored keys. The driver completes it with exactly one `Input::Listed`, in any order. The page must reflect
+    /// every append that was completed before this effect.
     List {
-        /// The request's number.
+        /// The operation's id.
         id: u64,
-        /// Which keys.
+        /// The key range and page size.
         query: KeyQuery,
-        /// Keys of other partitions are left out.
+        /// Only keys of these partitions are listed.
         partitions: Vec<PartitionId>,
     },
-    /// After a failed append: everything voided has been noted; appends from here on are new.
+    /// Reports that the shard has rolled back after a failed append. The driver accepts its appends again.
     Resume {
-        /// Which shard.
+        /// The reporting shard.
         shard: usize,
     },
-    /// Go on under this actor, which is fresh, durably: `Log::renew`, in order behind all appends asked for so far. Answered
-    /// by `Input::Renewed`, if the disk is full then as soon as it has room; the last of several may stand for all.
+    /// Durably switches the store to a new actor, after all appends requested so far. The driver completes it with
+    /// `Input::ActorRotated`, waiting for disk space if necessary. If several are pending, it may complete only the
+    /// last.
     RotateActor {
-        /// The actor.
+        /// The new actor, which has never been used.
         actor: Actor,
     },
-    /// The requests that this shard had begun under earlier revisions of the layouts have ended, and the clocks of
-    /// partitions gained and lost are void, durably. Said once for each revision.
+    /// Reports that all requests from earlier layout revisions have ended, and that the clocks of gained and lost
+    /// partitions are durably reset. Sent once per revision.
     Drained {
-        /// Which shard.
+        /// The reporting shard.
         shard: usize,
-        /// [`super::LiveLayouts::revision`].
+        /// The [`crate::control::LiveLayouts::revision`] that has drained.
         revision: u64,
     },
-    /// All partitions that this shard owns by the version count towards R (PROTOCOL R6). Said once for each newest
-    /// version.
+    /// Reports that all of the shard's partitions in the newest layout are complete (complete-replica rule), and that
+    /// the partitions it is leaving are handed over. Sent once per layout version.
     Bootstrapped {
-        /// Which shard.
+        /// The reporting shard.
         shard: usize,
-        /// The revision under which that was seen; it is settled.
+        /// The current layout revision, in which all nodes use the newest version.
         revision: u64,
-        /// Its newest version.
+        /// The newest layout version.
         version: u64,
     },
-    /// Nothing is left with this shard of what was under way or held when it came to live by this version alone, which
-    /// seals. Said once for each.
+    /// Reports that the shard has finished all work and delivered all hints that it had when an actor GC layout became
+    /// the only live one. Sent once per such layout.
     Closed {
-        /// Which shard.
+        /// The reporting shard.
         shard: usize,
-        /// The version.
+        /// The version of the actor GC layout.
         version: u64,
     },
-    /// Some clock has so many entries that sealing dead actors is worth it. Said again and again while it is so.
+    /// Reports that a partition clock is large enough to justify actor GC. Repeated while that holds.
     ActorGcNeeded {
-        /// Which shard.
+        /// The reporting shard.
         shard: usize,
     },
-    /// Answer a client, exactly once per command.
+    /// Responds to a client. Produced exactly once per command.
     Respond {
-        /// The command's number.
+        /// The driver's id for the command.
         request: u64,
-        /// How it ended.
+        /// The result.
         outcome: Outcome,
     },
-    /// Something worth counting or logging.
+    /// Reports an event for logs and metrics.
     Event(NodeEvent),
 }
 
-/// What is to be expected of a record that is read.
+/// Whether a record is likely to be read again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reuse {
-    /// A client reads it, and may do so again.
+    /// A client is reading it.
     Likely,
-    /// It is about to be replaced, or it is one of many that are looked through.
+    /// It is about to be replaced, or it is being read by a scan.
     Unlikely,
 }
 
-/// What logs, metrics and coverage counters are made of.
+/// An occurrence that is counted in metrics and in the simulator's coverage report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[allow(missing_docs, reason = "the name says what happened; metrics carry the help text")]
+#[allow(missing_docs, reason = "the names of the other variants are self-explanatory")]
 pub enum NodeEvent {
     CommandForwarded,
     FallbackCoordinated,
@@ -128,27 +129,27 @@ pub enum NodeEvent {
     AntiEntropyCompleted,
     PartitionCompleted,
     SiblingsCreated,
-    /// Another replica's siblings of a key do not fit one record together with this one's. Until a client
-    /// settles them the replicas differ.
+    /// Merging another replica's siblings would exceed the record size limit. The replicas differ until a client
+    /// resolves the siblings.
     ObjectTooLarge,
     AppendFailed,
     StaleAcknowledgementDropped,
     DataHashesDiffer,
-    /// A dot of this node's own actor is known that its counter has not reached: the store was set back. It
-    /// mints no more in that partition until it is opened under a new actor (PROTOCOL R9).
+    /// A context contains a dot of this node's actor that is above its counter, so the store was rolled back. Such
+    /// writes are refused until the node has a new actor (unique-dot rule).
     CounterBehind,
     Overloaded,
     ReadFailed,
-    /// The keys of a partition that this node no longer owns are gone.
+    /// The keys of a partition that this node no longer owns were dropped.
     PartitionDropped,
-    /// A hint for a node that is no owner any more goes to all owners (PROTOCOL R5).
+    /// A hint for a former owner was redirected to all current owners (hint-retention rule).
     HintRedirected,
-    /// All dots of older epochs count as seen in a partition from here on (PROTOCOL R10).
+    /// A partition's GC watermark was raised (actor-GC rule).
     ActorsCollected,
-    /// Records were lost while the node ran, or older epochs are to be sealed: it mints under a new actor from here on.
+    /// The node switched to a new actor, after corruption or for a new GC epoch.
     ActorRotated,
-    /// A key's versions whose time is over are removed from all replicas (PROTOCOL R16).
+    /// The node started deleting a key's expired versions (expiry rule).
     VersionExpired,
-    /// A partition's clock was made void because records of it are lost; it fills from the other replicas.
+    /// A partition's clock was reset after corruption, a restore or a change of ownership.
     PartitionReset,
 }

@@ -1,56 +1,57 @@
-//! When a peer's answer is late: after the 95th percentile of its recent ones (Dean and Barroso, "The Tail at Scale", 2013).
+//! The delay before a hedged request: the 95th percentile of a peer's recent latencies (Dean and Barroso, "The Tail at
+//! Scale", 2013).
 
 use crate::base::Time;
 use smallvec::SmallVec;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Turns remembered: enough for a p95, few enough to follow a change.
-const REMEMBERED_TURNS: usize = 32;
+/// Number of samples kept: enough for a 95th percentile, and few enough to follow changes.
+const MAX_SAMPLES: usize = 32;
 
-/// So many turns come between two looks at the percentile: to find it costs as much as a fifth of a read.
-const TURNS_PER_LOOK: usize = 8;
+/// The percentile is recomputed after this many samples. Computing it costs about a fifth of a read.
+const SAMPLES_PER_UPDATE: usize = 8;
 
-/// Of one peer, and one kind of question.
+/// The hedge delay for one peer and one kind of read.
 #[derive(Debug, Default)]
 pub(super) struct HedgeDelay {
-    /// The slowest answer of each turn, the oldest first. A busy node gets twenty in a turn, and they are late together:
-    /// counted one by one, two turns would be all that is remembered.
+    /// The highest latency in each batch of responses, oldest first. A busy node receives about twenty responses per
+    /// batch, so individual samples would cover only two batches.
     slowest: VecDeque<Duration>,
-    /// The instant of the last turn.
-    answered_at: Time,
+    /// The time of the last batch.
+    last_batch_at: Time,
     percentile: Option<Duration>,
-    /// Turns since that was looked at.
-    unlooked: usize,
+    /// Samples since the percentile was computed.
+    new_samples: usize,
 }
 
 impl HedgeDelay {
-    /// An answer comes while it is still wanted.
-    pub(super) fn in_time(&mut self, asked_at: Time, now: Time) {
-        let after = now.since(asked_at);
-        if let Some(slowest) = self.slowest.back_mut().filter(|_| self.answered_at == now) {
-            *slowest = after.max(*slowest);
+    /// Records the latency of a response.
+    pub(super) fn record(&mut self, sent_at: Time, now: Time) {
+        let latency = now.since(sent_at);
+        if let Some(slowest) = self.slowest.back_mut().filter(|_| self.last_batch_at == now) {
+            *slowest = latency.max(*slowest);
             return;
         }
-        self.slowest.push_back(after);
-        (self.answered_at, self.unlooked) = (now, self.unlooked + 1);
-        if self.slowest.len() > REMEMBERED_TURNS {
+        self.slowest.push_back(latency);
+        (self.last_batch_at, self.new_samples) = (now, self.new_samples + 1);
+        if self.slowest.len() > MAX_SAMPLES {
             self.slowest.pop_front();
-            if self.unlooked < TURNS_PER_LOOK {
+            if self.new_samples < SAMPLES_PER_UPDATE {
                 return;
             }
         }
-        (self.percentile, self.unlooked) = (percentile(&self.slowest), 0);
+        (self.percentile, self.new_samples) = (percentile(&self.slowest), 0);
     }
 
-    /// None before the first answer.
+    /// Returns the delay, or `None` before the first sample.
     pub(super) fn get(&self) -> Option<Duration> {
         self.percentile
     }
 }
 
 fn percentile(times: &VecDeque<Duration>) -> Option<Duration> {
-    let mut times: SmallVec<[Duration; REMEMBERED_TURNS]> = times.iter().copied().collect();
+    let mut times: SmallVec<[Duration; MAX_SAMPLES]> = times.iter().copied().collect();
     let at = (times.len() * 95).div_ceil(100).checked_sub(1)?;
     Some(*times.select_nth_unstable(at).1)
 }
@@ -64,20 +65,20 @@ mod tests {
     }
 
     #[test]
-    fn it_is_the_95th_percentile() {
+    fn delay_is_the_95th_percentile() {
         let mut delay = HedgeDelay::default();
         assert_eq!(delay.get(), None);
-        (1..=20).for_each(|ms| delay.in_time(at(0), at(ms)));
+        (1..=20).for_each(|ms| delay.record(at(0), at(ms)));
         assert_eq!(delay.get(), Some(Duration::from_millis(19)));
-        (100..164).for_each(|ms| delay.in_time(at(ms), at(ms + 3)));
-        assert_eq!(delay.get(), Some(Duration::from_millis(3)), "it follows a change");
+        (100..164).for_each(|ms| delay.record(at(ms), at(ms + 3)));
+        assert_eq!(delay.get(), Some(Duration::from_millis(3)), "the delay follows a change in latency");
     }
 
     #[test]
-    fn the_slowest_answer_of_a_turn_stands_for_all() {
+    fn batch_is_represented_by_its_slowest_response() {
         let mut delay = HedgeDelay::default();
-        for now in (1..=64).map(|turn| turn * 100) {
-            (0..40).for_each(|answer| delay.in_time(at(now - if answer == 20 { 8 } else { 1 }), at(now)));
+        for now in (1..=64).map(|batch| batch * 100) {
+            (0..40).for_each(|response| delay.record(at(now - if response == 20 { 8 } else { 1 }), at(now)));
         }
         assert_eq!(delay.get(), Some(Duration::from_millis(8)));
     }

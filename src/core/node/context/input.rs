@@ -1,4 +1,4 @@
-//! Everything that can happen to a node.
+//! The [`Input`]s that a driver passes to a node.
 
 use crate::base::NodeId;
 use crate::causal::Actor;
@@ -9,101 +9,102 @@ use crate::store::{KeyPage, LostRecord, Record, RecordLocation, Relocation, Sequ
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// One thing that happened.
+/// An event that a node must handle.
 #[derive(Debug, Clone)]
 pub enum Input {
-    /// A client asks; the answer carries `request` back.
+    /// A client's read or write. The node responds with one `Effect::Respond`.
     Command {
-        /// The driver's number, unique while it is open.
+        /// The driver's id, unique among open commands and listings.
         request: u64,
-        /// What the client asks.
+        /// The request.
         command: Command,
     },
-    /// A client asks for a page of keys; the answer carries `request` back.
+    /// A client's request for a page of keys. The node responds with one `Effect::Respond`.
     List {
-        /// The driver's number, unique among those of commands, too.
+        /// The driver's id, unique among open commands and listings.
         request: u64,
-        /// What the client asks.
+        /// The request.
         command: ListCommand,
     },
-    /// The one answer to `Effect::List`.
+    /// Completes an `Effect::List`.
     Listed {
-        /// The request's number.
+        /// The id from the effect.
         id: u64,
-        /// The page; none if the store could not be read.
+        /// The page, or `None` if the store could not be read.
         page: Option<KeyPage>,
     },
-    /// A peer says something. The driver has authenticated `from`.
+    /// A message from a peer.
     Message {
-        /// Who.
+        /// The sender, which the driver has authenticated.
         from: NodeId,
-        /// What.
+        /// The message.
         message: Message,
     },
-    /// The one answer to an append or a read.
+    /// Completes an `Effect::Append` or `Effect::Read`.
     Store {
-        /// Whose request it was.
+        /// The shard from the effect.
         shard: usize,
-        /// The request's number within the shard.
+        /// The id from the effect.
         id: u64,
-        /// How it ended.
+        /// The result.
         response: StoreResponse,
     },
-    /// Compaction has copied these records. When this returns, nothing in memory names their old places any
-    /// more; reads that were under way may still fail there, and are made again.
+    /// Compaction has copied these records. Afterwards the node no longer refers to their old locations. Reads in
+    /// flight may still fail there, and are retried.
     Relocated(Vec<Relocation>),
-    /// Records that count are lost: keys of these partitions, or hints. At once the partitions do not count any
-    /// more, and nothing is minted before the answer to [`super::Effect::Renew`] (PROTOCOL R8).
+    /// Current records of these partitions, objects or hints, are corrupt. The partitions stop counting towards read
+    /// quorums, and no dot is allocated until [`super::Effect::RotateActor`] completes (clock-reset rule).
     Corrupted(BTreeSet<PartitionId>),
-    /// The store goes on under this actor. Comes behind the answers to all appends made before it was asked.
+    /// Completes an `Effect::RotateActor`. It must follow the completions of all appends requested before that effect.
     ActorRotated {
-        /// Fresh: nothing has been minted under it.
+        /// The new actor.
         actor: Actor,
     },
-    /// The records that [`Input::Damaged`] was about. Those that still count, of partitions whose clock is void by
-    /// now, are taken out of the tables by records of their own; the others are left: tell again, until
-    /// [`super::Node::is_current`] denies them all.
+    /// The corrupt records behind an [`Input::Corrupted`]. The node discards each one once its partition's clock has
+    /// been reset. The driver must repeat this input until [`crate::node::Node::is_current`] returns `false` for all of
+    /// them.
     Lost(Vec<LostRecord>),
-    /// The disk's space has changed.
+    /// The available disk space has changed.
     Space(DiskSpace),
-    /// The routing snapshot has changed.
+    /// The cluster view has changed.
     View(Arc<View>),
-    /// The deadline the node named has come.
+    /// The node's deadline has been reached.
     Tick,
 }
 
-/// What the disk has room for. Told by the driver, so a little late: a disk may be full before it is noticed.
+/// The free disk space as last reported by the driver. The disk may fill up before the next report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum DiskSpace {
-    /// Anything.
+    /// All writes are accepted.
     #[default]
     Available,
-    /// Only the reserve is left: it is kept for deletes, repair and compaction. Puts are refused before a dot
-    /// is minted (PROTOCOL R3).
+    /// Only the reserve for deletes, repair and compaction is left. Puts are refused before a dot is allocated
+    /// (failed-append rule).
     ReserveOnly,
 }
 
-/// How a storage request ended. Appends are answered in the order they were made.
+/// The result of an append or a read.
 #[derive(Debug, Clone)]
 pub enum StoreResponse {
     /// The record is durable.
     Appended {
-        /// Where it lies.
+        /// The record's location.
         place: RecordLocation,
-        /// Its rank.
+        /// The record's sequence number.
         sequence: Sequence,
     },
-    /// It is not in the log. The driver fails every later append of the shard the same way, until the
-    /// shard says [`super::Effect::Resume`]: what was built on a lost record is lost with it (PROTOCOL R3).
+    /// The record is not in the log. The driver must also fail the shard's later appends until it receives
+    /// [`super::Effect::Resume`], because they may build on this record (failed-append rule).
     AppendFailed,
-    /// The record read; a cache of the driver may hold it, too.
+    /// The record that was read. The driver's cache may share it.
     Read(Arc<Record>),
-    /// It could not be read: damage or an I/O error, never "not found".
+    /// The record is corrupt, or an I/O error occurred. This never means "not found".
     ReadFailed,
 }
 
 impl Input {
-    /// Can it change what the node durably holds, or answers for? What clients and peers ask for does not, before it is appended.
+    /// Returns whether this input can change the node's durable data or its partition ownership. Requests do not; the
+    /// appends that they cause do.
     pub fn may_change_data(&self) -> bool {
         match self {
             Input::Store { response: answer, .. } => {

@@ -1,82 +1,92 @@
-//! Accounts of commands, for clients that ask for one.
+//! Traces of the commands that a client sent with `?explain`.
 //!
-//! They are made from what goes in and out of a shard, beside the coordinators, which know nothing of them.
+//! A trace is built by observing the messages that enter and leave the shard, so the coordinator needs almost no code
+//! for it.
 
-use super::Effect;
-use super::shard::{Origin, Shard, Turn};
+use super::effect::Effect;
+use super::ids::Origin;
 use crate::base::{NodeId, Time};
 use crate::causal::Filled;
-use crate::replication::{CallKind, CallResult, Explain, Explanation, Failure, Message, Options, Outcome, ReplicaCall};
+use crate::replication::{
+    CallKind, CallResult, Explain, Explanation, Failure, Message, Options, Outcome, ReadId, ReplicaCall,
+    ReplicateRequest, RequestId, WriteId,
+};
 use std::collections::BTreeMap;
 
-/// Most parts of an account: with more, the header that carries it were too long for clients and proxies.
-const MAX_PARTS: usize = 24;
+/// Maximum number of calls to peers in a trace. The trace is returned in an HTTP header, which must stay short.
+const MAX_CALLS: usize = 24;
 
-/// The commands that are to be explained, by the number of their read or write. Nearly always none.
+/// The open traces, by the id of their read or write. Usually empty.
 #[derive(Debug, Default)]
-pub(super) struct Accounts(BTreeMap<u64, Account>);
+pub(crate) struct RequestTraces(BTreeMap<u64, RequestTrace>);
 
 #[derive(Debug)]
-struct Account {
+struct RequestTrace {
     origin: Origin,
-    began: Time,
+    started: Time,
     explanation: Explanation,
 }
 
-impl Accounts {
+impl RequestTraces {
+    /// Starts a trace for the read or write `id` if its options request one.
+    pub(crate) fn start(&mut self, id: u64, origin: Origin, options: &Options, coordinator: NodeId, now: Time) {
+        if options.explain == Explain::Yes {
+            let explanation = Explanation { coordinator, took_us: 0, calls: Vec::new() };
+            self.0.insert(id, RequestTrace { origin, started: now, explanation });
+        }
+    }
+
+    /// Discards the trace of a write that was forwarded. The new coordinator traces it instead.
+    pub(crate) fn discard(&mut self, id: WriteId) {
+        self.0.remove(&id.0);
+    }
+
     #[cfg(test)]
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// A peer's message, before it has its effect.
-    pub(super) fn heard(&mut self, from: NodeId, message: &Message, now: Time) {
+    /// Records a peer's response. Must be called before the response is handled.
+    pub(crate) fn on_message(&mut self, from: NodeId, message: &Message, now: Time) {
         if self.0.is_empty() {
             return;
         }
-        match message {
-            Message::ReadResponse { request, reply } => self.answered(*request, from, reply.into(), now),
-            Message::ReplicateResponse { request, reply } => self.answered(*request, from, reply.into(), now),
-            _ => {}
+        let (request, result): (_, CallResult) = match message {
+            Message::ReadResponse { request, reply } => (request, reply.into()),
+            Message::ReplicateResponse { request, reply } => (request, reply.into()),
+            _ => return,
+        };
+        let Some(trace) = self.0.get_mut(&request.number()) else { return };
+        let elapsed_us = trace.elapsed_us(now);
+        let is_open = |call: &&mut ReplicaCall| call.node == from && call.responded_us.is_none();
+        if let Some(call) = trace.explanation.calls.iter_mut().rev().find(is_open) {
+            (call.responded_us, call.result) = (Some(elapsed_us), result);
         }
     }
 
-    /// What a node said to what it was last asked.
-    fn answered(&mut self, id: u64, node: NodeId, said: CallResult, now: Time) {
-        let Some(account) = self.0.get_mut(&id) else { return };
-        let after_us = account.after_us(now);
-        let open = |part: &&mut ReplicaCall| part.node == node && part.responded_us.is_none();
-        if let Some(part) = account.explanation.calls.iter_mut().rev().find(open) {
-            (part.responded_us, part.result) = (Some(after_us), said);
+    /// Records that the coordinator has read its own copy.
+    pub(crate) fn on_local_read(&mut self, id: ReadId, state: &Filled, now: Time) {
+        if let Some(trace) = self.0.get_mut(&id.0) {
+            trace.add_local_call(
+                CallKind::State,
+                CallResult::versions(state.versions.iter().map(|version| version.dot)),
+                now,
+            );
         }
     }
 
-    /// Another node is asked to do it, and will give account of it.
-    pub(super) fn forget(&mut self, id: u64) {
-        self.0.remove(&id);
-    }
-
-    /// The coordinator has read its own state.
-    pub(super) fn found(&mut self, id: u64, state: &Filled, now: Time) {
-        if !self.0.is_empty() {
-            self.own(id, CallKind::State, CallResult::versions(state.versions.iter().map(|version| version.dot)), now);
+    /// Records that the coordinator's own copy is durable.
+    pub(crate) fn on_local_write(&mut self, id: WriteId, now: Time) {
+        if let Some(trace) = self.0.get_mut(&id.0) {
+            trace.add_local_call(CallKind::Copy, CallResult::Stored, now);
         }
     }
 
-    /// The coordinator's own record is durable.
-    pub(super) fn stored(&mut self, id: u64, now: Time) {
-        self.own(id, CallKind::Copy, CallResult::Stored, now);
-    }
-
-    fn own(&mut self, id: u64, asked: CallKind, said: CallResult, now: Time) {
-        let Some(account) = self.0.get_mut(&id) else { return };
-        let (node, after_us) = (account.explanation.coordinator, account.after_us(now));
-        let part = ReplicaCall { node, kind: asked, sent_us: 0, responded_us: Some(after_us), result: said };
-        account.explanation.calls.push(part);
-    }
-
-    /// The effects of a turn: what was asked of others, and outcomes, which take their account along.
-    fn look_at(&mut self, effects: &mut [Effect], now: Time) {
+    /// Records the requests among `effects`, and attaches the traces to the outcomes among them.
+    pub(super) fn on_effects(&mut self, effects: &mut [Effect], now: Time) {
+        if self.0.is_empty() {
+            return;
+        }
         for effect in effects {
             match effect {
                 Effect::Respond { request, outcome } => self.finish(Origin::Client { request: *request }, outcome, now),
@@ -85,65 +95,56 @@ impl Accounts {
                         self.finish(Origin::Peer { node, request: *request }, outcome, now);
                     }
                 }
-                Effect::Send { to, message: Message::Read { request, .. } } => {
-                    self.asked(*request, to, &CallKind::State, now);
+                Effect::Send { to, message: Message::Read(read) } => {
+                    self.add_calls(read.request, to, &CallKind::State, now)
                 }
-                Effect::Send { to, message: Message::Replicate { request, hint_for, .. } } => {
-                    let asked = if hint_for.is_empty() { CallKind::Copy } else { CallKind::Hint(hint_for.clone()) };
-                    self.asked(*request, to, &asked, now);
+                Effect::Send {
+                    to,
+                    message: Message::Replicate(ReplicateRequest { request: Some(request), hint_for, .. }),
+                } => {
+                    let kind = if hint_for.is_empty() { CallKind::Copy } else { CallKind::Hint(hint_for.clone()) };
+                    self.add_calls(*request, to, &kind, now);
                 }
                 _ => {}
             }
         }
     }
 
-    fn asked(&mut self, id: u64, nodes: &[NodeId], asked: &CallKind, now: Time) {
-        let Some(account) = self.0.get_mut(&id) else { return };
-        let asked_us = account.after_us(now);
-        let room = MAX_PARTS.saturating_sub(account.explanation.calls.len());
-        let parts = nodes.iter().take(room).map(|node| ReplicaCall {
+    fn add_calls(&mut self, request: RequestId, nodes: &[NodeId], kind: &CallKind, now: Time) {
+        let Some(trace) = self.0.get_mut(&request.number()) else { return };
+        let sent_us = trace.elapsed_us(now);
+        let room = MAX_CALLS.saturating_sub(trace.explanation.calls.len());
+        let call = |node: &NodeId| ReplicaCall {
             node: *node,
-            kind: asked.clone(),
-            sent_us: asked_us,
+            kind: kind.clone(),
+            sent_us,
             responded_us: None,
             result: CallResult::Nothing,
-        });
-        account.explanation.calls.extend(parts);
+        };
+        trace.explanation.calls.extend(nodes.iter().take(room).map(call));
     }
 
     fn finish(&mut self, origin: Origin, outcome: &mut Outcome, now: Time) {
-        let Some(id) = self.0.iter().find(|(_, account)| account.origin == origin).map(|(id, _)| *id) else { return };
-        let Some(mut account) = self.0.remove(&id) else { return };
-        // A refusal goes back to a peer as it is: whoever passed the command on tries another node.
+        let Some(id) = self.0.iter().find(|(_, trace)| trace.origin == origin).map(|(id, _)| *id) else { return };
+        let Some(mut trace) = self.0.remove(&id) else { return };
+        // A forwarding peer must see a refusal unwrapped, so that it tries another node.
         let refused = matches!(outcome, Outcome::Failed(failure) if failure.nothing_written());
         if refused && matches!(origin, Origin::Peer { .. }) {
             return;
         }
-        account.explanation.took_us = account.after_us(now);
+        trace.explanation.took_us = trace.elapsed_us(now);
         let plain = std::mem::replace(outcome, Outcome::Failed(Failure::NotReady));
-        *outcome = Outcome::Explained(Box::new(plain), account.explanation);
+        *outcome = Outcome::Explained(Box::new(plain), trace.explanation);
     }
 }
 
-impl Account {
-    fn after_us(&self, now: Time) -> u64 {
-        now.0.saturating_sub(self.began.0)
-    }
-}
-
-impl Shard {
-    /// A read or a write begins: keeps an account of it if one is wanted.
-    pub(super) fn explain(&mut self, turn: &Turn<'_>, id: u64, origin: Origin, options: &Options) {
-        if options.explain == Explain::Yes {
-            let explanation = Explanation { coordinator: self.me.node, took_us: 0, calls: Vec::new() };
-            self.accounts.0.insert(id, Account { origin, began: turn.now.time, explanation });
-        }
+impl RequestTrace {
+    fn elapsed_us(&self, now: Time) -> u64 {
+        now.0.saturating_sub(self.started.0)
     }
 
-    /// The end of a turn, which had so many effects before.
-    pub(super) fn account_for(&mut self, turn: &mut Turn<'_>, before: usize) {
-        if !self.accounts.0.is_empty() {
-            self.accounts.look_at(turn.effects.get_mut(before..).unwrap_or_default(), turn.now.time);
-        }
+    fn add_local_call(&mut self, kind: CallKind, result: CallResult, now: Time) {
+        let (node, responded_us) = (self.explanation.coordinator, Some(self.elapsed_us(now)));
+        self.explanation.calls.push(ReplicaCall { node, kind, sent_us: 0, responded_us, result });
     }
 }

@@ -1,80 +1,102 @@
-//! What a shard waits for. Each name says what its expiry means.
+//! A shard's timers.
 
+use super::ids::{ForwardId, SessionId};
 use crate::base::Time;
+use crate::replication::{ReadId, WriteId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A deadline's meaning. A timer whose subject is gone means nothing, so none needs cancelling; those of commands are,
-/// for there would be thousands of them.
+/// Identifies a timer and the component that handles it. Timers that are due at the same time fire in this order.
+///
+/// A timer whose subject no longer exists is ignored, so cancelling is optional. Command timers are cancelled anyway,
+/// because thousands of them would accumulate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Timer {
-    /// A write: deadline for a client's answer.
-    WriteDeadline(u64),
-    /// A write has waited long enough for other replicas' contexts.
-    WriteContexts(u64),
-    /// A write's primaries had time to acknowledge: fallbacks are asked.
-    WriteHint(u64),
-    /// Owners that did not know the layout may know it by now.
-    WriteAgain(u64),
-    /// A read: deadline for a client's answer.
-    ReadDeadline(u64),
-    /// A read asks one more replica.
-    ReadHedge(u64),
-    /// A forwarded command was not answered in time.
-    ForwardDeadline(u64),
-    /// An exchange session made no progress.
-    Session(u64),
-    /// Time for a round of exchange.
-    Exchange,
-    /// Time to begin more sessions that fill partitions.
-    Fill,
-    /// Time to look at the hints.
-    Hints,
-    /// Time to look at what has expired.
+pub(crate) enum Timer {
+    Coordinator(CoordinatorTimer),
+    AntiEntropy(AntiEntropyTimer),
+    Handoff,
     Expiry,
-    /// Time to look at what a change of the layout still needs.
-    Layouts,
+    Rebalance,
 }
 
-/// The set of deadlines; the next one is the minimum. Each name is in it once.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum CoordinatorTimer {
+    WriteDeadline(WriteId),
+    /// Replicas are slow to return their contexts: query another one, or continue without them.
+    WriteContexts(WriteId),
+    /// Primaries are slow to acknowledge: send hints to fallbacks.
+    WriteHint(WriteId),
+    /// Resend the write to owners that refused it because their layout was outdated.
+    WriteResend(WriteId),
+    ReadDeadline(ReadId),
+    /// Send the read to one more replica.
+    ReadHedge(ReadId),
+    ForwardDeadline(ForwardId),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum AntiEntropyTimer {
+    /// Check whether a session has timed out.
+    Session(SessionId),
+    /// Start the next periodic round.
+    Round,
+    /// Request more pages or start more sessions for bootstrapping replicas.
+    Bootstrap,
+}
+
+impl From<CoordinatorTimer> for Timer {
+    fn from(timer: CoordinatorTimer) -> Self {
+        Timer::Coordinator(timer)
+    }
+}
+
+impl From<AntiEntropyTimer> for Timer {
+    fn from(timer: AntiEntropyTimer) -> Self {
+        Timer::AntiEntropy(timer)
+    }
+}
+
+/// Pending timers in deadline order. Each timer has at most one deadline.
 #[derive(Debug, Default)]
-pub(super) struct Timers {
-    set: BTreeSet<(Time, Timer)>,
-    times: BTreeMap<Timer, Time>,
+pub(crate) struct Timers {
+    queue: BTreeSet<(Time, Timer)>,
+    deadlines: BTreeMap<Timer, Time>,
 }
 
 impl Timers {
-    /// Sets a timer, or moves it.
-    pub(super) fn set(&mut self, at: Time, timer: Timer) {
-        if let Some(before) = self.times.insert(timer, at) {
-            self.set.remove(&(before, timer));
+    /// Sets a timer, replacing its previous deadline.
+    pub(crate) fn set(&mut self, at: Time, timer: impl Into<Timer>) {
+        let timer = timer.into();
+        if let Some(previous) = self.deadlines.insert(timer, at) {
+            self.queue.remove(&(previous, timer));
         }
-        self.set.insert((at, timer));
+        self.queue.insert((at, timer));
     }
 
-    /// When it comes; never if it is not set.
-    pub(super) fn time_of(&self, timer: Timer) -> Time {
-        self.times.get(&timer).copied().unwrap_or(Time::NEVER)
+    /// Returns a timer's deadline, or [`Time::NEVER`] if it is not set.
+    pub(crate) fn deadline(&self, timer: impl Into<Timer>) -> Time {
+        self.deadlines.get(&timer.into()).copied().unwrap_or(Time::NEVER)
     }
 
-    /// Nobody waits for it any more.
-    pub(super) fn cancel(&mut self, timer: Timer) {
-        if let Some(at) = self.times.remove(&timer) {
-            self.set.remove(&(at, timer));
+    pub(crate) fn cancel(&mut self, timer: impl Into<Timer>) {
+        let timer = timer.into();
+        if let Some(at) = self.deadlines.remove(&timer) {
+            self.queue.remove(&(at, timer));
         }
     }
 
-    /// Takes the next timer that has come.
-    pub(super) fn due(&mut self, now: Time) -> Option<Timer> {
-        let first = *self.set.first()?;
+    /// Removes and returns the earliest timer if it is due.
+    pub(crate) fn due(&mut self, now: Time) -> Option<Timer> {
+        let first = *self.queue.first()?;
         (first.0 <= now).then(|| {
-            self.set.remove(&first);
-            self.times.remove(&first.1);
+            self.queue.remove(&first);
+            self.deadlines.remove(&first.1);
             first.1
         })
     }
 
-    pub(super) fn next(&self) -> Time {
-        self.set.first().map_or(Time::NEVER, |(at, _)| *at)
+    /// Returns the earliest deadline.
+    pub(crate) fn next(&self) -> Time {
+        self.queue.first().map_or(Time::NEVER, |(at, _)| *at)
     }
 }
 
@@ -83,25 +105,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn timers_come_in_order_and_each_once() {
+    fn timers_fire_once_in_deadline_order() {
         let mut timers = Timers::default();
-        timers.set(Time(5), Timer::Exchange);
-        timers.set(Time(3), Timer::ReadHedge(1));
-        timers.set(Time(4), Timer::Exchange);
+        timers.set(Time(5), Timer::Expiry);
+        timers.set(Time(3), Timer::Handoff);
+        timers.set(Time(4), Timer::Expiry);
         assert_eq!((timers.next(), timers.due(Time(2))), (Time(3), None));
-        assert_eq!(timers.due(Time(9)), Some(Timer::ReadHedge(1)));
-        assert_eq!(timers.due(Time(9)), Some(Timer::Exchange));
+        assert_eq!(timers.due(Time(9)), Some(Timer::Handoff));
+        assert_eq!(timers.due(Time(9)), Some(Timer::Expiry));
         assert_eq!((timers.due(Time(9)), timers.next()), (None, Time::NEVER));
     }
 
     #[test]
-    fn a_cancelled_timer_never_comes() {
+    fn cancelled_timer_does_not_fire() {
+        let deadline = |id| Timer::from(CoordinatorTimer::WriteDeadline(WriteId(id)));
         let mut timers = Timers::default();
-        timers.set(Time(3), Timer::WriteDeadline(1));
-        timers.set(Time(4), Timer::WriteDeadline(2));
-        timers.cancel(Timer::WriteDeadline(1));
-        timers.cancel(Timer::ReadHedge(1));
-        assert_eq!((timers.due(Time(9)), timers.due(Time(9))), (Some(Timer::WriteDeadline(2)), None));
-        assert!(timers.set.is_empty() && timers.times.is_empty());
+        timers.set(Time(3), deadline(1));
+        timers.set(Time(4), deadline(2));
+        timers.cancel(deadline(1));
+        timers.cancel(CoordinatorTimer::ReadHedge(ReadId(1)));
+        assert_eq!((timers.due(Time(9)), timers.due(Time(9))), (Some(deadline(2)), None));
+        assert!(timers.queue.is_empty() && timers.deadlines.is_empty());
     }
 }

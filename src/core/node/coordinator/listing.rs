@@ -1,326 +1,292 @@
-//! Listings: the coordinator asks R complete replicas of every partition for their next keys, and merges; the replica
-//! has its store list them (docs/listing.md).
+//! Key listings. The coordinator requests the next keys from R complete replicas of every partition and merges the
+//! pages. See docs/internals/listing.md.
 
-use super::counting::Counting;
-use super::shard::{Origin, Turn};
-use super::{Effect, View};
-use crate::base::{NodeId, Random, Time};
-use crate::replication::{Failure, ListCommand, ListingTally, MAX_PAGE_KEYS, Message, Outcome};
+use crate::base::{NodeId, Nodes, Random, Time};
+use crate::control::View;
+use crate::node::context::Effect;
+use crate::node::local::ReadablePartitions;
+use crate::replication::{Failure, ListCommand, ListMessage, ListingTally, MAX_PAGE_KEYS, Message, Outcome};
 use crate::ring::PartitionId;
 use crate::store::{KeyPage, KeyQuery};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Most listings a node coordinates at once: each may hold a thousand keys of a kibibyte from every node it asks.
-/// Further ones are shed (503).
-const MAX_OPEN: usize = 64;
+/// Maximum number of listings that a node coordinates at once. Each may buffer a thousand 1 KiB keys per queried node.
+/// Further listings fail as overloaded.
+const MAX_OPEN_LISTINGS: usize = 64;
 
-/// Most pages that a node's store makes at once, for itself and for peers; beyond, it says that it cannot.
-const MAX_UNDER_WAY: usize = 256;
+/// Maximum number of pages that the local store builds at once, for this node and its peers. Further requests are
+/// refused.
+const MAX_LOCAL_PAGES: usize = 256;
 
-/// A node that takes longer than this share of a listing's time-out is stood in for by another.
-const PATIENCE_SHARE: u32 = 10;
+/// Another replica is queried if a node has not responded within the listing's timeout divided by this number.
+const HEDGE_DIVISOR: u32 = 10;
 
-/// The listings of a node. They go across partitions, so they belong to no shard.
-#[derive(Debug)]
-pub(super) struct Listings {
-    me: NodeId,
+/// The listings that a node coordinates or serves. They span all partitions, so they do not belong to a shard.
+#[derive(Debug, Default)]
+pub(crate) struct Listings {
     open: BTreeMap<u64, Listing>,
-    asks: BTreeMap<u64, Ask>,
-    /// Pages that the store is making.
-    under_way: BTreeMap<u64, Page>,
-    timers: BTreeSet<(Time, Due)>,
-    /// Nodes that were late, and have not answered since: asked after the others.
+    requests: BTreeMap<u64, PageRequest>,
+    local_pages: BTreeMap<u64, LocalPage>,
+    timers: BTreeSet<(Time, ListingTimer)>,
+    /// Nodes that were late and have not responded since. They are queried last.
     late: BTreeSet<NodeId>,
-    next_number: u64,
+    last_id: u64,
 }
 
-/// One listing being coordinated.
 #[derive(Debug)]
 struct Listing {
+    /// The driver's id for the client request.
     request: u64,
     query: KeyQuery,
-    patience: Duration,
-    cover: ListingTally,
+    hedge_delay: Duration,
+    tally: ListingTally,
 }
 
-/// One question to one node.
+/// A request for one page that this node has sent as the coordinator.
 #[derive(Debug)]
-struct Ask {
+struct PageRequest {
     listing: u64,
     node: NodeId,
     partitions: Vec<PartitionId>,
 }
 
-/// A page the store is asked for.
+/// A page that the local store is building.
 #[derive(Debug)]
-struct Page {
-    asker: Asker,
+struct LocalPage {
+    requester: Requester,
     partitions: Vec<PartitionId>,
     refused: Vec<PartitionId>,
 }
 
-/// Who wants a page of this node's store.
+/// The coordinator that requested a page, which may be this node, and its request id.
 #[derive(Debug, Clone, Copy)]
-enum Asker {
-    /// This node, by this question.
-    Own { ask: u64 },
-    /// A peer.
+enum Requester {
+    Local { request: u64 },
     Peer { node: NodeId, request: u64 },
 }
 
-/// What a time that has come means.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Due {
-    /// The listing's client waits no longer.
+enum ListingTimer {
+    /// The listing with this id has timed out.
     Deadline(u64),
-    /// The node asked is late.
-    Late(u64),
+    /// The page request with this id is late.
+    Hedge(u64),
 }
 
-/// The node around the listings.
-pub(super) struct Scope<'a> {
-    pub(super) view: &'a View,
-    pub(super) counting: &'a Counting,
+/// The node state that listings borrow while they handle an input.
+pub(crate) struct ListingContext<'a> {
+    pub(crate) now: Time,
+    pub(crate) view: &'a View,
+    pub(crate) readable: &'a ReadablePartitions,
+    pub(crate) effects: &'a mut Vec<Effect>,
 }
 
-impl Scope<'_> {
-    /// Does this node's replica of the partition count towards R?
-    fn counts(&self, partition: PartitionId) -> bool {
-        self.view.layout().is_primary(partition, self.view.me) && self.counting.counts(partition)
+impl ListingContext<'_> {
+    fn is_readable(&self, partition: PartitionId) -> bool {
+        self.view.layout().is_primary(partition, self.view.me) && self.readable.contains(partition)
+    }
+
+    fn send(&mut self, to: NodeId, message: ListMessage) {
+        self.effects.push(Effect::Send { to: Nodes::from_slice(&[to]), message: Message::List(message) });
+    }
+
+    fn fail(&mut self, request: u64, failure: Failure) {
+        self.effects.push(Effect::Respond { request, outcome: Outcome::Failed(failure) });
     }
 }
 
 impl Listings {
-    pub(super) fn new(me: NodeId, random: &mut Random) -> Self {
-        Listings {
-            me,
-            open: BTreeMap::new(),
-            asks: BTreeMap::new(),
-            under_way: BTreeMap::new(),
-            timers: BTreeSet::new(),
-            late: BTreeSet::new(),
-            // A late answer to a dead process must not be taken for one to this.
-            next_number: random.u64() >> 16,
-        }
+    /// Starts ids at a random number, so that a late response to a previous process matches no request of this one.
+    pub(crate) fn new(random: &mut Random) -> Self {
+        Self { last_id: random.u64() >> 16, ..Self::default() }
     }
 
-    /// Of a shard that is given none.
-    pub(super) fn none(me: NodeId) -> Self {
-        Self::new(me, &mut Random::from_seed(0))
-    }
-
-    pub(super) fn deadline(&self) -> Time {
+    pub(crate) fn deadline(&self) -> Time {
         self.timers.first().map_or(Time::NEVER, |(at, _)| *at)
     }
 
-    /// A client asks for a page.
-    pub(super) fn begin(&mut self, turn: &mut Turn<'_>, scope: &Scope<'_>, request: u64, command: ListCommand) {
+    /// Starts coordinating a client's request for a page of keys.
+    pub(crate) fn start(&mut self, cx: &mut ListingContext<'_>, request: u64, command: ListCommand) {
         let ListCommand { mut query, options } = command;
-        let origin = Origin::Client { request };
-        let replicas = scope.view.layout().copies();
+        let layout = cx.view.layout();
+        let replicas = layout.copies();
         let Some(required) = options.r.of(replicas) else {
-            return turn.fail(origin, Failure::QuorumTooLarge { replicas });
+            return cx.fail(request, Failure::QuorumTooLarge { replicas });
         };
-        if self.open.len() >= MAX_OPEN {
-            return turn.fail(origin, Failure::Overloaded);
+        if self.open.len() >= MAX_OPEN_LISTINGS {
+            return cx.fail(request, Failure::Overloaded);
         }
         query.limit = query.limit.clamp(1, MAX_PAGE_KEYS);
         let timeout = Duration::from_millis(options.timeout_ms);
-        let layout = scope.view.layout();
-        let mut cover = ListingTally::new(Arc::clone(layout), required);
-        if !scope.view.trusts_own_copy(required, options.sloppiness) {
-            cover.mark_unavailable(self.me, &layout.partitioning.all().collect::<Vec<_>>());
+        let mut tally = ListingTally::new(Arc::clone(layout), required);
+        if !cx.view.trusts_own_copy(required, options.sloppiness) {
+            tally.mark_unavailable(cx.view.me, &layout.partitioning.all().collect::<Vec<_>>());
         }
-        let listing = Listing { request, query, patience: timeout / PATIENCE_SHARE, cover };
-        let id = self.number();
-        self.open.insert(id, listing);
-        self.timers.insert((turn.now.time + timeout, Due::Deadline(id)));
-        self.ask_missing(turn, scope, id);
+        let id = self.next_id();
+        self.open.insert(id, Listing { request, query, hedge_delay: timeout / HEDGE_DIVISOR, tally });
+        self.timers.insert((cx.now + timeout, ListingTimer::Deadline(id)));
+        self.request_missing(cx, id);
     }
 
-    /// A peer asks for this node's keys, by this layout version. As with reads, one is refused whose quorums need not meet those of now.
-    pub(super) fn serve(
-        &mut self,
-        turn: &mut Turn<'_>,
-        scope: &Scope<'_>,
-        (node, request): (NodeId, u64),
-        query: KeyQuery,
-        partitions: Vec<PartitionId>,
-        layout: u64,
-    ) {
-        let (asker, layouts) = (Asker::Peer { node, request }, &scope.view.layouts);
-        if layouts.declared_dead(node) || layouts.is_stale_non_member(node, layout) {
-            return self.hand_over(turn, scope, asker, None, partitions);
-        }
-        self.list_here(turn, scope, asker, query, partitions);
-    }
-
-    /// A peer's answer; no page if it could not list, and none of the partitions it refused is on it.
-    pub(super) fn answered(
-        &mut self,
-        turn: &mut Turn<'_>,
-        scope: &Scope<'_>,
-        (node, ask): (NodeId, u64),
-        page: Option<KeyPage>,
-        refused: &[PartitionId],
-    ) {
-        if self.asks.get(&ask).is_some_and(|ask| ask.node == node) {
-            self.ask_answered(turn, scope, ask, page, refused);
+    pub(crate) fn on_message(&mut self, cx: &mut ListingContext<'_>, from: NodeId, message: ListMessage) {
+        match message {
+            ListMessage::Request { request, query, partitions, layout } => {
+                let requester = Requester::Peer { node: from, request };
+                // As with reads, refuse a coordinator whose quorums may not intersect the current ones.
+                if cx.view.layouts.declared_dead(from) || cx.view.layouts.is_stale_non_member(from, layout) {
+                    return self.deliver(cx, requester, None, partitions);
+                }
+                self.list_locally(cx, requester, query, partitions);
+            }
+            ListMessage::Response { request, page, refused } => {
+                if self.requests.get(&request).is_some_and(|sent| sent.node == from) {
+                    self.on_page(cx, request, page, &refused);
+                }
+            }
         }
     }
 
-    /// The store's answer; none if it failed.
-    pub(super) fn listed(&mut self, turn: &mut Turn<'_>, scope: &Scope<'_>, id: u64, page: Option<KeyPage>) {
-        let Some(Page { asker, partitions, mut refused }) = self.under_way.remove(&id) else { return };
-        // A replica that has lost data meanwhile may have listed less than it held.
-        refused.extend(partitions.into_iter().filter(|partition| !scope.counts(*partition)));
-        self.hand_over(turn, scope, asker, page, refused);
+    /// Handles a page from the local store, where `None` is a failure.
+    pub(crate) fn on_local_page(&mut self, cx: &mut ListingContext<'_>, id: u64, page: Option<KeyPage>) {
+        let Some(LocalPage { requester, partitions, mut refused }) = self.local_pages.remove(&id) else { return };
+        // A replica that has lost data since the request may be missing keys on the page.
+        refused.extend(partitions.into_iter().filter(|partition| !cx.is_readable(*partition)));
+        self.deliver(cx, requester, page, refused);
     }
 
-    /// Who is up has changed. A process that is gone has taken its questions with it.
-    pub(super) fn view_changed(&mut self, turn: &mut Turn<'_>, scope: &Scope<'_>, before: &View) {
-        let gone = |ask: &Ask| before.boot_id_of(ask.node) != scope.view.boot_id_of(ask.node);
-        let lost: Vec<u64> = self.asks.iter().filter(|(_, ask)| gone(ask)).map(|(number, _)| *number).collect();
-        for ask in lost {
-            self.ask_answered(turn, scope, ask, None, &[]);
-        }
+    /// Fails the page requests to peers that have gone down or restarted.
+    pub(crate) fn on_view_change(&mut self, cx: &mut ListingContext<'_>, previous: &View) {
+        let is_lost = |request: &PageRequest| previous.boot_id_of(request.node) != cx.view.boot_id_of(request.node);
+        let lost: Vec<u64> = self.requests.iter().filter(|(_, request)| is_lost(request)).map(|(id, _)| *id).collect();
+        lost.into_iter().for_each(|request| self.on_page(cx, request, None, &[]));
     }
 
-    /// Deals with every time that has come.
-    pub(super) fn tick(&mut self, turn: &mut Turn<'_>, scope: &Scope<'_>) {
-        while let Some((_, due)) = self.timers.first().copied().filter(|(at, _)| *at <= turn.now.time) {
+    pub(crate) fn fire_timers(&mut self, cx: &mut ListingContext<'_>) {
+        while let Some((_, timer)) = self.timers.first().copied().filter(|(at, _)| *at <= cx.now) {
             self.timers.pop_first();
-            match due {
-                Due::Deadline(id) => {
-                    if let Some(listing) = self.close(id) {
-                        let (required, answers) = (listing.cover.required(), listing.cover.responses());
-                        let origin = Origin::Client { request: listing.request };
-                        turn.fail(origin, Failure::ReadTimeout { required, responses: answers });
+            match timer {
+                ListingTimer::Deadline(id) => {
+                    if let Some(Listing { request, tally, .. }) = self.close(id) {
+                        cx.fail(
+                            request,
+                            Failure::ReadTimeout { required: tally.required(), responses: tally.responses() },
+                        );
                     }
                 }
-                Due::Late(ask) => self.ask_late(turn, scope, ask),
+                ListingTimer::Hedge(request) => self.hedge(cx, request),
             }
         }
     }
 
-    /// Asks whoever is still needed.
-    fn ask_missing(&mut self, turn: &mut Turn<'_>, scope: &Scope<'_>, id: u64) {
+    /// Requests pages for the partitions that lack a quorum of responses and requests in flight.
+    fn request_missing(&mut self, cx: &mut ListingContext<'_>, id: u64) {
         let Some(listing) = self.open.get_mut(&id) else { return };
         let rank = |node: NodeId| {
-            let late = self.late.contains(&node);
-            let order = if node == self.me { 0 } else { 1 + u64::from(late) };
-            scope.view.is_up(node).then_some(order)
+            let rank = if node == cx.view.me { 0 } else { 1 + u64::from(self.late.contains(&node)) };
+            cx.view.is_up(node).then_some(rank)
         };
-        let asks = match listing.cover.missing(rank) {
-            Ok(asks) => asks,
+        let missing = match listing.tally.missing(rank) {
+            Ok(missing) => missing,
             Err(uncovered) => {
-                let origin = Origin::Client { request: listing.request };
-                let (required, reachable) = (uncovered.required, uncovered.reachable);
+                cx.fail(
+                    listing.request,
+                    Failure::TooFewReplicas { required: uncovered.required, reachable: uncovered.reachable },
+                );
                 self.close(id);
-                return turn.fail(origin, Failure::TooFewReplicas { required, reachable });
+                return;
             }
         };
-        for (node, partitions) in &asks {
-            listing.cover.mark_requested(*node, partitions);
+        for (node, partitions) in &missing {
+            listing.tally.mark_requested(*node, partitions);
         }
-        let layout = listing.cover.layout().version;
-        let (query, late_at) = (listing.query.clone(), turn.now.time + listing.patience);
-        for (node, partitions) in asks {
-            // This node's own answer may have ended the listing already.
+        let layout = listing.tally.layout().version;
+        let (query, hedge_at) = (listing.query.clone(), cx.now + listing.hedge_delay);
+        for (node, partitions) in missing {
+            // An immediate local response may have ended the listing.
             if !self.open.contains_key(&id) {
                 return;
             }
-            let ask = self.number();
-            self.asks.insert(ask, Ask { listing: id, node, partitions: partitions.clone() });
-            self.timers.insert((late_at, Due::Late(ask)));
-            if node == self.me {
-                self.list_here(turn, scope, Asker::Own { ask }, query.clone(), partitions);
+            let request = self.next_id();
+            self.requests.insert(request, PageRequest { listing: id, node, partitions: partitions.clone() });
+            self.timers.insert((hedge_at, ListingTimer::Hedge(request)));
+            if node == cx.view.me {
+                self.list_locally(cx, Requester::Local { request }, query.clone(), partitions);
             } else {
-                turn.send(&[node], Message::List { request: ask, query: query.clone(), partitions, layout });
+                cx.send(node, ListMessage::Request { request, query: query.clone(), partitions, layout });
             }
         }
     }
 
-    fn ask_late(&mut self, turn: &mut Turn<'_>, scope: &Scope<'_>, ask: u64) {
-        let Some(Ask { listing, node, partitions }) = self.asks.get(&ask) else { return };
+    fn hedge(&mut self, cx: &mut ListingContext<'_>, request: u64) {
+        let Some(PageRequest { listing: id, node, partitions }) = self.requests.get(&request) else { return };
         self.late.insert(*node);
-        let id = *listing;
-        if let Some(listing) = self.open.get_mut(&id) {
-            listing.cover.mark_late(*node, partitions);
+        if let Some(listing) = self.open.get_mut(id) {
+            listing.tally.mark_late(*node, partitions);
         }
-        self.ask_missing(turn, scope, id);
+        self.request_missing(cx, *id);
     }
 
-    fn ask_answered(
-        &mut self,
-        turn: &mut Turn<'_>,
-        scope: &Scope<'_>,
-        ask: u64,
-        page: Option<KeyPage>,
-        refused: &[PartitionId],
-    ) {
-        let Some(Ask { listing: id, node, partitions }) = self.asks.remove(&ask) else { return };
+    fn on_page(&mut self, cx: &mut ListingContext<'_>, request: u64, page: Option<KeyPage>, refused: &[PartitionId]) {
+        let Some(PageRequest { listing: id, node, partitions }) = self.requests.remove(&request) else { return };
         let Some(listing) = self.open.get_mut(&id) else { return };
         match page {
             Some(page) => {
                 self.late.remove(&node);
-                listing.cover.add_response(node, &partitions, page);
-                listing.cover.mark_unavailable(node, refused);
+                listing.tally.add_response(node, &partitions, page);
+                listing.tally.mark_unavailable(node, refused);
             }
-            None => listing.cover.mark_unavailable(node, &partitions),
+            None => listing.tally.mark_unavailable(node, &partitions),
         }
-        if !listing.cover.is_complete() {
-            return self.ask_missing(turn, scope, id);
+        if !listing.tally.is_complete() {
+            return self.request_missing(cx, id);
         }
-        if let Some(Listing { request, query, cover, .. }) = self.close(id) {
-            turn.answer(Origin::Client { request }, Outcome::Listed(cover.merged(query.limit)));
+        if let Some(Listing { request, query, tally, .. }) = self.close(id) {
+            cx.effects.push(Effect::Respond { request, outcome: Outcome::Listed(tally.merged(query.limit)) });
         }
     }
 
-    /// Has the store make a page of those partitions that count.
-    fn list_here(
+    /// Requests a page from the local store for the readable partitions, and refuses the others.
+    fn list_locally(
         &mut self,
-        turn: &mut Turn<'_>,
-        scope: &Scope<'_>,
-        asker: Asker,
+        cx: &mut ListingContext<'_>,
+        requester: Requester,
         mut query: KeyQuery,
         partitions: Vec<PartitionId>,
     ) {
         let (partitions, refused): (Vec<_>, Vec<_>) =
-            partitions.into_iter().partition(|partition| scope.counts(*partition));
-        if partitions.is_empty() || self.under_way.len() >= MAX_UNDER_WAY {
-            return self.hand_over(turn, scope, asker, None, refused);
+            partitions.into_iter().partition(|partition| cx.is_readable(*partition));
+        if partitions.is_empty() || self.local_pages.len() >= MAX_LOCAL_PAGES {
+            return self.deliver(cx, requester, None, refused);
         }
         query.limit = query.limit.clamp(1, MAX_PAGE_KEYS);
-        let id = self.number();
-        self.under_way.insert(id, Page { asker, partitions: partitions.clone(), refused });
-        turn.effects.push(Effect::List { id, query, partitions });
+        let id = self.next_id();
+        self.local_pages.insert(id, LocalPage { requester, partitions: partitions.clone(), refused });
+        cx.effects.push(Effect::List { id, query, partitions });
     }
 
-    fn hand_over(
+    fn deliver(
         &mut self,
-        turn: &mut Turn<'_>,
-        scope: &Scope<'_>,
-        asker: Asker,
+        cx: &mut ListingContext<'_>,
+        requester: Requester,
         page: Option<KeyPage>,
         refused: Vec<PartitionId>,
     ) {
-        match asker {
-            Asker::Own { ask } => self.ask_answered(turn, scope, ask, page, &refused),
-            Asker::Peer { node, request } => turn.send(&[node], Message::ListResponse { request, page, refused }),
+        match requester {
+            Requester::Local { request } => self.on_page(cx, request, page, &refused),
+            Requester::Peer { node, request } => cx.send(node, ListMessage::Response { request, page, refused }),
         }
     }
 
-    /// Ends a listing: late answers to its questions are of no interest any more.
+    /// Removes a listing and its page requests, so that late responses are ignored.
     fn close(&mut self, id: u64) -> Option<Listing> {
-        self.asks.retain(|_, ask| ask.listing != id);
+        self.requests.retain(|_, request| request.listing != id);
         self.open.remove(&id)
     }
 
-    fn number(&mut self) -> u64 {
-        self.next_number += 1;
-        self.next_number
+    fn next_id(&mut self) -> u64 {
+        self.last_id += 1;
+        self.last_id
     }
 }

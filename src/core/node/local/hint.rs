@@ -1,98 +1,139 @@
-//! What a shard keeps in memory of one hint. A long failure leaves hundreds of thousands, so every word counts.
+//! The in-memory part of one hint. A long outage produces hundreds of thousands, so the struct is kept small.
 
 use crate::base::{Key, NodeId};
 use crate::causal::{DotSet, Outline};
-use crate::ring::PartitionId;
+use crate::ring::{Layout, PartitionId};
 use crate::store::RecordLocation;
 use smallvec::SmallVec;
 use std::collections::BTreeSet;
 
-/// A write that is held for others, without its values.
+/// A write that this node holds for unreachable primaries. The values stay on disk.
 #[derive(Debug)]
-pub(super) struct Hint {
-    pub(super) partition: PartitionId,
-    pub(super) key: Key,
-    /// Who has not got it, as far as the log knows; ascending.
-    pub(super) targets: SmallVec<[NodeId; 2]>,
-    /// None while all targets are owners, which is nearly always.
-    inheritance: Option<Box<Inheritance>>,
-    /// The layout version under which that was decided.
-    pub(super) inherited: u64,
-    /// The oldest epoch among the writes that it is a hint of.
+pub(crate) struct Hint {
+    partition: PartitionId,
+    key: Key,
+    /// The nodes that still need the hint according to the log, in ascending order.
+    targets: SmallVec<[NodeId; 2]>,
+    /// `None` while all targets own the partition, which is the usual case.
+    redirect: Option<Box<Redirect>>,
+    /// The layout version for which `redirect` was computed, or 0 if it must be recomputed.
+    redirected_for: u64,
+    /// The oldest GC epoch among the hint's dots.
     epoch: u32,
-    pub(super) outline: Outline,
-    pub(super) place: RecordLocation,
+    outline: Outline,
+    location: RecordLocation,
 }
 
+/// Replaces targets that no longer own the partition with all of its current owners (hint-retention rule).
 #[derive(Debug)]
-struct Inheritance {
-    /// Targets that own nothing by the newest version.
-    orphans: BTreeSet<NodeId>,
-    /// Owners that must have it in their place, and do not yet.
-    heirs: BTreeSet<NodeId>,
+struct Redirect {
+    former_owners: BTreeSet<NodeId>,
+    /// The current owners that have not acknowledged the hint yet.
+    substitutes: BTreeSet<NodeId>,
 }
 
 impl Hint {
-    /// As its record says.
     pub(super) fn new(
         partition: PartitionId,
         key: Key,
         targets: &[NodeId],
         dots: &DotSet,
         outline: Outline,
-        place: RecordLocation,
+        location: RecordLocation,
     ) -> Hint {
         let epoch = dots.iter().map(|(actor, _)| actor.epoch()).min();
         let epoch = epoch.and_then(|epoch| u32::try_from(epoch).ok()).unwrap_or(0);
         let mut targets = SmallVec::from_slice(targets);
         targets.sort_unstable();
         targets.dedup();
-        Hint { partition, key, targets, inheritance: None, inherited: 0, epoch, outline, place }
+        Hint { partition, key, targets, redirect: None, redirected_for: 0, epoch, outline, location }
     }
 
-    /// Is it of a write that is sealed with the epochs before this one?
-    pub(super) fn is_before(&self, epoch: u64) -> bool {
+    pub(crate) fn partition(&self) -> PartitionId {
+        self.partition
+    }
+
+    pub(super) fn key(&self) -> &Key {
+        &self.key
+    }
+
+    pub(super) fn outline(&self) -> &Outline {
+        &self.outline
+    }
+
+    pub(crate) fn location(&self) -> RecordLocation {
+        self.location
+    }
+
+    pub(crate) fn targets(&self) -> &[NodeId] {
+        &self.targets
+    }
+
+    /// Returns whether the hint has a dot from a GC epoch before `epoch`.
+    pub(crate) fn is_older_than(&self, epoch: u64) -> bool {
         u64::from(self.epoch) < epoch
     }
 
-    /// These own its partition now: if a target is not among them, all of them must have it.
-    pub(super) fn inherit(&mut self, owners: &[NodeId]) {
-        let orphans: BTreeSet<NodeId> = self.targets.iter().copied().filter(|node| !owners.contains(node)).collect();
-        self.inheritance =
-            (!orphans.is_empty()).then(|| Box::new(Inheritance { orphans, heirs: owners.iter().copied().collect() }));
+    /// Iterates over the targets and substitutes, without duplicates.
+    pub(crate) fn needed_by(&self) -> impl Iterator<Item = NodeId> {
+        self.targets.iter().copied().chain(self.substitutes().filter(|node| !self.targets.contains(node)))
     }
 
-    /// An heir has it durably.
-    pub(super) fn remove_heir(&mut self, heir: NodeId) {
-        if let Some(inheritance) = &mut self.inheritance {
-            inheritance.heirs.remove(&heir);
+    /// Returns whether the hint must be sent to `node`.
+    pub(crate) fn is_for(&self, node: NodeId) -> bool {
+        self.has_substitute(node) || (self.targets.contains(&node) && !self.has_former_owner(node))
+    }
+
+    pub(crate) fn has_substitute(&self, node: NodeId) -> bool {
+        self.substitutes().any(|substitute| substitute == node)
+    }
+
+    pub(crate) fn has_former_owner(&self, node: NodeId) -> bool {
+        self.former_owners().any(|former| former == node)
+    }
+
+    /// Iterates over the current owners that still need the hint in place of a former owner.
+    pub(crate) fn substitutes(&self) -> impl Iterator<Item = NodeId> {
+        self.redirect.iter().flat_map(|redirect| redirect.substitutes.iter().copied())
+    }
+
+    /// Iterates over the targets that do not own the partition in the newest layout.
+    pub(crate) fn former_owners(&self) -> impl Iterator<Item = NodeId> {
+        self.redirect.iter().flat_map(|redirect| redirect.former_owners.iter().copied())
+    }
+
+    pub(super) fn is_redirected_for(&self, layout: &Layout) -> bool {
+        self.redirected_for == layout.version
+    }
+
+    /// Redirects the hint to all owners in `layout` if any target is not among them.
+    pub(super) fn redirect(&mut self, layout: &Layout) {
+        let owners = layout.primaries(self.partition);
+        let former_owners: BTreeSet<NodeId> =
+            self.targets.iter().copied().filter(|node| !owners.contains(node)).collect();
+        self.redirect = (!former_owners.is_empty())
+            .then(|| Box::new(Redirect { former_owners, substitutes: owners.iter().copied().collect() }));
+        self.redirected_for = layout.version;
+    }
+
+    pub(super) fn invalidate_redirect(&mut self) {
+        self.redirected_for = 0;
+    }
+
+    pub(super) fn remove_substitute(&mut self, node: NodeId) {
+        if let Some(redirect) = &mut self.redirect {
+            redirect.substitutes.remove(&node);
         }
     }
 
-    /// Targets and heirs, each once.
-    pub(super) fn needed_by(&self) -> impl Iterator<Item = NodeId> {
-        self.targets.iter().copied().chain(self.heirs().filter(|heir| !self.targets.contains(heir)))
+    pub(super) fn remove_target(&mut self, node: NodeId) {
+        self.targets.retain(|target| *target != node);
     }
 
-    /// Is it to be sent there?
-    pub(super) fn is_for(&self, node: NodeId) -> bool {
-        self.has_heir(node) || (self.targets.contains(&node) && !self.has_orphan(node))
-    }
-
-    pub(super) fn has_heir(&self, node: NodeId) -> bool {
-        self.heirs().any(|heir| heir == node)
-    }
-
-    pub(super) fn has_orphan(&self, node: NodeId) -> bool {
-        self.orphans().any(|orphan| orphan == node)
-    }
-
-    pub(super) fn heirs(&self) -> impl Iterator<Item = NodeId> {
-        self.inheritance.iter().flat_map(|inheritance| inheritance.heirs.iter().copied())
-    }
-
-    pub(super) fn orphans(&self) -> impl Iterator<Item = NodeId> {
-        self.inheritance.iter().flat_map(|inheritance| inheritance.orphans.iter().copied())
+    pub(super) fn relocate(&mut self, from: RecordLocation, to: RecordLocation) {
+        if self.location.is_same_record(&from) {
+            self.location = to;
+        }
     }
 }
 
@@ -101,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_hint_is_as_small_as_the_limit_of_hints_takes_it_to_be() {
+    fn hint_size_matches_the_memory_estimate() {
         assert!(size_of::<Hint>() <= 160, "{}", size_of::<Hint>());
     }
 }

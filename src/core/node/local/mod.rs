@@ -1,332 +1,524 @@
-//! Records on their way to the disk, and what happens when they arrive.
+//! The [`LocalStore`]: a shard's in-memory view of its log, and all storage operations in flight.
+//!
+//! An operation that needs the disk carries a tag supplied by the caller. When the driver completes it, the store
+//! returns the result with that tag, and the shard routes it. An operation that can be served from memory returns its
+//! result directly.
 
-use super::replica::Loaded;
-use super::shard::{Shard, Turn};
-use super::{Effect, NodeEvent};
-use crate::base::limits::MAX_OBJECT_BYTES;
+mod commit;
+mod hash_range;
+mod hint;
+mod hint_table;
+mod loads;
+mod operations;
+mod pending_keys;
+mod readable;
+mod replica;
+mod replicas;
+mod restore_fence;
+mod version_cache;
+
+pub(crate) use commit::{Change, Commit, Completion, PendingAck};
+pub(crate) use hash_range::HashRange;
+pub(crate) use hint::Hint;
+pub(crate) use hint_table::HintTable;
+pub(crate) use operations::{
+    Base, Found, HintDelivery, Loaded, LoadedHint, LoadedUpdates, LocalRead, Merge, MergeOrigin, Merged, PeerRead,
+    ReadTag, Update, UpdateError,
+};
+pub(crate) use readable::ReadablePartitions;
+pub(crate) use replica::Replica;
+pub(crate) use restore_fence::RestoredClock;
+
+use crate::base::limits::{MAX_OBJECT_BYTES, MAX_WAITING_PER_KEY};
 use crate::base::{Key, Mutation, NodeId, broken};
-use crate::causal::{Actor, DotSet, Filled, Object, Version, bytes_of_all};
-use crate::replication::{Failure, Message, Refusal, StoreReply};
-use crate::ring::PartitionId;
-use crate::store::{Body, PreviousEntry, Record, RecordLocation, Sequence};
-use std::collections::VecDeque;
+use crate::causal::{Actor, Dot, DotSet, bytes_of_all};
+use crate::control::LayoutFreshness;
+use crate::node::context::{Context, DiskSpace, Effect, NodeEvent};
+use crate::replication::{ClockReport, WriteId};
+use crate::ring::{Layout, PartitionId};
+use crate::store::{
+    Body, PartitionTable, PreviousEntry, Record, RecordLocation, RecordOwner, Recovered, Relocation, Sequence,
+};
+use hash_range::FullSyncRanges;
+use loads::Loads;
+use replicas::Replicas;
+use restore_fence::RestoreFence;
+use smallvec::SmallVec;
+use std::collections::{BTreeSet, VecDeque};
+use std::hint::black_box;
+use std::sync::Arc;
 
-/// Appends not yet answered, oldest first. The driver answers them in this order.
-#[derive(Debug, Default)]
-pub(super) struct Appends {
-    queue: VecDeque<Append>,
+/// Maximum number of keys prefetched at once, about 100 KiB. More would be evicted from the CPU cache before use.
+const MAX_PREFETCHED_KEYS: usize = 64;
+
+/// The partitions and hints that one shard stores.
+#[derive(Debug)]
+pub(crate) struct LocalStore {
+    replicas: Replicas,
+    hints: HintTable,
+    /// Appends in flight, oldest first. The driver completes them in this order.
+    appends: VecDeque<Append>,
+    loads: Loads,
+    full_syncs: FullSyncRanges,
+    restore_fence: RestoreFence,
+    space: DiskSpace,
+    /// Set from the discovery of corruption until the actor has been rotated. No dots are allocated meanwhile.
+    awaits_rotation: bool,
 }
 
 #[derive(Debug)]
 struct Append {
     id: u64,
     record: Record,
-    after: After,
-    /// Under which actor.
+    completion: Completion,
+    /// The node's actor at the time of the append.
     actor: Actor,
 }
 
-/// What becomes due when a record is durable, and only then.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum After {
-    /// Nothing but the publishing.
-    Nothing,
-    /// The coordinator's own record: acknowledge to itself, send to the others.
-    Coordinated { write: u64 },
-    /// A peer's state: tell it, in the name of the actor of when it came. After a renewal the clock may claim
-    /// nothing of it any more, and the name of the new actor would say that it does (PROTOCOL R5).
-    Replied { to: NodeId, request: u64, actor: Actor },
-    /// The join of an exchange session.
-    Joined { session: u64 },
-    /// A hint's target has it.
-    HintDone,
-    /// A hint's holder has become an owner and keeps the write itself.
-    HintKept { request: u64 },
-}
-
-impl Appends {
-    /// The number of the one that has waited longest.
-    pub(super) fn oldest(&self) -> Option<u64> {
-        self.queue.front().map(|append| append.id)
-    }
-
-    /// The key of each, if it is of an object; oldest first.
-    pub(super) fn keys(&self) -> impl Iterator<Item = Option<&Key>> {
-        self.queue.iter().map(|append| append.record.body.slot_key())
-    }
-}
-
-impl Shard {
-    /// Appends one record: pending from here on, durable when the driver says so.
-    pub(super) fn append(
-        &mut self,
-        turn: &mut Turn<'_>,
-        partition: PartitionId,
-        body: Body,
-        slot: PreviousEntry,
-        after: After,
-    ) {
-        let id = self.number();
-        self.replica(partition).append(&body, slot);
-        if let Body::Hint(hint) = &body {
-            self.hints.appended(id, hint);
-        }
-        if broken(Mutation::SendBeforeDurable)
-            && let After::Coordinated { write } = after
-        {
-            self.fan_out(turn, write);
-        }
-        let record = Record { partition, body };
-        let actor = self.me.actor;
-        self.appends.queue.push_back(Append { id, record: record.clone(), after, actor });
-        turn.effects.push(Effect::Append { shard: self.me.shard, id, record });
-    }
-
-    /// Dots burnt by a failed append are voided before anything else is minted (PROTOCOL R3).
-    pub(super) fn void_burnt(&mut self, turn: &mut Turn<'_>, partition: PartitionId) {
-        let owned = self.is_replica(partition);
-        if let Some(void) = self.replica(partition).take_void() {
-            let void = match void {
-                // Who owns nothing of it claims nothing of it: only the counter is for certain.
-                Body::Void { allocated: minted, .. } if !owned => Body::Void { dots: DotSet::EMPTY, allocated: minted },
-                void => void,
-            };
-            self.append(turn, partition, void, PreviousEntry::default(), After::Nothing);
+impl LocalStore {
+    /// Creates an empty store. The caller then adds this shard's part of `recovered`.
+    pub(crate) fn new(cx: &Context, readable: ReadablePartitions, recovered: &Recovered) -> Self {
+        Self {
+            replicas: Replicas::new(readable, recovered),
+            hints: HintTable::new(cx.config.hint_bytes.div_ceil(cx.me.shards as u64)),
+            appends: VecDeque::new(),
+            loads: Loads::default(),
+            full_syncs: FullSyncRanges::default(),
+            restore_fence: RestoreFence::new(recovered),
+            space: DiskSpace::default(),
+            awaits_rotation: false,
         }
     }
 
-    pub(super) fn appended(&mut self, turn: &mut Turn<'_>, id: u64, place: RecordLocation, sequence: Sequence) {
-        // Answers to appends voided since are no news: their records were never published.
-        if self.appends.queue.front().is_none_or(|append| append.id != id) {
-            return;
+    pub(crate) fn recover_partition(&mut self, partition: PartitionId, table: PartitionTable) {
+        self.restore_fence.recover(partition, &table);
+        self.replicas.recover(partition, table);
+    }
+
+    /// Returns a partition's state, creating it on first use.
+    pub(crate) fn replica(&mut self, partition: PartitionId) -> &Replica {
+        self.replicas.get_or_create(partition)
+    }
+
+    /// Returns a partition's state if it exists.
+    pub(crate) fn get(&self, partition: PartitionId) -> Option<&Replica> {
+        self.replicas.get(partition)
+    }
+
+    /// Iterates over the partitions that have state, in ascending order.
+    pub(crate) fn replicas(&self) -> impl Iterator<Item = (PartitionId, &Replica)> {
+        self.replicas.iter()
+    }
+
+    /// Returns whether a partition without state counts as complete.
+    pub(crate) fn complete_by_default(&self) -> bool {
+        self.replicas.complete_by_default()
+    }
+
+    /// Returns whether a partition has state and has not finished bootstrapping.
+    pub(crate) fn is_bootstrapping(&self, partition: PartitionId) -> bool {
+        self.get(partition).is_some_and(|replica| !replica.is_complete())
+    }
+
+    pub(crate) fn readable(&self) -> &ReadablePartitions {
+        self.replicas.readable()
+    }
+
+    pub(crate) fn hints(&self) -> &HintTable {
+        &self.hints
+    }
+
+    pub(crate) fn hints_mut(&mut self) -> &mut HintTable {
+        &mut self.hints
+    }
+
+    pub(crate) fn loads(&self) -> &Loads {
+        &self.loads
+    }
+
+    pub(crate) fn full_syncs_mut(&mut self) -> &mut FullSyncRanges {
+        &mut self.full_syncs
+    }
+
+    pub(crate) fn space(&self) -> DiskSpace {
+        self.space
+    }
+
+    pub(crate) fn set_space(&mut self, space: DiskSpace) {
+        self.space = space;
+    }
+
+    /// Returns whether `location` holds a key's current record or an undelivered hint.
+    pub(crate) fn is_current(&self, partition: PartitionId, owner: &RecordOwner, location: RecordLocation) -> bool {
+        match owner {
+            RecordOwner::Key(key) => {
+                self.get(partition).is_some_and(|replica| replica.table().index.holds(key.hash64(), location))
+            }
+            RecordOwner::Hint(sequence) => {
+                self.hints.get(*sequence).is_some_and(|hint| hint.location().is_same_record(&location))
+            }
         }
-        let Some(Append { id, record, after, actor }) = self.appends.queue.pop_front() else { return };
-        let partition = record.partition;
-        let (recent_dots, heads, renewed) =
-            (self.timings.recent_dots, self.timings.cached_versions, actor != self.me.actor);
-        let replica = self.replica(partition);
-        let (minted, hash) = (replica.table.allocated, replica.table.hash);
-        replica.publish(&record, place);
-        if let Body::Object { key, object, .. } = &record.body
-            && object.versions.is_empty()
-            && replica.table.hash != hash
-        {
-            replica.recent_deletes.remember(key, turn.now.time);
-        }
-        if renewed {
-            // The counter is that of the actor of now.
-            replica.table.allocated = minted;
-        }
-        replica.table.forget_recent(recent_dots);
-        replica.keep_heads(heads);
-        match &record.body {
-            Body::Hint(hint) => {
-                self.hints.durable(id, sequence, partition, hint, place);
-                self.watch_hints(turn.now.time);
-                turn.notice(NodeEvent::HintStored);
-                // Its sender may not have known the newest layout.
-                if hint.targets.iter().any(|target| !self.view.layouts.newest().is_primary(partition, *target)) {
-                    self.inherit_hints(turn);
+    }
+
+    /// Updates the location of a record that compaction has copied.
+    pub(crate) fn relocate(&mut self, moved: &Relocation) {
+        match &moved.owner {
+            RecordOwner::Key(key) => {
+                if let Some(replica) = self.replicas.get_mut(moved.partition) {
+                    replica.relocate(key, moved.from, moved.to);
                 }
             }
-            Body::Object { key, object, .. } => self.expiry.published(key, object),
-            Body::HintDone { hint, target } => self.hints.done(*hint, *target),
-            Body::Complete => turn.notice(NodeEvent::PartitionCompleted),
-            Body::Reset { .. } => turn.notice(NodeEvent::PartitionReset),
-            Body::Drop => turn.notice(NodeEvent::PartitionDropped),
-            _ => {}
-        }
-        self.after_durable(turn, partition, after);
-    }
-
-    fn after_durable(&mut self, turn: &mut Turn<'_>, partition: PartitionId, after: After) {
-        match after {
-            After::Nothing => {}
-            After::Coordinated { write } => self.coordinated(turn, write),
-            After::Replied { to, request, actor } => self.reply_durable(turn, to, request, actor),
-            After::Joined { session } => self.joined(turn, partition, session),
-            After::HintDone => turn.notice(NodeEvent::HintDelivered),
-            After::HintKept { request } => self.hint_kept(turn, request),
+            RecordOwner::Hint(sequence) => self.hints.relocate(*sequence, moved.from, moved.to),
         }
     }
 
-    /// An append failed, and with it every later one of this shard. Pending becomes durable again.
-    pub(super) fn append_failed(&mut self, turn: &mut Turn<'_>, id: u64) {
-        let Some(at) = self.appends.queue.iter().position(|append| append.id == id) else { return };
-        turn.notice(NodeEvent::AppendFailed);
-        if broken(Mutation::AppendFailMiddle) {
-            if let Some(failed) = self.appends.queue.remove(at) {
-                self.refuse(turn, failed.after);
-            }
-            return;
-        }
-        let failed = self.appends.queue.split_off(at);
-        let actor = self.me.actor;
-        for replica in self.replicas.values_mut().filter(|replica| !replica.is_settled()) {
-            replica.void(actor);
-        }
-        // Whatever precedes the failure is answered already: the driver answers in order.
-        self.appends.queue.clear();
-        self.hints.void_appended();
-        if !broken(Mutation::AppendFailKeepsSessions) {
-            self.abort_all_sessions(turn);
-        }
-        turn.effects.push(Effect::Resume { shard: self.me.shard });
-        for append in failed {
-            if let Body::HintDone { hint, target } = append.record.body {
-                self.hints.queue(hint, target);
-            }
-            self.refuse(turn, append.after);
-        }
+    /// Reads a key's durable state. Returns `None` if the result requires a disk read and will be delivered with `tag`.
+    pub(crate) fn read(&mut self, cx: &mut Context, partition: PartitionId, key: &Key, tag: ReadTag) -> Option<Found> {
+        self.loads.read_key(cx, &mut self.replicas, partition, key, tag)
     }
 
-    fn refuse(&mut self, turn: &mut Turn<'_>, after: After) {
-        match after {
-            After::Coordinated { write } => self.write_failed(turn, write, Failure::DiskFull),
-            After::Replied { to, request, .. } => self.reply_refused(turn, to, request, Refusal::DiskFull),
-            After::Nothing | After::Joined { .. } | After::HintDone | After::HintKept { .. } => {}
-        }
-    }
-
-    /// "It is durable here": sent only while a storage answer is handled, or when nothing is pending.
-    fn reply_durable(&mut self, turn: &mut Turn<'_>, to: NodeId, request: u64, actor: Actor) {
-        if request != 0 && self.view.layouts.declared_dead(to) {
-            // It came before the verdict; nobody has waited for it since.
-            return self.reply_refused(turn, to, request, Refusal::NotOwner);
-        }
-        if request != 0 {
-            let refilled = self.refilled(turn.now.time);
-            let reply = StoreReply::Durable { actor, rebuilt: refilled };
-            turn.send(&[to], Message::ReplicateResponse { request, reply });
-        }
-    }
-
-    pub(super) fn reply_refused(&mut self, turn: &mut Turn<'_>, to: NodeId, request: u64, refusal: Refusal) {
-        if request != 0 {
-            turn.send(&[to], Message::ReplicateResponse { request, reply: StoreReply::Refused(refusal) });
-        }
-    }
-
-    /// Merges a state into the key's pending one and appends what changes. The acknowledgement waits
-    /// for the disk also when nothing changes but something is still on its way. What would be too long for
-    /// a record is refused here, where it concerns one key, and not by the disk, with all that was to be
-    /// written beside it.
-    pub(super) fn apply(
+    /// Reads the durable state of the key in an index slot, given as hash and location. The result is delivered with
+    /// `tag`.
+    pub(crate) fn read_slot(
         &mut self,
-        turn: &mut Turn<'_>,
+        cx: &mut Context,
         partition: PartitionId,
-        apply: Apply,
-        object: Object,
-        slot: PreviousEntry,
-    ) -> Applied {
-        let Apply { key, state, dots, after } = apply;
-        let listed = self.listed(partition, key.hash64());
-        let takes_writes = self.replica(partition).takes_writes() && self.is_dated(partition);
-        if let (false, After::Replied { to, request, .. }) = (takes_writes, after) {
-            self.reply_refused(turn, to, request, Refusal::Unreadable);
-            return Applied::Taken;
+        slot: (u64, RecordLocation),
+        tag: ReadTag,
+    ) {
+        self.loads.read_slot(cx, partition, slot, tag);
+    }
+
+    /// Reads and merges all hints for a key, which is how a fallback serves reads. Returns like [`LocalStore::read`].
+    pub(crate) fn read_hints(
+        &mut self,
+        cx: &mut Context,
+        partition: PartitionId,
+        key: &Key,
+        tag: ReadTag,
+    ) -> Option<Found> {
+        self.loads.read_hints(cx, &self.hints, partition, key, tag)
+    }
+
+    /// Reads one hint for delivery. The result is delivered as [`Loaded::Hint`], unless the hint is unreadable.
+    pub(crate) fn load_hint(&mut self, cx: &mut Context, delivery: HintDelivery) {
+        if let Some(hint) = self.hints.get(delivery.sequence) {
+            self.loads.load_hint(cx, hint, delivery);
         }
-        let replica = self.replica(partition);
-        let object = if replica.table.complete { object } else { yielding_to_floor(object, &state) };
-        let mut before = replica.fill_pending(object);
-        before.context.union(&listed);
-        let mut entering = dots;
-        // The key's own, too: after damage the clock may not have them yet.
-        [&state, &before]
-            .iter()
-            .for_each(|state| entering.insert_each(state.versions.iter().map(|version| version.dot)));
-        let entering = entering.difference(replica.pending_clock());
+    }
+
+    /// Handles the result of a disk read, where `None` is a failure. Returns the operation that it completes, if any.
+    pub(crate) fn on_read(&mut self, cx: &mut Context, id: u64, record: Option<Arc<Record>>) -> Option<Loaded> {
+        self.loads.on_read(cx, &mut self.replicas, &self.hints, id, record)
+    }
+
+    /// Returns the state that a coordinated write builds on, or `None` if the write has to wait for a disk read.
+    /// `supersedes` reports whether the write will supersede a version regardless of its value.
+    pub(crate) fn prepare_write(
+        &mut self,
+        cx: &mut Context,
+        partition: PartitionId,
+        key: &Key,
+        id: WriteId,
+        supersedes: impl FnOnce(Dot) -> bool,
+    ) -> Option<Result<Base, UpdateError>> {
+        let base = self.base_in_memory(cx, partition, key, supersedes);
+        if base.is_none() {
+            self.loads.enqueue(cx, &mut self.replicas, partition, key.clone(), Update::Write(id));
+        }
+        base
+    }
+
+    /// Returns `merge` with the state that it builds on, or `None` if it has to wait for a disk read.
+    pub(crate) fn prepare_merge(
+        &mut self,
+        cx: &mut Context,
+        merge: Merge,
+    ) -> Option<(Merge, Result<Base, UpdateError>)> {
+        let supersedes = |dot| merge.state.context.contains(dot) && !merge.state.has(dot);
+        if let Some(base) = self.base_in_memory(cx, merge.partition, &merge.key, supersedes) {
+            return Some((merge, base));
+        }
+        self.loads.enqueue(cx, &mut self.replicas, merge.partition, merge.key.clone(), Update::Merge(merge));
+        None
+    }
+
+    fn base_in_memory(
+        &mut self,
+        cx: &mut Context,
+        partition: PartitionId,
+        key: &Key,
+        supersedes: impl FnOnce(Dot) -> bool,
+    ) -> Option<Result<Base, UpdateError>> {
+        if let Some(waiting) = self.loads.waiting_updates(key) {
+            if waiting < MAX_WAITING_PER_KEY {
+                return None;
+            }
+            cx.emit(NodeEvent::Overloaded);
+            return Some(Err(UpdateError::Overloaded));
+        }
+        let base = self.replicas.get_or_create(partition).base_in_memory(key, supersedes)?;
+        Some(if cx.is_replica(partition) { Ok(base) } else { Err(UpdateError::NotOwner) })
+    }
+
+    /// Returns the state that the next of a key's queued updates builds on: `loaded`, unless an earlier update has
+    /// appended a newer one.
+    pub(crate) fn rebase(
+        &mut self,
+        cx: &Context,
+        partition: PartitionId,
+        key: &Key,
+        loaded: &Result<Base, UpdateError>,
+    ) -> Result<Base, UpdateError> {
+        let loaded = loaded.as_ref().map_err(|error| *error)?;
+        // The partition may have been lost during the read. Nothing may enter its clock after the reset.
+        if !cx.is_replica(partition) {
+            return Err(UpdateError::NotOwner);
+        }
+        let object = self.replica(partition).pending_object(key).unwrap_or(&loaded.object).clone();
+        Ok(Base { object, superseded: None, previous: loaded.previous.clone() })
+    }
+
+    /// Prepares and applies a merge. Returns `None` if it has to wait for a disk read.
+    pub(crate) fn merge(&mut self, cx: &mut Context, merge: Merge) -> Option<Result<Merged, UpdateError>> {
+        let (merge, base) = self.prepare_merge(cx, merge)?;
+        Some(self.apply(cx, merge, base))
+    }
+
+    /// Merges a state into a key's pending state and appends the result.
+    ///
+    /// If nothing changes but the partition has appends in flight, a record is still appended, so that the
+    /// acknowledgement waits for them. An oversized result is rejected here, where it affects one key; the log would
+    /// fail all later appends with it.
+    pub(crate) fn apply(
+        &mut self,
+        cx: &mut Context,
+        merge: Merge,
+        base: Result<Base, UpdateError>,
+    ) -> Result<Merged, UpdateError> {
+        let Merge { partition, key, state, dots, origin } = merge;
+        let mut base = base?;
+        if matches!(origin, MergeOrigin::Peer(_)) && !self.accepts_writes(cx, partition) {
+            return Err(UpdateError::Unreadable);
+        }
+        let replica = self.replicas.get_or_create(partition);
+        if !replica.is_complete() {
+            base.yield_to_gc_watermark(&state);
+        }
+        let (superseded, previous) = (base.superseded, base.previous.clone());
+        let mut before = replica.fill_pending(base);
+        before.context.union(&self.full_syncs.context_of(partition, key.hash64()));
+        // Include the key's own live dots: after a clock reset, the clock may not have them yet.
+        let mut new_dots = dots;
+        new_dots.insert_each(state.versions.iter().map(|version| version.dot));
+        new_dots.insert_each(before.versions.iter().map(|version| version.dot));
+        new_dots.insert_each(superseded.iter().map(|version| version.dot));
+        let new_dots = new_dots.difference(replica.pending_clock());
         let merged = before.clone().merge(&state);
-        if merged == before && entering.is_empty() && replica.is_settled() {
-            self.after_durable(turn, partition, after);
-            return Applied::Taken;
+        if superseded.is_none() && merged == before && new_dots.is_empty() && replica.is_settled() {
+            return Ok(Merged::AlreadyDurable);
         }
         if bytes_of_all(&merged.versions) > MAX_OBJECT_BYTES {
-            turn.notice(NodeEvent::ObjectTooLarge);
-            self.refuse(turn, after);
-            return Applied::TooLarge;
+            cx.emit(NodeEvent::ObjectTooLarge);
+            return Err(UpdateError::TooLarge);
         }
-        if merged.versions.len() > before.versions.len() && merged.versions.len() > 1 {
-            turn.notice(NodeEvent::SiblingsCreated);
+        if merged.versions.len() > before.versions.len().max(1) {
+            cx.emit(NodeEvent::SiblingsCreated);
         }
-        // It shares the pending clock, which would be copied for the one dot more.
+        // `before` shares the pending clock's memory. Dropping it first saves a copy when the clock is updated.
         drop(before);
-        let body = self.replica(partition).object_body(&key, merged, entering, None);
-        self.append(turn, partition, body, slot, after);
-        Applied::Taken
+        let body = replica.object_body(key, merged, new_dots, None);
+        self.append_over(cx, partition, body, previous, origin.completion());
+        Ok(Merged::Appended)
     }
 
-    /// What an update step builds on, if it is known without a read.
-    pub(super) fn pending(&mut self, partition: PartitionId, key: &Key) -> Loaded {
-        self.replica(partition).pending(key)
+    /// Returns whether a partition may acknowledge writes: it is not waiting for a clock reset or fenced after a
+    /// restore.
+    fn accepts_writes(&self, cx: &Context, partition: PartitionId) -> bool {
+        self.get(partition).is_none_or(|replica| !replica.needs_reset())
+            && !self.restore_fence.blocks(cx, &self.replicas, partition)
     }
-}
 
-/// A replica that fills may hold a version of before a seal that no owner had then. The floor takes it for superseded; what
-/// it alone is known to have superseded must not go with it (PROTOCOL R8). With that goes what a newer delete has
-/// superseded: nobody can tell the two apart. Likewise a delete of which `state` has seen all, by its floor, and has a
-/// sealed version all the same: no owner had that delete.
-fn yielding_to_floor(object: Object, state: &Filled) -> Object {
-    let floor = state.context.gc_watermark();
-    let is_old = |version: &Version| version.dot.actor.epoch() < floor;
-    let is_taken = |version: &Version| is_old(version) && !state.has(version.dot);
-    let is_sealed = |seen: &DotSet| {
-        seen.gc_watermark() < floor && seen.is_subset(&state.context) && state.versions.iter().any(is_old)
-    };
-    let yields =
-        if object.versions.is_empty() { is_sealed(&object.residual) } else { object.versions.iter().any(is_taken) };
-    if !yields || broken(Mutation::SealKeepsLeftover) {
-        return object;
+    /// Returns whether this node may allocate a dot in a partition.
+    pub(crate) fn may_allocate(&self, cx: &Context, partition: PartitionId) -> bool {
+        let layouts = &cx.view.layouts;
+        // Actor GC waits for this node only if it has acknowledged a live layout. Otherwise its epoch may be collected.
+        let epoch_is_live =
+            cx.me.actor.epoch() >= layouts.newest().epoch || layouts.acknowledged >= layouts.oldest().version;
+        // After a disk loss the layout may be outdated, and the partition may have moved to other nodes.
+        let ownership_is_known = layouts.freshness == LayoutFreshness::Current || !cx.is_replica(partition);
+        !self.awaits_rotation && epoch_is_live && ownership_is_known && self.accepts_writes(cx, partition)
     }
-    Object { residual: DotSet::EMPTY, ..object }
-}
 
-/// What became of a state to merge.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Applied {
-    /// It is there, or on its way.
-    Taken,
-    /// The siblings of all replicas together are too long for one record. Nothing changed.
-    TooLarge,
-}
+    /// Allocates the next dot. Dots of failed appends are first recorded as aborted (failed-append rule).
+    pub(crate) fn allocate_dot(&mut self, cx: &mut Context, partition: PartitionId) -> Dot {
+        let replica = self.replicas.get_or_create(partition);
+        if let Some(aborted) = replica.take_aborted() {
+            // A non-owner persists only its counter, leaving the clock unchanged.
+            let dots = if cx.is_replica(partition) { aborted } else { DotSet::EMPTY };
+            let body = Body::Void { dots, allocated: replica.allocated() };
+            self.append(cx, partition, body, Completion::None);
+        }
+        self.replicas.get_or_create(partition).allocate(cx.me.actor)
+    }
 
-/// A state to merge into a key.
-#[derive(Debug)]
-pub(super) struct Apply {
-    pub(super) key: Key,
-    pub(super) state: Filled,
-    /// Dots whose effect the state is.
-    pub(super) dots: DotSet,
-    pub(super) after: After,
-}
+    /// Appends a record that does not belong to a key. It is part of the pending state from now on.
+    pub(crate) fn append(&mut self, cx: &mut Context, partition: PartitionId, body: Body, completion: Completion) {
+        self.append_over(cx, partition, body, PreviousEntry::default(), completion);
+    }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::base::HybridTime;
-    use crate::causal::{Actor, Content, Dot};
+    /// Appends a record that replaces the index entry `previous`.
+    pub(crate) fn append_over(
+        &mut self,
+        cx: &mut Context,
+        partition: PartitionId,
+        body: Body,
+        previous: PreviousEntry,
+        completion: Completion,
+    ) {
+        let id = cx.next_id();
+        self.replicas.get_or_create(partition).append(&body, previous);
+        if let Body::Hint(hint) = &body {
+            self.hints.append(id, hint);
+        }
+        let record = Record { partition, body };
+        self.appends.push_back(Append { id, record: record.clone(), completion, actor: cx.me.actor });
+        cx.push(Effect::Append { shard: cx.me.shard, id, record });
+    }
 
-    /// Decision 0067: the delete's context may name actors of any epoch.
-    #[test]
-    fn a_delete_yields_only_to_a_sealed_version_that_has_seen_all_of_it() {
-        let [old, new, unseen] =
-            [(1, 1), (2, 1), (2, 2)].map(|(epoch, counter)| Dot { actor: Actor::from_random(epoch, 7), counter });
-        let yields = |leftover: [Dot; 2], live: Dot| {
-            let content = Content {
-                value: "v".into(),
-                content_type: String::new(),
-                metadata: Vec::new(),
-                written_at: HybridTime(0),
-                expires_at: None,
-            };
-            let mut context = DotSet::from_gc_watermark(2);
-            context.insert(new);
-            let state = Filled { versions: [Version { dot: live, content: content.into() }].into(), context };
-            let delete = Object { versions: Default::default(), residual: leftover.into_iter().collect() };
-            yielding_to_floor(delete, &state).residual == DotSet::EMPTY
+    /// Makes a durable record visible to readers. Returns `None` if the append was already failed along with an earlier
+    /// one.
+    pub(crate) fn on_appended(
+        &mut self,
+        cx: &mut Context,
+        id: u64,
+        location: RecordLocation,
+        sequence: Sequence,
+    ) -> Option<Commit> {
+        if self.appends.front()?.id != id {
+            return None;
+        }
+        let Append { record, completion, actor, .. } = self.appends.pop_front()?;
+        let partition = record.partition;
+        let replica = self.replicas.get_or_create(partition);
+        let data_hash = replica.table().hash;
+        replica.commit(cx, &record, location, actor);
+        let change = match record.body {
+            Body::Object { key, object, .. } if object.versions.is_empty() && replica.table().hash != data_hash => {
+                Change::Deleted { key }
+            }
+            Body::Object { key, object, .. } => Change::Stored { key, object },
+            Body::Hint(hint) => {
+                self.hints.commit(id, sequence, partition, hint, location);
+                Change::HintAdded { hint: sequence }
+            }
+            Body::HintDone { hint, target } => {
+                if self.hints.remove_target(hint, target) {
+                    Change::HintDelivered { hint, target }
+                } else {
+                    Change::Metadata
+                }
+            }
+            Body::Complete => {
+                cx.emit(NodeEvent::PartitionCompleted);
+                Change::Metadata
+            }
+            Body::Reset { .. } => {
+                cx.emit(NodeEvent::PartitionReset);
+                Change::Metadata
+            }
+            Body::Drop => {
+                cx.emit(NodeEvent::PartitionDropped);
+                Change::Metadata
+            }
+            Body::Join { .. } | Body::Void { .. } => Change::Metadata,
         };
-        assert!(yields([old, new], old));
-        assert!(!yields([old, unseen], old));
-        assert!(!yields([old, new], new));
+        Some(Commit { partition, change, completion })
+    }
+
+    /// Fails an append and all later ones, and rolls the pending state back to the durable state (failed-append rule).
+    /// Returns the failed appends, or `None` if `id` was already failed.
+    pub(crate) fn on_append_failed(&mut self, cx: &mut Context, id: u64) -> Option<Vec<(Record, Completion)>> {
+        let at = self.appends.iter().position(|append| append.id == id)?;
+        cx.emit(NodeEvent::AppendFailed);
+        let failed = |append: Append| (append.record, append.completion);
+        if broken(Mutation::AppendFailMiddle) {
+            return Some(self.appends.drain(at..=at).map(failed).collect());
+        }
+        for replica in self.replicas.values_mut().filter(|replica| !replica.is_settled()) {
+            replica.roll_back(cx.me.actor);
+        }
+        self.hints.roll_back();
+        // The driver completes appends in order, so none before `at` is still in flight.
+        Some(self.appends.drain(..).skip(at).map(failed).collect())
+    }
+
+    /// Returns the id of the oldest append in flight.
+    pub(crate) fn oldest_append(&self) -> Option<u64> {
+        self.appends.front().map(|append| append.id)
+    }
+
+    /// Iterates over the appends in flight, oldest first, yielding the key of each one that has a key.
+    pub(crate) fn appended_keys(&self) -> impl Iterator<Item = Option<&Key>> {
+        self.appends.iter().map(|append| append.record.body.slot_key())
+    }
+
+    /// Appends the record that clears a partition's clock (clock-reset rule). The dots of surviving versions re-enter
+    /// the clock with the next record of their key.
+    pub(crate) fn reset_clock(&mut self, cx: &mut Context, partition: PartitionId) {
+        self.restore_fence.lift(partition);
+        self.append(cx, partition, Body::Reset { clock: DotSet::EMPTY }, Completion::None);
+    }
+
+    /// Compares a peer's clock with the local one, if the local one may come from a backup.
+    pub(crate) fn compare_restored(&mut self, cx: &Context, peer: NodeId, report: &ClockReport) -> RestoredClock {
+        self.restore_fence.compare(cx, &self.replicas, peer, report)
+    }
+
+    /// Records that partitions have lost records, and stops allocating dots until the actor is rotated.
+    pub(crate) fn mark_corrupt(&mut self, partitions: &BTreeSet<PartitionId>) {
+        self.awaits_rotation = true;
+        partitions.iter().for_each(|partition| self.replicas.get_or_create(*partition).mark_corrupt());
+    }
+
+    pub(crate) fn awaits_rotation(&self) -> bool {
+        self.awaits_rotation
+    }
+
+    /// Switches to a new actor, whose dot counters start at zero.
+    pub(crate) fn rotate_actor(&mut self, cx: &mut Context, actor: Actor) {
+        // A rotation for a new GC epoch does not count: the one requested for the corruption is still to come.
+        let is_epoch_rotation = actor == cx.me.actor.successor(actor.epoch());
+        self.awaits_rotation &= is_epoch_rotation;
+        cx.me.actor = actor;
+        self.replicas.values_mut().for_each(Replica::reset_counter);
+    }
+
+    /// Returns the corrupt partitions whose clock must be reset now. The resets wait for the actor rotation, and
+    /// precede in the log every write that is acknowledged under the new actor.
+    pub(crate) fn partitions_to_reset(&mut self) -> Vec<PartitionId> {
+        if self.awaits_rotation {
+            return Vec::new();
+        }
+        if broken(Mutation::RepairKeepsClock) {
+            self.replicas.values_mut().for_each(Replica::skip_reset);
+        }
+        self.replicas().filter(|(_, replica)| replica.needs_reset()).map(|(partition, _)| partition).collect()
+    }
+
+    /// Loads the state of `keys` into the CPU cache.
+    ///
+    /// A key's replica, clocks, index slot and cached version are on different memory pages. Handling inputs one at a
+    /// time would wait for each cache miss in turn, whereas these independent loads overlap.
+    pub(crate) fn prefetch<'a>(&self, layout: &Layout, keys: impl Iterator<Item = &'a Key>) {
+        let mut wanted: SmallVec<[(&Replica, u64); MAX_PREFETCHED_KEYS]> = SmallVec::new();
+        for key in keys.take(MAX_PREFETCHED_KEYS) {
+            let partition = layout.partitioning.of(key);
+            black_box(layout.primaries(partition).first().copied());
+            wanted.extend(self.get(partition).map(|replica| (replica, key.hash64())));
+        }
+        // The second pass follows pointers that the first pass has loaded.
+        wanted.iter().for_each(|(replica, _)| replica.prefetch());
+        wanted.iter().for_each(|(replica, hash)| replica.prefetch_key(*hash));
     }
 }

@@ -1,76 +1,75 @@
-//! The keys of a partition that have records on their way to the disk.
+//! The keys of one partition that have appends in flight.
 
 use crate::base::Key;
 use crate::causal::Object;
 use crate::store::PreviousEntry;
 use std::collections::BTreeMap;
 
-/// There is seldom more than one, and that lies in place: a map takes two kilobytes for its first entry, which are cold by the
-/// partition's next write.
+/// There is rarely more than one pending key, so the first is stored inline. A `BTreeMap` allocates 2 KiB for its first
+/// entry, which would be out of the CPU cache by the partition's next write.
 #[derive(Debug, Default)]
 pub(super) struct PendingKeys {
-    one: Option<(Key, PendingKey)>,
+    first: Option<(Key, PendingKey)>,
     others: BTreeMap<Key, PendingKey>,
 }
 
-/// A key with records on their way to the disk.
 #[derive(Debug)]
 pub(super) struct PendingKey {
-    /// As of the latest of them.
+    /// The object of the key's latest append.
     pub(super) object: Object,
-    /// What the durable state holds for it.
-    pub(super) slot: PreviousEntry,
+    /// The key's entry in the durable index.
+    pub(super) previous: PreviousEntry,
     appended: usize,
 }
 
 impl PendingKeys {
     pub(super) fn get(&self, key: &Key) -> Option<&PendingKey> {
-        match &self.one {
+        match &self.first {
             Some((own, pending)) if own == key => Some(pending),
             _ => self.others.get(key),
         }
     }
 
     pub(super) fn get_mut(&mut self, key: &Key) -> Option<&mut PendingKey> {
-        match &mut self.one {
+        match &mut self.first {
             Some((own, pending)) if own == key => Some(pending),
             _ => self.others.get_mut(key),
         }
     }
 
-    /// One more record is on its way. `slot` counts only if it is the key's first.
-    pub(super) fn append(&mut self, key: &Key, object: Object, slot: PreviousEntry) {
+    /// Records an append. `previous` is used only if the key has no other append in flight.
+    pub(super) fn append(&mut self, key: &Key, object: Object, previous: PreviousEntry) {
         if let Some(pending) = self.get_mut(key) {
             (pending.object, pending.appended) = (object, pending.appended + 1);
-        } else if self.one.is_none() {
-            self.one = Some((key.clone(), PendingKey { object, slot, appended: 1 }));
+        } else if self.first.is_none() {
+            self.first = Some((key.clone(), PendingKey { object, previous, appended: 1 }));
         } else {
-            self.others.insert(key.clone(), PendingKey { object, slot, appended: 1 });
+            self.others.insert(key.clone(), PendingKey { object, previous, appended: 1 });
         }
     }
 
-    /// The key's oldest record is durable, and has made `slot` of what the durable state holds.
-    pub(super) fn publish(&mut self, key: &Key, slot: PreviousEntry) {
+    /// Records that the key's oldest append is durable and has become the index entry `previous`.
+    pub(super) fn commit(&mut self, key: &Key, previous: PreviousEntry) {
         let Some(pending) = self.get_mut(key) else { return };
-        (pending.slot, pending.appended) = (slot, pending.appended - 1);
-        if pending.appended == 0 && self.one.take_if(|(own, _)| own == key).is_none() {
+        (pending.previous, pending.appended) = (previous, pending.appended - 1);
+        if pending.appended == 0 && self.first.take_if(|(own, _)| own == key).is_none() {
             self.others.remove(key);
             if self.others.is_empty() {
-                // An emptied map keeps its room.
+                // Free the memory, which an emptied map would keep.
                 self.others = BTreeMap::new();
             }
         }
     }
 
-    /// Ascending.
+    /// Returns the keys in ascending order.
     pub(super) fn keys(&self) -> Vec<&Key> {
-        let mut keys: Vec<&Key> = self.one.iter().map(|(key, _)| key).chain(self.others.keys()).collect();
+        let mut keys: Vec<&Key> = self.first.iter().map(|(key, _)| key).chain(self.others.keys()).collect();
         keys.sort();
         keys
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.one.is_none() && self.others.is_empty()
+        self.first.is_none() && self.others.is_empty()
     }
 }
 
@@ -82,25 +81,25 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_key_is_there_until_its_last_record_is_published(steps in proptest::collection::vec((0u8..4, any::<bool>()), 0..60)) {
+        fn key_is_pending_until_its_last_append_commits(steps in proptest::collection::vec((0u8..4, any::<bool>()), 0..60)) {
             let mut pending = PendingKeys::default();
-            // Records on their way, and the steps that set object and slot.
+            // Per key: the appends in flight, and the steps that last set the object and the index entry.
             let mut model: BTreeMap<Key, (usize, u64, u64)> = BTreeMap::new();
             for (step, (key, appends)) in (1..).zip(steps) {
-                let (key, slot) = (Key::new([key]).unwrap(), PreviousEntry { location: None, entry_hash: step });
+                let (key, previous) = (Key::new([key]).unwrap(), PreviousEntry { location: None, entry_hash: step });
                 if appends {
-                    pending.append(&key, Object { residual: DotSet::from_gc_watermark(step), ..Object::default() }, slot);
-                    let (count, _, slot) = model.get(&key).copied().unwrap_or((0, 0, step));
-                    model.insert(key, (count + 1, step, slot));
+                    pending.append(&key, Object { residual: DotSet::from_gc_watermark(step), ..Object::default() }, previous);
+                    let (count, _, previous) = model.get(&key).copied().unwrap_or((0, 0, step));
+                    model.insert(key, (count + 1, step, previous));
                 } else {
-                    pending.publish(&key, slot);
-                    model.entry(key).and_modify(|(count, _, slot)| (*count, *slot) = (*count - 1, step));
+                    pending.commit(&key, previous);
+                    model.entry(key).and_modify(|(count, _, previous)| (*count, *previous) = (*count - 1, step));
                     model.retain(|_, (count, ..)| *count > 0);
                 }
                 prop_assert_eq!((pending.keys(), pending.is_empty()), (model.keys().collect(), model.is_empty()));
-                for (key, (_, object, slot)) in &model {
+                for (key, (_, object, previous)) in &model {
                     let found = pending.get(key).unwrap();
-                    prop_assert_eq!((found.object.residual.gc_watermark(), found.slot.entry_hash), (*object, *slot));
+                    prop_assert_eq!((found.object.residual.gc_watermark(), found.previous.entry_hash), (*object, *previous));
                 }
             }
         }

@@ -1,58 +1,55 @@
-//! Which partitions count towards R, for those who own none.
+//! Per-partition read eligibility, shared across shards.
 
 use crate::ring::PartitionId;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// One mark for each partition: does this node's replica of it count (PROTOCOL R6)? The replica keeps it, wherever its
-/// shard runs; so a page of keys that is handed over while a mark stands was made of a replica that counted.
-#[derive(Debug, Clone)]
-pub(super) struct Counting(Arc<[AtomicBool]>);
+/// One flag per partition that shows whether the local replica counts towards read quorums (complete-replica rule).
+///
+/// Each replica updates its flag from its own shard. Listings span all shards and read the flags.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct ReadablePartitions(Arc<[AtomicBool]>);
 
-/// A replica's own mark. One without a place in the table is kept for nobody.
+/// A replica's handle to its own flag. The default handle refers to no flag.
 #[derive(Debug, Default)]
-pub(super) struct Mark(Option<(Counting, PartitionId)>);
+pub(super) struct ReadableFlag {
+    partitions: ReadablePartitions,
+    index: usize,
+}
 
-impl Counting {
-    /// None of so many partitions counts.
-    pub(super) fn none_of(partitions: u32) -> Counting {
-        Counting((0..partitions).map(|_| AtomicBool::new(false)).collect())
+impl ReadablePartitions {
+    /// Creates the flags for `count` partitions, all cleared.
+    pub(crate) fn new(count: u32) -> Self {
+        Self((0..count).map(|_| AtomicBool::new(false)).collect())
     }
 
-    /// All do: the store was born with its cluster.
-    pub(super) fn set_all(&self) {
-        self.0.iter().for_each(|mark| mark.store(true, Ordering::SeqCst));
+    pub(crate) fn set_all(&self) {
+        self.0.iter().for_each(|flag| flag.store(true, Ordering::SeqCst));
     }
 
-    /// Does it count?
-    pub(super) fn counts(&self, partition: PartitionId) -> bool {
-        self.0.get(partition.0 as usize).is_some_and(|mark| mark.load(Ordering::SeqCst))
+    pub(crate) fn contains(&self, partition: PartitionId) -> bool {
+        self.0.get(partition.0 as usize).is_some_and(|flag| flag.load(Ordering::SeqCst))
     }
 
-    /// The mark of one partition.
-    pub(super) fn mark(&self, partition: PartitionId) -> Mark {
-        Mark(Some((self.clone(), partition)))
+    pub(super) fn flag(&self, partition: PartitionId) -> ReadableFlag {
+        ReadableFlag { partitions: self.clone(), index: partition.0 as usize }
     }
 }
 
-impl Mark {
-    /// What the replica says of itself from now on.
-    pub(super) fn is(&self, counts: Counts) {
-        if let Some((Counting(marks), partition)) = &self.0
-            && let Some(mark) = marks.get(partition.0 as usize)
-        {
-            mark.store(counts == Counts::Towards, Ordering::SeqCst);
+impl ReadableFlag {
+    pub(super) fn set(&self) {
+        self.store(true);
+    }
+
+    pub(super) fn clear(&self) {
+        self.store(false);
+    }
+
+    fn store(&self, readable: bool) {
+        if let Some(flag) = self.partitions.0.get(self.index) {
+            flag.store(readable, Ordering::SeqCst);
         }
     }
-}
-
-/// Does a replica count towards R?
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Counts {
-    /// It does.
-    Towards,
-    /// It is filling, or has lost something.
-    Not,
 }
 
 #[cfg(test)]
@@ -60,21 +57,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_replicas_mark_is_seen_by_everyone_who_holds_the_table() {
-        let counting = Counting::none_of(2);
-        let (elsewhere, mark) = (counting.clone(), counting.mark(PartitionId(1)));
-        mark.is(Counts::Towards);
-        assert!(!elsewhere.counts(PartitionId(0)) && elsewhere.counts(PartitionId(1)));
-        elsewhere.set_all();
-        mark.is(Counts::Not);
-        assert!(elsewhere.counts(PartitionId(0)) && !elsewhere.counts(PartitionId(1)));
+    fn flag_is_visible_through_every_clone() {
+        let readable = ReadablePartitions::new(2);
+        let (clone, flag) = (readable.clone(), readable.flag(PartitionId(1)));
+        flag.set();
+        assert!(!clone.contains(PartitionId(0)) && clone.contains(PartitionId(1)));
+        clone.set_all();
+        flag.clear();
+        assert!(clone.contains(PartitionId(0)) && !clone.contains(PartitionId(1)));
     }
 
     #[test]
-    fn a_partition_that_is_not_in_the_table_never_counts() {
-        let counting = Counting::none_of(1);
-        counting.mark(PartitionId(7)).is(Counts::Towards);
-        Mark::default().is(Counts::Towards);
-        assert!(!counting.counts(PartitionId(7)));
+    fn partition_out_of_range_is_never_readable() {
+        let readable = ReadablePartitions::new(1);
+        readable.flag(PartitionId(7)).set();
+        ReadableFlag::default().set();
+        assert!(!readable.contains(PartitionId(7)));
     }
 }

@@ -1,363 +1,359 @@
-//! One partition at one node: what is durable, and what the next write builds on.
+//! The state of one partition on one node.
 
-use super::counting::{Counts, Mark};
-use super::heads::{Blank, Head, Heads};
+use super::operations::Base;
 use super::pending_keys::PendingKeys;
-use super::recent_deletes::RecentDeletes;
-use super::shown_clocks::ShownClocks;
+use super::readable::ReadableFlag;
+use super::version_cache::{CachedVersion, VersionCache, VersionMeta};
 use crate::base::{Key, Mutation, broken};
-use crate::causal::{Actor, Dot, DotSet, Filled, Intervals, Object};
+use crate::causal::{Actor, Dot, DotSet, Filled, Intervals, Object, Outline, Version, Versions, entry_hash};
+use crate::node::context::Context;
 use crate::store::{Body, PartitionTable, PreviousEntry, Record, RecordLocation};
 use smallvec::SmallVec;
 use std::hint::black_box;
 
-/// A partition has two states joined by the log (PROTOCOL R1). The *durable* one is the table: every
-/// read, answer, listing and clock that leaves the node is taken whole from it. The *pending* one has,
-/// besides, the records appended and not yet durable; only the update step reads it.
+/// One partition's durable and pending state (durable-state rule).
+///
+/// The *durable* state is the table. Every object and clock that leaves the node is taken from it. The *pending* state
+/// also includes the appends in flight. Updates build on it.
 #[derive(Debug, Default)]
-pub(super) struct Replica {
-    pub(super) table: PartitionTable,
+pub(crate) struct Replica {
+    table: PartitionTable,
     pending_clock: DotSet,
-    /// Highest counter handed out, durable or not.
-    minted: u64,
-    /// Own dots burnt by a failed append that no record has voided yet (PROTOCOL R3).
-    burnt: DotSet,
-    keys: PendingKeys,
-    heads: Heads,
-    pub(super) shown_clocks: ShownClocks,
-    pub(super) recent_deletes: RecentDeletes,
-    /// Records appended and not yet answered.
-    appended: usize,
-    damage: Damage,
-    keeps: Keeps,
-    /// The record that makes it complete is on its way, and none behind it that voids the clock.
+    pending_keys: PendingKeys,
+    /// Number of appends in flight.
+    appends: usize,
+    /// The highest dot counter allocated, durable or not.
+    allocated: u64,
+    /// Dots of failed appends that are not yet recorded as aborted (failed-append rule).
+    aborted: DotSet,
+    versions: VersionCache,
+    corruption: Corruption,
+    /// A `Drop` record is in flight, so later appends must ignore the keys in the table.
+    dropping: bool,
+    /// A `Complete` record is in flight, with no `Reset` record after it.
     completing: bool,
-    voids: u32,
-    mark: Mark,
+    resets: u32,
+    readable: ReadableFlag,
 }
 
-/// What is known of lost records, and how far the clock is from saying so.
+/// Progress of the recovery from lost records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-enum Damage {
-    /// Nothing is lost that the clock claims.
+enum Corruption {
     #[default]
     None,
-    /// Something is. Nothing more is acknowledged here before the clock is void.
-    Known,
-    /// The record that voids the clock is on its way.
-    Voiding,
+    /// The clock covers records that are lost. No write is acknowledged until it is reset.
+    Found,
+    /// The `Reset` record is in flight.
+    Resetting,
 }
 
-/// What will be left of the keys in the table.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-enum Keeps {
-    /// What is there.
-    #[default]
-    Keys,
-    /// Nothing: the record that drops them is on its way, and whatever is appended now is behind it.
-    Nothing,
-}
-
-/// What the update step knows of a key before it has looked on the disk.
-#[derive(Debug)]
-pub(super) enum Loaded {
-    /// The pending object, stripped against the pending clock.
-    Known(Object),
-    /// It must be read: the durable record is the pending state.
-    OnDisk(Candidates),
-}
-
-/// Where a key's record may lie. Nearly always one.
+/// The locations of the records that may belong to a key. There is almost always at most one.
 pub(super) type Candidates = SmallVec<[RecordLocation; 1]>;
 
 impl Replica {
-    /// `mark` tells others whether it counts.
-    pub(super) fn new(table: PartitionTable, mark: Mark) -> Self {
-        let (pending_clock, minted) = (table.clock.clone(), table.allocated);
-        let replica = Self { table, pending_clock, minted, mark, ..Self::default() };
-        replica.show();
+    pub(super) fn new(table: PartitionTable, readable: ReadableFlag) -> Self {
+        let (pending_clock, allocated) = (table.clock.clone(), table.allocated);
+        let replica = Self { table, pending_clock, allocated, readable, ..Self::default() };
+        replica.update_readable();
         replica
     }
 
-    /// To be called after whatever may have changed whether it counts.
-    fn show(&self) {
-        self.mark.is(if self.counts() { Counts::Towards } else { Counts::Not });
+    /// Returns the durable state.
+    pub(crate) fn table(&self) -> &PartitionTable {
+        &self.table
     }
 
-    /// Fetches its own fields into the processor's cache.
-    pub(super) fn prefetch(&self) {
-        let PartitionTable { hash, index, recent, .. } = &self.table;
-        black_box((*hash, index.len(), recent.len(), self.minted, self.damage));
-        self.heads.prefetch();
+    /// Returns the clock that anti-entropy reports to peers.
+    pub(crate) fn reported_clock(&self) -> &DotSet {
+        if broken(Mutation::ExchangePendingClock) { &self.pending_clock } else { &self.table.clock }
     }
 
-    /// Fetches what they point to, as far as a key of this hash needs it.
-    pub(super) fn prefetch_key(&self, hash: u64) {
-        self.table.index.prefetch(hash);
-        self.table.recent.prefetch();
-        self.table.clock.prefetch();
-        self.pending_clock.prefetch();
-        self.heads.prefetch_key(hash);
+    pub(crate) fn pending_clock(&self) -> &DotSet {
+        &self.pending_clock
     }
 
-    /// What an update of `key` builds on.
-    pub(super) fn pending(&self, key: &Key) -> Loaded {
-        if let Some(pending) = self.keys.get(key) {
-            return Loaded::Known(pending.object.clone());
-        }
-        if self.is_dropping() {
-            return Loaded::Known(Object::default());
-        }
-        let candidates = self.candidates(key);
-        if candidates.is_empty() { Loaded::Known(Object::default()) } else { Loaded::OnDisk(candidates) }
+    /// Returns the highest dot counter allocated under the current actor.
+    pub(crate) fn allocated(&self) -> u64 {
+        self.allocated
     }
 
-    /// Where the key's durable record may lie; nowhere if there is none.
+    /// Returns how often the clock was reset or dropped in this process. A clock reported before a reset does not
+    /// describe the data after it: a missing object may have been discarded rather than superseded.
+    pub(crate) fn resets(&self) -> u32 {
+        self.resets
+    }
+
+    /// Returns whether the replica has durably finished bootstrapping.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.table.complete
+    }
+
+    /// Returns whether the replica will be complete once its appends in flight are durable.
+    pub(crate) fn is_completing(&self) -> bool {
+        self.completing
+    }
+
+    /// Returns whether the durable clock covers records that are lost.
+    pub(crate) fn is_corrupt(&self) -> bool {
+        self.corruption != Corruption::None
+    }
+
+    /// Returns whether the replica is complete and not corrupt.
+    pub(crate) fn is_healthy(&self) -> bool {
+        self.is_complete() && !self.is_corrupt()
+    }
+
+    /// Returns whether the replica counts towards read quorums and may coordinate (complete-replica rule).
+    pub(crate) fn is_readable(&self) -> bool {
+        self.is_healthy() || broken(Mutation::WipedCountsAtOnce) || broken(Mutation::ReadUnsynced)
+    }
+
+    /// Returns whether no append is in flight, so that the pending state equals the durable state.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.appends == 0
+    }
+
+    /// Returns whether the replica has no keys, durable or pending.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.table.index.is_empty() && self.pending_keys.is_empty()
+    }
+
+    /// Returns whether the keys may be dropped: the clock is durably empty and no append is in flight.
+    pub(crate) fn may_drop(&self) -> bool {
+        self.is_settled() && !self.is_corrupt() && self.table.clock.is_empty()
+    }
+
+    pub(super) fn is_dropping(&self) -> bool {
+        self.dropping
+    }
+
+    pub(super) fn needs_reset(&self) -> bool {
+        self.corruption == Corruption::Found
+    }
+
+    /// Returns a key's pending object if it has appends in flight.
+    pub(crate) fn pending_object(&self, key: &Key) -> Option<&Object> {
+        self.pending_keys.get(key).map(|pending| &pending.object)
+    }
+
+    /// Iterates over the keys with appends in flight, in ascending order.
+    pub(crate) fn pending_keys(&self) -> impl Iterator<Item = &Key> {
+        self.pending_keys.keys().into_iter()
+    }
+
     pub(super) fn candidates(&self, key: &Key) -> Candidates {
         self.table.index.candidates(key.hash64()).collect()
     }
 
-    /// The one live version that the key's durable record holds, if that is remembered.
-    pub(super) fn head(&self, key: &Key) -> Option<&Head> {
+    /// Returns whether a key's candidate records differ from `candidates`.
+    pub(super) fn has_moved(&self, key: &Key, candidates: &[RecordLocation]) -> bool {
+        !self.table.index.candidates(key.hash64()).eq(candidates.iter().copied())
+    }
+
+    /// Returns the only live version of a key's durable record, if it is cached.
+    pub(super) fn cached_version(&self, key: &Key) -> Option<&CachedVersion> {
         let hash = key.hash64();
-        self.heads.of(key, hash).filter(|head| self.table.index.holds(hash, head.place))
+        self.versions.get(key, hash).filter(|version| self.table.index.holds(hash, version.location))
     }
 
-    /// The object that this is the head of, with nothing for a value.
-    pub(super) fn outlined(&self, head: &Head, blank: &mut Blank) -> Object {
-        let leftover = self.table.residuals.get(&head.key).map(|leftover| (*leftover.dots).clone());
-        blank.object_of(head, leftover.unwrap_or_default())
+    /// Returns the state that an update of `key` builds on, if no disk read is needed. A cached version is sufficient
+    /// if the update `supersedes` it.
+    pub(super) fn base_in_memory(&self, key: &Key, supersedes: impl FnOnce(Dot) -> bool) -> Option<Base> {
+        if let Some(object) = self.pending_object(key) {
+            return Some(Base { object: object.clone(), ..Base::default() });
+        }
+        if self.dropping || self.table.index.candidates(key.hash64()).next().is_none() {
+            return Some(Base::default());
+        }
+        let cached = self.cached_version(key).filter(|cached| supersedes(cached.meta.dot))?;
+        let entry_hash = entry_hash(key, &[Version { dot: cached.meta.dot, content: () }]);
+        Some(Base {
+            object: self.residual_of(key),
+            superseded: Some(cached.meta),
+            previous: PreviousEntry { location: Some(cached.location), entry_hash },
+        })
     }
 
-    /// The key's pending object, if records of it are on their way.
-    pub(super) fn pending_object(&self, key: &Key) -> Option<Object> {
-        self.keys.get(key).map(|pending| pending.object.clone())
+    /// Returns an object with a key's durable residual context and no versions.
+    fn residual_of(&self, key: &Key) -> Object {
+        let residual = self.table.residuals.get(key).map(|residual| (*residual.dots).clone());
+        Object { versions: Versions::new(), residual: residual.unwrap_or_default() }
     }
 
-    /// Fills an object of the pending state.
-    pub(super) fn fill_pending(&self, object: Object) -> Filled {
-        object.fill(&self.pending_clock)
+    /// Fills an update's base with the pending clock. A superseded version appears only in the context.
+    pub(crate) fn fill_pending(&self, base: Base) -> Filled {
+        let mut state = base.object.fill(&self.pending_clock);
+        if let Some(version) = base.superseded {
+            state.context.insert(version.dot);
+        }
+        state
     }
 
-    /// Fills an object read from the durable state at this very instant.
-    pub(super) fn fill_durable(&self, object: Object) -> Filled {
+    /// Fills an object with the durable clock. The object must be the key's current durable record.
+    pub(crate) fn fill_durable(&self, object: Object) -> Filled {
         let pending = broken(Mutation::ReadPendingClock) || broken(Mutation::ClockNewerThanObject);
         object.fill(if pending { &self.pending_clock } else { &self.table.clock })
     }
 
-    /// The clock that exchanges show and join.
-    pub(super) fn shown_clock(&self) -> &DotSet {
-        if broken(Mutation::ExchangePendingClock) { &self.pending_clock } else { &self.table.clock }
+    /// Returns the durable state, without its value, of a key whose version is cached.
+    pub(super) fn durable_outline(&self, cached: &CachedVersion) -> Outline {
+        let mut context = self.fill_durable(self.residual_of(&cached.key)).context;
+        context.insert(cached.meta.dot);
+        Outline { versions: [Version { dot: cached.meta.dot, content: () }].into(), context }
     }
 
-    pub(super) fn pending_clock(&self) -> &DotSet {
-        &self.pending_clock
-    }
-
-    /// Keys with records on their way whose hash is in `from..=to`.
-    pub(super) fn pending_keys(&self, from: u64, to: u64) -> impl Iterator<Item = &Key> {
-        self.keys.keys().into_iter().filter(move |key| (from..=to).contains(&key.hash64()))
-    }
-
-    /// Has it no object, durable or on its way?
-    pub(super) fn is_bare(&self) -> bool {
-        self.table.index.is_empty() && self.keys.is_empty()
-    }
-
-    /// May count towards R and coordinate (PROTOCOL R6).
-    pub(super) fn counts(&self) -> bool {
-        self.is_whole() || broken(Mutation::WipedCountsAtOnce) || broken(Mutation::ReadUnsynced)
-    }
-
-    /// Complete, and no record is known to be lost.
-    pub(super) fn is_whole(&self) -> bool {
-        self.table.complete && self.damage == Damage::None
-    }
-
-    /// Will it be complete when all that is on its way is durable?
-    pub(super) fn becomes_complete(&self) -> bool {
-        self.completing
-    }
-
-    /// Records are lost, and the clock still claims them.
-    pub(super) fn is_damaged(&self) -> bool {
-        self.damage != Damage::None
-    }
-
-    /// How often the clock has become void in this process. What was shown before says nothing of what is read after:
-    /// an object that is here no more was given up, not superseded.
-    pub(super) fn voids(&self) -> u32 {
-        self.voids
-    }
-
-    /// Is what becomes durable here from now on behind the record that voids the clock, if there has to be one?
-    pub(super) fn takes_writes(&self) -> bool {
-        self.damage != Damage::Known
-    }
-
-    /// Records of this partition are lost.
-    pub(super) fn found_damaged(&mut self) {
-        self.damage = Damage::Known;
-        self.show();
-    }
-
-    /// The store goes on under a new actor, which has minted nothing. Dots that the old one has burnt stay gaps.
-    pub(super) fn renew(&mut self) {
-        self.table.allocated = 0;
-        self.minted = 0;
-        self.burnt = DotSet::EMPTY;
-    }
-
-    /// The record that voids the clock, if it has to be appended (PROTOCOL R8). It claims nothing: the dots of
-    /// live versions come back with the first record of their keys (docs/decisions/0025).
-    pub(super) fn take_reset(&mut self) -> Option<Body> {
-        if self.damage != Damage::Known {
-            return None;
-        }
-        if broken(Mutation::RepairKeepsClock) {
-            self.damage = Damage::None;
-            self.show();
-            return None;
-        }
-        Some(Body::Reset { clock: DotSet::EMPTY })
-    }
-
-    /// Do the keys in the table count for nothing that is appended now?
-    pub(super) fn is_dropping(&self) -> bool {
-        self.keeps == Keeps::Nothing
-    }
-
-    /// May all keys go? Not before their clock is void, durably, nor while anything of them is on its way.
-    pub(super) fn may_drop(&self) -> bool {
-        self.is_settled() && !self.is_damaged() && self.table.clock.is_empty()
-    }
-
-    /// No record is on its way: pending and durable are the same.
-    pub(super) fn is_settled(&self) -> bool {
-        self.appended == 0
-    }
-
-    /// The next dot of `actor`. A crash before it is durable hands it out again, which is right: until
-    /// then it has never left the node.
-    pub(super) fn mint(&mut self, actor: Actor) -> Dot {
-        self.minted += 1;
-        Dot { actor, counter: self.minted }
-    }
-
-    /// The highest counter handed out.
-    pub(super) fn minted(&self) -> u64 {
-        self.minted
-    }
-
-    /// A record that closes the burnt dots, to be appended before anything else is minted.
-    pub(super) fn take_void(&mut self) -> Option<Body> {
-        if self.burnt.is_empty() {
-            return None;
-        }
-        Some(Body::Void { dots: std::mem::take(&mut self.burnt), allocated: self.minted })
-    }
-
-    /// The new state of `key`, stripped, as the record to append.
-    pub(super) fn object_body(&self, key: &Key, state: Filled, dots: DotSet, minted: Option<u64>) -> Body {
+    /// Builds the record for a key's new state, stripped against the pending clock and `dots`.
+    pub(crate) fn object_body(&self, key: Key, state: Filled, dots: DotSet, allocated: Option<u64>) -> Body {
         let dots = if broken(Mutation::NoClockOnDelete) && state.versions.is_empty() { DotSet::EMPTY } else { dots };
         let object = if state.context.is_subset_of_union(&self.pending_clock, &dots) {
-            // Nearly always: the record brings what its clock lacks.
+            // The common case, which avoids copying the clock.
             Object { versions: state.versions, residual: DotSet::EMPTY }
         } else {
             let mut clock = self.pending_clock.clone();
             clock.union(&dots);
             state.strip(&clock)
         };
-        Body::Object { key: key.clone(), object, dots, allocated: minted }
+        Body::Object { key, object, dots, allocated }
     }
 
-    /// Plays a record into the pending state. `slot` is what the durable state holds for its key.
-    pub(super) fn append(&mut self, body: &Body, slot: PreviousEntry) {
-        self.appended += 1;
-        let slot = if self.is_dropping() { PreviousEntry::default() } else { slot };
+    /// Allocates the next dot. After a crash, a dot that never became durable is allocated again. That is safe because
+    /// it never left the node.
+    pub(super) fn allocate(&mut self, actor: Actor) -> Dot {
+        self.allocated += 1;
+        Dot { actor, counter: self.allocated }
+    }
+
+    /// Takes the dots of failed appends, which must be recorded before another dot is allocated.
+    pub(super) fn take_aborted(&mut self) -> Option<DotSet> {
+        (!self.aborted.is_empty()).then(|| std::mem::take(&mut self.aborted))
+    }
+
+    /// Restarts the dot counter for a new actor. The old actor's aborted dots remain gaps in the clock.
+    pub(super) fn reset_counter(&mut self) {
+        self.table.allocated = 0;
+        self.allocated = 0;
+        self.aborted = DotSet::EMPTY;
+    }
+
+    /// Applies a record to the pending state. `previous` is the durable index entry of the record's key.
+    pub(super) fn append(&mut self, body: &Body, previous: PreviousEntry) {
+        self.appends += 1;
+        let previous = if self.dropping { PreviousEntry::default() } else { previous };
         match body {
             Body::Object { key, object, dots, .. } => {
                 self.pending_clock.union(dots);
-                self.keys.append(key, object.clone(), slot);
+                self.pending_keys.append(key, object.clone(), previous);
             }
             Body::Join { dots } | Body::Void { dots, .. } => self.pending_clock.union(dots),
             Body::Reset { clock } => {
                 self.pending_clock.clone_from(clock);
-                self.damage = Damage::Voiding;
+                self.corruption = Corruption::Resetting;
                 self.completing = false;
-                self.show();
+                self.update_readable();
             }
             Body::Drop => {
                 self.pending_clock = DotSet::EMPTY;
-                self.keeps = Keeps::Nothing;
+                self.dropping = true;
             }
             Body::Complete => self.completing = true,
             Body::Hint(_) | Body::HintDone { .. } => {}
         }
     }
 
-    /// Keeps the heads of no more keys than so many.
-    pub(super) fn keep_heads(&mut self, most: usize) {
-        self.heads.keep(most);
-    }
-
-    /// The oldest appended record is durable: it becomes visible to readers.
-    pub(super) fn publish(&mut self, record: &Record, place: RecordLocation) {
-        self.appended = self.appended.saturating_sub(1);
-        match record.body {
-            Body::Reset { .. } => {
-                self.voids += 1;
-                self.heads = Heads::default();
-                if self.damage == Damage::Voiding {
-                    self.damage = Damage::None;
+    /// Applies the oldest record in flight to the durable state. `actor` is the actor under which it was appended.
+    pub(super) fn commit(&mut self, cx: &Context, record: &Record, location: RecordLocation, actor: Actor) {
+        self.appends = self.appends.saturating_sub(1);
+        let allocated = self.table.allocated;
+        match &record.body {
+            Body::Object { key, object, .. } => {
+                let previous = self.pending_keys.get(key).map(|pending| pending.previous.clone()).unwrap_or_default();
+                let entry = self.table.apply(record, location, &previous);
+                self.pending_keys.commit(key, entry);
+                if let [version] = object.versions.as_slice() {
+                    let meta = VersionMeta { dot: version.dot, written_at: version.content.written_at };
+                    self.versions.insert(key.hash64(), CachedVersion { key: key.clone(), location, meta });
                 }
             }
-            Body::Drop => {
-                self.voids += 1;
-                self.heads = Heads::default();
-                self.keeps = Keeps::Keys;
-            }
+            _ => self.commit_metadata(record, location),
+        }
+        if actor != cx.me.actor {
+            // The record's counter belongs to the previous actor.
+            self.table.allocated = allocated;
+        }
+        self.table.forget_recent(cx.config.recent_dots);
+        self.versions.truncate(cx.config.cached_versions);
+    }
+
+    fn commit_metadata(&mut self, record: &Record, location: RecordLocation) {
+        match record.body {
+            Body::Reset { .. } if self.corruption == Corruption::Resetting => self.corruption = Corruption::None,
+            Body::Drop => self.dropping = false,
             Body::Complete => self.completing = false,
             _ => {}
         }
-        let Some(key) = record.body.slot_key() else {
-            self.table.apply(record, place, &PreviousEntry::default());
-            return self.show();
-        };
-        let before = self.keys.get(key).map(|pending| pending.slot.clone()).unwrap_or_default();
-        let now = self.table.apply(record, place, &before);
-        if let Body::Object { object, .. } = &record.body
-            && let [version] = object.versions.as_slice()
-        {
-            let (dot, written_at) = (version.dot, version.content.written_at);
-            self.heads.remember(key.hash64(), Head { key: key.clone(), place, dot, written_at });
+        if matches!(record.body, Body::Reset { .. } | Body::Drop) {
+            self.resets += 1;
+            self.versions = VersionCache::default();
         }
-        self.keys.publish(key, now);
+        self.table.apply(record, location, &PreviousEntry::default());
+        self.update_readable();
     }
 
-    /// Compaction has copied a key's durable record.
-    pub(super) fn relocate(&mut self, key: &Key, from: RecordLocation, to: RecordLocation) {
-        self.table.relocate(key, from, to);
-        let slot = self.keys.get_mut(key).map(|pending| &mut pending.slot);
-        if let Some(place) = slot.and_then(|slot| slot.location.as_mut()).filter(|place| place.is_same_record(&from)) {
-            *place = to;
+    /// Discards the pending state after a failed append. Its dots are aborted and never allocated again (failed-append
+    /// rule).
+    pub(super) fn roll_back(&mut self, actor: Actor) {
+        if self.corruption == Corruption::Resetting {
+            self.corruption = Corruption::Found;
         }
-    }
-
-    /// An append failed: everything behind it is void, and pending becomes durable again. Dots minted
-    /// and lost are burnt, never handed out again (PROTOCOL R3).
-    pub(super) fn void(&mut self, actor: Actor) {
-        self.appended = 0;
-        if self.damage == Damage::Voiding {
-            self.damage = Damage::Known;
-        }
-        self.keeps = Keeps::Keys;
-        self.completing = false;
-        self.keys = PendingKeys::default();
+        (self.appends, self.dropping, self.completing) = (0, false, false);
+        self.pending_keys = PendingKeys::default();
         self.pending_clock = self.table.clock.clone();
         let mut lost = Intervals::default();
-        lost.insert_range(self.table.allocated + 1, self.minted);
-        self.burnt = DotSet::default();
-        self.burnt.insert_all(actor, &lost);
+        lost.insert_range(self.table.allocated + 1, self.allocated);
+        self.aborted = DotSet::default();
+        self.aborted.insert_all(actor, &lost);
+    }
+
+    /// Updates the location of a key's durable record after compaction has copied it.
+    pub(super) fn relocate(&mut self, key: &Key, from: RecordLocation, to: RecordLocation) {
+        self.table.relocate(key, from, to);
+        let location = self.pending_keys.get_mut(key).and_then(|pending| pending.previous.location.as_mut());
+        if let Some(location) = location.filter(|location| location.is_same_record(&from)) {
+            *location = to;
+        }
+    }
+
+    pub(super) fn mark_corrupt(&mut self) {
+        self.corruption = Corruption::Found;
+        self.update_readable();
+    }
+
+    /// Clears the corruption without resetting the clock. Only for [`Mutation::RepairKeepsClock`].
+    pub(super) fn skip_reset(&mut self) {
+        if self.needs_reset() {
+            self.corruption = Corruption::None;
+            self.update_readable();
+        }
+    }
+
+    /// Must be called after every change that may affect [`Replica::is_readable`].
+    fn update_readable(&self) {
+        if self.is_readable() { self.readable.set() } else { self.readable.clear() }
+    }
+
+    /// Loads the replica's inline fields into the CPU cache.
+    pub(super) fn prefetch(&self) {
+        let PartitionTable { hash, index, recent, .. } = &self.table;
+        black_box((*hash, index.len(), recent.len(), self.allocated, self.corruption));
+        self.versions.prefetch();
+    }
+
+    /// Loads the heap data that a key with this hash needs into the CPU cache.
+    pub(super) fn prefetch_key(&self, hash: u64) {
+        self.table.index.prefetch(hash);
+        self.table.recent.prefetch();
+        self.table.clock.prefetch();
+        self.pending_clock.prefetch();
+        self.versions.prefetch_key(hash);
     }
 }

@@ -1,78 +1,111 @@
-//! The partitions that a shard has to do with, by their numbers.
+//! The map from partition ids to a shard's replicas.
 
+use super::readable::ReadablePartitions;
 use super::replica::Replica;
 use crate::ring::{PartitionId, Partitioning};
+use crate::store::{PartitionTable, Recovered};
 use std::collections::BTreeMap;
 
-/// One is looked up a dozen times for everything that happens: each has a place of its own, and lies elsewhere, so that what a
-/// look-up passes over stays in the processor's cache.
+/// Replicas by partition. Every request needs about a dozen lookups, so this is a vector of boxes: the vector is small
+/// enough to stay in the CPU cache.
 #[derive(Debug, Default)]
 pub(super) struct Replicas {
-    /// At their numbers.
-    placed: Vec<Option<Box<Replica>>>,
-    /// Of numbers that no cluster has: a peer or a disk may name any.
-    strange: BTreeMap<PartitionId, Box<Replica>>,
+    by_id: Vec<Option<Box<Replica>>>,
+    /// Ids of [`Partitioning::MAX_COUNT`] and above. No cluster has them, but a peer or a log record may name any id.
+    out_of_range: BTreeMap<PartitionId, Box<Replica>>,
+    readable: ReadablePartitions,
+    /// Whether a partition without a table is complete, which holds for a store that was created with its cluster.
+    complete_by_default: bool,
 }
 
 impl Replicas {
+    pub(super) fn new(readable: ReadablePartitions, recovered: &Recovered) -> Self {
+        Self { readable, complete_by_default: recovered.complete_by_default, ..Self::default() }
+    }
+
+    pub(super) fn readable(&self) -> &ReadablePartitions {
+        &self.readable
+    }
+
+    pub(super) fn complete_by_default(&self) -> bool {
+        self.complete_by_default
+    }
+
     pub(super) fn get(&self, partition: PartitionId) -> Option<&Replica> {
-        match self.placed.get(partition.0 as usize) {
-            Some(placed) => placed.as_deref(),
-            None => self.strange.get(&partition).map(Box::as_ref),
+        match self.by_id.get(partition.0 as usize) {
+            Some(replica) => replica.as_deref(),
+            None => self.out_of_range.get(&partition).map(Box::as_ref),
         }
     }
 
     pub(super) fn get_mut(&mut self, partition: PartitionId) -> Option<&mut Replica> {
-        match self.placed.get_mut(partition.0 as usize) {
-            Some(placed) => placed.as_deref_mut(),
-            None => self.strange.get_mut(&partition).map(Box::as_mut),
+        match self.by_id.get_mut(partition.0 as usize) {
+            Some(replica) => replica.as_deref_mut(),
+            None => self.out_of_range.get_mut(&partition).map(Box::as_mut),
         }
     }
 
-    /// The one there is, or a new one.
-    pub(super) fn get_or_make(&mut self, partition: PartitionId, make: impl FnOnce() -> Replica) -> &mut Replica {
+    pub(super) fn recover(&mut self, partition: PartitionId, table: PartitionTable) {
+        self.get_or_insert_with(partition, || table);
+    }
+
+    pub(super) fn get_or_create(&mut self, partition: PartitionId) -> &mut Replica {
+        let complete = self.complete_by_default;
+        self.get_or_insert_with(partition, || {
+            let mut table = PartitionTable::default();
+            table.complete = complete;
+            table
+        })
+    }
+
+    fn get_or_insert_with(&mut self, partition: PartitionId, table: impl FnOnce() -> PartitionTable) -> &mut Replica {
+        let create = || Box::new(Replica::new(table(), self.readable.flag(partition)));
         if partition.0 >= Partitioning::MAX_COUNT {
-            return self.strange.entry(partition).or_insert_with(|| Box::new(make()));
+            return self.out_of_range.entry(partition).or_insert_with(create);
         }
         let at = partition.0 as usize;
-        if at >= self.placed.len() {
-            self.placed.resize_with(at + 1, || None);
+        if at >= self.by_id.len() {
+            self.by_id.resize_with(at + 1, || None);
         }
-        #[expect(clippy::indexing_slicing, reason = "lengthened to hold this very place")]
-        self.placed[at].get_or_insert_with(|| Box::new(make()))
+        #[expect(clippy::indexing_slicing, reason = "the vector was just extended to this index")]
+        self.by_id[at].get_or_insert_with(create)
     }
 
-    /// With their partitions, ascending.
+    /// Iterates in ascending partition order.
     pub(super) fn iter(&self) -> impl Iterator<Item = (PartitionId, &Replica)> {
-        let placed = (0..).map(PartitionId).zip(&self.placed);
-        let placed = placed.filter_map(|(partition, replica)| Some((partition, replica.as_deref()?)));
-        placed.chain(self.strange.iter().map(|(partition, replica)| (*partition, replica.as_ref())))
+        let in_range = (0..).map(PartitionId).zip(&self.by_id);
+        let in_range = in_range.filter_map(|(partition, replica)| Some((partition, replica.as_deref()?)));
+        in_range.chain(self.out_of_range.iter().map(|(partition, replica)| (*partition, replica.as_ref())))
     }
 
-    /// Ascending by partition.
+    /// Iterates in ascending partition order.
     pub(super) fn values_mut(&mut self) -> impl Iterator<Item = &mut Replica> {
-        self.placed.iter_mut().flatten().chain(self.strange.values_mut()).map(Box::as_mut)
+        self.by_id.iter_mut().flatten().chain(self.out_of_range.values_mut()).map(Box::as_mut)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::causal::Actor;
 
     #[test]
-    fn each_has_its_own_whatever_its_number() {
+    fn every_partition_id_has_its_own_replica() {
         let mut replicas = Replicas::default();
-        let numbers = [7, 0, u32::MAX, Partitioning::MAX_COUNT - 1, Partitioning::MAX_COUNT].map(PartitionId);
-        for (minted, partition) in (1..).zip(numbers) {
+        let ids = [7, 0, u32::MAX, Partitioning::MAX_COUNT - 1, Partitioning::MAX_COUNT].map(PartitionId);
+        for (dots, partition) in (1..).zip(ids) {
             assert!(replicas.get(partition).is_none() && replicas.get_mut(partition).is_none());
-            replicas.get_or_make(partition, Replica::default).table.allocated = minted;
-            replicas.get_or_make(partition, || panic!("there is one")).table.allocated *= 10;
+            for _ in 0..dots * 10 {
+                replicas.get_or_create(partition).allocate(Actor(1));
+            }
         }
-        let minted = |replica: &Replica| replica.table.allocated;
-        assert_eq!(numbers.map(|partition| replicas.get(partition).map(minted)), [10, 20, 30, 40, 50].map(Some));
-        let all: Vec<_> = replicas.iter().map(|(partition, replica)| (partition.0, minted(replica))).collect();
+        assert_eq!(
+            ids.map(|partition| replicas.get(partition).map(Replica::allocated)),
+            [10, 20, 30, 40, 50].map(Some)
+        );
+        let all: Vec<_> = replicas.iter().map(|(partition, replica)| (partition.0, replica.allocated())).collect();
         let last = Partitioning::MAX_COUNT;
         assert_eq!(all, [(0, 20), (7, 10), (last - 1, 40), (last, 50), (u32::MAX, 30)]);
-        assert_eq!(replicas.values_mut().map(|replica| minted(replica)).collect::<Vec<_>>(), [20, 10, 40, 50, 30]);
+        assert_eq!(replicas.values_mut().map(|replica| replica.allocated()).collect::<Vec<_>>(), [20, 10, 40, 50, 30]);
     }
 }

@@ -1,130 +1,97 @@
-//! How old is what a node has, compared with what others have? (PROTOCOL R8, R9; docs/sealing.md)
+//! Blocks writes to a restored replica until its clock has been checked against actor GC.
 //!
-//! ```text
-//! a backup's clock -> a complete owner, or every other, has shown its own -> writes are taken -> filled
-//!                 \-> an owner has sealed what this one does not know     -> the clock is void
-//! ```
-//!
-//! A backup comes from a time that nobody tells it, and a node with an empty directory has forgotten which epochs were sealed. Until
-//! its partitions are filled such a node mints under the last epoch, which never is; the actor is on the disk, so a restart
-//! knows it, too.
+//! A backup may predate an actor GC. It may then hold a version that no other replica has, with a context that
+//! supersedes a version which the others still have. Merging the two states would remove both versions. So the restored
+//! clock is first compared with the other owners' clocks, and it is reset if their GC watermark is higher (clock-reset
+//! rule). Writes accepted before that could lose their context in the reset.
 
-use super::ActorGcMode;
-use super::shard::{Shard, Turn};
+use super::replica::Replica;
+use super::replicas::Replicas;
 use crate::base::{Mutation, NodeId, broken};
-use crate::causal::{Actor, DotSet};
+use crate::control::ActorGcMode;
+use crate::node::context::Context;
 use crate::replication::ClockReport;
 use crate::ring::PartitionId;
+use crate::store::{OpenOutcome, PartitionTable, Recovered, RotationReason};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a shard knows of its own time.
+/// The bootstrapping partitions whose clock may come from a backup.
+#[derive(Debug)]
+pub(super) struct RestoreFence {
+    /// Whether the store was restored, by this process or by an earlier one that did not finish bootstrapping.
+    restored: bool,
+    partitions: BTreeMap<PartitionId, Checks>,
+}
+
+/// The owners that a restored clock has been compared with.
 #[derive(Debug, Default)]
-pub(super) struct Dating {
-    /// Partitions that fill under a clock that may be a backup's.
-    backups: BTreeMap<PartitionId, Compared>,
-    /// The newest epoch that others have shown to mint in, or to have sealed everything before; none if none has shown a
-    /// clock.
-    heard: Option<u64>,
-    time: OwnTime,
+struct Checks {
+    owners: BTreeSet<NodeId>,
+    any_complete: bool,
 }
 
-/// Who has shown its clock of a partition.
-#[derive(Debug, Default)]
-struct Compared {
-    with: BTreeSet<NodeId>,
-    complete: BTreeSet<NodeId>,
+/// The result of comparing a local clock with a peer's.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RestoredClock {
+    Usable,
+    /// The local clock comes from a backup that predates an actor GC. It must be reset.
+    Stale,
 }
 
-/// Does a node that has drawn an actor of the last epoch know by now which it is?
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) enum OwnTime {
-    #[default]
-    Unknown,
-    Known,
-}
-
-impl Dating {
-    /// The partition fills, and its clock may be a backup's.
-    pub(super) fn begins(&mut self, partition: PartitionId) {
-        self.backups.insert(partition, Compared::default());
+impl RestoreFence {
+    pub(super) fn new(recovered: &Recovered) -> Self {
+        let restored = recovered.outcome == OpenOutcome::NewActor { reason: RotationReason::Restored };
+        Self { restored: restored || recovered.actor.is_provisional(), partitions: BTreeMap::new() }
     }
 
-    /// The partition's clock claims nothing that is not of now.
-    pub(super) fn claims_nothing(&mut self, partition: PartitionId) {
-        self.backups.remove(&partition);
-    }
-
-    /// Whether the node may go on under an actor of the newest epoch.
-    pub(super) fn time(&self) -> OwnTime {
-        self.time
-    }
-}
-
-impl Shard {
-    /// An owner shows its clock. If it has sealed what a backup's does not know, the replica may have a version that nobody else
-    /// has, and know that one to have superseded what the others still show: merged, both would go. So its clock becomes
-    /// void before anything is taken from anybody, and each version speaks for itself.
-    pub(super) fn date(&mut self, turn: &mut Turn<'_>, from: NodeId, source: Actor, report: &ClockReport) {
-        let epoch = if source.is_provisional() { 0 } else { source.epoch() };
-        self.dating.heard = self.dating.heard.max(Some(epoch.max(report.clock.gc_watermark())));
-        let partition = report.partition;
-        if !self.fills_from_backup(partition) {
-            return;
+    pub(super) fn recover(&mut self, partition: PartitionId, table: &PartitionTable) {
+        if self.restored && !table.complete {
+            self.partitions.insert(partition, Checks::default());
         }
-        if report.clock.gc_watermark() > self.replica(partition).pending_clock().gc_watermark()
-            && !broken(Mutation::SealedOverBackup)
+    }
+
+    /// Removes the fence from a partition whose clock is being reset.
+    pub(super) fn lift(&mut self, partition: PartitionId) {
+        self.partitions.remove(&partition);
+    }
+
+    pub(super) fn compare(
+        &mut self,
+        cx: &Context,
+        replicas: &Replicas,
+        peer: NodeId,
+        report: &ClockReport,
+    ) -> RestoredClock {
+        if let Some(checks) = self.partitions.get_mut(&report.partition)
+            && let Some(replica) = bootstrapping(cx, replicas, report.partition)
         {
-            return self.give_up(turn, partition);
+            if report.clock.gc_watermark() > replica.pending_clock().gc_watermark()
+                && !broken(Mutation::SealedOverBackup)
+            {
+                return RestoredClock::Stale;
+            }
+            checks.owners.insert(peer);
+            checks.any_complete |= report.complete;
         }
-        let Some(compared) = self.dating.backups.get_mut(&partition) else { return };
-        compared.with.insert(from);
-        if report.complete {
-            compared.complete.insert(from);
+        RestoredClock::Usable
+    }
+
+    /// Returns whether a partition must refuse writes. A comparison with one complete owner lifts the fence. If all
+    /// owners were restored, it takes a comparison with each of them.
+    pub(super) fn blocks(&self, cx: &Context, replicas: &Replicas, partition: PartitionId) -> bool {
+        let Some(checks) = self.partitions.get(&partition) else { return false };
+        if cx.config.actor_gc == ActorGcMode::Never
+            || bootstrapping(cx, replicas, partition).is_none()
+            || broken(Mutation::BackupUndated)
+        {
+            return false;
         }
+        let is_unchecked = |node: &NodeId| !cx.view.layouts.declared_dead(*node) && !checks.owners.contains(node);
+        !checks.any_complete && cx.other_replicas(partition).iter().any(is_unchecked)
     }
+}
 
-    fn fills_from_backup(&self, partition: PartitionId) -> bool {
-        self.dating.backups.contains_key(&partition) && self.is_replica(partition) && self.fills(partition)
-    }
-
-    /// May the partition take writes? What a backup takes before it knows its time would count as lost with its clock. A complete
-    /// owner knows it; where all have come from backups, they know it together.
-    pub(super) fn is_dated(&self, partition: PartitionId) -> bool {
-        let unsealed = self.timings.actor_gc == ActorGcMode::Never;
-        if unsealed || !self.fills_from_backup(partition) || broken(Mutation::BackupUndated) {
-            return true;
-        }
-        let Some(compared) = self.dating.backups.get(&partition) else { return true };
-        let others = self.replicas(partition).into_iter();
-        let mut others = others.filter(|node| *node != self.me.node && !self.view.layouts.declared_dead(*node));
-        !compared.complete.is_empty() || others.all(|node| compared.with.contains(&node))
-    }
-
-    /// Does the context claim epochs that are still minted in? Then it is from before this cluster went back in time, and would
-    /// supersede what nobody had seen.
-    pub(super) fn is_of_later(&self, seen: &DotSet) -> bool {
-        let epoch = self.view.layouts.newest().epoch.min(self.me.actor.epoch());
-        seen.gc_watermark() > epoch && !broken(Mutation::ContextOfLater)
-    }
-
-    /// Does the node mint in the last epoch, since it does not know its own?
-    pub(super) fn is_timeless(&self) -> bool {
-        self.me.actor.is_provisional()
-    }
-
-    /// To be called now and then: a node of the last epoch knows its time once all that it owns counts, everyone goes by the
-    /// newest version, and nobody has shown a newer epoch. Whoever seals had to wait for an actor of the epoch from
-    /// all, so any of them shows it.
-    pub(super) fn tell_the_time(&mut self) {
-        if !self.is_timeless() {
-            return;
-        }
-        let layouts = &self.view.layouts;
-        let alone = layouts.active_members().into_iter().all(|node| node == self.me.node);
-        let is_newest = self.dating.heard.map_or(alone, |heard| heard <= layouts.newest().epoch);
-        let mut own = layouts.newest().partitioning.all().filter(|partition| self.is_replica(*partition));
-        let whole = own.all(|partition| self.counting.counts(partition));
-        let known = is_newest && whole && layouts.is_settled();
-        self.dating.time = if known { OwnTime::Known } else { OwnTime::Unknown };
-    }
+/// Returns a partition's replica if this node owns it and is still bootstrapping it.
+fn bootstrapping<'a>(cx: &Context, replicas: &'a Replicas, partition: PartitionId) -> Option<&'a Replica> {
+    replicas.get(partition).filter(|replica| cx.is_replica(partition) && !replica.is_complete())
 }

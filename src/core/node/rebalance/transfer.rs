@@ -1,109 +1,104 @@
-//! What the filling of replicas has come to, for whoever watches it.
+//! Bootstrap statistics for status pages and metrics.
 
-use super::shard::{Shard, Turn};
 use crate::base::{NodeId, Time};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// What one node has sent to replicas that fill, since this process began.
+/// The data that one source has sent to this node's bootstrapping replicas since the process started.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Transfer {
-    /// Copies of partitions that are here now as whole as it had them.
+    /// Number of partitions copied completely.
     pub copies: u64,
-    /// Objects.
+    /// Number of objects received.
     pub objects: u64,
-    /// Their keys and versions.
+    /// Total size of their keys and versions.
     pub bytes: u64,
-    /// Copies that ended before they were whole, to be begun again.
+    /// Number of partition copies that failed and must be repeated.
     pub retries: u64,
-    /// Why the last of these did; none once a copy has become whole since.
+    /// The reason for the last failure. Cleared when a copy completes.
     pub last_error: Option<TransferError>,
 }
 
-/// Why a copy has ended before it was whole.
+/// The reason why copying a partition from a source failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum TransferError {
-    /// Messages were lost, or the other node is stuck.
-    #[error("no answer in time")]
+    /// Messages were lost, or the source is stuck.
+    #[error("the request timed out")]
     Timeout,
-    /// It could not read what it was asked for, or does not hold the partition any more.
-    #[error("it could not read what it was asked for")]
+    /// The source failed to read the data, or no longer owns the partition.
+    #[error("the source could not read the requested data")]
     Unreadable,
-    /// Its process is another one, or its disk.
-    #[error("it has started anew")]
+    /// The source's process or actor has changed.
+    #[error("the source restarted")]
     Restarted,
-    /// It has lost data meanwhile, or given the partition up.
-    #[error("its clock of the partition has become void")]
+    /// The source has lost data or given up the partition.
+    #[error("the source reset its partition clock")]
     ClockReset,
-    /// An answer that brings nothing on.
-    #[error("it answered with nothing that was asked for")]
+    /// A response did not advance the copy.
+    #[error("the source returned none of the requested data")]
     NoProgress,
-    /// It cannot be reached.
-    #[error("it is down")]
+    /// The source is unreachable.
+    #[error("the source is down")]
     Down,
-    /// This node could not read or append.
-    #[error("this node's own store refused")]
+    /// This node failed to read or store an object.
+    #[error("the local store could not apply the data")]
     LocalStore,
 }
 
-/// How the filling goes, by source, and since when it does not.
+/// One shard's bootstrap statistics.
 #[derive(Debug, Default)]
-pub(super) struct TransferProgress {
+pub(crate) struct TransferProgress {
     sources: BTreeMap<NodeId, Transfer>,
-    /// Since when nothing has come on; none while nothing can.
+    /// The time of the last progress, or `None` while no bootstrap can run.
     progress_at: Option<Time>,
     idle: Duration,
 }
 
 impl TransferProgress {
-    /// So much came from this node.
-    pub(super) fn came(&mut self, from: NodeId, objects: u64, bytes: u64) {
-        let transfer = self.sources.entry(from).or_default();
-        (transfer.objects, transfer.bytes) = (transfer.objects + objects, transfer.bytes + bytes);
-    }
-
-    /// Something is here that was not before; until then nothing more can be.
-    pub(super) fn advances(&mut self, until: Time) {
-        self.progress_at = Some(until);
-    }
-
-    /// A copy is whole.
-    pub(super) fn ended(&mut self, now: Time, from: NodeId) {
-        let transfer = self.sources.entry(from).or_default();
-        transfer.copies += 1;
-        transfer.last_error = None;
-        self.advances(now);
-    }
-
-    fn failed(&mut self, from: NodeId, why: TransferError) {
-        let transfer = self.sources.entry(from).or_default();
-        transfer.retries += 1;
-        transfer.last_error = Some(why);
-    }
-
-    /// Something is to be copied, and may be.
-    pub(super) fn waits(&mut self, now: Time) {
-        self.idle = now.since(*self.progress_at.get_or_insert(now));
-    }
-
-    /// Nothing is, or nothing may be.
-    pub(super) fn rests(&mut self) {
-        (self.progress_at, self.idle) = (None, Duration::ZERO);
-    }
-
-    /// By source.
-    pub(super) fn sources(&self) -> &BTreeMap<NodeId, Transfer> {
+    pub(crate) fn sources(&self) -> &BTreeMap<NodeId, Transfer> {
         &self.sources
     }
 
-    /// For how long nothing has come although something should, as of the last round of exchange.
-    pub(super) fn idle(&self) -> Duration {
+    /// Returns how long bootstrap had been stalled at the last anti-entropy round.
+    pub(crate) fn idle(&self) -> Duration {
         self.idle
+    }
+
+    pub(super) fn on_page(&mut self, from: NodeId, objects: u64, bytes: u64) {
+        let transfer = self.sources.entry(from).or_default();
+        transfer.objects += objects;
+        transfer.bytes += bytes;
+    }
+
+    /// Records progress. The stall timer starts again at `at`, which may be in the future.
+    pub(super) fn advance(&mut self, at: Time) {
+        self.progress_at = Some(at);
+    }
+
+    pub(super) fn on_completed(&mut self, now: Time, from: NodeId) {
+        let transfer = self.sources.entry(from).or_default();
+        transfer.copies += 1;
+        transfer.last_error = None;
+        self.advance(now);
+    }
+
+    pub(super) fn on_failure(&mut self, from: NodeId, error: TransferError) {
+        let transfer = self.sources.entry(from).or_default();
+        transfer.retries += 1;
+        transfer.last_error = Some(error);
+    }
+
+    pub(super) fn update_idle(&mut self, now: Time) {
+        self.idle = now.since(*self.progress_at.get_or_insert(now));
+    }
+
+    pub(super) fn reset_idle(&mut self) {
+        (self.progress_at, self.idle) = (None, Duration::ZERO);
     }
 }
 
 impl Transfer {
-    /// With what another shard of the node got from the same source.
+    /// Adds another shard's statistics for the same source.
     pub fn add(&mut self, other: &Transfer) {
         self.copies += other.copies;
         self.objects += other.objects;
@@ -113,45 +108,23 @@ impl Transfer {
     }
 }
 
-impl Shard {
-    /// A session ends without a join, for a reason that an operator wants to know of if a replica fills by it.
-    pub(super) fn fail_session(&mut self, turn: &mut Turn<'_>, id: u64, why: TransferError) {
-        if let Some((peer, partition)) = self.exchange.subject_of(id)
-            && self.fills(partition)
-        {
-            self.exchange.filling.transfers.failed(peer, why);
-        }
-        self.abort_session(turn, id);
-    }
-
-    /// Looks whether the filling comes on.
-    pub(super) fn watch_transfers(&mut self, now: Time) {
-        let own = self.own_partitions();
-        let waits = own.into_iter().any(|partition| self.fills(partition) && self.may_fill(partition));
-        match waits && !self.fills_pause() {
-            true => self.exchange.filling.transfers.waits(now),
-            false => self.exchange.filling.transfers.rests(),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn idle_is_the_time_since_anything_came_while_something_should() {
-        let mut transfers = TransferProgress::default();
+    fn idle_time_counts_from_the_last_progress() {
+        let mut progress = TransferProgress::default();
         let at = |seconds: u64| Time(seconds * 1_000_000);
-        transfers.waits(at(1));
-        transfers.waits(at(31));
-        assert_eq!(transfers.idle(), Duration::from_secs(30));
-        transfers.came(NodeId(1), 2, 99);
-        transfers.advances(at(40));
-        transfers.waits(at(41));
-        assert_eq!(transfers.idle(), Duration::from_secs(1));
-        transfers.rests();
-        transfers.waits(at(100));
-        assert_eq!(transfers.idle(), Duration::ZERO, "an hour's pause is no stall");
+        progress.update_idle(at(1));
+        progress.update_idle(at(31));
+        assert_eq!(progress.idle(), Duration::from_secs(30));
+        progress.on_page(NodeId(1), 2, 99);
+        progress.advance(at(40));
+        progress.update_idle(at(41));
+        assert_eq!(progress.idle(), Duration::from_secs(1));
+        progress.reset_idle();
+        progress.update_idle(at(100));
+        assert_eq!(progress.idle(), Duration::ZERO, "a pause is not a stall");
     }
 }

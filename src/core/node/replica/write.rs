@@ -1,163 +1,141 @@
-//! The replica's side: what it answers to coordinators.
+//! Stores the states that peers replicate to this node, and acknowledges them once they are durable.
 
-use super::appends::{After, Apply};
-use super::loads::{Look, UpdateStep};
-use super::shard::{Shard, Turn};
-use super::{DiskSpace, NodeEvent};
-use crate::base::{Key, Mutation, NodeId, broken};
-use crate::causal::{DotSet, Filled};
-use crate::replication::{KnownState, Message, ReadReply, Refusal, StoreReply, Want};
+use crate::base::limits::MAX_TIMEOUT_MS;
+use crate::base::{Mutation, NodeId, Time, broken};
+use crate::causal::{Actor, DotSet};
+use crate::node::context::{Context, DiskSpace, NodeEvent};
+use crate::node::local::{Completion, LocalStore, Merge, MergeOrigin, Merged, PendingAck, UpdateError};
+use crate::replication::{Message, Refusal, ReplicateRequest, StoreReply};
 use crate::ring::PartitionId;
-use crate::store::{Body, HintBody, PreviousEntry};
+use crate::store::{Body, HintBody};
+use std::collections::BTreeMap;
+use std::time::Duration;
 
-/// A state that another node sent.
-#[derive(Debug)]
-pub(super) struct Incoming {
-    pub(super) from: NodeId,
-    pub(super) request: u64,
-    pub(super) key: Key,
-    pub(super) state: Filled,
-    pub(super) dots: DotSet,
-    pub(super) layout: u64,
+/// Handles `Replicate` requests, whether they come from a write, read repair, hinted handoff or actor GC.
+#[derive(Debug, Default)]
+pub(crate) struct ReplicaService {
+    /// The bootstrapping peers that have pulled from this node, with their new actor and the time of their last pull.
+    /// Acknowledgements list them, so that coordinators stop counting copies on their previous disks
+    /// (acknowledgement-counting rule).
+    rebuilt: BTreeMap<NodeId, (Actor, Time)>,
 }
 
-/// What another node asks about a key.
-#[derive(Debug)]
-pub(super) struct Question {
-    pub(super) from: NodeId,
-    pub(super) request: u64,
-    pub(super) key: Key,
-    pub(super) known: Option<KnownState>,
-    pub(super) want: Want,
-    pub(super) layout: u64,
-}
-
-impl Shard {
-    pub(super) fn serve_read(&mut self, turn: &mut Turn<'_>, question: Question) {
-        let Question { from, request, key, known, want, layout } = question;
-        let (key, partition) = (&key, self.view.layout().partitioning.of(&key));
-        // Nobody reads by a version before all have it: this node has forgotten it, and may be an owner there.
-        let is_forgotten = layout > self.view.layouts.newest().version;
-        if is_forgotten || self.is_history(from, layout) || self.view.layouts.is_stale_non_member(from, layout) {
-            return turn.send(&[from], Message::ReadResponse { request, reply: ReadReply::NotReady });
-        }
-        let look = Look::Serve { to: from, request, known, want };
-        if !self.is_replica(partition) {
-            return self.look_hints(turn, partition, key, look);
-        }
-        if !self.replica(partition).counts() {
-            return turn.send(&[from], Message::ReadResponse { request, reply: ReadReply::NotReady });
-        }
-        self.look(turn, partition, key, look);
-    }
-
-    pub(super) fn answer_read(
+impl ReplicaService {
+    /// Merges a state into the local replica, or stores it as a hint if this node is a fallback.
+    pub(crate) fn serve_replicate(
         &mut self,
-        turn: &mut Turn<'_>,
-        to: NodeId,
-        request: u64,
-        known: Option<KnownState>,
-        want: Want,
-        state: Option<Filled>,
+        cx: &mut Context,
+        store: &mut LocalStore,
+        from: NodeId,
+        request: ReplicateRequest,
     ) {
-        let reply = match state {
-            Some(state) => reply_to(known, want, state),
-            None => ReadReply::Failed,
-        };
-        turn.send(&[to], Message::ReadResponse { request, reply });
-    }
-
-    /// A state to merge, or to hold for primaries that cannot be reached.
-    pub(super) fn serve_replicate(&mut self, turn: &mut Turn<'_>, incoming: Incoming, hint_for: Vec<NodeId>) {
-        let Incoming { from, request, key, state, dots, layout } = incoming;
-        let partition = self.view.layout().partitioning.of(&key);
-        if self.is_history(from, layout) {
-            return self.reply_refused(turn, from, request, Refusal::NotOwner);
+        let partition = cx.partition_of(&request.key);
+        let ack = PendingAck { to: from, request: request.request, actor: cx.me.actor };
+        if let Err(refusal) = admit(cx, store, partition, from, &request) {
+            return refuse(cx, ack, refusal);
         }
-        if self.space == DiskSpace::ReserveOnly && request != 0 && is_put(&state, &dots) {
-            return self.reply_refused(turn, from, request, Refusal::DiskFull);
-        }
-        if request != 0 && self.is_sealed(partition, &dots) && self.is_fenced(from) {
-            return self.reply_refused(turn, from, request, Refusal::Collected);
-        }
-        let after = After::Replied { to: from, request, actor: self.me.actor };
-        if self.is_replica(partition) {
-            if !hint_for.is_empty() && !self.stays_owner(partition, layout) {
-                return self.reply_refused(turn, from, request, Refusal::NotOwner);
+        let ReplicateRequest { key, state, dots, hint_for, .. } = request;
+        if cx.is_replica(partition) {
+            if let Some(result) = store.merge(cx, Merge { partition, key, state, dots, origin: MergeOrigin::Peer(ack) })
+            {
+                self.on_merge_result(cx, ack, result);
             }
-            let apply = Apply { key: key.clone(), state, dots, after };
-            return self.update(turn, partition, &key, UpdateStep::Apply(apply));
-        }
-        if hint_for.is_empty() || !self.may_stand_in(self.me.node) {
-            return self.reply_refused(turn, from, request, Refusal::NotOwner);
-        }
-        if !self.hints.has_room() {
-            turn.notice(NodeEvent::HintRefused);
-            return self.reply_refused(turn, from, request, Refusal::HintsFull);
-        }
-        let body = Body::Hint(HintBody { targets: hint_for, key, state, dots, allocated: None });
-        self.append(turn, partition, body, PreviousEntry::default(), after);
-    }
-
-    /// Somebody who goes by `layout` takes this owner for a fallback: is it the other who is behind? If not, the partition is about
-    /// to be given up here, and a copy in it would go with it (PROTOCOL R5).
-    fn stays_owner(&self, partition: PartitionId, layout: u64) -> bool {
-        let newest = self.view.layouts.newest();
-        layout <= newest.version && newest.is_primary(partition, self.me.node)
-    }
-
-    /// Do these dots lie below the floor here? No write waits for that any more, so they come from somebody who was away:
-    /// said to be durable, they would count as a copy.
-    fn is_sealed(&self, partition: PartitionId, dots: &DotSet) -> bool {
-        let floor = self.replicas.get(partition).map_or(0, |replica| replica.table.clock.gc_watermark());
-        floor > 0 && !dots.is_empty() && dots.is_subset(&DotSet::from_gc_watermark(floor))
-    }
-
-    /// Does the peer go by what no longer counts: a version that has ended, or its own life after it was declared dead?
-    /// Its quorums need not meet those of now (PROTOCOL R6).
-    pub(super) fn is_history(&self, peer: NodeId, layout: u64) -> bool {
-        let has_ended = layout < self.view.layouts.oldest().version;
-        (has_ended && self.is_fenced(peer)) || self.view.layouts.declared_dead(peer)
-    }
-
-    /// Is the peer kept from bringing what is sealed? Everyone is, for anybody may carry it (PROTOCOL R10).
-    fn is_fenced(&self, peer: NodeId) -> bool {
-        let only_the_dead = broken(Mutation::SealFencesOne);
-        !broken(Mutation::SealNoFence) && (!only_the_dead || self.view.layouts.declared_dead(peer))
-    }
-
-    /// A peer reports on a state it was sent: a write's, or a hint's.
-    pub(super) fn replicated(&mut self, turn: &mut Turn<'_>, from: NodeId, request: u64, reply: StoreReply) {
-        if self.writes.contains_key(&request) {
-            self.write_replicated(turn, from, request, reply);
-        } else if self.rechecks.contains_key(&request) {
-            self.rechecked(turn, from, request, reply);
+        } else if store.hints().has_room() {
+            let body = Body::Hint(HintBody { targets: hint_for, key, state, dots, allocated: None });
+            store.append(cx, partition, body, Completion::Acknowledge(ack));
         } else {
-            if matches!(reply, StoreReply::Durable { .. }) {
-                self.handed_on(from, request);
-            }
-            self.hint_answered(turn, from, request, &reply);
+            cx.emit(NodeEvent::HintRefused);
+            refuse(cx, ack, Refusal::HintsFull);
         }
+    }
+
+    pub(crate) fn on_merge_result(&mut self, cx: &mut Context, ack: PendingAck, result: Result<Merged, UpdateError>) {
+        match result {
+            Ok(Merged::Appended) => {}
+            Ok(Merged::AlreadyDurable) => self.acknowledge(cx, ack),
+            Err(UpdateError::Overloaded) => refuse(cx, ack, Refusal::Overloaded),
+            Err(UpdateError::NotOwner) => refuse(cx, ack, Refusal::NotOwner),
+            Err(UpdateError::Unreadable) => refuse(cx, ack, Refusal::Unreadable),
+            Err(UpdateError::TooLarge) => refuse(cx, ack, Refusal::DiskFull),
+        }
+    }
+
+    /// Responds that a state is durable on this node.
+    pub(crate) fn acknowledge(&mut self, cx: &mut Context, ack: PendingAck) {
+        let Some(request) = ack.request else { return };
+        // The sender was declared dead after this write arrived; refuse it.
+        if cx.view.layouts.declared_dead(ack.to) {
+            return refuse(cx, ack, Refusal::NotOwner);
+        }
+        // No write outlives the maximum timeout, so older entries cannot affect any quorum.
+        self.rebuilt.retain(|_, (_, at)| cx.now.time.since(*at) <= Duration::from_millis(MAX_TIMEOUT_MS));
+        let rebuilt = self.rebuilt.iter().map(|(node, (actor, _))| (*node, *actor)).collect();
+        cx.send(
+            &[ack.to],
+            Message::ReplicateResponse { request, reply: StoreReply::Durable { actor: ack.actor, rebuilt } },
+        );
+    }
+
+    /// Records a bootstrapping peer's actor. Must be called before any data is served to that peer.
+    pub(crate) fn record_rebuilt(&mut self, node: NodeId, actor: Actor, now: Time) {
+        self.rebuilt.insert(node, (actor, now));
     }
 }
 
-/// Does the state bring a value? Then somebody waits for its acknowledgement and can turn to another node; repair,
-/// for which nobody waits, goes on from the reserve.
-fn is_put(state: &Filled, dots: &DotSet) -> bool {
-    state.versions.iter().any(|version| dots.contains(version.dot))
+/// Responds that a state was not stored, if the sender wants a response.
+pub(crate) fn refuse(cx: &mut Context, ack: PendingAck, refusal: Refusal) {
+    if let Some(request) = ack.request {
+        cx.send(&[ack.to], Message::ReplicateResponse { request, reply: StoreReply::Refused(refusal) });
+    }
 }
 
-/// The shortest true answer (PROTOCOL R15).
-fn reply_to(known: Option<KnownState>, want: Want, state: Filled) -> ReadReply {
-    if let Some(known) = known.filter(|known| known.live_hash == state.live_hash()) {
-        return if known.context_hash == state.context.hash64() {
-            ReadReply::Same
-        } else {
-            ReadReply::SameVersions { context: state.context }
-        };
+/// Checks whether this node may store a replicated state.
+fn admit(
+    cx: &Context,
+    store: &LocalStore,
+    partition: PartitionId,
+    from: NodeId,
+    request: &ReplicateRequest,
+) -> Result<(), Refusal> {
+    let ReplicateRequest { request, state, dots, hint_for, layout, .. } = request;
+    if is_obsolete(cx, from, *layout) {
+        return Err(Refusal::NotOwner);
     }
-    match want {
-        Want::Values => ReadReply::State(state),
-        Want::Outline => ReadReply::Outline(state.outline()),
+    if request.is_some() {
+        // The sender of a new value can turn to another node. Deletes and read repair may use the disk reserve.
+        if store.space() == DiskSpace::ReserveOnly && state.versions.iter().any(|version| dots.contains(version.dot)) {
+            return Err(Refusal::DiskFull);
+        }
+        // Dots below the GC watermark would be ignored, so acknowledging them would count a copy that does not exist.
+        let watermark = store.get(partition).map_or(0, |replica| replica.table().clock.gc_watermark());
+        if watermark > 0
+            && !dots.is_empty()
+            && dots.is_subset(&DotSet::from_gc_watermark(watermark))
+            && is_fenced(cx, from)
+        {
+            return Err(Refusal::Collected);
+        }
     }
+    let accepted = if cx.is_replica(partition) {
+        // An owner that is addressed as a fallback accepts only if the sender's layout is the outdated one. Otherwise
+        // it is about to drop the partition, and the copy would be lost with it (hint-retention rule).
+        let newest = cx.view.layouts.newest();
+        hint_for.is_empty() || (*layout <= newest.version && newest.is_primary(partition, cx.me.node))
+    } else {
+        !hint_for.is_empty() && cx.may_hold_hints(cx.me.node)
+    };
+    if accepted { Ok(()) } else { Err(Refusal::NotOwner) }
+}
+
+/// Returns whether a peer uses a layout version that has ended, or has been declared dead. Its quorums may then not
+/// intersect the current ones (complete-replica rule).
+pub(super) fn is_obsolete(cx: &Context, peer: NodeId, layout: u64) -> bool {
+    let has_ended = layout < cx.view.layouts.oldest().version;
+    (has_ended && is_fenced(cx, peer)) || cx.view.layouts.declared_dead(peer)
+}
+
+/// Always true unless a mutation is active. Any peer may carry dots of collected actors, so all are fenced (actor-GC
+/// rule).
+fn is_fenced(cx: &Context, peer: NodeId) -> bool {
+    !broken(Mutation::SealNoFence) && (!broken(Mutation::SealFencesOne) || cx.view.layouts.declared_dead(peer))
 }

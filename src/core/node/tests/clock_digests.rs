@@ -4,13 +4,14 @@ use super::scene::{Letter, Scene, Wish, put, written};
 use crate::base::NodeId;
 use crate::causal::DotSet;
 use crate::node::NodeEvent;
-use crate::node::clock_digests::ROUNDS_PER_QUERY;
-use crate::replication::{Message, Sloppiness};
+use crate::node::anti_entropy::ROUNDS_PER_QUERY;
+use crate::replication::{AntiEntropyMessage, Message, ReplicateRequest, Sloppiness};
 
 /// Shorter than the scene's rounds are apart.
 const STEP_MS: u64 = 1_000_000;
 
-/// Everything that `asker` says in its next rounds, up to the beginning of the last one and what follows from it. Everybody is heard.
+/// Everything that `asker` says in its next rounds, up to the beginning of the last one and what follows from it.
+/// Everybody is heard.
 fn rounds(scene: &mut Scene, asker: NodeId, count: usize) -> Vec<Message> {
     let (nodes, mut said) = (scene.primaries(), Vec::new());
     for _ in 0..count {
@@ -31,8 +32,10 @@ fn rounds(scene: &mut Scene, asker: NodeId, count: usize) -> Vec<Message> {
 
 /// How many digests and how many queries.
 fn questions(said: &[Message]) -> (usize, usize) {
-    let digests = said.iter().filter(|message| matches!(message, Message::ClockDigest { .. }));
-    let queries = said.iter().filter(|message| matches!(message, Message::ClockQuery { .. }));
+    let digests =
+        said.iter().filter(|message| matches!(message, Message::AntiEntropy(AntiEntropyMessage::ClockDigest { .. })));
+    let queries =
+        said.iter().filter(|message| matches!(message, Message::AntiEntropy(AntiEntropyMessage::ClockQuery { .. })));
     (digests.count(), queries.count())
 }
 
@@ -85,7 +88,7 @@ fn equal_clocks_over_other_data_have_other_digests() {
     scene.flush(a);
     scene.deliver(a, b);
     for mut letter in scene.lose(a, c) {
-        let Message::Replicate { state, .. } = &mut letter.message else { continue };
+        let Message::Replicate(ReplicateRequest { state, .. }) = &mut letter.message else { continue };
         state.versions.clear();
         scene.hand_over(letter);
     }
@@ -105,9 +108,17 @@ fn an_answer_that_comes_twice_or_from_another_is_followed_once() {
         scene.wait(STEP_MS);
     }
     let (peer, other) = if scene.recipients(a) == [b] { (b, c) } else { (c, b) };
-    let [Letter { message: Message::ClockDigest { session, .. }, .. }] = scene.lose(a, peer)[..] else { panic!() };
+    let [Letter { message: Message::AntiEntropy(AntiEntropyMessage::ClockDigest { session, .. }), .. }] =
+        scene.lose(a, peer)[..]
+    else {
+        panic!()
+    };
     for from in [other, peer, peer] {
-        scene.hand_over(Letter { from, to: a, message: Message::ClocksDiffer { session } });
+        scene.hand_over(Letter {
+            from,
+            to: a,
+            message: Message::AntiEntropy(AntiEntropyMessage::ClocksDiffer { session }),
+        });
     }
     assert_eq!(scene.recipients(a), [peer]);
 }
@@ -118,9 +129,20 @@ fn an_answer_that_comes_rounds_later_is_followed() {
     let [a, b, _] = scene.primaries();
     come_to_rest(&mut scene);
     (0..16).for_each(|_| scene.wait(5 * STEP_MS));
-    let [Letter { message: Message::ClockDigest { session, .. }, .. }, _, ..] = scene.lose(a, b)[..] else { panic!() };
-    scene.hand_over(Letter { from: b, to: a, message: Message::ClocksDiffer { session } });
-    assert!(matches!(scene.lose(a, b)[..], [Letter { message: Message::ClockQuery { .. }, .. }]));
+    let [Letter { message: Message::AntiEntropy(AntiEntropyMessage::ClockDigest { session, .. }), .. }, _, ..] =
+        scene.lose(a, b)[..]
+    else {
+        panic!()
+    };
+    scene.hand_over(Letter {
+        from: b,
+        to: a,
+        message: Message::AntiEntropy(AntiEntropyMessage::ClocksDiffer { session }),
+    });
+    assert!(matches!(
+        scene.lose(a, b)[..],
+        [Letter { message: Message::AntiEntropy(AntiEntropyMessage::ClockQuery { .. }), .. }]
+    ));
 }
 
 #[test]

@@ -2,7 +2,9 @@ use super::scene::{Letter, Scene, Wish, delete, get, put, put_beside, values, wr
 use crate::base::{Key, NodeId};
 use crate::causal::DotSet;
 use crate::node::NodeEvent;
-use crate::replication::{Command, Message, Options, Quorum, Sloppiness};
+use crate::replication::{
+    AntiEntropyMessage, Command, Message, Options, PullRequest, PullResponse, Quorum, ReplicateRequest, Sloppiness,
+};
 use crate::store::Body;
 use std::time::Duration;
 
@@ -108,8 +110,9 @@ fn a_session_does_not_outlive_its_source() {
     for _ in 0..4 {
         for source in [a, b] {
             let to_source = scene.lose(c, source);
-            let (pull, other): (Vec<_>, Vec<_>) =
-                to_source.into_iter().partition(|letter| matches!(letter.message, Message::Pull { .. }));
+            let (pull, other): (Vec<_>, Vec<_>) = to_source
+                .into_iter()
+                .partition(|letter| matches!(letter.message, Message::AntiEntropy(AntiEntropyMessage::Pull(_))));
             pulls.extend(pull);
             other.into_iter().for_each(|letter| scene.hand_over(letter));
             scene.deliver(source, c);
@@ -295,7 +298,7 @@ fn partitions_that_never_come_to_an_end_do_not_starve_the_others() {
         scene.deliver(two, one);
         // The source never answers a pull: sessions end when their patience does.
         for letter in scene.lose(one, two) {
-            if let Message::Pull { partition, .. } = letter.message {
+            if let Message::AntiEntropy(AntiEntropyMessage::Pull(PullRequest { partition, .. })) = letter.message {
                 partitions.insert(partition);
             }
         }
@@ -439,7 +442,9 @@ fn a_key_beyond_a_page_is_not_absent_though_it_looks_like_one_within() {
         scene.isolate(b);
         scene.deliver(c, a);
         let to_asker = scene.lose(a, c).into_iter();
-        to_asker.filter(|l| !matches!(l.message, Message::ClockQuery { .. })).for_each(|l| scene.hand_over(l));
+        to_asker
+            .filter(|l| !matches!(l.message, Message::AntiEntropy(AntiEntropyMessage::ClockQuery { .. })))
+            .for_each(|l| scene.hand_over(l));
         scene.flush(c);
     }
     assert!(scene.noticed(c, NodeEvent::AntiEntropyFullSync) >= 1);
@@ -477,7 +482,10 @@ pub(super) fn a_write_that_comes_late_into_a_listing_stays_deleted() {
         for source in [a, b] {
             scene.deliver(c, source);
             for letter in scene.lose(source, c) {
-                let page = matches!(&letter.message, Message::PullResponse { next: Some(_), .. });
+                let page = matches!(
+                    &letter.message,
+                    Message::AntiEntropy(AntiEntropyMessage::PullResponse(PullResponse { next: Some(_), .. }))
+                );
                 scene.hand_over(letter);
                 scene.flush(c);
                 if page {
@@ -512,7 +520,8 @@ fn ask_for_the_clock(scene: &mut Scene) {
     scene.deliver(c, a);
 }
 
-/// `a` deletes a version of `k` that it has not got yet, `c` misses the delete, and is shown `a`'s clock. The version's letters to `a`.
+/// `a` deletes a version of `k` that it has not got yet, `c` misses the delete, and is shown `a`'s clock. The version's
+/// letters to `a`.
 fn shown_beside_a_leftover(scene: &mut Scene) -> Vec<Letter> {
     let [a, b, c] = scene.primaries();
     let request = scene.command(b, strictly(put("k", "1"), &DotSet::EMPTY));
@@ -606,7 +615,7 @@ fn an_earlier_delete_that_is_named_takes_nothing_where_equal_clocks_hide_differe
     scene.flush(b);
     // The fault that R20 is there for: a gets the dot without its version.
     for mut letter in scene.lose(b, a) {
-        let Message::Replicate { state, .. } = &mut letter.message else { continue };
+        let Message::Replicate(ReplicateRequest { state, .. }) = &mut letter.message else { continue };
         state.versions.clear();
         scene.hand_over(letter);
     }

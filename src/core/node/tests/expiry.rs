@@ -4,7 +4,7 @@ use super::scene::{Letter, Scene, Wish, get, put, put_beside, values};
 use crate::base::{NodeId, WallTime};
 use crate::causal::Actor;
 use crate::node::NodeEvent;
-use crate::replication::{Command, Condition, Message, Operation, Outcome};
+use crate::replication::{AntiEntropyMessage, Command, Condition, Message, Operation, Outcome};
 use std::time::Duration;
 
 fn expiring(mut command: Command, ttl_ms: u64) -> Command {
@@ -16,7 +16,12 @@ fn expiring(mut command: Command, ttl_ms: u64) -> Command {
 
 /// What `from` says of its wall clock.
 fn tell_clock(scene: &mut Scene, from: NodeId, to: NodeId, wall: WallTime) {
-    let message = Message::ClockResponse { session: 0, source: (Actor(0), 0), clocks: Vec::new(), wall };
+    let message = Message::AntiEntropy(AntiEntropyMessage::ClockResponse {
+        session: 0,
+        source: (Actor(0), 0),
+        clocks: Vec::new(),
+        wall,
+    });
     scene.hand_over(Letter { from, to, message });
 }
 

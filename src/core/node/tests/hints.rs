@@ -1,11 +1,10 @@
 use super::scene::{Letter, PARTITION, Scene, Wish, get, put, values, written};
 use crate::base::{Key, NodeId};
 use crate::causal::{Actor, Dot, DotSet, Filled};
-use crate::node::hints::Hints;
-use crate::node::pace::Pace;
-use crate::node::{ClientActivity, LiveLayouts, NodeEvent};
-use crate::replication::{Message, Quorum, StoreReply};
-use crate::store::{HintBody, RecordLocation, Sequence};
+use crate::node::local::HintTable;
+use crate::node::{LiveLayouts, NodeEvent};
+use crate::replication::{Message, Quorum, ReplicateRequest, RequestId, StoreReply, WriteId};
+use crate::store::{RecordLocation, RecoveredHint, Sequence};
 use std::sync::Arc;
 
 /// A write whose hint `f` holds for `c`; `f` still takes `c` for up.
@@ -160,12 +159,18 @@ fn hints_go_gently_while_clients_are_served() {
 
 #[test]
 fn there_is_room_for_a_hint_until_as_much_is_held_as_may_be() {
-    let (key, state, dots) = (Key::new("k").unwrap(), Filled::default(), DotSet::EMPTY);
-    let hint = HintBody { targets: vec![NodeId(1)], key, state, dots, allocated: None };
+    let location = RecordLocation { segment: 1, offset: 0, length: 100 };
+    let hint = || RecoveredHint {
+        partition: PARTITION,
+        targets: vec![NodeId(1)],
+        key: Key::new("k").unwrap(),
+        dots: DotSet::EMPTY,
+        outline: Filled::default(),
+        location,
+    };
     let has_room = |held: u64, limit_bytes: u64| {
-        let mut hints = Hints::new(limit_bytes, Pace::new(1, ClientActivity::default()));
-        let place = RecordLocation { segment: 1, offset: 0, length: 100 };
-        (0..held).for_each(|number| hints.durable(number, Sequence(number), PARTITION, &hint, place));
+        let mut hints = HintTable::new(limit_bytes);
+        (0..held).for_each(|number| hints.recover(Sequence(number), hint()));
         hints.has_room()
     };
     assert_eq!([0, 1].map(|limit| has_room(0, limit)), [false, true]);
@@ -181,7 +186,14 @@ pub(super) fn who_is_not_in_the_layout_holds_no_hint() {
     scene.goes_by(f, LiveLayouts::single(without));
     let dots = DotSet::from(Dot { actor: Actor(7), counter: 1 });
     let (key, state) = (Key::new("k").unwrap(), Filled { versions: Default::default(), context: dots.clone() });
-    let message = Message::Replicate { request: 9, key, state, dots, hint_for: vec![c], layout: 2 };
+    let message = Message::Replicate(ReplicateRequest {
+        request: Some(RequestId::Write(WriteId(9))),
+        key,
+        state,
+        dots,
+        hint_for: vec![c],
+        layout: 2,
+    });
     scene.hand_over(Letter { from: a, to: f, message });
     scene.flush(f);
     let replies: Vec<Message> = scene.lose(f, a).into_iter().map(|letter| letter.message).collect();
@@ -197,7 +209,14 @@ fn a_hint_goes_whose_target_becomes_an_heir_between_its_answer_and_the_log() {
     let ([a, b, c], [f]) = (scene.primaries(), scene.fallbacks());
     let dots = DotSet::from(Dot { actor: Actor(7), counter: 1 });
     let (key, state) = (Key::new("k").unwrap(), Filled { versions: Default::default(), context: dots.clone() });
-    let message = Message::Replicate { request: 9, key, state, dots, hint_for: vec![b, c], layout: 1 };
+    let message = Message::Replicate(ReplicateRequest {
+        request: Some(RequestId::Write(WriteId(9))),
+        key,
+        state,
+        dots,
+        hint_for: vec![b, c],
+        layout: 1,
+    });
     scene.down(f, c);
     scene.hand_over(Letter { from: a, to: f, message });
     scene.flush(f);

@@ -4,7 +4,7 @@ use super::scene::{PARTITION, Scene, Wish, failure, get, put, values, written};
 use crate::base::NodeId;
 use crate::causal::DotSet;
 use crate::node::{LiveLayouts, NodeEvent, Transfer, TransferError, TransferMode};
-use crate::replication::{Failure, Message, Options, Quorum, Sloppiness};
+use crate::replication::{AntiEntropyMessage, Failure, Message, Options, Quorum, Sloppiness};
 use crate::ring::Layout;
 use crate::store::Body;
 use std::sync::Arc;
@@ -80,7 +80,8 @@ fn strict(options: &mut Options) {
     options.sloppiness = Sloppiness::Strict;
 }
 
-/// Rule: invariant 9. A write of before reached the node that stays and the one that goes. The new owner does not have it.
+/// Rule: invariant 9. A write of before reached the node that stays and the one that goes. The new owner does not have
+/// it.
 #[test]
 pub(super) fn a_read_goes_by_the_version_whose_data_is_complete() {
     let mut change = Move::new();
@@ -162,7 +163,8 @@ pub(super) fn what_is_gained_counts_only_once_it_was_filled_anew() {
     assert_eq!(change.scene.report(to).keys, 1);
 }
 
-/// A node that was away goes by the new version at once, and its copy could be full before a request of before has ended:
+/// A node that was away goes by the new version at once, and its copy could be full before a request of before has
+/// ended:
 /// it would then never be seen to have given up what it had.
 #[test]
 fn what_is_gained_does_not_fill_before_the_node_has_drained() {
@@ -190,7 +192,8 @@ fn what_is_gained_does_not_fill_before_the_node_has_drained() {
     assert!(change.scene.is_complete(to));
 }
 
-/// The record that makes a copy complete is on its way when its node hears that it was away, and owns the partition anew.
+/// The record that makes a copy complete is on its way when its node hears that it was away, and owns the partition
+/// anew.
 #[test]
 fn what_becomes_complete_does_not_count_in_a_later_version() {
     let mut change = Move::new();
@@ -229,7 +232,8 @@ fn what_becomes_complete_does_not_count_in_a_later_version() {
     assert_eq!(change.scene.drained(node).last(), Some(&2));
 }
 
-/// Three versions live, and a partition comes back to a node that the second left out. While the first lives, its copy gets
+/// Three versions live, and a partition comes back to a node that the second left out. While the first lives, its copy
+/// gets
 /// every write; when that has ended for others and not yet here, it misses some.
 #[test]
 fn what_a_version_in_between_left_out_is_filled_anew_when_the_first_ends() {
@@ -368,7 +372,8 @@ pub(super) fn after_a_page_of_a_filling_source_each_source_is_listed() {
     assert_eq!(change.scene.report(to).data_hash, change.scene.report(new).data_hash);
 }
 
-/// Rule: PROTOCOL R6. What a source had seen before everyone went by the new version is not all that it must have shown.
+/// Rule: PROTOCOL R6. What a source had seen before everyone went by the new version is not all that it must have
+/// shown.
 #[test]
 pub(super) fn a_clock_of_before_does_not_make_its_source_count() {
     let mut change = Move::new();
@@ -432,7 +437,8 @@ fn a_copy_that_fails_says_why() {
     );
 }
 
-/// Rule: PROTOCOL R6, R8. Damage has left a version without what it had superseded. One source still has that; the clock
+/// Rule: PROTOCOL R6, R8. Damage has left a version without what it had superseded. One source still has that; the
+/// clock
 /// claims the version, so that by its dots alone the other source would not be asked for the key.
 #[test]
 pub(super) fn what_survived_damage_is_listed_from_each_source() {
@@ -531,7 +537,7 @@ pub(super) fn a_session_does_not_outlive_the_clock_it_was_begun_with() {
     change.scene.deliver(puller, source);
     change.scene.deliver(source, puller);
     let pull = change.scene.lose(puller, source);
-    assert!(pull.iter().any(|letter| matches!(letter.message, Message::Pull { .. })));
+    assert!(pull.iter().any(|letter| matches!(letter.message, Message::AntiEntropy(AntiEntropyMessage::Pull(_)))));
     // Meanwhile the source is no owner, and then is one again.
     let without = LiveLayouts { acknowledged: 2, ..LiveLayouts::single(Arc::clone(&change.after)) };
     change.scene.goes_by(source, without.clone());

@@ -3,7 +3,7 @@
 use crate::base::{ClusterId, NodeId, Now, Time, WallTime};
 use crate::causal::Actor;
 use crate::node::{Confirmation, Effect, Input, LiveLayouts, Node, NodeConfig, NodeOptions, View};
-use crate::replication::Message;
+use crate::replication::{ListMessage, Message};
 use crate::ring::{Layout, LayoutNode, PartitionId, Partitioning};
 use crate::store::{KeyQuery, Recovered};
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,7 +29,7 @@ fn parts() -> Vec<Node> {
         peers: BTreeMap::new(),
     });
     let recovered = Recovered::empty(Actor(1));
-    let options = NodeOptions { node: NodeId(1), epoch: 1, shards: SHARDS, seed: 1, config: NodeConfig::default() };
+    let options = NodeOptions { node: NodeId(1), boot_id: 1, shards: SHARDS, seed: 1, config: NodeConfig::default() };
     let parts = Node::new(options, view, recovered).into_parts();
     assert_eq!(parts.len(), SHARDS);
     parts
@@ -44,7 +44,10 @@ fn tell(part: &mut Node, input: Input) -> Vec<Effect> {
 fn asked_for(partitions: &[u32]) -> Input {
     let query = KeyQuery { prefix: Default::default(), from: Default::default(), limit: 10 };
     let partitions = partitions.iter().copied().map(PartitionId).collect();
-    Input::Message { from: NodeId(2), message: Message::List { request: 5, query, partitions, layout: 1 } }
+    Input::Message {
+        from: NodeId(2),
+        message: Message::List(ListMessage::Request { request: 5, query, partitions, layout: 1 }),
+    }
 }
 
 fn listed(effects: &[Effect]) -> Vec<(u64, Vec<u32>)> {
@@ -80,7 +83,9 @@ fn a_page_is_of_no_partition_that_another_shard_knows_to_be_damaged() {
     assert_eq!(listed(&tell(&mut parts[0], asked_for(&[2, 3])))[0].1, [2]);
     let effects = tell(&mut parts[0], Input::Listed { id: begun[0].0, page: None });
     let refused = effects.iter().find_map(|effect| match effect {
-        Effect::Send { message: Message::ListResponse { request: 5, refused, .. }, .. } => Some(refused.clone()),
+        Effect::Send { message: Message::List(ListMessage::Response { request: 5, refused, .. }), .. } => {
+            Some(refused.clone())
+        }
         _ => None,
     });
     assert_eq!(refused, Some(vec![PartitionId(3)]));

@@ -148,7 +148,7 @@ impl Scene {
         self.generation += 1;
         let options = NodeOptions {
             node: id,
-            epoch: self.generation,
+            boot_id: self.generation,
             shards: self.shards[&id],
             seed: self.generation,
             config: self.timings,
@@ -682,14 +682,14 @@ impl Scene {
 
     /// Hints held for `target`.
     pub(super) fn hints(&mut self, at: NodeId, target: NodeId) -> u64 {
-        let hints = &self.station(at).node.shard(0).hints;
-        assert_eq!(*hints.held(), hints.recounted());
+        let hints = self.station(at).node.shard(0).store().hints();
+        assert_eq!(*hints.by_target(), hints.recount());
         self.station(at).node.status().hints.get(&target).map_or(0, |(count, _)| *count)
     }
 
     /// The node under its actor of now.
     pub(super) fn actor(&mut self, at: NodeId) -> Actor {
-        self.station(at).node.shard(0).me.actor
+        self.station(at).node.shard(0).actor()
     }
 
     /// Nothing is open: no command, load, session, job or hint under way.
@@ -697,14 +697,7 @@ impl Scene {
         for (id, station) in &self.stations {
             for at in 0..self.shards[id] {
                 let shard = station.node.shard(at);
-                assert!(shard.writes.is_empty(), "{id:?} has open writes: {:?}", shard.writes);
-                assert!(shard.rechecks.is_empty(), "{id:?} has open rechecks");
-                assert!(shard.reads.is_empty(), "{id:?} has open reads");
-                assert!(shard.forwards.is_empty(), "{id:?} has open forwards");
-                assert!(shard.accounts.is_empty(), "{id:?} has open accounts");
-                assert!(shard.loads.is_empty(), "{id:?} has open loads");
-                assert!(shard.updating.is_empty(), "{id:?} has keys that wait");
-                assert!(shard.pull_jobs.is_empty(), "{id:?} has open pull jobs");
+                assert!(shard.is_idle(), "shard {at} of {id:?} has work in flight");
             }
         }
     }

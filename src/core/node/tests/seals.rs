@@ -5,7 +5,9 @@ use crate::base::limits::MAX_EPOCH;
 use crate::base::{Key, NodeId};
 use crate::causal::{Actor, Dot, DotSet, Filled};
 use crate::node::{LiveLayouts, NodeEvent};
-use crate::replication::{Command, Failure, Message, Outcome, Quorum, StoreReply};
+use crate::replication::{
+    AntiEntropyMessage, Command, Failure, Message, Outcome, Quorum, ReplicateRequest, RequestId, StoreReply, WriteId,
+};
 use crate::ring::Layout;
 use std::sync::Arc;
 
@@ -160,7 +162,13 @@ pub(super) fn nobody_seals_while_an_owner_lacks_something() {
         for _ in 0..3 {
             for (from, to) in [(a, b), (b, a), (a, c), (c, a), (b, c), (c, b)] {
                 let letters = sealing.scene.lose(from, to);
-                let clocks = |m: &Message| matches!(m, Message::ClockQuery { .. } | Message::ClockResponse { .. });
+                let clocks = |m: &Message| {
+                    matches!(
+                        m,
+                        Message::AntiEntropy(AntiEntropyMessage::ClockQuery { .. })
+                            | Message::AntiEntropy(AntiEntropyMessage::ClockResponse { .. })
+                    )
+                };
                 letters.into_iter().filter(|l| clocks(&l.message)).for_each(|l| sealing.scene.hand_over(l));
             }
             [a, b, c].into_iter().for_each(|node| sealing.scene.flush(node));
@@ -205,7 +213,9 @@ fn sealed_but_for_one_with_a_leftover() -> Sealing {
         sealing.scene.wait(4_500_000);
         for _ in 0..3 {
             for (from, to) in [(a, b), (b, a), (c, a), (c, b), (a, c), (b, c)] {
-                let deaf = |m: &Message| to == c && matches!(m, Message::ClockResponse { .. });
+                let deaf = |m: &Message| {
+                    to == c && matches!(m, Message::AntiEntropy(AntiEntropyMessage::ClockResponse { .. }))
+                };
                 let letters = sealing.scene.lose(from, to);
                 letters.into_iter().filter(|l| !deaf(&l.message)).for_each(|l| sealing.scene.hand_over(l));
             }
@@ -216,7 +226,14 @@ fn sealed_but_for_one_with_a_leftover() -> Sealing {
     let unseen = DotSet::from(Dot { actor: Actor(7), counter: 1 });
     let (key, state) = (Key::new("gone").unwrap(), Filled { versions: Default::default(), context: unseen });
     let layout = sealing.layout.version;
-    let message = Message::Replicate { request: 0, key, state, dots: DotSet::EMPTY, hint_for: Vec::new(), layout };
+    let message = Message::Replicate(ReplicateRequest {
+        request: None,
+        key,
+        state,
+        dots: DotSet::EMPTY,
+        hint_for: Vec::new(),
+        layout,
+    });
     sealing.scene.hand_over(Letter { from: b, to: c, message });
     sealing.scene.flush(c);
     assert_eq!(sealing.scene.report(c).residual_contexts, 1);
@@ -278,7 +295,14 @@ pub(super) fn what_is_sealed_is_taken_from_nobody() {
     // By the version that has ended, and by the one in force.
     for layout in [1, 2] {
         let (key, state) = (Key::new("k").unwrap(), Filled { versions: Default::default(), context: old.clone() });
-        let message = Message::Replicate { request: 9, key, state, dots: old.clone(), hint_for: Vec::new(), layout };
+        let message = Message::Replicate(ReplicateRequest {
+            request: Some(RequestId::Write(WriteId(9))),
+            key,
+            state,
+            dots: old.clone(),
+            hint_for: Vec::new(),
+            layout,
+        });
         sealing.scene.hand_over(Letter { from: b, to: c, message });
         sealing.scene.flush(c);
         let replies = sealing.scene.lose(c, b).into_iter().map(|letter| letter.message);
@@ -382,7 +406,8 @@ fn a_restart_does_not_forget_that_a_clock_is_a_backups() {
     assert_eq!(values(&scene.ask(c, get("k").with(|o| o.r = Quorum::All))), ["1"]);
 }
 
-/// Two of three nodes come back from before a seal, one from after it. What the two took together before they hear of the
+/// Two of three nodes come back from before a seal, one from after it. What the two took together before they hear of
+/// the
 /// third would lie below its floor, or be lost with their clocks.
 #[test]
 pub(super) fn a_backup_takes_no_writes_before_it_was_compared() {
@@ -453,7 +478,14 @@ fn entries_that_no_seal_takes_are_no_crowd() {
     let layout = scene.first_layout().version;
     for (epoch, expected) in [(MAX_EPOCH, false), (0, true)] {
         let (key, state) = (Key::new("k").unwrap(), Filled { versions: Default::default(), context: dots(epoch) });
-        let message = Message::Replicate { request: 0, key, state, dots: dots(epoch), hint_for: Vec::new(), layout };
+        let message = Message::Replicate(ReplicateRequest {
+            request: None,
+            key,
+            state,
+            dots: dots(epoch),
+            hint_for: Vec::new(),
+            layout,
+        });
         scene.hand_over(Letter { from: b, to: a, message });
         scene.flush(a);
         scene.wait(4_500_000);

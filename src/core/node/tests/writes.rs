@@ -3,7 +3,9 @@ use crate::base::limits::MAX_OBJECT_BYTES;
 use crate::base::{HybridTime, Key, WallTime};
 use crate::causal::{Actor, Content, Dot, DotSet, Filled};
 use crate::node::{DiskSpace, Input, NodeEvent};
-use crate::replication::{Condition, Explain, Failure, Message, Outcome, Quorum, Sloppiness, StoreReply};
+use crate::replication::{
+    Condition, Explain, Failure, Message, Outcome, Quorum, ReplicateRequest, RequestId, Sloppiness, StoreReply, WriteId,
+};
 use bytes::Bytes;
 
 #[test]
@@ -474,8 +476,14 @@ fn a_merge_too_long_for_one_record_is_refused_and_other_keys_go_on() {
             expires_at: None,
         };
         let state = Filled::default().update(&DotSet::EMPTY, dot, Some(content.into()));
-        let message =
-            Message::Replicate { request, key: key.clone(), state, dots: dot.into(), hint_for: Vec::new(), layout: 1 };
+        let message = Message::Replicate(ReplicateRequest {
+            request: Some(RequestId::Write(WriteId(request))),
+            key: key.clone(),
+            state,
+            dots: dot.into(),
+            hint_for: Vec::new(),
+            layout: 1,
+        });
         scene.feed(a, Input::Message { from: b, message });
         scene.flush(a);
     }
@@ -484,7 +492,7 @@ fn a_merge_too_long_for_one_record_is_refused_and_other_keys_go_on() {
         .iter()
         .filter_map(|letter| match &letter.message {
             Message::ReplicateResponse { request, reply } => {
-                Some((*request, matches!(reply, StoreReply::Durable { .. })))
+                Some((request.number(), matches!(reply, StoreReply::Durable { .. })))
             }
             _ => None,
         })

@@ -1,6 +1,7 @@
 use super::*;
 use crate::base::{HybridTime, Key, NodeId};
 use crate::causal::{Actor, Content, Dot, DotSet, Filled, Version};
+use crate::replication::{ReplicateRequest, RequestId, WriteId};
 
 fn replicate(value: &[u8]) -> Message {
     let content = Content {
@@ -10,8 +11,8 @@ fn replicate(value: &[u8]) -> Message {
         written_at: HybridTime::default(),
         expires_at: None,
     };
-    Message::Replicate {
-        request: 7,
+    Message::Replicate(ReplicateRequest {
+        request: Some(RequestId::Write(WriteId(7))),
         key: Key::new(&b"key"[..]).unwrap(),
         state: Filled {
             versions: [Version { dot: Dot { actor: Actor(1), counter: 1 }, content: content.into() }].into(),
@@ -20,7 +21,7 @@ fn replicate(value: &[u8]) -> Message {
         dots: DotSet::EMPTY,
         hint_for: vec![NodeId(3)],
         layout: 1,
-    }
+    })
 }
 
 fn fed(decoder: &mut Decoder, bytes: &[u8]) {

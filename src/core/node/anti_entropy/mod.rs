@@ -1,0 +1,218 @@
+//! Anti-entropy: replicas periodically compare their partition clocks and pull the data that they lack.
+//!
+//! ```text
+//! ClockDigest -> ClocksDiffer -> ClockQuery -> ClockResponse -> Pull -> PullResponse -> ... -> join
+//! ```
+//!
+//! [`AntiEntropy`] runs the comparisons, [`SyncSessions`] pulls from peers, and [`SyncSource`] serves peers that pull
+//! from this node. Bootstrap uses the same sessions.
+
+mod digests;
+mod divergence;
+mod recent_deletes;
+mod reported_clocks;
+mod session;
+mod sessions;
+mod source;
+
+pub(crate) use digests::Comparison;
+#[cfg(test)]
+pub(crate) use digests::ROUNDS_PER_QUERY;
+pub(crate) use session::SyncKind;
+pub(crate) use sessions::SyncSessions;
+pub(crate) use source::SyncSource;
+
+use crate::base::{Mutation, NodeId, broken};
+use crate::node::context::{AntiEntropyTimer, Context, NodeEvent, QueryId};
+use crate::node::local::LocalStore;
+use crate::node::rebalance::{Bootstrap, Rebalance, SourceState, is_bootstrap_paused};
+use crate::replication::{AntiEntropyMessage, ClockEntry, ClockNeed, ClockReport};
+use crate::ring::PartitionId;
+use digests::ClockDigests;
+use divergence::{Compared, DataCheck, Divergence};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// Maximum number of clock queries that await responses. Responses to older queries are stale and ignored.
+const MAX_QUERIES: usize = 64;
+
+/// Finds the partitions in which this node differs from its peers.
+#[derive(Debug, Default)]
+pub(crate) struct AntiEntropy {
+    queries: BTreeMap<QueryId, Query>,
+    digests: ClockDigests,
+    divergence: Divergence,
+}
+
+#[derive(Debug)]
+struct Query {
+    peer: NodeId,
+    /// The layout revision at the time of the query. A clock from an earlier revision may lack writes that bypassed a
+    /// bootstrapping replica.
+    revision: u64,
+    /// The partitions whose data hashes were compared.
+    compared: BTreeMap<PartitionId, Compared>,
+}
+
+impl AntiEntropy {
+    /// Starts a round. If a digest suffices, sends it. Otherwise the caller must call [`AntiEntropy::query_peers`].
+    pub(crate) fn start_round(&mut self, cx: &mut Context, store: &LocalStore) -> Comparison {
+        self.digests.start_round(cx, store)
+    }
+
+    /// Sets the timer for the next round, with jitter.
+    pub(crate) fn schedule_round(cx: &mut Context) {
+        let interval = cx.config.anti_entropy_interval;
+        let jitter = Duration::from_micros(cx.random.below(interval.as_micros() as u64 / 4 + 1));
+        cx.timers.set(cx.now.time + interval + jitter, AntiEntropyTimer::Round);
+    }
+
+    /// Must be called whenever the shard's data or view may have changed.
+    pub(crate) fn invalidate_digests(&mut self) {
+        self.digests = ClockDigests::Changed;
+    }
+
+    /// Makes the next round compare by partition. A digest would only cost a round trip until a known difference is
+    /// repaired.
+    pub(crate) fn skip_next_digest(&mut self) {
+        self.digests.skip_next_round();
+    }
+
+    pub(crate) fn digest_matches(&self, peer: NodeId, digest: u64) -> bool {
+        self.digests.matches(peer, digest)
+    }
+
+    pub(crate) fn on_digest_mismatch(
+        &mut self,
+        cx: &mut Context,
+        store: &mut LocalStore,
+        sessions: &SyncSessions,
+        rebalance: &Rebalance,
+        peer: NodeId,
+    ) {
+        if self.digests.take_pending(peer) {
+            self.query(cx, store, sessions.bootstrap(), rebalance, peer, &cx.owned_partitions());
+        }
+    }
+
+    /// Queries one random peer for all shared partitions, and every peer for those being bootstrapped or handed over.
+    pub(crate) fn query_peers(
+        &mut self,
+        cx: &mut Context,
+        store: &mut LocalStore,
+        sessions: &SyncSessions,
+        rebalance: &Rebalance,
+    ) {
+        let owned = cx.owned_partitions();
+        let peers: BTreeSet<NodeId> = owned.iter().flat_map(|partition| cx.other_replicas(*partition)).collect();
+        let peers: Vec<NodeId> = peers.into_iter().filter(|node| cx.view.is_up(*node)).collect();
+        let chosen = cx.random.pick(&peers).copied();
+        let is_urgent = |partition: &PartitionId| {
+            rebalance.awaits_handover(cx, *partition)
+                || (!is_bootstrap_paused(cx) && !store.replica(*partition).is_readable())
+        };
+        let urgent: Vec<PartitionId> = owned.iter().copied().filter(is_urgent).collect();
+        for peer in peers {
+            let partitions = if Some(peer) == chosen { &owned } else { &urgent };
+            if !partitions.is_empty() {
+                self.query(cx, store, sessions.bootstrap(), rebalance, peer, partitions);
+            }
+        }
+    }
+
+    /// Requests the next bootstrap pages, then queries sources for as many partitions as there is room for new
+    /// sessions.
+    pub(crate) fn continue_bootstrap(
+        &mut self,
+        cx: &mut Context,
+        store: &mut LocalStore,
+        sessions: &mut SyncSessions,
+        rebalance: &Rebalance,
+    ) {
+        let room = sessions.resume_bootstrap(cx, store);
+        if room == 0 {
+            return;
+        }
+        let bootstrap = sessions.bootstrap();
+        let mut waiting = cx.owned_partitions();
+        waiting.retain(|partition| !sessions.is_syncing(*partition) && !store.replica(*partition).is_complete());
+        cx.random.shuffle(&mut waiting);
+        // Partly bootstrapped partitions get only half of the room. Otherwise an unresponsive source could take all of
+        // it.
+        let source_of = |partition| bootstrap.next_source(cx, rebalance, partition);
+        let goes_first =
+            |partition: &mut PartitionId| bootstrap.is_partial(store, *partition) && source_of(*partition).is_some();
+        let first: Vec<_> = waiting.extract_if(.., goes_first).take(room.div_ceil(2)).collect();
+        let mut by_source: BTreeMap<NodeId, Vec<PartitionId>> = BTreeMap::new();
+        let sources = first.into_iter().chain(waiting).filter_map(|partition| Some((source_of(partition)?, partition)));
+        sources.take(room).for_each(|(peer, partition)| by_source.entry(peer).or_default().push(partition));
+        for (peer, partitions) in by_source {
+            self.query(cx, store, bootstrap, rebalance, peer, &partitions);
+        }
+    }
+
+    /// Sends a clock query for those of `partitions` that `peer` also owns.
+    fn query(
+        &mut self,
+        cx: &mut Context,
+        store: &mut LocalStore,
+        bootstrap: &Bootstrap,
+        rebalance: &Rebalance,
+        peer: NodeId,
+        partitions: &[PartitionId],
+    ) {
+        let (mut clocks, mut compared) = (Vec::new(), BTreeMap::new());
+        for &partition in partitions.iter().filter(|partition| cx.view.layouts.is_replica(**partition, peer)) {
+            let replica = store.replica(partition);
+            let is_synced =
+                replica.is_complete() || bootstrap.source_state(partition, peer) == Some(SourceState::Complete);
+            let need = if is_synced && !rebalance.awaits_handover(cx, partition) {
+                ClockNeed::IfDifferent
+            } else {
+                ClockNeed::Always
+            };
+            let clock_hash = replica.reported_clock().hash64();
+            // A bootstrapping replica's data need not match its clock yet.
+            let data_hash = replica.is_healthy().then_some(replica.table().hash);
+            // Only in this case does a response with an equal clock imply that the data differs.
+            if need == ClockNeed::IfDifferent && data_hash.is_some() {
+                compared
+                    .insert(partition, Compared { clock_hash, has_residuals: !replica.table().residuals.is_empty() });
+            }
+            clocks.push(ClockEntry { partition, clock_hash, data_hash, need });
+        }
+        let id = QueryId(cx.next_id());
+        self.queries.insert(id, Query { peer, revision: cx.view.layouts.revision, compared });
+        if self.queries.len() > MAX_QUERIES {
+            self.queries.pop_first();
+        }
+        cx.peers.on_request(peer, cx.now.time);
+        cx.send(&[peer], AntiEntropyMessage::ClockQuery { session: id.0, clocks });
+    }
+
+    /// Returns the reported partitions whose data differs under equal clocks, or `None` if the response is stale.
+    pub(crate) fn on_clocks(
+        &mut self,
+        cx: &mut Context,
+        from: NodeId,
+        id: QueryId,
+        reports: &[ClockReport],
+    ) -> Option<BTreeSet<PartitionId>> {
+        // Each of the peer's shards responds separately, so the query stays open.
+        let query = self.queries.get(&id).filter(|query| query.peer == from)?;
+        if query.revision != cx.view.layouts.revision && !broken(Mutation::StaleRound) {
+            return None;
+        }
+        let mut diverged = BTreeSet::new();
+        for report in reports {
+            let Some(compared) = query.compared.get(&report.partition) else { continue };
+            match self.divergence.check(from, *compared, report) {
+                DataCheck::Inconclusive => continue,
+                DataCheck::Inconsistent => cx.emit(NodeEvent::DataHashesDiffer),
+                DataCheck::StillDifferent => {}
+            }
+            diverged.insert(report.partition);
+        }
+        Some(diverged)
+    }
+}

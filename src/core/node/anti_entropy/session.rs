@@ -1,0 +1,340 @@
+//! The state of one anti-entropy session, in which this node pulls one partition from one peer.
+//!
+//! A dot enters the local clock either together with its effect, or in the session's single join record. That record
+//! follows all objects of the session in the log. An aborted session joins nothing (anti-entropy commit rule).
+
+use crate::base::{Key, Mutation, NodeId, Time, broken};
+use crate::causal::{Actor, DotSet, Filled, Versions};
+use crate::node::context::{AntiEntropyTimer, Context, NodeEvent, PullId, SessionId};
+use crate::node::local::{Base, Completion, HashRange, LocalStore, Merge, MergeOrigin, ReadTag, UpdateError};
+use crate::node::rebalance::{SourceState, TransferError};
+use crate::replication::{AntiEntropyMessage, ClockReport, PullRequest, PullResponse, PulledObject};
+use crate::ring::PartitionId;
+use crate::store::{Body, RecordLocation};
+use std::collections::BTreeSet;
+
+/// Maximum number of local index slots that are read at once to find keys that a full sync omitted. If the source has
+/// deleted many keys, one of its pages can cover the whole local replica.
+const MAX_CHECKED_SLOTS: usize = 256;
+
+/// The reason for a session, which determines what it pulls.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum SyncKind {
+    /// The peer's clock has dots that the local clock lacks.
+    Dots,
+    /// A bootstrapping replica needs all of the peer's data.
+    Bootstrap,
+    /// A bootstrapping replica needs only the missing dots to have all of the peer's data.
+    BootstrapRemainder,
+    /// The clocks are equal but the data differs.
+    Diverged,
+}
+
+#[derive(Debug)]
+pub(super) struct Session {
+    id: SessionId,
+    peer: NodeId,
+    partition: PartitionId,
+    kind: SyncKind,
+    /// The peer's actor and boot id. The session fails if either changes.
+    source: (Actor, u64),
+    /// The peer's report from before the first object was read. Its clock is joined at the end.
+    report: ClockReport,
+    cursor: Cursor,
+    stage: Stage,
+    /// Number of unfinished merges and key checks for the current page.
+    pending: usize,
+    page: Page,
+    progress_at: Time,
+}
+
+/// The data that remains to be pulled.
+#[derive(Debug)]
+enum Cursor {
+    Dots(DotSet),
+    /// A full sync, continuing at this key hash.
+    FullSync(u64),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    Pulling,
+    LastPage,
+    Joining,
+}
+
+/// The state needed to find the local keys that the current page of a full sync omitted (absent-key rule).
+#[derive(Debug, Default)]
+struct Page {
+    keys: BTreeSet<Key>,
+    /// The local records of `keys`. Their index slots need no check.
+    locations: BTreeSet<RecordLocation>,
+    /// The part of the page's range whose local keys have not been checked yet.
+    unchecked: Option<HashRange>,
+    /// The part that is being checked, or was checked last.
+    checking: Option<HashRange>,
+}
+
+/// The action that a session needs from its owner.
+#[derive(Debug)]
+pub(super) enum SessionStep {
+    /// None; the session is waiting for the store.
+    Wait,
+    /// Check whether the page omitted these keys, then call [`Session::finish_one`].
+    CheckKeys(Vec<Key>),
+    PullNextPage,
+    /// This node no longer owns the partition.
+    Abort,
+}
+
+impl Session {
+    /// Starts a session that pulls `missing`, or the whole partition if `kind` requires a full sync.
+    pub(super) fn start(
+        cx: &mut Context,
+        store: &mut LocalStore,
+        (peer, source): (NodeId, (Actor, u64)),
+        report: ClockReport,
+        kind: SyncKind,
+        missing: DotSet,
+    ) -> Self {
+        let (id, partition) = (SessionId(cx.next_id()), report.partition);
+        let is_full_sync = matches!(kind, SyncKind::Bootstrap | SyncKind::Diverged);
+        cx.emit(NodeEvent::AntiEntropyStarted);
+        cx.emit(if is_full_sync { NodeEvent::AntiEntropyFullSync } else { NodeEvent::AntiEntropyByDots });
+        if broken(Mutation::JoinFirst) {
+            store.append(cx, partition, Body::Join { dots: missing.clone() }, Completion::None);
+        }
+        cx.timers.set(cx.now.time + cx.config.session_timeout, AntiEntropyTimer::Session(id));
+        let cursor = if is_full_sync { Cursor::FullSync(0) } else { Cursor::Dots(missing) };
+        Self {
+            id,
+            peer,
+            partition,
+            kind,
+            source,
+            report,
+            cursor,
+            stage: Stage::Pulling,
+            pending: 0,
+            page: Page::default(),
+            progress_at: cx.now.time,
+        }
+    }
+
+    pub(super) fn id(&self) -> SessionId {
+        self.id
+    }
+
+    pub(super) fn peer(&self) -> NodeId {
+        self.peer
+    }
+
+    pub(super) fn partition(&self) -> PartitionId {
+        self.partition
+    }
+
+    /// Returns when the session last sent a request, received a page or applied an object.
+    pub(super) fn progress_at(&self) -> Time {
+        self.progress_at
+    }
+
+    pub(super) fn is_joining(&self) -> bool {
+        self.stage == Stage::Joining
+    }
+
+    /// Returns the key hash at which a full sync continues, or `None` if the session pulls by dots.
+    pub(super) fn full_sync_from(&self) -> Option<u64> {
+        match self.cursor {
+            Cursor::Dots(_) => None,
+            Cursor::FullSync(from) => Some(from),
+        }
+    }
+
+    /// Returns the source's state if the session has pulled all of the source's data.
+    pub(super) fn synced_source(&self) -> Option<SourceState> {
+        let state = if self.report.complete { SourceState::Complete } else { SourceState::Bootstrapping };
+        (self.full_sync_from().is_some() || self.kind == SyncKind::BootstrapRemainder).then_some(state)
+    }
+
+    /// Returns an upper bound for the number of objects on the next page. Several dots may belong to one object.
+    pub(super) fn expected_objects(&self, page_objects: u64) -> u64 {
+        match &self.cursor {
+            Cursor::Dots(dots) if !dots.is_empty() => dots.len().min(page_objects),
+            _ => page_objects,
+        }
+    }
+
+    /// Requests the next page. Each request has its own id, so that a duplicated response is not mistaken for the next.
+    pub(super) fn pull(&mut self, cx: &mut Context, store: &LocalStore) -> PullId {
+        self.progress_at = cx.now.time;
+        let dots = match &self.cursor {
+            Cursor::Dots(dots) => dots.clone(),
+            // Given the clock, the source includes the keys that had residual contexts when it reported that clock.
+            Cursor::FullSync(_) if self.report.has_residuals && self.kind != SyncKind::Diverged => {
+                self.report.clock.clone()
+            }
+            Cursor::FullSync(_) => DotSet::EMPTY,
+        };
+        let (id, partition) = (PullId(cx.next_id()), self.partition);
+        let bootstrapping = store.is_bootstrapping(partition).then_some(cx.me.actor);
+        cx.peers.on_request(self.peer, cx.now.time);
+        cx.send(
+            &[self.peer],
+            AntiEntropyMessage::Pull(PullRequest {
+                session: id.0,
+                partition,
+                dots,
+                full_sync_from: self.full_sync_from(),
+                bootstrapping,
+            }),
+        );
+        id
+    }
+
+    /// Checks that a page is consistent with the clock that the session will join.
+    pub(super) fn validate(&mut self, now: Time, response: &PullResponse) -> Result<(), TransferError> {
+        if response.source != self.source {
+            return Err(TransferError::Restarted);
+        }
+        if response.resets != self.report.resets && !broken(Mutation::SessionOutlivesVoid) {
+            return Err(TransferError::ClockReset);
+        }
+        if response.failed {
+            return Err(TransferError::Unreadable);
+        }
+        self.progress_at = now;
+        if broken(Mutation::LateJoinClock) {
+            response.objects.iter().for_each(|object| self.report.clock.union(&object.state.context));
+        }
+        Ok(())
+    }
+
+    /// Advances the cursor past a page and returns the merges for its objects. After starting them, the caller must
+    /// call [`Session::finish_one`] once more. That extra step keeps the page open while they are being started.
+    pub(super) fn advance(&mut self, cx: &mut Context, response: PullResponse) -> Result<Vec<Merge>, TransferError> {
+        let PullResponse { mut objects, unknown_dots, next, .. } = response;
+        let mut range = None;
+        match &self.cursor {
+            Cursor::Dots(wanted) => {
+                let left = objects.iter().fold(wanted.clone(), |left, object| left.difference(&object.dots));
+                if !unknown_dots.is_empty() {
+                    cx.emit(NodeEvent::AntiEntropyFullSync);
+                    self.cursor = Cursor::FullSync(0);
+                } else if left.is_empty() || broken(Mutation::JoinOnBudget) {
+                    self.stage = Stage::LastPage;
+                } else if left == *wanted {
+                    return Err(TransferError::NoProgress);
+                } else {
+                    self.cursor = Cursor::Dots(left);
+                }
+            }
+            &Cursor::FullSync(from) => {
+                match next {
+                    Some(next) if next <= from => return Err(TransferError::NoProgress),
+                    Some(next) if !broken(Mutation::JoinOnBudget) => self.cursor = Cursor::FullSync(next),
+                    _ => self.stage = Stage::LastPage,
+                }
+                if self.kind == SyncKind::Diverged {
+                    // One of the clocks overstates its data, so a key's absence does not prove a delete (data-hash
+                    // rule). Neither does an empty state whose context is only that clock.
+                    objects.retain(|object| {
+                        !object.state.versions.is_empty() || !object.state.context.is_subset(&self.report.clock)
+                    });
+                } else if !broken(Mutation::NoAbsentKeys) {
+                    range = Some(HashRange { from, next });
+                }
+            }
+        }
+        self.page.keys = objects.iter().map(|object| object.key.clone()).collect();
+        self.page.locations.clear();
+        self.page.unchecked = range;
+        self.pending += objects.len() + 1;
+        Ok(objects.into_iter().map(|PulledObject { key, state, dots }| self.merge_of(key, state, dots)).collect())
+    }
+
+    fn merge_of(&self, key: Key, state: Filled, dots: DotSet) -> Merge {
+        Merge { partition: self.partition, key, state, dots, origin: MergeOrigin::Session(self.id) }
+    }
+
+    /// Applies one merge. The session fails if it is rejected, because the clock must not be joined without it.
+    pub(super) fn apply(
+        &mut self,
+        cx: &mut Context,
+        store: &mut LocalStore,
+        merge: Merge,
+        base: Result<Base, UpdateError>,
+    ) -> Result<(), TransferError> {
+        self.page.locations.extend(base.as_ref().ok().and_then(|base| base.previous.location));
+        store.apply(cx, merge, base).map(drop).map_err(|_| TransferError::LocalStore)
+    }
+
+    /// Returns the delete to merge into a local key that the page omitted. The source has no version of the key,
+    /// although it has seen every dot in its clock.
+    pub(super) fn delete_if_absent(&self, key: Key) -> Option<Merge> {
+        let is_absent =
+            self.page.checking.is_some_and(|range| range.covers(key.hash64())) && !self.page.keys.contains(&key);
+        is_absent.then(|| {
+            self.merge_of(key, Filled { versions: Versions::new(), context: self.report.clock.clone() }, DotSet::EMPTY)
+        })
+    }
+
+    /// Counts one merge or key check as finished. After the last one, moves on to the page's next step.
+    pub(super) fn finish_one(&mut self, cx: &mut Context, store: &mut LocalStore) -> SessionStep {
+        self.pending -= 1;
+        self.progress_at = cx.now.time;
+        if self.pending > 0 {
+            return SessionStep::Wait;
+        }
+        if let Some(range) = self.page.unchecked.take() {
+            return SessionStep::CheckKeys(self.check_local_keys(cx, store, range));
+        }
+        match self.stage {
+            Stage::Pulling => return SessionStep::PullNextPage,
+            Stage::LastPage if !cx.is_replica(self.partition) => return SessionStep::Abort,
+            Stage::LastPage => self.join(cx, store),
+            Stage::Joining => {}
+        }
+        SessionStep::Wait
+    }
+
+    /// Starts reading the local keys in `range` that the page may have omitted, and returns the pending keys in it.
+    ///
+    /// The index stores truncated hashes. So a slot is skipped only if one of the page's keys was found in it, and a
+    /// slot at either end of the range may hold a key outside of it.
+    fn check_local_keys(&mut self, cx: &mut Context, store: &mut LocalStore, range: HashRange) -> Vec<Key> {
+        let replica = store.replica(self.partition);
+        let (mut slots, mut rest): (Vec<(u64, RecordLocation)>, Option<u64>) = (Vec::new(), None);
+        for (hash, location) in replica.table().index.from(range.from).take_while(|(hash, _)| range.ends_after(*hash)) {
+            if slots.len() >= MAX_CHECKED_SLOTS && slots.last().is_none_or(|(last, _)| *last != hash) {
+                rest = Some(hash);
+                break;
+            }
+            if !self.page.locations.contains(&location) {
+                slots.push((hash, location));
+            }
+        }
+        let checking = HashRange { from: range.from, next: rest.or(range.next) };
+        let pending_keys: Vec<Key> =
+            replica.pending_keys().filter(|key| checking.covers(key.hash64())).cloned().collect();
+        self.page.checking = Some(checking);
+        self.page.unchecked = rest.map(|from| HashRange { from, next: range.next });
+        self.pending += slots.len() + pending_keys.len() + 1;
+        store.full_syncs_mut().advance(self.id, self.partition, checking, self.report.clock.clone());
+        slots.into_iter().for_each(|slot| store.read_slot(cx, self.partition, slot, ReadTag::AbsentKey(self.id)));
+        pending_keys
+    }
+
+    /// Appends the record that adds the source's clock to the local one.
+    fn join(&mut self, cx: &mut Context, store: &mut LocalStore) {
+        self.stage = Stage::Joining;
+        let replica = store.replica(self.partition);
+        // A GC watermark asserts that all data below it is present, so only a full sync can transfer one, and only to a
+        // bootstrapping replica. A complete replica must first share its residual contexts (actor-GC rule).
+        let has_everything = self.full_sync_from().is_some() && self.kind != SyncKind::Diverged;
+        let takes_watermark = has_everything && (!replica.is_complete() || broken(Mutation::SealByListing));
+        let limit = if takes_watermark { cx.view.layouts.oldest().epoch } else { 0 };
+        let clock = self.report.clock.clone().cap_gc_watermark(limit.max(replica.pending_clock().gc_watermark()));
+        let dots = clock.difference(replica.pending_clock());
+        store.append(cx, self.partition, Body::Join { dots }, Completion::Join(self.id));
+    }
+}

@@ -1,0 +1,218 @@
+//! The [`Context`] that every component of a shard borrows, and the types that the components share.
+
+mod client_activity;
+mod config;
+mod effect;
+mod hedge_delay;
+mod ids;
+mod input;
+mod peers;
+mod rate_limiter;
+mod request_trace;
+mod timers;
+
+pub use client_activity::ClientActivity;
+pub use config::NodeConfig;
+pub use effect::{Effect, NodeEvent, Reuse};
+pub(crate) use ids::{ForwardId, Origin, PageId, PullId, QueryId, SessionId};
+pub use input::{DiskSpace, Input, StoreResponse};
+pub(crate) use peers::Work;
+pub(crate) use rate_limiter::RateLimiter;
+pub use rate_limiter::transfer_cost;
+pub(crate) use timers::{AntiEntropyTimer, CoordinatorTimer, Timer};
+
+use crate::base::{Key, Mutation, NodeId, Nodes, Now, Random, Time, WallTime, broken};
+use crate::causal::Actor;
+use crate::control::View;
+use crate::replication::{Failure, Message, Outcome, Want};
+use crate::ring::PartitionId;
+use peers::Peers;
+use request_trace::RequestTraces;
+use std::sync::Arc;
+use std::time::Duration;
+use timers::Timers;
+
+/// Identifies a shard within the cluster.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Identity {
+    pub(crate) node: NodeId,
+    /// The actor under which this node allocates dots.
+    pub(crate) actor: Actor,
+    /// A random number that identifies this process.
+    pub(crate) boot_id: u64,
+    pub(crate) shard: usize,
+    pub(crate) shards: usize,
+}
+
+/// A shard's environment: the current time and cluster view, timers, randomness and the effect buffer.
+#[derive(Debug)]
+pub(crate) struct Context {
+    pub(crate) now: Now,
+    pub(crate) me: Identity,
+    pub(crate) config: NodeConfig,
+    pub(crate) view: Arc<View>,
+    pub(crate) timers: Timers,
+    pub(crate) random: Random,
+    pub(crate) peers: Peers,
+    pub(crate) activity: ClientActivity,
+    pub(crate) traces: RequestTraces,
+    /// The driver's effect buffer, held between [`Context::enter`] and [`Context::exit`].
+    effects: Vec<Effect>,
+    /// Index in `effects` of the first effect of the current input.
+    first_effect: usize,
+    last_id: u64,
+}
+
+impl Context {
+    pub(crate) fn new(
+        me: Identity,
+        config: NodeConfig,
+        view: Arc<View>,
+        activity: ClientActivity,
+        mut random: Random,
+    ) -> Self {
+        // Start at a random id, so that a late response to a previous process matches no request of this one.
+        let last_id = random.u64() >> 16;
+        Self {
+            now: Now { time: Time::default(), wall: WallTime(0) },
+            me,
+            config,
+            view,
+            timers: Timers::default(),
+            random,
+            peers: Peers::default(),
+            activity,
+            traces: RequestTraces::default(),
+            effects: Vec::new(),
+            first_effect: 0,
+            last_id,
+        }
+    }
+
+    /// Starts handling an input: sets the time and takes over the driver's effect buffer.
+    pub(crate) fn enter(&mut self, now: Now, effects: &mut Vec<Effect>) {
+        (self.now, self.first_effect) = (now, effects.len());
+        std::mem::swap(&mut self.effects, effects);
+    }
+
+    /// Finishes handling an input and returns the effect buffer to the driver.
+    pub(crate) fn exit(&mut self, effects: &mut Vec<Effect>) {
+        std::mem::swap(&mut self.effects, effects);
+        self.traces.on_effects(effects.get_mut(self.first_effect..).unwrap_or_default(), self.now.time);
+    }
+
+    /// Returns a new id for a request, session or storage operation. Ids increase, and `id % shards` is this shard,
+    /// which is how responses are routed.
+    pub(crate) fn next_id(&mut self) -> u64 {
+        self.last_id += 1;
+        self.last_id * self.me.shards as u64 + self.me.shard as u64
+    }
+
+    pub(crate) fn push(&mut self, effect: Effect) {
+        self.effects.push(effect);
+    }
+
+    pub(crate) fn emit(&mut self, event: NodeEvent) {
+        self.push(Effect::Event(event));
+    }
+
+    /// Sends a message to each node in `to`, which may be empty.
+    pub(crate) fn send(&mut self, to: &[NodeId], message: impl Into<Message>) {
+        if !to.is_empty() {
+            self.push(Effect::Send { to: Nodes::from_slice(to), message: message.into() });
+        }
+    }
+
+    /// Sends the outcome of a command to its origin.
+    pub(crate) fn respond(&mut self, origin: Origin, outcome: Outcome) {
+        match origin {
+            Origin::Client { request } => self.push(Effect::Respond { request, outcome }),
+            Origin::Peer { node, request } => self.send(&[node], Message::ForwardResponse { request, outcome }),
+            Origin::Internal => {}
+        }
+    }
+
+    pub(crate) fn fail(&mut self, origin: Origin, failure: Failure) {
+        self.respond(origin, Outcome::Failed(failure));
+    }
+
+    /// Returns a rate limiter for this shard's share of `multiple` times the configured bootstrap rate.
+    pub(crate) fn rate_limiter(&self, multiple: u64) -> RateLimiter {
+        RateLimiter::new(
+            multiple * self.config.bootstrap_bytes_per_second / self.me.shards as u64,
+            self.activity.clone(),
+        )
+    }
+
+    pub(crate) fn partition_of(&self, key: &Key) -> PartitionId {
+        self.view.layout().partitioning.of(key)
+    }
+
+    /// Returns the partition's owners in the layout version that reads use.
+    pub(crate) fn primaries(&self, partition: PartitionId) -> &[NodeId] {
+        self.view.layout().primaries(partition)
+    }
+
+    /// Returns whether this node owns the partition in the layout version that reads use.
+    pub(crate) fn is_primary(&self, partition: PartitionId) -> bool {
+        self.primaries(partition).contains(&self.me.node)
+    }
+
+    /// Returns the partition's owners in all live layout versions.
+    pub(crate) fn replicas(&self, partition: PartitionId) -> Nodes {
+        self.view.layouts.replicas(partition)
+    }
+
+    /// Returns the same nodes as [`Context::replicas`], without this node.
+    pub(crate) fn other_replicas(&self, partition: PartitionId) -> Nodes {
+        let mut replicas = self.replicas(partition);
+        replicas.retain(|node| *node != self.me.node);
+        replicas
+    }
+
+    /// Returns whether this node owns the partition in any live layout version.
+    pub(crate) fn is_replica(&self, partition: PartitionId) -> bool {
+        self.view.layouts.is_replica(partition, self.me.node)
+    }
+
+    /// Returns whether a node may hold hints. A node outside the newest layout may leave at any time and lose them.
+    pub(crate) fn may_hold_hints(&self, node: NodeId) -> bool {
+        self.view.layouts.newest().node(node).is_some() || broken(Mutation::HintToAny)
+    }
+
+    /// Returns all partitions that map to this shard, owned or not.
+    pub(crate) fn shard_partitions(&self) -> Vec<PartitionId> {
+        self.view
+            .layout()
+            .partitioning
+            .all()
+            .filter(|partition| partition.0 as usize % self.me.shards == self.me.shard)
+            .collect()
+    }
+
+    /// Returns this shard's partitions that the node owns in any live layout version.
+    pub(crate) fn owned_partitions(&self) -> Vec<PartitionId> {
+        let mut partitions = self.shard_partitions();
+        partitions.retain(|partition| self.is_replica(*partition));
+        partitions
+    }
+
+    /// Returns the peers in `nodes` that are up. Slow and unresponsive peers come last; the order is otherwise kept.
+    pub(crate) fn rank_peers(&self, nodes: &[NodeId], work: Work) -> Nodes {
+        let up = nodes.iter().copied().filter(|node| *node != self.me.node && self.view.is_up(*node));
+        self.peers.rank(up.collect(), work, self.now.time, self.config.unresponsive_after)
+    }
+
+    /// Returns the other primaries that are up, in the order in which to read from them.
+    pub(crate) fn primaries_to_read(&self, partition: PartitionId) -> Nodes {
+        self.rank_peers(&self.peers.batch_order(self.primaries(partition), self.now.time), Work::Read)
+    }
+
+    /// Returns how long to wait for `peer` before sending a hedged read: its usual latency, but at least the configured
+    /// minimum and at most a tenth of the timeout.
+    pub(crate) fn hedge_delay(&self, peer: Option<NodeId>, want: Want, timeout_ms: u64) -> Duration {
+        let longest = Duration::from_millis(timeout_ms / 10).max(self.config.min_hedge_delay);
+        let usual = peer.and_then(|node| self.peers.hedge_delay(node, want)).unwrap_or(longest);
+        usual.clamp(self.config.min_hedge_delay, longest)
+    }
+}

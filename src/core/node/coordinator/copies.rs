@@ -1,0 +1,280 @@
+//! The replication phase of a write: copies on the primaries, and hints on fallbacks for primaries that are unavailable
+//! (sloppy quorum).
+
+use crate::base::{Key, NodeId, NodeMap, Nodes, Time};
+use crate::causal::{Actor, Dot, Filled};
+use crate::node::context::{Context, CoordinatorTimer, NodeEvent, Work};
+use crate::node::local::{Completion, LocalStore};
+use crate::replication::{
+    CopyKind, Message, Refusal, ReplicateRequest, RequestId, Sloppiness, StoreReply, UnconfirmedCopy, WriteId,
+    WriteTally,
+};
+use crate::ring::PartitionId;
+use crate::store::{Body, HintBody};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// Minimum delay before a write is resent to an owner with an outdated layout. Most nodes learn a new layout within
+/// milliseconds. The delay grows to the time that the write has taken so far.
+const MIN_RESEND_DELAY: Duration = Duration::from_millis(20);
+
+/// The data that a write replicates.
+#[derive(Debug)]
+pub(super) struct NewVersion {
+    pub(super) key: Key,
+    pub(super) dot: Dot,
+    pub(super) state: Filled,
+}
+
+/// Tracks which nodes have a write, and sends it to those that need it.
+#[derive(Debug)]
+pub(super) struct Copies {
+    write: WriteId,
+    partition: PartitionId,
+    started: Time,
+    sloppiness: Sloppiness,
+    /// Whether the coordinator stores the write as an owner or as a fallback. Fixed when the write starts.
+    role: CopyKind,
+    tally: WriteTally,
+    /// The other owners that have not acknowledged the write.
+    missing: NodeMap<HintState>,
+    /// The fallbacks not used yet, in reverse order of preference.
+    fallbacks: Nodes,
+    /// Owners that refused the write because they did not have the layout that makes them owners.
+    outdated: BTreeSet<NodeId>,
+    /// The rechecks that were sent, by request number.
+    rechecks: Vec<(u64, UnconfirmedCopy)>,
+}
+
+/// The state of the hint for one missing primary.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum HintState {
+    None,
+    /// Sent to this fallback.
+    Requested(NodeId),
+    Stored,
+}
+
+impl NewVersion {
+    fn message(&self, cx: &Context, request: RequestId, hint_for: Vec<NodeId>) -> Message {
+        let (key, state, layout) = (self.key.clone(), self.state.clone(), cx.view.layouts.newest().version);
+        Message::Replicate(ReplicateRequest {
+            request: Some(request),
+            key,
+            state,
+            dots: self.dot.into(),
+            hint_for,
+            layout,
+        })
+    }
+}
+
+impl Copies {
+    pub(super) fn new(
+        cx: &Context,
+        write: WriteId,
+        partition: PartitionId,
+        tally: WriteTally,
+        sloppiness: Sloppiness,
+    ) -> Self {
+        let replicas = cx.replicas(partition);
+        let mut fallbacks = cx.rank_peers(cx.view.layout().fallbacks(partition), Work::Read);
+        fallbacks.retain(|node| !replicas.contains(node) && cx.may_hold_hints(*node));
+        fallbacks.reverse();
+        Self {
+            write,
+            partition,
+            started: cx.now.time,
+            sloppiness,
+            role: if replicas.contains(&cx.me.node) { CopyKind::Primary } else { CopyKind::Hint },
+            tally,
+            missing: replicas
+                .into_iter()
+                .filter(|node| *node != cx.me.node)
+                .map(|node| (node, HintState::None))
+                .collect(),
+            fallbacks,
+            outdated: BTreeSet::new(),
+            rechecks: Vec::new(),
+        }
+    }
+
+    pub(super) fn role(&self) -> CopyKind {
+        self.role
+    }
+
+    pub(super) fn tally(&self) -> &WriteTally {
+        &self.tally
+    }
+
+    /// Returns the other owners that have not acknowledged the write.
+    pub(super) fn missing(&self) -> Vec<NodeId> {
+        self.missing.keys().copied().collect()
+    }
+
+    /// Returns whether every primary has a copy or a hint. A coordinating fallback holds a hint for all of them.
+    pub(super) fn covers_all_primaries(&self) -> bool {
+        self.role == CopyKind::Hint || self.missing.values().all(|hint| *hint == HintState::Stored)
+    }
+
+    /// Counts the coordinator's own durable copy.
+    pub(super) fn count_local(&mut self, cx: &Context) {
+        if self.role == CopyKind::Hint {
+            self.tally.add_fallback(cx.me.node, self.missing.keys().copied());
+        }
+        // No rebuilt nodes are listed: no peer has acknowledged yet, and a node that bootstraps later receives the
+        // write.
+        self.tally.acknowledge(cx.me.node, cx.me.actor, self.role, &[]);
+    }
+
+    /// Stops counting a local copy that was stored under an earlier actor.
+    pub(super) fn discount_local(&mut self, cx: &Context) {
+        self.tally.actor_rotated(cx.me.node, cx.me.actor);
+    }
+
+    /// Sends the write to the primaries that are up, and hints for those that are down.
+    pub(super) fn send(&mut self, cx: &mut Context, store: &mut LocalStore, version: &NewVersion) {
+        if self.role == CopyKind::Primary {
+            let (up, down): (Nodes, Nodes) = self.missing.keys().copied().partition(|node| cx.view.is_up(*node));
+            up.iter().for_each(|node| cx.peers.on_request(*node, cx.now.time));
+            cx.send(&up, version.message(cx, RequestId::Write(self.write), Vec::new()));
+            down.into_iter().for_each(|primary| self.hint_for(cx, store, version, primary));
+        } else {
+            self.spread_hints(cx, version);
+        }
+        cx.timers.set(cx.now.time + cx.config.hint_delay, CoordinatorTimer::WriteHint(self.write));
+    }
+
+    /// Sends a hint for all primaries to as many further fallbacks as are needed to reach W copies.
+    fn spread_hints(&mut self, cx: &mut Context, version: &NewVersion) {
+        let needed = self.tally.required().saturating_sub(self.tally.acks().max(1));
+        let to: Nodes = self.fallbacks.drain(self.fallbacks.len().saturating_sub(needed)..).collect();
+        let hint_for = self.missing();
+        to.iter().for_each(|fallback| self.tally.add_fallback(*fallback, hint_for.iter().copied()));
+        cx.send(&to, version.message(cx, RequestId::Write(self.write), hint_for));
+    }
+
+    /// Sends a hint for `primary` to the next fallback, unless the write is strict or `primary` needs no hint.
+    pub(super) fn hint_for(&mut self, cx: &mut Context, store: &mut LocalStore, version: &NewVersion, primary: NodeId) {
+        let Some(hint) = self.missing.get_mut(&primary) else { return };
+        if self.sloppiness == Sloppiness::Strict || *hint == HintState::Stored {
+            return;
+        }
+        if let Some(fallback) = self.fallbacks.pop() {
+            *hint = HintState::Requested(fallback);
+            self.tally.add_fallback(fallback, [primary]);
+            return cx.send(&[fallback], version.message(cx, RequestId::Write(self.write), vec![primary]));
+        }
+        // No fallback is left, so the coordinator stores the hint. This node already counts as one copy.
+        *hint = HintState::Stored;
+        if store.hints().has_room() {
+            let (key, state) = (version.key.clone(), version.state.clone());
+            let body =
+                Body::Hint(HintBody { targets: vec![primary], key, state, dots: version.dot.into(), allocated: None });
+            store.append(cx, self.partition, body, Completion::None);
+        }
+    }
+
+    /// Sends hints for the primaries that have not acknowledged within the hint delay.
+    pub(super) fn on_acks_late(&mut self, cx: &mut Context, store: &mut LocalStore, version: &NewVersion) {
+        if self.sloppiness == Sloppiness::Strict {
+            return;
+        }
+        if self.role == CopyKind::Primary {
+            self.missing().into_iter().for_each(|primary| self.hint_for(cx, store, version, primary));
+        } else if !self.tally.is_enough() {
+            self.spread_hints(cx, version);
+        }
+        cx.timers.set(cx.now.time + cx.config.hint_delay, CoordinatorTimer::WriteHint(self.write));
+    }
+
+    /// Handles the response of a primary or a fallback.
+    pub(super) fn on_response(
+        &mut self,
+        cx: &mut Context,
+        store: &mut LocalStore,
+        version: &NewVersion,
+        from: NodeId,
+        reply: StoreReply,
+    ) {
+        let is_owner = cx.view.layouts.is_replica(self.partition, from);
+        match reply {
+            StoreReply::Durable { actor, rebuilt } => {
+                let kind = if is_owner { CopyKind::Primary } else { CopyKind::Hint };
+                self.tally.acknowledge(from, actor, kind, &without_node(rebuilt, cx.me.node));
+                if is_owner {
+                    self.missing.remove(&from);
+                }
+                for hint in self.missing.values_mut().filter(|hint| **hint == HintState::Requested(from)) {
+                    *hint = HintState::Stored;
+                }
+            }
+            // The owner has an outdated layout. A quorum may be impossible without it, so the write is also resent.
+            StoreReply::Refused(Refusal::NotOwner) if is_owner => {
+                self.outdated.insert(from);
+                let delay = cx.now.time.since(self.started).max(MIN_RESEND_DELAY);
+                cx.timers.set(cx.now.time + delay, CoordinatorTimer::WriteResend(self.write));
+                if self.missing.get(&from) == Some(&HintState::None) {
+                    self.hint_for(cx, store, version, from);
+                }
+            }
+            StoreReply::Refused(_) if is_owner => self.hint_for(cx, store, version, from),
+            StoreReply::Refused(_) => {
+                cx.emit(NodeEvent::HintRefused);
+                for primary in self.missing() {
+                    if self.missing.get(&primary) == Some(&HintState::Requested(from)) {
+                        self.hint_for(cx, store, version, primary);
+                    }
+                }
+            }
+        }
+    }
+
+    pub(super) fn resend_to_outdated(&mut self, cx: &mut Context, version: &NewVersion) {
+        let outdated = std::mem::take(&mut self.outdated).into_iter();
+        let to: Nodes = outdated.filter(|owner| self.missing.contains_key(owner) && cx.view.is_up(*owner)).collect();
+        cx.send(&to, version.message(cx, RequestId::Write(self.write), Vec::new()));
+    }
+
+    /// Resends the write to each node that acknowledged it under one actor while a peer reports another actor for it
+    /// (acknowledgement-counting rule).
+    ///
+    /// Actors are unordered, so either the copy is on a lost disk or the peer's report is outdated. A response to a
+    /// request with a new number can only come from the node's current disk.
+    pub(super) fn recheck_unconfirmed(&mut self, cx: &mut Context, version: &NewVersion) {
+        for copy in self.tally.unconfirmed() {
+            if copy.node != cx.me.node && !self.rechecks.iter().any(|(_, sent)| *sent == copy) {
+                let number = cx.next_id();
+                cx.send(
+                    &[copy.node],
+                    version.message(cx, RequestId::Recheck(self.write, number), copy.hint_for.clone()),
+                );
+                self.rechecks.push((number, copy));
+            }
+        }
+    }
+
+    /// Counts a copy again after its node has acknowledged the recheck with this `number`.
+    pub(super) fn on_recheck_acknowledged(
+        &mut self,
+        cx: &Context,
+        (from, actor): (NodeId, Actor),
+        number: u64,
+        rebuilt: Vec<(NodeId, Actor)>,
+    ) {
+        if let Some((_, copy)) = self.rechecks.iter().find(|(sent, copy)| *sent == number && copy.node == from) {
+            self.tally.reconfirm(copy, actor, &without_node(rebuilt, cx.me.node));
+        }
+    }
+
+    pub(super) fn forget_ended_layouts(&mut self, cx: &Context) {
+        self.tally.forget_before(cx.view.layouts.oldest().version);
+        self.missing.retain(|node| cx.view.layouts.is_replica(self.partition, node));
+    }
+}
+
+/// Removes this node from a peer's list of rebuilt nodes. [`Copies::discount_local`] handles the local copy.
+fn without_node(mut rebuilt: Vec<(NodeId, Actor)>, me: NodeId) -> Vec<(NodeId, Actor)> {
+    rebuilt.retain(|(node, _)| *node != me);
+    rebuilt
+}

@@ -1,0 +1,362 @@
+//! The [`Coordinator`]: runs client reads and writes against the replicas of a key.
+
+mod context_read;
+mod copies;
+mod forward;
+mod hybrid_clock;
+mod listing;
+mod quorum;
+mod read;
+mod read_repair;
+mod write;
+
+pub(crate) use listing::{ListingContext, Listings};
+
+use crate::base::limits::MAX_OPEN_COMMANDS;
+use crate::base::{Key, NodeId};
+use crate::control::ActorGcMode;
+use crate::node::context::{Context, CoordinatorTimer, DiskSpace, ForwardId, NodeEvent, Origin, Work};
+use crate::node::local::{Base, Found, LocalStore, UpdateError};
+use crate::replication::{
+    Command, Eligibility, Failure, Operation, Outcome, ReadId, ReadReply, RequestId, Sloppiness, StoreReply, TallyRow,
+    WriteId,
+};
+use crate::ring::PartitionId;
+use copies::{Copies, NewVersion};
+use forward::{Forwards, LocalAttempt};
+use hybrid_clock::HybridClock;
+use quorum::write_quorums;
+use read::Read;
+use std::collections::BTreeMap;
+use write::Write;
+
+/// The commands in flight on one shard.
+#[derive(Debug, Default)]
+pub(crate) struct Coordinator {
+    /// Boxed because `BTreeMap` moves values on insert and remove.
+    writes: BTreeMap<WriteId, Box<Write>>,
+    reads: BTreeMap<ReadId, Box<Read>>,
+    forwards: Forwards,
+    clock: HybridClock,
+}
+
+impl Coordinator {
+    /// Starts a command from a client or a forwarding peer. `eligibility` applies only to writes.
+    pub(crate) fn start(
+        &mut self,
+        cx: &mut Context,
+        store: &mut LocalStore,
+        origin: Origin,
+        command: Command,
+        eligibility: Eligibility,
+    ) {
+        if self.open_commands() >= MAX_OPEN_COMMANDS {
+            cx.emit(NodeEvent::Overloaded);
+            return cx.fail(origin, Failure::Overloaded);
+        }
+        match command.operation {
+            Operation::Get => match Read::start(cx, store, origin, command) {
+                Ok(read) if read.is_finished() => {}
+                Ok(read) => _ = self.reads.insert(read.id(), read),
+                Err(failure) => cx.fail(origin, failure),
+            },
+            Operation::Write { .. } => self.start_write(cx, store, origin, command, eligibility),
+        }
+    }
+
+    /// Coordinates a write on this node if it is eligible. Otherwise forwards a client's write and refuses any other.
+    pub(crate) fn start_write(
+        &mut self,
+        cx: &mut Context,
+        store: &mut LocalStore,
+        origin: Origin,
+        command: Command,
+        eligibility: Eligibility,
+    ) {
+        let partition = cx.partition_of(&command.key);
+        let quorums = match write_quorums(cx, partition, &command.options) {
+            Ok(quorums) => quorums,
+            Err(failure) => return cx.fail(origin, failure),
+        };
+        let eligible = match eligibility {
+            Eligibility::Complete => {
+                // A provisional actor is never collected. With actor GC enabled, prefer any other coordinator.
+                let avoid = cx.config.actor_gc != ActorGcMode::Never && cx.me.actor.is_provisional();
+                cx.is_primary(partition) && store.replica(partition).is_readable() && !avoid
+            }
+            Eligibility::Any => cx.is_replica(partition),
+        };
+        // Deletes may use the disk reserve; puts may not.
+        let has_room = store.space() == DiskSpace::Available
+            || !matches!(command.operation, Operation::Write { content: Some(_), .. });
+        if eligible && has_room && store.may_allocate(cx, partition) {
+            return self.coordinate(cx, store, origin, command, quorums);
+        }
+        match origin {
+            Origin::Peer { .. } if !has_room => cx.fail(origin, Failure::DiskFull),
+            Origin::Peer { .. } | Origin::Internal => cx.fail(origin, Failure::NotReady),
+            Origin::Client { .. } => {
+                if let Some(command) = self.forwards.start(cx, origin, command, LocalAttempt::Allowed) {
+                    self.coordinate_as_last_resort(cx, store, origin, command);
+                }
+            }
+        }
+    }
+
+    /// Coordinates a write for which no complete primary is available, as a bootstrapping replica or as a fallback.
+    fn coordinate_as_last_resort(
+        &mut self,
+        cx: &mut Context,
+        store: &mut LocalStore,
+        origin: Origin,
+        command: Command,
+    ) {
+        let partition = cx.partition_of(&command.key);
+        let quorums = match write_quorums(cx, partition, &command.options) {
+            Ok(quorums) => quorums,
+            Err(failure) => return cx.fail(origin, failure),
+        };
+        let may_be_fallback = command.options.sloppiness == Sloppiness::Sloppy && cx.may_hold_hints(cx.me.node);
+        if !may_be_fallback && !cx.is_replica(partition) {
+            let required = quorums.iter().map(|quorum| quorum.required).max().unwrap_or_default();
+            return cx.fail(origin, Failure::TooFewReplicas { required, reachable: 0 });
+        }
+        self.coordinate(cx, store, origin, command, quorums);
+    }
+
+    fn coordinate(
+        &mut self,
+        cx: &mut Context,
+        store: &mut LocalStore,
+        origin: Origin,
+        command: Command,
+        quorums: Vec<TallyRow>,
+    ) {
+        let Some(write) = Write::new(cx, store, origin, command, quorums) else { return };
+        let id = write.id();
+        self.writes.insert(id, Box::new(write));
+        self.step_write(cx, id, |write, cx, clock| write.start(cx, store, clock));
+    }
+
+    /// Runs one step of a write, if it is still open, and removes the write when it ends.
+    fn step_write(
+        &mut self,
+        cx: &mut Context,
+        id: WriteId,
+        step: impl FnOnce(&mut Write, &mut Context, &mut HybridClock) -> Result<(), Failure>,
+    ) {
+        let Some(write) = self.writes.get_mut(&id) else { return };
+        match step(write, cx, &mut self.clock) {
+            Ok(()) if write.is_finished() => _ = self.remove_write(cx, id),
+            Ok(()) => {}
+            Err(failure) => self.fail_write(cx, id, failure),
+        }
+    }
+
+    fn remove_write(&mut self, cx: &mut Context, id: WriteId) -> Option<Box<Write>> {
+        for timer in [CoordinatorTimer::WriteDeadline, CoordinatorTimer::WriteContexts, CoordinatorTimer::WriteHint] {
+            cx.timers.cancel(timer(id));
+        }
+        self.writes.remove(&id)
+    }
+
+    /// Ends a write with a failure. If the cause is local to this node, a client's write is forwarded to another
+    /// primary instead.
+    pub(crate) fn fail_write(&mut self, cx: &mut Context, id: WriteId, failure: Failure) {
+        let Some(write) = self.remove_write(cx, id) else { return };
+        let Some(origin) = write.origin() else { return };
+        if matches!(failure, Failure::NotReady | Failure::DiskFull)
+            && matches!(origin, Origin::Client { .. })
+            && let Some(command) = write.into_retry(cx.now.time)
+            && self.forwards.start(cx, origin, command, LocalAttempt::Failed).is_none()
+        {
+            return cx.traces.discard(id);
+        }
+        cx.fail(origin, failure);
+    }
+
+    /// Runs one step of a read, if it is still open, and removes the read when it ends.
+    fn step_read(&mut self, id: ReadId, step: impl FnOnce(&mut Read)) {
+        let Some(read) = self.reads.get_mut(&id) else { return };
+        step(read);
+        if read.is_finished() {
+            self.reads.remove(&id);
+        }
+    }
+
+    pub(crate) fn on_timer(&mut self, cx: &mut Context, store: &mut LocalStore, timer: CoordinatorTimer) {
+        match timer {
+            CoordinatorTimer::WriteDeadline(id) => self.step_write(cx, id, |write, _, _| Err(write.timeout_failure())),
+            CoordinatorTimer::WriteContexts(id) => {
+                self.step_write(cx, id, |write, cx, clock| write.on_contexts_late(cx, store, clock))
+            }
+            CoordinatorTimer::WriteHint(id) => {
+                self.step_copies(cx, id, |copies, cx, version| copies.on_acks_late(cx, store, version))
+            }
+            CoordinatorTimer::WriteResend(id) => {
+                if let Some(write) = self.writes.get_mut(&id) {
+                    write.resend(cx);
+                }
+            }
+            CoordinatorTimer::ReadDeadline(id) => self.step_read(id, |read| read.on_deadline(cx)),
+            CoordinatorTimer::ReadHedge(id) => self.step_read(id, |read| read.hedge(cx, store)),
+            CoordinatorTimer::ForwardDeadline(id) => self.forwards.fail_as_unknown(cx, id),
+        }
+    }
+
+    /// Runs one step of a write's replication phase, then checks its quorum.
+    fn step_copies(
+        &mut self,
+        cx: &mut Context,
+        id: WriteId,
+        step: impl FnOnce(&mut Copies, &mut Context, &NewVersion),
+    ) {
+        self.step_write(cx, id, |write, cx, _| {
+            write.with_copies(cx, step);
+            write.check_quorum(cx);
+            Ok(())
+        });
+    }
+
+    pub(crate) fn on_forward_response(
+        &mut self,
+        cx: &mut Context,
+        store: &mut LocalStore,
+        from: NodeId,
+        id: ForwardId,
+        outcome: Outcome,
+    ) {
+        if let Some((origin, command)) = self.forwards.on_response(cx, from, id, outcome) {
+            self.coordinate_as_last_resort(cx, store, origin, command);
+        }
+    }
+
+    pub(crate) fn on_read_response(
+        &mut self,
+        cx: &mut Context,
+        store: &mut LocalStore,
+        from: NodeId,
+        request: RequestId,
+        reply: ReadReply,
+    ) {
+        cx.peers.on_response(from, Work::Read, request.number(), cx.now.time);
+        match request {
+            RequestId::Read(id) => self.step_read(id, |read| read.on_response(cx, store, from, reply)),
+            RequestId::Write(id) => {
+                self.step_write(cx, id, |write, cx, clock| write.on_context(cx, store, clock, from, reply))
+            }
+            RequestId::Recheck(..) | RequestId::Handoff(_) | RequestId::ActorGc(_) => {}
+        }
+    }
+
+    pub(crate) fn on_local_read(&mut self, cx: &mut Context, store: &mut LocalStore, id: ReadId, found: Found) {
+        self.step_read(id, |read| read.on_local_read(cx, store, found));
+    }
+
+    /// Continues a write whose key has been read from disk.
+    pub(crate) fn on_write_base(
+        &mut self,
+        cx: &mut Context,
+        store: &mut LocalStore,
+        id: WriteId,
+        base: Result<Base, UpdateError>,
+    ) {
+        self.step_write(cx, id, |write, cx, clock| write.append(cx, store, clock, base));
+    }
+
+    /// Continues a write whose local copy has become durable.
+    pub(crate) fn on_write_durable(&mut self, cx: &mut Context, store: &mut LocalStore, id: WriteId) {
+        self.step_write(cx, id, |write, cx, _| {
+            write.on_durable(cx, store);
+            Ok(())
+        });
+    }
+
+    pub(crate) fn on_replicate_response(
+        &mut self,
+        cx: &mut Context,
+        store: &mut LocalStore,
+        from: NodeId,
+        id: WriteId,
+        reply: StoreReply,
+    ) {
+        self.step_copies(cx, id, |copies, cx, version| copies.on_response(cx, store, version, from, reply));
+        self.recheck(cx, id);
+    }
+
+    pub(crate) fn on_recheck_response(
+        &mut self,
+        cx: &mut Context,
+        from: NodeId,
+        id: WriteId,
+        recheck: u64,
+        reply: StoreReply,
+    ) {
+        // After a refusal, the copy stays uncounted.
+        let StoreReply::Durable { actor, rebuilt } = reply else { return };
+        self.step_copies(cx, id, |copies, cx, _| copies.on_recheck_acknowledged(cx, (from, actor), recheck, rebuilt));
+        self.recheck(cx, id);
+    }
+
+    fn recheck(&mut self, cx: &mut Context, id: WriteId) {
+        if let Some(write) = self.writes.get_mut(&id).filter(|write| write.origin().is_some()) {
+            write.with_copies(cx, Copies::recheck_unconfirmed);
+        }
+    }
+
+    /// Fails the writes that were forwarded to a peer which has gone down.
+    pub(crate) fn fail_forwards_to(&mut self, cx: &mut Context, peer: NodeId) {
+        self.forwards.on_peer_down(cx, peer);
+    }
+
+    /// Stores hints for the writes that a peer had not acknowledged when it went down.
+    pub(crate) fn hint_writes_for(&mut self, cx: &mut Context, store: &mut LocalStore, peer: NodeId) {
+        for write in self.writes.values_mut() {
+            write.with_copies(cx, |copies, cx, version| copies.hint_for(cx, store, version, peer));
+        }
+    }
+
+    /// Stops waiting for layout versions that have ended, and for nodes that are no longer owners.
+    pub(crate) fn forget_ended_layouts(&mut self, cx: &mut Context) {
+        for id in self.writes.keys().copied().collect::<Vec<_>>() {
+            self.step_write(cx, id, |write, cx, _| {
+                write.forget_ended_layouts(cx);
+                Ok(())
+            });
+        }
+    }
+
+    /// Updates the open writes of a partition whose clock is being reset.
+    pub(crate) fn on_clock_reset(&mut self, cx: &mut Context, partition: PartitionId) {
+        let affected: Vec<WriteId> =
+            self.writes.values().filter(|write| write.partition() == partition).map(|write| write.id()).collect();
+        for id in affected {
+            self.step_write(cx, id, |write, cx, _| write.on_clock_reset(cx));
+        }
+    }
+
+    pub(crate) fn open_commands(&self) -> usize {
+        self.writes.len() + self.reads.len() + self.forwards.len()
+    }
+
+    /// Returns the number of open writes that the node has started itself.
+    pub(crate) fn internal_writes(&self) -> usize {
+        self.writes.values().filter(|write| write.origin() == Some(Origin::Internal)).count()
+    }
+
+    /// Returns the id of the oldest open read or write.
+    pub(crate) fn oldest_request(&self) -> Option<u64> {
+        let (write, read) = (self.writes.keys().next(), self.reads.keys().next());
+        write.map(|id| id.0).into_iter().chain(read.map(|id| id.0)).min()
+    }
+
+    /// Returns the oldest layout revision under which a read or write started that has not responded yet.
+    pub(crate) fn oldest_revision(&self) -> Option<u64> {
+        let writes = self.writes.values().filter(|write| write.origin().is_some()).map(|write| write.revision());
+        writes.chain(self.reads.values().map(|read| read.revision())).min()
+    }
+
+    pub(crate) fn key_of(&self, id: WriteId) -> Option<&Key> {
+        self.writes.get(&id).map(|write| write.key())
+    }
+}

@@ -1,0 +1,69 @@
+//! The event that the store produces when a record becomes durable.
+
+use crate::base::{Key, NodeId};
+use crate::causal::{Actor, Object};
+use crate::node::context::SessionId;
+use crate::replication::{HandoffId, RequestId, WriteId};
+use crate::ring::PartitionId;
+use crate::store::Sequence;
+
+/// A record has become durable and visible to readers.
+///
+/// Commits are produced in log order. A component that derives state from stored data subscribes in `Shard::on_commit`.
+#[derive(Debug)]
+pub(crate) struct Commit {
+    pub(crate) partition: PartitionId,
+    pub(crate) change: Change,
+    pub(crate) completion: Completion,
+}
+
+/// The effect of a committed record.
+#[derive(Debug)]
+pub(crate) enum Change {
+    /// A key has a new state. It has no versions only if the key had none before either.
+    Stored {
+        key: Key,
+        object: Object,
+    },
+    /// A key's last live version was removed.
+    Deleted {
+        key: Key,
+    },
+    HintAdded {
+        hint: Sequence,
+    },
+    /// A target no longer needs a hint.
+    HintDelivered {
+        hint: Sequence,
+        target: NodeId,
+    },
+    /// Bookkeeping changed, such as the partition's clock or completeness. Includes dropping a lost partition.
+    Metadata,
+}
+
+/// Identifies the operation that is waiting for an append to become durable.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Completion {
+    None,
+    /// The coordinator's own copy of a write.
+    Write(WriteId),
+    /// A state or hint that a peer replicated to this node.
+    Acknowledge(PendingAck),
+    /// The record that ends an anti-entropy session.
+    Join(SessionId),
+    /// The record that marks a hint as delivered.
+    HintDelivered,
+    /// A hint that this node merged into its own replica after becoming an owner.
+    HintMerged(HandoffId),
+}
+
+/// The response that a peer's `Replicate` request is waiting for.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct PendingAck {
+    pub(crate) to: NodeId,
+    /// `None` if the peer wants no response.
+    pub(crate) request: Option<RequestId>,
+    /// The actor at the time of the request. A rotation may reset the clock, so acknowledging under the new actor would
+    /// overstate what this node has (acknowledgement-counting rule).
+    pub(crate) actor: Actor,
+}

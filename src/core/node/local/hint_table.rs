@@ -1,0 +1,202 @@
+//! The index of the hints in a shard's log. The `handoff` module delivers them.
+
+use super::hint::Hint;
+use crate::base::{Key, NodeId};
+use crate::causal::Outline;
+use crate::ring::{Layout, PartitionId};
+use crate::store::{HintBody, RecordLocation, RecoveredHint, Sequence};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Estimated memory per hint: 160 bytes for [`Hint`], 160 for a context with three actors, and 80 for the three trees
+/// that refer to it.
+const HINT_MEMORY_BYTES: u64 = 400;
+
+/// A shard's undelivered hints, by the sequence number of their log record.
+#[derive(Debug, Default)]
+pub(crate) struct HintTable {
+    /// Boxed because a B-tree that grows at its end leaves half of its slots empty.
+    hints: BTreeMap<Sequence, Box<Hint>>,
+    by_key_hash: BTreeSet<(u64, Sequence)>,
+    /// Hints that are not durable yet, by append id. A fallback's next write to the same key builds on them.
+    pending: BTreeMap<u64, (Key, Outline)>,
+    usage: Usage,
+    /// This shard's share of the node's hint budget.
+    limit_bytes: u64,
+}
+
+/// Running totals, maintained incrementally because there may be a million hints.
+#[derive(Debug, Default)]
+struct Usage {
+    bytes: u64,
+    /// Number of hints and their bytes for each node that needs them.
+    by_target: BTreeMap<NodeId, (u64, u64)>,
+}
+
+impl HintTable {
+    pub(crate) fn new(limit_bytes: u64) -> Self {
+        Self { limit_bytes, ..Self::default() }
+    }
+
+    /// Returns whether another hint may be stored. At the limit new hints are refused; existing ones are never evicted.
+    pub(crate) fn has_room(&self) -> bool {
+        self.usage.bytes + self.memory_bytes() < self.limit_bytes
+    }
+
+    /// Returns the estimated memory use, assuming short keys.
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        self.hints.len() as u64 * HINT_MEMORY_BYTES
+    }
+
+    /// Returns whether there are no hints, durable or pending.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.hints.is_empty() && self.pending.is_empty()
+    }
+
+    pub(crate) fn get(&self, sequence: Sequence) -> Option<&Hint> {
+        self.hints.get(&sequence).map(Box::as_ref)
+    }
+
+    /// Iterates over the durable hints, oldest first.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (Sequence, &Hint)> {
+        self.hints.iter().map(|(sequence, hint)| (*sequence, hint.as_ref()))
+    }
+
+    pub(crate) fn oldest(&self) -> Option<Sequence> {
+        self.hints.keys().next().copied()
+    }
+
+    pub(crate) fn newest(&self) -> Option<Sequence> {
+        self.hints.keys().next_back().copied()
+    }
+
+    /// Returns the number of hints and their bytes for each node that needs them.
+    pub(crate) fn by_target(&self) -> &BTreeMap<NodeId, (u64, u64)> {
+        &self.usage.by_target
+    }
+
+    /// Computes [`HintTable::by_target`] from scratch.
+    #[cfg(test)]
+    pub(crate) fn recount(&self) -> BTreeMap<NodeId, (u64, u64)> {
+        let mut usage = Usage::default();
+        self.hints.values().for_each(|hint| usage.add(hint));
+        usage.by_target
+    }
+
+    /// Iterates over a key's durable hints, oldest first.
+    pub(super) fn of_key(&self, key: &Key) -> impl Iterator<Item = (Sequence, &Hint)> {
+        let hash = key.hash64();
+        let same_hash = self.by_key_hash.range((hash, Sequence(0))..=(hash, Sequence(u64::MAX)));
+        same_hash
+            .filter_map(|(_, sequence)| Some((*sequence, self.get(*sequence)?)))
+            .filter(move |(_, hint)| hint.key() == key)
+    }
+
+    /// Returns the merged outline of a key's durable and pending hints.
+    pub(crate) fn outline_of(&self, key: &Key) -> Outline {
+        let durable = self.of_key(key).map(|(_, hint)| hint.outline());
+        let pending = self.pending.values().filter(|(of, _)| of == key).map(|(_, outline)| outline);
+        durable.chain(pending).fold(Outline::default(), Outline::merge)
+    }
+
+    pub(super) fn append(&mut self, append: u64, hint: &HintBody) {
+        self.pending.insert(append, (hint.key.clone(), hint.state.outline()));
+    }
+
+    pub(super) fn roll_back(&mut self) {
+        self.pending.clear();
+    }
+
+    pub(super) fn commit(
+        &mut self,
+        append: u64,
+        sequence: Sequence,
+        partition: PartitionId,
+        hint: HintBody,
+        location: RecordLocation,
+    ) {
+        self.pending.remove(&append);
+        let HintBody { key, targets, dots, state, .. } = hint;
+        self.insert(sequence, Hint::new(partition, key, &targets, &dots, state.outline(), location));
+    }
+
+    pub(crate) fn recover(&mut self, sequence: Sequence, hint: RecoveredHint) {
+        let RecoveredHint { partition, targets, key, dots, outline, location } = hint;
+        self.insert(sequence, Hint::new(partition, key, &targets, &dots, outline, location));
+    }
+
+    fn insert(&mut self, sequence: Sequence, hint: Hint) {
+        self.usage.add(&hint);
+        self.by_key_hash.insert((hint.key().hash64(), sequence));
+        self.hints.insert(sequence, Box::new(hint));
+    }
+
+    /// Modifies a hint and keeps the totals consistent.
+    fn modify(&mut self, sequence: Sequence, change: impl FnOnce(&mut Hint)) {
+        if let Some(hint) = self.hints.get_mut(&sequence) {
+            self.usage.subtract(hint);
+            change(hint);
+            self.usage.add(hint);
+        }
+    }
+
+    pub(super) fn relocate(&mut self, sequence: Sequence, from: RecordLocation, to: RecordLocation) {
+        self.modify(sequence, |hint| hint.relocate(from, to));
+    }
+
+    /// Removes a target, and the hint itself with its last target. Returns whether this ends the delivery to `target`.
+    /// It does not if the hint is unknown, or if the target has become a substitute since it acknowledged.
+    pub(super) fn remove_target(&mut self, sequence: Sequence, target: NodeId) -> bool {
+        self.modify(sequence, |hint| hint.remove_target(target));
+        let Some(hint) = self.hints.get(&sequence) else { return false };
+        let delivered = !hint.has_substitute(target);
+        if hint.targets().is_empty() {
+            self.usage.subtract(hint);
+            self.by_key_hash.remove(&(hint.key().hash64(), sequence));
+            self.hints.remove(&sequence);
+        }
+        delivered
+    }
+
+    /// Records, in memory only, that a substitute has acknowledged a redirected hint.
+    pub(crate) fn remove_substitute(&mut self, sequence: Sequence, node: NodeId) {
+        self.modify(sequence, |hint| hint.remove_substitute(node));
+    }
+
+    /// Makes the next [`HintTable::redirect`] recompute this hint.
+    pub(crate) fn invalidate_redirect(&mut self, sequence: Sequence) {
+        self.modify(sequence, Hint::invalidate_redirect);
+    }
+
+    /// Recomputes the recipients of each hint that was not yet checked against `layout`, and passes it to `visit`.
+    pub(crate) fn redirect(&mut self, layout: &Layout, mut visit: impl FnMut(Sequence, &Hint)) {
+        for (sequence, hint) in self.hints.iter_mut().filter(|(_, hint)| !hint.is_redirected_for(layout)) {
+            self.usage.subtract(hint);
+            hint.redirect(layout);
+            self.usage.add(hint);
+            visit(*sequence, hint);
+        }
+    }
+}
+
+impl Usage {
+    fn add(&mut self, hint: &Hint) {
+        let bytes = u64::from(hint.location().length);
+        self.bytes += bytes;
+        for target in hint.needed_by() {
+            let (count, total) = self.by_target.entry(target).or_default();
+            (*count, *total) = (*count + 1, *total + bytes);
+        }
+    }
+
+    fn subtract(&mut self, hint: &Hint) {
+        let bytes = u64::from(hint.location().length);
+        self.bytes = self.bytes.saturating_sub(bytes);
+        for target in hint.needed_by() {
+            let Some((count, total)) = self.by_target.get_mut(&target) else { continue };
+            (*count, *total) = (count.saturating_sub(1), total.saturating_sub(bytes));
+            if *count == 0 {
+                self.by_target.remove(&target);
+            }
+        }
+    }
+}

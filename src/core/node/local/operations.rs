@@ -1,0 +1,230 @@
+//! Requests and results of the store's two kinds of key operation.
+//!
+//! A *read* returns a key's durable state. An *update* builds on its pending state and appends a new record.
+
+use super::commit::{Completion, PendingAck};
+use super::version_cache::VersionMeta;
+use crate::base::{Key, Mutation, NodeId, broken};
+use crate::causal::{Dot, DotSet, Filled, Object, Outline};
+use crate::node::context::{PageId, SessionId};
+use crate::replication::{HandoffId, KnownState, ReadId, RequestId, Want, WriteId};
+use crate::ring::PartitionId;
+use crate::store::{HintBody, PreviousEntry, Sequence};
+
+/// Identifies the operation that is waiting for a read.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum ReadTag {
+    Peer(PeerRead),
+    /// The coordinator's own contribution to a client read.
+    Coordinator(ReadId),
+    /// An object for a page that a peer is pulling.
+    Pull(PageId),
+    /// A key that may have expired versions.
+    Expiry,
+    /// A local key that a full sync may not have included.
+    AbsentKey(SessionId),
+    /// A key whose residual context must reach the other owners before actor GC.
+    Residual,
+}
+
+/// A read requested by a coordinator on another node.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct PeerRead {
+    pub(crate) from: NodeId,
+    pub(crate) request: RequestId,
+    pub(crate) known: Option<KnownState>,
+    pub(crate) want: Want,
+}
+
+/// The result of a read.
+#[derive(Debug)]
+pub(crate) enum Found {
+    State(Key, Filled),
+    /// The state without values, from the version cache. Only for a [`PeerRead`] that needs no values.
+    Outline(Outline),
+    /// The replica stopped counting towards read quorums during the read.
+    NotReadable,
+    /// The record could not be read. This must never be treated as "not found".
+    Failed,
+}
+
+impl Found {
+    /// Returns the key and its full state, if the read produced them.
+    pub(crate) fn into_state(self) -> Option<(Key, Filled)> {
+        match self {
+            Found::State(key, state) => Some((key, state)),
+            Found::Outline(_) | Found::NotReadable | Found::Failed => None,
+        }
+    }
+}
+
+/// An operation that a disk read has completed.
+#[derive(Debug)]
+pub(crate) enum Loaded {
+    Read(LocalRead),
+    Updates(LoadedUpdates),
+    Hint(LoadedHint),
+}
+
+#[derive(Debug)]
+pub(crate) struct LocalRead {
+    pub(crate) partition: PartitionId,
+    pub(crate) tag: ReadTag,
+    pub(crate) found: Found,
+}
+
+/// The updates that waited for a key to be read, in arrival order.
+#[derive(Debug)]
+pub(crate) struct LoadedUpdates {
+    pub(crate) partition: PartitionId,
+    pub(crate) key: Key,
+    pub(crate) base: Result<Base, UpdateError>,
+    pub(crate) updates: Vec<Update>,
+}
+
+/// One attempt to deliver a hint to one node.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct HintDelivery {
+    pub(crate) id: HandoffId,
+    pub(crate) sequence: Sequence,
+    pub(crate) target: NodeId,
+}
+
+#[derive(Debug)]
+pub(crate) struct LoadedHint {
+    pub(crate) delivery: HintDelivery,
+    pub(crate) body: HintBody,
+}
+
+/// An update that is waiting for its key to be read.
+#[derive(Debug)]
+pub(crate) enum Update {
+    Write(WriteId),
+    Merge(Merge),
+}
+
+/// A state from another replica or a hint, to be merged into a key.
+#[derive(Debug)]
+pub(crate) struct Merge {
+    pub(crate) partition: PartitionId,
+    pub(crate) key: Key,
+    pub(crate) state: Filled,
+    /// Dots whose full effect is contained in `state`. They enter the partition clock.
+    pub(crate) dots: DotSet,
+    pub(crate) origin: MergeOrigin,
+}
+
+/// Identifies the operation that is waiting for a merge.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum MergeOrigin {
+    /// Read repair of the local replica. Nothing waits for the result.
+    Local,
+    Peer(PendingAck),
+    Handoff(HandoffId),
+    Session(SessionId),
+}
+
+impl MergeOrigin {
+    pub(super) fn completion(self) -> Completion {
+        match self {
+            MergeOrigin::Peer(ack) => Completion::Acknowledge(ack),
+            MergeOrigin::Handoff(id) => Completion::HintMerged(id),
+            // A session waits only for its join record, which follows its objects in the log.
+            MergeOrigin::Local | MergeOrigin::Session(_) => Completion::None,
+        }
+    }
+}
+
+/// The result of a successful merge.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Merged {
+    /// A record was appended, and a [`Completion`] will follow.
+    Appended,
+    /// The durable state already contains the merged state. No completion follows.
+    AlreadyDurable,
+}
+
+/// The reason why an update was rejected. Nothing was written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum UpdateError {
+    /// Too many updates are waiting for the same key.
+    Overloaded,
+    /// This node does not own the partition.
+    NotOwner,
+    /// The key's record could not be read, or the partition's state cannot be trusted yet.
+    Unreadable,
+    /// The merged siblings do not fit into one record.
+    TooLarge,
+}
+
+/// The pending state of a key, which an update builds on.
+#[derive(Debug, Default)]
+pub(crate) struct Base {
+    pub(crate) object: Object,
+    /// The key's only live version, if the update is known to supersede it. Its value was not read, so it is not among
+    /// the versions of `object`.
+    pub(crate) superseded: Option<VersionMeta>,
+    /// The key's entry in the durable index.
+    pub(crate) previous: PreviousEntry,
+}
+
+impl Base {
+    /// Drops the residual context of a bootstrapping replica's key if `incoming` overrides the key by its GC watermark.
+    ///
+    /// A restored replica may hold a version that no owner had when its epoch was collected. The watermark makes that
+    /// version look superseded, so it is removed. The versions that only it had superseded must survive, so its
+    /// residual context is dropped too (clock-reset rule). This also forgets any newer delete in the same context,
+    /// because the two cannot be told apart.
+    ///
+    /// The same applies to a delete that `incoming` covers by its watermark while still holding a version from a
+    /// collected epoch: no owner had that delete.
+    pub(super) fn yield_to_gc_watermark(&mut self, incoming: &Filled) {
+        let watermark = incoming.context.gc_watermark();
+        let is_collected = |dot: Dot| dot.actor.epoch() < watermark;
+        let Object { versions, residual } = &self.object;
+        let yields = if versions.is_empty() && self.superseded.is_none() {
+            residual.gc_watermark() < watermark
+                && residual.is_subset(&incoming.context)
+                && incoming.versions.iter().any(|version| is_collected(version.dot))
+        } else {
+            let mut live = versions.iter().map(|version| version.dot).chain(self.superseded.map(|version| version.dot));
+            live.any(|dot| is_collected(dot) && !incoming.has(dot))
+        };
+        if yields && !broken(Mutation::SealKeepsLeftover) {
+            self.object.residual = DotSet::EMPTY;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::HybridTime;
+    use crate::causal::{Actor, Content, Version};
+
+    /// A delete's residual context may contain actors of any epoch.
+    #[test]
+    fn delete_yields_only_to_a_collected_version_whose_context_covers_it() {
+        let [old, new, unseen] =
+            [(1, 1), (2, 1), (2, 2)].map(|(epoch, counter)| Dot { actor: Actor::from_random(epoch, 7), counter });
+        let yields = |residual: [Dot; 2], live: Dot| {
+            let content = Content {
+                value: "v".into(),
+                content_type: String::new(),
+                metadata: Vec::new(),
+                written_at: HybridTime(0),
+                expires_at: None,
+            };
+            let mut context = DotSet::from_gc_watermark(2);
+            context.insert(new);
+            let state = Filled { versions: [Version { dot: live, content: content.into() }].into(), context };
+            let mut delete = Base::default();
+            delete.object.residual = residual.into_iter().collect();
+            delete.yield_to_gc_watermark(&state);
+            delete.object.residual == DotSet::EMPTY
+        };
+        assert!(yields([old, new], old));
+        assert!(!yields([old, unseen], old));
+        assert!(!yields([old, new], new));
+    }
+}

@@ -1,0 +1,11 @@
+//! The work that a node does as a replica: serving coordinators, expiring versions and discarding corrupt records.
+
+mod corruption;
+mod expiry;
+mod read;
+mod write;
+
+pub(crate) use corruption::discard_lost_records;
+pub(crate) use expiry::Expiry;
+pub(crate) use read::{respond_to_read, serve_read};
+pub(crate) use write::{ReplicaService, refuse};

@@ -1,0 +1,89 @@
+//! Maps partitions, keys, messages and inputs to shards.
+
+use super::context::Input;
+use crate::base::Key;
+use crate::replication::{AntiEntropyMessage, Message, ReadRequest, ReplicateRequest};
+use crate::ring::{PartitionId, Partitioning};
+
+/// Assigns partition `p` to shard `p % shards`.
+#[derive(Debug, Clone, Copy)]
+pub struct Sharding {
+    partitioning: Partitioning,
+    shards: usize,
+}
+
+/// The shards that must receive an input.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Route {
+    /// The shard with this index.
+    One(usize),
+    /// Every shard. Each handles the part that concerns its own partitions.
+    All,
+}
+
+impl Sharding {
+    /// Creates a mapping onto `shards` shards. Zero is treated as one.
+    pub fn new(partitioning: Partitioning, shards: usize) -> Sharding {
+        Sharding { partitioning, shards: shards.max(1) }
+    }
+
+    /// Creates a mapping onto a single shard.
+    pub fn one() -> Sharding {
+        Sharding::new(Partitioning::default(), 1)
+    }
+
+    /// Returns the shard that owns a partition.
+    pub fn of(&self, partition: PartitionId) -> usize {
+        partition.0 as usize % self.shards
+    }
+
+    /// Returns the shard that owns a key.
+    pub fn of_key(&self, key: &Key) -> usize {
+        self.of(self.partitioning.of(key))
+    }
+
+    /// Returns the number of shards.
+    pub fn shards(&self) -> usize {
+        self.shards
+    }
+
+    pub(super) fn route(&self, input: &Input) -> Route {
+        match input {
+            Input::Command { command, .. } => Route::One(self.of_key(&command.key)),
+            Input::Store { shard, .. } => Route::One(*shard),
+            Input::Message { message, .. } => self.route_message(message),
+            Input::List { .. } | Input::Listed { .. } => Route::One(0),
+            Input::View(_) | Input::Relocated(_) | Input::Space(_) | Input::Tick => Route::All,
+            Input::Corrupted(_) | Input::ActorRotated { .. } | Input::Lost(_) => Route::All,
+        }
+    }
+
+    /// Returns the shards that must receive a peer's message. A response goes to the shard that issued the request id.
+    pub fn route_message(&self, message: &Message) -> Route {
+        Route::One(match message {
+            Message::Forward { command, .. } => self.of_key(&command.key),
+            Message::Read(ReadRequest { key, .. }) | Message::Replicate(ReplicateRequest { key, .. }) => {
+                self.of_key(key)
+            }
+            Message::ForwardResponse { request, .. } => self.of_id(*request),
+            Message::ReadResponse { request, .. } | Message::ReplicateResponse { request, .. } => {
+                self.of_id(request.number())
+            }
+            Message::AntiEntropy(message) => match message {
+                AntiEntropyMessage::ClockQuery { .. } => return Route::All,
+                AntiEntropyMessage::Pull(pull) => self.of(pull.partition),
+                AntiEntropyMessage::PullResponse(response) => self.of_id(response.session),
+                // If two nodes have different shard counts, a digest reaches an unrelated shard and compares as
+                // different.
+                AntiEntropyMessage::ClockDigest { session, .. }
+                | AntiEntropyMessage::ClocksDiffer { session }
+                | AntiEntropyMessage::ClockResponse { session, .. } => self.of_id(*session),
+            },
+            Message::List(_) | Message::Layout(_) | Message::Policy(_) => 0,
+        })
+    }
+
+    fn of_id(&self, id: u64) -> usize {
+        (id % self.shards as u64) as usize
+    }
+}
