@@ -208,10 +208,12 @@ pub(super) fn kind_of(message: &Message) -> &'static str {
         Message::ReadResponse { .. } => "read response",
         Message::Replicate(_) => "replicate",
         Message::ReplicateResponse { .. } => "replicate response",
-        Message::AntiEntropy(AntiEntropyMessage::ClockDigest { .. })
-        | Message::AntiEntropy(AntiEntropyMessage::ClockQuery { .. }) => "clock query",
-        Message::AntiEntropy(AntiEntropyMessage::ClocksDiffer { .. })
-        | Message::AntiEntropy(AntiEntropyMessage::ClockResponse { .. }) => "clock response",
+        Message::AntiEntropy(AntiEntropyMessage::ClockDigest { .. } | AntiEntropyMessage::ClockQuery { .. }) => {
+            "clock query"
+        }
+        Message::AntiEntropy(AntiEntropyMessage::ClocksDiffer { .. } | AntiEntropyMessage::ClockResponse { .. }) => {
+            "clock response"
+        }
         Message::AntiEntropy(AntiEntropyMessage::Pull(_)) => "pull",
         Message::AntiEntropy(AntiEntropyMessage::PullResponse(_)) => "pull response",
         Message::List(ListMessage::Request { .. }) => "list",

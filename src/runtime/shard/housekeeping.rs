@@ -70,9 +70,11 @@ pub(super) fn is_routine(input: &Input) -> bool {
         Input::Message { message, .. } => {
             matches!(
                 message,
-                Message::AntiEntropy(AntiEntropyMessage::ClockDigest { .. })
-                    | Message::AntiEntropy(AntiEntropyMessage::ClocksDiffer { .. })
-                    | Message::AntiEntropy(AntiEntropyMessage::ClockQuery { .. })
+                Message::AntiEntropy(
+                    AntiEntropyMessage::ClockDigest { .. }
+                        | AntiEntropyMessage::ClocksDiffer { .. }
+                        | AntiEntropyMessage::ClockQuery { .. }
+                )
             )
         }
         _ => false,

@@ -81,14 +81,17 @@ mod tests {
 
     proptest! {
         #[test]
-        fn key_is_pending_until_its_last_append_commits(steps in proptest::collection::vec((0u8..4, any::<bool>()), 0..60)) {
+        fn key_is_pending_until_its_last_append_commits(
+            steps in proptest::collection::vec((0u8..4, any::<bool>()), 0..60),
+        ) {
             let mut pending = PendingKeys::default();
             // Per key: the appends in flight, and the steps that last set the object and the index entry.
             let mut model: BTreeMap<Key, (usize, u64, u64)> = BTreeMap::new();
             for (step, (key, appends)) in (1..).zip(steps) {
                 let (key, previous) = (Key::new([key]).unwrap(), PreviousEntry { location: None, entry_hash: step });
                 if appends {
-                    pending.append(&key, Object { residual: DotSet::from_gc_watermark(step), ..Object::default() }, previous);
+                    let object = Object { residual: DotSet::from_gc_watermark(step), ..Object::default() };
+                    pending.append(&key, object, previous);
                     let (count, _, previous) = model.get(&key).copied().unwrap_or((0, 0, step));
                     model.insert(key, (count + 1, step, previous));
                 } else {
@@ -99,7 +102,8 @@ mod tests {
                 prop_assert_eq!((pending.keys(), pending.is_empty()), (model.keys().collect(), model.is_empty()));
                 for (key, (_, object, previous)) in &model {
                     let found = pending.get(key).unwrap();
-                    prop_assert_eq!((found.object.residual.gc_watermark(), found.previous.entry_hash), (*object, *previous));
+                    prop_assert_eq!(found.object.residual.gc_watermark(), *object);
+                    prop_assert_eq!(found.previous.entry_hash, *previous);
                 }
             }
         }

@@ -1,6 +1,6 @@
-//! Expired versions go from every replica by one delete, and nothing goes with them.
+//! Expired versions are removed from all replicas by a delete that affects no other version.
 
-use super::scene::{Letter, Scene, Wish, get, put, put_beside, values};
+use super::scene::{CommandExt, Packet, Scene, get, put, put_sibling, values};
 use crate::base::{NodeId, WallTime};
 use crate::causal::Actor;
 use crate::node::NodeEvent;
@@ -14,90 +14,90 @@ fn expiring(mut command: Command, ttl_ms: u64) -> Command {
     command
 }
 
-/// What `from` says of its wall clock.
-fn tell_clock(scene: &mut Scene, from: NodeId, to: NodeId, wall: WallTime) {
+/// Reports `wall` to `to` as the wall clock of `from`.
+fn report_clock(scene: &mut Scene, from: NodeId, to: NodeId, wall: WallTime) {
     let message = Message::AntiEntropy(AntiEntropyMessage::ClockResponse {
         session: 0,
         source: (Actor(0), 0),
         clocks: Vec::new(),
         wall,
     });
-    scene.hand_over(Letter { from, to, message });
+    scene.deliver_packet(Packet { from, to, message });
 }
 
-/// Keys at each primary.
+/// Returns the number of keys on each primary.
 fn keys(scene: &mut Scene) -> Vec<usize> {
     scene.primaries().map(|node| scene.report(node).keys).to_vec()
 }
 
 #[test]
-pub(super) fn an_expired_version_goes_by_a_delete_that_has_seen_it_alone() {
+pub(super) fn expiry_deletes_only_the_expired_version_on_all_replicas() {
     let mut scene = Scene::of(3);
     let [leader, other, _] = scene.primaries();
-    scene.ask(other, expiring(put("k", "goes"), 1_000));
-    scene.ask(other, put_beside("k", "stays".into()));
-    scene.ask(other, expiring(put("gone", "goes"), 1_000));
-    scene.exchange();
-    assert_eq!(values(&scene.ask(other, get("k"))), ["stays"]);
+    scene.run(other, expiring(put("k", "goes"), 1_000));
+    scene.run(other, put_sibling("k", "stays".into()));
+    scene.run(other, expiring(put("gone", "goes"), 1_000));
+    scene.anti_entropy();
+    assert_eq!(values(&scene.run(other, get("k"))), ["stays"]);
     assert_eq!(keys(&mut scene), [1, 1, 1]);
     let reports = scene.primaries().map(|node| scene.report(node));
     assert!(
         reports.iter().all(|report| (&report.clock, report.data_hash) == (&reports[0].clock, reports[0].data_hash))
     );
     assert!(reports[0].clock.of(scene.actor(leader)).is_some(), "the delete has a dot of its coordinator");
-    assert!(scene.noticed(leader, NodeEvent::VersionExpired) >= 2);
-    assert_eq!(scene.noticed(other, NodeEvent::VersionExpired), 0);
+    assert!(scene.event_count(leader, NodeEvent::VersionExpired) >= 2);
+    assert_eq!(scene.event_count(other, NodeEvent::VersionExpired), 0);
     scene.assert_idle();
 }
 
 #[test]
-fn what_has_expired_counts_as_absent_before_it_is_removed() {
+fn conditions_treat_an_expired_version_as_absent() {
     let mut scene = Scene::of(3);
     let [leader, others @ ..] = scene.primaries();
-    // So it removes nothing.
-    others.iter().for_each(|node| tell_clock(&mut scene, *node, leader, WallTime(1)));
-    scene.ask(leader, expiring(put("lock", "held"), 1_000));
+    // The leader's clock now looks skewed, so it removes nothing.
+    others.iter().for_each(|node| report_clock(&mut scene, *node, leader, WallTime(1)));
+    scene.run(leader, expiring(put("lock", "held"), 1_000));
     let taken = |outcome: &Outcome| matches!(outcome, Outcome::Written(_));
-    assert!(!taken(&scene.ask(leader, put("lock", "mine").only_if(Condition::Absent))));
-    assert!(taken(&scene.ask(leader, put("lock", "held still").only_if(Condition::Exists))));
-    scene.ask(leader, expiring(put("lock", "held"), 1_000));
-    others.iter().for_each(|node| tell_clock(&mut scene, *node, leader, WallTime(1)));
+    assert!(!taken(&scene.run(leader, put("lock", "mine").only_if(Condition::Absent))));
+    assert!(taken(&scene.run(leader, put("lock", "renewed").only_if(Condition::Exists))));
+    scene.run(leader, expiring(put("lock", "held"), 1_000));
+    others.iter().for_each(|node| report_clock(&mut scene, *node, leader, WallTime(1)));
     scene.wait(1_000);
-    assert!(!taken(&scene.ask(leader, put("lock", "held still").only_if(Condition::Exists))));
-    assert!(taken(&scene.ask(leader, put("lock", "mine").only_if(Condition::Absent))));
+    assert!(!taken(&scene.run(leader, put("lock", "renewed").only_if(Condition::Exists))));
+    assert!(taken(&scene.run(leader, put("lock", "mine").only_if(Condition::Absent))));
 }
 
 #[test]
-fn what_was_written_before_a_restart_is_found() {
+fn sweep_finds_versions_written_before_a_restart() {
     let mut scene = Scene::of(3);
     let nodes = scene.primaries();
-    scene.ask(nodes[0], expiring(put("k", "goes"), 1_000));
-    scene.ask(nodes[0], put("l", "stays"));
+    scene.run(nodes[0], expiring(put("k", "goes"), 1_000));
+    scene.run(nodes[0], put("l", "stays"));
     nodes.iter().for_each(|node| scene.restart(*node));
-    scene.exchange();
+    scene.anti_entropy();
     assert_eq!(keys(&mut scene), [1, 1, 1]);
 }
 
 #[test]
-fn a_node_whose_clock_is_not_that_of_the_others_removes_nothing() {
+fn node_with_a_skewed_clock_removes_nothing() {
     let mut scene = Scene::of(3);
     let [leader, others @ ..] = scene.primaries();
-    scene.ask(leader, expiring(put("k", "goes"), 1_000));
-    others.iter().for_each(|node| tell_clock(&mut scene, *node, leader, WallTime(1)));
+    scene.run(leader, expiring(put("k", "goes"), 1_000));
+    others.iter().for_each(|node| report_clock(&mut scene, *node, leader, WallTime(1)));
     scene.wait(5_000);
     scene.settle();
     assert_eq!(keys(&mut scene), [1, 1, 1]);
-    others.iter().for_each(|node| tell_clock(&mut scene, *node, leader, WallTime(1_005_000)));
+    others.iter().for_each(|node| report_clock(&mut scene, *node, leader, WallTime(1_005_000)));
     scene.wait(1_000);
     scene.settle();
     assert_eq!(keys(&mut scene), [0, 0, 0]);
 }
 
 #[test]
-fn while_nothing_is_about_to_expire_a_node_wakes_for_its_rounds_alone() {
+fn idle_expiry_shares_the_anti_entropy_wake_ups() {
     let mut scene = Scene::of(3);
     let [leader, others @ ..] = scene.primaries();
-    scene.exchanging_every(Duration::from_secs(1));
+    scene.set_anti_entropy_interval(Duration::from_secs(1));
     scene.restart(leader);
     scene.wait(1);
     let rounds = |scene: &mut Scene| others.iter().map(|other| scene.lose(leader, *other).len()).sum::<usize>();
@@ -106,11 +106,11 @@ fn while_nothing_is_about_to_expire_a_node_wakes_for_its_rounds_alone() {
 }
 
 #[test]
-fn what_expires_after_a_long_rest_is_removed_as_soon_as_ever() {
+fn version_is_removed_promptly_after_an_idle_period() {
     let mut scene = Scene::of(3);
     let [leader, ..] = scene.primaries();
-    scene.exchange();
-    scene.ask(leader, expiring(put("k", "goes"), 60_100));
+    scene.anti_entropy();
+    scene.run(leader, expiring(put("k", "goes"), 60_100));
     assert_eq!(scene.wake_ups(leader, 50), 50);
     scene.wait(10_350);
     scene.settle();

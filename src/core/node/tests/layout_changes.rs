@@ -1,6 +1,6 @@
-//! Two versions of the layout side by side, and what becomes of a copy that moves.
+//! Reads, writes and bootstrap while a layout change moves a partition between nodes.
 
-use super::scene::{PARTITION, Scene, Wish, failure, get, put, values, written};
+use super::scene::{CommandExt, PARTITION, Scene, failure, get, put, values, written};
 use crate::base::NodeId;
 use crate::causal::DotSet;
 use crate::node::{LiveLayouts, NodeEvent, Transfer, TransferError, TransferMode};
@@ -13,7 +13,7 @@ use std::time::Duration;
 /// A scene of four nodes whose next layout moves the partition from one node to another.
 struct Move {
     scene: Scene,
-    /// Owners in both versions.
+    /// The owners in both versions.
     kept: [NodeId; 2],
     from: NodeId,
     to: NodeId,
@@ -32,8 +32,8 @@ impl Move {
         Self { scene, kept: [a, b], from, to, before, after }
     }
 
-    /// Full exchanges with these, one after the other. What reads its node holds, the store answers.
-    fn fill_from(&mut self, node: NodeId, sources: &[NodeId]) {
+    /// Runs anti-entropy from `node` with each source in turn, completing any held disk reads.
+    fn bootstrap_from(&mut self, node: NodeId, sources: &[NodeId]) {
         for source in sources {
             self.scene.wait(5_000_000);
             for _ in 0..8 {
@@ -46,30 +46,30 @@ impl Move {
         }
     }
 
-    /// The node, which the second version left out, hears of a third.
-    fn goes_by_again(&mut self, node: NodeId, again: &Arc<Layout>) {
+    /// Gives a node that the second layout version excluded a third version.
+    fn regain(&mut self, node: NodeId, again: &Arc<Layout>) {
         let versions = vec![Arc::clone(&self.after), Arc::clone(again)];
         let (settled, acknowledged) = (again.version, self.after.version);
         let both = LiveLayouts { versions, settled, acknowledged, ..LiveLayouts::single(Arc::clone(&self.after)) };
-        self.scene.goes_by(node, both);
+        self.scene.set_layouts(node, both);
     }
 
     fn nodes(&self) -> [NodeId; 4] {
         [self.kept[0], self.kept[1], self.from, self.to]
     }
 
-    /// Both versions live, read by the first. `settled` says that every node goes by the second.
+    /// Returns both versions as live, with reads using the first. `settled` is the newest version that all nodes use.
     fn both(&self, settled: u64) -> LiveLayouts {
         let versions = vec![Arc::clone(&self.before), Arc::clone(&self.after)];
         let acknowledged = self.before.version;
         LiveLayouts { versions, settled, acknowledged, ..LiveLayouts::single(Arc::clone(&self.before)) }
     }
 
-    /// Every node goes by both versions, and everyone knows.
+    /// Gives all nodes both versions, and then marks the second as settled.
     fn settle_both(&mut self) {
         for settled in [self.before.version, self.after.version] {
             for node in self.nodes() {
-                self.scene.goes_by(node, self.both(settled));
+                self.scene.set_layouts(node, self.both(settled));
                 self.scene.flush(node);
             }
         }
@@ -80,132 +80,138 @@ fn strict(options: &mut Options) {
     options.sloppiness = Sloppiness::Strict;
 }
 
-/// Rule: invariant 9. A write of before reached the node that stays and the one that goes. The new owner does not have
-/// it.
+/// An earlier write reached one remaining owner and the leaving owner. The new owner does not have it.
 #[test]
-pub(super) fn a_read_goes_by_the_version_whose_data_is_complete() {
+pub(super) fn read_uses_the_layout_whose_replicas_are_complete() {
     let mut change = Move::new();
     let ([a, b], from) = (change.kept, change.from);
-    let request = change.scene.command(a, put("k", "1").having_seen(&DotSet::EMPTY).with(strict));
+    let request = change.scene.command(a, put("k", "1").with_context(&DotSet::EMPTY).with(strict));
     change.scene.settle_without(&[b, change.to]);
-    written(change.scene.answer(request).unwrap());
+    written(change.scene.outcome(request).unwrap());
     change.settle_both();
     change.scene.down(b, a);
     let request = change.scene.command(b, get("k").with(strict));
     change.scene.settle_without(&[a]);
-    assert_eq!(values(&change.scene.answer(request).unwrap()), ["1"], "{from:?} is asked, not the new owner");
+    assert_eq!(
+        values(&change.scene.outcome(request).unwrap()),
+        ["1"],
+        "the read must query {from:?}, not the new owner"
+    );
 }
 
-/// Seed 16112525. With its disk a node loses the layouts, and by the first one it is a fallback that holds no hint.
+/// A wiped node has lost its layouts too. In the first layout it is a fallback without hints, so it would return "not
+/// found".
 #[test]
-fn an_owner_that_has_forgotten_the_layout_is_none_of_a_read_quorum() {
+fn owner_that_lost_the_layout_does_not_count_towards_a_read_quorum() {
     let mut change = Move::new();
     let ([a, b], to) = (change.kept, change.to);
     for node in [a, b] {
-        change.scene.goes_by(node, LiveLayouts::single(Arc::clone(&change.after)));
+        change.scene.set_layouts(node, LiveLayouts::single(Arc::clone(&change.after)));
     }
     change.scene.wipe(to);
     change.scene.down(a, b);
-    let outcome = change.scene.ask(a, get("k").with(strict));
+    let outcome = change.scene.run(a, get("k").with(strict));
     assert_eq!(failure(Some(outcome)), Failure::TooFewReplicas { required: 2, reachable: 1 });
 }
 
-/// The coordinator has ended the version. Its owner has not: it would keep the write as its own, and give it up unsent.
+/// The layout version has ended on the coordinator but not on its former owner. That node would store the write as an
+/// owner, and then drop it with the partition.
 #[test]
-fn an_owner_of_an_ended_version_stands_in_for_nobody() {
+fn owner_in_an_ended_version_refuses_to_act_as_a_fallback() {
     for known in [1, 2] {
         let mut change = Move::new();
         let ([a, b], from, leaver) = (change.kept, change.from, change.to);
         let back = Arc::new(Layout { version: change.after.version + 1, ..Layout::clone(&change.before) });
         let versions = [&change.after, &back].into_iter().take(known).cloned().collect();
-        change.scene.goes_by(leaver, LiveLayouts { versions, ..LiveLayouts::single(Arc::clone(&change.after)) });
-        change.scene.goes_by(a, LiveLayouts::single(back));
+        change.scene.set_layouts(leaver, LiveLayouts { versions, ..LiveLayouts::single(Arc::clone(&change.after)) });
+        change.scene.set_layouts(a, LiveLayouts::single(back));
         change.scene.down(a, b);
         change.scene.down(a, from);
-        let request = change.scene.command(a, put("k", "1").having_seen(&DotSet::EMPTY));
+        let request = change.scene.command(a, put("k", "1").with_context(&DotSet::EMPTY));
         change.scene.settle_without(&[b, from]);
         change.scene.wait(5_000);
-        assert!(!failure(change.scene.answer(request)).nothing_written(), "one copy is not two");
+        assert!(
+            !failure(change.scene.outcome(request)).nothing_written(),
+            "only one copy is durable, so the outcome must be unknown"
+        );
         assert_eq!(change.scene.report(leaver).keys, 0);
     }
 }
 
-/// The coordinator knows the new version first. No other node is left that could stand in for the new owner.
+/// The coordinator learns the new version first, and no fallback is left to hold a hint for the new owner.
 #[test]
-fn a_write_is_sent_again_to_an_owner_that_had_not_heard_of_the_layout() {
+fn write_is_resent_to_an_owner_with_an_outdated_layout() {
     let mut change = Move::new();
     let ([a, b], from, to) = (change.kept, change.from, change.to);
-    change.scene.goes_by(a, change.both(change.before.version));
-    let request = change.scene.command(a, put("k", "1").having_seen(&DotSet::EMPTY));
+    change.scene.set_layouts(a, change.both(change.before.version));
+    let request = change.scene.command(a, put("k", "1").with_context(&DotSet::EMPTY));
     change.scene.settle_without(&[b]);
     assert_eq!(change.scene.report(from).keys, 1);
-    assert_eq!(change.scene.answer(request), None, "enough of the old version, not of the new one");
-    change.scene.goes_by(to, change.both(change.before.version));
+    assert_eq!(change.scene.outcome(request), None, "the write has a quorum only in the old version");
+    change.scene.set_layouts(to, change.both(change.before.version));
     change.scene.wait(20);
     change.scene.settle_without(&[b]);
-    assert_eq!(written(change.scene.answer(request).unwrap()).acks, 2);
+    assert_eq!(written(change.scene.outcome(request).unwrap()).acks, 2);
     assert_eq!(change.scene.report(to).keys, 1);
 }
 
-/// Rule: PROTOCOL R6. What a new owner has of the partition is from another time.
+/// Any data that a new owner already has of the partition is outdated (complete-replica rule).
 #[test]
-pub(super) fn what_is_gained_counts_only_once_it_was_filled_anew() {
+pub(super) fn gained_partition_counts_only_after_bootstrap() {
     let mut change = Move::new();
     let ([a, _], to) = (change.kept, change.to);
-    change.scene.ask(a, put("k", "1"));
-    assert!(change.scene.is_complete(to), "it owns nothing yet");
+    change.scene.run(a, put("k", "1"));
+    assert!(change.scene.is_complete(to), "the node owns no partition yet");
     change.settle_both();
     change.scene.wait(100);
-    assert!(!change.scene.is_complete(to) && change.scene.filled(to) == [1]);
-    change.scene.exchange();
+    assert!(!change.scene.is_complete(to) && change.scene.bootstrapped(to) == [1]);
+    change.scene.anti_entropy();
     assert!(change.scene.is_complete(to));
-    assert_eq!(change.scene.filled(to), [1, 2]);
+    assert_eq!(change.scene.bootstrapped(to), [1, 2]);
     assert_eq!(change.scene.report(to).keys, 1);
 }
 
-/// A node that was away goes by the new version at once, and its copy could be full before a request of before has
-/// ended:
-/// it would then never be seen to have given up what it had.
+/// A returning node switches to the new version at once. If its replica became complete before an earlier request
+/// ended, the drain would never see the replica as reset.
 #[test]
-fn what_is_gained_does_not_fill_before_the_node_has_drained() {
+fn gained_partition_does_not_bootstrap_before_the_node_has_drained() {
     let mut change = Move::new();
     let ([a, b], from, to) = (change.kept, change.from, change.to);
-    change.scene.ask(a, put("k", "1"));
-    let patient = |options: &mut Options| (options.r, options.timeout_ms) = (Quorum::All, 100_000);
-    let request = change.scene.command(to, get("k").with(strict).with(patient));
+    change.scene.run(a, put("k", "1"));
+    let long_timeout = |options: &mut Options| (options.r, options.timeout_ms) = (Quorum::All, 100_000);
+    let request = change.scene.command(to, get("k").with(strict).with(long_timeout));
     change.scene.lose(to, from);
     let after = LiveLayouts::single(Arc::clone(&change.after));
-    [a, b].into_iter().for_each(|node| change.scene.goes_by(node, after.clone()));
+    [a, b].into_iter().for_each(|node| change.scene.set_layouts(node, after.clone()));
     let away = LiveLayouts { acknowledged: change.before.version, ..after };
     for _ in 0..2 {
-        change.scene.goes_by(to, away.clone());
+        change.scene.set_layouts(to, away.clone());
         change.scene.flush(to);
     }
     for _ in 0..20 {
         change.scene.wait(100);
         change.scene.settle();
     }
-    assert_eq!((change.scene.answer(request), change.scene.drained(to)), (None, vec![1]));
+    assert_eq!((change.scene.outcome(request), change.scene.drained(to)), (None, vec![1]));
     change.scene.wait(100_000);
     assert_eq!(change.scene.drained(to), [1, 3]);
-    change.scene.exchange();
+    change.scene.anti_entropy();
     assert!(change.scene.is_complete(to));
 }
 
-/// The record that makes a copy complete is on its way when its node hears that it was away, and owns the partition
-/// anew.
+/// A replica's `Complete` record is in flight when its node learns that it lost and regained the partition.
 #[test]
-fn what_becomes_complete_does_not_count_in_a_later_version() {
+fn pending_completion_does_not_count_after_the_partition_is_regained() {
     let mut change = Move::new();
     let ([a, b], node) = (change.kept, change.from);
-    change.scene.ask(a, put("k", "1"));
+    change.scene.run(a, put("k", "1"));
     change.scene.settle();
     change.scene.wipe(node);
     let becomes_complete = |scene: &mut Scene| {
-        let on_their_way = scene.appended(node);
-        on_their_way.iter().any(|record| matches!(record.body, Body::Complete))
+        let pending = scene.appended(node);
+        pending.iter().any(|record| matches!(record.body, Body::Complete))
     };
-    'fills: for source in [a, b].into_iter().cycle().take(8) {
+    'bootstrap: for source in [a, b].into_iter().cycle().take(8) {
         change.scene.wait(5_000_000);
         for _ in 0..8 {
             change.scene.deliver(node, source);
@@ -214,7 +220,7 @@ fn what_becomes_complete_does_not_count_in_a_later_version() {
             change.scene.read(node);
             while !change.scene.appended(node).is_empty() {
                 if becomes_complete(&mut change.scene) {
-                    break 'fills;
+                    break 'bootstrap;
                 }
                 change.scene.flush_one(node);
             }
@@ -223,212 +229,213 @@ fn what_becomes_complete_does_not_count_in_a_later_version() {
     assert!(becomes_complete(&mut change.scene));
     let again = Arc::new(change.scene.next_layout(&change.after, &[a, b, node]));
     let away = LiveLayouts { acknowledged: change.before.version, ..LiveLayouts::single(again) };
-    change.scene.goes_by(node, away);
+    change.scene.set_layouts(node, away);
     change.scene.wait(100);
-    assert_eq!(change.scene.drained(node).last(), Some(&1), "a crash now would leave it complete");
+    assert_eq!(change.scene.drained(node).last(), Some(&1), "a crash now would leave the replica complete");
     change.scene.flush(node);
     assert!(!change.scene.is_complete(node));
     change.scene.wait(100);
     assert_eq!(change.scene.drained(node).last(), Some(&2));
 }
 
-/// Three versions live, and a partition comes back to a node that the second left out. While the first lives, its copy
-/// gets
-/// every write; when that has ended for others and not yet here, it misses some.
+/// Three versions are live, and the second excludes a node from the partition. Its replica gets every write while the
+/// first version is live, but misses writes once that version has ended on other nodes.
 #[test]
-fn what_a_version_in_between_left_out_is_filled_anew_when_the_first_ends() {
+fn regained_partition_bootstraps_again_when_the_first_version_ends() {
     let mut change = Move::new();
     let ([a, b], node, to) = (change.kept, change.from, change.to);
     let again = Arc::new(change.scene.next_layout(&change.after, &[a, b, node]));
     let versions = vec![Arc::clone(&change.before), Arc::clone(&change.after), Arc::clone(&again)];
     let (settled, acknowledged) = (change.after.version, again.version);
     let first = LiveLayouts { versions, settled, acknowledged, ..LiveLayouts::single(Arc::clone(&change.before)) };
-    change.scene.goes_by(node, first);
+    change.scene.set_layouts(node, first);
     change.scene.flush(node);
-    assert!(change.scene.is_complete(node), "it is read by the first version");
-    [a, to].into_iter().for_each(|other| change.scene.goes_by(other, LiveLayouts::single(Arc::clone(&change.after))));
-    change.scene.command(a, put("k", "1").having_seen(&DotSet::EMPTY).with(strict));
+    assert!(change.scene.is_complete(node), "reads still use the first version");
+    [a, to]
+        .into_iter()
+        .for_each(|other| change.scene.set_layouts(other, LiveLayouts::single(Arc::clone(&change.after))));
+    change.scene.command(a, put("k", "1").with_context(&DotSet::EMPTY).with(strict));
     change.scene.settle_without(&[b, node]);
     let versions = vec![Arc::clone(&change.after), Arc::clone(&again)];
     let ending = vec![Arc::clone(&change.before)];
     let second =
         LiveLayouts { versions, ending, settled: 3, acknowledged, ..LiveLayouts::single(Arc::clone(&change.after)) };
-    change.scene.goes_by(node, second);
+    change.scene.set_layouts(node, second);
     change.scene.flush(node);
     assert!(!change.scene.is_complete(node));
     change.scene.wait(100);
     assert_eq!(change.scene.drained(node).last(), Some(&3));
 }
 
-/// One listing, and from the next source what the clock lacks.
+/// The second source supplies only the missing dots.
 #[test]
-fn a_new_owner_lists_one_source_alone() {
+fn new_owner_needs_only_one_full_sync() {
     let mut change = Move::new();
     let ([a, b], to) = (change.kept, change.to);
-    change.scene.ask(a, put("k", "1"));
-    change.scene.command(b, put("other", "1").having_seen(&DotSet::EMPTY).with(strict));
+    change.scene.run(a, put("k", "1"));
+    change.scene.command(b, put("other", "1").with_context(&DotSet::EMPTY).with(strict));
     change.scene.flush(b);
     change.scene.isolate(b);
     change.settle_both();
-    change.scene.exchange();
+    change.scene.anti_entropy();
     assert!(change.scene.is_complete(to));
     assert_eq!(change.scene.report(to).keys, 2);
-    assert_eq!(change.scene.noticed(to, NodeEvent::AntiEntropyFullSync), 1);
+    assert_eq!(change.scene.event_count(to, NodeEvent::AntiEntropyFullSync), 1);
 }
 
-/// The same, of a copy that the node owned once and gains again.
+/// A regained replica with old keys does not have an exact clock, so the missing dots are not enough.
 #[test]
-pub(super) fn what_is_left_of_another_time_is_listed_from_each_source() {
+pub(super) fn regained_replica_needs_a_full_sync_with_each_source() {
     let mut change = Move::new();
     let ([old, new], node) = (change.kept, change.from);
-    change.scene.ask(old, put("k", "old"));
+    change.scene.run(old, put("k", "old"));
     change.scene.command(new, put("k", "new"));
     change.scene.settle_without(&[old]);
     let again = Arc::new(change.scene.next_layout(&change.after, &[old, new, node]));
-    change.scene.goes_by(node, LiveLayouts::single(Arc::clone(&change.after)));
+    change.scene.set_layouts(node, LiveLayouts::single(Arc::clone(&change.after)));
     change.scene.flush_one(node);
-    // Its keys stay: it owns them again before they are dropped.
-    change.goes_by_again(node, &again);
+    // The node regains the partition before its keys are dropped.
+    change.regain(node, &again);
     change.scene.flush(node);
     assert_eq!((change.scene.report(node).keys, change.scene.report(node).clock), (1, DotSet::EMPTY));
-    change.fill_from(node, &[old, new]);
+    change.bootstrap_from(node, &[old, new]);
     assert_eq!(change.scene.report(node).data_hash, change.scene.report(new).data_hash);
 }
 
-/// One record drops them all, in the log as in memory; until it is durable, they are there.
+/// A single record drops all keys, and they remain until it is durable.
 #[test]
-fn what_is_lost_is_dropped() {
+fn lost_partition_is_dropped() {
     let mut change = Move::new();
     let ([a, _], node) = (change.kept, change.from);
-    ["k", "l", "m"].into_iter().for_each(|key| drop(change.scene.ask(a, put(key, "1"))));
+    ["k", "l", "m"].into_iter().for_each(|key| drop(change.scene.run(a, put(key, "1"))));
     change.scene.settle();
-    change.scene.goes_by(node, LiveLayouts::single(Arc::clone(&change.after)));
+    change.scene.set_layouts(node, LiveLayouts::single(Arc::clone(&change.after)));
     change.scene.flush_one(node);
     change.scene.wait(100);
     assert_eq!(change.scene.appended(node).len(), 1);
     change.scene.fail_appends(node);
-    assert_eq!(change.scene.report(node).keys, 3, "nothing of it is in the log");
+    assert_eq!(change.scene.report(node).keys, 3, "the drop record failed to append");
     change.scene.wait(100);
     change.scene.flush(node);
     assert_eq!((change.scene.report(node).keys, change.scene.report(node).data_hash), (0, 0));
-    assert_eq!(change.scene.noticed(node, NodeEvent::PartitionDropped), 1);
+    assert_eq!(change.scene.event_count(node, NodeEvent::PartitionDropped), 1);
     change.scene.wait(100);
-    assert!(change.scene.appended(node).is_empty(), "once is enough");
+    assert!(change.scene.appended(node).is_empty(), "the drop record is appended only once");
     assert_eq!(change.scene.replayed(node).index.len(), 0);
 }
 
-/// The partition comes back while the record that drops its keys is on its way: what is written then is behind it,
-/// and builds on nothing of before.
+/// The partition is regained while its `Drop` record is in flight. Later writes follow that record, so they must not
+/// build on the old keys.
 #[test]
-fn what_is_gained_while_it_is_dropped_begins_with_nothing() {
+fn partition_regained_during_its_drop_starts_empty() {
     let mut change = Move::new();
     let ([a, b], node) = (change.kept, change.from);
-    ["k", "l"].into_iter().for_each(|key| drop(change.scene.ask(a, put(key, "old"))));
+    ["k", "l"].into_iter().for_each(|key| drop(change.scene.run(a, put(key, "old"))));
     change.scene.settle();
     let again = Arc::new(change.scene.next_layout(&change.after, &[a, b, node]));
     change.scene.hold_reads(node);
-    // An update of the old object waits for its disk.
-    change.scene.command(a, put("l", "late").having_seen(&DotSet::EMPTY));
+    // An update of the old object is waiting for its disk read.
+    change.scene.command(a, put("l", "late").with_context(&DotSet::EMPTY));
     change.scene.flush(a);
     change.scene.deliver(a, node);
     assert_eq!(change.scene.reads_waiting(node), 1);
-    change.scene.goes_by(node, LiveLayouts::single(Arc::clone(&change.after)));
+    change.scene.set_layouts(node, LiveLayouts::single(Arc::clone(&change.after)));
     change.scene.flush_one(node);
     change.scene.wait(100);
-    assert_eq!(change.scene.appended(node).len(), 1, "the keys are being dropped");
-    [node, a].into_iter().for_each(|node| change.goes_by_again(node, &again));
-    change.scene.command(a, put("k", "new").having_seen(&DotSet::EMPTY));
+    assert_eq!(change.scene.appended(node).len(), 1, "the drop record is in flight");
+    [node, a].into_iter().for_each(|node| change.regain(node, &again));
+    change.scene.command(a, put("k", "new").with_context(&DotSet::EMPTY));
     change.scene.flush(a);
     change.scene.deliver(a, node);
     change.scene.read(node);
     change.scene.flush(node);
     let (table, report) = (change.scene.replayed(node), change.scene.report(node));
     assert_eq!((report.keys, report.data_hash), (table.index.len(), table.hash), "{table:?}");
-    assert_eq!(report.keys, 2, "the two that were written since");
-    change.fill_from(node, &[a, b]);
+    assert_eq!(report.keys, 2, "only the two later writes remain");
+    change.bootstrap_from(node, &[a, b]);
     assert_eq!(change.scene.report(node).data_hash, change.scene.report(a).data_hash);
 }
 
-/// The same, of a copy that has taken a page from a source that was damaged, and no more.
+/// A replica that has applied a page from a corrupt source no longer has an exact clock.
 #[test]
-pub(super) fn after_a_page_of_a_filling_source_each_source_is_listed() {
+pub(super) fn page_from_a_bootstrapping_source_forces_full_syncs() {
     let mut change = Move::new();
-    let ([old, new], damaged, to) = (change.kept, change.from, change.to);
-    change.scene.ask(old, put("k", "old"));
+    let ([old, new], corrupted, to) = (change.kept, change.from, change.to);
+    change.scene.run(old, put("k", "old"));
     change.scene.command(new, put("k", "new"));
     change.scene.settle_without(&[old]);
-    change.scene.damage(damaged);
+    change.scene.corrupt(corrupted);
     change.settle_both();
     change.scene.wait(5_000_000);
-    // The clock, then the page. The source is gone before all of it is joined.
+    // Deliver the clock and one page. The source then goes down before the join.
     for _ in 0..2 {
-        change.scene.deliver(to, damaged);
-        change.scene.deliver(damaged, to);
+        change.scene.deliver(to, corrupted);
+        change.scene.deliver(corrupted, to);
     }
-    change.scene.down(to, damaged);
+    change.scene.down(to, corrupted);
     change.scene.flush(to);
     assert_eq!(change.scene.report(to).keys, 1);
-    change.fill_from(to, &[old, new]);
+    change.bootstrap_from(to, &[old, new]);
     assert_eq!(change.scene.report(to).data_hash, change.scene.report(new).data_hash);
 }
 
-/// Rule: PROTOCOL R6. What a source had seen before everyone went by the new version is not all that it must have
-/// shown.
+/// A clock reported before all nodes used the new version may lack writes that bypassed the new owner (complete-replica
+/// rule).
 #[test]
-pub(super) fn a_clock_of_before_does_not_make_its_source_count() {
+pub(super) fn clock_from_an_earlier_layout_does_not_complete_a_source() {
     let mut change = Move::new();
     let ([a, b], from, to) = (change.kept, change.from, change.to);
-    change.scene.ask(a, put("k", "1"));
-    change.scene.goes_by(to, change.both(1));
+    change.scene.run(a, put("k", "1"));
+    change.scene.set_layouts(to, change.both(1));
     change.scene.flush(to);
     change.scene.wait(5_000_000);
     change.scene.deliver(to, b);
-    // Its answer is late. Until then it and the one that goes have a write that nobody else will have.
-    change.scene.command(b, put("late", "1").having_seen(&DotSet::EMPTY).with(strict));
+    // The response is delayed. Meanwhile a write reaches only this source and the leaving owner.
+    change.scene.command(b, put("late", "1").with_context(&DotSet::EMPTY).with(strict));
     change.scene.flush(b);
     change.scene.deliver(b, from);
     change.settle_both();
-    change.fill_from(to, &[a]);
-    // Nothing has reached it since, and what came is paid for.
+    change.bootstrap_from(to, &[a]);
+    // Wait until the rate limit allows another page. Nothing has reached the source in the meantime.
     change.scene.wait(1_000);
     change.scene.lose(to, b);
     change.scene.deliver(b, to);
-    change.scene.talk(to, b);
+    change.scene.sync_pair(to, b);
     assert!(!change.scene.is_complete(to));
-    change.fill_from(to, &[b]);
+    change.bootstrap_from(to, &[b]);
     assert!(change.scene.is_complete(to));
     assert_eq!(change.scene.report(to).keys, 2);
 }
 
 #[test]
-fn a_transfer_without_progress_is_seen_and_so_is_its_end() {
+fn stalled_transfer_is_reported_until_it_finishes() {
     let mut change = Move::new();
     let ([a, _], to) = (change.kept, change.to);
-    change.scene.ask(a, put("k", "1"));
+    change.scene.run(a, put("k", "1"));
     change.settle_both();
     change.scene.wait(12_000_000);
     let stalled = change.scene.status(to);
     assert!(stalled.transfer_idle >= Duration::from_secs(60) && stalled.transfers.is_empty(), "{stalled:?}");
-    change.scene.exchange();
+    change.scene.anti_entropy();
     let ended = change.scene.status(to);
     assert_eq!((ended.bootstrapping.len(), ended.transfer_idle), (0, Duration::ZERO));
     let sum = |of: fn(&Transfer) -> u64| ended.transfers.values().map(of).sum::<u64>();
     assert!(sum(|of| of.copies) >= 2);
-    assert_eq!((sum(|of| of.objects), sum(|of| of.bytes)), (1, 2), "from one of the sources alone");
+    assert_eq!((sum(|of| of.objects), sum(|of| of.bytes)), (1, 2), "only one source sent the object");
 }
 
 #[test]
-fn a_copy_that_fails_says_why() {
+fn failed_transfer_reports_its_error() {
     let mut change = Move::new();
     let ([a, b], to) = (change.kept, change.to);
-    change.scene.ask(a, put("k", "1"));
+    change.scene.run(a, put("k", "1"));
     change.settle_both();
     change.scene.wait(5_000);
     for source in [a, b] {
         change.scene.deliver(to, source);
         change.scene.deliver(source, to);
     }
-    // Asked for a page, and silent.
+    // The page request gets no response.
     change.scene.wait(5_000);
     let failed: Vec<Transfer> = change.scene.status(to).transfers.into_values().collect();
     assert!(
@@ -437,120 +444,118 @@ fn a_copy_that_fails_says_why() {
     );
 }
 
-/// Rule: PROTOCOL R6, R8. Damage has left a version without what it had superseded. One source still has that; the
-/// clock
-/// claims the version, so that by its dots alone the other source would not be asked for the key.
+/// After corruption, a version has lost the context that superseded an older one, which one source still has. The clock
+/// covers the version, so pulling by dots would not fetch the key from the other source (clock-reset rule).
 #[test]
-pub(super) fn what_survived_damage_is_listed_from_each_source() {
+pub(super) fn corrupt_replica_needs_a_full_sync_with_each_source() {
     let mut scene = Scene::of(3);
-    let [old, new, damaged] = scene.primaries();
-    scene.ask(old, put("k", "old"));
+    let [old, new, corrupted] = scene.primaries();
+    scene.run(old, put("k", "old"));
     scene.command(new, put("k", "new"));
     scene.settle_without(&[old]);
-    scene.damage(damaged);
+    scene.corrupt(corrupted);
     for source in [old, new] {
         scene.wait(2_000);
-        scene.talk(damaged, source);
+        scene.sync_pair(corrupted, source);
     }
-    assert!(scene.is_complete(damaged));
-    let request = scene.command(damaged, get("k").with(strict));
+    assert!(scene.is_complete(corrupted));
+    let request = scene.command(corrupted, get("k").with(strict));
     scene.settle_without(&[new]);
-    assert_eq!(values(&scene.answer(request).unwrap()), ["new"]);
+    assert_eq!(values(&scene.outcome(request).unwrap()), ["new"]);
 }
 
-/// Rule: PROTOCOL R6. The new owner fills only once no write can miss it any more.
+/// Bootstrap starts only once no write can bypass the new owner (complete-replica rule).
 #[test]
-fn a_new_owner_does_not_fill_before_everyone_goes_by_the_new_version() {
+fn new_owner_does_not_bootstrap_before_all_nodes_use_the_new_version() {
     let mut change = Move::new();
     let to = change.to;
     for node in change.nodes() {
-        change.scene.goes_by(node, change.both(1));
+        change.scene.set_layouts(node, change.both(1));
     }
-    change.scene.exchange();
+    change.scene.anti_entropy();
     assert!(!change.scene.is_complete(to));
     change.settle_both();
-    change.scene.exchange();
+    change.scene.anti_entropy();
     assert!(change.scene.is_complete(to));
 }
 
 #[test]
-fn a_paused_transfer_goes_on_when_it_is_told_to() {
+fn paused_transfer_continues_when_resumed() {
     let mut change = Move::new();
     let ([a, _], to) = (change.kept, change.to);
-    change.scene.ask(a, put("k", "1"));
+    change.scene.run(a, put("k", "1"));
     change.settle_both();
-    change.scene.goes_by(to, LiveLayouts { transfers: TransferMode::Paused, ..change.both(2) });
-    change.scene.exchange();
+    change.scene.set_layouts(to, LiveLayouts { transfers: TransferMode::Paused, ..change.both(2) });
+    change.scene.anti_entropy();
     assert!(!change.scene.is_complete(to));
     change.settle_both();
-    change.scene.exchange();
+    change.scene.anti_entropy();
     assert!(change.scene.is_complete(to));
 }
 
-/// Rule: PROTOCOL R6. A write that only the leaving node has, and that somebody may have seen there.
+/// Only the leaving node has the write, and a client may have read it there (complete-replica rule).
 #[test]
-pub(super) fn a_leaver_stays_until_a_majority_of_the_others_has_what_it_had() {
+pub(super) fn leaving_owner_waits_until_a_majority_has_its_data() {
     let mut change = Move::new();
     let from = change.from;
-    change.scene.command(from, put("k", "1").having_seen(&DotSet::EMPTY).with(strict));
+    change.scene.command(from, put("k", "1").with_context(&DotSet::EMPTY).with(strict));
     change.scene.flush(from);
     change.scene.isolate(from);
     change.scene.wait(10_000);
     change.scene.isolate(from);
     change.settle_both();
     change.scene.wait(100);
-    assert_eq!(change.scene.filled(from), [1]);
-    change.scene.exchange();
-    assert_eq!(change.scene.filled(from), [1, 2]);
+    assert_eq!(change.scene.bootstrapped(from), [1]);
+    change.scene.anti_entropy();
+    assert_eq!(change.scene.bootstrapped(from), [1, 2]);
     let [a, b] = change.kept;
     assert_eq!([a, b, change.to].map(|node| change.scene.report(node).keys), [1, 1, 1]);
 }
 
-/// What is on its way to the leaver's disk when everyone goes by the new version may never get there: nobody else would
-/// ever show it.
+/// An append that is in flight when the layout settles may fail. No other node would ever report its dot.
 #[test]
-fn a_leaver_does_not_wait_for_what_it_never_had() {
+fn handover_does_not_wait_for_a_write_that_failed_to_append() {
     let mut change = Move::new();
     let from = change.from;
-    change.scene.ask(from, put("k", "1"));
+    change.scene.run(from, put("k", "1"));
     change.scene.settle();
-    change.scene.command(from, put("k", "2").having_seen(&DotSet::EMPTY).with(strict));
+    change.scene.command(from, put("k", "2").with_context(&DotSet::EMPTY).with(strict));
     assert_eq!(change.scene.appended(from).len(), 1);
     let both = change.both(change.after.version);
-    change.nodes().into_iter().for_each(|node| change.scene.goes_by(node, both.clone()));
+    change.nodes().into_iter().for_each(|node| change.scene.set_layouts(node, both.clone()));
     change.scene.fail_appends(from);
-    change.scene.exchange();
-    assert_eq!(change.scene.filled(from), [1, 2]);
+    change.scene.anti_entropy();
+    assert_eq!(change.scene.bootstrapped(from), [1, 2]);
 }
 
-/// Rule: PROTOCOL R7. The source of a session gives the partition up between its clock and its objects, and owns it
-/// again: what it has not got then was not superseded.
+/// The source loses and regains the partition between reporting its clock and serving the objects. The keys that it
+/// lacks then were dropped, not deleted (absent-key rule).
 #[test]
-pub(super) fn a_session_does_not_outlive_the_clock_it_was_begun_with() {
+pub(super) fn session_aborts_if_the_source_resets_its_clock() {
     let mut change = Move::new();
     let ([puller, _], source) = (change.kept, change.from);
-    change.scene.ask(puller, put("k", "1"));
-    change.scene.command(source, put("other", "1").having_seen(&DotSet::EMPTY).with(strict));
+    change.scene.run(puller, put("k", "1"));
+    change.scene.command(source, put("other", "1").with_context(&DotSet::EMPTY).with(strict));
     change.scene.settle_without(&[puller]);
-    // The puller learns of the source's clock, and asks for what it lacks.
+    // The requester receives the source's clock and requests the missing dots.
     change.scene.wait(5_000_000);
     change.scene.deliver(puller, source);
     change.scene.deliver(source, puller);
     let pull = change.scene.lose(puller, source);
-    assert!(pull.iter().any(|letter| matches!(letter.message, Message::AntiEntropy(AntiEntropyMessage::Pull(_)))));
-    // Meanwhile the source is no owner, and then is one again.
+    assert!(pull.iter().any(|packet| matches!(packet.message, Message::AntiEntropy(AntiEntropyMessage::Pull(_)))));
+    // Meanwhile the source loses and regains the partition.
     let without = LiveLayouts { acknowledged: 2, ..LiveLayouts::single(Arc::clone(&change.after)) };
-    change.scene.goes_by(source, without.clone());
+    change.scene.set_layouts(source, without.clone());
     for _ in 0..2 {
         change.scene.flush(source);
         change.scene.wait(100);
     }
     let again = Arc::new(change.scene.next_layout(&change.after, &[change.kept[0], change.kept[1], source]));
-    change.scene.goes_by(source, LiveLayouts { acknowledged: 2, ..LiveLayouts::single(again) });
+    change.scene.set_layouts(source, LiveLayouts { acknowledged: 2, ..LiveLayouts::single(again) });
     change.scene.flush(source);
     assert_eq!(change.scene.report(source).keys, 0);
-    pull.into_iter().for_each(|letter| change.scene.hand_over(letter));
-    change.scene.talk(puller, source);
-    assert!(change.scene.noticed(puller, NodeEvent::AntiEntropyAborted) >= 1);
-    assert_eq!(values(&change.scene.ask(puller, get("k"))), ["1"]);
+    pull.into_iter().for_each(|packet| change.scene.deliver_packet(packet));
+    change.scene.sync_pair(puller, source);
+    assert!(change.scene.event_count(puller, NodeEvent::AntiEntropyAborted) >= 1);
+    assert_eq!(values(&change.scene.run(puller, get("k"))), ["1"]);
 }

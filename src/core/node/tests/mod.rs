@@ -1,24 +1,17 @@
-//! The node's machines, one file each: build a state, feed one event, look at the effects.
-//!
-//! [`scene`] is the vocabulary: a few nodes wired by hand, with a log and a post that do only what a test
-//! tells them to.
+//! Scenario tests for the node. They use [`scene`], a small cluster in which disks, messages and time advance only when
+//! the test says so.
 
+mod actor_gc;
+mod anti_entropy;
 mod appends;
-mod bearings;
 mod clock_digests;
-mod confirmation;
-mod damage;
-mod exchange;
+mod coordinator;
+mod corruption;
+mod disk_loss;
 mod expiry;
-mod explain;
-mod forwards;
-mod hints;
+mod handoff;
 mod layout_changes;
-mod listings;
 mod mutants;
 mod parts;
-mod reads;
 mod relocation;
 mod scene;
-mod seals;
-mod writes;

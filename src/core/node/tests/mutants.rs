@@ -1,7 +1,7 @@
-//! Rules of the protocol broken in turn that whole simulated clusters show rarely or never: the tests of this
-//! directory must notice.
+//! Checks that the tests in this directory catch the mutations that the simulator rarely or never catches.
 
-use super::{damage, exchange, expiry, hints, layout_changes, reads, seals, writes};
+use super::coordinator::{reads, writes};
+use super::{actor_gc, anti_entropy, corruption, expiry, handoff, layout_changes};
 use crate::base::Mutation;
 use crate::base::mutation::activate;
 use std::panic::catch_unwind;
@@ -11,182 +11,182 @@ fn caught(mutation: Mutation, by: fn()) {
     activate(Some(mutation));
     let outcome = catch_unwind(by);
     activate(None);
-    assert!(outcome.is_err(), "{mutation:?} went unnoticed");
+    assert!(outcome.is_err(), "{mutation:?} was not caught");
 }
 
 #[test]
-fn a_join_after_the_first_answer_is_noticed() {
-    caught(Mutation::JoinOnBudget, exchange::nothing_is_joined_before_the_last_of_many_answers);
+fn join_after_the_first_page_is_caught() {
+    caught(Mutation::JoinOnBudget, anti_entropy::clock_is_joined_only_after_the_last_page);
 }
 
 #[test]
-fn a_record_for_each_hint_is_noticed() {
-    caught(Mutation::HintRecordEach, writes::a_fallback_coordinates_when_no_primary_is_up_with_one_record_for_all);
+fn one_record_per_hint_target_is_caught() {
+    caught(Mutation::HintRecordEach, writes::coordinating_fallback_appends_one_record_for_all_primaries);
 }
 
 #[test]
-fn an_acknowledgement_of_a_lost_disk_is_noticed() {
-    caught(Mutation::AckOldDisk, exchange::an_acknowledgement_of_a_disk_lost_since_is_dropped);
+fn counting_an_acknowledgement_from_a_lost_disk_is_caught() {
+    caught(Mutation::AckOldDisk, anti_entropy::acknowledgement_from_a_lost_disk_does_not_count);
 }
 
 #[test]
-fn a_hint_dropped_when_sent_is_noticed() {
-    caught(Mutation::HintDropOnSend, hints::a_hint_goes_when_its_target_says_durable_and_not_before);
+fn dropping_a_hint_when_it_is_sent_is_caught() {
+    caught(Mutation::HintDropOnSend, handoff::hint_is_kept_until_target_acknowledges);
 }
 
 #[test]
-fn a_replica_complete_after_one_source_is_noticed() {
-    caught(Mutation::OneSource, exchange::a_wiped_replica_is_complete_after_two_full_listings);
+fn completing_after_one_source_is_caught() {
+    caught(Mutation::OneSource, anti_entropy::wiped_replica_is_complete_after_two_sources);
 }
 
 #[test]
-fn a_filling_replica_that_counts_is_noticed() {
-    caught(Mutation::WipedCountsAtOnce, reads::a_filling_replica_does_not_count);
+fn reading_from_a_bootstrapping_replica_is_caught() {
+    caught(Mutation::WipedCountsAtOnce, reads::bootstrapping_replica_does_not_count_towards_r);
 }
 
 #[test]
-fn a_listing_forgotten_before_its_join_is_noticed() {
-    caught(Mutation::ListingForgotten, exchange::a_write_that_comes_late_into_a_listing_stays_deleted);
+fn ignoring_a_running_full_sync_is_caught() {
+    caught(Mutation::ListingForgotten, anti_entropy::write_delayed_into_a_full_sync_stays_deleted);
 }
 
 #[test]
-fn a_vanished_delete_that_no_listing_names_is_noticed() {
-    caught(Mutation::VanishedUnnamed, exchange::a_delete_that_vanishes_behind_the_shown_clock_is_listed);
-    caught(Mutation::VanishedUnnamed, exchange::a_key_whose_last_sibling_goes_behind_the_shown_clock_is_listed);
-    caught(Mutation::VanishedUnnamed, exchange::a_delete_between_clock_and_listing_is_named);
-    caught(Mutation::VanishedUnnamed, exchange::a_delete_between_clock_and_listing_is_named_to_who_never_had_the_key);
+fn omitting_deleted_keys_from_a_full_sync_is_caught() {
+    caught(Mutation::VanishedUnnamed, anti_entropy::full_sync_includes_a_delete_whose_residual_context_is_gone);
+    caught(Mutation::VanishedUnnamed, anti_entropy::full_sync_includes_a_key_that_lost_its_last_sibling);
+    caught(Mutation::VanishedUnnamed, anti_entropy::full_sync_includes_a_delete_after_the_clock_report);
+    caught(Mutation::VanishedUnnamed, anti_entropy::full_sync_includes_a_delete_of_a_key_unknown_to_the_requester);
 }
 
 #[test]
-fn a_clock_kept_after_a_repair_is_noticed() {
-    caught(Mutation::RepairKeepsClock, damage::a_lost_record_comes_back_from_the_others);
+fn keeping_the_clock_after_corruption_is_caught() {
+    caught(Mutation::RepairKeepsClock, corruption::lost_record_is_restored_from_other_replicas);
 }
 
 #[test]
-fn a_read_by_a_version_that_is_not_complete_is_noticed() {
-    caught(Mutation::ReadUnsynced, layout_changes::a_read_goes_by_the_version_whose_data_is_complete);
+fn reading_by_an_incomplete_layout_is_caught() {
+    caught(Mutation::ReadUnsynced, layout_changes::read_uses_the_layout_whose_replicas_are_complete);
 }
 
 #[test]
-fn a_gained_partition_that_counts_at_once_is_noticed() {
-    caught(Mutation::GainedCountsAtOnce, layout_changes::what_is_gained_counts_only_once_it_was_filled_anew);
+fn counting_a_gained_partition_immediately_is_caught() {
+    caught(Mutation::GainedCountsAtOnce, layout_changes::gained_partition_counts_only_after_bootstrap);
 }
 
 #[test]
-fn a_leaver_that_does_not_wait_for_the_others_is_noticed() {
-    caught(Mutation::LeaverUncovered, layout_changes::a_leaver_stays_until_a_majority_of_the_others_has_what_it_had);
+fn leaving_without_a_handover_is_caught() {
+    caught(Mutation::LeaverUncovered, layout_changes::leaving_owner_waits_until_a_majority_has_its_data);
 }
 
 #[test]
-fn a_session_that_outlives_its_clock_is_noticed() {
-    caught(Mutation::SessionOutlivesVoid, layout_changes::a_session_does_not_outlive_the_clock_it_was_begun_with);
+fn continuing_a_session_after_a_source_reset_is_caught() {
+    caught(Mutation::SessionOutlivesVoid, layout_changes::session_aborts_if_the_source_resets_its_clock);
 }
 
 #[test]
-fn a_replica_that_takes_dots_alone_although_it_claims_too_much_is_noticed() {
-    caught(Mutation::RestUnsound, layout_changes::what_survived_damage_is_listed_from_each_source);
-    caught(Mutation::RestUnsound, layout_changes::what_is_left_of_another_time_is_listed_from_each_source);
-    caught(Mutation::RestUnsound, layout_changes::after_a_page_of_a_filling_source_each_source_is_listed);
+fn bootstrapping_by_dots_with_an_inexact_clock_is_caught() {
+    caught(Mutation::RestUnsound, layout_changes::corrupt_replica_needs_a_full_sync_with_each_source);
+    caught(Mutation::RestUnsound, layout_changes::regained_replica_needs_a_full_sync_with_each_source);
+    caught(Mutation::RestUnsound, layout_changes::page_from_a_bootstrapping_source_forces_full_syncs);
 }
 
 #[test]
-fn an_answer_of_before_that_counts_is_noticed() {
-    caught(Mutation::StaleRound, layout_changes::a_clock_of_before_does_not_make_its_source_count);
+fn using_a_clock_from_an_earlier_layout_is_caught() {
+    caught(Mutation::StaleRound, layout_changes::clock_from_an_earlier_layout_does_not_complete_a_source);
 }
 
 #[test]
-fn an_acknowledgement_by_who_mints_in_an_older_epoch_is_noticed() {
-    caught(Mutation::SealUnrenewed, seals::who_mints_in_an_older_epoch_does_not_acknowledge);
+fn draining_without_an_actor_rotation_is_caught() {
+    caught(Mutation::SealUnrenewed, actor_gc::node_drains_only_after_rotating_to_the_new_epoch);
 }
 
 #[test]
-fn a_version_closed_over_a_hint_is_noticed() {
-    caught(Mutation::SealIgnoresHints, seals::a_hint_of_before_keeps_its_holder_from_closing);
+fn closing_with_old_hints_is_caught() {
+    caught(Mutation::SealIgnoresHints, actor_gc::old_hint_blocks_closing);
 }
 
 #[test]
-fn a_seal_before_everyone_has_closed_is_noticed() {
-    caught(Mutation::SealUnclosed, seals::nobody_seals_before_everyone_has_closed);
+fn collecting_before_all_nodes_have_closed_is_caught() {
+    caught(Mutation::SealUnclosed, actor_gc::collection_waits_until_all_nodes_have_closed);
 }
 
 #[test]
-fn a_seal_by_a_majority_is_noticed() {
-    caught(Mutation::SealByMajority, seals::nobody_seals_without_having_heard_of_all_owners);
+fn collecting_with_only_a_majority_is_caught() {
+    caught(Mutation::SealByMajority, actor_gc::collection_waits_for_all_owners);
 }
 
 #[test]
-fn a_seal_over_what_an_owner_lacks_is_noticed() {
-    caught(Mutation::SealUnlevel, seals::nobody_seals_while_an_owner_lacks_something);
+fn collecting_while_an_owner_is_behind_is_caught() {
+    caught(Mutation::SealUnlevel, actor_gc::collection_waits_while_an_owner_lacks_a_write);
 }
 
 #[test]
-fn a_floor_without_its_objects_is_noticed() {
-    caught(Mutation::SealCoversFilling, seals::a_filling_replica_gets_the_floor_behind_every_object);
+fn adopting_a_watermark_during_bootstrap_is_caught() {
+    caught(Mutation::SealCoversFilling, actor_gc::bootstrapping_replica_gets_the_watermark_after_all_objects);
 }
 
 #[test]
-fn a_clock_of_before_a_seal_that_is_kept_is_noticed() {
-    caught(Mutation::SealedOverBackup, seals::a_backup_of_before_a_seal_takes_nothing_away);
+fn keeping_a_restored_clock_from_before_gc_is_caught() {
+    caught(Mutation::SealedOverBackup, actor_gc::backup_from_before_gc_removes_no_data);
 }
 
 #[test]
-fn a_floor_that_comes_before_a_leftover_is_known_is_noticed() {
-    caught(Mutation::SealByListing, seals::a_complete_replica_does_not_get_the_floor_by_a_listing);
+fn joining_a_watermark_on_a_complete_replica_is_caught() {
+    caught(Mutation::SealByListing, actor_gc::complete_replica_does_not_get_the_watermark_from_a_full_sync);
 }
 
 #[test]
-fn a_floor_over_a_leftover_that_others_lack_is_noticed() {
-    caught(Mutation::SealIgnoresLeftovers, seals::a_complete_replica_does_not_get_the_floor_by_a_listing);
+fn collecting_over_an_unshared_residual_context_is_caught() {
+    caught(Mutation::SealIgnoresLeftovers, actor_gc::complete_replica_does_not_get_the_watermark_from_a_full_sync);
 }
 
 #[test]
-fn what_is_sealed_and_taken_from_whoever_lives_is_noticed() {
-    caught(Mutation::SealFencesOne, seals::what_is_sealed_is_taken_from_nobody);
+fn accepting_collected_dots_from_live_nodes_is_caught() {
+    caught(Mutation::SealFencesOne, actor_gc::collected_dots_are_refused_from_any_node);
 }
 
 #[test]
-fn what_is_sealed_and_taken_from_anybody_is_noticed() {
-    caught(Mutation::SealNoFence, seals::what_is_sealed_is_taken_from_nobody);
+fn accepting_collected_dots_from_any_node_is_caught() {
+    caught(Mutation::SealNoFence, actor_gc::collected_dots_are_refused_from_any_node);
 }
 
 #[test]
-fn a_hint_at_a_node_that_nobody_would_miss_is_noticed() {
-    caught(Mutation::HintToAny, hints::who_is_not_in_the_layout_holds_no_hint);
+fn holding_hints_outside_the_layout_is_caught() {
+    caught(Mutation::HintToAny, handoff::node_outside_the_layout_refuses_hints);
 }
 
 #[test]
-fn a_clock_a_century_ahead_that_is_followed_is_noticed() {
-    caught(Mutation::FutureClockAdopted, writes::a_clock_a_century_ahead_is_not_followed);
+fn following_a_far_future_clock_is_caught() {
+    caught(Mutation::FutureClockAdopted, writes::clock_a_century_ahead_is_not_followed);
 }
 
 #[test]
-fn a_leftover_that_outlives_its_version_is_noticed() {
-    caught(Mutation::SealKeepsLeftover, seals::a_leftover_goes_with_the_version_that_a_floor_takes);
-    caught(Mutation::SealKeepsLeftover, seals::a_delete_that_only_a_backup_has_yields_to_a_floor);
+fn keeping_the_residual_context_of_a_collected_version_is_caught() {
+    caught(Mutation::SealKeepsLeftover, actor_gc::residual_context_is_dropped_with_a_collected_version);
+    caught(Mutation::SealKeepsLeftover, actor_gc::delete_that_only_a_backup_has_yields_to_the_watermark);
 }
 
 #[test]
-fn a_backup_that_takes_writes_before_it_knows_its_time_is_noticed() {
-    caught(Mutation::BackupUndated, seals::a_backup_takes_no_writes_before_it_was_compared);
+fn skipping_the_restore_fence_is_caught() {
+    caught(Mutation::BackupUndated, actor_gc::restored_replica_refuses_writes_until_it_has_compared_clocks);
 }
 
 #[test]
-fn a_context_of_a_later_time_that_is_taken_is_noticed() {
-    caught(Mutation::ContextOfLater, seals::a_token_from_before_the_cluster_went_back_supersedes_nothing);
+fn accepting_a_context_from_a_future_epoch_is_caught() {
+    caught(Mutation::ContextOfLater, actor_gc::context_from_before_a_cluster_restore_is_refused);
 }
 
 #[test]
-fn a_version_dropped_by_one_replica_alone_is_noticed() {
-    caught(Mutation::ExpiryDropsLocally, expiry::an_expired_version_goes_by_a_delete_that_has_seen_it_alone);
+fn expiring_on_one_replica_only_is_caught() {
+    caught(Mutation::ExpiryDropsLocally, expiry::expiry_deletes_only_the_expired_version_on_all_replicas);
 }
 
 #[test]
-fn an_expiry_that_takes_what_lives_beside_it_is_noticed() {
-    caught(Mutation::ExpiryTakesAll, expiry::an_expired_version_goes_by_a_delete_that_has_seen_it_alone);
+fn expiring_live_siblings_is_caught() {
+    caught(Mutation::ExpiryTakesAll, expiry::expiry_deletes_only_the_expired_version_on_all_replicas);
 }
 
 #[test]
-fn a_delete_that_outlives_its_dot_is_noticed() {
-    caught(Mutation::DeleteForgetsDot, damage::a_delete_that_only_the_damaged_node_has_reaches_the_others);
-    caught(Mutation::DeleteForgetsDot, damage::a_delete_keeps_its_dot_through_damage_met_while_running);
+fn stripping_the_dot_of_a_delete_is_caught() {
+    caught(Mutation::DeleteForgetsDot, corruption::delete_that_only_the_corrupt_node_has_reaches_the_others);
+    caught(Mutation::DeleteForgetsDot, corruption::delete_keeps_its_dot_through_corruption_at_runtime);
 }

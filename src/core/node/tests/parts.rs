@@ -1,4 +1,4 @@
-//! A node in parts: one for each shard, each told by itself.
+//! A node that is split into one part per shard, each driven separately.
 
 use crate::base::{ClusterId, NodeId, Now, Time, WallTime};
 use crate::causal::Actor;
@@ -35,13 +35,13 @@ fn parts() -> Vec<Node> {
     parts
 }
 
-fn tell(part: &mut Node, input: Input) -> Vec<Effect> {
+fn feed(part: &mut Node, input: Input) -> Vec<Effect> {
     let mut effects = Vec::new();
     part.handle(Now { time: Time(1), wall: WallTime(1) }, input, &mut effects);
     effects
 }
 
-fn asked_for(partitions: &[u32]) -> Input {
+fn list_request(partitions: &[u32]) -> Input {
     let query = KeyQuery { prefix: Default::default(), from: Default::default(), limit: 10 };
     let partitions = partitions.iter().copied().map(PartitionId).collect();
     Input::Message {
@@ -59,29 +59,29 @@ fn listed(effects: &[Effect]) -> Vec<(u64, Vec<u32>)> {
 }
 
 #[test]
-fn only_the_first_asks_for_a_new_actor() {
+fn only_the_first_part_requests_an_actor_rotation() {
     let mut parts = parts();
-    let damage = Input::Corrupted(BTreeSet::from([PartitionId(1)]));
-    let renewals: Vec<usize> = parts
+    let corrupt = Input::Corrupted(BTreeSet::from([PartitionId(1)]));
+    let rotations: Vec<usize> = parts
         .iter_mut()
         .rev()
         .map(|part| {
-            let effects = tell(part, damage.clone());
+            let effects = feed(part, corrupt.clone());
             effects.iter().filter(|effect| matches!(effect, Effect::RotateActor { .. })).count()
         })
         .collect();
-    assert_eq!(renewals, [0, 1]);
+    assert_eq!(rotations, [0, 1]);
 }
 
-/// The first has the listings; damage is told to the shard that has the partition.
+/// The first part serves listings, but corruption is reported only to the shard that owns the partition.
 #[test]
-fn a_page_is_of_no_partition_that_another_shard_knows_to_be_damaged() {
+fn listing_refuses_a_partition_that_is_corrupt_on_another_shard() {
     let mut parts = parts();
-    let begun = listed(&tell(&mut parts[0], asked_for(&[0, 1, 2, 3])));
+    let begun = listed(&feed(&mut parts[0], list_request(&[0, 1, 2, 3])));
     assert_eq!(begun.iter().map(|(_, partitions)| partitions.as_slice()).collect::<Vec<_>>(), [[0, 1, 2, 3]]);
-    tell(&mut parts[1], Input::Corrupted(BTreeSet::from([PartitionId(3)])));
-    assert_eq!(listed(&tell(&mut parts[0], asked_for(&[2, 3])))[0].1, [2]);
-    let effects = tell(&mut parts[0], Input::Listed { id: begun[0].0, page: None });
+    feed(&mut parts[1], Input::Corrupted(BTreeSet::from([PartitionId(3)])));
+    assert_eq!(listed(&feed(&mut parts[0], list_request(&[2, 3])))[0].1, [2]);
+    let effects = feed(&mut parts[0], Input::Listed { id: begun[0].0, page: None });
     let refused = effects.iter().find_map(|effect| match effect {
         Effect::Send { message: Message::List(ListMessage::Response { request: 5, refused, .. }), .. } => {
             Some(refused.clone())

@@ -1,5 +1,4 @@
-//! A few nodes wired by hand. Nothing moves by itself: a test says which log flushes, which letters arrive
-//! and when time passes.
+//! A hand-driven test cluster. Each test decides which logs are flushed, which messages arrive and when time passes.
 
 use crate::base::{ClusterId, Key, NodeId, Now, Time, WallTime};
 use crate::causal::{Actor, DotSet, entry_hash};
@@ -20,97 +19,97 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Exchanges happen when a test says so: [`Scene::exchange`].
-const EXCHANGE_INTERVAL: Duration = Duration::from_secs(3600);
+/// Long enough that rounds run only when a test calls [`Scene::anti_entropy`].
+const ANTI_ENTROPY_INTERVAL: Duration = Duration::from_secs(3600);
 
-/// The one partition of a scene.
+/// The only partition of most scenes.
 pub(super) const PARTITION: PartitionId = PartitionId(0);
 
-/// The one segment of a scene's logs.
+/// The segment id of all in-memory logs.
 const SEGMENT: u32 = u32::MAX;
 
-/// Nodes with their logs, the letters between them, and the answers to clients.
+/// Nodes with their logs, the messages in flight, and the responses to clients.
 pub(super) struct Scene {
     layout: Arc<Layout>,
-    stations: BTreeMap<NodeId, Station>,
-    post: Vec<Letter>,
-    answers: BTreeMap<u64, Vec<Outcome>>,
+    nodes: BTreeMap<NodeId, TestNode>,
+    in_flight: Vec<Packet>,
+    responses: BTreeMap<u64, Vec<Outcome>>,
     now: Now,
     next_request: u64,
     generation: u64,
     shards: BTreeMap<NodeId, usize>,
-    /// Of nodes that start from now on.
-    pub(super) timings: NodeConfig,
+    /// The configuration for nodes that start from now on.
+    pub(super) config: NodeConfig,
 }
 
 /// One node and its disk.
-struct Station {
+struct TestNode {
     node: Node,
     log: Vec<Record>,
-    /// So many of the log's first records were copied and are gone.
+    /// Number of records at the start of the log that compaction has removed.
     gone: usize,
     appends: VecDeque<(usize, u64, Record)>,
     reads: VecDeque<(usize, u64, RecordLocation)>,
     lists: VecDeque<(u64, KeyQuery, Vec<PartitionId>)>,
-    reading: Reading,
-    /// What was written before the last clean restart.
+    read_mode: ReadMode,
+    /// The records written before the last clean restart.
     stored: Option<Reader<MemoryDisk>>,
     resumed: usize,
-    /// Numbers of records that the disk does not give back.
+    /// Indexes of the records that fail to read.
     lost: BTreeSet<usize>,
-    /// New actors asked for and not given.
-    renewals: Vec<Actor>,
-    notices: Vec<NodeEvent>,
+    /// Actor rotations that were requested but not completed.
+    rotations: Vec<Actor>,
+    events: Vec<NodeEvent>,
     drained: Vec<u64>,
-    filled: Vec<u64>,
+    bootstrapped: Vec<u64>,
     closed: Vec<u64>,
-    crowded: usize,
+    gc_requests: usize,
     down: Vec<NodeId>,
-    /// The layouts it goes by, if not the scene's own alone.
+    /// The node's live layouts, if they differ from the scene's first layout.
     layouts: Option<Arc<LiveLayouts>>,
 }
 
-/// When a disk answers reads.
+/// When a disk completes reads.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Reading {
-    AtOnce,
+enum ReadMode {
+    Immediate,
     Held,
 }
 
-/// A message on its way.
+/// A message in flight.
 #[derive(Clone, Debug)]
-pub(super) struct Letter {
+pub(super) struct Packet {
     pub(super) from: NodeId,
     pub(super) to: NodeId,
     pub(super) message: Message,
 }
 
 impl Scene {
-    /// `nodes` nodes, N = 3 or fewer, one partition, everybody up, complete and idle.
+    /// Creates `nodes` nodes with one partition and N = 3 at most. All are up, complete and idle.
     pub(super) fn of(nodes: u64) -> Self {
         Self::with_shards(&vec![1; nodes as usize])
     }
 
-    /// One node for each number: so many shards it has.
+    /// Creates one node per entry, with that many shards.
     pub(super) fn with_shards(shards: &[usize]) -> Self {
         Self::new(1, shards)
     }
 
-    /// `partitions` partitions on one node for each number of shards.
+    /// Like [`Scene::with_shards`], with `partitions` partitions.
     pub(super) fn new(partitions: u32, shards: &[usize]) -> Self {
         let nodes = (1..=shards.len() as u64).map(layout_node).collect();
         let layout = Layout::first(ClusterId(1), Partitioning::new(partitions).unwrap(), 3, nodes).unwrap();
         let mut scene = Self {
             layout: Arc::new(layout),
-            stations: BTreeMap::new(),
-            post: Vec::new(),
-            answers: BTreeMap::new(),
+            nodes: BTreeMap::new(),
+            in_flight: Vec::new(),
+            responses: BTreeMap::new(),
             now: Now { time: Time(1), wall: WallTime(1_000_000) },
             next_request: 0,
             generation: 0,
             shards: (1..).map(NodeId).zip(shards.iter().copied()).collect(),
-            timings: NodeConfig {
-                anti_entropy_interval: EXCHANGE_INTERVAL,
+            config: NodeConfig {
+                anti_entropy_interval: ANTI_ENTROPY_INTERVAL,
                 actor_gc: ActorGcMode::OnRequest,
                 ..NodeConfig::default()
             },
@@ -151,48 +150,48 @@ impl Scene {
             boot_id: self.generation,
             shards: self.shards[&id],
             seed: self.generation,
-            config: self.timings,
+            config: self.config,
         };
-        let down = self.stations.get(&id).map(|station| station.down.clone()).unwrap_or_default();
-        let layouts = self.stations.get(&id).and_then(|station| station.layouts.clone());
+        let down = self.nodes.get(&id).map(|test_node| test_node.down.clone()).unwrap_or_default();
+        let layouts = self.nodes.get(&id).and_then(|test_node| test_node.layouts.clone());
         let view = self.view(id, &down);
-        let station = Station {
+        let test_node = TestNode {
             node: Node::new(options, view, recovered),
             log,
             gone: 0,
             appends: VecDeque::new(),
             reads: VecDeque::new(),
             lists: VecDeque::new(),
-            reading: Reading::AtOnce,
+            read_mode: ReadMode::Immediate,
             stored: None,
             resumed: 0,
             lost: BTreeSet::new(),
-            renewals: Vec::new(),
+            rotations: Vec::new(),
             closed: Vec::new(),
-            crowded: 0,
-            notices: Vec::new(),
+            gc_requests: 0,
+            events: Vec::new(),
             drained: Vec::new(),
-            filled: Vec::new(),
+            bootstrapped: Vec::new(),
             down,
             layouts,
         };
-        self.stations.insert(id, station);
+        self.nodes.insert(id, test_node);
         self.feed(id, Input::Tick);
     }
 
-    /// The node loses its disk and process, and comes back empty, filling, under a new actor.
+    /// Restarts a node with an empty disk and a new actor. It must then bootstrap.
     pub(super) fn wipe(&mut self, id: NodeId) {
         self.open(id, false);
     }
 
-    /// The node's process ends and it comes back with all it had durable, complete, under a new actor.
-    pub(super) fn renew(&mut self, id: NodeId) {
-        let log = std::mem::take(&mut self.station(id).log);
+    /// Restarts a node with a new actor, keeping its durable objects but not its hints.
+    pub(super) fn restart_with_new_actor(&mut self, id: NodeId) {
+        let log = std::mem::take(&mut self.test_node(id).log);
         let complete = self.is_complete(id);
         self.open_with(id, complete, log);
     }
 
-    /// The node's process ends cleanly; its store is opened again, under the same actor.
+    /// Restarts a node cleanly through a real store, keeping its actor.
     pub(super) fn restart(&mut self, id: NodeId) {
         let disk = Arc::new(MemoryDisk::default());
         let options = OpenOptions {
@@ -204,17 +203,17 @@ impl Scene {
             codec: CodecOptions::default(),
         };
         let mut log = open(disk.clone(), options.clone()).unwrap().log;
-        log.append(&std::mem::take(&mut self.station(id).log)).unwrap();
+        log.append(&std::mem::take(&mut self.test_node(id).log)).unwrap();
         log.close().unwrap();
         let Opened { reader, recovered, .. } = open(disk, options).unwrap();
         self.start(id, recovered, Vec::new());
-        self.station(id).stored = Some(reader);
+        self.test_node(id).stored = Some(reader);
     }
 
-    /// The node finds its disk damaged, every record that counts intact: it comes back filling, under a new
-    /// actor, and claims the dots of its live versions alone (PROTOCOL R8).
-    pub(super) fn damage(&mut self, id: NodeId) {
-        let mut log = std::mem::take(&mut self.station(id).log);
+    /// Restarts a node as if it had found corruption but lost no current record. It gets a new actor and must
+    /// bootstrap, and its clock has only the dots of its live versions (clock-reset rule).
+    pub(super) fn corrupt(&mut self, id: NodeId) {
+        let mut log = std::mem::take(&mut self.test_node(id).log);
         let mut live: BTreeMap<Key, DotSet> = BTreeMap::new();
         for record in &log {
             if let Body::Object { key, object, .. } = &record.body {
@@ -230,7 +229,7 @@ impl Scene {
     pub(super) fn view(&self, me: NodeId, down: &[NodeId]) -> Arc<View> {
         let state = |id: &NodeId| if down.contains(id) { PeerState::Down } else { PeerState::Up { boot_id: 0 } };
         let peers = self.layout.nodes.iter().map(|node| node.id).filter(|id| *id != me);
-        let layouts = self.stations.get(&me).and_then(|station| station.layouts.clone());
+        let layouts = self.nodes.get(&me).and_then(|test_node| test_node.layouts.clone());
         Arc::new(View {
             me,
             namespaces: Arc::default(),
@@ -240,59 +239,58 @@ impl Scene {
         })
     }
 
-    /// The layout that follows `before` and has these nodes alone.
+    /// Returns the layout that follows `before` and contains only `nodes`.
     pub(super) fn next_layout(&self, before: &Layout, nodes: &[NodeId]) -> Layout {
         let nodes = self.layout.nodes.iter().filter(|node| nodes.contains(&node.id)).cloned().collect();
         before.change(nodes, before.replicas).unwrap()
     }
 
-    /// The layout that the scene begins with.
     pub(super) fn first_layout(&self) -> Arc<Layout> {
         Arc::clone(&self.layout)
     }
 
-    /// The node's control tells it of other layouts. Their revision is counted here.
-    pub(super) fn goes_by(&mut self, id: NodeId, layouts: LiveLayouts) {
-        let station = self.station(id);
-        let revision = station.layouts.as_ref().map_or(1, |before| before.revision) + 1;
-        station.layouts = Some(Arc::new(LiveLayouts { revision, ..layouts }));
-        self.show(id);
+    /// Gives a node new live layouts under its next revision.
+    pub(super) fn set_layouts(&mut self, id: NodeId, layouts: LiveLayouts) {
+        let test_node = self.test_node(id);
+        let revision = test_node.layouts.as_ref().map_or(1, |before| before.revision) + 1;
+        test_node.layouts = Some(Arc::new(LiveLayouts { revision, ..layouts }));
+        self.publish_view(id);
     }
 
-    /// Versions that the node has said to be complete in.
-    pub(super) fn filled(&mut self, id: NodeId) -> Vec<u64> {
-        self.station(id).filled.clone()
+    /// Returns the layout versions that the node has reported as bootstrapped.
+    pub(super) fn bootstrapped(&mut self, id: NodeId) -> Vec<u64> {
+        self.test_node(id).bootstrapped.clone()
     }
 
-    /// The primaries, the leader first.
+    /// Returns the primaries in preference order.
     pub(super) fn primaries(&self) -> [NodeId; 3] {
         self.layout.primaries(PARTITION).try_into().unwrap()
     }
 
-    /// The fallbacks in their order.
+    /// Returns the fallbacks in preference order.
     pub(super) fn fallbacks<const COUNT: usize>(&self) -> [NodeId; COUNT] {
         self.layout.fallbacks(PARTITION).try_into().unwrap()
     }
 
-    /// `by` believes `node` down.
+    /// Marks `node` as down in the view of `by`.
     pub(super) fn down(&mut self, by: NodeId, node: NodeId) {
-        self.station(by).down.push(node);
-        self.show(by);
+        self.test_node(by).down.push(node);
+        self.publish_view(by);
     }
 
-    /// `by` believes `node` up again.
+    /// Marks `node` as up in the view of `by`.
     pub(super) fn up(&mut self, by: NodeId, node: NodeId) {
-        self.station(by).down.retain(|down| *down != node);
-        self.show(by);
+        self.test_node(by).down.retain(|down| *down != node);
+        self.publish_view(by);
     }
 
-    fn show(&mut self, to: NodeId) {
-        let down = self.station(to).down.clone();
+    fn publish_view(&mut self, to: NodeId) {
+        let down = self.test_node(to).down.clone();
         let view = self.view(to, &down);
         self.feed(to, Input::View(view));
     }
 
-    /// A client asks `at`; the answer is found under the number returned.
+    /// Starts a client command on `at` and returns its request id.
     pub(super) fn command(&mut self, at: NodeId, command: Command) -> u64 {
         self.next_request += 1;
         let request = self.next_request;
@@ -300,175 +298,178 @@ impl Scene {
         request
     }
 
-    /// Asks, and lets everything happen that wants to. The one answer.
-    pub(super) fn ask(&mut self, at: NodeId, command: Command) -> Outcome {
+    /// Runs a client command until the scene is idle, and returns its outcome.
+    pub(super) fn run(&mut self, at: NodeId, command: Command) -> Outcome {
         let request = self.command(at, command);
         self.settle();
-        self.answer(request).expect("answered once nothing is left to do")
+        self.outcome(request).expect("the command must have an outcome once the scene is idle")
     }
 
-    /// The command's answer, if it came. More than one is an error.
-    pub(super) fn answer(&self, request: u64) -> Option<Outcome> {
-        let answers = self.answers.get(&request)?;
-        assert_eq!(answers.len(), 1, "a command is answered exactly once");
-        answers.first().cloned()
+    /// Returns a command's outcome if it has one. Panics if it has several.
+    pub(super) fn outcome(&self, request: u64) -> Option<Outcome> {
+        let responses = self.responses.get(&request)?;
+        assert_eq!(responses.len(), 1, "a command must get exactly one response");
+        responses.first().cloned()
     }
 
-    /// One thing happens to one node.
+    /// Passes one input to a node and executes its effects.
     pub(super) fn feed(&mut self, at: NodeId, input: Input) {
         let mut effects = Vec::new();
         let now = self.now;
-        self.station(at).node.handle(now, input, &mut effects);
-        effects.into_iter().for_each(|effect| self.carry_out(at, effect));
-        if self.station(at).reading == Reading::AtOnce {
+        self.test_node(at).node.handle(now, input, &mut effects);
+        effects.into_iter().for_each(|effect| self.execute(at, effect));
+        if self.test_node(at).read_mode == ReadMode::Immediate {
             self.read(at);
             self.list(at);
         }
     }
 
-    fn carry_out(&mut self, at: NodeId, effect: Effect) {
-        let station = self.stations.get_mut(&at).unwrap();
+    fn execute(&mut self, at: NodeId, effect: Effect) {
+        let test_node = self.nodes.get_mut(&at).unwrap();
         match effect {
             Effect::Send { to, message } => {
-                self.post.extend(to.into_iter().map(|to| Letter { from: at, to, message: message.clone() }));
+                self.in_flight.extend(to.into_iter().map(|to| Packet { from: at, to, message: message.clone() }));
             }
-            Effect::Append { shard, id, record } => station.appends.push_back((shard, id, record)),
-            Effect::Read { shard, id, place, .. } => station.reads.push_back((shard, id, place)),
-            Effect::RotateActor { actor } => station.renewals.push(actor),
-            Effect::Closed { version, .. } => station.closed.push(version),
-            Effect::ActorGcNeeded { .. } => station.crowded += 1,
-            Effect::List { id, query, partitions } => station.lists.push_back((id, query, partitions)),
-            Effect::Resume { .. } => station.resumed += 1,
-            Effect::Respond { request, outcome } => self.answers.entry(request).or_default().push(outcome),
-            Effect::Drained { revision, .. } => station.drained.push(revision),
-            Effect::Bootstrapped { version, .. } => station.filled.push(version),
-            Effect::Event(notice) => station.notices.push(notice),
+            Effect::Append { shard, id, record } => test_node.appends.push_back((shard, id, record)),
+            Effect::Read { shard, id, place, .. } => test_node.reads.push_back((shard, id, place)),
+            Effect::RotateActor { actor } => test_node.rotations.push(actor),
+            Effect::Closed { version, .. } => test_node.closed.push(version),
+            Effect::ActorGcNeeded { .. } => test_node.gc_requests += 1,
+            Effect::List { id, query, partitions } => test_node.lists.push_back((id, query, partitions)),
+            Effect::Resume { .. } => test_node.resumed += 1,
+            Effect::Respond { request, outcome } => self.responses.entry(request).or_default().push(outcome),
+            Effect::Drained { revision, .. } => test_node.drained.push(revision),
+            Effect::Bootstrapped { version, .. } => test_node.bootstrapped.push(version),
+            Effect::Event(event) => test_node.events.push(event),
         }
     }
 
-    fn station(&mut self, id: NodeId) -> &mut Station {
-        self.stations.get_mut(&id).unwrap()
+    fn test_node(&mut self, id: NodeId) -> &mut TestNode {
+        self.nodes.get_mut(&id).unwrap()
     }
 
-    /// Everything the node has appended becomes durable, and what it appends meanwhile.
+    /// Makes all of a node's appends durable, including those that it makes meanwhile.
     pub(super) fn flush(&mut self, at: NodeId) {
-        while !self.station(at).appends.is_empty() {
+        while !self.test_node(at).appends.is_empty() {
             self.flush_one(at);
         }
     }
 
-    /// The oldest record the node has appended becomes durable.
+    /// Makes a node's oldest append durable.
     pub(super) fn flush_one(&mut self, at: NodeId) {
-        let station = self.station(at);
-        let Some((shard, id, record)) = station.appends.pop_front() else { return };
-        station.log.push(record);
-        let number = station.log.len() as u32;
+        let test_node = self.test_node(at);
+        let Some((shard, id, record)) = test_node.appends.pop_front() else { return };
+        test_node.log.push(record);
+        let number = test_node.log.len() as u32;
         let (place, sequence) = (place(number), Sequence(number.into()));
         self.feed(at, Input::Store { shard, id, response: StoreResponse::Appended { place, sequence } });
     }
 
-    /// Everything the node has appended fails, one answer each, in order, as a driver does until the
-    /// shard resumes.
+    /// Fails all of a node's appends in order, as a driver does until the shard resumes.
     pub(super) fn fail_appends(&mut self, at: NodeId) {
-        let failing: Vec<_> = self.station(at).appends.drain(..).collect();
+        let failing: Vec<_> = self.test_node(at).appends.drain(..).collect();
         for (shard, id, _) in failing {
             self.feed(at, Input::Store { shard, id, response: StoreResponse::AppendFailed });
         }
     }
 
-    /// How often the node has told its log to go on after a failure.
+    /// Returns how often the node has resumed after a failed append.
     pub(super) fn resumed(&mut self, at: NodeId) -> usize {
-        self.station(at).resumed
+        self.test_node(at).resumed
     }
 
-    /// Records appended and not flushed.
+    /// Returns the records that are appended but not durable.
     pub(super) fn appended(&mut self, at: NodeId) -> Vec<Record> {
-        self.station(at).appends.iter().map(|(_, _, record)| record.clone()).collect()
+        self.test_node(at).appends.iter().map(|(_, _, record)| record.clone()).collect()
     }
 
-    /// From here on the node's reads wait for [`Scene::read`].
+    /// Makes the node's disk reads wait for [`Scene::read`] from now on.
     pub(super) fn hold_reads(&mut self, at: NodeId) {
-        self.station(at).reading = Reading::Held;
+        self.test_node(at).read_mode = ReadMode::Held;
     }
 
-    /// The disk answers every read the node has asked for.
+    /// Completes all of a node's disk reads.
     pub(super) fn read(&mut self, at: NodeId) {
-        while let Some((shard, id, place)) = self.station(at).reads.pop_front() {
-            let station = self.station(at);
+        while let Some((shard, id, place)) = self.test_node(at).reads.pop_front() {
+            let test_node = self.test_node(at);
             let number = place.offset as usize / 8 - 1;
-            let there = number >= station.gone && !station.lost.contains(&number);
-            let record = match &station.stored {
+            let there = number >= test_node.gone && !test_node.lost.contains(&number);
+            let record = match &test_node.stored {
                 Some(reader) if place.segment != SEGMENT => reader.read(place).ok(),
-                _ => station.log.get(number).filter(|_| there).cloned(),
+                _ => test_node.log.get(number).filter(|_| there).cloned(),
             };
-            let answer = match record {
+            let outcome = match record {
                 Some(record) => StoreResponse::Read(Arc::new(record)),
                 None => StoreResponse::ReadFailed,
             };
-            self.feed(at, Input::Store { shard, id, response: answer });
+            self.feed(at, Input::Store { shard, id, response: outcome });
         }
     }
 
-    /// The newest record of a key cannot be read from now on; nobody knows yet.
+    /// Makes a key's newest record unreadable, without notifying the node.
     pub(super) fn lose_record(&mut self, at: NodeId, key: &str) -> LostRecord {
-        let station = self.station(at);
-        let newest = station
+        let test_node = self.test_node(at);
+        let newest = test_node
             .log
             .iter()
             .rposition(|record| record.body.slot_key().is_some_and(|k| k.as_bytes() == key.as_bytes()));
-        let number = newest.expect("the key has a record");
-        station.lost.insert(number);
-        let Record { partition, body } = &station.log[number];
-        let Body::Object { key, object, .. } = body else { panic!("it has a slot key") };
+        let number = newest.expect("the key must have a record");
+        test_node.lost.insert(number);
+        let Record { partition, body } = &test_node.log[number];
+        let Body::Object { key, object, .. } = body else { panic!("the record must be an object") };
         let (holder, entry_hash) = (RecordOwner::Key(key.clone()), entry_hash(key, &object.versions));
         LostRecord { partition: *partition, owner: holder, location: place(number as u32 + 1), entry_hash }
     }
 
-    /// The one hint the node holds cannot be read from now on.
+    /// Makes the node's newest hint unreadable, without notifying the node.
     pub(super) fn lose_hint(&mut self, at: NodeId) -> LostRecord {
-        let station = self.station(at);
-        let number = station.log.iter().rposition(|record| matches!(record.body, Body::Hint(_))).expect("it holds one");
-        station.lost.insert(number);
+        let test_node = self.test_node(at);
+        let number = test_node
+            .log
+            .iter()
+            .rposition(|record| matches!(record.body, Body::Hint(_)))
+            .expect("the node must hold a hint");
+        test_node.lost.insert(number);
         let (holder, place) = (RecordOwner::Hint(Sequence(number as u64 + 1)), place(number as u32 + 1));
-        LostRecord { partition: station.log[number].partition, owner: holder, location: place, entry_hash: 0 }
+        LostRecord { partition: test_node.log[number].partition, owner: holder, location: place, entry_hash: 0 }
     }
 
-    /// The new actor that the node waits for.
-    pub(super) fn give_actor(&mut self, at: NodeId, actor: Actor) {
-        assert_eq!(std::mem::take(&mut self.station(at).renewals).len(), 1, "asked for once");
+    /// Completes the node's pending actor rotation with `actor`.
+    pub(super) fn complete_rotation_with(&mut self, at: NodeId, actor: Actor) {
+        assert_eq!(std::mem::take(&mut self.test_node(at).rotations).len(), 1, "exactly one rotation must be pending");
         self.feed(at, Input::ActorRotated { actor });
     }
 
-    /// The node goes on under the actors that it has asked for.
-    pub(super) fn follow(&mut self, at: NodeId) {
-        for actor in std::mem::take(&mut self.station(at).renewals) {
+    /// Completes the node's pending actor rotations with the actors that it requested.
+    pub(super) fn complete_rotations(&mut self, at: NodeId) {
+        for actor in std::mem::take(&mut self.test_node(at).rotations) {
             self.feed(at, Input::ActorRotated { actor });
         }
     }
 
-    /// Revisions that the node has said to have drained.
+    /// Returns the layout revisions that the node has reported as drained.
     pub(super) fn drained(&mut self, at: NodeId) -> Vec<u64> {
-        self.station(at).drained.clone()
+        self.test_node(at).drained.clone()
     }
 
-    /// Versions that the node has said to have closed.
+    /// Returns the layout versions that the node has reported as closed.
     pub(super) fn closed(&mut self, at: NodeId) -> Vec<u64> {
-        self.station(at).closed.clone()
+        self.test_node(at).closed.clone()
     }
 
-    /// What a backup would have.
+    /// Returns a copy of the node's log, as a backup.
     pub(super) fn log(&mut self, at: NodeId) -> Vec<Record> {
-        self.station(at).log.clone()
+        self.test_node(at).log.clone()
     }
 
-    /// The node comes back with this log in place of its own, filling, under a new actor.
+    /// Restarts a node from a backup. It gets a provisional actor and must bootstrap.
     pub(super) fn restore(&mut self, at: NodeId, log: Vec<Record>) {
         self.open_as(at, OpenOutcome::NewActor { reason: RotationReason::Restored }, false, log);
     }
 
-    /// The node's process ends and begins again before it has filled what it restored.
+    /// Restarts a restored node before it has finished bootstrapping.
     pub(super) fn restart_restored(&mut self, at: NodeId) {
-        let (log, actor) = (std::mem::take(&mut self.station(at).log), self.actor(at));
+        let (log, actor) = (std::mem::take(&mut self.test_node(at).log), self.actor(at));
         let tables = replay(&log, false);
         let (hints, findings) = Default::default();
         let recovered =
@@ -476,37 +477,37 @@ impl Scene {
         self.start(at, recovered, log);
     }
 
-    /// How often the node has said that its clocks are crowded.
-    pub(super) fn crowded(&mut self, at: NodeId) -> usize {
-        self.station(at).crowded
+    /// Returns how often the node has requested actor GC.
+    pub(super) fn gc_requests(&mut self, at: NodeId) -> usize {
+        self.test_node(at).gc_requests
     }
 
-    /// Does this record still count at the node?
+    /// Returns whether the node still considers a lost record current.
     pub(super) fn is_current(&mut self, at: NodeId, lost: &LostRecord) -> bool {
-        self.station(at).node.is_current(lost.partition, &lost.owner, lost.location)
+        self.test_node(at).node.is_current(lost.partition, &lost.owner, lost.location)
     }
 
-    /// What the node's log alone gives back: the keys of an opening that trusts it.
+    /// Returns the partition table that replaying the node's log produces.
     pub(super) fn replayed(&mut self, at: NodeId) -> PartitionTable {
-        replay(&self.station(at).log, true).remove(&PARTITION).unwrap_or_default()
+        replay(&self.test_node(at).log, true).remove(&PARTITION).unwrap_or_default()
     }
 
-    /// The store answers every listing the node has asked for.
+    /// Completes all of a node's local listings.
     pub(super) fn list(&mut self, at: NodeId) {
-        while let Some((id, query, partitions)) = self.station(at).lists.pop_front() {
-            let page = page_of(&self.station(at).log, &query, &partitions);
+        while let Some((id, query, partitions)) = self.test_node(at).lists.pop_front() {
+            let page = page_of(&self.test_node(at).log, &query, &partitions);
             self.feed(at, Input::Listed { id, page: Some(page) });
         }
     }
 
-    /// The store cannot list its keys.
+    /// Fails all of a node's local listings.
     pub(super) fn fail_lists(&mut self, at: NodeId) {
-        while let Some((id, ..)) = self.station(at).lists.pop_front() {
+        while let Some((id, ..)) = self.test_node(at).lists.pop_front() {
             self.feed(at, Input::Listed { id, page: None });
         }
     }
 
-    /// A client asks `at` for a page; the answer is found under the number returned.
+    /// Starts a client listing on `at` and returns its request id.
     pub(super) fn list_command(&mut self, at: NodeId, command: ListCommand) -> u64 {
         self.next_request += 1;
         let request = self.next_request;
@@ -514,196 +515,194 @@ impl Scene {
         request
     }
 
-    /// Compaction copies every record that counts, and removes all that were there.
+    /// Copies every current record to a new location and removes all old records.
     pub(super) fn compact(&mut self, at: NodeId) {
-        let station = self.station(at);
+        let test_node = self.test_node(at);
         let mut moved = Vec::new();
-        for number in station.gone..station.log.len() {
-            let record = station.log[number].clone();
+        for number in test_node.gone..test_node.log.len() {
+            let record = test_node.log[number].clone();
             let (partition, from) = (record.partition, place(number as u32 + 1));
             let holder = match &record.body {
                 Body::Object { key, .. } => RecordOwner::Key(key.clone()),
                 Body::Hint(_) => RecordOwner::Hint(Sequence(number as u64 + 1)),
                 _ => continue,
             };
-            if station.node.is_current(partition, &holder, from) {
-                station.log.push(record);
-                moved.push(Relocation { partition, owner: holder, from, to: place(station.log.len() as u32) });
+            if test_node.node.is_current(partition, &holder, from) {
+                test_node.log.push(record);
+                moved.push(Relocation { partition, owner: holder, from, to: place(test_node.log.len() as u32) });
             }
         }
-        station.gone = station.log.len() - moved.len();
+        test_node.gone = test_node.log.len() - moved.len();
         self.feed(at, Input::Relocated(moved));
     }
 
-    /// The disk cannot read what the node has asked for.
+    /// Fails all of a node's disk reads.
     pub(super) fn fail_reads(&mut self, at: NodeId) {
-        let failing: Vec<_> = self.station(at).reads.drain(..).collect();
+        let failing: Vec<_> = self.test_node(at).reads.drain(..).collect();
         for (shard, id, _) in failing {
             self.feed(at, Input::Store { shard, id, response: StoreResponse::ReadFailed });
         }
     }
 
-    /// Reads the node waits for.
+    /// Returns the number of disk reads in flight.
     pub(super) fn reads_waiting(&mut self, at: NodeId) -> usize {
-        self.station(at).reads.len()
+        self.test_node(at).reads.len()
     }
 
-    /// Letters on their way from one node to another.
-    pub(super) fn letters(&self, from: NodeId, to: NodeId) -> Vec<Letter> {
-        self.post.iter().filter(|letter| (letter.from, letter.to) == (from, to)).cloned().collect()
+    /// Returns the messages in flight from one node to another.
+    pub(super) fn packets(&self, from: NodeId, to: NodeId) -> Vec<Packet> {
+        self.in_flight.iter().filter(|packet| (packet.from, packet.to) == (from, to)).cloned().collect()
     }
 
-    /// Nodes that letters of `from` are on their way to.
+    /// Returns the recipients of the messages in flight from `from`.
     pub(super) fn recipients(&self, from: NodeId) -> Vec<NodeId> {
-        self.post.iter().filter(|letter| letter.from == from).map(|letter| letter.to).collect()
+        self.in_flight.iter().filter(|packet| packet.from == from).map(|packet| packet.to).collect()
     }
 
-    /// Letters from one node to another arrive, those written meanwhile excepted.
+    /// Delivers the messages that are in flight from one node to another.
     pub(super) fn deliver(&mut self, from: NodeId, to: NodeId) {
-        for letter in self.lose(from, to) {
-            self.hand_over(letter);
+        for packet in self.lose(from, to) {
+            self.deliver_packet(packet);
         }
     }
 
-    /// One letter arrives; it may have arrived before.
-    pub(super) fn hand_over(&mut self, letter: Letter) {
-        self.feed(letter.to, Input::Message { from: letter.from, message: letter.message });
+    /// Delivers one message, which may be a duplicate.
+    pub(super) fn deliver_packet(&mut self, packet: Packet) {
+        self.feed(packet.to, Input::Message { from: packet.from, message: packet.message });
     }
 
-    /// What all wall clocks show from now on.
-    pub(super) fn clocks_show(&mut self, wall: WallTime) {
+    /// Sets the wall clock of all nodes.
+    pub(super) fn set_wall_clock(&mut self, wall: WallTime) {
         self.now.wall = wall;
     }
 
-    /// Letters from one node to another vanish.
-    pub(super) fn lose(&mut self, from: NodeId, to: NodeId) -> Vec<Letter> {
-        let (lost, kept) = self.post.drain(..).partition(|letter| (letter.from, letter.to) == (from, to));
-        self.post = kept;
+    /// Drops and returns the messages in flight from one node to another.
+    pub(super) fn lose(&mut self, from: NodeId, to: NodeId) -> Vec<Packet> {
+        let (lost, kept) = self.in_flight.drain(..).partition(|packet| (packet.from, packet.to) == (from, to));
+        self.in_flight = kept;
         lost
     }
 
-    /// Every letter to or from the node vanishes.
+    /// Drops all messages in flight to or from a node.
     pub(super) fn isolate(&mut self, node: NodeId) {
-        self.post.retain(|letter| letter.from != node && letter.to != node);
+        self.in_flight.retain(|packet| packet.from != node && packet.to != node);
     }
 
-    /// Flushes and delivers until nothing is left to do. No time passes.
+    /// Flushes logs and delivers messages until the scene is idle. No time passes.
     pub(super) fn settle(&mut self) {
         self.settle_without(&[]);
     }
 
-    /// Like [`Scene::settle`], but these nodes are cut off: they hear nothing, and nothing is heard of them.
+    /// Like [`Scene::settle`], but drops all messages to and from the nodes in `cut_off`.
     pub(super) fn settle_without(&mut self, cut_off: &[NodeId]) {
-        let ids: Vec<NodeId> = self.stations.keys().copied().filter(|id| !cut_off.contains(id)).collect();
+        let ids: Vec<NodeId> = self.nodes.keys().copied().filter(|id| !cut_off.contains(id)).collect();
         for _ in 0..1000 {
             cut_off.iter().for_each(|id| self.isolate(*id));
             ids.iter().for_each(|id| self.flush(*id));
             cut_off.iter().for_each(|id| self.isolate(*id));
-            if self.post.is_empty() {
+            if self.in_flight.is_empty() {
                 return;
             }
-            std::mem::take(&mut self.post).into_iter().for_each(|letter| self.hand_over(letter));
+            std::mem::take(&mut self.in_flight).into_iter().for_each(|packet| self.deliver_packet(packet));
         }
-        panic!("the scene does not come to rest");
+        panic!("the scene did not become idle");
     }
 
-    /// Time passes in steps of its nodes' deadlines; letters and logs stand still.
+    /// Advances time from deadline to deadline, without flushing logs or delivering messages.
     pub(super) fn wait(&mut self, ms: u64) {
         let end = self.now.time + Duration::from_millis(ms);
         while self.now.time < end {
-            let next = self.stations.values().map(|station| station.node.deadline()).min().unwrap_or(end);
+            let next = self.nodes.values().map(|test_node| test_node.node.deadline()).min().unwrap_or(end);
             let next = next.max(Time(self.now.time.0 + 1)).min(end);
             self.now.wall.0 += next.0 / 1000 - self.now.time.0 / 1000;
             self.now.time = next;
-            for id in self.stations.keys().copied().collect::<Vec<_>>() {
+            for id in self.nodes.keys().copied().collect::<Vec<_>>() {
                 self.feed(id, Input::Tick);
             }
         }
     }
 
-    /// How often the node wants to be woken in so many seconds; letters and logs stand still.
+    /// Advances time like [`Scene::wait`] and returns how many wake-ups the node requested.
     pub(super) fn wake_ups(&mut self, at: NodeId, seconds: u64) -> usize {
         let mut deadlines = BTreeSet::new();
         for _ in 0..seconds * 100 {
-            let deadline = self.station(at).node.deadline();
+            let deadline = self.test_node(at).node.deadline();
             self.wait(10);
             deadlines.extend(Some(deadline).filter(|deadline| *deadline <= self.now.time));
         }
         deadlines.len()
     }
 
-    /// Nodes that start from now on have their rounds of exchange so far apart.
-    pub(super) fn exchanging_every(&mut self, interval: Duration) {
-        self.timings.anti_entropy_interval = interval;
+    /// Sets the anti-entropy interval for nodes that start from now on.
+    pub(super) fn set_anti_entropy_interval(&mut self, interval: Duration) {
+        self.config.anti_entropy_interval = interval;
     }
 
-    /// One round of exchange everywhere, with everybody.
-    pub(super) fn exchange(&mut self) {
+    /// Runs enough anti-entropy rounds for all nodes to compare with each other.
+    pub(super) fn anti_entropy(&mut self) {
         for _ in 0..8 {
-            self.wait(EXCHANGE_INTERVAL.as_millis() as u64 * 5 / 4);
+            self.wait(ANTI_ENTROPY_INTERVAL.as_millis() as u64 * 5 / 4);
             self.settle();
         }
     }
 
-    /// What the node has noticed so often.
-    pub(super) fn noticed(&mut self, at: NodeId, notice: NodeEvent) -> usize {
-        self.station(at).notices.iter().filter(|seen| **seen == notice).count()
+    /// Returns how often the node has reported an event.
+    pub(super) fn event_count(&mut self, at: NodeId, event: NodeEvent) -> usize {
+        self.test_node(at).events.iter().filter(|seen| **seen == event).count()
     }
 
-    /// The node's durable state of the partition.
+    /// Returns the node's durable state of [`PARTITION`].
     pub(super) fn report(&mut self, at: NodeId) -> PartitionReport {
         self.report_of(at, PARTITION)
     }
 
-    /// The node's durable state of a partition.
     pub(super) fn report_of(&mut self, at: NodeId, partition: PartitionId) -> PartitionReport {
-        self.station(at).node.partition_report(partition).unwrap()
+        self.test_node(at).node.partition_report(partition).unwrap()
     }
 
-    /// What the node shows of itself.
     pub(super) fn status(&mut self, at: NodeId) -> NodeStatus {
-        self.station(at).node.status()
+        self.test_node(at).node.status()
     }
 
-    /// Does the node count towards R?
+    /// Returns whether all of the node's replicas count towards read quorums.
     pub(super) fn is_complete(&mut self, at: NodeId) -> bool {
-        self.station(at).node.status().bootstrapping.is_empty()
+        self.test_node(at).node.status().bootstrapping.is_empty()
     }
 
-    /// Letters between these two alone arrive, until none is left; their logs flush.
-    pub(super) fn talk(&mut self, asker: NodeId, source: NodeId) {
+    /// Delivers messages between two nodes only and flushes their logs, for eight round trips.
+    pub(super) fn sync_pair(&mut self, requester: NodeId, source: NodeId) {
         for _ in 0..8 {
-            self.deliver(asker, source);
+            self.deliver(requester, source);
             self.flush(source);
-            self.deliver(source, asker);
-            self.flush(asker);
+            self.deliver(source, requester);
+            self.flush(requester);
         }
     }
 
-    /// Hints held for `target`.
+    /// Returns the number of hints that the node holds for `target`.
     pub(super) fn hints(&mut self, at: NodeId, target: NodeId) -> u64 {
-        let hints = self.station(at).node.shard(0).store().hints();
+        let hints = self.test_node(at).node.shard(0).store().hints();
         assert_eq!(*hints.by_target(), hints.recount());
-        self.station(at).node.status().hints.get(&target).map_or(0, |(count, _)| *count)
+        self.test_node(at).node.status().hints.get(&target).map_or(0, |(count, _)| *count)
     }
 
-    /// The node under its actor of now.
+    /// Returns the node's current actor.
     pub(super) fn actor(&mut self, at: NodeId) -> Actor {
-        self.station(at).node.shard(0).actor()
+        self.test_node(at).node.shard(0).actor()
     }
 
-    /// Nothing is open: no command, load, session, job or hint under way.
+    /// Asserts that no command, disk read or pull is in flight.
     pub(super) fn assert_idle(&mut self) {
-        for (id, station) in &self.stations {
+        for (id, test_node) in &self.nodes {
             for at in 0..self.shards[id] {
-                let shard = station.node.shard(at);
+                let shard = test_node.node.shard(at);
                 assert!(shard.is_idle(), "shard {at} of {id:?} has work in flight");
             }
         }
     }
 }
 
-/// The tables a log gives back, counters left out: they belong to the actor of before.
+/// Replays a log into partition tables. Dot counters are zeroed, because they belong to the previous actor.
 fn replay(log: &[Record], complete: bool) -> BTreeMap<PartitionId, PartitionTable> {
     let mut tables: BTreeMap<PartitionId, PartitionTable> = BTreeMap::new();
     let mut slots: BTreeMap<(PartitionId, Key), PreviousEntry> = BTreeMap::new();
@@ -739,24 +738,23 @@ fn layout_node(id: u64) -> LayoutNode {
     }
 }
 
-/// Reads a key.
 pub(super) fn get(key: &'static str) -> Command {
     Command { key: Key::new(key).unwrap(), operation: Operation::Get, options: Options::default() }
 }
 
-/// Writes a value, without token or condition.
+/// Returns a put without a context or condition.
 pub(super) fn put(key: &'static str, value: &'static str) -> Command {
     let content = NewContent { value: value.into(), content_type: String::new(), metadata: Vec::new(), ttl_ms: None };
     write(key, Some(content))
 }
 
-/// Writes these bytes, whatever else the key holds.
-pub(super) fn put_beside(key: &'static str, value: bytes::Bytes) -> Command {
+/// Returns a put with an empty context, which adds a sibling to any existing versions.
+pub(super) fn put_sibling(key: &'static str, value: bytes::Bytes) -> Command {
     let content = NewContent { value, content_type: String::new(), metadata: Vec::new(), ttl_ms: None };
-    write(key, Some(content)).having_seen(&DotSet::EMPTY)
+    write(key, Some(content)).with_context(&DotSet::EMPTY)
 }
 
-/// Deletes a key, without token or condition.
+/// Returns a delete without a context or condition.
 pub(super) fn delete(key: &'static str) -> Command {
     write(key, None)
 }
@@ -766,18 +764,18 @@ fn write(key: &'static str, content: Option<NewContent>) -> Command {
     Command { key: Key::new(key).unwrap(), operation, options: Options::default() }
 }
 
-/// What a client may add to a command.
-pub(super) trait Wish {
-    /// The client hands this context back.
-    fn having_seen(self, context: &DotSet) -> Self;
-    /// Only if this holds.
+/// Builder methods for commands.
+pub(super) trait CommandExt {
+    /// Sets the client's context.
+    fn with_context(self, context: &DotSet) -> Self;
+    /// Sets the precondition.
     fn only_if(self, condition: Condition) -> Self;
-    /// Other options.
+    /// Changes the options.
     fn with(self, change: impl FnOnce(&mut Options)) -> Self;
 }
 
-impl Wish for Command {
-    fn having_seen(mut self, context: &DotSet) -> Self {
+impl CommandExt for Command {
+    fn with_context(mut self, context: &DotSet) -> Self {
         if let Operation::Write { seen, .. } = &mut self.operation {
             *seen = Some(context.clone());
         }
@@ -797,28 +795,26 @@ impl Wish for Command {
     }
 }
 
-/// The values a read found, sorted.
+/// Returns the values of a successful read, sorted.
 pub(super) fn values(outcome: &Outcome) -> Vec<String> {
-    let Outcome::Read(result) = outcome else { panic!("not a read's success: {outcome:?}") };
+    let Outcome::Read(result) = outcome else { panic!("expected a successful read: {outcome:?}") };
     let text = |value: &[u8]| String::from_utf8(value.to_vec()).unwrap();
     let mut values: Vec<String> = result.state.versions.iter().map(|v| text(&v.content.value)).collect();
     values.sort();
     values
 }
 
-/// What a write did.
 pub(super) fn written(outcome: Outcome) -> WriteResult {
-    let Outcome::Written(result) = outcome else { panic!("not a write's success: {outcome:?}") };
+    let Outcome::Written(result) = outcome else { panic!("expected a successful write: {outcome:?}") };
     result
 }
 
-/// Why a command failed.
 pub(super) fn failure(outcome: Option<Outcome>) -> Failure {
-    let Some(Outcome::Failed(failure)) = outcome else { panic!("not a failure: {outcome:?}") };
+    let Some(Outcome::Failed(failure)) = outcome else { panic!("expected a failure: {outcome:?}") };
     failure
 }
 
-/// What a store would list: keys whose newest record has a version.
+/// Returns the page that a store would list: the keys whose newest record has a version.
 fn page_of(log: &[Record], query: &KeyQuery, partitions: &[PartitionId]) -> KeyPage {
     let mut newest: BTreeMap<&Key, (PartitionId, bool)> = BTreeMap::new();
     for record in log {
@@ -826,9 +822,10 @@ fn page_of(log: &[Record], query: &KeyQuery, partitions: &[PartitionId]) -> KeyP
             newest.insert(key, (record.partition, !object.versions.is_empty()));
         }
     }
-    let asked_for = |key: &Key| key.as_bytes().starts_with(&query.prefix) && key.as_bytes() >= query.from.as_ref();
-    let live =
-        newest.into_iter().filter(|(key, (partition, live))| *live && partitions.contains(partition) && asked_for(key));
+    let is_requested = |key: &Key| key.as_bytes().starts_with(&query.prefix) && key.as_bytes() >= query.from.as_ref();
+    let live = newest
+        .into_iter()
+        .filter(|(key, (partition, live))| *live && partitions.contains(partition) && is_requested(key));
     let mut keys: Vec<Key> = live.map(|(key, _)| key.clone()).collect();
     if keys.len() < query.limit {
         return KeyPage { keys, reach: PageEnd::End };

@@ -1,7 +1,7 @@
-//! Reads of one copy at a node that may have been declared dead while it was down (seed 4030947).
+//! Reads with R = 1 on a node that may have been declared dead while it was down.
 
-use super::scene::{Scene, Wish, get, put, values};
 use crate::base::NodeId;
+use crate::node::tests::scene::{CommandExt, Scene, get, put, values};
 use crate::node::{Confirmation, Input, LiveLayouts, View};
 use crate::replication::{Failure, ListCommand, Options, Outcome, Quorum, Sloppiness};
 use crate::store::KeyQuery;
@@ -10,20 +10,20 @@ use std::sync::Arc;
 const REFUSED: Outcome = Outcome::Failed(Failure::TooFewReplicas { required: 1, reachable: 0 });
 
 #[test]
-fn a_node_that_the_others_went_on_without_answers_no_strict_read() {
+fn removed_node_refuses_strict_reads() {
     let mut scene = Scene::of(4);
     let ([gone, b, c], [new]) = (scene.primaries(), scene.fallbacks());
     let without = Arc::new(scene.next_layout(&scene.first_layout(), &[b, c, new]));
-    [b, c, new].into_iter().for_each(|node| scene.goes_by(node, LiveLayouts::single(Arc::clone(&without))));
+    [b, c, new].into_iter().for_each(|node| scene.set_layouts(node, LiveLayouts::single(Arc::clone(&without))));
     await_confirmation(&mut scene, gone, &[]);
     assert_eq!(read_and_list(&mut scene, gone, Quorum::Count(1), Sloppiness::Strict), [REFUSED, REFUSED]);
 }
 
 #[test]
-fn a_node_that_starts_alone_answers_only_sloppy_reads_until_it_is_confirmed() {
+fn isolated_node_serves_only_sloppy_reads_until_it_is_confirmed() {
     let mut scene = Scene::of(3);
     let [a, b, c] = scene.primaries();
-    scene.ask(a, put("k", "1"));
+    scene.run(a, put("k", "1"));
     await_confirmation(&mut scene, a, &[b, c]);
     assert_eq!(read_and_list(&mut scene, a, Quorum::Count(1), Sloppiness::Strict), [REFUSED, REFUSED]);
     assert_found(read_and_list(&mut scene, a, Quorum::Count(1), Sloppiness::Sloppy));
@@ -32,10 +32,10 @@ fn a_node_that_starts_alone_answers_only_sloppy_reads_until_it_is_confirmed() {
 }
 
 #[test]
-fn with_one_peer_no_read_waits_for_confirmation() {
+fn reads_do_not_wait_for_confirmation_if_a_peer_is_up() {
     let mut scene = Scene::of(3);
     let [a, _, c] = scene.primaries();
-    scene.ask(a, put("k", "1"));
+    scene.run(a, put("k", "1"));
     await_confirmation(&mut scene, a, &[c]);
     assert_found(read_and_list(&mut scene, a, Quorum::Count(1), Sloppiness::Strict));
     assert_found(read_and_list(&mut scene, a, Options::default().r, Sloppiness::Strict));
@@ -52,7 +52,7 @@ fn read_and_list(scene: &mut Scene, at: NodeId, r: Quorum, sloppiness: Sloppines
     let read = scene.command(at, get("k").with(|own| *own = options));
     let listing = scene.list_command(at, ListCommand { query, options });
     scene.settle();
-    [read, listing].map(|request| scene.answer(request).unwrap())
+    [read, listing].map(|request| scene.outcome(request).unwrap())
 }
 
 fn assert_found([read, listing]: [Outcome; 2]) {

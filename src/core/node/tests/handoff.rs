@@ -1,4 +1,4 @@
-use super::scene::{Letter, PARTITION, Scene, Wish, get, put, values, written};
+use super::scene::{CommandExt, PARTITION, Packet, Scene, get, put, values, written};
 use crate::base::{Key, NodeId};
 use crate::causal::{Actor, Dot, DotSet, Filled};
 use crate::node::local::HintTable;
@@ -7,96 +7,96 @@ use crate::replication::{Message, Quorum, ReplicateRequest, RequestId, StoreRepl
 use crate::store::{RecordLocation, RecoveredHint, Sequence};
 use std::sync::Arc;
 
-/// A write whose hint `f` holds for `c`; `f` still takes `c` for up.
+/// Makes a write for which `f` holds a hint for `c`. `f` still considers `c` up.
 fn hinted(scene: &mut Scene) -> (NodeId, NodeId, NodeId) {
     let [a, _, c] = scene.primaries();
     let [f] = scene.fallbacks();
     scene.down(a, c);
-    let request = scene.command(a, put("k", "1").having_seen(&DotSet::EMPTY).with(|o| o.w = Quorum::All));
+    let request = scene.command(a, put("k", "1").with_context(&DotSet::EMPTY).with(|o| o.w = Quorum::All));
     scene.settle_without(&[c]);
-    written(scene.answer(request).unwrap());
+    written(scene.outcome(request).unwrap());
     assert_eq!(scene.hints(f, c), 1);
     (a, c, f)
 }
 
 #[test]
-pub(super) fn a_hint_goes_when_its_target_says_durable_and_not_before() {
+pub(super) fn hint_is_kept_until_target_acknowledges() {
     let mut scene = Scene::of(4);
     let (_, c, f) = hinted(&mut scene);
     scene.wait(250);
-    assert_eq!((scene.letters(f, c).len(), scene.hints(f, c)), (1, 1));
+    assert_eq!((scene.packets(f, c).len(), scene.hints(f, c)), (1, 1));
     scene.deliver(f, c);
-    assert!(scene.letters(c, f).is_empty());
+    assert!(scene.packets(c, f).is_empty());
     scene.flush(c);
     scene.deliver(c, f);
-    assert_eq!(scene.hints(f, c), 1, "the log does not say so yet");
+    assert_eq!(scene.hints(f, c), 1, "the delivery is not in the log yet");
     scene.flush(f);
-    assert_eq!((scene.hints(f, c), scene.noticed(f, NodeEvent::HintDelivered)), (0, 1));
+    assert_eq!((scene.hints(f, c), scene.event_count(f, NodeEvent::HintDelivered)), (0, 1));
     assert_eq!(scene.report(c).clock.len(), 1);
 }
 
 #[test]
-fn a_hint_that_was_lost_on_its_way_is_sent_again() {
+fn lost_delivery_is_retried() {
     let mut scene = Scene::of(4);
     let (_, c, f) = hinted(&mut scene);
     scene.wait(250);
     assert_eq!(scene.lose(f, c).len(), 1);
     scene.wait(1_000);
-    assert!(scene.letters(f, c).is_empty(), "not before its patience is over");
+    assert!(scene.packets(f, c).is_empty(), "no retry before the timeout");
     scene.wait(1_500);
-    assert_eq!(scene.letters(f, c).len(), 1);
+    assert_eq!(scene.packets(f, c).len(), 1);
     scene.settle();
     assert_eq!(scene.hints(f, c), 0);
 }
 
 #[test]
-fn an_acknowledgement_of_somebody_else_drops_no_hint() {
+fn acknowledgement_from_another_node_is_ignored() {
     let mut scene = Scene::of(4);
     let (a, c, f) = hinted(&mut scene);
     scene.wait(250);
     scene.deliver(f, c);
     scene.flush(c);
-    let mut letter = scene.lose(c, f).remove(0);
-    letter.from = a;
-    scene.hand_over(letter);
+    let mut packet = scene.lose(c, f).remove(0);
+    packet.from = a;
+    scene.deliver_packet(packet);
     scene.flush(f);
     assert_eq!(scene.hints(f, c), 1);
 }
 
 #[test]
-fn a_target_that_is_down_is_left_alone() {
+fn hints_are_not_sent_to_a_target_that_is_down() {
     let mut scene = Scene::of(4);
     let (_, c, f) = hinted(&mut scene);
     scene.down(f, c);
     scene.wait(5_000);
-    assert!(scene.letters(f, c).is_empty());
+    assert!(scene.packets(f, c).is_empty());
     scene.up(f, c);
     scene.settle();
     assert_eq!(scene.hints(f, c), 0);
 }
 
 #[test]
-fn a_late_hint_of_something_superseded_changes_nothing() {
+fn late_hint_for_a_superseded_version_changes_nothing() {
     let mut scene = Scene::of(4);
     let (a, c, f) = hinted(&mut scene);
     scene.up(a, c);
     scene.wait(250);
     let late = scene.lose(f, c).remove(0);
-    scene.ask(a, put("k", "2"));
-    scene.hand_over(late);
+    scene.run(a, put("k", "2"));
+    scene.deliver_packet(late);
     scene.settle();
-    assert_eq!(values(&scene.ask(c, get("k").with(|o| o.r = Quorum::Count(1)))), ["2"]);
-    assert_eq!(scene.hints(f, c), 0, "what is covered is acknowledged all the same");
+    assert_eq!(values(&scene.run(c, get("k").with(|o| o.r = Quorum::Count(1)))), ["2"]);
+    assert_eq!(scene.hints(f, c), 0, "a superseded hint is still acknowledged");
 }
 
 #[test]
-fn a_refused_hint_stays() {
+fn refused_hint_is_kept() {
     let mut scene = Scene::of(4);
     let (_, c, f) = hinted(&mut scene);
     scene.wait(250);
     scene.deliver(f, c);
     scene.fail_appends(c);
-    assert!(matches!(scene.letters(c, f)[0].message, Message::ReplicateResponse { .. }));
+    assert!(matches!(scene.packets(c, f)[0].message, Message::ReplicateResponse { .. }));
     scene.settle();
     assert_eq!(scene.hints(f, c), 1);
     scene.wait(2_500);
@@ -105,7 +105,7 @@ fn a_refused_hint_stays() {
 }
 
 #[test]
-fn a_hint_whose_end_could_not_be_logged_is_handed_over_again() {
+fn hint_is_delivered_again_if_logging_its_delivery_fails() {
     let mut scene = Scene::of(4);
     let (_, c, f) = hinted(&mut scene);
     scene.wait(250);
@@ -119,8 +119,8 @@ fn a_hint_whose_end_could_not_be_logged_is_handed_over_again() {
     assert_eq!(scene.hints(f, c), 0);
 }
 
-/// `f` holds a hundred hints for `c`, which it takes for down. Its disk holds its reads.
-fn hinted_often(scene: &mut Scene) -> (NodeId, NodeId) {
+/// Makes `f` hold a hundred hints for `c`, which it considers down, and holds its disk reads.
+fn many_hints(scene: &mut Scene) -> (NodeId, NodeId) {
     let [a, _, c] = scene.primaries();
     let [f] = scene.fallbacks();
     scene.down(a, c);
@@ -135,22 +135,22 @@ fn hinted_often(scene: &mut Scene) -> (NodeId, NodeId) {
 }
 
 #[test]
-fn hints_that_are_being_read_count_as_on_their_way() {
+fn hints_being_read_count_towards_the_in_flight_limit() {
     let mut scene = Scene::of(4);
-    let (c, f) = hinted_often(&mut scene);
+    let (c, f) = many_hints(&mut scene);
     scene.up(f, c);
     scene.wait(1_000);
     assert_eq!(scene.reads_waiting(f), 64);
 }
 
 #[test]
-fn hints_go_gently_while_clients_are_served() {
+fn handoff_is_rate_limited_while_clients_are_active() {
     let mut scene = Scene::of(4);
-    let (c, f) = hinted_often(&mut scene);
+    let (c, f) = many_hints(&mut scene);
     scene.command(f, get("other"));
     scene.up(f, c);
     let at_once = scene.reads_waiting(f);
-    assert!((15..=25).contains(&at_once), "{at_once}: what 30 ms have room for");
+    assert!((15..=25).contains(&at_once), "{at_once} hints were sent in a 30 ms burst");
     scene.wait(10);
     assert_eq!(scene.reads_waiting(f), at_once);
     scene.wait(30);
@@ -158,7 +158,7 @@ fn hints_go_gently_while_clients_are_served() {
 }
 
 #[test]
-fn there_is_room_for_a_hint_until_as_much_is_held_as_may_be() {
+fn hints_are_accepted_until_the_budget_is_used_up() {
     let location = RecordLocation { segment: 1, offset: 0, length: 100 };
     let hint = || RecoveredHint {
         partition: PARTITION,
@@ -174,16 +174,16 @@ fn there_is_room_for_a_hint_until_as_much_is_held_as_may_be() {
         hints.has_room()
     };
     assert_eq!([0, 1].map(|limit| has_room(0, limit)), [false, true]);
-    assert_eq!([999, 1_000, 1_001].map(|limit| has_room(2, limit)), [false, false, true], "disk and memory");
+    assert_eq!([999, 1_000, 1_001].map(|limit| has_room(2, limit)), [false, false, true], "disk and memory both count");
 }
 
-/// It leaves, or was never asked to come: nobody would wait for its hints.
+/// Such a node may leave at any time, and no layout change would wait for its hints.
 #[test]
-pub(super) fn who_is_not_in_the_layout_holds_no_hint() {
+pub(super) fn node_outside_the_layout_refuses_hints() {
     let mut scene = Scene::of(4);
     let ([a, b, c], [f]) = (scene.primaries(), scene.fallbacks());
     let without = Arc::new(scene.next_layout(&scene.first_layout(), &[a, b, c]));
-    scene.goes_by(f, LiveLayouts::single(without));
+    scene.set_layouts(f, LiveLayouts::single(without));
     let dots = DotSet::from(Dot { actor: Actor(7), counter: 1 });
     let (key, state) = (Key::new("k").unwrap(), Filled { versions: Default::default(), context: dots.clone() });
     let message = Message::Replicate(ReplicateRequest {
@@ -194,17 +194,16 @@ pub(super) fn who_is_not_in_the_layout_holds_no_hint() {
         hint_for: vec![c],
         layout: 2,
     });
-    scene.hand_over(Letter { from: a, to: f, message });
+    scene.deliver_packet(Packet { from: a, to: f, message });
     scene.flush(f);
-    let replies: Vec<Message> = scene.lose(f, a).into_iter().map(|letter| letter.message).collect();
-    let refused = |said: &Message| matches!(said, Message::ReplicateResponse { reply: StoreReply::Refused(_), .. });
+    let replies: Vec<Message> = scene.lose(f, a).into_iter().map(|packet| packet.message).collect();
+    let refused = |sent: &Message| matches!(sent, Message::ReplicateResponse { reply: StoreReply::Refused(_), .. });
     assert!(replies.iter().any(refused), "{replies:?}");
     assert_eq!(scene.hints(f, c), 0);
 }
 
-/// Seed 3077214.
 #[test]
-fn a_hint_goes_whose_target_becomes_an_heir_between_its_answer_and_the_log() {
+fn hint_is_removed_if_its_target_becomes_a_substitute_before_the_delivery_is_logged() {
     let mut scene = Scene::of(4);
     let ([a, b, c], [f]) = (scene.primaries(), scene.fallbacks());
     let dots = DotSet::from(Dot { actor: Actor(7), counter: 1 });
@@ -218,16 +217,16 @@ fn a_hint_goes_whose_target_becomes_an_heir_between_its_answer_and_the_log() {
         layout: 1,
     });
     scene.down(f, c);
-    scene.hand_over(Letter { from: a, to: f, message });
+    scene.deliver_packet(Packet { from: a, to: f, message });
     scene.flush(f);
     scene.wait(250);
     scene.deliver(f, b);
     scene.flush(b);
     scene.deliver(b, f);
-    // So that the hint is not on its way again before the log has the answer.
+    // Keeps the hint from being resent before its delivery is logged.
     scene.down(f, b);
     let without = Arc::new(scene.next_layout(&scene.first_layout(), &[a, b, f]));
-    [a, b, f].into_iter().for_each(|node| scene.goes_by(node, LiveLayouts::single(Arc::clone(&without))));
+    [a, b, f].into_iter().for_each(|node| scene.set_layouts(node, LiveLayouts::single(Arc::clone(&without))));
     scene.flush(f);
     assert_eq!(scene.hints(f, c), 1);
     scene.up(f, b);
@@ -237,11 +236,11 @@ fn a_hint_goes_whose_target_becomes_an_heir_between_its_answer_and_the_log() {
 }
 
 #[test]
-fn the_shards_of_a_node_share_its_room_for_hints() {
+fn shards_share_the_hint_budget() {
     let held = |shards: usize| {
         let mut scene = Scene::with_shards(&[shards; 4]);
         let ([a, _, c], [f]) = (scene.primaries(), scene.fallbacks());
-        scene.timings.hint_bytes = 8_000;
+        scene.config.hint_bytes = 8_000;
         scene.restart(f);
         scene.down(a, c);
         scene.down(f, c);
@@ -256,15 +255,15 @@ fn the_shards_of_a_node_share_its_room_for_hints() {
 }
 
 #[test]
-fn hints_are_looked_at_only_while_there_are_some() {
+fn handoff_timer_runs_only_while_there_are_hints() {
     let mut scene = Scene::of(4);
     let (_, c, f) = hinted(&mut scene);
     assert!(scene.wake_ups(f, 10) >= 40);
     scene.settle();
     assert_eq!(scene.hints(f, c), 0);
     scene.wait(2_500);
-    assert_eq!(scene.wake_ups(f, 10), 10, "for what may expire");
+    assert_eq!(scene.wake_ups(f, 10), 10, "only the expiry timer remains");
     hinted(&mut scene);
     scene.wait(250);
-    assert_eq!(scene.letters(f, c).len(), 1);
+    assert_eq!(scene.packets(f, c).len(), 1);
 }
