@@ -402,7 +402,9 @@ fn namespace_compression_applies_to_later_writes_on_every_node() {
     });
     let put = |key: &str, text: &str| {
         let value = text.repeat(100);
-        assert!(cluster.send(Request::put(key.as_bytes(), value.clone()).query("w", "all")).status.is_success());
+        let response =
+            cluster.send(Request::put(key.as_bytes(), value.clone()).query("w", "all").query("timeout", "30s"));
+        assert!(response.status.is_success(), "{response:?}");
         assert_eq!(cluster.send(Request::get(key.as_bytes())).body, value.as_bytes());
     };
     let (before, since, other) = ("written before ", "written since ", "written elsewhere ");

@@ -28,7 +28,9 @@ fn operation<'a>(document: &'a Value, method: &Method, path: &str) -> Option<&'a
         None => path == template,
     };
     let mut paths = document["paths"].as_object().unwrap().iter().filter(|(template, _)| fits(template));
-    paths.find_map(|(_, methods)| methods.get(method.as_str().to_lowercase()))
+    // Methods are case-sensitive, but the document names them in lower case.
+    let name = Some(method.as_str()).filter(|name| *name == name.to_uppercase())?.to_lowercase();
+    paths.find_map(|(_, methods)| methods.get(&name))
 }
 
 /// Returns the names of the headers that `operation` should declare for this status but does not.

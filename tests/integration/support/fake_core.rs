@@ -17,8 +17,10 @@ use tokio::sync::{mpsc, oneshot};
 #[derive(Default)]
 pub(crate) struct FakeCore {
     pub(crate) objects: BTreeMap<Key, Filled>,
-    /// Outcomes to return for the next requests, instead of executing them.
+    /// Outcomes to return for the next key commands, instead of executing them.
     pub(crate) forced: VecDeque<Outcome>,
+    /// Outcomes to return for the next listing requests.
+    pub(crate) forced_listings: VecDeque<Outcome>,
     /// The key commands received so far.
     pub(crate) commands: Vec<Command>,
     /// The number of listing requests received so far.
@@ -64,7 +66,7 @@ impl FakeCore {
                         held.push(reply);
                         continue;
                     }
-                    core.forced.pop_front().unwrap_or_else(|| Outcome::Listed(core.page(&command.query)))
+                    core.forced_listings.pop_front().unwrap_or_else(|| Outcome::Listed(core.page(&command.query)))
                 }
             };
             // The receiver is gone if the client has disconnected.

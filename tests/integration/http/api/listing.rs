@@ -127,8 +127,8 @@ fn page_may_be_empty_without_being_the_last() {
         store(core, b"z", &[b"v"]);
         let keys = vec![Key::new("gone").unwrap()];
         let reach = PageEnd::Through(Key::new("m").unwrap());
-        core.forced.push_back(Outcome::Listed(KeyPage { keys, reach }));
-        core.forced.push_back(Outcome::Failed(Failure::Overloaded));
+        core.forced_listings.push_back(Outcome::Listed(KeyPage { keys, reach }));
+        core.forced_listings.push_back(Outcome::Failed(Failure::Overloaded));
     };
     with_keys(prepare, async |api| {
         let page = api.get("/kv").await.json().unwrap();
@@ -142,8 +142,8 @@ fn page_may_be_empty_without_being_the_last() {
 fn failure_before_the_first_item_is_an_error_response() {
     let prepare = |core: &mut FakeCore| {
         numbered(core, 3);
-        core.forced.push_back(Outcome::Failed(Failure::TooFewReplicas { required: 2, reachable: 1 }));
-        core.forced.push_back(Outcome::Failed(Failure::ReadTimeout { required: 2, responses: 1 }));
+        core.forced_listings.push_back(Outcome::Failed(Failure::TooFewReplicas { required: 2, reachable: 1 }));
+        core.forced_listings.push_back(Outcome::Failed(Failure::ReadTimeout { required: 2, responses: 1 }));
     };
     with_keys(prepare, async |api| {
         let refused = api.get("/kv").await;
