@@ -13,7 +13,7 @@ python=$PWD/target/python/bin
 part() { printf '==> %s\n' "$*"; }
 scratch=$(mktemp --directory)
 mkfifo "$scratch/ready"
-"$DUNLIN_BINARY" dev --http-port 0 > "$scratch/ready" 2> "$scratch/log" &
+"$DUNLIN_BINARY" dev --http-port 0 --data "$scratch/data" > "$scratch/ready" 2> "$scratch/log" &
 cluster=$!
 trap 'kill "$cluster" 2> /dev/null || true; wait "$cluster" 2> /dev/null || true; rm -rf "$scratch"' EXIT
 read -r _ url _ < "$scratch/ready"
@@ -25,8 +25,9 @@ part 'the contract of the HTTP API'
 "$python/python" -m pytest --quiet -r s tests/conformance --url "$url" --token "$token"
 
 part 'a fuzzer on the OpenAPI document'
+# The fuzzer revokes tokens whose ids it finds in responses, so it uses the node's admin token, which cannot be revoked.
 "$python/schemathesis" run "$url/openapi.json" --max-examples 100 --continue-on-failure --request-timeout 10 \
-    -H "Authorization: Bearer $token" \
+    -H "Authorization: Bearer $(cat "$scratch/data/node1/data/admin-token")" \
     --checks status_code_conformance,content_type_conformance,response_headers_conformance,response_schema_conformance,unsupported_method,allow_header_conformance
 
 part 'the Python clients, on clusters of their own'
