@@ -1,0 +1,186 @@
+//! Rules about folders and the dependencies between them.
+
+use super::{Source, assert_no_violations, read, sources};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+const MAX_FILES_PER_FOLDER: usize = 15;
+
+/// The root directories of the crates whose imports are checked. A nested root precedes the root that contains it.
+const CRATE_ROOTS: &[&str] = &["src/core", "src", "chaos/sim", "chaos/src"];
+
+/// The modules of the product, from the lowest layer to the highest. A module may use only lower layers.
+const LAYERS: &[&[&str]] = &[
+    &["src/core/base"],
+    &["src/core/causal", "src/core/ring", "src/core/paxos", "src/core/policy"],
+    &["src/core/store", "src/core/membership"],
+    &["src/core/replication"],
+    &["src/core/control"],
+    &["src/core/node"],
+    &["src/runtime", "src/client"],
+    &["src/bench"],
+    &["src/cli"],
+];
+
+/// The longest chain of re-exports that is followed.
+const MAX_REEXPORT_DEPTH: usize = 8;
+
+/// For each folder, the folders that it uses, each with the location of one use.
+type Dependencies<'a> = BTreeMap<&'a str, BTreeMap<&'a str, String>>;
+
+/// The non-test files of the checked crates, by module path. The first segment of a path is the crate root.
+struct Modules<'a>(BTreeMap<Vec<&'a str>, &'a Source>);
+
+impl<'a> Modules<'a> {
+    fn new(sources: &'a [Source]) -> Self {
+        let module_path = |source: &'a Source| {
+            let (root, rest) = CRATE_ROOTS.iter().find_map(|root| Some((*root, source.path.strip_prefix(root)?)))?;
+            let parts = rest.trim_end_matches(".rs").split('/').filter(|part| !["", "mod", "lib"].contains(part));
+            Some(([root].into_iter().chain(parts).collect(), source))
+        };
+        Self(sources.iter().filter(|source| !source.is_test()).filter_map(module_path).collect())
+    }
+
+    /// Returns the file that defines the item which `segments` names in `module`. `None` for other crates and locals.
+    fn resolve(&self, module: &[&'a str], segments: &'a [String], depth: usize) -> Option<&'a Source> {
+        let mut target = module.to_vec();
+        for (index, segment) in segments.iter().enumerate() {
+            match segment.as_str() {
+                "crate" => target.truncate(1),
+                "self" => {}
+                "super" => drop(target.pop()),
+                name if self.0.contains_key(&[&target[..], &[name]].concat()) => target.push(name),
+                _ if index == 0 => return None,
+                name => {
+                    let source = *self.0.get(&target)?;
+                    let import = source.references.iter().find(|import| import.imported_as.as_deref() == Some(name));
+                    return match import {
+                        Some(import) if depth < MAX_REEXPORT_DEPTH => {
+                            self.resolve(&target, &import.segments, depth + 1)
+                        }
+                        _ => Some(source),
+                    };
+                }
+            }
+        }
+        self.0.get(&target).copied()
+    }
+
+    fn dependencies(&self) -> Dependencies<'a> {
+        let mut dependencies = Dependencies::new();
+        for (module, source) in &self.0 {
+            for reference in &source.references {
+                // A single name outside an import is a local, or an item whose import is counted.
+                if reference.is_reexport || (reference.imported_as.is_none() && reference.segments.len() == 1) {
+                    continue;
+                }
+                let target = self.resolve(module, &reference.segments, 0);
+                if let Some(target) = target.filter(|target| target.folder() != source.folder()) {
+                    let location = format!("{}:{} uses {}", source.path, reference.line, target.path);
+                    dependencies.entry(source.folder()).or_default().entry(target.folder()).or_insert(location);
+                }
+            }
+        }
+        dependencies
+    }
+}
+
+fn parse_all(files: &[(&str, &str)]) -> Vec<Source> {
+    files.iter().map(|(path, text)| Source::parse(path, text)).collect()
+}
+
+/// Reports the shortest cycle through each folder that is part of one.
+fn import_cycles(sources: &[Source]) -> Vec<String> {
+    let dependencies = Modules::new(sources).dependencies();
+    let shortest_cycle = |start: &&str| {
+        let mut visited = BTreeSet::new();
+        let mut queue = VecDeque::from([(*start, format!("import cycle through {start}:"))]);
+        while let Some((folder, report)) = queue.pop_front() {
+            for (next, location) in dependencies.get(folder).into_iter().flatten() {
+                let report = format!("{report}\n  {location}");
+                if next == start {
+                    return Some(report);
+                }
+                if visited.insert(*next) {
+                    queue.push_back((*next, report));
+                }
+            }
+        }
+        None
+    };
+    dependencies.keys().filter_map(shortest_cycle).collect()
+}
+
+#[test]
+fn folders_have_no_import_cycles() {
+    assert_no_violations(&import_cycles(sources()));
+    let cycles = |last: &str| {
+        import_cycles(&parse_all(&[
+            ("src/a/mod.rs", "mod b; mod file; pub use b::B; pub use file::A;"),
+            ("src/a/file.rs", "use super::B; pub struct A;"),
+            ("src/a/b/mod.rs", last),
+        ]))
+    };
+    assert_no_violations(&cycles("pub struct B;"));
+    assert_eq!(cycles("use crate::a::A; pub struct B;").len(), 2);
+    assert_eq!(cycles("pub struct B(super::file::A);").len(), 2);
+}
+
+fn layer_violations(sources: &[Source]) -> Vec<String> {
+    let layer_of = |folder: &str| {
+        let mut modules = LAYERS.iter().enumerate().flat_map(|(layer, row)| row.iter().map(move |name| (layer, *name)));
+        modules.find(|(_, name)| format!("{folder}/").starts_with(&format!("{name}/")))
+    };
+    let mut violations = Vec::new();
+    for (folder, used) in Modules::new(sources).dependencies() {
+        if CRATE_ROOTS.contains(&folder) || !folder.starts_with("src/") {
+            continue;
+        }
+        let Some(own) = layer_of(folder) else {
+            violations.push(format!("{folder} is in no layer; add it to LAYERS"));
+            continue;
+        };
+        for (target, location) in used {
+            if !layer_of(target).is_some_and(|other| other == own || other.0 < own.0) {
+                violations.push(format!("{location}, which is not in a lower layer"));
+            }
+        }
+    }
+    violations
+}
+
+#[test]
+fn modules_use_only_lower_layers() {
+    assert_no_violations(&layer_violations(sources()));
+    let violations = |path: &str, text: &str| {
+        let others = ["src/core/base/mod.rs", "src/core/causal/mod.rs", "src/core/node/mod.rs"].map(|path| (path, ""));
+        layer_violations(&parse_all(&[&others[..], &[(path, text)]].concat())).len()
+    };
+    assert_eq!(violations("src/core/ring/layout.rs", "use crate::base::Key;"), 0);
+    assert_eq!(violations("src/core/ring/layout.rs", "use crate::{causal::Dot, node::Node};"), 2);
+    assert_eq!(violations("src/core/ring/layout.rs", "fn f(node: super::super::node::Node) {}"), 1);
+    assert_eq!(violations("src/core/unknown/mod.rs", "use crate::base::Key;"), 1);
+}
+
+#[test]
+fn architecture_page_names_every_module() {
+    let page = read("docs/internals/architecture.md");
+    for module in LAYERS.concat() {
+        assert!(super::root().join(module).is_dir(), "{module} is in LAYERS but does not exist");
+        assert!(page.contains(&format!("{module}/")), "the architecture page does not name {module}/");
+    }
+}
+
+fn crowded_folders(sources: &[Source]) -> Vec<String> {
+    let mut counts = BTreeMap::new();
+    sources.iter().for_each(|source| *counts.entry(source.folder()).or_insert(0) += 1);
+    let crowded = counts.into_iter().filter(|(_, count)| *count > MAX_FILES_PER_FOLDER);
+    crowded.map(|(folder, count)| format!("{folder}: {count} files, at most {MAX_FILES_PER_FOLDER}")).collect()
+}
+
+#[test]
+fn folders_are_small() {
+    assert_no_violations(&crowded_folders(sources()));
+    let folder = |count| (0..count).map(|file| Source::parse(&format!("src/f{file}.rs"), "")).collect::<Vec<_>>();
+    assert_eq!(crowded_folders(&folder(MAX_FILES_PER_FOLDER)).len(), 0);
+    assert_eq!(crowded_folders(&folder(MAX_FILES_PER_FOLDER + 1)).len(), 1);
+}
