@@ -45,8 +45,8 @@ pub enum ClientError {
     /// A certificate, token or password is invalid. The request was not sent.
     #[error("{0}")]
     Security(String),
-    /// The request path is not a valid URI. The request was not sent.
-    #[error("invalid request path: {0}")]
+    /// The path or a header of the request is invalid. The request was not sent.
+    #[error("invalid request: {0}")]
     Request(String),
     /// The connection could not be established. The request was not sent.
     #[error("cannot connect to {url}: {reason}")]
@@ -160,13 +160,17 @@ impl Client {
     }
 
     async fn round_trip(&self, base: &str, request: Request) -> Result<Response, ClientError> {
-        let Request { method, path, mut headers, body, .. } = request;
+        let Request { method, path, mut headers, invalid_header, body, .. } = request;
+        if let Some(name) = invalid_header {
+            return Err(ClientError::Request(format!("the value of {name} contains a control character")));
+        }
         if body.is_empty() && (method == Method::PUT || method == Method::POST) {
             // hyper omits `Content-Length` for an empty body, and the server would respond with 411.
             headers.insert(CONTENT_LENGTH, HeaderValue::from(0));
         }
         self.security.add_authorization(&mut headers);
-        let uri: Uri = format!("{base}{path}").parse().map_err(|_| ClientError::Request(path))?;
+        let uri: Uri =
+            format!("{base}{path}").parse().map_err(|_| ClientError::Request(format!("{path} is not a valid path")))?;
         let mut sent = hyper::Request::new(Full::new(body));
         *sent.method_mut() = method;
         *sent.uri_mut() = uri;
@@ -212,6 +216,14 @@ fn base(url: String) -> Result<String, ClientError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn write_with_an_invalid_context_is_not_sent_without_it() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let client = Client::new([format!("http://{}", listener.local_addr().unwrap())]).unwrap();
+        let outcome = client.send(Request::put(b"key", "value").context("token\r")).await;
+        assert!(matches!(outcome, Err(ClientError::Request(_))), "{outcome:?}");
+    }
 
     #[test]
     fn node_url_has_only_scheme_and_authority() {

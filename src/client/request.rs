@@ -16,6 +16,8 @@ pub struct Request {
     /// The encoded path, including the query string.
     pub path: String,
     pub(super) headers: HeaderMap,
+    /// The name of a header whose value was invalid. Such a request is never sent.
+    pub(super) invalid_header: Option<HeaderName>,
     pub(super) body: Bytes,
     pub(super) node: Option<usize>,
     /// The key to route by, for single-key requests.
@@ -46,7 +48,15 @@ pub fn escaped(bytes: &[u8]) -> String {
 impl Request {
     /// Creates a request for any route. `path` must already be encoded and may include a query string.
     pub fn raw(method: Method, path: impl Into<String>) -> Request {
-        Request { method, path: path.into(), headers: HeaderMap::new(), body: Bytes::new(), node: None, key: None }
+        Request {
+            method,
+            path: path.into(),
+            headers: HeaderMap::new(),
+            invalid_header: None,
+            body: Bytes::new(),
+            node: None,
+            key: None,
+        }
     }
 
     /// Creates a request that reads a key.
@@ -92,10 +102,13 @@ impl Request {
         self
     }
 
-    /// Appends a header. The header is silently dropped if `value` is not a valid header value.
+    /// Appends a header. If `value` is not a valid header value, sending fails with
+    /// [`ClientError::Request`](super::ClientError::Request).
     pub fn header(mut self, name: HeaderName, value: &str) -> Request {
         if let Ok(value) = HeaderValue::from_str(value) {
             self.headers.append(name, value);
+        } else {
+            self.invalid_header = Some(name);
         }
         self
     }
