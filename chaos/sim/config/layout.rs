@@ -2,8 +2,8 @@
 
 use super::run_config::RunConfig;
 use dunlin_core::base::{ClusterId, NodeId, Random};
+use dunlin_core::control::{Confirmation, LiveLayouts, PeerState, View};
 use dunlin_core::membership::Identity;
-use dunlin_core::node::{Confirmation, LiveLayouts, PeerState, View};
 use dunlin_core::ring::{Layout, LayoutNode, Partitioning};
 use std::collections::BTreeMap;
 use std::sync::Arc;

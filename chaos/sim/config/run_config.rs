@@ -3,7 +3,8 @@
 use crate::oracle::FRAME_BYTES;
 use dunlin_core::base::Random;
 use dunlin_core::base::limits::DEFAULT_MAX_VALUE_BYTES;
-use dunlin_core::node::{ActorGcMode, NodeConfig};
+use dunlin_core::control::ActorGcMode;
+use dunlin_core::node::NodeConfig;
 use dunlin_core::store::Durability;
 use std::collections::BTreeSet;
 use std::time::Duration;

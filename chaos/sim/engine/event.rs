@@ -3,7 +3,8 @@
 use super::packet::Packet;
 use bytes::Bytes;
 use dunlin_core::causal::Actor;
-use dunlin_core::node::{ControlInput, Input, LayoutState, StoreResponse};
+use dunlin_core::control::{ControlInput, LayoutState};
+use dunlin_core::node::{Input, StoreResponse};
 use dunlin_core::ring::PartitionId;
 use dunlin_core::store::{KeyQuery, RecordLocation};
 

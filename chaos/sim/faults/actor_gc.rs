@@ -3,7 +3,7 @@
 use crate::config::RunConfig;
 use crate::engine::{Event, NO_NODE, Phase, Stream};
 use crate::world::World;
-use dunlin_core::node::ControlInput;
+use dunlin_core::control::ControlInput;
 use std::time::Duration;
 
 /// The time between requests in the liveness phase. A round without faults completes within this time.

@@ -6,7 +6,7 @@ use crate::machine::Arming;
 use crate::node::{Death, Nodes, SimNode};
 use crate::world::World;
 use dunlin_core::base::NodeId;
-use dunlin_core::node::{LiveLayouts, MAX_LIVE_LAYOUTS};
+use dunlin_core::control::{LiveLayouts, MAX_LIVE_LAYOUTS};
 use dunlin_core::ring::{Layout, LayoutNode};
 use std::time::Duration;
 

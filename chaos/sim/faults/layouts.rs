@@ -4,7 +4,7 @@ use super::deaths;
 use crate::config::RunConfig;
 use crate::engine::{Event, Phase, Stream};
 use crate::world::World;
-use dunlin_core::node::{ControlInput, TransferMode};
+use dunlin_core::control::{ControlInput, TransferMode};
 use dunlin_core::ring::Layout;
 use std::sync::Arc;
 use std::time::Duration;

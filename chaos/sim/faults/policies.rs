@@ -4,7 +4,7 @@ use crate::config::RunConfig;
 use crate::engine::{Event, Phase, Stream};
 use crate::node::POLICY_NAMES;
 use crate::world::World;
-use dunlin_core::node::{ControlInput, PolicyInput};
+use dunlin_core::control::{ControlInput, PolicyInput};
 use std::time::Duration;
 
 /// Changes policies during the safety phase.

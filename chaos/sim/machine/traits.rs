@@ -6,7 +6,8 @@
 use crate::checkers::ReplicaState;
 use dunlin_core::base::{Key, NodeId, Now, Random, Time};
 use dunlin_core::causal::{Actor, DotSet, Outline};
-use dunlin_core::node::{DiskSpace, Effect, Input, NodeConfig, View};
+use dunlin_core::control::View;
+use dunlin_core::node::{DiskSpace, Effect, Input, NodeConfig};
 use dunlin_core::ring::PartitionId;
 use dunlin_core::store::{Durability, KeyPage, KeyQuery, Record, RecordLocation, RotationReason, Sequence};
 use std::collections::BTreeSet;

@@ -3,7 +3,8 @@
 use super::log_queue::{FlushResult, LogQueue};
 use crate::machine::{JOB_COMMITTED, JOB_DONE, JobStep, Process};
 use dunlin_core::base::{NodeId, Now, Random, Time};
-use dunlin_core::node::{Control, ControlEffect, ControlInput, DiskSpace, Effect, Input};
+use dunlin_core::control::{Control, ControlEffect, ControlInput};
+use dunlin_core::node::{DiskSpace, Effect, Input};
 use dunlin_core::ring::PartitionId;
 use std::collections::{BTreeMap, BTreeSet};
 

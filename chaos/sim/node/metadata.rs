@@ -1,7 +1,7 @@
 //! The state that a node persists outside its store: layouts, policies and the SWIM incarnation.
 
 use dunlin_core::base::WallTime;
-use dunlin_core::node::{DiskLoss, LayoutState};
+use dunlin_core::control::{DiskLoss, LayoutState};
 use dunlin_core::policy::{Policies, PolicyVersion};
 use dunlin_core::ring::Layout;
 use std::collections::BTreeMap;

@@ -7,7 +7,8 @@ use crate::checkers::ReplicaState;
 use crate::machine::{AppendResult, BootOptions, DiskFaults, Machine, Process};
 use dunlin_core::base::{HybridTime, Key, NodeId, Now, Random, Time};
 use dunlin_core::causal::{Actor, Content, Dot, DotSet, Filled, Object, entry_hash};
-use dunlin_core::node::{Effect, Input, StoreResponse, View};
+use dunlin_core::control::View;
+use dunlin_core::node::{Effect, Input, StoreResponse};
 use dunlin_core::replication::{
     Command, Condition, Eligibility, Failure, Message, Operation, Outcome, ReadId, ReadReply, ReadRequest, ReadResult,
     ReplicateRequest, RequestId, StoreReply, Want, WriteId, WriteResult,

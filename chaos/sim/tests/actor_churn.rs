@@ -1,6 +1,6 @@
 //! Checks that actor GC shrinks clocks and tokens to their original size after many disk and node replacements.
 
-use dunlin_core::node::ActorGcMode;
+use dunlin_core::control::ActorGcMode;
 use dunlin_sim::{ChurnReport, actor_churn};
 
 #[test]

@@ -11,10 +11,9 @@ use crate::node::{Death, FlushResult, Nodes};
 use crate::workload::{Clients, Workload};
 use dunlin_core::base::{NodeId, Random};
 use dunlin_core::causal::Actor;
+use dunlin_core::control::{ControlEffect, ControlInput, LayoutEvent, LayoutState, PolicyInput};
 use dunlin_core::membership::DetectorInput;
-use dunlin_core::node::{
-    ControlEffect, ControlInput, DiskSpace, Effect, Input, LayoutEvent, LayoutState, PolicyInput, StoreResponse,
-};
+use dunlin_core::node::{DiskSpace, Effect, Input, StoreResponse};
 use dunlin_core::replication::{AntiEntropyMessage, Message, PullResponse, ReadReply, ReplicateRequest};
 use dunlin_core::ring::Layout;
 use dunlin_core::store::Durability;

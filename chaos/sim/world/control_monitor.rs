@@ -4,8 +4,8 @@ use crate::checkers::{KnownLayouts, Property};
 use crate::engine::Context;
 use crate::node::{Death, SimNode};
 use dunlin_core::base::NodeId;
+use dunlin_core::control::{ApplyError, LayoutEvent, LayoutState};
 use dunlin_core::membership::MemberEvent;
-use dunlin_core::node::{ApplyError, LayoutEvent, LayoutState};
 use std::collections::BTreeSet;
 
 /// The history of all layouts that became durable on any node.

@@ -5,7 +5,7 @@ use crate::cli::process::exit::Failure;
 use crate::cli::process::table::columns;
 use crate::cli::remote::admin::AdminArgs;
 use crate::client::Method;
-use crate::node::TransferMode;
+use crate::control::TransferMode;
 use crate::ring::ChangePlan;
 use crate::runtime::cluster::layout_service::{ChangeRequest, LayoutReport, NodeProgress};
 use serde_json::Value;

@@ -32,11 +32,6 @@ mod sharding;
 mod tests;
 
 pub use self::core::{Node, NodeOptions, NodeStatus, PartitionReport};
-pub use crate::control::{
-    ActorGcMode, ApplyError, Confirmation, Control, ControlEffect, ControlInput, DiskLoss, LayoutEffect, LayoutEvent,
-    LayoutFreshness, LayoutInput, LayoutReplicator, LayoutState, LayoutStateError, LayoutTimings, LiveLayouts,
-    MAX_LIVE_LAYOUTS, PeerState, PolicyEffect, PolicyInput, PolicyReplicator, TransferMode, View,
-};
 pub use context::{
     ClientActivity, DiskSpace, Effect, Input, NodeConfig, NodeEvent, Reuse, StoreResponse, transfer_cost,
 };

@@ -1,6 +1,6 @@
 //! The channel from shard drivers and admin requests to the control thread.
 
-use crate::node::{ApplyError, ControlInput, TransferMode};
+use crate::control::{ApplyError, ControlInput, TransferMode};
 use crate::policy::PolicyError;
 use crate::ring::Layout;
 use std::sync::Arc;

@@ -4,8 +4,8 @@ use super::control_handle::ControlHandle;
 use super::snapshot::ClusterSnapshot;
 use super::transfer_estimate::TransferEstimate;
 use crate::base::NodeId;
+use crate::control::{ApplyError, TransferMode};
 use crate::membership::Identity;
-use crate::node::{ApplyError, TransferMode};
 use crate::replication::{LayoutTracker, Quorum};
 use crate::ring::{
     ALL_COPIES, Change, ChangeError, ChangePlan, Departure, Estimates, Layout, LayoutNode, StagedChanges,
@@ -376,7 +376,7 @@ fn unassigned_member(members: &ClusterSnapshot, layout: &Layout, name: &str) -> 
 mod tests {
     use super::*;
     use crate::base::Random;
-    use crate::node::{LayoutReplicator, LayoutTimings, View};
+    use crate::control::{LayoutReplicator, LayoutTimings, View};
 
     #[tokio::test]
     async fn request_fails_instead_of_waiting_on_a_full_disk() {

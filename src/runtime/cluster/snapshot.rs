@@ -1,8 +1,8 @@
 //! The cluster state that the control thread publishes to the rest of the node.
 
 use crate::base::NodeId;
+use crate::control::View;
 use crate::membership::MemberTable;
-use crate::node::View;
 use crate::policy::Policies;
 use crate::replication::LayoutTracker;
 use crate::runtime::process::error::ServeError;

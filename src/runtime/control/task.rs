@@ -2,8 +2,8 @@
 
 use super::member_log::{MemberLog, name_of};
 use crate::base::{NodeId, Now, Time, WallTime};
+use crate::control::{ApplyError, Control, ControlEffect, ControlInput, LayoutEvent, LayoutState, PolicyInput};
 use crate::membership::{DetectorInput, MemberEvent, MemberTable};
-use crate::node::{ApplyError, Control, ControlEffect, ControlInput, LayoutEvent, LayoutState, PolicyInput};
 use crate::policy::{Policies, PolicyError};
 use crate::replication::Message;
 use crate::runtime::auth::Authenticator;

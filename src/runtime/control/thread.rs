@@ -3,8 +3,8 @@
 use super::addresses::{last_addresses, persist_addresses};
 use super::task::{ControlContext, ControlTask};
 use crate::base::Random;
+use crate::control::{Control, LayoutReplicator, PolicyReplicator};
 use crate::membership::{Detector, Identity};
-use crate::node::{Control, LayoutReplicator, PolicyReplicator};
 use crate::runtime::data_dir::identity::NodeIdentity;
 use crate::runtime::process::SHUTDOWN_TIMEOUT;
 use crate::runtime::process::error::ServeError;

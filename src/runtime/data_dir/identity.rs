@@ -5,7 +5,7 @@ use super::layouts::{LAYOUTS_FILE, load_layouts};
 use super::policies::{POLICIES_FILE, load_policies};
 use super::{ADDRESSES_FILE, ADMIN_TOKEN_FILE};
 use crate::base::{ClusterId, NodeId, WallTime};
-use crate::node::LayoutState;
+use crate::control::LayoutState;
 use crate::policy::Policies;
 use crate::ring::Layout;
 use crate::runtime::process::error::ServeError;

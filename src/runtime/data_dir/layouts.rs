@@ -1,7 +1,7 @@
 //! The file `layouts.json`, which holds the live layouts and the Paxos acceptor state for the next one.
 
 use super::identity::{NodeIdentity, PriorMembership, write_durably};
-use crate::node::{DiskLoss, LayoutState};
+use crate::control::{DiskLoss, LayoutState};
 use crate::runtime::process::error::ServeError;
 use crate::store::{OpenOutcome, Recovered};
 use serde::{Deserialize, Serialize};

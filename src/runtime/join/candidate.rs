@@ -4,7 +4,7 @@ use super::client::{JoinClient, JoinClientError};
 use super::message::{Admission, JoinRequest, JoinResponse};
 use super::ticket::Ticket;
 use crate::base::NodeId;
-use crate::node::ActorGcMode;
+use crate::control::ActorGcMode;
 use crate::ring::Layout;
 use crate::runtime::data_dir::identity::{self, write_durably};
 use crate::runtime::data_dir::join_files::{

@@ -260,7 +260,7 @@ fn read(path: &Path) -> Result<String, ServeError> {
 mod tests {
     use super::*;
     use crate::base::WallTime;
-    use crate::node::{Confirmation, LiveLayouts, View};
+    use crate::control::{Confirmation, LiveLayouts, View};
     use crate::policy::Policies;
     use crate::ring::{LayoutNode, Partitioning};
     use crate::runtime::join::ticket::Invitation;

@@ -4,8 +4,8 @@ use super::error::Problem;
 use super::value::Values;
 use super::{Settings, duration_text};
 use crate::base::ClusterId;
+use crate::control::ActorGcMode;
 use crate::membership::MAX_NAME_BYTES;
-use crate::node::ActorGcMode;
 use crate::store::Durability;
 
 /// Describes valid node names, for error messages.

@@ -5,7 +5,7 @@ use super::spec::list_items;
 use super::value::{Input, Setting};
 use super::{Bounds, Shape};
 use crate::base::{ClusterId, NodeId};
-use crate::node::ActorGcMode;
+use crate::control::ActorGcMode;
 use crate::replication::{Quorum, Sloppiness};
 use crate::store::{Compression, CompressionRules, Durability};
 use std::net::SocketAddr;

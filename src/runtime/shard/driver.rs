@@ -11,7 +11,8 @@ use super::status_builder::partition_status;
 use super::supervisor::NodeSupervisor;
 use crate::base::Time;
 use crate::causal::Actor;
-use crate::node::{ControlInput, Effect, Input, Node, PolicyInput, View};
+use crate::control::{ControlInput, PolicyInput, View};
+use crate::node::{Effect, Input, Node};
 use crate::replication::{Failure, Message, Outcome};
 use crate::runtime::cluster::snapshot::Lifecycle;
 use crate::runtime::maintenance::handle::MaintenanceRequest;
@@ -385,7 +386,8 @@ impl ShardDriver {
 mod tests {
     use super::*;
     use crate::base::{ClusterId, NodeId, Random};
-    use crate::node::{LayoutReplicator, LayoutState, LayoutTimings, Sharding};
+    use crate::control::{LayoutReplicator, LayoutState, LayoutTimings};
+    use crate::node::Sharding;
     use crate::ring::{Layout, LayoutNode, PartitionId, Partitioning};
     use crate::runtime::cluster::control_handle::control_channel;
     use crate::runtime::cluster::snapshot::ClusterSnapshot;

@@ -2,8 +2,9 @@
 
 use crate::base::NodeId;
 use crate::causal::Actor;
+use crate::control::{LayoutFreshness, View};
 use crate::membership::Member;
-use crate::node::{LayoutFreshness, PartitionReport, Transfer, View};
+use crate::node::{PartitionReport, Transfer};
 use crate::ring::PartitionId;
 use crate::runtime::cluster::snapshot::ClusterSnapshot;
 use crate::runtime::telemetry::status::{
@@ -178,7 +179,7 @@ fn member_status(member: &Member) -> MemberStatus {
 mod tests {
     use super::*;
     use crate::base::Random;
-    use crate::node::{LayoutReplicator, LayoutTimings};
+    use crate::control::{LayoutReplicator, LayoutTimings};
 
     #[test]
     fn stalled_transfer_message_includes_source_errors() {

@@ -3,7 +3,8 @@
 use super::context::ShardContext;
 use super::status_builder::StatusBuilder;
 use crate::causal::Actor;
-use crate::node::{ControlInput, DiskSpace, View};
+use crate::control::{ControlInput, View};
+use crate::node::DiskSpace;
 use crate::runtime::cluster::snapshot::ClusterSnapshot;
 use crate::runtime::maintenance::handle::StopOnDrop;
 use crate::runtime::storage::backend::NodeDisk;

@@ -5,7 +5,7 @@ use super::frames::message;
 use super::messages::{layout_messages, layouts};
 use super::pieces::{joined, pieces};
 use dunlin::base::{NodeId, Now, Random, Time, WallTime};
-use dunlin::node::{LayoutEffect, LayoutInput, LayoutReplicator, LayoutState, LayoutTimings, MAX_LIVE_LAYOUTS};
+use dunlin::control::{LayoutEffect, LayoutInput, LayoutReplicator, LayoutState, LayoutTimings, MAX_LIVE_LAYOUTS};
 use dunlin::replication::{LayoutMessage, LayoutTracker, LayoutUpdate, Message};
 use std::collections::BTreeMap;
 use std::time::Duration;

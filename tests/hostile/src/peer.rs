@@ -7,9 +7,8 @@ use super::messages::{key, layouts, messages};
 use super::pieces::{joined, pieces};
 use dunlin::base::{NodeId, Now, Time, WallTime};
 use dunlin::causal::Actor;
-use dunlin::node::{
-    Confirmation, Effect, Input, LiveLayouts, Node, NodeConfig, NodeOptions, PeerState, StoreResponse, View,
-};
+use dunlin::control::{Confirmation, LiveLayouts, PeerState, View};
+use dunlin::node::{Effect, Input, Node, NodeConfig, NodeOptions, StoreResponse};
 use dunlin::replication::{Command, Condition, Message, NewContent, Operation, Options, Quorum};
 use dunlin::store::{Record, RecordLocation, Recovered, Sequence};
 use std::collections::{BTreeMap, VecDeque};

@@ -2,9 +2,8 @@
 
 use super::placement::layout;
 use dunlin::base::{NodeId, Now, Time, WallTime};
-use dunlin::node::{
-    Confirmation, Effect, Input, LiveLayouts, Node, NodeConfig, NodeOptions, PeerState, StoreResponse, View,
-};
+use dunlin::control::{Confirmation, LiveLayouts, PeerState, View};
+use dunlin::node::{Effect, Input, Node, NodeConfig, NodeOptions, StoreResponse};
 use dunlin::replication::{Command, Outcome};
 use dunlin::store::{Record, RecordLocation, Recovered, Sequence};
 use std::collections::{BTreeMap, VecDeque};

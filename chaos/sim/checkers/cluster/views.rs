@@ -2,7 +2,7 @@
 
 use crate::checkers::{Property, Violation};
 use dunlin_core::base::NodeId;
-use dunlin_core::node::View;
+use dunlin_core::control::View;
 use std::collections::BTreeSet;
 
 /// Checks the view of each running node, given with its index. The nodes in `missing` must be down, and all others up.

@@ -4,7 +4,8 @@ use super::scene::{CommandExt, PARTITION, Packet, Scene, delete, failure, get, p
 use crate::base::limits::MAX_EPOCH;
 use crate::base::{Key, NodeId};
 use crate::causal::{Actor, Dot, DotSet, Filled};
-use crate::node::{LiveLayouts, NodeEvent};
+use crate::control::LiveLayouts;
+use crate::node::NodeEvent;
 use crate::replication::{
     AntiEntropyMessage, Command, Failure, Message, Outcome, Quorum, ReplicateRequest, RequestId, StoreReply, WriteId,
 };
@@ -113,7 +114,7 @@ pub(super) fn old_hint_blocks_closing() {
 fn node_with_actor_gc_disabled_never_closes() {
     let mut scene = Scene::of(3);
     let [a, b, _] = scene.primaries();
-    scene.config.actor_gc = crate::node::ActorGcMode::Never;
+    scene.config.actor_gc = crate::control::ActorGcMode::Never;
     scene.restart(a);
     scene.settle();
     let mut gc = GcScene::of(scene);

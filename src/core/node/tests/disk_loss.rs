@@ -2,7 +2,7 @@
 
 use super::scene::{CommandExt, PARTITION, Scene, failure, get, put, written};
 use crate::base::NodeId;
-use crate::node::{ActorGcMode, LayoutFreshness, LiveLayouts};
+use crate::control::{ActorGcMode, LayoutFreshness, LiveLayouts};
 use crate::replication::{Failure, Quorum, Sloppiness};
 use crate::ring::Layout;
 use std::sync::Arc;

@@ -1,8 +1,9 @@
 use super::scene::{CommandExt, PARTITION, Packet, Scene, get, put, values, written};
 use crate::base::{Key, NodeId};
 use crate::causal::{Actor, Dot, DotSet, Filled};
+use crate::control::LiveLayouts;
+use crate::node::NodeEvent;
 use crate::node::local::HintTable;
-use crate::node::{LiveLayouts, NodeEvent};
 use crate::replication::{Message, Quorum, ReplicateRequest, RequestId, StoreReply, WriteId};
 use crate::store::{RecordLocation, RecoveredHint, Sequence};
 use std::sync::Arc;

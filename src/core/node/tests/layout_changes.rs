@@ -3,7 +3,8 @@
 use super::scene::{CommandExt, PARTITION, Scene, failure, get, put, values, written};
 use crate::base::NodeId;
 use crate::causal::DotSet;
-use crate::node::{LiveLayouts, NodeEvent, Transfer, TransferError, TransferMode};
+use crate::control::{LiveLayouts, TransferMode};
+use crate::node::{NodeEvent, Transfer, TransferError};
 use crate::replication::{AntiEntropyMessage, Failure, Message, Options, Quorum, Sloppiness};
 use crate::ring::Layout;
 use crate::store::Body;

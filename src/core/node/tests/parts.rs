@@ -2,7 +2,8 @@
 
 use crate::base::{ClusterId, NodeId, Now, Time, WallTime};
 use crate::causal::Actor;
-use crate::node::{Confirmation, Effect, Input, LiveLayouts, Node, NodeConfig, NodeOptions, View};
+use crate::control::{Confirmation, LiveLayouts, View};
+use crate::node::{Effect, Input, Node, NodeConfig, NodeOptions};
 use crate::replication::{ListMessage, Message};
 use crate::ring::{Layout, LayoutNode, PartitionId, Partitioning};
 use crate::store::{KeyQuery, Recovered};

@@ -2,9 +2,9 @@
 
 use crate::base::{ClusterId, Key, NodeId, Now, Time, WallTime};
 use crate::causal::{Actor, DotSet, entry_hash};
+use crate::control::{ActorGcMode, Confirmation, LiveLayouts, PeerState, View};
 use crate::node::{
-    ActorGcMode, Confirmation, Effect, Input, LiveLayouts, Node, NodeConfig, NodeEvent, NodeOptions, NodeStatus,
-    PartitionReport, PeerState, StoreResponse, View,
+    Effect, Input, Node, NodeConfig, NodeEvent, NodeOptions, NodeStatus, PartitionReport, StoreResponse,
 };
 use crate::replication::{
     Command, Condition, Failure, ListCommand, Message, NewContent, Operation, Options, Outcome, WriteResult,

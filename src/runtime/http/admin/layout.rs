@@ -1,6 +1,6 @@
 //! `/admin/layout`: staging, planning and applying layout changes.
 
-use crate::node::{ApplyError, TransferMode};
+use crate::control::{ApplyError, TransferMode};
 use crate::ring::ChangeError;
 use crate::runtime::cluster::layout_service::{ChangeRequest, LayoutReport, LayoutService, LayoutServiceError};
 use crate::runtime::http::audit::with_change;

@@ -3,7 +3,7 @@
 //! The core crate does not depend on utoipa, so the types here also supply the schemas of the core types that they wrap.
 
 use super::timestamp::Timestamp;
-use crate::node::TransferMode;
+use crate::control::TransferMode;
 use crate::policy::{KeyPrefix, Namespace};
 use crate::ring::{
     BeforeAfter, ChangePlan, DataAtRisk, FailureImpact, NodePlan, StagedChanges, TransferLink, ZonePlan,

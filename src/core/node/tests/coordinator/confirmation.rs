@@ -1,8 +1,9 @@
 //! Reads with R = 1 on a node that may have been declared dead while it was down.
 
 use crate::base::NodeId;
+use crate::control::{Confirmation, LiveLayouts, View};
+use crate::node::Input;
 use crate::node::tests::scene::{CommandExt, Scene, get, put, values};
-use crate::node::{Confirmation, Input, LiveLayouts, View};
 use crate::replication::{Failure, ListCommand, Options, Outcome, Quorum, Sloppiness};
 use crate::store::KeyQuery;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
 use crate::base::NodeId;
-use crate::node::LiveLayouts;
+use crate::control::LiveLayouts;
 use crate::node::tests::scene::{Scene, delete, put};
 use crate::replication::{Failure, ListCommand, Options, Outcome, Quorum};
 use crate::store::{KeyQuery, PageEnd};
