@@ -1,8 +1,8 @@
 #!/bin/sh
-# Builds target/profiled/dunlin with profile-guided optimization (see docs/guide/benchmarking.md).
+# Builds target/pgo/dunlin with profile-guided optimization (see docs/guide/benchmarking.md).
 # Needs an llvm-profdata that matches rustc's LLVM: run `rustup component add llvm-tools`, or set LLVM_PROFDATA.
 set -eu
-cd "$(dirname "$0")/../.."
+cd "$(dirname "$0")/../../.."
 
 host=$(rustc --print host-tuple)
 profdata=${LLVM_PROFDATA:-$(rustc --print sysroot)/lib/rustlib/$host/bin/llvm-profdata}
@@ -10,7 +10,7 @@ if ! command -v "$profdata" >/dev/null; then
     echo "$profdata is missing: run 'rustup component add llvm-tools', or set LLVM_PROFDATA" >&2
     exit 2
 fi
-out=$PWD/target/profiled
+out=$PWD/target/pgo
 built=$out/$host/dist/dunlin
 
 # --target keeps RUSTFLAGS from applying to build scripts and procedural macros.

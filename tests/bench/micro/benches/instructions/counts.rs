@@ -11,7 +11,7 @@ use std::process::Command;
 const ACCEPTED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/counts.json");
 
 /// The workspace manifest, from which the build profile is read.
-const MANIFEST: &str = include_str!("../../../../Cargo.toml");
+const MANIFEST: &str = include_str!("../../../../../Cargo.toml");
 
 /// Smallest relative change that is reported. Inlining differences from unrelated changes usually stay below it.
 const THRESHOLD_PERCENT: f64 = 2.0;
