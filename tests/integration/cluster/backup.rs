@@ -299,7 +299,7 @@ fn encrypted_backup_can_only_be_restored_with_its_key() {
     encrypt_with(home.path(), "[\"node.key\"]");
     std::fs::write(&key_file, "1e".repeat(32)).unwrap();
     let served = serve(home.path());
-    let wrong_key = "none of the keys given (storage.encryption_key_file) opens data key 1 of the directory";
+    let wrong_key = "no key in storage.encryption_key_file can decrypt data key 1 of this data directory";
     assert!(served.status.code() == Some(2) && output_text(&served).contains(wrong_key), "{}", output_text(&served));
     std::fs::write(&key_file, "0f".repeat(32)).unwrap();
 

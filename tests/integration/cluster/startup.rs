@@ -186,7 +186,7 @@ fn missing_or_wrong_encryption_key_is_rejected_without_modifying_data() {
     let (wrong, right) = (digits(0xb2), digits(0xa1));
     let refusals: [(Option<&str>, Option<&Path>, &str); 6] = [
         (None, None, "the data directory is encrypted; set storage.encryption_key_file"),
-        (Some(&wrong), None, "none of the keys given (storage.encryption_key_file) opens data key 1 of the directory"),
+        (Some(&wrong), None, "no key in storage.encryption_key_file can decrypt data key 1 of this data directory"),
         (Some("0xa1"), None, "expected one or two keys of 64 hexadecimal digits"),
         (None, Some(&short), "does not contain a key; expected 32 random bytes (not text) or 64 hexadecimal digits"),
         (None, Some(Path::new("/nowhere/key")), "cannot read /nowhere/key: No such file"),
