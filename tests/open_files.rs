@@ -38,7 +38,7 @@ fn options(actor: u64) -> OpenOptions {
         segment_bytes: 8192,
         durability: Durability::Fsync,
         boot: 1,
-        initial_state: InitialState::Filling,
+        initial_state: InitialState::Bootstrapping,
         codec: CodecOptions::default(),
     }
 }
@@ -52,7 +52,7 @@ fn log_refuses_appends_without_descriptors_and_recovers() {
     let mut written = 0;
     let mut append = |store: &mut dunlin::store::Opened<RealDisk>| {
         let dots = DotSet::from(Dot { actor: Actor(7), counter: written + 1 });
-        let record = Record { partition: PartitionId(0), body: Body::Void { dots, allocated: written + 1 } };
+        let record = Record { partition: PartitionId(0), body: Body::Abort { dots, allocated: written + 1 } };
         let appended = store.log.append(&[record]);
         written += u64::from(appended.is_ok());
         appended.map(|_| written)

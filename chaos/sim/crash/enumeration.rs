@@ -225,7 +225,7 @@ fn target_of(refused: Option<&Operation>) -> &'static str {
     };
     match (name.split(['-', '.']).next(), refused) {
         (_, Operation::Remove(_)) => "removal",
-        (Some("identity"), _) => "manifest",
+        (Some("manifest"), _) => "manifest",
         (Some("keys"), _) if name.starts_with("keys-") => "key file",
         (Some("keys"), _) => "data keys",
         (Some("checkpoint"), _) => "checkpoint",

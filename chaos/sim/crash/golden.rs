@@ -80,10 +80,10 @@ fn describe(opened: &Opened<SimDisk>) -> String {
     let mut text = format!("actor {}, {:?}, found {found:?}\n", recovered.actor, recovered.outcome);
     for (id, partition) in &model.partitions {
         let clock: DotSet = partition.clock.iter().copied().collect();
-        let state = if partition.bootstrapping { "filling" } else { "complete" };
-        let _ = writeln!(text, "partition {}: {state}, minted {}, clock {}", id.0, partition.allocated, dots(&clock));
+        let state = if partition.bootstrapping { "bootstrapping" } else { "complete" };
+        let _ = writeln!(text, "partition {}: {state}, counter {}, clock {}", id.0, partition.allocated, dots(&clock));
         for (key, object) in &partition.objects {
-            let _ = writeln!(text, "  {key}: leftover {}", dots(&object.residual));
+            let _ = writeln!(text, "  {key}: residual {}", dots(&object.residual));
             for version in &object.versions {
                 let content = &version.content;
                 let _ = writeln!(

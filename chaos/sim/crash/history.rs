@@ -108,7 +108,7 @@ impl History {
     pub(super) fn acknowledge(&mut self) -> Result<(), String> {
         for submitted in self.submitted.get(self.acknowledged..).unwrap_or_default() {
             let dots = match &submitted.record.body {
-                Body::Object { dots, allocated: Some(_), .. } | Body::Void { dots, .. } => dots,
+                Body::Object { dots, allocated: Some(_), .. } | Body::Abort { dots, .. } => dots,
                 Body::Hint(hint) => &hint.dots,
                 _ => continue,
             };

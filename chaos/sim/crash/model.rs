@@ -144,7 +144,7 @@ pub fn workload() -> Vec<Vec<Record>> {
             10 => batch.push(hint(2, "held too", allocate(2), &[3])),
             11 => {
                 let aborted = allocate(1);
-                batch.push(plain(1, Body::Void { dots: aborted.into(), allocated: aborted.counter }));
+                batch.push(plain(1, Body::Abort { dots: aborted.into(), allocated: aborted.counter }));
             }
             _ => {}
         }
@@ -210,7 +210,7 @@ impl Model {
                 partition.objects.insert(key.clone(), object.clone());
             }
             Body::Join { dots } => partition.clock.extend(dots.dots()),
-            Body::Void { dots, allocated } => {
+            Body::Abort { dots, allocated } => {
                 partition.clock.extend(dots.dots());
                 partition.allocated = partition.allocated.max(*allocated);
             }

@@ -268,7 +268,7 @@ impl ScriptRunner {
         match self.random.below(20) {
             0..3 => ("delete", model::delete(partition, &key, allocate())),
             3 => ("replicated put", model::put(partition, &key, self.remote_dot(), bytes)),
-            4 => ("void", abort(partition, allocate())),
+            4 => ("abort", abort(partition, allocate())),
             5 => ("join", model::plain(partition, Body::Join { dots: (0..3).map(|_| self.remote_dot()).collect() })),
             6 if self.last.is_some() => {
                 let targets: Vec<u64> = (1..=self.random.between(1, 3)).collect();
@@ -323,5 +323,5 @@ fn with_counter(mut record: Record) -> Record {
 }
 
 fn abort(partition: u32, aborted: Dot) -> Record {
-    model::plain(partition, Body::Void { dots: aborted.into(), allocated: aborted.counter })
+    model::plain(partition, Body::Abort { dots: aborted.into(), allocated: aborted.counter })
 }

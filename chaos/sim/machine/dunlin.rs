@@ -145,7 +145,7 @@ impl DunlinMachine {
             boot: self.power_cycles,
             initial_state: match boot.empty_disk {
                 EmptyDisk::Complete => InitialState::Complete,
-                EmptyDisk::Bootstrapping => InitialState::Filling,
+                EmptyDisk::Bootstrapping => InitialState::Bootstrapping,
             },
             codec: CodecOptions {
                 compression: if boot.seed.is_multiple_of(2) { Compression::Lz4 } else { Compression::None }.into(),
@@ -286,7 +286,7 @@ impl Machine for DunlinMachine {
     fn verify_on_next_open(&mut self) {
         // This fails only if the marker exists or the disk is full. In the latter case, the scrubber finds the
         // corruption.
-        let _ = self.disk.create(&FileName("doubted".into())).and_then(|_| self.disk.sync_dir());
+        let _ = self.disk.create(&FileName("needs-verification".into())).and_then(|_| self.disk.sync_dir());
     }
 
     fn stored_states(&self, partition: PartitionId, key: &Key, clock: DotSet) -> Option<Vec<Outline>> {
@@ -393,7 +393,7 @@ impl Process for DunlinProcess {
     }
 
     fn has_quarantined_segment(&self) -> bool {
-        self.disk.file_names().iter().any(|name| name.starts_with("damaged-"))
+        self.disk.file_names().iter().any(|name| name.starts_with("corrupt-"))
     }
 
     fn read(&mut self, place: RecordLocation) -> Option<Record> {

@@ -93,7 +93,7 @@ mod tests {
         log.append(&[Record { partition: PARTITION, body: Body::Join { dots: dots(&[1]) } }]).unwrap();
         let context = |clock| stored_states(&disk, options(), PARTITION, &key, clock).unwrap().remove(0).context;
         assert_eq!(context(DotSet::EMPTY), dots(&[1]));
-        disk.lose_file("identity");
+        disk.lose_file("manifest");
         assert_eq!(context(DotSet::EMPTY), DotSet::EMPTY);
         assert_eq!(context(dots(&[1])), dots(&[1]));
     }

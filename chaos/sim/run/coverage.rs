@@ -109,7 +109,7 @@ const EXPECTED_EVENTS: &[(u64, NodeEvent)] = &[
 /// Like [`EXPECTED`], for the reasons why recovery switches to a new actor.
 const EXPECTED_RECOVERIES: &[(u64, RotationReason)] = &[
     (500, RotationReason::Poisoned),
-    (500, RotationReason::Damage),
+    (500, RotationReason::Corruption),
     (500, RotationReason::MachineRestart),
     (2_500, RotationReason::TornTail),
 ];

@@ -31,7 +31,7 @@ fn golden() -> BTreeMap<String, (BTreeMap<String, Vec<u8>>, String)> {
 #[test]
 fn golden_directories_have_their_expected_contents() {
     let golden = golden();
-    assert!(golden.len() >= 2, "only {:?}", golden.keys());
+    assert!(!golden.is_empty(), "no golden directory was found");
     for (name, (files, expected)) in &golden {
         assert_eq!(&read(files).unwrap(), expected, "{name}");
         assert!(expected.starts_with("actor 0000000000000007, SameActor, found ["), "{name}: {expected}");
@@ -45,14 +45,14 @@ fn golden_directories_have_their_expected_contents() {
 fn current_format_has_a_golden_directory() {
     let (files, _) = make();
     let kinds: BTreeSet<String> = formats(&files).into_iter().map(|(kind, _)| kind).collect();
-    assert_eq!(kinds, ["checkpoint", "frame", "identity", "keys", "segment"].map(str::to_owned).into());
+    assert_eq!(kinds, ["checkpoint", "frame", "keys", "manifest", "segment"].map(str::to_owned).into());
     let known = golden().values().any(|(golden, _)| formats(golden) == formats(&files));
     assert!(known, "{NEXT}: {:?}", formats(&files));
 }
 
 #[test]
 fn oldest_supported_format_has_a_golden_directory() {
-    let oldest = golden().values().any(|(files, _)| formats(files).contains(&("identity".to_owned(), 1)));
+    let oldest = golden().values().any(|(files, _)| formats(files).contains(&("manifest".to_owned(), 1)));
     assert!(oldest, "no golden directory has manifest format 1");
 }
 

@@ -168,13 +168,13 @@ fn write_finding(f: &mut fmt::Formatter<'_>, finding: &Finding) -> fmt::Result {
         FindingKind::LostRecords => writeln!(f, "found: {bytes} records are missing, starting at sequence {offset}"),
         FindingKind::LostSegment => writeln!(f, "found: segment {segment:08x} is missing"),
         FindingKind::UnfinishedSegment => writeln!(f, "found: segment {segment:08x} was created but never used"),
-        FindingKind::SpentSegment => writeln!(f, "found: segment {segment:08x} is obsolete"),
-        FindingKind::DamagedKeyFile => writeln!(f, "found: the key file of segment {segment:08x} is corrupt"),
-        FindingKind::DamagedCheckpoint => writeln!(f, "found: the checkpoint is corrupt"),
-        FindingKind::TornTail | FindingKind::DamagedBytes | FindingKind::UnreadableBytes => {
+        FindingKind::ObsoleteSegment => writeln!(f, "found: segment {segment:08x} is obsolete"),
+        FindingKind::CorruptKeyFile => writeln!(f, "found: the key file of segment {segment:08x} is corrupt"),
+        FindingKind::CorruptCheckpoint => writeln!(f, "found: the checkpoint is corrupt"),
+        FindingKind::TornTail | FindingKind::CorruptBytes | FindingKind::UnreadableBytes => {
             let what = match kind {
                 FindingKind::TornTail => "a torn tail",
-                FindingKind::DamagedBytes => "corrupt bytes",
+                FindingKind::CorruptBytes => "corrupt bytes",
                 _ => "unreadable bytes",
             };
             writeln!(f, "found: {what} in segment {segment:08x}, {bytes} bytes at offset {offset}")
@@ -230,14 +230,14 @@ mod tests {
         assert!(text().contains("a new store is created"));
         let mut log = open(Arc::new(RealDisk::open(directory.path()).unwrap()), options).unwrap().log;
         let dots = DotSet::from(Dot { actor: Actor(7), counter: 1 });
-        log.append(&[Record { partition: PartitionId(3), body: Body::Void { dots, allocated: 1 } }]).unwrap();
+        log.append(&[Record { partition: PartitionId(3), body: Body::Abort { dots, allocated: 1 } }]).unwrap();
         assert!(text().contains("in use, or not closed cleanly") && text().contains("void: 1"), "{}", text());
         let json = as_json::as_json(&inspect(directory.path(), None, InspectDepth::Records).unwrap().0);
         assert_eq!((&json["contents"]["kinds"]["void"], &json["records"]["last"]), (&1.into(), &1.into()));
         assert_eq!((&json["identity"]["closed_cleanly"], &json["damaged"]), (&false.into(), &false.into()));
         log.close().unwrap();
         assert!(text().contains(", closed cleanly") && text().contains("keeps its actor"), "{}", text());
-        std::fs::remove_file(directory.path().join("identity")).unwrap();
-        assert!(text().contains("bootstraps from the other replicas: IdentityLost"), "{}", text());
+        std::fs::remove_file(directory.path().join("manifest")).unwrap();
+        assert!(text().contains("bootstraps from the other replicas: ManifestLost"), "{}", text());
     }
 }

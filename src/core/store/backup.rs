@@ -15,8 +15,8 @@ use crate::store::cipher::intact_keys;
 use crate::store::disk::files::{put_marker, sync_directory};
 use crate::store::format::manifest::{BACKUP, Manifest, ManifestState};
 use crate::store::format::names::{
-    checkpoint_name, key_file_name, keys_name, poison_marker_name, quarantine_name, segment_name, segment_of,
-    unfinished_backup_name,
+    check_usable, checkpoint_name, key_file_name, keys_name, manifest_name, poison_marker_name, quarantine_name,
+    segment_name, segment_of, unfinished_backup_name,
 };
 use crate::store::segment::header::{Origin, SEGMENT_HEADER_BYTES, SegmentHeader};
 use crate::store::segment::scan::{FrameRef, Scan};
@@ -191,16 +191,14 @@ impl SourceState {
             found.push((name.clone(), read_extra_file(source, name)?));
         }
         let names = source.list()?;
-        if names.contains(&unfinished_backup_name()) {
-            return Err(OpenError::UnfinishedBackup.into());
-        }
+        check_usable(&names)?;
         if names.contains(&poison_marker_name()) {
             return Err(BackupError::Poisoned.into());
         }
         let manifest = match Manifest::read(source)? {
             ManifestState::Known(manifest) => *manifest,
             ManifestState::UnknownFormat(format) => {
-                return Err(OpenError::UnknownFormat { file: "identity".into(), format }.into());
+                return Err(OpenError::UnknownFormat { file: manifest_name().0, format }.into());
             }
             ManifestState::Absent | ManifestState::Corrupt => return Err(BackupError::NoStore.into()),
         };
@@ -443,7 +441,7 @@ mod tests {
         target.remove(&newest).unwrap();
         write_small(&*target, &newest, &header).unwrap();
         let restored = opened(&target, 9);
-        assert_eq!(restored.recovered.outcome, OpenOutcome::NewActor { reason: RotationReason::Damage });
+        assert_eq!(restored.recovered.outcome, OpenOutcome::NewActor { reason: RotationReason::Corruption });
     }
 
     fn extra_file() -> FileName {
@@ -549,7 +547,7 @@ mod tests {
         let at = target.read_at(&sealed, 0, 4096).unwrap().windows(20).position(|bytes| bytes == [9; 20]).unwrap();
         target.write_at(&sealed, at as u64, &[0]).unwrap();
         let restored = opened(&target, 9);
-        assert_eq!(restored.recovered.outcome, OpenOutcome::NewActor { reason: RotationReason::Damage });
+        assert_eq!(restored.recovered.outcome, OpenOutcome::NewActor { reason: RotationReason::Corruption });
         assert!(!table(&restored).complete && table(&restored).clock.len() <= 40);
     }
 

@@ -321,9 +321,9 @@ mod tests {
     #[test]
     fn non_empty_directory_is_refused_and_the_file_is_named() {
         let directory = tempfile::tempdir().unwrap();
-        fs::write(directory.path().join("identity"), "").unwrap();
+        fs::write(directory.path().join("manifest"), "").unwrap();
         let message = prepare(directory.path(), &ticket(invitation(1))).err().unwrap().to_string();
-        assert!(message.contains("found identity") && message.contains("without --join"), "{message}");
+        assert!(message.contains("found manifest") && message.contains("without --join"), "{message}");
     }
 
     #[test]

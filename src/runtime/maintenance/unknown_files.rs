@@ -29,7 +29,7 @@ mod tests {
     #[test]
     fn only_files_not_created_by_the_node_are_unknown() {
         let names =
-            ["identity", "node", "layout.json.new", "endpoint-secret", "incarnation", "notes.txt", "lost+found"];
+            ["manifest", "node", "layout.json.new", "endpoint-secret", "incarnation", "notes.txt", "lost+found"];
         let left = unknown(names.into_iter().map(|name| FileName(name.into())).collect());
         assert_eq!(left, ["notes.txt", "lost+found"].map(|name| FileName(name.into())));
     }

@@ -124,7 +124,7 @@ mod tests {
 
     #[test]
     fn file_from_a_newer_version_is_refused() {
-        let error = OpenError::UnknownFormat { file: "identity".into(), format: 99 };
+        let error = OpenError::UnknownFormat { file: "manifest".into(), format: 99 };
         assert!(matches!(ServeError::from_store(Path::new("/d"), &error), ServeError::Refused(_)));
     }
 }

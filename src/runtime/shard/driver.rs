@@ -567,7 +567,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn bootstrapping_shard_does_not_become_idle() {
-        Harness::run(1, InitialState::Filling, async |harness| {
+        Harness::run(1, InitialState::Bootstrapping, async |harness| {
             sleep(WINDOW).await;
             assert!(harness.housekeeping_runs().await >= 9);
         })

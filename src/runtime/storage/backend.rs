@@ -42,7 +42,7 @@ pub(crate) fn open_store(
         segment_bytes: u32::try_from(settings.storage.segment_bytes.0).unwrap_or(u32::MAX),
         durability: settings.storage.durability,
         boot: boot_id(),
-        initial_state: InitialState::Filling,
+        initial_state: InitialState::Bootstrapping,
         codec: CodecOptions { compression, encryption },
     };
     let opened = store::open(disk, options).map_err(|error| match error {

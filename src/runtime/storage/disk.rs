@@ -254,14 +254,14 @@ mod tests {
             segment_bytes: 8192,
             durability: Durability::Fsync,
             boot: 1,
-            initial_state: InitialState::Filling,
+            initial_state: InitialState::Bootstrapping,
             codec: CodecOptions::default(),
         }
     }
 
     fn record(counter: u64) -> Record {
         let dots = DotSet::from(Dot { actor: Actor(7), counter });
-        Record { partition: PartitionId(counter as u32 % 4), body: Body::Void { dots, allocated: counter } }
+        Record { partition: PartitionId(counter as u32 % 4), body: Body::Abort { dots, allocated: counter } }
     }
 
     fn disk(path: &Path) -> Arc<RealDisk> {

@@ -161,7 +161,7 @@ mod tests {
             segment_bytes,
             durability: Durability::Fsync,
             boot: 1,
-            initial_state: InitialState::Filling,
+            initial_state: InitialState::Bootstrapping,
             codec: CodecOptions::default(),
         };
         let store = open(Arc::new(NodeDisk::open(directory.path()).unwrap()), options).unwrap();

@@ -25,12 +25,12 @@ fn add_dead_actors(data: &Path, partition: PartitionId) {
             segment_bytes: 1 << 20,
             durability: Durability::Os,
             boot,
-            initial_state: InitialState::Filling,
+            initial_state: InitialState::Bootstrapping,
             codec: CodecOptions::default(),
         };
         let mut store = open(Arc::new(RealDisk::open(data).unwrap()), options).unwrap();
         let dots = DotSet::from(Dot { actor: store.recovered.actor, counter: 1 });
-        store.log.append(&[Record { partition, body: Body::Void { dots, allocated: 1 } }]).unwrap();
+        store.log.append(&[Record { partition, body: Body::Abort { dots, allocated: 1 } }]).unwrap();
     }
 }
 

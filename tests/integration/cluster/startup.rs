@@ -98,11 +98,11 @@ fn permission_error_names_the_path_and_the_remedy() {
     );
     assert!(message.contains(node.data().to_str().unwrap()), "{message}");
     fs::set_permissions(node.data(), Permissions::from_mode(0o755)).unwrap();
-    let identity = node.data().join("identity");
-    fs::write(&identity, "").unwrap();
-    fs::set_permissions(&identity, Permissions::from_mode(0o000)).unwrap();
+    let manifest = node.data().join("manifest");
+    fs::write(&manifest, "").unwrap();
+    fs::set_permissions(&manifest, Permissions::from_mode(0o000)).unwrap();
     let (status, message) = run_to_exit(node.serve_unprivileged());
-    assert!(status == Some(2) && message.contains("open identity: Permission denied"), "{status:?} {message}");
+    assert!(status == Some(2) && message.contains("open manifest: Permission denied"), "{status:?} {message}");
     assert!(message.ends_with(needed), "{message}");
 }
 

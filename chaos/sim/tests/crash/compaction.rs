@@ -274,7 +274,7 @@ pub(crate) fn compaction_skips_a_corrupt_segment() {
     let mut found = None;
     for _ in 0..40 {
         if let Err(CompactionError::Corrupt(finding)) = harness.compact() {
-            assert_eq!((finding.kind, finding.segment), (FindingKind::DamagedBytes, location.segment));
+            assert_eq!((finding.kind, finding.segment), (FindingKind::CorruptBytes, location.segment));
             found = Some(finding);
         }
     }
@@ -291,7 +291,7 @@ pub(crate) fn compacted_log_recovers_without_its_manifest_or_checkpoint() {
     harness.append(&[put(0, "more", dot(ACTOR, 1000), 10)]).unwrap();
     let full = Model::of(records.iter().chain(&[put(0, "more", dot(ACTOR, 1000), 10)]));
     let checkpoint = disk.file_names().into_iter().filter(|name| name.starts_with("checkpoint-")).max().unwrap();
-    for name in ["identity".to_owned(), checkpoint] {
+    for name in ["manifest".to_owned(), checkpoint] {
         for inside in 0.. {
             let lost = Arc::new(disk.snapshot());
             lost.crash_with(|_| CrashOutcome::Dropped);

@@ -95,7 +95,7 @@ fn check_corrupt(disk: &Arc<SimDisk>, records: &[Record], what: &str) -> Opened<
     if !unreadable.is_empty() && store.recovered.outcome == OpenOutcome::SameActor {
         // The failed read left a marker, so the next recovery must detect the corruption.
         let store = check_corrupt(disk, records, &format!("{what}, known"));
-        assert_eq!(store.recovered.outcome, OpenOutcome::NewActor { reason: RotationReason::Damage }, "{what}");
+        assert_eq!(store.recovered.outcome, OpenOutcome::NewActor { reason: RotationReason::Corruption }, "{what}");
         return store;
     }
     let again = open(disk.clone(), options(71)).unwrap();
@@ -168,9 +168,9 @@ pub(crate) fn every_lost_file_is_detected() {
         lost.lose_file(&name);
         let store = check_corrupt(&lost, &records, &name);
         let rewritten = if name.starts_with("keys-") {
-            Some(FindingKind::DamagedKeyFile)
+            Some(FindingKind::CorruptKeyFile)
         } else {
-            name.starts_with("checkpoint-").then_some(FindingKind::DamagedCheckpoint)
+            name.starts_with("checkpoint-").then_some(FindingKind::CorruptCheckpoint)
         };
         let Some(finding) = rewritten else {
             assert!(
@@ -187,7 +187,7 @@ pub(crate) fn every_lost_file_is_detected() {
 #[test]
 pub(crate) fn every_unreadable_sector_is_detected_or_harmless() {
     let (disk, records, _) = written(true);
-    for name in disk.file_names().into_iter().filter(|name| name != "identity") {
+    for name in disk.file_names().into_iter().filter(|name| name != "manifest") {
         for at in (0..disk.contents(&name).unwrap().len()).step_by(512) {
             let bad = Arc::new(disk.snapshot());
             bad.make_unreadable(&name, at);
@@ -208,8 +208,8 @@ pub(crate) fn torn_tail_is_distinguished_from_earlier_corruption() {
     };
     let (last, before) = (flip(locations.len() - 1), flip(locations.len() - 2));
     assert_eq!(last, (OpenOutcome::NewActor { reason: RotationReason::TornTail }, vec![FindingKind::TornTail]));
-    assert_eq!(before.0, OpenOutcome::NewActor { reason: RotationReason::Damage });
-    assert!(before.1.contains(&FindingKind::LostRecords) && before.1.contains(&FindingKind::DamagedBytes));
+    assert_eq!(before.0, OpenOutcome::NewActor { reason: RotationReason::Corruption });
+    assert!(before.1.contains(&FindingKind::LostRecords) && before.1.contains(&FindingKind::CorruptBytes));
 }
 
 #[test]
@@ -417,7 +417,7 @@ pub(crate) fn corrupt_key_file_and_segment_reset_the_clocks() {
     flip(&disk, location);
     assert!(disk.flip_bit(&format!("keys-{:08x}.idx", location.segment), 40, 1));
     let store = check_corrupt(&disk, &records, "both");
-    assert_eq!(store.recovered.outcome, OpenOutcome::NewActor { reason: RotationReason::Damage });
+    assert_eq!(store.recovered.outcome, OpenOutcome::NewActor { reason: RotationReason::Corruption });
 }
 
 #[test]
@@ -513,7 +513,7 @@ fn copies_from_an_interrupted_recovery_are_not_assumed_durable() {
     let records = [("a", 1), ("b", 2), ("c", 3)].map(|(key, counter)| put(0, key, dot(ACTOR, counter), 50));
     for calls in 0.. {
         let disk = with_corrupt_copy(&records, 1);
-        disk.lose_file("identity");
+        disk.lose_file("manifest");
         disk.cut_power_after(calls);
         if open(disk.clone(), options(10)).is_ok() {
             break;

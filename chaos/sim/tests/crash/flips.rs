@@ -12,7 +12,7 @@ fn flipped_byte_loses_at_most_its_own_record() {
     for (seed, (shutdown, encryption)) in (1..).zip(stores.concat()) {
         let (flips, broken) = flip(seed, shutdown, encryption, SLICE);
         assert_eq!(broken, None, "\n{flips}");
-        for kind in ["segment", "keys", "checkpoint", "identity"] {
+        for kind in ["segment", "keys", "checkpoint", "manifest"] {
             assert!(flips.files.get(kind).is_some_and(|file| file.bytes > 0), "no {kind} file was tested:\n{flips}");
         }
         let segments = flips.files["segment"];

@@ -122,7 +122,7 @@ pub(crate) fn every_crash(durability: Durability, schedule: JobSchedule) {
             disk.crash_with(crash);
             check_repeatedly(&disk, &records, &run);
         }
-        let unnamed = run.disk.file_names().contains(&"identity.new".to_owned());
+        let unnamed = run.disk.file_names().contains(&"manifest.new".to_owned());
         sealing += usize::from(!run.finished && unnamed && run.key_files() > 0);
         if run.finished {
             assert!(sealing > 10, "only {sealing} crashes while a manifest with sealed segments was replaced");

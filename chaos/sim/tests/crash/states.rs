@@ -13,7 +13,7 @@ pub(crate) fn no_crash_state_loses_or_resurrects_data() {
     }
     assert!(states.total() >= STATES);
     let steps =
-        ["job", "put", "overwrite", "delete", "batch", "hint", "hint done", "join", "void", "drop", "crash recovery"];
+        ["job", "put", "overwrite", "delete", "batch", "hint", "hint done", "join", "abort", "drop", "crash recovery"];
     let compaction = ["compaction: copy, install", "compaction: retire"];
     for step in steps.into_iter().chain(compaction) {
         assert!(states.of_step(step) > 0, "no crash during step {step}:\n{states}");

@@ -78,7 +78,7 @@ mod tests {
     fn only_sealed_segments_are_corrupted() {
         let directory = std::env::temp_dir().join(format!("dunlin-rot-{}", std::process::id()));
         std::fs::create_dir(&directory).unwrap();
-        for name in ["segment-00000001.log", "keys-00000001.idx", "segment-00000002.log", "identity"] {
+        for name in ["segment-00000001.log", "keys-00000001.idx", "segment-00000002.log", "manifest"] {
             std::fs::write(directory.join(name), [7; 5000]).unwrap();
         }
         let flipped = corrupt_segments(&directory, Corruption::BitFlips, &mut Random::from_seed(1)).unwrap();
@@ -88,7 +88,7 @@ mod tests {
         assert_eq!((truncated.segments, truncated.bytes), (1, 5000 - left));
         let intact = |name: &str| std::fs::read(directory.join(name)).unwrap() == [7; 5000];
         assert!(!intact("segment-00000001.log"));
-        assert!(["keys-00000001.idx", "segment-00000002.log", "identity"].into_iter().all(intact));
+        assert!(["keys-00000001.idx", "segment-00000002.log", "manifest"].into_iter().all(intact));
         std::fs::remove_dir_all(&directory).unwrap();
     }
 }

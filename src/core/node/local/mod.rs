@@ -356,7 +356,7 @@ impl LocalStore {
         if let Some(aborted) = replica.take_aborted() {
             // A non-owner persists only its counter, leaving the clock unchanged.
             let dots = if cx.is_replica(partition) { aborted } else { DotSet::EMPTY };
-            let body = Body::Void { dots, allocated: replica.allocated() };
+            let body = Body::Abort { dots, allocated: replica.allocated() };
             self.append(cx, partition, body, Completion::None);
         }
         self.replicas.get_or_create(partition).allocate(cx.me.actor)
@@ -431,7 +431,7 @@ impl LocalStore {
                 cx.emit(NodeEvent::PartitionDropped);
                 Change::Metadata
             }
-            Body::Join { .. } | Body::Void { .. } => Change::Metadata,
+            Body::Join { .. } | Body::Abort { .. } => Change::Metadata,
         };
         Some(Commit { partition, change, completion })
     }

@@ -244,7 +244,7 @@ impl Replica {
                 self.pending_clock.union(dots);
                 self.pending_keys.append(key, object.clone(), previous);
             }
-            Body::Join { dots } | Body::Void { dots, .. } => self.pending_clock.union(dots),
+            Body::Join { dots } | Body::Abort { dots, .. } => self.pending_clock.union(dots),
             Body::Reset { clock } => {
                 self.pending_clock.clone_from(clock);
                 self.corruption = Corruption::Resetting;

@@ -40,7 +40,7 @@ fn aborted_dots_are_recorded_before_the_next_dot_is_allocated() {
     let actor = scene.actor(a);
     let next = scene.command(a, put("k", "4").with_context(&DotSet::EMPTY));
     let bodies: Vec<Body> = scene.appended(a).into_iter().map(|record| record.body).collect();
-    let [Body::Void { dots, allocated: 3 }, Body::Object { allocated: Some(4), .. }] = &bodies[..] else {
+    let [Body::Abort { dots, allocated: 3 }, Body::Object { allocated: Some(4), .. }] = &bodies[..] else {
         panic!("{bodies:?}")
     };
     assert_eq!(dots.of(actor).map(|own| own.ranges().collect::<Vec<_>>()), Some(vec![(2, 3)]));

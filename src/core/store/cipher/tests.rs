@@ -109,7 +109,7 @@ fn assert_intact_after(outcome: OpenOutcome, disk: &Arc<MemoryDisk>, masters: &[
     let store = open(disk.clone(), options(90, masters)).unwrap();
     // An interrupted compaction may have left an obsolete segment.
     let mut found = store.recovered.findings.iter().map(|finding| finding.kind);
-    assert!(store.recovered.outcome == outcome && found.all(|kind| kind == FindingKind::SpentSegment));
+    assert!(store.recovered.outcome == outcome && found.all(|kind| kind == FindingKind::ObsoleteSegment));
     for number in (0..KEYS).filter(|number| number % 10 != 0) {
         let location = store.recovered.tables[&PartitionId(0)].index.candidates(key(number).hash64()).next().unwrap();
         let Body::Object { key: found, object, .. } = store.reader.read(location).unwrap().body else {
@@ -175,7 +175,7 @@ fn quarantined_file_contains_no_plaintext() {
         corrupt_header(&disk, 1);
         let store = open(disk.clone(), options(8, masters)).unwrap();
         assert!(matches!(store.recovered.outcome, OpenOutcome::NewActor { .. }));
-        let quarantined = FileName("damaged-00000001.log".into());
+        let quarantined = FileName("corrupt-00000001.log".into());
         assert!(disk.open(&quarantined).is_ok());
         assert_eq!(readable(&disk).contains(&quarantined), !encrypted);
         assert_eq!(readable(&disk).is_empty(), encrypted);
@@ -325,7 +325,7 @@ fn data_key_is_kept_while_a_quarantined_file_exists() {
     }
     compact(&mut store);
     assert_eq!(data_keys(&disk), 2);
-    disk.remove(&FileName("damaged-00000001.log".into())).unwrap();
+    disk.remove(&FileName("corrupt-00000001.log".into())).unwrap();
     compact(&mut store);
     assert_eq!(data_keys(&disk), 1);
 }
@@ -365,9 +365,9 @@ fn inspection_without_key_detects_checksum_mismatches() {
         let inspection = inspect(&flipped, InspectDepth::Records).unwrap();
         (inspection.is_corrupt(), inspection.findings.iter().map(|finding| finding.kind).collect::<Vec<_>>())
     };
-    let lost = vec![FindingKind::DamagedBytes, FindingKind::LostRecords];
+    let lost = vec![FindingKind::CorruptBytes, FindingKind::LostRecords];
     assert_eq!(found_with("segment-00000001.log", &|_| SEGMENT_HEADER_BYTES + 50), (true, lost));
-    assert_eq!(found_with("keys-00000001.idx", &|bytes| bytes - 10), (true, vec![FindingKind::DamagedKeyFile]));
+    assert_eq!(found_with("keys-00000001.idx", &|bytes| bytes - 10), (true, vec![FindingKind::CorruptKeyFile]));
     // Block checksums are stored in the encrypted block index, so this flip goes undetected.
     assert_eq!(found_with("keys-00000001.idx", &|_| 40), (false, vec![]));
     let keyless = Arc::new(disk.copied());

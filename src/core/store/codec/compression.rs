@@ -11,9 +11,6 @@ pub(crate) struct Encoding {
 }
 
 impl Encoding {
-    /// Neither compressed nor encrypted.
-    pub(crate) const PLAIN: Encoding = Encoding { compression: Compression::None, data_key: 0 };
-
     /// Returns the frame flags for this encoding.
     pub(crate) fn flags(self) -> u16 {
         let compression = match self.compression {

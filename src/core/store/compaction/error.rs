@@ -29,7 +29,7 @@ impl CompactionError {
             ReadError::Disk(error) if error.is_exhaustion() => CompactionError::Full,
             ReadError::Disk(_) => CompactionError::about(FindingKind::UnreadableBytes, segment, 0, 0),
             ReadError::Corrupt { location, .. } => CompactionError::about(
-                FindingKind::DamagedBytes,
+                FindingKind::CorruptBytes,
                 segment,
                 u64::from(location.offset),
                 u64::from(location.length),
@@ -41,7 +41,7 @@ impl CompactionError {
     pub(super) fn of_key_file(segment: u32, error: KeyFileError) -> CompactionError {
         match error {
             KeyFileError::Disk(error) if error.is_exhaustion() => CompactionError::Full,
-            _ => CompactionError::about(FindingKind::DamagedKeyFile, segment, 0, 0),
+            _ => CompactionError::about(FindingKind::CorruptKeyFile, segment, 0, 0),
         }
     }
 

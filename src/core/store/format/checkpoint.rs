@@ -16,9 +16,7 @@ use crate::store::{Disk, DiskError, DiskErrorKind};
 use serde::{Deserialize, Serialize};
 
 const MAGIC: &[u8; 8] = b"DUNLINCP";
-const FORMAT: u32 = 2;
-/// Claims end before what was dropped: nothing was.
-const FORMAT_WITHOUT_DROPPED: u32 = 1;
+const FORMAT: u32 = 1;
 
 /// Size limit for a checkpoint. Enough for about 16 million pending hints.
 const MAX_CHECKPOINT_BYTES: usize = 1 << 30;
@@ -80,7 +78,7 @@ impl Checkpoint {
             Err(error) => return Err(error.into()),
         };
         let Some(envelope) = envelope::decode(MAGIC, &bytes) else { return Ok(None) };
-        if envelope.format != FORMAT && envelope.format != FORMAT_WITHOUT_DROPPED {
+        if envelope.format != FORMAT {
             return Err(OpenError::UnknownFormat { file: name.0, format: envelope.format });
         }
         let checkpoint: Option<Checkpoint> = rmp_serde::from_slice(envelope.payload).ok();

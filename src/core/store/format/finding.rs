@@ -22,7 +22,8 @@ pub enum FindingKind {
     /// The last write reached the disk only in part and was discarded. Nothing indicates that it was ever durable.
     TornTail,
     /// Bytes in the middle of the log are not a valid frame. The file is left unchanged.
-    DamagedBytes,
+    #[serde(rename = "damaged_bytes")]
+    CorruptBytes,
     /// Reading these bytes fails with an I/O error.
     UnreadableBytes,
     /// Durable records are missing. Here `offset` is the first lost sequence number and `bytes` is the number of
@@ -34,11 +35,14 @@ pub enum FindingKind {
     UnfinishedSegment,
     /// A segment is not in the manifest, because it is the input of a finished compaction or the output of an
     /// interrupted one. Recovery deletes it.
-    SpentSegment,
+    #[serde(rename = "spent_segment")]
+    ObsoleteSegment,
     /// The segment's key file is missing or corrupt. Recovery rebuilds it.
-    DamagedKeyFile,
+    #[serde(rename = "damaged_key_file")]
+    CorruptKeyFile,
     /// The checkpoint is missing or corrupt. Recovery scans the whole log instead.
-    DamagedCheckpoint,
+    #[serde(rename = "damaged_checkpoint")]
+    CorruptCheckpoint,
 }
 
 impl Finding {

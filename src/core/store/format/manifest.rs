@@ -9,20 +9,9 @@ use crate::store::disk::files::{remove_if_exists, sync_directory};
 use crate::store::{Disk, DiskError, DiskErrorKind};
 use serde::{Deserialize, Serialize};
 
-const MAGIC: &[u8; 8] = b"DUNLINID";
+const MAGIC: &[u8; 8] = b"DUNLINMF";
 /// The current format version.
-const FORMAT: u32 = 6;
-/// It may have dropped partitions: earlier programs would take their keys for current.
-const FORMAT_DROPPING: u32 = 5;
-/// It may be encrypted, and says under which data key.
-const FORMAT_ENCRYPTED: u32 = 4;
-/// It may be compressed, which earlier programs would take for damage.
-const FORMAT_COMPRESSED: u32 = 3;
-/// Nothing is encoded.
-const FORMAT_PLAIN: u32 = 2;
-
-/// Without sealed segments: what was written before there were any.
-const FORMAT_WITHOUT_SEALED: u32 = 1;
+const FORMAT: u32 = 1;
 
 /// Size limit for a manifest. Enough for 250,000 sealed segments or a million ranges of lost records.
 const MAX_MANIFEST_BYTES: usize = 16 << 20;
@@ -45,7 +34,7 @@ pub enum InitialState {
     /// Complete. Used for the nodes of a new cluster, which have no data to copy.
     Complete,
     /// The replica must copy its data from other replicas first (complete-replica rule).
-    Filling,
+    Bootstrapping,
 }
 
 /// Whether the last process closed the log.
@@ -76,7 +65,6 @@ pub(crate) struct Manifest {
     /// Inclusive ranges of sequence numbers that an earlier recovery recorded as lost.
     pub(crate) lost: Vec<(u64, u64)>,
     /// The sealed segments, which recovery does not scan.
-    #[serde(default)]
     pub(crate) sealed: SealedLog,
 }
 
@@ -127,10 +115,8 @@ impl Manifest {
     fn decode(bytes: &[u8]) -> ManifestState {
         let Some(envelope) = envelope::decode(MAGIC, bytes) else { return ManifestState::Corrupt };
         match envelope.format {
-            FORMAT | FORMAT_DROPPING | FORMAT_ENCRYPTED | FORMAT_COMPRESSED | FORMAT_PLAIN | FORMAT_WITHOUT_SEALED => {
-                rmp_serde::from_slice(envelope.payload)
-                    .map_or(ManifestState::Corrupt, |manifest| ManifestState::Known(Box::new(manifest)))
-            }
+            FORMAT => rmp_serde::from_slice(envelope.payload)
+                .map_or(ManifestState::Corrupt, |manifest| ManifestState::Known(Box::new(manifest))),
             format => ManifestState::UnknownFormat(format),
         }
     }
@@ -192,21 +178,8 @@ mod tests {
     }
 
     #[test]
-    fn manifest_without_sealed_segments_is_readable() {
-        let Manifest { actor, directory, boot, shutdown, initial_state, durability, durable, newest, lost, .. } =
-            manifest();
-        let mut payload = Vec::new();
-        (actor, directory, boot, shutdown, initial_state, durability, durable, newest, lost)
-            .serialize(&mut rmp_serde::Serializer::new(&mut payload))
-            .unwrap();
-        let bytes = envelope::encode(MAGIC, FORMAT_WITHOUT_SEALED, &payload);
-        let expected = Manifest { sealed: SealedLog::default(), ..manifest() };
-        assert!(matches!(Manifest::decode(&bytes), ManifestState::Known(known) if *known == expected));
-    }
-
-    #[test]
     fn unknown_format_is_not_reported_as_corruption() {
         let bytes = envelope::encode(MAGIC, FORMAT + 1, &[]);
-        assert!(matches!(Manifest::decode(&bytes), ManifestState::UnknownFormat(7)));
+        assert!(matches!(Manifest::decode(&bytes), ManifestState::UnknownFormat(2)));
     }
 }

@@ -144,7 +144,7 @@ mod tests {
         let body = match random.below(9) {
             0 | 1 => Body::Object { key, object: Object::default(), dots, allocated: Some(counter) },
             2 => Body::Join { dots },
-            3 => Body::Void { dots, allocated: counter },
+            3 => Body::Abort { dots, allocated: counter },
             4 => {
                 let targets = (0..random.below(3)).map(NodeId).collect();
                 Body::Hint(HintBody { targets, key, state: Filled::default(), dots, allocated: Some(counter) })
@@ -161,7 +161,7 @@ mod tests {
     fn delta_equals_applying_records_one_by_one() {
         for seed in 0..300 {
             let random = &mut Random::from_seed(seed);
-            let initial_state = if random.chance(0.5) { InitialState::Complete } else { InitialState::Filling };
+            let initial_state = if random.chance(0.5) { InitialState::Complete } else { InitialState::Bootstrapping };
             let mut one_by_one = MetaState::new(OWN, initial_state);
             let mut batched = one_by_one.clone();
             let mut pending = MetaDelta::default();
@@ -188,7 +188,7 @@ mod tests {
         };
         let mut meta_state = MetaState::new(OWN, InitialState::Complete);
         let mut before = MetaDelta::default();
-        note(&mut before, 1, Body::Void { dots: dots(5), allocated: 5 });
+        note(&mut before, 1, Body::Abort { dots: dots(5), allocated: 5 });
         meta_state.apply(&before);
         let mut after = MetaDelta::default();
         note(&mut after, 2, Body::Join { dots: dots(9) });

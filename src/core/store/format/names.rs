@@ -1,15 +1,16 @@
 //! The names of all files that the store keeps in a data directory.
 
+use super::error::OpenError;
 use super::location::Sequence;
 use crate::store::FileName;
 
 pub(crate) fn manifest_name() -> FileName {
-    FileName("identity".into())
+    FileName("manifest".into())
 }
 
 /// Returns the temporary name of a manifest that is being written.
 pub(crate) fn new_manifest_name() -> FileName {
-    FileName("identity.new".into())
+    FileName("manifest.new".into())
 }
 
 /// Returns the name of the file with the wrapped data keys.
@@ -30,7 +31,7 @@ pub(crate) fn poison_marker_name() -> FileName {
 
 /// Returns the name of the marker that makes recovery verify every record. It is created after a failed read.
 pub(crate) fn verify_marker_name() -> FileName {
-    FileName("doubted".into())
+    FileName("needs-verification".into())
 }
 
 /// Returns the name of the marker that exists in a backup until it is complete.
@@ -54,7 +55,7 @@ pub(crate) fn unfinished_name(segment: u32) -> FileName {
 
 /// Returns the new name for a segment with an unreadable header. The file is kept only for the operator.
 pub(crate) fn quarantine_name(segment: u32) -> FileName {
-    FileName(format!("damaged-{segment:08x}.log"))
+    FileName(format!("corrupt-{segment:08x}.log"))
 }
 
 pub(crate) fn key_file_name(segment: u32) -> FileName {
@@ -95,6 +96,22 @@ fn number_in<N: Copy + TryFrom<u64>>(name: &FileName, name_of: impl Fn(N) -> Fil
     (name_of(number) == *name).then_some(number)
 }
 
+/// Returns whether `name` is the manifest of a pre-release store, which called that file `identity`.
+fn is_pre_release_manifest(name: &FileName) -> bool {
+    matches!(name.0.as_str(), "identity" | "identity.new")
+}
+
+/// Fails if the file names show that the directory must be neither opened nor repaired.
+pub(crate) fn check_usable(names: &[FileName]) -> Result<(), OpenError> {
+    if names.contains(&unfinished_backup_name()) {
+        return Err(OpenError::UnfinishedBackup);
+    }
+    if names.iter().any(is_pre_release_manifest) {
+        return Err(OpenError::PreReleaseFormat);
+    }
+    Ok(())
+}
+
 /// Returns whether the store creates or reads a file of this name. The store ignores all other files.
 pub fn is_store_file(name: &FileName) -> bool {
     let markers = [genesis_name(), unfinished_backup_name()];
@@ -105,6 +122,7 @@ pub fn is_store_file(name: &FileName) -> bool {
 /// Returns whether this file can exist only after a log was started. A directory that has one is never new.
 pub(crate) fn is_evidence_of_log(name: &FileName) -> bool {
     [poison_marker_name(), verify_marker_name()].contains(name)
+        || is_pre_release_manifest(name)
         || segment_of(name).is_some()
         || segment_of_key_file(name).is_some()
         || is_quarantine(name)
@@ -143,7 +161,7 @@ mod tests {
         assert!(names.contains(&manifest_name()) && names.contains(&keys_name()), "{names:?}");
         assert_eq!(names.iter().find(|name| !is_store_file(name)), None);
         assert!(is_store_file(&quarantine_name(7)) && is_store_file(&unfinished_name(7)));
-        assert!(is_store_file(&new_keys_name()));
+        assert!(is_store_file(&new_keys_name()) && is_store_file(&FileName("identity".into())));
     }
 
     #[test]
@@ -170,8 +188,8 @@ mod tests {
             "checkpoint-",
             "checkpoint-ab",
             "checkpoint-00000000000000AB",
-            "damaged-7.log",
-            "identity~",
+            "corrupt-7.log",
+            "manifest~",
             "layout.json",
         ] {
             assert!(!is_store_file(&FileName(name.into())), "{name}");

@@ -16,7 +16,6 @@ pub(crate) struct PartitionMeta {
     /// Whether this replica may count toward read quorums and coordinate requests.
     pub(crate) complete: bool,
     /// Sequence number of the partition's last `Drop` record, or 0. Earlier object records are obsolete.
-    #[serde(default)]
     pub(crate) dropped: Sequence,
 }
 
@@ -33,7 +32,7 @@ impl PartitionMeta {
 pub(crate) fn apply_record(clock: &mut DotSet, allocated: &mut u64, complete: &mut bool, body: &Body, counter: u64) {
     *allocated = counter.max(*allocated);
     match body {
-        Body::Object { dots, .. } | Body::Join { dots } | Body::Void { dots, .. } => clock.union(dots),
+        Body::Object { dots, .. } | Body::Join { dots } | Body::Abort { dots, .. } => clock.union(dots),
         Body::Hint(_) | Body::HintDone { .. } => {}
         Body::Complete => *complete = true,
         Body::Reset { clock: read_back } => {
@@ -48,7 +47,7 @@ pub(crate) fn apply_record(clock: &mut DotSet, allocated: &mut u64, complete: &m
 pub(crate) fn counter(body: &Body) -> u64 {
     match body {
         Body::Object { allocated, .. } | Body::Hint(HintBody { allocated, .. }) => allocated.unwrap_or(0),
-        Body::Void { allocated, .. } => *allocated,
+        Body::Abort { allocated, .. } => *allocated,
         Body::Join { .. } | Body::HintDone { .. } | Body::Complete | Body::Reset { .. } | Body::Drop => 0,
     }
 }
@@ -57,7 +56,7 @@ pub(crate) fn counter(body: &Body) -> u64 {
 /// (unique-dot rule).
 fn is_own(actor: Actor, body: &Body) -> bool {
     let dots = match body {
-        Body::Object { dots, .. } | Body::Hint(HintBody { dots, .. }) | Body::Void { dots, .. } => dots,
+        Body::Object { dots, .. } | Body::Hint(HintBody { dots, .. }) | Body::Abort { dots, .. } => dots,
         Body::Join { .. } | Body::HintDone { .. } | Body::Complete | Body::Reset { .. } | Body::Drop => return false,
     };
     dots.of(actor).is_some() && !broken(Mutation::CounterReuse)

@@ -36,7 +36,7 @@ pub enum Body {
         dots: DotSet,
     },
     /// Adds the dots of failed local appends to the clock, without data (failed-append rule).
-    Void {
+    Abort {
         /// The aborted dots.
         dots: DotSet,
         /// The local counter, which is at least the highest aborted dot.
@@ -93,7 +93,7 @@ impl Body {
         match self {
             Body::Object { key, .. } => Some(key),
             Body::Hint(hint) => Some(&hint.key),
-            Body::Join { .. } | Body::Void { .. } | Body::HintDone { .. } | Body::Complete => None,
+            Body::Join { .. } | Body::Abort { .. } | Body::HintDone { .. } | Body::Complete => None,
             Body::Reset { .. } | Body::Drop => None,
         }
     }

@@ -32,7 +32,6 @@ pub(crate) struct SealedSegment {
     pub(crate) bytes: u64,
     pub(crate) key_file: KeyFileStamp,
     /// The data key of the segment and its key file, or 0 if they are not encrypted.
-    #[serde(default)]
     pub(crate) data_key: u8,
 }
 

@@ -76,7 +76,7 @@ impl PartitionTable {
                 self.prune_residuals(dots);
                 now
             }
-            Body::Join { dots } | Body::Void { dots, .. } => {
+            Body::Join { dots } | Body::Abort { dots, .. } => {
                 self.prune_residuals(dots);
                 PreviousEntry::default()
             }
@@ -287,7 +287,7 @@ mod tests {
         assert_eq!((table.residuals.len(), table.index.len()), (2, 2));
         apply_all(&mut table, vec![Body::Join { dots: dots([2, 3]) }]);
         assert_eq!((table.residuals.len(), table.index.len()), (2, 2), "dot 5 is still missing");
-        apply_all(&mut table, vec![Body::Void { dots: dots([4, 5]), allocated: 0 }]);
+        apply_all(&mut table, vec![Body::Abort { dots: dots([4, 5]), allocated: 0 }]);
         assert_eq!((table.residuals.len(), table.index.len()), (0, 1));
         assert!(table.waiting.is_empty());
     }

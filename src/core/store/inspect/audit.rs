@@ -99,7 +99,7 @@ pub(crate) struct Owner {
 
 impl Owner {
     /// Used when the manifest is unreadable. No stored counter belongs to this actor.
-    pub(crate) const UNKNOWN: Owner = Owner { actor: Actor(0), initial_state: InitialState::Filling };
+    pub(crate) const UNKNOWN: Owner = Owner { actor: Actor(0), initial_state: InitialState::Bootstrapping };
 }
 
 impl<'a, D: Disk> Audit<'a, D> {
@@ -171,7 +171,7 @@ impl<'a, D: Disk> Audit<'a, D> {
         let is_complete = missing.is_none();
         self.findings.extend(missing);
         if !key_file_is_intact(self.disk, self.reader.codec().keys(), sealed)? {
-            self.findings.push(Finding::of_segment(FindingKind::DamagedKeyFile, sealed.segment));
+            self.findings.push(Finding::of_segment(FindingKind::CorruptKeyFile, sealed.segment));
             return Ok(KeyCoverage::Partial);
         }
         if is_complete {
@@ -190,7 +190,7 @@ impl<'a, D: Disk> Audit<'a, D> {
         }
         self.findings.extend(found.findings.into_iter().chain(missing));
         if !key_file_is_intact(self.disk, self.reader.codec().keys(), sealed)? {
-            self.findings.push(Finding::of_segment(FindingKind::DamagedKeyFile, sealed.segment));
+            self.findings.push(Finding::of_segment(FindingKind::CorruptKeyFile, sealed.segment));
         }
         Ok(KeyCoverage::Partial)
     }

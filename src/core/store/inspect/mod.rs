@@ -225,7 +225,7 @@ impl Inspection {
     ) -> Result<(), OpenError> {
         for sealed in &plan.sealed.segments {
             if !key_file_is_intact(disk, keys, sealed)? {
-                self.findings.push(Finding::of_segment(FindingKind::DamagedKeyFile, sealed.segment));
+                self.findings.push(Finding::of_segment(FindingKind::CorruptKeyFile, sealed.segment));
             }
         }
         Ok(())
@@ -244,8 +244,8 @@ impl Inspection {
     /// Returns whether data is lost or inconsistent, or recovery would have to rebuild a file.
     pub fn is_corrupt(&self) -> bool {
         let is_corruption = |finding: &Finding| {
-            use FindingKind::{DamagedCheckpoint, DamagedKeyFile, LostRecords, LostSegment};
-            matches!(finding.kind, LostRecords | LostSegment | DamagedKeyFile | DamagedCheckpoint)
+            use FindingKind::{CorruptCheckpoint, CorruptKeyFile, LostRecords, LostSegment};
+            matches!(finding.kind, LostRecords | LostSegment | CorruptKeyFile | CorruptCheckpoint)
         };
         let resets = matches!(self.outcome, OpenOutcome::NewActor { reason } if reason.resets_clocks());
         resets || !self.inconsistencies.is_empty() || self.findings.iter().any(is_corruption)
@@ -301,7 +301,7 @@ fn kind_name(body: &Body) -> &'static str {
     match body {
         Body::Object { .. } => "object",
         Body::Join { .. } => "join",
-        Body::Void { .. } => "void",
+        Body::Abort { .. } => "void",
         Body::Hint(_) => "hint",
         Body::HintDone { .. } => "hint done",
         Body::Complete => "complete",

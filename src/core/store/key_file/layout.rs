@@ -16,10 +16,8 @@ pub(super) const FOOTER_BYTES: usize = 48;
 pub(super) const FOOTER_CHECKSUM_AT: usize = 44;
 
 const MAGIC: &[u8; 8] = b"DUNLINKY";
-/// Format of an unencrypted file.
-const FORMAT_PLAIN: u32 = 1;
-/// Format of an encrypted file. Its blocks and block index are encrypted, and its filter uses keyed hashes.
-const FORMAT_ENCRYPTED: u32 = 2;
+/// The current format version.
+const FORMAT: u32 = 1;
 const HEADER_CHECKSUM_AT: usize = 28;
 
 /// The position of a part of a key file. It is part of the checksum, so a misdirected or stale part fails verification.
@@ -77,7 +75,7 @@ impl PartPosition {
 pub(super) fn encode_header(segment: u32, generation: u64, data_key: u8) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(HEADER_BYTES);
     bytes.extend(MAGIC);
-    bytes.extend(format_under(data_key).to_le_bytes());
+    bytes.extend(FORMAT.to_le_bytes());
     bytes.extend(segment.to_le_bytes());
     bytes.extend(generation.to_le_bytes());
     bytes.push(data_key);
@@ -86,23 +84,17 @@ pub(super) fn encode_header(segment: u32, generation: u64, data_key: u8) -> Vec<
     bytes
 }
 
-fn format_under(data_key: u8) -> u32 {
-    if data_key == 0 { FORMAT_PLAIN } else { FORMAT_ENCRYPTED }
-}
-
 /// Checks that `bytes` is a valid header for this segment, generation and data key.
 pub(super) fn check_header(bytes: &[u8], segment: u32, generation: u64, data_key: u8) -> Result<(), HeaderError> {
     let sum = bytes.get(..HEADER_CHECKSUM_AT).map(crc32c::crc32c);
     let intact = bytes.starts_with(MAGIC) && sum.is_some() && u32_at(bytes, HEADER_CHECKSUM_AT) == sum;
     match u32_at(bytes, 8) {
-        Some(FORMAT_PLAIN | FORMAT_ENCRYPTED) if intact => {}
+        Some(FORMAT) if intact => {}
         Some(format) if intact => return Err(HeaderError::UnknownFormat(format)),
         _ => return Err(HeaderError::Corrupt),
     }
-    let ours = u32_at(bytes, 8) == Some(format_under(data_key))
-        && u32_at(bytes, 12) == Some(segment)
-        && u64_at(bytes, 16) == Some(generation)
-        && bytes.get(24) == Some(&data_key);
+    let ours =
+        u32_at(bytes, 12) == Some(segment) && u64_at(bytes, 16) == Some(generation) && bytes.get(24) == Some(&data_key);
     if ours { Ok(()) } else { Err(HeaderError::Mismatch) }
 }
 

@@ -26,7 +26,7 @@ fn opened(disk: &Arc<MemoryDisk>, actor: u64) -> Opened<MemoryDisk> {
 /// Builds a record that advances the local counter.
 fn allocate(actor: u64, counter: u64) -> Record {
     let dots = DotSet::from(Dot { actor: Actor(actor), counter });
-    Record { partition: PARTITION, body: Body::Void { dots, allocated: counter } }
+    Record { partition: PARTITION, body: Body::Abort { dots, allocated: counter } }
 }
 
 /// Writes `before` records as actor 7, rotates, and writes `after` records as actor 8. Returns the recovered actor

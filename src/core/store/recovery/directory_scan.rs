@@ -4,7 +4,7 @@
 use crate::store::format::checkpoint::Checkpoint;
 use crate::store::format::manifest::{Manifest, ManifestState};
 use crate::store::format::names::{
-    genesis_name, is_evidence_of_log, poison_marker_name, segment_name, segment_of, unfinished_backup_name,
+    check_usable, genesis_name, is_evidence_of_log, manifest_name, poison_marker_name, segment_name, segment_of,
     verify_marker_name,
 };
 use crate::store::format::sealed::{SealedLog, SealedSegment};
@@ -63,12 +63,10 @@ impl DirectoryScan {
     /// Lists the directory and scans all unsealed segments.
     pub(crate) fn take<D: Disk>(disk: &D) -> Result<DirectoryScan, OpenError> {
         let names = disk.list()?;
-        if names.contains(&unfinished_backup_name()) {
-            return Err(OpenError::UnfinishedBackup);
-        }
+        check_usable(&names)?;
         let manifest = Manifest::read(disk)?;
         if let ManifestState::UnknownFormat(format) = manifest {
-            return Err(OpenError::UnknownFormat { file: "identity".into(), format });
+            return Err(OpenError::UnknownFormat { file: manifest_name().0, format });
         }
         let mut dir_scan = DirectoryScan {
             sealed: read_sealed(disk, &manifest)?,
@@ -257,6 +255,7 @@ fn read_header<D: Disk>(disk: &D, file: &D::File, segment: u32) -> Result<Option
     match SegmentHeader::decode(&bytes, segment) {
         Ok(header) => Ok(Some(header)),
         Err(HeaderError::Corrupt) => Ok(None),
+        Err(HeaderError::PreRelease) => Err(OpenError::PreReleaseFormat),
         Err(HeaderError::UnknownFormat(format)) => {
             Err(OpenError::UnknownFormat { file: segment_name(segment).0, format })
         }

@@ -96,8 +96,8 @@ fn next_manifest(options: &OpenOptions, directory: u64, dir_scan: &DirectoryScan
     let initial_state = match plan.outcome {
         OpenOutcome::New if dir_scan.genesis => InitialState::Complete,
         OpenOutcome::New => options.initial_state,
-        OpenOutcome::NewActor { reason } if reason.requires_bootstrap() => InitialState::Filling,
-        _ => known.map_or(InitialState::Filling, |manifest| manifest.initial_state),
+        OpenOutcome::NewActor { reason } if reason.requires_bootstrap() => InitialState::Bootstrapping,
+        _ => known.map_or(InitialState::Bootstrapping, |manifest| manifest.initial_state),
     };
     let actor = match (plan.outcome, known) {
         (OpenOutcome::SameActor, Some(manifest)) => manifest.actor,
@@ -147,6 +147,7 @@ mod tests {
     use crate::store::segment::frame::EncodedRecord;
     use crate::store::segment::header::{Origin, SegmentHeader};
     use crate::store::{Body, FindingKind, MemoryDisk, Record, RotationReason, Sequence};
+    use crate::store::{FileName, InspectDepth, Linked, back_up, inspect};
 
     fn options(actor: u64) -> OpenOptions {
         OpenOptions {
@@ -206,7 +207,7 @@ mod tests {
             let lost = disk.list().unwrap().into_iter().filter(|name| !name.0.contains(left));
             lost.for_each(|name| disk.remove(&name).unwrap());
             let recovered = open(disk, options(8)).unwrap().recovered;
-            assert_eq!(recovered.outcome, OpenOutcome::NewActor { reason: RotationReason::IdentityLost }, "{left}");
+            assert_eq!(recovered.outcome, OpenOutcome::NewActor { reason: RotationReason::ManifestLost }, "{left}");
             assert!(!recovered.complete_by_default, "{left}");
         }
     }
@@ -231,7 +232,10 @@ mod tests {
             let options = OpenOptions { initial_state, ..options(7) };
             open(Arc::new(MemoryDisk::default()), options).unwrap().recovered.actor
         };
-        assert_eq!((actor(InitialState::Complete), actor(InitialState::Filling)), (Actor(7), Actor(7).provisional()));
+        assert_eq!(
+            (actor(InitialState::Complete), actor(InitialState::Bootstrapping)),
+            (Actor(7), Actor(7).provisional())
+        );
     }
 
     /// The clocks may come from a backup until the node has bootstrapped and rotated its actor.
@@ -239,7 +243,7 @@ mod tests {
     fn actor_stays_provisional_across_restarts_until_rotated() {
         let disk = Arc::new(MemoryDisk::default());
         let unsynced = |actor, boot| OpenOptions {
-            initial_state: InitialState::Filling,
+            initial_state: InitialState::Bootstrapping,
             durability: Durability::Os,
             boot,
             ..options(actor)
@@ -320,7 +324,7 @@ mod tests {
         assert_eq!(recovered.outcome, OpenOutcome::SameActor);
         let obsolete: Vec<u32> = recovered.findings.iter().map(|finding| finding.segment).collect();
         assert_eq!(obsolete, [2, number]);
-        assert!(recovered.findings.iter().all(|finding| finding.kind == FindingKind::SpentSegment));
+        assert!(recovered.findings.iter().all(|finding| finding.kind == FindingKind::ObsoleteSegment));
         for segment in obsolete {
             assert!(disk.open(&segment_name(segment)).is_err());
         }
@@ -338,7 +342,7 @@ mod tests {
         assert_eq!(open(disk.clone(), options(10)).unwrap().recovered.outcome, OpenOutcome::SameActor);
         assert!(store.reader.read(location).is_err());
         let recovered = open(disk.clone(), options(11)).unwrap().recovered;
-        assert_eq!(recovered.outcome, OpenOutcome::NewActor { reason: RotationReason::Damage });
+        assert_eq!(recovered.outcome, OpenOutcome::NewActor { reason: RotationReason::Corruption });
         let older = recovered.tables[&PartitionId(0)].index.candidates(key.hash64()).next().unwrap();
         assert_ne!(older, location);
         assert_eq!(open(disk, options(12)).unwrap().recovered.outcome, OpenOutcome::SameActor);
@@ -358,5 +362,23 @@ mod tests {
         let refused = OpenError::UnknownFormat { file: "segment-00000001.log".into(), format: 9 };
         assert_eq!(open(disk.clone(), options(8)).err(), Some(refused));
         assert!(disk.open(&poison_marker_name()).is_err());
+    }
+
+    #[test]
+    fn pre_release_directory_is_refused_and_left_unchanged() {
+        let mut header = b"DUNLINSG\x01\0\0\0\x01".to_vec();
+        header.resize(60, 0);
+        header.extend(crc32c::crc32c(&header).to_le_bytes());
+        // The old manifest is enough to refuse the directory, and so is an old segment without it.
+        for (name, bytes) in [("identity", &b"DUNLINID"[..]), ("identity.new", b""), ("segment-00000001.log", &header)]
+        {
+            let disk = Arc::new(MemoryDisk::default());
+            disk.write_at(&disk.create(&FileName(name.into())).unwrap(), 0, bytes).unwrap();
+            let before = disk.contents();
+            assert_eq!(open(disk.clone(), options(7)).err(), Some(OpenError::PreReleaseFormat), "{name}");
+            assert_eq!(inspect(&disk, InspectDepth::Records).err(), Some(OpenError::PreReleaseFormat), "{name}");
+            assert!(back_up(&*disk, &MemoryDisk::default(), &[], &mut |_| Ok(Linked::No)).is_err(), "{name}");
+            assert_eq!(disk.contents(), before, "{name}");
+        }
     }
 }

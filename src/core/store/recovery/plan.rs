@@ -86,10 +86,11 @@ impl RecoveryPlan {
     fn check_sealed(&mut self, dir_scan: &DirectoryScan) -> Condition {
         let manifest = current_manifest(dir_scan);
         if manifest.is_some_and(|manifest| manifest.sealed.checkpoint.is_some()) && dir_scan.sealed.is_none() {
-            self.findings.push(Finding::of_segment(FindingKind::DamagedCheckpoint, 0));
+            self.findings.push(Finding::of_segment(FindingKind::CorruptCheckpoint, 0));
         }
-        self.findings
-            .extend(dir_scan.obsolete.iter().map(|obsolete| Finding::of_segment(FindingKind::SpentSegment, *obsolete)));
+        self.findings.extend(
+            dir_scan.obsolete.iter().map(|obsolete| Finding::of_segment(FindingKind::ObsoleteSegment, *obsolete)),
+        );
         let missing = |sealed: &SealedSegment| {
             dir_scan.defects.get(&sealed.segment).is_some_and(|defect| *defect != SegmentDefect::Truncated)
         };
@@ -159,7 +160,7 @@ impl RecoveryPlan {
         });
         let (inner, torn): (Vec<Span>, Vec<Span>) =
             found.scan.bad.iter().copied().partition(|span| span.offset < u64::from(end));
-        inner.into_iter().for_each(|span| report(FindingKind::DamagedBytes, span));
+        inner.into_iter().for_each(|span| report(FindingKind::CorruptBytes, span));
         let trailing = frames.filter(|span| span.offset >= u64::from(end)).chain(torn);
         if let Some(stop) = trailing.map(|span| span.offset + span.bytes).max() {
             report(FindingKind::TornTail, Span { offset: end.into(), bytes: stop - u64::from(end) });
@@ -255,16 +256,16 @@ fn outcome(
         return OpenOutcome::New;
     }
     let (directory, boot) = now;
-    let Some(manifest) = manifest else { return new_actor(RotationReason::IdentityLost) };
+    let Some(manifest) = manifest else { return new_actor(RotationReason::ManifestLost) };
     let unsynced = manifest.durability == Durability::Os && manifest.shutdown == Shutdown::Open;
     if dir_scan.poisoned {
         new_actor(RotationReason::Poisoned)
     } else if manifest.directory == BACKUP {
-        new_actor(if condition == Condition::Corrupt { RotationReason::Damage } else { RotationReason::Restored })
+        new_actor(if condition == Condition::Corrupt { RotationReason::Corruption } else { RotationReason::Restored })
     } else if manifest.directory != directory && !broken(Mutation::ReuseActorAfterWipe) {
         new_actor(RotationReason::Copied)
     } else if condition == Condition::Corrupt {
-        new_actor(RotationReason::Damage)
+        new_actor(RotationReason::Corruption)
     } else if unsynced && manifest.boot != boot {
         new_actor(RotationReason::MachineRestart)
     } else if condition == Condition::Torn {

@@ -52,7 +52,8 @@ pub enum OpenOutcome {
 #[serde(rename_all = "snake_case")]
 pub enum RotationReason {
     /// Durable records or segments are missing or corrupt. All clocks are reset.
-    Damage,
+    #[serde(rename = "damage")]
+    Corruption,
     /// A write or sync failed in the last process, or an earlier repair was interrupted. All clocks are reset.
     Poisoned,
     /// The directory is a file-level copy of another one. All clocks are reset.
@@ -61,7 +62,8 @@ pub enum RotationReason {
     /// bootstrap.
     Restored,
     /// The manifest is missing, corrupt or older than the log. All clocks are reset.
-    IdentityLost,
+    #[serde(rename = "identity_lost")]
+    ManifestLost,
     /// The machine rebooted while the log was open without `fsync`. The end of the log may be lost, but clocks and data
     /// still agree, so the clocks are kept.
     MachineRestart,

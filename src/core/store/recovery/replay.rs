@@ -158,7 +158,7 @@ impl<D: Disk> Recovery<D> {
                 return Err(RecoveryError::Retry(VerifyLevel::ResetClocks, OpenError::Disk(incomplete(&sealed))));
             }
             if !intact {
-                self.findings.push(Finding::of_segment(FindingKind::DamagedKeyFile, sealed.segment));
+                self.findings.push(Finding::of_segment(FindingKind::CorruptKeyFile, sealed.segment));
             }
             self.findings.extend(decoded.findings.iter().cloned());
             if missing.is_some() {

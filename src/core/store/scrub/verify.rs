@@ -37,7 +37,7 @@ impl SealedFrames {
         let segment = sealed.segment;
         let finding = |kind, span: &Span| Finding { kind, segment, offset: span.offset, bytes: span.bytes };
         let unreadable = scan.unreadable.iter().map(|span| finding(FindingKind::UnreadableBytes, span));
-        let bad = scan.bad.iter().map(|span| finding(FindingKind::DamagedBytes, span));
+        let bad = scan.bad.iter().map(|span| finding(FindingKind::CorruptBytes, span));
         Ok(SealedFrames { findings: unreadable.chain(bad).collect(), frames: scan.frames })
     }
 

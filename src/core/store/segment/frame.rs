@@ -13,11 +13,8 @@ use std::borrow::Cow;
 const BOUND_FROM: usize = 8;
 const ASSOCIATED_DATA_BYTES: usize = 4 + FRAME_HEADER_BYTES - BOUND_FROM;
 
-/// Format of a frame with an unencoded payload. Its flags are 0.
-const FORMAT_PLAIN: u8 = 1;
-
-/// Format of a frame whose flags describe the payload's encoding.
-const FORMAT_ENCODED: u8 = 2;
+/// The current format version.
+const FORMAT: u8 = 1;
 
 /// The position of a frame. It is part of the checksum, so a misdirected or stale frame fails verification.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -105,11 +102,7 @@ impl FrameHeader {
 
     /// Returns the payload's encoding, or `None` if this version does not support it.
     fn encoding(&self) -> Option<Encoding> {
-        match self.format {
-            FORMAT_PLAIN => (self.flags == 0).then_some(Encoding::PLAIN),
-            FORMAT_ENCODED => Encoding::of_flags(self.flags),
-            _ => None,
-        }
+        Encoding::of_flags(self.flags).filter(|_| self.format == FORMAT)
     }
 }
 
@@ -171,11 +164,10 @@ fn put_frame(
 ) -> RecordLocation {
     let Stored { encoding, bytes } = payload;
     let (start, length) = (out.len(), frame_bytes(payload.stored_bytes()));
-    let format = if *encoding == Encoding::PLAIN { FORMAT_PLAIN } else { FORMAT_ENCODED };
     out.reserve(length);
     out.extend_from_slice(&(payload.stored_bytes() as u32).to_le_bytes());
     out.extend_from_slice(&[0; 4]);
-    out.extend_from_slice(&[format, kind]);
+    out.extend_from_slice(&[FORMAT, kind]);
     out.extend_from_slice(&encoding.flags().to_le_bytes());
     out.extend_from_slice(&sequence.0.to_le_bytes());
     out.extend_from_slice(&durable_before.0.to_le_bytes());
@@ -263,7 +255,7 @@ fn kind_of(body: &Body) -> u8 {
     match body {
         Body::Object { .. } => 1,
         Body::Join { .. } => 2,
-        Body::Void { .. } => 3,
+        Body::Abort { .. } => 3,
         Body::Hint(_) => 4,
         Body::HintDone { .. } => 5,
         Body::Complete => 6,
@@ -302,11 +294,11 @@ mod tests {
 
     #[test]
     fn frame_round_trips() {
-        for (compression, format) in [(Compression::None, FORMAT_PLAIN), (Compression::Lz4, FORMAT_ENCODED)] {
+        for (compression, flags) in [(Compression::None, 0), (Compression::Lz4, 1)] {
             let (record, bytes) = frame_ref(compression);
             let frame = verify(POSITION, &bytes).unwrap();
-            let FrameHeader { sequence, durable_before, format: found, .. } = frame.header;
-            assert_eq!((sequence, durable_before, found), (Sequence(4), Sequence(2), format));
+            let FrameHeader { sequence, durable_before, flags: found, .. } = frame.header;
+            assert_eq!((sequence, durable_before, found), (Sequence(4), Sequence(2), flags));
             assert_eq!(frame.record(&codec(Compression::None)), Ok(record));
             assert_eq!(bytes.len() % FRAME_ALIGNMENT, 0);
         }
@@ -358,7 +350,7 @@ mod tests {
 
     #[test]
     fn unknown_format_or_flags_are_not_reported_as_corruption() {
-        for (at, value, format) in [(8, 3, 3), (10, 1, 1), (11, 1, 1)] {
+        for (at, value, format) in [(8, 2, 2), (8, 3, 3), (10, 3, FORMAT)] {
             let (_, mut bytes) = frame_ref(Compression::None);
             bytes[at] = value;
             let sum = checksum(POSITION, &bytes).to_le_bytes();
@@ -369,7 +361,7 @@ mod tests {
         bytes[10] |= 0x40;
         let sum = checksum(POSITION, &bytes).to_le_bytes();
         bytes[4..8].copy_from_slice(&sum);
-        assert_eq!(verify(POSITION, &bytes), Err(FrameError::UnknownFormat(FORMAT_ENCODED)));
+        assert_eq!(verify(POSITION, &bytes), Err(FrameError::UnknownFormat(FORMAT)));
     }
 
     #[test]

@@ -6,7 +6,9 @@ use crate::store::format::bytes::{u32_at, u64_at};
 /// Size of the header that precedes a segment's first frame.
 pub(crate) const SEGMENT_HEADER_BYTES: usize = 64;
 
-const MAGIC: &[u8; 8] = b"DUNLINSG";
+const MAGIC: &[u8; 8] = b"DUNLINLG";
+/// The magic number of pre-release segments. It is recognized so that they are not quarantined as corrupt.
+const PRE_RELEASE_MAGIC: &[u8; 8] = b"DUNLINSG";
 const FORMAT: u32 = 1;
 const CHECKSUM_AT: usize = 60;
 
@@ -51,6 +53,8 @@ pub(crate) enum HeaderError {
     Corrupt,
     /// The header is intact but has an unsupported format version.
     UnknownFormat(u32),
+    /// The header is intact but was written by a pre-release version.
+    PreRelease,
 }
 
 impl SegmentHeader {
@@ -73,8 +77,11 @@ impl SegmentHeader {
 
     /// Parses and verifies the header of segment number `segment`.
     pub(crate) fn decode(bytes: &[u8], segment: u32) -> Result<SegmentHeader, HeaderError> {
-        let intact =
-            bytes.starts_with(MAGIC) && u32_at(bytes, CHECKSUM_AT) == bytes.get(..CHECKSUM_AT).map(crc32c::crc32c);
+        let checksum_matches = u32_at(bytes, CHECKSUM_AT) == bytes.get(..CHECKSUM_AT).map(crc32c::crc32c);
+        if checksum_matches && bytes.starts_with(PRE_RELEASE_MAGIC) {
+            return Err(HeaderError::PreRelease);
+        }
+        let intact = checksum_matches && bytes.starts_with(MAGIC);
         match u32_at(bytes, 8) {
             Some(FORMAT) if intact => {}
             Some(format) if intact => return Err(HeaderError::UnknownFormat(format)),

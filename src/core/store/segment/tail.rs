@@ -78,7 +78,7 @@ fn entry_of(sequence: Sequence, record: &Record, location: RecordLocation) -> Op
     let (key, kind, entry_hash) = match &record.body {
         Body::Object { key, object, .. } => (key, kind_of(object), entry_hash(key, &object.versions)),
         Body::Hint(hint) => (&hint.key, EntryKind::Hint, 0),
-        Body::Join { .. } | Body::Void { .. } | Body::HintDone { .. } => return None,
+        Body::Join { .. } | Body::Abort { .. } | Body::HintDone { .. } => return None,
         Body::Complete | Body::Reset { .. } | Body::Drop => return None,
     };
     let RecordLocation { offset, length, .. } = location;

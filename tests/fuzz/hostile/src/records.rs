@@ -57,7 +57,7 @@ fn directory(frames: &[u8]) -> Arc<SimDisk> {
 }
 
 fn header() -> Vec<u8> {
-    let mut bytes = b"DUNLINSG".to_vec();
+    let mut bytes = b"DUNLINLG".to_vec();
     bytes.extend(1u32.to_le_bytes());
     bytes.extend(SEGMENT.to_le_bytes());
     bytes.extend(GENERATION.to_le_bytes());
