@@ -3,7 +3,7 @@
 use super::run_config::{Encoding, Fault, NetworkFaults, RunConfig, Survivors};
 use clap::Args;
 use dunlin_core::base::Random;
-use dunlin_core::node::NodeConfig;
+use dunlin_core::node::{ActorGcMode, NodeConfig};
 use dunlin_core::store::Durability;
 use std::fmt;
 use std::str::FromStr;
@@ -46,7 +46,7 @@ pub enum Part {
     LayoutChanges,
     /// Permanent node failures during layout changes.
     Deaths,
-    /// Requests for actor GC.
+    /// Actor GC.
     ActorGc,
     /// Policy changes.
     PolicyChanges,
@@ -107,7 +107,7 @@ impl Part {
                 (config.initial_nodes, config.max_replicas) = (config.nodes, config.replicas);
             }
             Part::Deaths => config.deaths = false,
-            Part::ActorGc => config.actor_gc_requests = None,
+            Part::ActorGc => (config.actor_gc_requests, config.actor_gc) = (None, ActorGcMode::Never),
             Part::PolicyChanges => config.policy_changes = None,
             Part::Compaction => config.compaction = None,
             Part::Scrub => config.scrub = None,

@@ -266,7 +266,7 @@ impl RunConfig {
             scrub: None,
             layout_changes: None,
             actor_gc_requests: None,
-            actor_gc: ActorGcMode::OnRequest,
+            actor_gc: ActorGcMode::Never,
             deaths: false,
             policy_changes: None,
             max_replicas: replicas,
@@ -289,6 +289,7 @@ impl RunConfig {
         config.draw_durability(&mut fork.fork());
         config.draw_large_values(&mut fork.fork());
         config.draw_hint_bytes(&mut fork.fork());
+        config.draw_node_config(&mut fork.fork());
         config
     }
 
@@ -390,6 +391,22 @@ impl RunConfig {
         }
     }
 
+    /// Draws the actor GC mode, and gives about one run in four exactly the configuration that Dunlin ships with.
+    fn draw_node_config(&mut self, random: &mut Random) {
+        let shipped = NodeConfig::default();
+        if self.actor_gc_requests.is_some() {
+            self.actor_gc = pick(random, &[ActorGcMode::OnRequest, ActorGcMode::Automatic]);
+        } else if self.durability == Durability::Os {
+            // The settings reject actor GC without fsync.
+            self.actor_gc = ActorGcMode::Never;
+        } else if self.hint_bytes == shipped.hint_bytes && random.chance(0.5) {
+            self.actor_gc = shipped.actor_gc;
+            (self.page_objects, self.recent_dots) = (shipped.page_objects, shipped.recent_dots);
+        } else {
+            self.actor_gc = pick(random, &[ActorGcMode::Never, ActorGcMode::OnRequest]);
+        }
+    }
+
     /// Returns whether layout changes may change the replication factor.
     pub fn changes_replicas(&self) -> bool {
         self.max_replicas > self.replicas
@@ -403,23 +420,22 @@ impl RunConfig {
 
     /// Returns the configuration of the core for this run.
     pub fn node_config(&self) -> NodeConfig {
-        let (page_objects, recent_dots) = (self.page_objects, self.recent_dots);
-        // With one object per page, a bootstrap also reaches its rate limit.
-        let bootstrap_bytes_per_second =
-            if page_objects == 1 { SLOW_BOOTSTRAP_RATE } else { NodeConfig::default().bootstrap_bytes_per_second };
-        // With few recent dots, the version cache is tiny too. Writes then read the stored object, as they do with many
-        // keys.
-        let cached_versions = recent_dots.saturating_sub(2).min(NodeConfig::default().cached_versions);
-
-        NodeConfig {
-            page_objects,
-            recent_dots,
-            cached_versions,
-            bootstrap_bytes_per_second,
+        let mut config = NodeConfig {
+            page_objects: self.page_objects,
+            recent_dots: self.recent_dots,
             actor_gc: self.actor_gc,
             hint_bytes: self.hint_bytes,
             ..NodeConfig::default()
+        };
+        if self.page_objects == 1 {
+            // Make bootstraps reach their rate limit too.
+            config.bootstrap_bytes_per_second = SLOW_BOOTSTRAP_RATE;
         }
+        if self.recent_dots < NodeConfig::default().recent_dots {
+            // With a tiny version cache, writes read the stored object, as they do when there are many keys.
+            config.cached_versions = self.recent_dots.saturating_sub(2);
+        }
+        config
     }
 
     /// Returns whether the run has no faults and no cluster changes, so that every request must succeed.

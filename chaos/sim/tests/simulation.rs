@@ -1,6 +1,11 @@
 //! Runs a few seeds with every test run. Use `chaos sim --seeds` to run more.
 
-use dunlin_sim::{Counters, DunlinMachine, Part, Reduction, Report, Verbosity, missing_coverage, run, run_reduced};
+use dunlin_core::base::Random;
+use dunlin_core::node::{ActorGcMode, NodeConfig};
+use dunlin_core::store::Durability;
+use dunlin_sim::{
+    Counters, DunlinMachine, Fault, Part, Reduction, Report, RunConfig, Verbosity, missing_coverage, run, run_reduced,
+};
 
 fn report(seed: u64) -> Report {
     run(seed, &DunlinMachine::build, Verbosity::Quiet)
@@ -109,4 +114,31 @@ fn first_60_seeds_cover_the_common_protocol_paths() {
     (0..60).for_each(|seed| counters.merge(&report(seed).counters));
     // These seeds are fixed, so they need no margin for chance and must cover as much as 100 arbitrary seeds.
     assert_eq!(missing_coverage(&counters, 100), Vec::<&str>::new(), "seen:\n{counters}");
+}
+
+#[test]
+fn a_fifth_of_the_seeds_run_the_shipped_node_configuration_with_every_fault() {
+    let draws = (0..500).map(|seed| RunConfig::draw(&mut Random::from_seed(seed)));
+    let is_shipped =
+        |run: &RunConfig| run.node_config() == NodeConfig::default() && run.durability == Durability::Fsync;
+    let shipped: Vec<RunConfig> = draws.filter(is_shipped).collect();
+    assert!(shipped.len() >= 100, "only {} of 500 seeds use the default configuration", shipped.len());
+    for fault in Fault::ALL {
+        assert!(shipped.iter().any(|run| run.faults.contains(&fault)), "{fault:?}");
+    }
+    assert!(shipped.iter().any(|run| run.layout_changes.is_some()));
+}
+
+#[test]
+fn every_actor_gc_mode_is_drawn_and_only_with_valid_settings() {
+    let draws: Vec<RunConfig> = (0..500).map(|seed| RunConfig::draw(&mut Random::from_seed(seed))).collect();
+    for mode in [ActorGcMode::Never, ActorGcMode::OnRequest, ActorGcMode::Automatic] {
+        assert!(draws.iter().any(|run| run.actor_gc == mode), "{mode:?}");
+    }
+    for run in draws {
+        match run.actor_gc {
+            ActorGcMode::Never => assert_eq!(run.actor_gc_requests, None),
+            ActorGcMode::OnRequest | ActorGcMode::Automatic => assert_eq!(run.durability, Durability::Fsync),
+        }
+    }
 }
