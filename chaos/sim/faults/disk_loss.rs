@@ -82,7 +82,7 @@ pub(super) fn may_lose_disk(world: &mut World) -> bool {
 ///
 /// No earlier write is guaranteed to survive. Clients lose their tokens, because the operator replaces the token
 /// secret (docs/guide/backup.md).
-fn restore_cluster(world: &mut World) {
+pub(crate) fn restore_cluster(world: &mut World) {
     world.cx.count("backup: whole cluster restored");
     world.nodes.count_disk_losses(MAX_DISK_LOSSES);
     for _ in 0..=world.clients.oracle().replicas() {

@@ -14,6 +14,7 @@ mod scheduler;
 mod survivors;
 
 pub(crate) use actor_gc::ActorGcOperator;
+pub(crate) use disk_loss::restore_cluster;
 pub(crate) use layouts::LayoutOperator;
 pub(crate) use policies::PolicyOperator;
 pub(crate) use scheduler::FaultScheduler;

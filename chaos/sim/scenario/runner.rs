@@ -5,13 +5,14 @@ use super::{Scenario, letter};
 use crate::checkers::Property;
 use crate::config::RunConfig;
 use crate::engine::{Phase, Verbosity};
+use crate::faults::restore_cluster;
 use crate::machine::DunlinMachine;
-use crate::node::Death;
+use crate::node::{Death, SimNode};
 use crate::oracle::{WriteId, WriteKind, write_of};
 use crate::run::{CHECK_INTERVAL, Report, STARTUP_TIME, Simulation};
 use crate::workload::{RESPONSE_MARGIN, Workload};
 use dunlin_core::base::{Key, NodeId, Random, Time};
-use dunlin_core::replication::{Command, Options, Outcome, Quorum};
+use dunlin_core::replication::{Command, Options, Outcome, Quorum, Sloppiness};
 use dunlin_core::ring::{Layout, LayoutNode};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -119,6 +120,17 @@ impl<'a> Runner<'a> {
                 world.kill(*node);
                 world.nodes.wipe(*node);
             }
+            Step::BackUp => {
+                return if world.nodes.iter_mut().all(SimNode::back_up) {
+                    Ok(())
+                } else {
+                    Err("a backup failed".into())
+                };
+            }
+            Step::Restore if world.nodes.iter().all(|node| node.storage.machine().has_backup()) => {
+                restore_cluster(world)
+            }
+            Step::Restore => return Err("the cluster has no backup".into()),
             Step::Pause(nodes, duration) => nodes.iter().for_each(|node| world.pause(*node, *duration)),
             Step::Isolate(nodes) => world.transport.network().isolate(nodes, world.nodes.len()),
             Step::Heal => world.transport.network().heal_partitions(),
@@ -149,13 +161,17 @@ impl<'a> Runner<'a> {
         let (key, next) = (self.key_index(key), self.clients.len());
         let client = *self.clients.entry(client).or_insert(next);
         let kind = match action {
-            Action::Read(_) => None,
+            Action::Read(_) | Action::StrictRead(_) => None,
             Action::Delete => Some(WriteKind::Delete),
             Action::Write(_) | Action::RejectedWrite(_) => Some(WriteKind::Put),
         };
+        let mut options = Options::default();
+        if matches!(action, Action::StrictRead(_)) {
+            options.sloppiness = Sloppiness::Strict;
+        }
         let mut write = None;
         let response = self.call(node, |workload, request, now| {
-            let command = workload.scripted_request(client, key, kind, Options::default(), request, now);
+            let command = workload.scripted_request(client, key, kind, options, request, now);
             write = workload.write_of(request);
             command
         });
@@ -163,7 +179,7 @@ impl<'a> Runner<'a> {
             self.values.insert(write, value);
         }
         match (action, &response) {
-            (Action::Read(expected), _) => self.check_read(expected, response),
+            (Action::Read(expected) | Action::StrictRead(expected), _) => self.check_read(expected, response),
             (Action::Write(_) | Action::Delete, Some(Outcome::Written(_))) => Ok(()),
             (Action::RejectedWrite(_), Some(Outcome::Failed(failure))) if failure.nothing_written() => Ok(()),
             _ => Err(format!("the response is {response:?}")),

@@ -11,9 +11,12 @@ const EXAMPLES: &[&str] = &[
     "Ann cannot write red to apple at a.",
     "Ann deletes apple at a.",
     "Ann reads apple at a and sees red and green.",
+    "Ann strictly reads apple at a and sees red.",
     "b and c crash.",
     "b and c restart.",
     "b loses its disk.",
+    "The cluster is backed up.",
+    "The cluster is restored.",
     "b pauses for 30 seconds.",
     "a and b are isolated.",
     "The network heals.",
@@ -44,6 +47,8 @@ pub(super) enum Step {
     Crash(Vec<usize>),
     Restart(Vec<usize>),
     DiskLost(usize),
+    BackUp,
+    Restore,
     Pause(Vec<usize>, Duration),
     Isolate(Vec<usize>),
     Heal,
@@ -64,6 +69,8 @@ pub(super) enum Action {
     Delete,
     /// A read that must return exactly these values.
     Read(Vec<String>),
+    /// Like `Read`, with a strict quorum.
+    StrictRead(Vec<String>),
 }
 
 impl Step {
@@ -88,6 +95,11 @@ impl Step {
             [client, "reads", key, "at", node, "and", "sees", values @ ..] => {
                 request(client, key, node, Action::Read(values_of(values, "nothing")))?
             }
+            [client, "strictly", "reads", key, "at", node, "and", "sees", values @ ..] => {
+                request(client, key, node, Action::StrictRead(values_of(values, "nothing")))?
+            }
+            ["The", "cluster", "is", "backed", "up"] => Step::BackUp,
+            ["The", "cluster", "is", "restored"] => Step::Restore,
             [nodes @ .., "crash" | "crashes"] => Step::Crash(nodes_of(nodes)?),
             [nodes @ .., "restart" | "restarts"] => Step::Restart(nodes_of(nodes)?),
             [node, "loses", "its", "disk"] => Step::DiskLost(node_of(node)?),

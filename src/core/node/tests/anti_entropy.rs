@@ -359,6 +359,23 @@ fn replicas_with_equal_clocks_and_different_data_converge() {
     }
 }
 
+/// The data of a bootstrapping replica need not match its clock, so comparing it would raise a false alarm.
+#[test]
+fn bootstrapping_replica_sends_no_data_hash() {
+    let mut scene = Scene::of(3);
+    let [a, b, c] = scene.primaries();
+    written(scene.run(a, put("k", "1")));
+    scene.corrupt(a);
+    scene.wait(5_000_000);
+    let mut hashes = Vec::new();
+    for packet in [b, c].into_iter().flat_map(|peer| scene.packets(a, peer)) {
+        if let Message::AntiEntropy(AntiEntropyMessage::ClockQuery { clocks, .. }) = packet.message {
+            hashes.extend(clocks.iter().map(|entry| entry.data_hash));
+        }
+    }
+    assert!(!hashes.is_empty() && hashes.iter().all(Option::is_none), "{hashes:?}");
+}
+
 #[test]
 fn complete_replica_does_not_pull_from_a_bootstrapping_one() {
     let mut scene = Scene::of(3);

@@ -5,7 +5,7 @@ use crate::base::NodeId;
 use crate::causal::DotSet;
 use crate::control::{LiveLayouts, TransferMode};
 use crate::node::{NodeEvent, Transfer, TransferError};
-use crate::replication::{AntiEntropyMessage, Failure, Message, Options, Quorum, Sloppiness};
+use crate::replication::{AntiEntropyMessage, Failure, Message, Options, Outcome, Quorum, Sloppiness};
 use crate::ring::Layout;
 use crate::store::Body;
 use std::sync::Arc;
@@ -98,6 +98,21 @@ pub(super) fn read_uses_the_layout_whose_replicas_are_complete() {
         ["1"],
         "the read must query {from:?}, not the new owner"
     );
+}
+
+/// The leaving owner is a primary in the layout that the read started with, so its response is not a hint.
+#[test]
+fn strict_read_counts_no_hint_if_its_layout_ends_before_it_completes() {
+    let mut change = Move::new();
+    let [a, b] = change.kept;
+    written(change.scene.run(a, put("k", "1")));
+    change.scene.down(a, b);
+    let request = change.scene.command(a, get("k").with(strict));
+    assert_eq!(change.scene.outcome(request), None);
+    change.scene.set_layouts(a, LiveLayouts::single(Arc::clone(&change.after)));
+    change.scene.settle_without(&[b]);
+    let outcome = change.scene.outcome(request);
+    assert!(matches!(&outcome, Some(Outcome::Read(read)) if read.hinted == 0), "{outcome:?}");
 }
 
 /// A wiped node has lost its layouts too. In the first layout it is a fallback without hints, so it would return "not
