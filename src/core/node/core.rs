@@ -55,7 +55,7 @@ pub struct NodeOptions {
 pub struct NodeStatus {
     /// Number and total bytes of the hints held for each target node.
     pub hints: BTreeMap<NodeId, (u64, u64)>,
-    /// Partitions that do not count towards read quorums yet.
+    /// Partitions that do not count toward read quorums yet.
     pub bootstrapping: Vec<PartitionId>,
     /// Bootstrap progress by source node.
     pub transfers: BTreeMap<NodeId, Transfer>,
@@ -72,7 +72,7 @@ pub struct NodeStatus {
 pub struct PartitionReport {
     /// The partition clock.
     pub clock: DotSet,
-    /// Whether the replica counts towards read quorums.
+    /// Whether the replica counts toward read quorums.
     pub complete: bool,
     /// Order-independent hash of all keys and their live dots (data-hash rule).
     pub data_hash: u64,

@@ -442,7 +442,7 @@ impl Shard {
         self.sessions.bootstrap().progress()
     }
 
-    /// Returns the owned partitions that do not count towards read quorums yet.
+    /// Returns the owned partitions that do not count toward read quorums yet.
     pub(super) fn bootstrapping(&mut self) -> Vec<PartitionId> {
         let mut partitions = self.cx.owned_partitions();
         partitions.retain(|partition| !self.store.replica(*partition).is_healthy());

@@ -160,7 +160,7 @@ pub enum ReadReply {
     State(Filled),
     /// The state without values.
     Outline(Outline),
-    /// The response does not count towards R: the replica is bootstrapping, or it rejects the sender's layout version
+    /// The response does not count toward R: the replica is bootstrapping, or it rejects the sender's layout version
     /// (complete-replica rule).
     NotReady,
     /// The record could not be read. This never means "not found".

@@ -1,7 +1,7 @@
 //! The typed key-value API between a protocol front end (HTTP) and the core.
 //!
 //! ```text
-//!  GetRequest, PutRequest, ...  -->  KeyValueService  -->  CoreHandle  -->  shard drivers
+//!   GetRequest, WriteRequest, ... --> KeyValueService --> CoreHandle --> shard drivers
 //!                                     1. authorize the caller
 //!                                     2. verify context tokens
 //!                                     3. apply namespace defaults

@@ -64,7 +64,7 @@ impl AdmissionQueue {
         None
     }
 
-    /// Returns the next request that can start, with the queueing time deducted from its timeout. Skips cancelled
+    /// Returns the next request that can start, with the queueing time deducted from its timeout. Skips canceled
     /// requests.
     pub(super) fn next(&mut self, now: Time) -> Option<CoreRequest> {
         if !self.limiter.has_capacity() {
@@ -97,7 +97,7 @@ impl AdmissionQueue {
         }
     }
 
-    /// Drops queued requests whose clients have disconnected, because their values no longer count towards any memory
+    /// Drops queued requests whose clients have disconnected, because their values no longer count toward any memory
     /// limit.
     pub(super) fn remove_cancelled(&mut self) {
         self.waiting.retain(|_, queued| !queued.request.1.is_closed());

@@ -338,8 +338,8 @@ impl ShardDriver {
         inputs.extend(self.poll_disk_space());
     }
 
-    /// Speeds up housekeeping if the coming turn is not routine. While housekeeping is slow, also checks the disk
-    /// space.
+    /// Switches housekeeping to its short interval if an input is not routine, or a bootstrap or an actor rotation is
+    /// pending. On an idle shard, also checks the disk space, because the last check may be old.
     fn track_activity(&mut self, housekeeping: &mut HousekeepingTimer, inputs: &mut Vec<Input>) {
         if housekeeping.is_idle() {
             // Insert at the front, so that the first put after an idle period sees the current state.

@@ -353,7 +353,7 @@ fn unauthenticated_connections_cannot_block_joins_for_long() {
     });
     let d = cluster.serve_in(&cluster.path("d"), free_port_pair(), &["--join", &cluster.invite(&["--name", "d"])]);
     d.wait_for_log("retrying");
-    // The slots time out even though the idle connections stay open.
+    // The idle connections stay open, but their join attempts time out, so the issuer can admit `d`.
     a.wait_for_members(&["a", "d"]);
     drop(idle);
 }

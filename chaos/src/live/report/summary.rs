@@ -122,7 +122,8 @@ pub(crate) struct FailureReport {
     pub(crate) rejected: u64,
     /// Unexcused failures: the sum of `not_written`, `unknown` and `rejected`.
     pub(crate) other: u64,
-    /// Unexcused failures in `told` that had to be forwarded and whose key has a killed primary.
+    /// Unexcused failures, among those listed in `told`, of requests that had to be forwarded and whose key has a
+    /// killed primary.
     pub(crate) passed_on: u64,
     /// `other` as a fraction of all requests.
     pub(crate) other_share: f64,

@@ -211,8 +211,8 @@ impl LayoutState {
         follows(self.newest(), layout)
     }
 
-    /// Returns whether `node` is in no live version other than the newest. Nodes without that version do not wait for
-    /// it.
+    /// Returns whether `node` is absent from all live versions before the newest. Nodes that have not received the
+    /// newest version do not wait for such a node.
     fn is_newcomer(&self, node: NodeId) -> bool {
         let older = self.versions.len().saturating_sub(1);
         self.versions.iter().take(older).all(|layout| layout.node(node).is_none())

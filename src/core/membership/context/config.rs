@@ -38,7 +38,7 @@ pub struct DetectorConfig {
     /// The minimum suspicion timeout of a small cluster, in probe intervals. A lower value detects failures sooner but
     /// causes more false positives.
     pub suspicion_multiplier: u32,
-    /// The interval between full syncs with a random neighbour.
+    /// The interval between full syncs with a random neighbor.
     pub full_sync_interval: Duration,
     /// Whether the Lifeguard extensions are enabled.
     pub lifeguard: Lifeguard,

@@ -49,7 +49,7 @@ pub(crate) struct Context<'a> {
     /// The sender of the records being merged.
     pub(super) source: Option<NodeId>,
     pub(super) change: Change,
-    /// Whether the set of reachable members changed, so that neighbours must be chosen again.
+    /// Whether the set of reachable members changed, so that neighbors must be chosen again.
     pub(super) circle_changed: bool,
 }
 

@@ -32,7 +32,7 @@ impl FullSync {
         cx.set_timer(Timer::FullSync, cx.now + delay);
     }
 
-    /// Runs the periodic sync, with a random neighbour because a connection to it already exists.
+    /// Runs the periodic sync, with a random neighbor because a connection to it already exists.
     pub(crate) fn on_timer(cx: &mut Context<'_>, gossip: &mut Gossip) {
         cx.set_timer(Timer::FullSync, cx.now + cx.config.full_sync_interval);
         if let Some((node, _)) = cx.random.pick(gossip.neighbours()).copied() {

@@ -14,7 +14,7 @@ const MIN_RECORD_BYTES: usize = 32;
 /// A datagram counts as full after this many updates did not fit, which bounds the search in a long queue.
 const MAX_MISFITS: usize = 8;
 
-/// Age after which an update is left to full sync. By then every neighbour has received two messages.
+/// Age after which an update is left to full sync. By then every neighbor has received two messages.
 const LIFETIME: Duration = Duration::from_secs(4);
 
 /// Minimum number of sends before an update can expire by age.

@@ -13,13 +13,13 @@ use std::time::Duration;
 /// 20% packet loss; full sync covers the rest.
 const SENDS_PER_DOUBLING: u32 = 3;
 
-/// Maximum retransmissions: enough for all neighbours and for the nodes that chose this one as a far neighbour.
+/// Maximum retransmissions: enough for all neighbors and for the nodes that chose this one as a far neighbor.
 const MAX_SENDS: u32 = 12;
 
-/// Estimated upper bound on the nodes that chose this one as a far neighbour. The average is two.
+/// Estimated upper bound on the nodes that chose this one as a far neighbor. The average is two.
 const MAX_INBOUND_LINKS: usize = 4;
 
-/// Number of neighbours that a change is pushed to immediately. They forward it in turn, which reaches 94% of members
+/// Number of neighbors that a change is pushed to immediately. They forward it in turn, which reaches 94% of members
 /// within a few round trips. The rest receive it with the next pings.
 const PUSH_FANOUT: usize = 3;
 
@@ -33,7 +33,7 @@ pub(crate) struct Gossip {
     neighbours: Vec<(NodeId, Proximity)>,
     /// The last sequence number used.
     sequence: u64,
-    /// When a received change was last pushed to neighbours.
+    /// When a received change was last pushed to neighbors.
     last_forwarded: Option<Time>,
 }
 
@@ -59,12 +59,12 @@ impl Gossip {
         &self.neighbours
     }
 
-    /// Recomputes the neighbours from the reachable members.
+    /// Recomputes the neighbors from the reachable members.
     pub(crate) fn choose_neighbours(&mut self) {
         self.neighbours = self.roster().circle().neighbours(self.states.me());
     }
 
-    /// Returns whether `node` is a current neighbour or a reachable member.
+    /// Returns whether `node` is a current neighbor or a reachable member.
     pub(crate) fn is_in_contact(&self, node: NodeId) -> bool {
         self.neighbours.iter().any(|(neighbour, _)| *neighbour == node) || self.roster().is_reachable(node)
     }
@@ -96,7 +96,7 @@ impl Gossip {
         cx.effects.push(DetectorEffect::SendDatagram { to, bytes: writer.finish() });
     }
 
-    /// Pushes the changes made by the current input to some neighbours, or to all if this node is leaving.
+    /// Pushes the changes made by the current input to some neighbors, or to all if this node is leaving.
     pub(crate) fn push_changes(&mut self, cx: &mut Context<'_>) {
         if cx.change == Change::None || matches!(*cx.phase, Phase::New | Phase::Stopped) {
             return;
@@ -111,7 +111,7 @@ impl Gossip {
         }
         let mut targets = self.neighbours.clone();
         cx.random.shuffle(&mut targets);
-        // Far neighbours come first because they are less likely to have the change.
+        // Far neighbors come first because they are less likely to have the change.
         targets.sort_by_key(|(_, proximity)| *proximity == Proximity::Near);
         if cx.is_running() {
             targets.truncate(PUSH_FANOUT);

@@ -70,7 +70,7 @@ impl Suspicion {
         self.since = self.since + by;
     }
 
-    /// The first accuser is not a confirmation.
+    /// Returns how many members have confirmed the suspicion, not counting the one that raised it.
     fn confirmations(&self) -> usize {
         self.accusers.len().saturating_sub(1)
     }

@@ -1,10 +1,10 @@
-//! The gossip topology. Reachable members are arranged on a circle, and each monitors a few neighbours.
+//! The gossip topology. Reachable members are arranged on a circle, and each monitors a few neighbors.
 
 use crate::base::NodeId;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Number of near neighbours on each side. With six monitors, two can fail and the four that Lifeguard needs remain.
-/// Any two near neighbours also share at least two others, which can relay pings over existing connections.
+/// Number of near neighbors on each side. With six monitors, two can fail and the four that Lifeguard needs remain.
+/// Any two near neighbors also share at least two others, which can relay pings over existing connections.
 const NEAR: usize = 3;
 
 /// Number of links to distant members. They reduce the gossip diameter from n/6 hops to about log2(n).
@@ -15,12 +15,12 @@ const FAR: usize = 2;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Circle(Vec<NodeId>);
 
-/// The kind of link to a neighbour.
+/// The kind of link to a neighbor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Proximity {
     /// Both nodes probe each other and raise suspicions.
     Near,
-    /// The link only carries gossip. Suspicion is left to the member's near neighbours.
+    /// The link only carries gossip. Suspicion is left to the member's near neighbors.
     Far,
 }
 
@@ -53,7 +53,7 @@ impl Circle {
         })
     }
 
-    /// Returns a member's near neighbours. In a small cluster these are all other members.
+    /// Returns a member's near neighbors. In a small cluster these are all other members.
     pub(crate) fn near(&self, node: NodeId) -> impl Iterator<Item = NodeId> {
         let (Ok(at) | Err(at)) = self.find(position(node));
         let others = self.len().saturating_sub(1);
@@ -62,7 +62,7 @@ impl Circle {
         (1..=after).chain(self.len() - before..self.len()).filter_map(move |step| self.step(at, step))
     }
 
-    /// Returns a member's near and far neighbours.
+    /// Returns a member's near and far neighbors.
     pub(crate) fn neighbours(&self, node: NodeId) -> Vec<(NodeId, Proximity)> {
         let mut found: Vec<(NodeId, Proximity)> = self.near(node).map(|near| (near, Proximity::Near)).collect();
         for link in 0..FAR as u64 {

@@ -1,13 +1,13 @@
 //! The progress of one probe.
 
-/// Number of pings before a silent neighbour is suspected. Indirect pings accompany the third. At 5% packet loss, one
+/// Number of pings before a silent neighbor is suspected. Indirect pings accompany the third. At 5% packet loss, one
 /// ping in ten fails, and about one probe in a million.
 const PINGS: u32 = 4;
 
 /// Number of failed direct pings before indirect ones are sent.
 const DIRECT_PINGS: u32 = 2;
 
-/// A probe of one neighbour.
+/// A probe of one neighbor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Probe {
     sequence: u64,

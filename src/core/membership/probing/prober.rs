@@ -1,4 +1,4 @@
-//! Probes silent neighbours, first directly and then through other members, and relays probes for others.
+//! Probes silent neighbors, first directly and then through other members, and relays probes for others.
 
 use super::probe::{Next, Probe};
 use super::relay::{Relay, Relays};
@@ -35,7 +35,7 @@ impl Prober {
 
     /// Records that `node` is alive, which completes its probe and defers the next one.
     ///
-    /// One ping and ack serve both neighbours of a pair: the lower id pings, and the other does so only if that ping is
+    /// One ping and ack serve both neighbors of a pair: the lower id pings, and the other does so only if that ping is
     /// late. A node with poor local health keeps its own schedule, because only successful probes improve the score.
     pub(crate) fn on_alive(&mut self, cx: &mut Context<'_>, me: NodeId, node: NodeId) {
         let limit = silence_limit(cx.config, self.watch.len());
@@ -68,7 +68,7 @@ impl Prober {
         self.watch.get_mut(target)?.probe.as_mut()
     }
 
-    /// Starts or advances the probe of every neighbour that is due.
+    /// Starts or advances the probe of every neighbor that is due.
     pub(crate) fn run_due(&mut self, cx: &mut Context<'_>, gossip: &mut Gossip) {
         if !cx.is_running() {
             return;
@@ -92,7 +92,7 @@ impl Prober {
         }
     }
 
-    /// Sends ping requests to members that are near neighbours of both this node and the target.
+    /// Sends ping requests to members that are near neighbors of both this node and the target.
     fn ping_indirectly(&mut self, cx: &mut Context<'_>, gossip: &mut Gossip, target: NodeId, sequence: u64) {
         let circle = gossip.roster().circle();
         let own: Vec<NodeId> = circle.near(gossip.states().me()).collect();
@@ -107,7 +107,7 @@ impl Prober {
         }
     }
 
-    /// Suspects a near neighbour and pings it at once so that it can refute. A far neighbour is never suspected.
+    /// Suspects a near neighbor and pings it at once so that it can refute. A far neighbor is never suspected.
     fn fail_probe(&mut self, cx: &mut Context<'_>, gossip: &mut Gossip, node: NodeId, proximity: Proximity) {
         let limit = silence_limit(cx.config, self.watch.len());
         let Some(neighbour) = self.watch.get_mut(node) else { return };
@@ -180,8 +180,8 @@ impl Prober {
     }
 }
 
-/// Returns how long a neighbour may be silent before it is probed: one probe interval, or proportionally longer if
-/// there are more neighbours than one round covers.
+/// Returns how long a neighbor may be silent before it is probed: one probe interval, or proportionally longer if
+/// there are more neighbors than one round covers.
 fn silence_limit(config: &DetectorConfig, neighbours: usize) -> Duration {
     let (others, probes) = (neighbours.saturating_sub(1), config.probes_per_round.max(1));
     config.probe_interval * others.max(probes) as u32 / probes as u32

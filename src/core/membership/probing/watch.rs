@@ -1,11 +1,11 @@
-//! The probe schedule of this node's neighbours.
+//! The probe schedule of this node's neighbors.
 
 use super::probe::Probe;
 use crate::base::{NodeId, Random, Time};
 use crate::membership::members::Proximity;
 use std::time::Duration;
 
-/// A monitored neighbour.
+/// A monitored neighbor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Neighbour {
     pub(super) node: NodeId,
@@ -16,12 +16,12 @@ pub(super) struct Neighbour {
     pub(super) probe: Option<Probe>,
 }
 
-/// The monitored neighbours. There are few, so all searches are linear.
+/// The monitored neighbors. There are few, so all searches are linear.
 #[derive(Debug, Default)]
 pub(super) struct Watch(Vec<Neighbour>);
 
 impl Watch {
-    /// Replaces the neighbours, keeping the state of those that remain. New ones are due at a random time within
+    /// Replaces the neighbors, keeping the state of those that remain. New ones are due at a random time within
     /// `max_delay`, so that nodes that start together do not ping in lockstep.
     pub(super) fn set(
         &mut self,
@@ -50,12 +50,12 @@ impl Watch {
         self.0.iter_mut().find(|neighbour| neighbour.node == node)
     }
 
-    /// Returns when the next neighbour is due, or [`Time::NEVER`].
+    /// Returns when the next neighbor is due, or [`Time::NEVER`].
     pub(super) fn deadline(&self) -> Time {
         self.0.iter().map(|neighbour| neighbour.due).min().unwrap_or(Time::NEVER)
     }
 
-    /// Returns a neighbour that is due, if any.
+    /// Returns a neighbor that is due, if any.
     pub(super) fn due(&mut self, now: Time) -> Option<&mut Neighbour> {
         self.0.iter_mut().find(|neighbour| neighbour.due <= now)
     }

@@ -9,8 +9,8 @@ use crate::replication::AntiEntropyMessage;
 use std::collections::{BTreeMap, BTreeSet};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// One round in this many compares by partition regardless of digests. Sources expire their full-sync state when they
-/// are queried, and a hash collision cannot hide a difference forever.
+/// One anti-entropy round in this many compares every partition, even if the digests match. The query makes sources
+/// expire their full-sync state, and keeps a digest collision from hiding a difference forever.
 pub(crate) const ROUNDS_PER_QUERY: u32 = 32;
 
 #[derive(Debug, Default)]
@@ -67,8 +67,8 @@ impl ClockDigests {
         matches!(self, ClockDigests::Computed(own) if own.by_peer.get(&peer) == Some(&digest))
     }
 
-    /// Returns whether a digest sent to `peer` was pending. After a local change none is, and the next round queries
-    /// anyway.
+    /// Stops waiting for `peer` to respond to a digest, and returns whether a response was expected. Returns `false`
+    /// after a local change, because the next round then compares every partition anyway.
     pub(super) fn take_pending(&mut self, peer: NodeId) -> bool {
         match self {
             ClockDigests::Computed(digests) => digests.pending.remove(&peer),

@@ -52,7 +52,7 @@ pub enum Input {
     /// Compaction has copied these records. Afterwards the node no longer refers to their old locations. Reads in
     /// flight may still fail there, and are retried.
     Relocated(Vec<Relocation>),
-    /// Current records of these partitions, objects or hints, are corrupt. The partitions stop counting towards read
+    /// Current records of these partitions, objects or hints, are corrupt. The partitions stop counting toward read
     /// quorums, and no dot is allocated until [`super::Effect::RotateActor`] completes (clock-reset rule).
     Corrupted(BTreeSet<PartitionId>),
     /// Completes an `Effect::RotateActor`. It must follow the completions of all appends requested before that effect.

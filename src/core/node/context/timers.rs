@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Identifies a timer and the component that handles it. Timers that are due at the same time fire in this order.
 ///
-/// A timer whose subject no longer exists is ignored, so cancelling is optional. Command timers are cancelled anyway,
+/// A timer whose subject no longer exists is ignored, so canceling is optional. Command timers are canceled anyway,
 /// because thousands of them would accumulate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Timer {

@@ -387,7 +387,7 @@ impl Write {
 
 /// Rejects a write whose contexts show that the cluster or this node's store has been rolled back.
 fn check_contexts(cx: &mut Context, replica: Option<&Replica>, seen: &DotSet, visible: &DotSet) -> Result<(), Failure> {
-    // A GC watermark above the current epoch predates a cluster restore, and would supersede versions nobody has read.
+    // A GC watermark above the current epoch predates a cluster restore, and would supersede unread versions.
     let epoch = cx.view.layouts.newest().epoch.min(cx.me.actor.epoch());
     if seen.gc_watermark() > epoch && !broken(Mutation::ContextOfLater) {
         return Err(Failure::NotReady);

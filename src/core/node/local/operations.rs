@@ -42,7 +42,7 @@ pub(crate) enum Found {
     State(Key, Filled),
     /// The state without values, from the version cache. Only for a [`PeerRead`] that needs no values.
     Outline(Outline),
-    /// The replica stopped counting towards read quorums during the read.
+    /// The replica stopped counting toward read quorums during the read.
     NotReadable,
     /// The record could not be read. This must never be treated as "not found".
     Failed,

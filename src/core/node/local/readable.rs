@@ -4,7 +4,7 @@ use crate::ring::PartitionId;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// One flag per partition that shows whether the local replica counts towards read quorums (complete-replica rule).
+/// One flag per partition that shows whether the local replica counts toward read quorums (complete-replica rule).
 ///
 /// Each replica updates its flag from its own shard. Listings span all shards and read the flags.
 #[derive(Debug, Clone, Default)]

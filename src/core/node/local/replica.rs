@@ -103,7 +103,7 @@ impl Replica {
         self.is_complete() && !self.is_corrupt()
     }
 
-    /// Returns whether the replica counts towards read quorums and may coordinate (complete-replica rule).
+    /// Returns whether the replica counts toward read quorums and may coordinate (complete-replica rule).
     pub(crate) fn is_readable(&self) -> bool {
         self.is_healthy() || broken(Mutation::WipedCountsAtOnce) || broken(Mutation::ReadUnsynced)
     }

@@ -2,7 +2,7 @@
 //!
 //! Recovery takes three inputs from the driver:
 //!
-//! 1. `Corrupted`: the partitions stop counting towards read quorums, dot allocation stops, and the node requests a new
+//! 1. `Corrupted`: the partitions stop counting toward read quorums, dot allocation stops, and the node requests a new
 //!    actor.
 //! 2. `ActorRotated`: the partitions' clocks are reset, and they bootstrap from the other replicas.
 //! 3. `Lost`: the corrupt records are discarded, as implemented here.

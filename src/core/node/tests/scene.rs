@@ -664,7 +664,7 @@ impl Scene {
         self.test_node(at).node.status()
     }
 
-    /// Returns whether all of the node's replicas count towards read quorums.
+    /// Returns whether all of the node's replicas count toward read quorums.
     pub(super) fn is_complete(&mut self, at: NodeId) -> bool {
         self.test_node(at).node.status().bootstrapping.is_empty()
     }

@@ -135,7 +135,7 @@ pub struct TransferLink {
     /// The receiving node.
     #[serde(with = "as_text")]
     pub to: NodeId,
-    /// The number of partition copies.
+    /// The number of partitions that `from` sends to `to`.
     pub partitions: usize,
     /// Their size in bytes, if known.
     pub bytes: Option<u64>,

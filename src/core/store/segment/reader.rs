@@ -214,8 +214,9 @@ impl<D: Disk> Reader<D> {
         segments.marker = Marker::Permanent;
     }
 
-    /// Clears the `checked` suspects of a segment and notes that the records at the `lost` offsets are no longer
-    /// needed. Removes the marker file when no suspects remain.
+    /// Records the result of verifying a segment: the `checked` offsets are no longer suspected of corruption, and the
+    /// records at the `lost` offsets are no longer needed. Removes the `needs-verification` marker when no suspected
+    /// records remain.
     pub(crate) fn resolve_suspects(
         &self,
         segment: u32,

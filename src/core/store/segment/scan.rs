@@ -121,7 +121,7 @@ impl<'a, D: Disk> Window<'a, D> {
         Window { disk, file, limit, start: 0, bytes: Vec::new(), unreadable: Vec::new() }
     }
 
-    /// Decodes the record of `framed`. Returns `None` if it fails verification or decoding.
+    /// Decodes the record at `frame_ref`. Returns `None` if it fails verification or decoding.
     pub(crate) fn record(
         &mut self,
         codec: &Codec,
