@@ -48,7 +48,7 @@ replay seed:
 mutants:
     cargo run --release -p chaos --no-default-features -- mutants
 
-# Run a fault scenario against real node processes
+# Run a fault scenario against real node processes (run `cargo build --release` first)
 live scenario duration="60s" seed="1":
     cargo run --release -p chaos -- live --scenario {{scenario}} --duration {{duration}} --seed {{seed}}
 
