@@ -44,7 +44,7 @@ struct Shared {
 /// Reads every key in `history` with the default quorum and checks its values. Requires a `LocalSet`.
 pub(super) async fn verify(client: Client, history: WriteHistory) -> Result<Verification, String> {
     let keys = history.keys().collect();
-    let state = Rc::new(Shared { client, history: history, keys, next: Cell::default(), result: RefCell::default() });
+    let state = Rc::new(Shared { client, history, keys, next: Cell::default(), result: RefCell::default() });
     let readers: Vec<_> = (0..READERS).map(|_| spawn_local(read_some(Rc::clone(&state)))).collect();
     for reader in readers {
         reader.await.map_err(|error| error.to_string())?;

@@ -90,7 +90,7 @@ impl Cluster {
 
     /// Returns a client that shares this client's connections but uses a different retry policy.
     pub fn with_retry_policy(&self, retry: RetryPolicy) -> Cluster {
-        Cluster { shared: Arc::clone(&self.shared), retry: retry }
+        Cluster { shared: Arc::clone(&self.shared), retry }
     }
 
     /// Reads all values of a key.

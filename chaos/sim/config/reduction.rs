@@ -3,7 +3,8 @@
 use super::run_config::{Encoding, Fault, NetworkFaults, RunConfig, Survivors};
 use clap::Args;
 use dunlin_core::base::Random;
-use dunlin_core::node::{ActorGcMode, NodeConfig};
+use dunlin_core::control::ActorGcMode;
+use dunlin_core::node::NodeConfig;
 use dunlin_core::store::Durability;
 use std::fmt;
 use std::str::FromStr;

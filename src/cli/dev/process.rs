@@ -41,7 +41,7 @@ impl Processes {
             let child = spawn(node).map_err(|error| format!("cannot start {}: {error}", node.name))?;
             monitors.spawn(monitor(node.clone(), child, stopped.clone(), report.clone()));
         }
-        Ok(Self { exits, stop, monitors: monitors })
+        Ok(Self { exits, stop, monitors })
     }
 
     /// Waits for the next unexpected exit. Never returns once all processes have exited.
