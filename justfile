@@ -45,8 +45,8 @@ replay seed:
     cargo run --release -p chaos -- sim --seed {{seed}}
 
 # Check that the tests detect each deliberate bug
-mutants:
-    cargo run --release -p chaos --no-default-features -- mutants
+mutants *args:
+    cargo run --release -p chaos --no-default-features -- mutants {{args}}
 
 # Run a fault scenario against real node processes (run `cargo build --release` first)
 live scenario duration="60s" seed="1":

@@ -195,8 +195,8 @@ fn list() -> ExitCode {
     example_steps().for_each(|sentence| text += &format!("  {sentence}\n"));
     text += "Properties that the simulator checks:\n";
     Property::ALL.iter().for_each(|(_, name, check)| text += &format!("  {name:<30} {check}\n"));
-    text += "Mutations (chaos mutants):\n";
-    Mutation::ALL.iter().for_each(|(_, name, rule)| text += &format!("  {name:<30} {rule}\n"));
+    text += "Mutation hooks (chaos mutants, which also applies chaos/mutants/*.patch):\n";
+    Mutation::ALL.iter().for_each(|(_, name, rule, _)| text += &format!("  {name:<30} {rule}\n"));
     match std::io::stdout().write_all(text.as_bytes()) {
         // A broken pipe is normal, for example with `chaos list | head`.
         Err(error) if error.kind() != ErrorKind::BrokenPipe => {

@@ -133,7 +133,7 @@ impl DunlinMachine {
     /// Returns the actor for a store that needs a new one.
     fn actor_for(&mut self, boot: &BootOptions) -> Actor {
         let first = *self.first_actor.get_or_insert(boot.actor);
-        let random = if broken(Mutation::ReuseActorAfterWipe) { first } else { boot.actor };
+        let random = if broken(Mutation::ReuseActor) { first } else { boot.actor };
         Actor::from_random(boot.view.layouts.newest().epoch, random)
     }
 

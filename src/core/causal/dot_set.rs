@@ -102,7 +102,7 @@ impl DotSet {
 
     fn contains_explicitly(&self, dot: Dot) -> bool {
         self.of(dot.actor).is_some_and(|counters| {
-            if broken(Mutation::BaseOverclaim) {
+            if broken(Mutation::IgnoreClockGaps) {
                 return dot.counter <= counters.highest();
             }
             counters.contains(dot.counter)

@@ -1,7 +1,7 @@
 //! The state of one key: its live versions and its causal context.
 
 use super::{Actor, Dot, DotSet};
-use crate::base::{HybridTime, Key, Mutation, WallTime, broken};
+use crate::base::{HybridTime, Key, WallTime};
 use bytes::Bytes;
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
@@ -158,7 +158,7 @@ impl Filled {
     /// of the clock, and a delete that no other replica has seen must not take effect without its own dot.
     pub fn strip(self, clock: &DotSet) -> Object {
         let mut residual = self.context.compact_difference(clock);
-        if self.versions.is_empty() && !residual.is_empty() && !broken(Mutation::DeleteForgetsDot) {
+        if self.versions.is_empty() && !residual.is_empty() {
             let real = self.context.iter().filter(|(actor, _)| *actor != Actor::GC_WATERMARK);
             real.for_each(|(actor, counters)| residual.insert_all(actor, counters));
         }

@@ -1,8 +1,8 @@
 //! Context tokens, which clients pass from a read to a write. They are opaque, authenticated and bound to one key.
 
 use super::{Actor, Dot, DotSet, Intervals};
+use crate::base::Key;
 use crate::base::varint::{put_varint, take_u64, take_varint};
-use crate::base::{Key, Mutation, broken};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use std::fmt;
@@ -116,7 +116,7 @@ impl Token {
             blake3::Hash::from_bytes(wide)
         };
         let verified = secrets.iter().any(|secret| padded(&secret.tag(key, body)) == padded(tag));
-        if !verified && !broken(Mutation::TokenNotVerified) {
+        if !verified {
             return Err(TokenError::Forged);
         }
         decode(body).ok_or(TokenError::Malformed)
@@ -222,15 +222,10 @@ mod tests {
     }
 
     #[test]
-    fn mutation_token_not_verified_is_detected() {
+    fn token_signed_with_another_secret_is_rejected() {
         let text =
             Token { context: DotSet::EMPTY, live_hash: 1 }.sign(&TokenSecret::new([2; 32]), &key("a"), &DotSet::EMPTY);
-        let open = || Token::verify(&[TokenSecret::new([1; 32])], &key("a"), &text);
-        assert_eq!(open(), Err(TokenError::Forged));
-        crate::base::mutation::activate(Some(Mutation::TokenNotVerified));
-        let opened = open();
-        crate::base::mutation::activate(None);
-        assert!(opened.is_ok(), "the mutation had no effect");
+        assert_eq!(Token::verify(&[TokenSecret::new([1; 32])], &key("a"), &text), Err(TokenError::Forged));
     }
 
     #[test]

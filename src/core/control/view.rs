@@ -59,7 +59,7 @@ impl View {
 
     /// Returns the layout that reads use.
     pub fn layout(&self) -> &Arc<Layout> {
-        if broken(Mutation::ReadUnsynced) {
+        if broken(Mutation::ReadNewestLayout) {
             return self.layouts.newest();
         }
         self.layouts.reading()

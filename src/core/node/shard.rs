@@ -256,8 +256,8 @@ impl Shard {
     fn on_append_failed(&mut self, id: u64) {
         let Self { cx, store, .. } = self;
         let Some(failed) = store.on_append_failed(cx, id) else { return };
-        if !broken(Mutation::AppendFailMiddle) {
-            if !broken(Mutation::AppendFailKeepsSessions) {
+        if !broken(Mutation::FailOnlyOneAppend) {
+            if !broken(Mutation::FailedAppendKeepsSessions) {
                 self.sessions.abort_all(cx, store);
             }
             cx.push(Effect::Resume { shard: cx.me.shard });
@@ -282,7 +282,7 @@ impl Shard {
             ReadTag::AbsentKey(id) => self.sessions.on_local_key(cx, store, id, found.into_state().map(|(key, _)| key)),
             ReadTag::Residual => self.actor_gc.on_local_read(cx, partition, found),
             ReadTag::Expiry => {
-                if let Some(delete) = self.expiry.on_local_read(cx, store, partition, found) {
+                if let Some(delete) = self.expiry.on_local_read(cx, found) {
                     self.coordinator.start_write(cx, store, Origin::Internal, delete, Eligibility::Complete);
                 }
             }

@@ -1,6 +1,6 @@
 //! Selects the replicas for a key listing and merges their pages.
 
-use crate::base::{Key, Mutation, NodeId, broken};
+use crate::base::{Key, NodeId};
 use crate::ring::{Layout, PartitionId};
 use crate::store::{KeyPage, PageEnd};
 use std::collections::{BTreeMap, BTreeSet};
@@ -131,8 +131,7 @@ impl ListingTally {
     /// Merges the responses into one sorted page of at most `limit` keys, ending where the shortest response ends. A
     /// listed key has a version on some replica, but only a read can show that it still exists.
     pub fn merged(self, limit: usize) -> KeyPage {
-        let through = self.pages.iter().filter_map(|page| page.reach.through());
-        let end = if broken(Mutation::ListingSkips) { through.max() } else { through.min() }.cloned();
+        let end = self.pages.iter().filter_map(|page| page.reach.through()).min().cloned();
         let within = |key: &Key| end.as_ref().is_none_or(|end| key <= end);
         let keys: BTreeSet<&Key> = self.pages.iter().flat_map(|page| &page.keys).filter(|key| within(key)).collect();
         let cut = keys.len() > limit;
@@ -257,7 +256,8 @@ mod tests {
         assert!(!tally.is_complete());
     }
 
-    fn pages_are_merged() {
+    #[test]
+    fn merged_page_ends_where_the_shortest_response_ends() {
         let merged =
             |pages: Vec<KeyPage>, limit| ListingTally { pages, ..ListingTally::new(layout(1), 1) }.merged(limit);
         let (one, two) = (page(&["a", "c", "e"], Some("e")), page(&["b", "c", "x", "z"], None));
@@ -267,18 +267,5 @@ mod tests {
         assert_eq!(merged(vec![near, far], 9), page(&["a", "b", "c"], Some("c")));
         assert_eq!(merged(vec![two.clone(), page(&[], Some("a"))], 9), page(&[], Some("a")));
         assert_eq!(merged(vec![two.clone(), page(&["y"], None)], 9), page(&["b", "c", "x", "y", "z"], None));
-    }
-
-    #[test]
-    fn merged_page_ends_where_the_shortest_response_ends() {
-        pages_are_merged();
-    }
-
-    #[test]
-    fn mutation_listing_skips_is_detected() {
-        crate::base::mutation::activate(Some(Mutation::ListingSkips));
-        let outcome = std::panic::catch_unwind(pages_are_merged);
-        crate::base::mutation::activate(None);
-        assert!(outcome.is_err());
     }
 }

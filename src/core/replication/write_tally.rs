@@ -141,7 +141,8 @@ impl WriteTally {
 
     /// Returns whether every version has reached its quorum.
     pub fn is_enough(&self) -> bool {
-        let mut counted = self.rows.iter().filter(|row| !broken(Mutation::WriteNewestOnly) || self.is_newest(row));
+        let mut counted =
+            self.rows.iter().filter(|row| !broken(Mutation::WriteNewestLayoutOnly) || self.is_newest(row));
         counted.all(|row| self.acks_of(row) >= row.required)
     }
 
@@ -160,7 +161,7 @@ impl WriteTally {
     }
 
     fn acks_of(&self, row: &TallyRow) -> usize {
-        if broken(Mutation::CountHintHolderTwice) {
+        if broken(Mutation::CountFallbackTwice) {
             let primaries = self.copies.values().filter(|(_, copy)| *copy == CopyKind::Primary).count();
             return primaries + self.hint_acknowledgements;
         }
@@ -185,7 +186,7 @@ impl WriteTally {
         // Actor GC rotates the actor without a change of disk.
         let is_same_disk = |other: Actor| other == actor || other.successor(actor.epoch()) == actor;
         let may_be_newer = |other: Actor| !is_same_disk(other) && !self.in_order.contains(&(other, actor));
-        self.rebuilt_actors(node).any(may_be_newer) && !broken(Mutation::AckOldDisk)
+        self.rebuilt_actors(node).any(may_be_newer)
     }
 
     fn rebuilt_actors(&self, node: NodeId) -> impl Iterator<Item = Actor> {
@@ -308,16 +309,5 @@ mod tests {
         let mut tally = tally(1, Sloppiness::Sloppy);
         tally.acknowledge(A, Actor(9).successor(3), CopyKind::Primary, &[(A, Actor(9))]);
         assert!(tally.is_enough());
-    }
-
-    #[test]
-    fn mutation_count_hint_holder_twice_is_detected() {
-        crate::base::mutation::activate(Some(Mutation::CountHintHolderTwice));
-        let mut tally = tally(3, Sloppiness::Sloppy);
-        tally.acknowledge(B, Actor(2), CopyKind::Hint, &[]);
-        tally.acknowledge(B, Actor(2), CopyKind::Hint, &[]);
-        let acks = tally.acks();
-        crate::base::mutation::activate(None);
-        assert_ne!(acks, 1);
     }
 }

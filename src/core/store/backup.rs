@@ -9,8 +9,7 @@
 //! the files it lists stay until compaction deletes them. If a file disappears before it is linked or opened, the
 //! backup starts over. The node may also rebuild a corrupt key file, so a restore verifies all key files.
 
-use crate::base::Mutation;
-use crate::base::mutation::broken;
+use crate::base::{Mutation, broken};
 use crate::store::cipher::intact_keys;
 use crate::store::disk::files::{put_marker, sync_directory};
 use crate::store::format::manifest::{BACKUP, Manifest, ManifestState};

@@ -6,7 +6,6 @@ mod backup;
 mod compaction;
 mod corruption;
 mod flips;
-#[cfg(feature = "mutants")]
 mod mutants;
 mod power;
 mod restarts;

@@ -1,5 +1,6 @@
-//! Mutation tests: each enables a deliberate bug in the store and checks that a crash test fails. Requires the
-//! `mutants` feature.
+//! Mutation tests: each enables a deliberate bug in the store and checks that a crash test fails.
+//!
+//! `chaos mutants` finds each test by the name of its mutation.
 
 use crate::crash::{backup, compaction, corruption, power, states};
 use dunlin_core::base::Mutation;
@@ -17,91 +18,83 @@ fn assert_detected(mutation: Mutation, test: fn()) {
 }
 
 #[test]
-fn detects_skipped_directory_sync() {
+fn detects_skip_directory_sync() {
     assert_detected(Mutation::SkipDirectorySync, power::every_crash_keeps_acknowledged_writes);
-}
-
-#[test]
-fn crash_enumeration_detects_skipped_directory_sync() {
     assert_detected(Mutation::SkipDirectorySync, states::no_crash_state_loses_or_resurrects_data);
 }
 
 #[test]
-fn detects_acknowledgement_before_sync() {
-    assert_detected(Mutation::AnswerBeforeSync, states::no_crash_state_loses_or_resurrects_data);
-    assert_detected(Mutation::AnswerBeforeSync, power::every_crash_keeps_acknowledged_writes);
+fn detects_acknowledge_before_sync() {
+    assert_detected(Mutation::AcknowledgeBeforeSync, states::no_crash_state_loses_or_resurrects_data);
+    assert_detected(Mutation::AcknowledgeBeforeSync, power::every_crash_keeps_acknowledged_writes);
 }
 
 #[test]
-fn detects_retry_of_failed_sync() {
+fn detects_retry_failed_sync() {
     assert_detected(Mutation::RetryFailedSync, corruption::nothing_is_acknowledged_after_a_failed_sync);
 }
 
 #[test]
-fn detects_records_accepted_after_a_gap() {
-    assert_detected(Mutation::DiskNoPrefix, power::every_crash_keeps_acknowledged_writes);
+fn detects_replay_past_gap() {
+    assert_detected(Mutation::ReplayPastGap, power::every_crash_keeps_acknowledged_writes);
 }
 
 #[test]
-fn detects_counters_lost_at_restart() {
-    assert_detected(Mutation::CounterReuse, power::every_crash_keeps_acknowledged_writes);
+fn detects_reuse_counter() {
+    assert_detected(Mutation::ReuseCounter, power::every_crash_keeps_acknowledged_writes);
 }
 
 #[test]
-fn detects_counters_derived_from_pending_hints() {
+fn detects_counter_from_hints() {
     assert_detected(Mutation::CounterFromHints, power::every_crash_keeps_acknowledged_writes);
 }
 
 #[test]
-fn detects_truncation_at_first_corrupt_record() {
-    assert_detected(Mutation::TruncateAtFirstBadRecord, corruption::torn_tail_is_distinguished_from_earlier_corruption);
+fn detects_truncate_at_corruption() {
+    assert_detected(Mutation::TruncateAtCorruption, corruption::torn_tail_is_distinguished_from_earlier_corruption);
     assert_detected(
-        Mutation::TruncateAtFirstBadRecord,
+        Mutation::TruncateAtCorruption,
         corruption::every_flipped_byte_of_a_crashed_store_is_detected_or_harmless,
     );
 }
 
 #[test]
-fn detects_checksum_without_position() {
+fn detects_checksum_without_offset() {
     assert_detected(Mutation::ChecksumWithoutOffset, corruption::reader_rejects_a_misdirected_write);
 }
 
 #[test]
-fn detects_resurrected_keys_of_dropped_partition() {
-    assert_detected(Mutation::DropForgotten, compaction::every_crash_during_compaction_keeps_acknowledged_writes);
-    assert_detected(Mutation::DropForgotten, states::no_crash_state_loses_or_resurrects_data);
+fn detects_ignore_drop_record() {
+    assert_detected(Mutation::IgnoreDropRecord, compaction::every_crash_during_compaction_keeps_acknowledged_writes);
+    assert_detected(Mutation::IgnoreDropRecord, states::no_crash_state_loses_or_resurrects_data);
 }
 
 #[test]
-fn detects_copied_directory_that_keeps_its_actor() {
-    assert_detected(Mutation::ReuseActorAfterWipe, corruption::copied_directory_resets_its_clocks);
+fn detects_reuse_actor() {
+    assert_detected(Mutation::ReuseActor, corruption::copied_directory_resets_its_clocks);
 }
 
 #[test]
-fn detects_clock_kept_after_corruption() {
-    assert_detected(Mutation::DamageKeepClock, corruption::every_lost_file_is_detected);
-    assert_detected(Mutation::DamageSubtractLive, corruption::every_lost_file_is_detected);
+fn detects_keep_clock_after_corruption() {
+    assert_detected(Mutation::KeepClockAfterCorruption, corruption::every_lost_file_is_detected);
 }
 
 #[test]
-fn detects_tombstone_dropped_too_early() {
-    assert_detected(Mutation::CompactDropsDeletes, compaction::tombstone_is_kept_while_an_older_record_exists);
+fn detects_compaction_drops_tombstones() {
+    assert_detected(Mutation::CompactionDropsTombstones, compaction::tombstone_is_kept_while_an_older_record_exists);
 }
 
 #[test]
-fn detects_inputs_retired_before_output_is_durable() {
-    assert_detected(
-        Mutation::CompactBeforeDurable,
-        compaction::every_crash_during_compaction_keeps_acknowledged_writes,
-    );
+fn detects_compaction_skips_sync() {
+    assert_detected(Mutation::CompactionSkipsSync, compaction::every_crash_during_compaction_keeps_acknowledged_writes);
 }
 
 #[test]
-fn detects_copies_with_new_sequence_numbers() {
-    assert_detected(Mutation::CompactByPosition, compaction::copies_keep_their_sequence_numbers);
+fn detects_compaction_renumbers() {
+    assert_detected(Mutation::CompactionRenumbers, compaction::copies_keep_their_sequence_numbers);
 }
 
 #[test]
-fn detects_backup_of_unsynced_records() {
+fn detects_backup_unsynced() {
     assert_detected(Mutation::BackupUnsynced, backup::backup_holds_only_durable_records);
 }

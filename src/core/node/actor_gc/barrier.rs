@@ -1,6 +1,6 @@
 //! Waits until a shard has no work or hints left that could carry dots of older epochs.
 
-use crate::base::{Key, Mutation, broken};
+use crate::base::Key;
 use crate::node::context::{Context, Effect};
 use crate::node::local::LocalStore;
 use crate::store::Sequence;
@@ -61,6 +61,6 @@ impl Snapshot {
         let hints_delivered = self.last_hint.is_some_and(|last| store.hints().oldest().is_none_or(|hint| hint > last));
         self.keys.is_empty()
             && [oldest_request, store.loads().oldest(), store.oldest_append()].into_iter().all(is_later)
-            && (hints_delivered || broken(Mutation::SealIgnoresHints))
+            && hints_delivered
     }
 }

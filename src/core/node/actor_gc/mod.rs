@@ -13,7 +13,7 @@ mod barrier;
 mod provisional;
 mod residuals;
 
-use crate::base::{Mutation, NodeId, broken};
+use crate::base::NodeId;
 use crate::causal::{Actor, DotSet};
 use crate::control::ActorGcMode;
 use crate::node::context::{Context, Effect, NodeEvent, QueryId};
@@ -87,8 +87,7 @@ impl ActorGc {
         before: &BTreeMap<PartitionId, Owners>,
     ) {
         for (partition, owners) in agreeing {
-            let replicas = cx.replicas(partition).len();
-            let needed = if broken(Mutation::SealByMajority) { replicas / 2 } else { replicas - 1 };
+            let needed = cx.replicas(partition).len() - 1;
             if owners.len() < needed || !cx.is_replica(partition) {
                 continue;
             }
@@ -149,7 +148,7 @@ impl ActorGc {
                 && replica.pending_clock().older_than(epoch) == old_dots
                 && report.clock.older_than(epoch) == old_dots
                 && report.clock.gc_watermark() == clock.gc_watermark();
-            if (agrees || broken(Mutation::SealUnlevel)) && has_kept_actor(cx.view.layouts.newest(), from, actor) {
+            if agrees && has_kept_actor(cx.view.layouts.newest(), from, actor) {
                 self.agreeing.entry(report.partition).or_default().insert(from, (actor, boot_id, report.resets));
             }
         }
@@ -182,10 +181,9 @@ impl ActorGc {
             return;
         }
         let replica = store.replica(partition);
-        let is_healthy = replica.is_healthy() || broken(Mutation::SealCoversFilling);
-        if is_healthy
+        if replica.is_healthy()
             && epoch > replica.pending_clock().gc_watermark()
-            && (broken(Mutation::SealIgnoresLeftovers) || self.residuals.push(cx, store, partition, epoch))
+            && self.residuals.push(cx, store, partition, epoch)
         {
             let dots = DotSet::from_gc_watermark(epoch).difference(store.replica(partition).pending_clock());
             self.residuals.forget_partition(partition);
@@ -222,9 +220,8 @@ pub(crate) fn report_large_clocks(cx: &mut Context, store: &LocalStore) {
 
 /// Returns the epoch below which actors may be collected now.
 fn epoch_to_collect(cx: &Context) -> Option<u64> {
-    let layouts = &cx.view.layouts;
-    let layout = if broken(Mutation::SealUnclosed) { layouts.gc_layout() } else { layouts.closed_gc_layout() };
-    layout.filter(|layout| has_kept_actor(layout, cx.me.node, cx.me.actor)).map(|layout| layout.epoch)
+    let layout = cx.view.layouts.closed_gc_layout()?;
+    has_kept_actor(layout, cx.me.node, cx.me.actor).then_some(layout.epoch)
 }
 
 /// Returns whether `actor` is the one that `node` had when `layout` was proposed, or its successor for that epoch. In

@@ -22,7 +22,7 @@ pub(crate) use session::SyncKind;
 pub(crate) use sessions::SyncSessions;
 pub(crate) use source::SyncSource;
 
-use crate::base::{Mutation, NodeId, broken};
+use crate::base::NodeId;
 use crate::node::context::{AntiEntropyTimer, Context, NodeEvent, QueryId};
 use crate::node::local::LocalStore;
 use crate::node::rebalance::{Bootstrap, Rebalance, SourceState, is_bootstrap_paused};
@@ -200,7 +200,7 @@ impl AntiEntropy {
     ) -> Option<BTreeSet<PartitionId>> {
         // Each of the peer's shards responds separately, so the query stays open.
         let query = self.queries.get(&id).filter(|query| query.peer == from)?;
-        if query.revision != cx.view.layouts.revision && !broken(Mutation::StaleRound) {
+        if query.revision != cx.view.layouts.revision {
             return None;
         }
         let mut diverged = BTreeSet::new();

@@ -101,7 +101,7 @@ impl Session {
         let is_full_sync = matches!(kind, SyncKind::Bootstrap | SyncKind::Diverged);
         cx.emit(NodeEvent::AntiEntropyStarted);
         cx.emit(if is_full_sync { NodeEvent::AntiEntropyFullSync } else { NodeEvent::AntiEntropyByDots });
-        if broken(Mutation::JoinFirst) {
+        if broken(Mutation::JoinBeforeTransfer) {
             store.append(cx, partition, Body::Join { dots: missing.clone() }, Completion::None);
         }
         cx.timers.set(cx.now.time + cx.config.session_timeout, AntiEntropyTimer::Session(id));
@@ -196,14 +196,14 @@ impl Session {
         if response.source != self.source {
             return Err(TransferError::Restarted);
         }
-        if response.resets != self.report.resets && !broken(Mutation::SessionOutlivesVoid) {
+        if response.resets != self.report.resets {
             return Err(TransferError::ClockReset);
         }
         if response.failed {
             return Err(TransferError::Unreadable);
         }
         self.progress_at = now;
-        if broken(Mutation::LateJoinClock) {
+        if broken(Mutation::JoinNewerClock) {
             response.objects.iter().for_each(|object| self.report.clock.union(&object.state.context));
         }
         Ok(())
@@ -220,7 +220,7 @@ impl Session {
                 if !unknown_dots.is_empty() {
                     cx.emit(NodeEvent::AntiEntropyFullSync);
                     self.cursor = Cursor::FullSync(0);
-                } else if left.is_empty() || broken(Mutation::JoinOnBudget) {
+                } else if left.is_empty() {
                     self.stage = Stage::LastPage;
                 } else if left == *wanted {
                     return Err(TransferError::NoProgress);
@@ -231,8 +231,8 @@ impl Session {
             &Cursor::FullSync(from) => {
                 match next {
                     Some(next) if next <= from => return Err(TransferError::NoProgress),
-                    Some(next) if !broken(Mutation::JoinOnBudget) => self.cursor = Cursor::FullSync(next),
-                    _ => self.stage = Stage::LastPage,
+                    Some(next) => self.cursor = Cursor::FullSync(next),
+                    None => self.stage = Stage::LastPage,
                 }
                 if self.kind == SyncKind::Diverged {
                     // One of the clocks overstates its data, so a key's absence does not prove a delete (data-hash
@@ -240,7 +240,7 @@ impl Session {
                     objects.retain(|object| {
                         !object.state.versions.is_empty() || !object.state.context.is_subset(&self.report.clock)
                     });
-                } else if !broken(Mutation::NoAbsentKeys) {
+                } else if !broken(Mutation::IgnoreAbsentKeys) {
                     range = Some(HashRange { from, next });
                 }
             }
@@ -331,7 +331,7 @@ impl Session {
         // A GC watermark asserts that all data below it is present, so only a full sync can transfer one, and only to a
         // bootstrapping replica. A complete replica must first share its residual contexts (actor-GC rule).
         let has_everything = self.full_sync_from().is_some() && self.kind != SyncKind::Diverged;
-        let takes_watermark = has_everything && (!replica.is_complete() || broken(Mutation::SealByListing));
+        let takes_watermark = has_everything && !replica.is_complete();
         let limit = if takes_watermark { cx.view.layouts.oldest().epoch } else { 0 };
         let clock = self.report.clock.clone().cap_gc_watermark(limit.max(replica.pending_clock().gc_watermark()));
         let dots = clock.difference(replica.pending_clock());

@@ -3,7 +3,7 @@
 
 use super::recent_deletes::RecentDeletes;
 use super::reported_clocks::ReportedClocks;
-use crate::base::{Key, Mutation, NodeId, broken};
+use crate::base::{Key, NodeId};
 use crate::causal::{DotSet, Filled, Object};
 use crate::node::context::{Context, PageId};
 use crate::node::local::{Change, Commit, Found, HashRange, LocalStore, ReadTag};
@@ -98,9 +98,7 @@ impl SyncSource {
         match pull.full_sync_from {
             Some(from) => {
                 page.read_range(cx, store, id, from);
-                if !broken(Mutation::VanishedUnnamed) {
-                    self.add_deleted_keys(cx, store, &mut page, from, &pull.dots);
-                }
+                self.add_deleted_keys(cx, store, &mut page, from, &pull.dots);
             }
             None => page.read_dots(cx, store, id, &pull.dots),
         }

@@ -21,7 +21,7 @@ pub(crate) use rate_limiter::RateLimiter;
 pub use rate_limiter::transfer_cost;
 pub(crate) use timers::{AntiEntropyTimer, CoordinatorTimer, Timer};
 
-use crate::base::{Key, Mutation, NodeId, Nodes, Now, Random, Time, WallTime, broken};
+use crate::base::{Key, NodeId, Nodes, Now, Random, Time, WallTime};
 use crate::causal::Actor;
 use crate::control::View;
 use crate::replication::{Failure, Message, Outcome, Want};
@@ -177,7 +177,7 @@ impl Context {
 
     /// Returns whether a node may hold hints. A node outside the newest layout may leave at any time and lose them.
     pub(crate) fn may_hold_hints(&self, node: NodeId) -> bool {
-        self.view.layouts.newest().node(node).is_some() || broken(Mutation::HintToAny)
+        self.view.layouts.newest().node(node).is_some()
     }
 
     /// Returns all partitions that map to this shard, owned or not.

@@ -1,6 +1,6 @@
 //! The hybrid logical clock that timestamps new versions (Kulkarni et al., "Logical Physical Clocks", 2014).
 
-use crate::base::{HybridTime, Mutation, WallTime, broken};
+use crate::base::{HybridTime, WallTime};
 
 /// Timestamps further ahead of the local wall clock than this are ignored. They come from a broken clock, and following
 /// them would spread the error (clock independence).
@@ -15,8 +15,7 @@ impl HybridClock {
     /// Returns a timestamp that is at least `wall`, and later than the previous one and than all plausible ones in
     /// `seen`.
     pub(super) fn next(&mut self, wall: WallTime, seen: impl Iterator<Item = HybridTime>) -> HybridTime {
-        let skew = if broken(Mutation::FutureClockAdopted) { u64::MAX } else { MAX_FOLLOWED_SKEW_MS };
-        let limit = HybridTime::from_wall(WallTime(wall.0.saturating_add(skew)));
+        let limit = HybridTime::from_wall(WallTime(wall.0.saturating_add(MAX_FOLLOWED_SKEW_MS)));
         let latest = seen.filter(|time| *time <= limit).fold(self.last.min(limit), HybridTime::max);
         self.last = HybridTime::from_wall(wall).max(HybridTime(latest.0 + 1));
         self.last

@@ -237,7 +237,7 @@ impl Write {
             cx.emit(NodeEvent::SiblingsCreated);
         }
         // The client's new context covers what this write superseded, but no surviving sibling (write-context rule).
-        let mut context = if broken(Mutation::PutTokenFull) { state.context.clone() } else { seen };
+        let mut context = if broken(Mutation::ContextCoversSiblings) { state.context.clone() } else { seen };
         context.insert(dot);
         let result = WriteResult { created, context, live, acks: 0, replicas: 0, hinted: 0, written_at, expires_at };
         let version = NewVersion { key: self.key.clone(), dot, state: alone.unwrap_or_else(|| state.clone()) };
@@ -276,14 +276,9 @@ impl Write {
             return store.append_over(cx, partition, body, previous, completion);
         }
         cx.emit(NodeEvent::FallbackCoordinated);
-        let hint = |targets| {
-            Body::Hint(HintBody { targets, key: self.key.clone(), state: state.clone(), dots: dot.into(), allocated })
-        };
-        let mut targets = self.copies.missing();
-        let separate =
-            if broken(Mutation::HintRecordEach) { targets.split_off(targets.len().min(1)) } else { Vec::new() };
-        store.append(cx, partition, hint(targets), completion);
-        separate.into_iter().for_each(|target| store.append(cx, partition, hint(vec![target]), Completion::None));
+        let hint =
+            HintBody { targets: self.copies.missing(), key: self.key.clone(), state, dots: dot.into(), allocated };
+        store.append(cx, partition, Body::Hint(hint), completion);
     }
 
     /// Counts the local copy, which is now durable, and sends the version to the other replicas.
@@ -389,7 +384,7 @@ impl Write {
 fn check_contexts(cx: &mut Context, replica: Option<&Replica>, seen: &DotSet, visible: &DotSet) -> Result<(), Failure> {
     // A GC watermark above the current epoch predates a cluster restore, and would supersede unread versions.
     let epoch = cx.view.layouts.newest().epoch.min(cx.me.actor.epoch());
-    if seen.gc_watermark() > epoch && !broken(Mutation::ContextOfLater) {
+    if seen.gc_watermark() > epoch {
         return Err(Failure::NotReady);
     }
     // If a dot of this actor is above its counter, the next dot may have been used before (unique-dot rule).

@@ -133,7 +133,7 @@ impl Handoff {
     fn start_delivery(&mut self, cx: &mut Context, store: &mut LocalStore, sequence: Sequence, target: NodeId) {
         // The layout may have changed since the hint was queued.
         let Some(hint) = store.hints().get(sequence).filter(|hint| hint.is_for(target)) else { return };
-        if broken(Mutation::DropHintEarly) {
+        if broken(Mutation::DropHintUndelivered) {
             return mark_delivered(cx, store, sequence, target);
         }
         let delivery = HintDelivery { id: HandoffId(cx.next_id()), sequence, target };
@@ -160,9 +160,6 @@ impl Handoff {
             &[target],
             Message::Replicate(ReplicateRequest { request, key, state, dots, hint_for: Vec::new(), layout }),
         );
-        if broken(Mutation::HintDropOnSend) {
-            mark_delivered(cx, store, sequence, target);
-        }
     }
 
     /// Handles a target's response. A refused delivery stays in flight until it times out, and is then retried.

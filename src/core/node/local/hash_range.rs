@@ -1,6 +1,5 @@
 //! Key hash ranges, and how far the running full syncs have progressed through them.
 
-use crate::base::{Mutation, broken};
 use crate::causal::DotSet;
 use crate::node::context::SessionId;
 use crate::ring::PartitionId;
@@ -46,7 +45,7 @@ impl FullSyncRanges {
     pub(super) fn context_of(&self, partition: PartitionId, hash: u64) -> DotSet {
         let mut context = DotSet::EMPTY;
         for (synced, range, clock) in self.0.values() {
-            if *synced == partition && range.ends_after(hash) && !broken(Mutation::ListingForgotten) {
+            if *synced == partition && range.ends_after(hash) {
                 context.union(clock);
             }
         }

@@ -442,7 +442,7 @@ impl LocalStore {
         let at = self.appends.iter().position(|append| append.id == id)?;
         cx.emit(NodeEvent::AppendFailed);
         let failed = |append: Append| (append.record, append.completion);
-        if broken(Mutation::AppendFailMiddle) {
+        if broken(Mutation::FailOnlyOneAppend) {
             return Some(self.appends.drain(at..=at).map(failed).collect());
         }
         for replica in self.replicas.values_mut().filter(|replica| !replica.is_settled()) {
@@ -496,12 +496,9 @@ impl LocalStore {
 
     /// Returns the corrupt partitions whose clock must be reset now. The resets wait for the actor rotation, and
     /// precede in the log every write that is acknowledged under the new actor.
-    pub(crate) fn partitions_to_reset(&mut self) -> Vec<PartitionId> {
+    pub(crate) fn partitions_to_reset(&self) -> Vec<PartitionId> {
         if self.awaits_rotation {
             return Vec::new();
-        }
-        if broken(Mutation::RepairKeepsClock) {
-            self.replicas.values_mut().for_each(Replica::skip_reset);
         }
         self.replicas().filter(|(_, replica)| replica.needs_reset()).map(|(partition, _)| partition).collect()
     }

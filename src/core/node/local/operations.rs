@@ -4,7 +4,7 @@
 
 use super::commit::{Completion, PendingAck};
 use super::version_cache::VersionMeta;
-use crate::base::{Key, Mutation, NodeId, broken};
+use crate::base::{Key, NodeId};
 use crate::causal::{Dot, DotSet, Filled, Object, Outline};
 use crate::node::context::{PageId, SessionId};
 use crate::replication::{HandoffId, KnownState, ReadId, RequestId, Want, WriteId};
@@ -190,7 +190,7 @@ impl Base {
             let mut live = versions.iter().map(|version| version.dot).chain(self.superseded.map(|version| version.dot));
             live.any(|dot| is_collected(dot) && !incoming.has(dot))
         };
-        if yields && !broken(Mutation::SealKeepsLeftover) {
+        if yields {
             self.object.residual = DotSet::EMPTY;
         }
     }

@@ -65,7 +65,7 @@ impl Replica {
 
     /// Returns the clock that anti-entropy reports to peers.
     pub(crate) fn reported_clock(&self) -> &DotSet {
-        if broken(Mutation::ExchangePendingClock) { &self.pending_clock } else { &self.table.clock }
+        if broken(Mutation::ReportPendingClock) { &self.pending_clock } else { &self.table.clock }
     }
 
     pub(crate) fn pending_clock(&self) -> &DotSet {
@@ -105,7 +105,7 @@ impl Replica {
 
     /// Returns whether the replica counts toward read quorums and may coordinate (complete-replica rule).
     pub(crate) fn is_readable(&self) -> bool {
-        self.is_healthy() || broken(Mutation::WipedCountsAtOnce) || broken(Mutation::ReadUnsynced)
+        self.is_healthy() || broken(Mutation::ReadNewestLayout)
     }
 
     /// Returns whether no append is in flight, so that the pending state equals the durable state.
@@ -204,7 +204,7 @@ impl Replica {
 
     /// Builds the record for a key's new state, stripped against the pending clock and `dots`.
     pub(crate) fn object_body(&self, key: Key, state: Filled, dots: DotSet, allocated: Option<u64>) -> Body {
-        let dots = if broken(Mutation::NoClockOnDelete) && state.versions.is_empty() { DotSet::EMPTY } else { dots };
+        let dots = if broken(Mutation::DeleteWithoutDot) && state.versions.is_empty() { DotSet::EMPTY } else { dots };
         let object = if state.context.is_subset_of_union(&self.pending_clock, &dots) {
             // The common case, which avoids copying the clock.
             Object { versions: state.versions, residual: DotSet::EMPTY }
@@ -326,14 +326,6 @@ impl Replica {
     pub(super) fn mark_corrupt(&mut self) {
         self.corruption = Corruption::Found;
         self.update_readable();
-    }
-
-    /// Clears the corruption without resetting the clock. Only for [`Mutation::RepairKeepsClock`].
-    pub(super) fn skip_reset(&mut self) {
-        if self.needs_reset() {
-            self.corruption = Corruption::None;
-            self.update_readable();
-        }
     }
 
     /// Must be called after every change that may affect [`Replica::is_readable`].

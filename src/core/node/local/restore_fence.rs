@@ -7,7 +7,7 @@
 
 use super::replica::Replica;
 use super::replicas::Replicas;
-use crate::base::{Mutation, NodeId, broken};
+use crate::base::NodeId;
 use crate::control::ActorGcMode;
 use crate::node::context::Context;
 use crate::replication::ClockReport;
@@ -65,9 +65,7 @@ impl RestoreFence {
         if let Some(checks) = self.partitions.get_mut(&report.partition)
             && let Some(replica) = bootstrapping(cx, replicas, report.partition)
         {
-            if report.clock.gc_watermark() > replica.pending_clock().gc_watermark()
-                && !broken(Mutation::SealedOverBackup)
-            {
+            if report.clock.gc_watermark() > replica.pending_clock().gc_watermark() {
                 return RestoredClock::Stale;
             }
             checks.owners.insert(peer);
@@ -80,10 +78,7 @@ impl RestoreFence {
     /// owners were restored, it takes a comparison with each of them.
     pub(super) fn blocks(&self, cx: &Context, replicas: &Replicas, partition: PartitionId) -> bool {
         let Some(checks) = self.partitions.get(&partition) else { return false };
-        if cx.config.actor_gc == ActorGcMode::Never
-            || bootstrapping(cx, replicas, partition).is_none()
-            || broken(Mutation::BackupUndated)
-        {
+        if cx.config.actor_gc == ActorGcMode::Never || bootstrapping(cx, replicas, partition).is_none() {
             return false;
         }
         let is_unchecked = |node: &NodeId| !cx.view.layouts.declared_dead(*node) && !checks.owners.contains(node);

@@ -6,7 +6,7 @@
 
 use super::Rebalance;
 use super::transfer::{TransferError, TransferProgress};
-use crate::base::{Mutation, NodeId, Nodes, Time, broken};
+use crate::base::{NodeId, Nodes, Time};
 use crate::causal::{DotSet, bytes_of_all};
 use crate::control::{LayoutFreshness, TransferMode};
 use crate::node::context::{Context, RateLimiter};
@@ -108,7 +108,7 @@ impl Bootstrap {
         if previous == Some(SourceState::Complete) || (previous.is_some() && !complete) {
             return (!missing.is_empty()).then_some(BootstrapStep::CatchUp);
         }
-        let is_exact = self.exact.contains(&partition) || broken(Mutation::RestUnsound);
+        let is_exact = self.exact.contains(&partition);
         let has_complete_source = self
             .sources
             .get(&partition)
@@ -203,7 +203,7 @@ impl Bootstrap {
                 && rebalance.may_bootstrap(cx, partition);
         };
         let majority = owners.len() / 2 + 1;
-        let needed = if broken(Mutation::OneSource) { 1 } else { owners.len() - majority + 1 };
+        let needed = owners.len() - majority + 1;
         let complete = others.iter().filter(|node| sources.get(node) == Some(&SourceState::Complete)).count();
         complete >= needed || others.iter().all(|node| sources.contains_key(node))
     }

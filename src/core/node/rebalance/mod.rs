@@ -155,7 +155,7 @@ impl Rebalance {
             return Vec::new();
         }
         // Acknowledging a layout implies that this node allocates dots only in that layout's GC epoch.
-        let has_rotated = cx.me.actor.epoch() >= cx.view.layouts.newest().epoch || broken(Mutation::SealUnrenewed);
+        let has_rotated = cx.me.actor.epoch() >= cx.view.layouts.newest().epoch;
         if oldest_revision.is_none_or(|oldest| oldest >= revision)
             && has_rotated
             && cx.shard_partitions().into_iter().all(|partition| is_reset_if_needed(cx, store, partition))
@@ -231,19 +231,18 @@ impl Rebalance {
         let holds_data = (newest.node(cx.me.node).is_none() && !store.hints().is_empty())
             || partitions.iter().any(|partition| self.awaits_handover(cx, *partition));
         let mut owned = partitions.into_iter().filter(|partition| newest.is_primary(*partition, cx.me.node));
-        (!holds_data || broken(Mutation::LeaverUncovered))
+        !holds_data
             && owned.all(|partition| store.get(partition).map_or(store.complete_by_default(), Replica::is_healthy))
     }
 }
 
 fn ownership(cx: &Context, partition: PartitionId) -> Ownership {
     let (layouts, me) = (&cx.view.layouts, cx.me.node);
-    if broken(Mutation::GiveUpUnconfirmed) && !layouts.newest().is_primary(partition, me) {
+    if broken(Mutation::DropPartitionEarly) && !layouts.newest().is_primary(partition, me) {
         return Ownership::Lost;
     }
     match layouts.owned_since(partition, me) {
         None => Ownership::Lost,
-        Some(_) if broken(Mutation::GainedCountsAtOnce) => Ownership::Kept,
         Some(since) if since > layouts.acknowledged || layouts.regained(partition, me) => Ownership::Gained,
         Some(_) => Ownership::Kept,
     }

@@ -4,10 +4,10 @@
 //! in two ways: a schedule of the TTLs committed by this process, and a slow sweep over all keys. The sweep covers
 //! restarts and overflows of the schedule.
 
-use crate::base::{Key, Mutation, NodeId, Now, Time, WallTime, broken};
+use crate::base::{Key, NodeId, Now, Time, WallTime};
 use crate::causal::DotSet;
 use crate::node::context::{AntiEntropyTimer, Context, NodeEvent, Timer};
-use crate::node::local::{Change, Commit, Found, LocalStore, Merge, MergeOrigin, ReadTag};
+use crate::node::local::{Change, Commit, Found, LocalStore, ReadTag};
 use crate::replication::{Command, Condition, Operation, Options};
 use crate::ring::PartitionId;
 use crate::store::RecordLocation;
@@ -114,14 +114,8 @@ impl Expiry {
     }
 
     /// Schedules a key's future expiries, and returns the delete for its expired versions, if any.
-    pub(crate) fn on_local_read(
-        &mut self,
-        cx: &mut Context,
-        store: &mut LocalStore,
-        partition: PartitionId,
-        found: Found,
-    ) -> Option<Command> {
-        let (key, mut state) = found.into_state()?;
+    pub(crate) fn on_local_read(&mut self, cx: &mut Context, found: Found) -> Option<Command> {
+        let (key, state) = found.into_state()?;
         if state.versions.iter().any(|version| version.content.expires_at.is_some()) {
             self.active_passes = ACTIVE_PASSES;
         }
@@ -141,13 +135,7 @@ impl Expiry {
             return None;
         }
         cx.emit(NodeEvent::VersionExpired);
-        if broken(Mutation::ExpiryDropsLocally) {
-            state.versions.retain(|version| !expired.contains(version.dot));
-            store.merge(cx, Merge { partition, key, state, dots: DotSet::EMPTY, origin: MergeOrigin::Local });
-            return None;
-        }
-        let seen = (!broken(Mutation::ExpiryTakesAll)).then_some(expired);
-        let operation = Operation::Write { content: None, seen, condition: Condition::Always };
+        let operation = Operation::Write { content: None, seen: Some(expired), condition: Condition::Always };
         Some(Command { key, operation, options: Options::default() })
     }
 

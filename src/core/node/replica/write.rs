@@ -1,7 +1,7 @@
 //! Stores the states that peers replicate to this node, and acknowledges them once they are durable.
 
 use crate::base::limits::MAX_TIMEOUT_MS;
-use crate::base::{Mutation, NodeId, Time, broken};
+use crate::base::{NodeId, Time};
 use crate::causal::{Actor, DotSet};
 use crate::node::context::{Context, DiskSpace, NodeEvent};
 use crate::node::local::{Completion, LocalStore, Merge, MergeOrigin, Merged, PendingAck, UpdateError};
@@ -108,11 +108,7 @@ fn admit(
         }
         // Dots below the GC watermark would be ignored, so acknowledging them would count a copy that does not exist.
         let watermark = store.get(partition).map_or(0, |replica| replica.table().clock.gc_watermark());
-        if watermark > 0
-            && !dots.is_empty()
-            && dots.is_subset(&DotSet::from_gc_watermark(watermark))
-            && is_fenced(cx, from)
-        {
+        if watermark > 0 && !dots.is_empty() && dots.is_subset(&DotSet::from_gc_watermark(watermark)) {
             return Err(Refusal::Collected);
         }
     }
@@ -130,12 +126,5 @@ fn admit(
 /// Returns whether a peer uses a layout version that has ended, or has been declared dead. Its quorums may then not
 /// intersect the current ones (complete-replica rule).
 pub(super) fn is_obsolete(cx: &Context, peer: NodeId, layout: u64) -> bool {
-    let has_ended = layout < cx.view.layouts.oldest().version;
-    (has_ended && is_fenced(cx, peer)) || cx.view.layouts.declared_dead(peer)
-}
-
-/// Always true unless a mutation is active. Any peer may carry dots of collected actors, so all are fenced (actor-GC
-/// rule).
-fn is_fenced(cx: &Context, peer: NodeId) -> bool {
-    !broken(Mutation::SealNoFence) && (!broken(Mutation::SealFencesOne) || cx.view.layouts.declared_dead(peer))
+    layout < cx.view.layouts.oldest().version || cx.view.layouts.declared_dead(peer)
 }

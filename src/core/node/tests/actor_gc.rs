@@ -77,7 +77,7 @@ fn dead_actors_are_removed_from_every_clock() {
 
 /// Other nodes would treat further dots of its old actor as collected.
 #[test]
-pub(super) fn node_drains_only_after_rotating_to_the_new_epoch() {
+fn node_drains_only_after_rotating_to_the_new_epoch() {
     let mut gc = GcScene::of(Scene::of(3));
     let [a, ..] = gc.scene.primaries();
     gc.scene.set_layouts(a, LiveLayouts::single(Arc::clone(&gc.layout)));
@@ -91,7 +91,7 @@ pub(super) fn node_drains_only_after_rotating_to_the_new_epoch() {
 
 /// The hint may be the only remaining copy of a write.
 #[test]
-pub(super) fn old_hint_blocks_closing() {
+fn old_hint_blocks_closing() {
     let mut scene = Scene::of(4);
     let [a, _, c] = scene.primaries();
     let [f] = scene.fallbacks();
@@ -124,7 +124,7 @@ fn node_with_actor_gc_disabled_never_closes() {
 }
 
 #[test]
-pub(super) fn collection_waits_until_all_nodes_have_closed() {
+fn collection_waits_until_all_nodes_have_closed() {
     let mut gc = GcScene::of(Scene::of(3));
     let [a, ..] = gc.scene.primaries();
     gc.scene.run(a, put("k", "1"));
@@ -135,7 +135,7 @@ pub(super) fn collection_waits_until_all_nodes_have_closed() {
 
 /// A majority is not enough, because the third owner may have a write that the others lack.
 #[test]
-pub(super) fn collection_waits_for_all_owners() {
+fn collection_waits_for_all_owners() {
     let mut gc = GcScene::of(Scene::of(3));
     let [a, _, c] = gc.scene.primaries();
     gc.scene.run(a, put("k", "1"));
@@ -151,7 +151,7 @@ pub(super) fn collection_waits_for_all_owners() {
 
 /// Clock messages are delivered, but all objects are lost.
 #[test]
-pub(super) fn collection_waits_while_an_owner_lacks_a_write() {
+fn collection_waits_while_an_owner_lacks_a_write() {
     let mut scene = Scene::of(3);
     let [a, b, c] = scene.primaries();
     scene.command(a, put("k", "1").with_context(&DotSet::EMPTY));
@@ -245,7 +245,7 @@ fn collected_except_on_an_owner_with_a_residual() -> GcScene {
 
 /// A residual dot may be the only evidence of a delete, and the watermark erases it.
 #[test]
-pub(super) fn complete_replica_does_not_get_the_watermark_from_a_full_sync() {
+fn complete_replica_does_not_get_the_watermark_from_a_full_sync() {
     let mut gc = collected_except_on_an_owner_with_a_residual();
     let scene = &mut gc.scene;
     let [a, b, c] = scene.primaries();
@@ -290,7 +290,7 @@ fn residual_push_does_not_wait_for_owners_declared_dead() {
 
 /// A write below the watermark is ignored, so acknowledging it would count a copy that does not exist.
 #[test]
-pub(super) fn collected_dots_are_refused_from_any_node() {
+fn collected_dots_are_refused_from_any_node() {
     let mut gc = GcScene::of(Scene::of(3));
     let [a, b, c] = gc.scene.primaries();
     let old = DotSet::from(Dot { actor: gc.scene.actor(a), counter: 1 });
@@ -317,7 +317,7 @@ pub(super) fn collected_dots_are_refused_from_any_node() {
 
 /// Adopting the watermark earlier would assert that all older data is already present.
 #[test]
-pub(super) fn bootstrapping_replica_gets_the_watermark_after_all_objects() {
+fn bootstrapping_replica_gets_the_watermark_after_all_objects() {
     let mut gc = GcScene::of(Scene::of(3));
     let [a, _, c] = gc.scene.primaries();
     gc.scene.run(a, put("k", "1"));
@@ -332,7 +332,7 @@ pub(super) fn bootstrapping_replica_gets_the_watermark_after_all_objects() {
 
 /// The backup has a version that no other replica has, and that version supersedes theirs. Merging would remove both.
 #[test]
-pub(super) fn backup_from_before_gc_removes_no_data() {
+fn backup_from_before_gc_removes_no_data() {
     let mut scene = Scene::of(3);
     let [a, b, c] = scene.primaries();
     let first = written(scene.run(a, put("k", "1")));
@@ -355,12 +355,12 @@ pub(super) fn backup_from_before_gc_removes_no_data() {
 
 /// As with any old backup, but the record also has a residual context, so resetting the clock is not enough.
 #[test]
-pub(super) fn residual_context_is_dropped_with_a_collected_version() {
+fn residual_context_is_dropped_with_a_collected_version() {
     assert_backup_yields_to_gc(put("k", "2"));
 }
 
 #[test]
-pub(super) fn delete_that_only_a_backup_has_yields_to_the_watermark() {
+fn delete_that_only_a_backup_has_yields_to_the_watermark() {
     assert_backup_yields_to_gc(delete("k"));
 }
 
@@ -412,7 +412,7 @@ fn restore_fence_survives_a_restart() {
 /// Two nodes are restored from before a collection and one from after it. A write that the two accept before they reach
 /// the third would be below its watermark, or be lost when their clocks are reset.
 #[test]
-pub(super) fn restored_replica_refuses_writes_until_it_has_compared_clocks() {
+fn restored_replica_refuses_writes_until_it_has_compared_clocks() {
     let mut scene = Scene::of(3);
     let [a, b, c] = scene.primaries();
     let first = written(scene.run(a, put("k", "1")));
@@ -445,7 +445,7 @@ pub(super) fn restored_replica_refuses_writes_until_it_has_compared_clocks() {
 
 /// The token's watermark covers an epoch in which the restored cluster is writing again.
 #[test]
-pub(super) fn context_from_before_a_cluster_restore_is_refused() {
+fn context_from_before_a_cluster_restore_is_refused() {
     let mut scene = Scene::of(3);
     let [a, b, c] = scene.primaries();
     scene.run(a, put("k", "1"));

@@ -129,7 +129,7 @@ fn session_aborts_if_the_source_restarts() {
 }
 
 #[test]
-pub(super) fn wiped_replica_is_complete_after_two_sources() {
+fn wiped_replica_is_complete_after_two_sources() {
     let mut scene = Scene::of(3);
     let [a, b, c] = scene.primaries();
     for key in ["k", "l", "m"] {
@@ -169,7 +169,7 @@ fn full_sync_deletes_keys_that_it_omits() {
 }
 
 #[test]
-pub(super) fn acknowledgement_from_a_lost_disk_does_not_count() {
+fn acknowledgement_from_a_lost_disk_does_not_count() {
     let mut scene = Scene::of(3);
     let [a, b, c] = scene.primaries();
     let request = scene.command(a, put("k", "1").with_context(&DotSet::EMPTY).with(|o| o.w = Quorum::All));
@@ -324,7 +324,7 @@ fn alone(scene: &mut Scene, by: NodeId, key: &str) {
 }
 
 #[test]
-pub(super) fn clock_is_joined_only_after_the_last_page() {
+fn clock_is_joined_only_after_the_last_page() {
     let mut scene = Scene::of(2);
     let (a, c) = (NodeId(1), NodeId(2));
     // More keys than fit on one page.
@@ -475,7 +475,7 @@ fn key_beyond_a_page_is_kept_even_if_its_hash_collides_with_one_inside() {
 /// A delayed write arrives between two pages, for a key that the source has deleted and the first page omitted. It must
 /// stay deleted: the join covers its dot, so nothing would supersede it later.
 #[test]
-pub(super) fn write_delayed_into_a_full_sync_stays_deleted() {
+fn write_delayed_into_a_full_sync_stays_deleted() {
     let mut scene = Scene::of(3);
     let [a, b, c] = scene.primaries();
     let names: Vec<String> = (0..700).map(|number| format!("key {number}")).collect();
@@ -567,14 +567,14 @@ fn assert_removed_by_full_sync(scene: &mut Scene) {
 }
 
 #[test]
-pub(super) fn full_sync_includes_a_delete_whose_residual_context_is_gone() {
+fn full_sync_includes_a_delete_whose_residual_context_is_gone() {
     let mut scene = Scene::of(3);
     report_clock_with_residual(&mut scene).into_iter().for_each(|packet| scene.deliver_packet(packet));
     assert_removed_by_full_sync(&mut scene);
 }
 
 #[test]
-pub(super) fn full_sync_includes_a_key_that_lost_its_last_sibling() {
+fn full_sync_includes_a_key_that_lost_its_last_sibling() {
     let mut scene = Scene::of(3);
     let [a, _, c] = scene.primaries();
     let sibling = written(scene.run(a, strictly(put("k", "2"), &DotSet::EMPTY))).context;
@@ -611,7 +611,7 @@ fn assert_a_later_delete_spreads(mut scene: Scene) {
 }
 
 #[test]
-pub(super) fn full_sync_includes_a_delete_after_the_clock_report() {
+fn full_sync_includes_a_delete_after_the_clock_report() {
     let mut scene = Scene::of(3);
     let [a, ..] = scene.primaries();
     written(scene.run(a, strictly(put("k", "1"), &DotSet::EMPTY)));
@@ -619,7 +619,7 @@ pub(super) fn full_sync_includes_a_delete_after_the_clock_report() {
 }
 
 #[test]
-pub(super) fn full_sync_includes_a_delete_of_a_key_unknown_to_the_requester() {
+fn full_sync_includes_a_delete_of_a_key_unknown_to_the_requester() {
     let mut scene = Scene::of(3);
     let [a, _, c] = scene.primaries();
     scene.command(a, strictly(put("k", "1"), &DotSet::EMPTY));

@@ -24,7 +24,7 @@ fn repair(scene: &mut Scene, at: NodeId, lost: &LostRecord) {
 }
 
 #[test]
-pub(super) fn lost_record_is_restored_from_other_replicas() {
+fn lost_record_is_restored_from_other_replicas() {
     let mut scene = Scene::of(3);
     let [a, b, c] = scene.primaries();
     scene.run(a, put("k", "1"));
@@ -59,12 +59,12 @@ fn write_that_only_the_corrupt_node_has_reaches_the_others() {
 }
 
 #[test]
-pub(super) fn delete_that_only_the_corrupt_node_has_reaches_the_others() {
+fn delete_that_only_the_corrupt_node_has_reaches_the_others() {
     assert_lone_delete_survives(Scene::corrupt);
 }
 
 #[test]
-pub(super) fn delete_keeps_its_dot_through_corruption_at_runtime() {
+fn delete_keeps_its_dot_through_corruption_at_runtime() {
     assert_lone_delete_survives(|scene, at| {
         corrupted(scene, at);
         scene.complete_rotation_with(at, NEW);

@@ -31,7 +31,7 @@ fn keys(scene: &mut Scene) -> Vec<usize> {
 }
 
 #[test]
-pub(super) fn expiry_deletes_only_the_expired_version_on_all_replicas() {
+fn expiry_deletes_only_the_expired_version_on_all_replicas() {
     let mut scene = Scene::of(3);
     let [leader, other, _] = scene.primaries();
     scene.run(other, expiring(put("k", "goes"), 1_000));

@@ -21,7 +21,7 @@ fn hinted(scene: &mut Scene) -> (NodeId, NodeId, NodeId) {
 }
 
 #[test]
-pub(super) fn hint_is_kept_until_target_acknowledges() {
+fn hint_is_kept_until_target_acknowledges() {
     let mut scene = Scene::of(4);
     let (_, c, f) = hinted(&mut scene);
     scene.wait(250);
@@ -180,7 +180,7 @@ fn hints_are_accepted_until_the_budget_is_used_up() {
 
 /// Such a node may leave at any time, and no layout change would wait for its hints.
 #[test]
-pub(super) fn node_outside_the_layout_refuses_hints() {
+fn node_outside_the_layout_refuses_hints() {
     let mut scene = Scene::of(4);
     let ([a, b, c], [f]) = (scene.primaries(), scene.fallbacks());
     let without = Arc::new(scene.next_layout(&scene.first_layout(), &[a, b, c]));

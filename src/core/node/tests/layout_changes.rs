@@ -83,7 +83,7 @@ fn strict(options: &mut Options) {
 
 /// An earlier write reached one remaining owner and the leaving owner. The new owner does not have it.
 #[test]
-pub(super) fn read_uses_the_layout_whose_replicas_are_complete() {
+fn read_uses_the_layout_whose_replicas_are_complete() {
     let mut change = Move::new();
     let ([a, b], from) = (change.kept, change.from);
     let request = change.scene.command(a, put("k", "1").with_context(&DotSet::EMPTY).with(strict));
@@ -173,7 +173,7 @@ fn write_is_resent_to_an_owner_with_an_outdated_layout() {
 
 /// Any data that a new owner already has of the partition is outdated (complete-replica rule).
 #[test]
-pub(super) fn gained_partition_counts_only_after_bootstrap() {
+fn gained_partition_counts_only_after_bootstrap() {
     let mut change = Move::new();
     let ([a, _], to) = (change.kept, change.to);
     change.scene.run(a, put("k", "1"));
@@ -301,7 +301,7 @@ fn new_owner_needs_only_one_full_sync() {
 
 /// A regained replica with old keys does not have an exact clock, so the missing dots are not enough.
 #[test]
-pub(super) fn regained_replica_needs_a_full_sync_with_each_source() {
+fn regained_replica_needs_a_full_sync_with_each_source() {
     let mut change = Move::new();
     let ([old, new], node) = (change.kept, change.from);
     change.scene.run(old, put("k", "old"));
@@ -374,7 +374,7 @@ fn partition_regained_during_its_drop_starts_empty() {
 
 /// A replica that has applied a page from a corrupt source no longer has an exact clock.
 #[test]
-pub(super) fn page_from_a_bootstrapping_source_forces_full_syncs() {
+fn page_from_a_bootstrapping_source_forces_full_syncs() {
     let mut change = Move::new();
     let ([old, new], corrupted, to) = (change.kept, change.from, change.to);
     change.scene.run(old, put("k", "old"));
@@ -398,7 +398,7 @@ pub(super) fn page_from_a_bootstrapping_source_forces_full_syncs() {
 /// A clock reported before all nodes used the new version may lack writes that bypassed the new owner (complete-replica
 /// rule).
 #[test]
-pub(super) fn clock_from_an_earlier_layout_does_not_complete_a_source() {
+fn clock_from_an_earlier_layout_does_not_complete_a_source() {
     let mut change = Move::new();
     let ([a, b], from, to) = (change.kept, change.from, change.to);
     change.scene.run(a, put("k", "1"));
@@ -463,7 +463,7 @@ fn failed_transfer_reports_its_error() {
 /// After corruption, a version has lost the context that superseded an older one, which one source still has. The clock
 /// covers the version, so pulling by dots would not fetch the key from the other source (clock-reset rule).
 #[test]
-pub(super) fn corrupt_replica_needs_a_full_sync_with_each_source() {
+fn corrupt_replica_needs_a_full_sync_with_each_source() {
     let mut scene = Scene::of(3);
     let [old, new, corrupted] = scene.primaries();
     scene.run(old, put("k", "old"));
@@ -511,7 +511,7 @@ fn paused_transfer_continues_when_resumed() {
 
 /// Only the leaving node has the write, and a client may have read it there (complete-replica rule).
 #[test]
-pub(super) fn leaving_owner_waits_until_a_majority_has_its_data() {
+fn leaving_owner_waits_until_a_majority_has_its_data() {
     let mut change = Move::new();
     let from = change.from;
     change.scene.command(from, put("k", "1").with_context(&DotSet::EMPTY).with(strict));
@@ -547,7 +547,7 @@ fn handover_does_not_wait_for_a_write_that_failed_to_append() {
 /// The source loses and regains the partition between reporting its clock and serving the objects. The keys that it
 /// lacks then were dropped, not deleted (absent-key rule).
 #[test]
-pub(super) fn session_aborts_if_the_source_resets_its_clock() {
+fn session_aborts_if_the_source_resets_its_clock() {
     let mut change = Move::new();
     let ([puller, _], source) = (change.kept, change.from);
     change.scene.run(puller, put("k", "1"));

@@ -11,7 +11,6 @@ mod disk_loss;
 mod expiry;
 mod handoff;
 mod layout_changes;
-mod mutants;
 mod parts;
 mod relocation;
 mod scene;

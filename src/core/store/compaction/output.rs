@@ -75,7 +75,7 @@ impl<F> Output<F> {
         payload: &Stored,
     ) -> Result<(), CompactionError> {
         let mut header = header;
-        if broken(Mutation::CompactByPosition) {
+        if broken(Mutation::CompactionRenumbers) {
             header.sequence = Sequence(self.through.0 + self.run.len() as u64 + 1);
         }
         let position = FramePosition { segment: self.number, generation: self.generation, offset: self.end };
@@ -111,7 +111,7 @@ impl<F> Output<F> {
             data_key: self.run.segment_key().number,
         };
         let written = disk.write_at(&self.file, 0, &header.encode());
-        let sync = || if broken(Mutation::CompactBeforeDurable) { Ok(()) } else { disk.sync(&self.file) };
+        let sync = || if broken(Mutation::CompactionSkipsSync) { Ok(()) } else { disk.sync(&self.file) };
         let named = || disk.rename(&unfinished_name(self.number), &segment_name(self.number));
         written.and_then(|()| sync()).and_then(|()| named()).map_err(CompactionError::of_write)?;
         let key_file = write_key_file(disk, &self.run).map_err(CompactionError::of_write)?;

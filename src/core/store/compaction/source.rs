@@ -84,7 +84,7 @@ impl<D: Disk> Source<D> {
     ///
     /// Unsealed segments hold only newer records. A segment that cannot be checked is assumed to hold an older one.
     pub(super) fn is_older_elsewhere(&mut self, delete: &KeyEntry, inputs: &BTreeSet<u32>) -> bool {
-        if broken(Mutation::CompactDropsDeletes) {
+        if broken(Mutation::CompactionDropsTombstones) {
             return false;
         }
         let begins_before = |lowest| lowest < delete.sequence;

@@ -49,7 +49,7 @@ impl Checkpoint {
     pub(crate) fn meta_state(&self, actor: Actor, initial_state: InitialState) -> MetaState {
         let mut meta_state = MetaState::new(actor, initial_state);
         meta_state.partitions.extend(self.partitions.iter().cloned());
-        if actor != self.actor || broken(Mutation::CounterReuse) {
+        if actor != self.actor || broken(Mutation::ReuseCounter) {
             meta_state.partitions.values_mut().for_each(|meta| meta.allocated = 0);
         }
         meta_state.hints.extend(self.hints.iter().cloned());

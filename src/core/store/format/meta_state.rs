@@ -65,7 +65,7 @@ impl MetaState {
     /// Returns whether an object record is newer than the last `Drop` of its partition.
     pub(crate) fn keeps(&self, partition: PartitionId, sequence: Sequence) -> bool {
         let meta = self.partitions.get(&partition);
-        meta.is_none_or(|meta| sequence > meta.dropped) || broken(Mutation::DropForgotten)
+        meta.is_none_or(|meta| sequence > meta.dropped) || broken(Mutation::IgnoreDropRecord)
     }
 
     /// Applies the changes of the next records.

@@ -59,5 +59,5 @@ fn is_own(actor: Actor, body: &Body) -> bool {
         Body::Object { dots, .. } | Body::Hint(HintBody { dots, .. }) | Body::Abort { dots, .. } => dots,
         Body::Join { .. } | Body::HintDone { .. } | Body::Complete | Body::Reset { .. } | Body::Drop => return false,
     };
-    dots.of(actor).is_some() && !broken(Mutation::CounterReuse)
+    dots.of(actor).is_some() && !broken(Mutation::ReuseCounter)
 }

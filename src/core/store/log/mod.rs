@@ -61,7 +61,7 @@ impl<D: Disk> Log<D> {
         let encoded = EncodedRecord::all_after(self.directory.reader().codec(), self.writer.last(), records);
         let before = self.writer.active_segment();
         let locations = self.writer.write(&mut self.directory, &mut self.manifest, &encoded)?;
-        if self.manifest.current().durability == Durability::Fsync && !broken(Mutation::AnswerBeforeSync) {
+        if self.manifest.current().durability == Durability::Fsync && !broken(Mutation::AcknowledgeBeforeSync) {
             self.writer.sync(&mut self.directory)?;
         }
         if self.writer.active_segment() != before {
@@ -102,9 +102,6 @@ impl<D: Disk> Log<D> {
     /// Dots allocated under the old actor must not be appended afterwards. After [`AppendError::Full`] nothing has
     /// changed and the call can be retried.
     pub fn rotate_actor(&mut self, actor: Actor) -> Result<(), AppendError> {
-        if broken(Mutation::RepairKeepsActor) {
-            return Ok(());
-        }
         self.manifest.rotate_actor(&mut self.directory, self.writer.durable(), actor)
     }
 

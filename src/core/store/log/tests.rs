@@ -1,6 +1,5 @@
 //! Tests of actor rotation. The crash tests in the simulator cover appends and sealing.
 
-use crate::base::Mutation;
 use crate::causal::{Actor, Dot, DotSet};
 use crate::ring::PartitionId;
 use crate::store::Disk;
@@ -83,15 +82,6 @@ fn rotation_during_sealing_discards_the_stale_checkpoint() {
     assert_eq!((recovered.outcome, recovered.actor), (OpenOutcome::SameActor, Actor(8)));
     let table = &recovered.tables[&PARTITION];
     assert_eq!((table.allocated, table.clock.len()), (1, counter + 1));
-}
-
-#[test]
-fn detects_repair_that_keeps_the_actor() {
-    counters_restart_after_actor_rotation();
-    crate::base::mutation::activate(Some(Mutation::RepairKeepsActor));
-    let outcome = std::panic::catch_unwind(counters_restart_after_actor_rotation);
-    crate::base::mutation::activate(None);
-    assert!(outcome.is_err());
 }
 
 #[test]

@@ -202,7 +202,7 @@ impl<D: Disk> Writer<D> {
     ) -> Result<(), AppendError> {
         let next = self.allocator.take(directory.disk(), batch, self.active_segment());
         let next = next.map_err(|error| directory.poison_unless_full(error))?;
-        if !broken(Mutation::DiskNoPrefix) {
+        if !broken(Mutation::ReplayPastGap) {
             self.sync_pending(directory)?;
         }
         let NextSegment { segment, ref file, bytes } = next;

@@ -2,7 +2,7 @@
 
 use super::error::RecoveryError;
 use super::recent_records::RecentRecords;
-use crate::base::{Key, Mutation, broken};
+use crate::base::Key;
 use crate::causal::DotSet;
 use crate::ring::PartitionId;
 use crate::store::format::meta_state::MetaState;
@@ -163,14 +163,8 @@ impl Newest {
     /// Keeps the first entry per partition. Entries arrive newest first, and the highest sequence number wins
     /// regardless of disk position (log-ordering rule).
     fn offer(&mut self, segment: u32, entry: KeyEntry) {
-        match self.entries.iter_mut().find(|(_, other)| other.partition == entry.partition) {
-            None => self.entries.push((segment, entry)),
-            Some(other) if broken(Mutation::DiskPositionOrder) => {
-                if entry.location(segment) > other.1.location(other.0) {
-                    *other = (segment, entry);
-                }
-            }
-            Some(_) => {}
+        if self.entries.iter().all(|(_, other)| other.partition != entry.partition) {
+            self.entries.push((segment, entry));
         }
     }
 }

@@ -177,7 +177,8 @@ mod tests {
     }
 
     /// Writes an older record of a key after a newer one, as compaction can, and checks that the newer one wins.
-    fn older_record_found_last() {
+    #[test]
+    fn highest_sequence_wins_regardless_of_disk_position() {
         let disk = Arc::new(MemoryDisk::default());
         let Opened { mut log, reader, .. } = open(disk.clone(), options(7)).unwrap();
         let entries = [(2, put("a", 2, 1)), (1, put("a", 1, 1)), (3, put("b", 3, 3))];
@@ -210,20 +211,6 @@ mod tests {
             assert_eq!(recovered.outcome, OpenOutcome::NewActor { reason: RotationReason::ManifestLost }, "{left}");
             assert!(!recovered.complete_by_default, "{left}");
         }
-    }
-
-    #[test]
-    fn highest_sequence_wins_regardless_of_disk_position() {
-        older_record_found_last();
-    }
-
-    #[test]
-    fn detects_recovery_by_disk_position() {
-        older_record_found_last();
-        crate::base::mutation::activate(Some(crate::base::Mutation::DiskPositionOrder));
-        let outcome = std::panic::catch_unwind(older_record_found_last);
-        crate::base::mutation::activate(None);
-        assert!(outcome.is_err());
     }
 
     #[test]

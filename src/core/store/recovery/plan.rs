@@ -46,12 +46,12 @@ impl RecoveryPlan {
         frames.iter().for_each(|frame_ref| present.insert(frame_ref.sequence.0));
         let missing = Intervals::up_to(durable.0).difference(&present);
         let (mut durable, mut missing) = (durable, missing);
-        if broken(Mutation::TruncateAtFirstBadRecord) {
+        if broken(Mutation::TruncateAtCorruption) {
             (durable, missing) = (Sequence(durable.0.min(present.base())), Intervals::default());
         }
         let mut covered = present;
         covered.insert_range(1, durable.0);
-        let last = if broken(Mutation::DiskNoPrefix) { covered.highest() } else { covered.base() };
+        let last = if broken(Mutation::ReplayPastGap) { covered.highest() } else { covered.base() };
         let accepted = frames.into_iter().filter(|frame_ref| frame_ref.sequence.0 <= last).collect::<Vec<_>>();
         let mut lost = known_lost;
         lost.union(&missing);
@@ -262,7 +262,7 @@ fn outcome(
         new_actor(RotationReason::Poisoned)
     } else if manifest.directory == BACKUP {
         new_actor(if condition == Condition::Corrupt { RotationReason::Corruption } else { RotationReason::Restored })
-    } else if manifest.directory != directory && !broken(Mutation::ReuseActorAfterWipe) {
+    } else if manifest.directory != directory && !broken(Mutation::ReuseActor) {
         new_actor(RotationReason::Copied)
     } else if condition == Condition::Corrupt {
         new_actor(RotationReason::Corruption)

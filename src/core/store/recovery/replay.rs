@@ -313,7 +313,7 @@ impl<D: Disk> Recovery<D> {
         before: &MetaState,
         indexes: &IndexBuilder,
     ) -> Result<BTreeMap<PartitionId, DotSet>, RecoveryError> {
-        if broken(Mutation::DamageKeepClock) || broken(Mutation::DamageSubtractLive) {
+        if broken(Mutation::KeepClockAfterCorruption) {
             return Ok(clocks_of(before));
         }
         let mut clocks: BTreeMap<PartitionId, DotSet> =

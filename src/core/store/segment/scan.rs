@@ -98,7 +98,7 @@ impl Scan {
                     let file = segment_name(header.segment).0;
                     return Err(OpenError::UnknownFormat { file, format: format.into() });
                 }
-                Err(FrameError::Corrupt) if broken(Mutation::TruncateAtFirstBadRecord) => break,
+                Err(FrameError::Corrupt) if broken(Mutation::TruncateAtCorruption) => break,
                 Err(FrameError::Corrupt) => {
                     let from = *gap.get_or_insert(offset);
                     let zeros = window.zeros_at(offset)?;

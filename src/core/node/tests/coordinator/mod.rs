@@ -4,5 +4,5 @@ mod confirmation;
 mod explain;
 mod forwards;
 mod listings;
-pub(super) mod reads;
-pub(super) mod writes;
+mod reads;
+mod writes;

@@ -138,7 +138,7 @@ fn only_a_sloppy_read_finds_hints_on_fallbacks() {
 }
 
 #[test]
-pub(crate) fn bootstrapping_replica_does_not_count_towards_r() {
+fn bootstrapping_replica_does_not_count_towards_r() {
     let mut scene = Scene::of(3);
     let [a, b, c] = scene.primaries();
     scene.run(a, put("k", "1"));

@@ -293,7 +293,7 @@ fn fallback_holds_a_hint_for_a_late_primary() {
 }
 
 #[test]
-pub(crate) fn coordinating_fallback_appends_one_record_for_all_primaries() {
+fn coordinating_fallback_appends_one_record_for_all_primaries() {
     let mut scene = Scene::of(5);
     let [a, b, c] = scene.primaries();
     let [f, g] = scene.fallbacks();
@@ -536,7 +536,7 @@ fn put_on_a_full_primary_is_forwarded() {
 
 /// Otherwise the fastest clock would decide which version is newest for the next century.
 #[test]
-pub(crate) fn clock_a_century_ahead_is_not_followed() {
+fn clock_a_century_ahead_is_not_followed() {
     let mut scene = Scene::of(3);
     let [a, b, _] = scene.primaries();
     let (now, century) = (WallTime(1_000_000), WallTime(3_155_760_000_000));
