@@ -48,9 +48,9 @@ replay seed:
 mutants *args:
     cargo run --release -p chaos --no-default-features -- mutants {{args}}
 
-# Run a fault scenario against real node processes (run `cargo build --release` first)
+# Run a fault scenario against real node processes
 live scenario duration="60s" seed="1":
-    cargo run --release -p chaos -- live --scenario {{scenario}} --duration {{duration}} --seed {{seed}}
+    cargo build --release -p dunlin -p chaos && target/release/chaos live --scenario {{scenario}} --duration {{duration}} --seed {{seed}}
 
 # Benchmark a new local cluster and write a report to target/bench.html
 bench *args:

@@ -387,7 +387,7 @@ fn setup_commands_support_json_output() {
     }
     let data = directory.path().join("b/data");
     let inspected = json_output(dunlin(&["inspect", data.to_str().unwrap(), "--json"]));
-    assert_eq!((&inspected["damaged"], &inspected["opening"]["actor"]), (&false.into(), &"new".into()));
+    assert_eq!((&inspected["corrupt"], &inspected["opening"]["actor"]), (&false.into(), &"new".into()));
 }
 
 #[test]

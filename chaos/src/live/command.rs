@@ -87,7 +87,7 @@ impl Live {
             return failed(&format!("{}: {error}", path.display()));
         }
         eprintln!("chaos: {}", report.summary());
-        if report.passed() && report.void {
+        if report.passed() && report.inconclusive {
             return RunError::Skipped(
                 "too few operations for a meaningful result; raise --records, --duration or --register-clients".into(),
             )

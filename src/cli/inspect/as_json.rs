@@ -1,6 +1,6 @@
 //! The output of `dunlin inspect --json`.
 
-use super::describe_contradiction;
+use super::describe_inconsistency;
 use crate::store::{
     Closed, Durability, InspectedSealed, InspectedSegment, Inspection, LockedFiles, OpenOutcome, Sequence,
 };
@@ -9,26 +9,26 @@ use serde_json::{Value, json};
 /// Converts an inspection to JSON.
 pub(super) fn as_json(inspection: &Inspection) -> Value {
     let LockedFiles { segments: locked_segments, key_files: locked_key_files } = inspection.locked;
-    let identity = inspection.manifest.as_ref().map(|identity| {
-        let durability = match identity.durability {
+    let manifest = inspection.manifest.as_ref().map(|manifest| {
+        let durability = match manifest.durability {
             Durability::Fsync => "fsync",
             Durability::Os => "os",
         };
-        let closed = identity.closed == Closed::Cleanly;
-        json!({"actor": identity.actor.to_string(), "durability": durability, "closed_cleanly": closed})
+        let closed = manifest.closed == Closed::Cleanly;
+        json!({"actor": manifest.actor.to_string(), "durability": durability, "closed_cleanly": closed})
     });
     let (opening, reason) = match inspection.outcome {
         OpenOutcome::New => ("new", None),
         OpenOutcome::SameActor => ("kept", None),
-        OpenOutcome::NewActor { reason } => ("renewed", Some(reason)),
+        OpenOutcome::NewActor { reason } => ("rotated", Some(reason)),
     };
     let contents = inspection.contents.as_ref().map(|contents| {
         let (partitions, not_understood) = (contents.partitions.len(), contents.undecodable);
-        json!({"partitions": partitions, "kinds": contents.kinds, "not_understood": not_understood})
+        json!({"partitions": partitions, "kinds": contents.kinds, "undecodable": not_understood})
     });
     json!({
-        "damaged": inspection.is_corrupt(),
-        "identity": identity,
+        "corrupt": inspection.is_corrupt(),
+        "manifest": manifest,
         "opening": {"actor": opening, "reason": reason},
         "records": {"last": inspection.last, "durable": inspection.durable, "lost": inspection.lost},
         "sealed_through": inspection.sealed_through,
@@ -38,7 +38,7 @@ pub(super) fn as_json(inspection: &Inspection) -> Value {
         "locked": {"segments": locked_segments, "key_files": locked_key_files},
         "findings": inspection.findings,
         "contents": contents,
-        "contradictions": inspection.inconsistencies.iter().map(describe_contradiction).collect::<Vec<_>>(),
+        "inconsistencies": inspection.inconsistencies.iter().map(describe_inconsistency).collect::<Vec<_>>(),
     })
 }
 

@@ -72,12 +72,12 @@ impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Report(inspection) = self;
         match &inspection.manifest {
-            Some(identity) => {
-                let closed = match identity.closed {
+            Some(manifest) => {
+                let closed = match manifest.closed {
                     Closed::Cleanly => "closed cleanly",
                     Closed::NotYet => "in use, or not closed cleanly",
                 };
-                writeln!(f, "actor {}, durability {:?}, {closed}", identity.actor, identity.durability)?;
+                writeln!(f, "actor {}, durability {:?}, {closed}", manifest.actor, manifest.durability)?;
             }
             None => writeln!(f, "the manifest is missing or unreadable")?,
         }
@@ -117,7 +117,7 @@ impl fmt::Display for Report {
         inspection
             .inconsistencies
             .iter()
-            .try_for_each(|found| writeln!(f, "found: {}", describe_contradiction(found)))?;
+            .try_for_each(|found| writeln!(f, "found: {}", describe_inconsistency(found)))?;
         match inspection.outcome {
             OpenOutcome::New => writeln!(f, "on next start: a new store is created"),
             OpenOutcome::SameActor => writeln!(f, "on next start: the node keeps its actor"),
@@ -182,7 +182,7 @@ fn write_finding(f: &mut fmt::Formatter<'_>, finding: &Finding) -> fmt::Result {
     }
 }
 
-fn describe_contradiction(found: &Inconsistency) -> String {
+fn describe_inconsistency(found: &Inconsistency) -> String {
     match found {
         Inconsistency::Manifest { segment } => {
             format!("the manifest does not match the contents of segment {segment:08x}")
@@ -231,10 +231,10 @@ mod tests {
         let mut log = open(Arc::new(RealDisk::open(directory.path()).unwrap()), options).unwrap().log;
         let dots = DotSet::from(Dot { actor: Actor(7), counter: 1 });
         log.append(&[Record { partition: PartitionId(3), body: Body::Abort { dots, allocated: 1 } }]).unwrap();
-        assert!(text().contains("in use, or not closed cleanly") && text().contains("void: 1"), "{}", text());
+        assert!(text().contains("in use, or not closed cleanly") && text().contains("abort: 1"), "{}", text());
         let json = as_json::as_json(&inspect(directory.path(), None, InspectDepth::Records).unwrap().0);
-        assert_eq!((&json["contents"]["kinds"]["void"], &json["records"]["last"]), (&1.into(), &1.into()));
-        assert_eq!((&json["identity"]["closed_cleanly"], &json["damaged"]), (&false.into(), &false.into()));
+        assert_eq!((&json["contents"]["kinds"]["abort"], &json["records"]["last"]), (&1.into(), &1.into()));
+        assert_eq!((&json["manifest"]["closed_cleanly"], &json["corrupt"]), (&false.into(), &false.into()));
         log.close().unwrap();
         assert!(text().contains(", closed cleanly") && text().contains("keeps its actor"), "{}", text());
         std::fs::remove_file(directory.path().join("manifest")).unwrap();

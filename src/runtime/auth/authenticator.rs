@@ -129,7 +129,7 @@ impl Authenticator {
                     Caller::Unrestricted
                 }
             }
-            None => Caller::Anonymous,
+            None => Caller::Unauthenticated,
         })
     }
 

@@ -12,7 +12,7 @@ pub enum Caller {
     /// received yet. Has only the `metrics` role until then.
     Unsynchronized,
     /// A client without credentials. Can use only public endpoints.
-    Anonymous,
+    Unauthenticated,
     /// A client with valid credentials.
     Authenticated(Arc<Principal>),
 }
@@ -67,7 +67,7 @@ impl Caller {
             Caller::Unrestricted => return Ok(()),
             Caller::Unsynchronized if role <= Role::Metrics => return Ok(()),
             Caller::Unsynchronized => return Err(AccessDenied::NotSynchronized),
-            Caller::Anonymous => return Err(AccessDenied::Unauthenticated),
+            Caller::Unauthenticated => return Err(AccessDenied::Unauthenticated),
             Caller::Authenticated(principal) => principal,
         };
         // An admin who was removed while this node was down could otherwise create a new admin for the whole cluster.
@@ -89,7 +89,9 @@ impl Caller {
     pub fn has_role(&self, role: Role) -> bool {
         match self {
             Caller::Authenticated(principal) => principal.grants.iter().any(|grant| grant.role >= role),
-            Caller::Unrestricted | Caller::Unsynchronized | Caller::Anonymous => self.authorize(role, b"").is_ok(),
+            Caller::Unrestricted | Caller::Unsynchronized | Caller::Unauthenticated => {
+                self.authorize(role, b"").is_ok()
+            }
         }
     }
 
@@ -97,7 +99,7 @@ impl Caller {
     pub fn name(&self) -> &str {
         match self {
             Caller::Unrestricted | Caller::Unsynchronized => "anonymous",
-            Caller::Anonymous => "unauthenticated",
+            Caller::Unauthenticated => "unauthenticated",
             Caller::Authenticated(principal) => &principal.name,
         }
     }

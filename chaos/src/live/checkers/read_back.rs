@@ -124,7 +124,7 @@ impl Readers {
             return None;
         }
         inner.next += 1;
-        if inner.logged_at.is_none_or(|told| told.elapsed() >= PROGRESS_INTERVAL) {
+        if inner.logged_at.is_none_or(|logged| logged.elapsed() >= PROGRESS_INTERVAL) {
             inner.logged_at = Some(Instant::now());
             let (reads, violations) = (inner.reading.reads, inner.reading.violations);
             let all = self.attempted.len() * self.tracker.count();

@@ -400,12 +400,12 @@ impl Harness {
     /// killed primary.
     async fn name_primaries(&mut self) {
         let failures = &mut self.report.failures;
-        for failure in failures.told.iter_mut().filter(|failure| !failure.class.is_excused()) {
+        for failure in failures.listed.iter_mut().filter(|failure| !failure.class.is_excused()) {
             let key = self.load.records.get(failure.record).map(|record| record.key).unwrap_or_default();
             failure.primaries = self.probe.primaries(&key).await.unwrap_or_default();
-            let passed_on = !failure.primaries.contains(&failure.node);
+            let forwarded = !failure.primaries.contains(&failure.node);
             let to_killed = failure.primaries.iter().any(|primary| self.killed.contains(primary));
-            failures.passed_on += u64::from(passed_on && to_killed);
+            failures.forwarded += u64::from(forwarded && to_killed);
         }
     }
 

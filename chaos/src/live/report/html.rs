@@ -7,7 +7,7 @@ use dunlin::bench::plot::{self, Axis, Rgb, Scale, Series, Span, escape};
 
 /// Colors of the verdict badge.
 const VERDICT_STYLE: &str = "<style>h1 span{padding:0 .6rem;border-radius:.3rem;color:#fff}\
-.held{background:#2e7d32}.broken{background:#c62828}.void{background:#757575}</style>";
+.passed{background:#2e7d32}.failed{background:#c62828}.inconclusive{background:#757575}</style>";
 
 /// Renders the report as an HTML page.
 pub(crate) fn page(report: &Report) -> String {
@@ -15,9 +15,9 @@ pub(crate) fn page(report: &Report) -> String {
     let violations: String = report.violations.iter().map(|what| format!("<li>{}", escape(what))).collect();
     let broken =
         if violations.is_empty() { String::new() } else { format!("<h2>Violations</h2><ul>{violations}</ul>") };
-    let void = if report.void { "<p><b>Inconclusive: too few operations completed.</b>" } else { "" };
+    let inconclusive = if report.inconclusive { "<p><b>Inconclusive: too few operations completed.</b>" } else { "" };
     let body = format!(
-        "{VERDICT_STYLE}<h1>{} <span class=\"{verdict}\">{verdict}</span></h1>{void}<p>{nodes} nodes, {replicas} \
+        "{VERDICT_STYLE}<h1>{} <span class=\"{verdict}\">{verdict}</span></h1>{inconclusive}<p>{nodes} nodes, {replicas} \
          replicas, {connections} clients, seed {seed}.</p>{broken}{}{}{}<p>To reproduce: <code>{}</code></p>",
         escape(scenario),
         timeline(report),
@@ -30,7 +30,7 @@ pub(crate) fn page(report: &Report) -> String {
 
 fn figures(report: &Report) -> String {
     let Report { puts, reads, failures, registers, hints, .. } = report;
-    let converged = report.convergence.last().and_then(|last| last.since_mended_ms);
+    let converged = report.convergence.last().and_then(|last| last.since_healed_ms);
     let latencies = |of: fn(DisturbanceReport) -> [Latencies; 2]| {
         report.disturbance.map(of).map_or("not measured".into(), |[puts, gets]| {
             format!("{puts}; gets: p50 {:.1} ms, p99 {:.1} ms", gets.p50_ms, gets.p99_ms)
@@ -153,7 +153,7 @@ mod tests {
     use crate::live::report::summary::Latencies;
 
     fn report() -> Report {
-        let mut report = Report { scenario: "kill-one".into(), verdict: "held", ..Report::default() };
+        let mut report = Report { scenario: "kill-one".into(), verdict: "passed", ..Report::default() };
         report.note(1_500, "SIGKILL of <node2>");
         let puts = Latencies { per_second: 900.0, p50_ms: 1.0, p99_ms: 9.0, ..Latencies::default() };
         let moment = |at: u64| Interval { from_ms: at * 100, to_ms: at * 100 + 100, puts, ..Interval::default() };
@@ -182,7 +182,7 @@ mod tests {
 
     #[test]
     fn violations_precede_the_charts() {
-        let page = page(&Report { verdict: "broken", violations: vec!["lost & gone".into()], ..report() });
+        let page = page(&Report { verdict: "failed", violations: vec!["lost & gone".into()], ..report() });
         assert!(page.find("lost &amp; gone") < page.find("<svg"), "{page}");
     }
 }

@@ -14,7 +14,7 @@ use serde::Serialize;
 use std::fmt;
 use std::time::Duration;
 
-/// A run with fewer successful operations of any kind is too short to be meaningful, and is reported as void.
+/// A run with fewer successful operations of any kind is too short to be meaningful, and is reported as inconclusive.
 const MIN_OPERATIONS: u64 = 1_000;
 
 /// The report of one run.
@@ -53,9 +53,9 @@ pub struct Report {
     /// Memory usage of the nodes.
     pub(crate) memory: MemoryReport,
     /// Whether the run had too few operations to be meaningful.
-    pub(crate) void: bool,
+    pub(crate) inconclusive: bool,
     pub(crate) violations: Vec<String>,
-    /// `held` if all checks passed, `broken` if one failed, or `void` if the run was too short to be meaningful.
+    /// `passed` if all checks passed, `failed` if one failed, or `inconclusive` if the run was too short to be meaningful.
     pub(crate) verdict: &'static str,
     /// The command that repeats the run. The result may differ, because timing is not deterministic.
     pub(crate) replay: String,
@@ -118,19 +118,19 @@ pub(crate) struct FailureReport {
     pub(crate) not_written: u64,
     pub(crate) unknown: u64,
     /// Requests with a deliberately short timeout that ended with 504.
-    pub(crate) impatient: u64,
+    pub(crate) short_timeout: u64,
     pub(crate) rejected: u64,
     /// Unexcused failures: the sum of `not_written`, `unknown` and `rejected`.
     pub(crate) other: u64,
-    /// Unexcused failures, among those listed in `told`, of requests that had to be forwarded and whose key has a
+    /// Unexcused failures, among those listed in `listed`, of requests that had to be forwarded and whose key has a
     /// killed primary.
-    pub(crate) passed_on: u64,
+    pub(crate) forwarded: u64,
     /// `other` as a fraction of all requests.
     pub(crate) other_share: f64,
     /// The longest time between a fault and an unexcused failure after it.
     pub(crate) window_ms: u64,
     /// Details of the first failures.
-    pub(crate) told: Vec<Failure>,
+    pub(crate) listed: Vec<Failure>,
 }
 
 /// Latencies before and during a fault, excluding requests sent directly to a slow node.
@@ -224,7 +224,7 @@ pub(crate) struct ConvergenceReport {
     /// Milliseconds from the start of the check until replicas were equal. `None` if they never were.
     pub(crate) ms: Option<u64>,
     /// Milliseconds from the end of the fault until replicas were equal. The load may have continued meanwhile.
-    pub(crate) since_mended_ms: Option<u64>,
+    pub(crate) since_healed_ms: Option<u64>,
     /// Milliseconds from the end of both the fault and the load. The convergence guarantee limits this time.
     pub(crate) since_rest_ms: Option<u64>,
     pub(crate) partitions: usize,
@@ -289,7 +289,7 @@ impl Report {
         let converged = found.as_ref().ok();
         self.convergence.push(ConvergenceReport {
             ms: converged.map(|found| found.ms),
-            since_mended_ms: converged.map(|found| healed_for_ms + found.ms),
+            since_healed_ms: converged.map(|found| healed_for_ms + found.ms),
             since_rest_ms: converged.map(|found| healed_for_ms.min(idle_for_ms) + found.ms),
             partitions: converged.map_or(0, |found| found.partitions),
             keys: converged.map_or(0, |found| found.keys),
@@ -331,28 +331,28 @@ impl Report {
         let other = stats.unexcused_failures();
         self.failures = FailureReport {
             at_killed: stats.failures(FailureClass::AtKilled),
-            passed_to_killed: stats.failures(FailureClass::PassedToKilled),
+            passed_to_killed: stats.failures(FailureClass::ForwardedToKilled),
             at_leaving: stats.failures(FailureClass::AtLeaving),
             not_written: stats.failures(FailureClass::NotWritten),
             unknown: stats.failures(FailureClass::Unknown),
-            impatient: stats.failures(FailureClass::Impatient),
+            short_timeout: stats.failures(FailureClass::ShortTimeout),
             rejected: stats.failures(FailureClass::Rejected),
             other,
             other_share: if stats.attempts == 0 { 0.0 } else { other as f64 / stats.attempts as f64 },
             window_ms: stats.window_ms(),
-            passed_on: 0,
-            told: stats.first_failures().to_vec(),
+            forwarded: 0,
+            listed: stats.first_failures().to_vec(),
         };
     }
 
     /// Sets the verdict. Call it after all results and violations have been added.
     pub(crate) fn conclude(&mut self) {
         let few = [self.puts.acknowledged, self.reads.reads].into_iter().any(|count| count < MIN_OPERATIONS);
-        self.void = few || (self.register_clients > 0 && self.registers.fewest() < MIN_OPERATIONS);
+        self.inconclusive = few || (self.register_clients > 0 && self.registers.fewest() < MIN_OPERATIONS);
         self.verdict = match self.passed() {
-            false => "broken",
-            true if self.void => "void",
-            true => "held",
+            false => "failed",
+            true if self.inconclusive => "inconclusive",
+            true => "passed",
         };
     }
 }
@@ -403,7 +403,7 @@ mod tests {
         stats.record_outcome(0, Err(WriteEffect::InDoubt));
         stats.note_fault(100);
         stats.record_failure(FailureClass::AtKilled, 150, "node1".into(), "reset".into(), 3);
-        stats.record_failure(FailureClass::PassedToKilled, 160, "node2".into(), "504".into(), 5);
+        stats.record_failure(FailureClass::ForwardedToKilled, 160, "node2".into(), "504".into(), 5);
         stats.record_failure(FailureClass::Unknown, 900, "node2".into(), "504".into(), 4);
         let mut report = Report::default();
         report.set_load(&stats, 4.0);
@@ -415,7 +415,7 @@ mod tests {
         assert!(report.summary().contains("1 forwarded to killed nodes"));
         assert_eq!((failures.other_share, failures.window_ms), (0.1, 800));
         let json = serde_json::to_value(&report).unwrap();
-        assert_eq!(json["failures"]["told"][0]["class"], "at_killed");
+        assert_eq!(json["failures"]["listed"][0]["class"], "at_killed");
     }
 
     #[test]
@@ -428,23 +428,23 @@ mod tests {
     }
 
     #[test]
-    fn verdict_is_void_with_few_operations_and_broken_with_a_violation() {
+    fn verdict_is_inconclusive_with_few_operations_and_failed_with_a_violation() {
         let mut report = Report::default();
         report.conclude();
-        assert_eq!((report.passed(), report.verdict), (true, "void"));
+        assert_eq!((report.passed(), report.verdict), (true, "inconclusive"));
         (report.puts.acknowledged, report.reads.reads) = (1_000, 1_000);
         report.registers =
             RegisterReport { puts: 1_000, deletes: 999, reads: 1_000, additions: 1_000, ..RegisterReport::default() };
         report.conclude();
-        assert_eq!(report.verdict, "held", "the run has no register clients");
+        assert_eq!(report.verdict, "passed", "the run has no register clients");
         report.register_clients = 1;
         report.conclude();
-        assert_eq!(report.verdict, "void");
+        assert_eq!(report.verdict, "inconclusive");
         report.registers.deletes += 1;
         report.conclude();
-        assert_eq!(report.verdict, "held");
+        assert_eq!(report.verdict, "passed");
         report.violations.push("lost".into());
         report.conclude();
-        assert_eq!((report.passed(), report.verdict), (false, "broken"));
+        assert_eq!((report.passed(), report.verdict), (false, "failed"));
     }
 }

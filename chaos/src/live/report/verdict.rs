@@ -103,7 +103,7 @@ fn overload(report: &Report) -> Vec<String> {
     if overload.refused == 0 {
         violations.push("no request was refused, so the cluster was not overloaded".into());
     }
-    let in_doubt = report.failures.impatient;
+    let in_doubt = report.failures.short_timeout;
     if in_doubt as f64 > MAX_IMPATIENT_SHARE * report.puts.requests as f64 {
         violations.push(format!(
             "bounded resources: {in_doubt} of {} requests timed out instead of being refused",
@@ -265,7 +265,7 @@ mod tests {
     fn good() -> Report {
         let keys = ConvergenceReport {
             ms: Some(1),
-            since_mended_ms: Some(1),
+            since_healed_ms: Some(1),
             since_rest_ms: Some(60_000),
             partitions: 1_024,
             keys: 3_000,
@@ -388,10 +388,10 @@ mod tests {
     #[test]
     fn overload_must_refuse_requests_and_keep_goodput() {
         let puts = |per_second| Latencies { per_second, ..Latencies::default() };
-        let checked = |refused, impatient, during, after| {
+        let checked = |refused, short_timeout, during, after| {
             let overload =
                 OverloadReport { clients: 9, refused, before: puts(100.0), during: puts(during), after: puts(after) };
-            let failures = FailureReport { impatient, ..FailureReport::default() };
+            let failures = FailureReport { short_timeout, ..FailureReport::default() };
             check(&Report { overload: Some(overload), failures, ..good() }, Strictness::Refusals).len()
         };
         assert_eq!(checked(1, 30, 80.0, 80.0), 0);

@@ -267,7 +267,7 @@ impl Load {
                     }
                     // Also back off after a failed connect: this process may be out of file descriptors, and other
                     // tasks must run to close some.
-                    if matches!(class, FailureClass::NotWritten | FailureClass::Unknown | FailureClass::Impatient) {
+                    if matches!(class, FailureClass::NotWritten | FailureClass::Unknown | FailureClass::ShortTimeout) {
                         tokio::time::sleep(pause).await;
                         pause = (2 * pause).min(MAX_BACKOFF);
                     }
@@ -309,7 +309,7 @@ impl Load {
             Outcome::Acknowledged => Ok(latency_us),
             Outcome::Failed(class, doubt) => {
                 let given_up = within.is_some() && matches!(seen, Observed::Status(504) | Observed::LostAt(_));
-                let class = if class == FailureClass::Unknown && given_up { FailureClass::Impatient } else { class };
+                let class = if class == FailureClass::Unknown && given_up { FailureClass::ShortTimeout } else { class };
                 let node = self.tracker.name(attempt.node).to_owned();
                 self.inner().stats.record_failure(class, attempt.at_ms, node, describe(&result), number);
                 Err((class, doubt))

@@ -19,7 +19,7 @@ pub(crate) enum Observed {
 
 /// What happened to the node that handled a request, which for a forwarded request is its coordinator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum NodeFate {
+pub(crate) enum NodeState {
     /// The node ran throughout the request.
     Alive,
     /// The node was killed during the request or was already down.
@@ -44,7 +44,7 @@ pub(crate) enum FailureClass {
     /// The request was in flight at a node that was killed.
     AtKilled,
     /// A running node responded 504 because it had forwarded the request to a node that was killed.
-    PassedToKilled,
+    ForwardedToKilled,
     /// A node that was shutting down responded 503 or refused the connection. Nothing was written.
     AtLeaving,
     /// A running node responded that nothing was written (429, 503 or 507).
@@ -52,7 +52,7 @@ pub(crate) enum FailureClass {
     /// A running node responded that the outcome is unknown (504), or did not respond.
     Unknown,
     /// A running node responded 504 to a request with a deliberately short timeout.
-    Impatient,
+    ShortTimeout,
     /// A running node responded with any other status, which no fault justifies.
     Rejected,
 }
@@ -62,7 +62,10 @@ impl FailureClass {
     pub(crate) fn is_excused(self) -> bool {
         matches!(
             self,
-            FailureClass::AtKilled | FailureClass::PassedToKilled | FailureClass::AtLeaving | FailureClass::Impatient
+            FailureClass::AtKilled
+                | FailureClass::ForwardedToKilled
+                | FailureClass::AtLeaving
+                | FailureClass::ShortTimeout
         )
     }
 }
@@ -101,30 +104,34 @@ fn lost_at(response: &Response) -> Option<usize> {
 }
 
 /// Classifies the result of a write. A response counts even if the node was killed right after sending it.
-pub(crate) fn classify(seen: Observed, fate: NodeFate) -> Outcome {
-    match (seen, fate) {
+pub(crate) fn classify(seen: Observed, node_state: NodeState) -> Outcome {
+    match (seen, node_state) {
         (Observed::Status(201 | 204), _) => Outcome::Acknowledged,
-        (Observed::Status(503) | Observed::Unreachable, NodeFate::Stopped) => {
+        (Observed::Status(503) | Observed::Unreachable, NodeState::Stopped) => {
             Outcome::Failed(FailureClass::AtLeaving, WriteEffect::NothingWritten)
         }
         (Observed::Status(503 | 429 | 507), _) => {
             Outcome::Failed(FailureClass::NotWritten, WriteEffect::NothingWritten)
         }
         (Observed::Status(504), _) => Outcome::Failed(FailureClass::Unknown, WriteEffect::InDoubt),
-        (Observed::LostAt(_), NodeFate::Killed) => Outcome::Failed(FailureClass::PassedToKilled, WriteEffect::InDoubt),
-        (Observed::LostAt(_), NodeFate::Alive | NodeFate::Stopped) => {
+        (Observed::LostAt(_), NodeState::Killed) => {
+            Outcome::Failed(FailureClass::ForwardedToKilled, WriteEffect::InDoubt)
+        }
+        (Observed::LostAt(_), NodeState::Alive | NodeState::Stopped) => {
             Outcome::Failed(FailureClass::Unknown, WriteEffect::InDoubt)
         }
         // A 4xx status implies that nothing was written. Other statuses, such as 500, do not.
         (Observed::Status(400..=499), _) => Outcome::Failed(FailureClass::Rejected, WriteEffect::NothingWritten),
         (Observed::Status(_), _) => Outcome::Failed(FailureClass::Rejected, WriteEffect::InDoubt),
-        (Observed::Unreachable, NodeFate::Killed) => {
+        (Observed::Unreachable, NodeState::Killed) => {
             Outcome::Failed(FailureClass::AtKilled, WriteEffect::NothingWritten)
         }
-        (Observed::NoResponse, NodeFate::Killed) => Outcome::Failed(FailureClass::AtKilled, WriteEffect::InDoubt),
-        (Observed::Unreachable, NodeFate::Alive) => Outcome::Failed(FailureClass::Unknown, WriteEffect::NothingWritten),
+        (Observed::NoResponse, NodeState::Killed) => Outcome::Failed(FailureClass::AtKilled, WriteEffect::InDoubt),
+        (Observed::Unreachable, NodeState::Alive) => {
+            Outcome::Failed(FailureClass::Unknown, WriteEffect::NothingWritten)
+        }
         // A stopping node must finish the requests it has accepted, so this failure is not excused.
-        (Observed::NoResponse, NodeFate::Alive | NodeFate::Stopped) => {
+        (Observed::NoResponse, NodeState::Alive | NodeState::Stopped) => {
             Outcome::Failed(FailureClass::Unknown, WriteEffect::InDoubt)
         }
     }
@@ -137,44 +144,44 @@ mod tests {
 
     #[test]
     fn only_failures_at_killed_or_stopping_nodes_are_excused() {
-        let class = |seen, fate| match classify(seen, fate) {
+        let class = |seen, node_state| match classify(seen, node_state) {
             Outcome::Failed(class, _) => Some(class),
             Outcome::Acknowledged => None,
         };
-        assert_eq!(class(Observed::Status(201), NodeFate::Killed), None);
-        assert_eq!(class(Observed::Status(204), NodeFate::Alive), None);
-        assert_eq!(class(Observed::NoResponse, NodeFate::Killed), Some(FailureClass::AtKilled));
-        assert_eq!(class(Observed::Unreachable, NodeFate::Killed), Some(FailureClass::AtKilled));
-        assert_eq!(class(Observed::NoResponse, NodeFate::Alive), Some(FailureClass::Unknown));
-        assert_eq!(class(Observed::Unreachable, NodeFate::Alive), Some(FailureClass::Unknown));
-        assert_eq!(class(Observed::Status(504), NodeFate::Killed), Some(FailureClass::Unknown));
-        assert_eq!(class(Observed::LostAt(1), NodeFate::Killed), Some(FailureClass::PassedToKilled));
-        assert_eq!(class(Observed::LostAt(1), NodeFate::Alive), Some(FailureClass::Unknown));
-        assert_eq!(class(Observed::Status(503), NodeFate::Killed), Some(FailureClass::NotWritten));
-        assert_eq!(class(Observed::Status(507), NodeFate::Alive), Some(FailureClass::NotWritten));
-        assert_eq!(class(Observed::Status(503), NodeFate::Stopped), Some(FailureClass::AtLeaving));
-        assert_eq!(class(Observed::Unreachable, NodeFate::Stopped), Some(FailureClass::AtLeaving));
-        assert_eq!(class(Observed::NoResponse, NodeFate::Stopped), Some(FailureClass::Unknown));
-        assert_eq!(class(Observed::LostAt(1), NodeFate::Stopped), Some(FailureClass::Unknown));
-        assert_eq!(class(Observed::Status(504), NodeFate::Stopped), Some(FailureClass::Unknown));
-        assert_eq!(class(Observed::Status(500), NodeFate::Killed), Some(FailureClass::Rejected));
-        assert_eq!(class(Observed::Status(200), NodeFate::Alive), Some(FailureClass::Rejected));
+        assert_eq!(class(Observed::Status(201), NodeState::Killed), None);
+        assert_eq!(class(Observed::Status(204), NodeState::Alive), None);
+        assert_eq!(class(Observed::NoResponse, NodeState::Killed), Some(FailureClass::AtKilled));
+        assert_eq!(class(Observed::Unreachable, NodeState::Killed), Some(FailureClass::AtKilled));
+        assert_eq!(class(Observed::NoResponse, NodeState::Alive), Some(FailureClass::Unknown));
+        assert_eq!(class(Observed::Unreachable, NodeState::Alive), Some(FailureClass::Unknown));
+        assert_eq!(class(Observed::Status(504), NodeState::Killed), Some(FailureClass::Unknown));
+        assert_eq!(class(Observed::LostAt(1), NodeState::Killed), Some(FailureClass::ForwardedToKilled));
+        assert_eq!(class(Observed::LostAt(1), NodeState::Alive), Some(FailureClass::Unknown));
+        assert_eq!(class(Observed::Status(503), NodeState::Killed), Some(FailureClass::NotWritten));
+        assert_eq!(class(Observed::Status(507), NodeState::Alive), Some(FailureClass::NotWritten));
+        assert_eq!(class(Observed::Status(503), NodeState::Stopped), Some(FailureClass::AtLeaving));
+        assert_eq!(class(Observed::Unreachable, NodeState::Stopped), Some(FailureClass::AtLeaving));
+        assert_eq!(class(Observed::NoResponse, NodeState::Stopped), Some(FailureClass::Unknown));
+        assert_eq!(class(Observed::LostAt(1), NodeState::Stopped), Some(FailureClass::Unknown));
+        assert_eq!(class(Observed::Status(504), NodeState::Stopped), Some(FailureClass::Unknown));
+        assert_eq!(class(Observed::Status(500), NodeState::Killed), Some(FailureClass::Rejected));
+        assert_eq!(class(Observed::Status(200), NodeState::Alive), Some(FailureClass::Rejected));
     }
 
     #[test]
     fn failed_write_is_in_doubt_unless_it_cannot_have_happened() {
-        let doubt = |seen, fate| match classify(seen, fate) {
+        let doubt = |seen, node_state| match classify(seen, node_state) {
             Outcome::Failed(_, doubt) => Some(doubt),
             Outcome::Acknowledged => None,
         };
-        for fate in [NodeFate::Alive, NodeFate::Killed] {
-            assert_eq!(doubt(Observed::Status(503), fate), Some(WriteEffect::NothingWritten));
-            assert_eq!(doubt(Observed::Status(507), fate), Some(WriteEffect::NothingWritten));
-            assert_eq!(doubt(Observed::Unreachable, fate), Some(WriteEffect::NothingWritten));
-            assert_eq!(doubt(Observed::Status(504), fate), Some(WriteEffect::InDoubt));
-            assert_eq!(doubt(Observed::LostAt(1), fate), Some(WriteEffect::InDoubt));
-            assert_eq!(doubt(Observed::Status(500), fate), Some(WriteEffect::InDoubt));
-            assert_eq!(doubt(Observed::NoResponse, fate), Some(WriteEffect::InDoubt));
+        for node_state in [NodeState::Alive, NodeState::Killed] {
+            assert_eq!(doubt(Observed::Status(503), node_state), Some(WriteEffect::NothingWritten));
+            assert_eq!(doubt(Observed::Status(507), node_state), Some(WriteEffect::NothingWritten));
+            assert_eq!(doubt(Observed::Unreachable, node_state), Some(WriteEffect::NothingWritten));
+            assert_eq!(doubt(Observed::Status(504), node_state), Some(WriteEffect::InDoubt));
+            assert_eq!(doubt(Observed::LostAt(1), node_state), Some(WriteEffect::InDoubt));
+            assert_eq!(doubt(Observed::Status(500), node_state), Some(WriteEffect::InDoubt));
+            assert_eq!(doubt(Observed::NoResponse, node_state), Some(WriteEffect::InDoubt));
         }
     }
 

@@ -198,7 +198,7 @@ mod tests {
             |stats: &mut LoadStats, class, at_ms| stats.record_failure(class, at_ms, "n".into(), String::new(), 0);
         stats.note_fault(1_000);
         fail(&mut stats, FailureClass::AtKilled, 9_000);
-        fail(&mut stats, FailureClass::PassedToKilled, 9_000);
+        fail(&mut stats, FailureClass::ForwardedToKilled, 9_000);
         assert_eq!((stats.unexcused_failures(), stats.window_ms()), (0, 0));
         fail(&mut stats, FailureClass::Unknown, 1_700);
         stats.note_fault(5_000);

@@ -1,6 +1,6 @@
 //! Tracks which nodes are up and when they were killed, so that clients can pick a node and classify failures.
 
-use super::outcome::{NodeFate, Observed, Outcome, classify};
+use super::outcome::{NodeState, Observed, Outcome, classify};
 use dunlin::base::Random;
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
@@ -89,37 +89,37 @@ impl NodeTracker {
         random.pick(&up).map(|node| Attempt { node: *node, at_ms, kills: nodes[*node].kills })
     }
 
-    /// Classifies the result of a request by the response and by the fate of the node that handled it.
+    /// Classifies the result of a request by the response and by the state of the node that handled it.
     pub(crate) fn outcome(&self, attempt: Attempt, seen: Observed) -> Outcome {
-        let fate = match seen {
-            Observed::LostAt(node) => self.forwarded_fate(attempt, node),
-            Observed::Status(_) | Observed::Unreachable | Observed::NoResponse => self.fate(attempt),
+        let node_state = match seen {
+            Observed::LostAt(node) => self.forwarded_node_state(attempt, node),
+            Observed::Status(_) | Observed::Unreachable | Observed::NoResponse => self.node_state(attempt),
         };
-        classify(seen, fate)
+        classify(seen, node_state)
     }
 
     /// Returns what happened to the chosen node since the request was sent.
-    fn fate(&self, attempt: Attempt) -> NodeFate {
+    fn node_state(&self, attempt: Attempt) -> NodeState {
         let record = self.nodes()[attempt.node];
         match record.up && record.kills == attempt.kills {
-            true if record.stopping => NodeFate::Stopped,
-            true => NodeFate::Alive,
-            false => NodeFate::Killed,
+            true if record.stopping => NodeState::Stopped,
+            true => NodeState::Alive,
+            false => NodeState::Killed,
         }
     }
 
-    /// Returns the fate of `node`, to which the request was forwarded and which did not respond.
+    /// Returns the state of `node`, to which the request was forwarded and which did not respond.
     ///
     /// The node counts as alive if it was restarted before the request began. It counts as killed if a recent partition
     /// separates it from the forwarding node.
-    fn forwarded_fate(&self, attempt: Attempt, node: usize) -> NodeFate {
+    fn forwarded_node_state(&self, attempt: Attempt, node: usize) -> NodeState {
         if self.crosses_cut(attempt, node) {
-            return NodeFate::Killed;
+            return NodeState::Killed;
         }
-        let Some(record) = self.nodes().get(node).copied() else { return NodeFate::Alive };
+        let Some(record) = self.nodes().get(node).copied() else { return NodeState::Alive };
         let lately = record.killed_ms.is_some_and(|killed_ms| attempt.at_ms <= killed_ms + DETECTION_WINDOW_MS);
         let was_back = record.restarted_ms.is_some_and(|restarted_ms| restarted_ms <= attempt.at_ms);
-        if lately && !was_back { NodeFate::Killed } else { NodeFate::Alive }
+        if lately && !was_back { NodeState::Killed } else { NodeState::Alive }
     }
 
     fn crosses_cut(&self, attempt: Attempt, node: usize) -> bool {
@@ -180,14 +180,14 @@ mod tests {
     fn request_spanning_a_kill_counts_as_killed_after_restart() {
         let (tracker, mut random) = (NodeTracker::new(1, 0), Random::from_seed(1));
         let before = tracker.choose(&mut random).unwrap();
-        assert_eq!(tracker.fate(before), NodeFate::Alive);
+        assert_eq!(tracker.node_state(before), NodeState::Alive);
         tracker.mark_killed(0);
-        assert_eq!(tracker.fate(before), NodeFate::Killed);
+        assert_eq!(tracker.node_state(before), NodeState::Killed);
         assert!(tracker.choose(&mut random).is_none());
         tracker.mark_ready(0);
-        assert_eq!(tracker.fate(before), NodeFate::Killed);
+        assert_eq!(tracker.node_state(before), NodeState::Killed);
         let after = tracker.choose(&mut random).unwrap();
-        assert_eq!(tracker.fate(after), NodeFate::Alive);
+        assert_eq!(tracker.node_state(after), NodeState::Alive);
     }
 
     #[test]
@@ -195,41 +195,41 @@ mod tests {
         let (tracker, mut random) = (NodeTracker::new(1, 0), Random::from_seed(1));
         tracker.mark_stopping(0);
         let attempt = tracker.choose(&mut random).unwrap();
-        assert_eq!(tracker.fate(attempt), NodeFate::Stopped);
+        assert_eq!(tracker.node_state(attempt), NodeState::Stopped);
         tracker.mark_ready(0);
-        assert_eq!(tracker.fate(attempt), NodeFate::Alive);
+        assert_eq!(tracker.node_state(attempt), NodeState::Alive);
     }
 
     #[test]
     fn forwarded_request_is_excused_only_near_the_kill() {
         let (tracker, mut random) = (NodeTracker::new(2, 0), Random::from_seed(1));
         let attempt = tracker.choose(&mut random).unwrap();
-        assert_eq!(tracker.forwarded_fate(attempt, 1), NodeFate::Alive, "no node was killed");
+        assert_eq!(tracker.forwarded_node_state(attempt, 1), NodeState::Alive, "no node was killed");
         tracker.mark_killed(1);
         let killed_ms = tracker.nodes()[1].killed_ms.unwrap();
-        let fate = |at_ms| tracker.forwarded_fate(Attempt { at_ms, ..attempt }, 1);
-        assert_eq!(fate(0), NodeFate::Killed, "sent before the kill");
-        assert_eq!(fate(killed_ms + 2_000), NodeFate::Killed, "within the detection window");
-        assert_eq!(fate(killed_ms + 2_001), NodeFate::Alive, "after the detection window");
-        assert_eq!(tracker.forwarded_fate(attempt, 0), NodeFate::Alive, "a node that was not killed");
-        assert_eq!(tracker.forwarded_fate(attempt, 7), NodeFate::Alive, "an unknown node");
+        let node_state = |at_ms| tracker.forwarded_node_state(Attempt { at_ms, ..attempt }, 1);
+        assert_eq!(node_state(0), NodeState::Killed, "sent before the kill");
+        assert_eq!(node_state(killed_ms + 2_000), NodeState::Killed, "within the detection window");
+        assert_eq!(node_state(killed_ms + 2_001), NodeState::Alive, "after the detection window");
+        assert_eq!(tracker.forwarded_node_state(attempt, 0), NodeState::Alive, "a node that was not killed");
+        assert_eq!(tracker.forwarded_node_state(attempt, 7), NodeState::Alive, "an unknown node");
         tracker.nodes()[1].restarted_ms = Some(50);
-        assert_eq!(fate(49), NodeFate::Killed);
-        assert_eq!(fate(50), NodeFate::Alive, "sent after the restart");
+        assert_eq!(node_state(49), NodeState::Killed);
+        assert_eq!(node_state(50), NodeState::Alive, "sent after the restart");
     }
 
     #[test]
     fn forwarded_request_is_excused_only_across_a_recent_partition() {
         let (tracker, mut random) = (NodeTracker::new(3, 0), Random::from_seed(1));
         let attempt = Attempt { node: 0, ..tracker.choose(&mut random).unwrap() };
-        assert_eq!(tracker.forwarded_fate(attempt, 2), NodeFate::Alive);
+        assert_eq!(tracker.forwarded_node_state(attempt, 2), NodeState::Alive);
         tracker.mark_cut_off(&[0, 1]);
         assert_eq!(
-            (tracker.forwarded_fate(attempt, 2), tracker.forwarded_fate(attempt, 1)),
-            (NodeFate::Killed, NodeFate::Alive)
+            (tracker.forwarded_node_state(attempt, 2), tracker.forwarded_node_state(attempt, 1)),
+            (NodeState::Killed, NodeState::Alive)
         );
         let late = Attempt { at_ms: tracker.now_ms() + DETECTION_WINDOW_MS + 1_000, ..attempt };
-        assert_eq!(tracker.forwarded_fate(late, 2), NodeFate::Alive, "after the detection window");
+        assert_eq!(tracker.forwarded_node_state(late, 2), NodeState::Alive, "after the detection window");
     }
 
     #[test]

@@ -22,7 +22,6 @@ pub enum FindingKind {
     /// The last write reached the disk only in part and was discarded. Nothing indicates that it was ever durable.
     TornTail,
     /// Bytes in the middle of the log are not a valid frame. The file is left unchanged.
-    #[serde(rename = "damaged_bytes")]
     CorruptBytes,
     /// Reading these bytes fails with an I/O error.
     UnreadableBytes,
@@ -35,13 +34,10 @@ pub enum FindingKind {
     UnfinishedSegment,
     /// A segment is not in the manifest, because it is the input of a finished compaction or the output of an
     /// interrupted one. Recovery deletes it.
-    #[serde(rename = "spent_segment")]
     ObsoleteSegment,
     /// The segment's key file is missing or corrupt. Recovery rebuilds it.
-    #[serde(rename = "damaged_key_file")]
     CorruptKeyFile,
     /// The checkpoint is missing or corrupt. Recovery scans the whole log instead.
-    #[serde(rename = "damaged_checkpoint")]
     CorruptCheckpoint,
 }
 

@@ -301,7 +301,7 @@ fn kind_name(body: &Body) -> &'static str {
     match body {
         Body::Object { .. } => "object",
         Body::Join { .. } => "join",
-        Body::Abort { .. } => "void",
+        Body::Abort { .. } => "abort",
         Body::Hint(_) => "hint",
         Body::HintDone { .. } => "hint done",
         Body::Complete => "complete",

@@ -52,7 +52,6 @@ pub enum OpenOutcome {
 #[serde(rename_all = "snake_case")]
 pub enum RotationReason {
     /// Durable records or segments are missing or corrupt. All clocks are reset.
-    #[serde(rename = "damage")]
     Corruption,
     /// A write or sync failed in the last process, or an earlier repair was interrupted. All clocks are reset.
     Poisoned,
@@ -62,7 +61,6 @@ pub enum RotationReason {
     /// bootstrap.
     Restored,
     /// The manifest is missing, corrupt or older than the log. All clocks are reset.
-    #[serde(rename = "identity_lost")]
     ManifestLost,
     /// The machine rebooted while the log was open without `fsync`. The end of the log may be lost, but clocks and data
     /// still agree, so the clocks are kept.

@@ -20,11 +20,11 @@ pub(crate) async fn admit(
 ) -> (Caller, Result<(), Problem>) {
     let allowed = check_origin(head);
     if allowed.is_err() || endpoint.role == Role::Public {
-        return (Caller::Anonymous, allowed);
+        return (Caller::Unauthenticated, allowed);
     }
     if peer.connected_while_draining {
         let detail = "the node is shutting down and did not process the request; retry on another node";
-        return (Caller::Anonymous, Err(Problem::transient(Code::NotReady, detail)));
+        return (Caller::Unauthenticated, Err(Problem::transient(Code::NotReady, detail)));
     }
     match authenticate(state, &head.headers, peer).await {
         Ok(caller) if endpoint.scope == Scope::PerKey && caller.has_role(endpoint.role) => (caller, Ok(())),
@@ -32,7 +32,7 @@ pub(crate) async fn admit(
             let allowed = caller.authorize(endpoint.role, b"").map_err(Problem::from);
             (caller, allowed)
         }
-        Err(problem) => (Caller::Anonymous, Err(problem)),
+        Err(problem) => (Caller::Unauthenticated, Err(problem)),
     }
 }
 

@@ -108,7 +108,7 @@ fn audit(state: &HttpState, peer: &Peer, head: &Parts, routed: Option<&Routed>, 
         return;
     }
     let entry = AuditEntry {
-        caller: routed.map_or(&Caller::Anonymous, |routed| &routed.caller),
+        caller: routed.map_or(&Caller::Unauthenticated, |routed| &routed.caller),
         peer,
         method: &head.method,
         path: head.uri.path(),

@@ -450,7 +450,7 @@ mod tests {
             "dunlin_scheduler_lag_seconds_count{thread=\"shard\"} 1",
             "dunlin_flush_duration_seconds_count 1",
             "dunlin_flushed_records_total 7",
-            "dunlin_peer_messages_total{fate=\"dropped_full\"} 5",
+            "dunlin_peer_messages_total{outcome=\"dropped_full\"} 5",
             "dunlin_keys 6",
             "dunlin_record_bytes 60",
             "dunlin_residual_contexts 2",

@@ -8,15 +8,15 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct FateLabel {
-    fate: &'static str,
+struct OutcomeLabel {
+    outcome: &'static str,
 }
 
 /// Copies of the transport's counters.
 #[derive(Debug, Default)]
 pub(super) struct PeerMetrics {
-    messages: Family<FateLabel, Counter>,
-    connections: Family<FateLabel, Counter>,
+    messages: Family<OutcomeLabel, Counter>,
+    connections: Family<OutcomeLabel, Counter>,
 }
 
 impl PeerMetrics {
@@ -35,14 +35,14 @@ impl PeerMetrics {
             ("dropped_too_long", counters.dropped_too_long),
         ];
         let connections = [
-            ("dialled", counters.connected),
+            ("connected", counters.connected),
             ("failed", counters.failed_dials),
             ("refused", counters.refused),
             ("malformed", counters.malformed),
         ];
         for (family, counts) in [(&self.messages, &messages[..]), (&self.connections, &connections[..])] {
-            for (fate, count) in counts {
-                total(&family.get_or_create(&FateLabel { fate }), *count);
+            for (outcome, count) in counts {
+                total(&family.get_or_create(&OutcomeLabel { outcome }), *count);
             }
         }
     }

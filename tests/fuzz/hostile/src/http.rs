@@ -17,9 +17,9 @@ const PARSE_ERROR_STATUSES: [u16; 3] = [400, 414, 431];
 
 /// Every complete request gets a status that `/openapi.json` declares for its route, or is rejected as malformed. An
 /// incomplete request may get no response.
-pub const HTTP: Target = Target { name: "http", check: judge, seeds };
+pub const HTTP: Target = Target { name: "http", check: check, seeds };
 
-fn judge(bytes: &[u8]) {
+fn check(bytes: &[u8]) {
     let response = converse(bytes).bytes;
     let mut headers = [EMPTY_HEADER; MAX_HEADERS * 2];
     let mut request = httparse::Request::new(&mut headers);

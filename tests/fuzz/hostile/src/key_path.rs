@@ -9,9 +9,9 @@ use percent_encoding::percent_decode;
 
 /// Any escaped key reaches the core unchanged. A raw path is either decoded exactly once, without normalization, or
 /// rejected.
-pub const KEY_PATH: Target = Target { name: "key_path", check: judge, seeds };
+pub const KEY_PATH: Target = Target { name: "key_path", check: check, seeds };
 
-fn judge(bytes: &[u8]) {
+fn check(bytes: &[u8]) {
     let requested = requested(key_path(bytes).as_bytes());
     assert_eq!(requested, Key::new(bytes).ok(), "escaped");
     judge_raw(bytes);

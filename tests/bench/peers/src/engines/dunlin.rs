@@ -22,7 +22,7 @@ pub struct Dunlin {
     reader: Reader<RealDisk>,
     actor: Actor,
     /// The highest dot counter allocated in each partition.
-    minted: HashMap<PartitionId, u64>,
+    allocated: HashMap<PartitionId, u64>,
     /// Appends in flight, oldest first.
     appends: VecDeque<Record>,
     /// For each key with appends in flight: its current index entry, its newest dot and the number of appends.
@@ -88,13 +88,13 @@ impl Engine for Dunlin {
     fn open(directory: &Path, durable: Durable, _values: &Values) -> (Self, LogCommitter) {
         let disk = Arc::new(RealDisk::open(directory).expect("cannot open the directory"));
         let store = open(disk, options(durable)).expect("cannot open the store");
-        let minted = store.recovered.tables.iter().map(|(partition, table)| (*partition, table.minted)).collect();
+        let allocated = store.recovered.tables.iter().map(|(partition, table)| (*partition, table.allocated)).collect();
         let engine = Dunlin {
             partitioning: Partitioning::default(),
             tables: store.recovered.tables,
             reader: store.reader,
             actor: store.recovered.actor,
-            minted,
+            allocated,
             appends: VecDeque::new(),
             pending: HashMap::new(),
         };
@@ -105,9 +105,9 @@ impl Engine for Dunlin {
     fn prepare(&mut self, number: u64, values: &Values) -> Record {
         let key = Key::new(key_of(number).to_vec()).expect("a 16-byte key is valid");
         let partition = self.partitioning.of(&key);
-        let minted = self.minted.entry(partition).or_default();
-        *minted += 1;
-        let dot = Dot { actor: self.actor, counter: *minted };
+        let allocated = self.allocated.entry(partition).or_default();
+        *allocated += 1;
+        let dot = Dot { actor: self.actor, counter: *allocated };
         match self.pending.get_mut(&key) {
             Some((_, newest, appended)) => (*newest, *appended) = (dot, *appended + 1),
             None => {
@@ -123,7 +123,7 @@ impl Engine for Dunlin {
             expires_at: None,
         };
         let object = Object { versions: [Version { dot, content: content.into() }].into(), leftover: DotSet::EMPTY };
-        let body = Body::Object { key, object, dots: DotSet::from(dot), minted: Some(dot.counter) };
+        let body = Body::Object { key, object, dots: DotSet::from(dot), allocated: Some(dot.counter) };
         let record = Record { partition, body };
         self.appends.push_back(record.clone());
         record
