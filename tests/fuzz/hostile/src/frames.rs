@@ -1,8 +1,8 @@
 //! Fuzz target for the framed message stream from a peer.
 
 use super::Target;
-use super::memory::within;
-use super::messages::messages;
+use crate::support::memory::within;
+use crate::support::messages::messages;
 use bytes::BufMut;
 use dunlin::replication::Message;
 use dunlin::runtime::transport::limits::READ_BYTES;

@@ -1,9 +1,9 @@
 //! Fuzz target for the datagrams and full syncs that the failure detector receives.
 
 use super::Target;
-use super::memory::within;
-use super::messages::layouts;
-use super::pieces::{joined, pieces};
+use crate::support::memory::within;
+use crate::support::messages::layouts;
+use crate::support::pieces::{joined, pieces};
 use bytes::Bytes;
 use dunlin::base::{NodeId, Now, Random, Time, WallTime};
 use dunlin::membership::{

@@ -1,7 +1,7 @@
 //! Fuzz target: arbitrary bytes sent to the HTTP server.
 
 use super::Target;
-use super::conversation::converse;
+use crate::support::conversation::converse;
 use dunlin::base::Key;
 use dunlin::causal::{DotSet, Token, TokenSecret};
 use httparse::{EMPTY_HEADER, Response, Status};
@@ -17,7 +17,7 @@ const PARSE_ERROR_STATUSES: [u16; 3] = [400, 414, 431];
 
 /// Every complete request gets a status that `/openapi.json` declares for its route, or is rejected as malformed. An
 /// incomplete request may get no response.
-pub const HTTP: Target = Target { name: "http", check: check, seeds };
+pub const HTTP: Target = Target { name: "http", check, seeds };
 
 fn check(bytes: &[u8]) {
     let response = converse(bytes).bytes;
@@ -101,7 +101,7 @@ fn declared(method: &str, path: &str) -> Vec<u16> {
 }
 
 fn seeds() -> Vec<(String, Vec<u8>)> {
-    let token = Token { context: super::messages::dot(1, 1).into(), live_hash: 5 };
+    let token = Token { context: crate::support::messages::dot(1, 1).into(), live_hash: 5 };
     let token = token.sign(&TokenSecret::new([1; 32]), &Key::new("a").unwrap(), &DotSet::EMPTY);
     let put = "PUT /kv/a HTTP/1.1\r\nhost: a\r\ncontent-length: 1\r\n\r\nb";
     let get = "GET /kv/a HTTP/1.1\r\nhost: a\r\n";

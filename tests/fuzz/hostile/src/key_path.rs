@@ -1,7 +1,7 @@
 //! Fuzz target: keys in request paths.
 
 use super::Target;
-use super::conversation::converse;
+use crate::support::conversation::converse;
 use dunlin::base::Key;
 use dunlin::base::limits::MAX_KEY_BYTES;
 use dunlin::client::key_path;
@@ -9,7 +9,7 @@ use percent_encoding::percent_decode;
 
 /// Any escaped key reaches the core unchanged. A raw path is either decoded exactly once, without normalization, or
 /// rejected.
-pub const KEY_PATH: Target = Target { name: "key_path", check: check, seeds };
+pub const KEY_PATH: Target = Target { name: "key_path", check, seeds };
 
 fn check(bytes: &[u8]) {
     let requested = requested(key_path(bytes).as_bytes());

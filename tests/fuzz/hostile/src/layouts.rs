@@ -2,8 +2,8 @@
 
 use super::Target;
 use super::frames::message;
-use super::messages::{layout_messages, layouts};
-use super::pieces::{joined, pieces};
+use crate::support::messages::{layout_messages, layouts};
+use crate::support::pieces::{joined, pieces};
 use dunlin::base::{NodeId, Now, Random, Time, WallTime};
 use dunlin::control::{LayoutEffect, LayoutInput, LayoutReplicator, LayoutState, LayoutTimings, MAX_LIVE_LAYOUTS};
 use dunlin::replication::{LayoutMessage, LayoutTracker, LayoutUpdate, Message};
@@ -109,7 +109,7 @@ impl Node {
 
 /// Returns the layout gossip that `node` would send, without the layouts themselves.
 fn news_of(node: &Node) -> LayoutUpdate {
-    let mut news = super::messages::news(&node.controller.live().versions, 1);
+    let mut news = crate::support::messages::news(&node.controller.live().versions, 1);
     news.digest.transfer_stamp = 0;
     news.versions.clear();
     news

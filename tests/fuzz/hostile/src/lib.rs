@@ -5,20 +5,17 @@
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "targets report violations by panicking")]
 
-mod conversation;
 mod frames;
 mod gossip;
 mod http;
 mod key_path;
 mod layouts;
-mod memory;
-mod messages;
 mod peer;
-mod pieces;
 mod policies;
 mod records;
 mod recovery;
 mod settings;
+mod support;
 mod token;
 
 pub use frames::FRAMES;

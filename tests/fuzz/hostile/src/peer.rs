@@ -2,9 +2,9 @@
 
 use super::Target;
 use super::frames::message;
-use super::memory::within;
-use super::messages::{key, layouts, messages};
-use super::pieces::{joined, pieces};
+use crate::support::memory::within;
+use crate::support::messages::{key, layouts, messages};
+use crate::support::pieces::{joined, pieces};
 use dunlin::base::{NodeId, Now, Time, WallTime};
 use dunlin::causal::Actor;
 use dunlin::control::{Confirmation, LiveLayouts, PeerState, View};

@@ -1,8 +1,8 @@
 //! Fuzz target for policy documents received from peers.
 
 use super::Target;
-use super::messages::documents;
-use super::pieces::{joined, pieces};
+use crate::support::messages::documents;
+use crate::support::pieces::{joined, pieces};
 use dunlin::policy::Policies;
 
 /// Checks that merging documents is commutative and idempotent, and that the result round-trips through serialization.

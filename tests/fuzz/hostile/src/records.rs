@@ -1,7 +1,7 @@
 //! Fuzz target for log records with arbitrary contents but valid checksums.
 
 use super::Target;
-use super::memory::within;
+use crate::support::memory::within;
 use dunlin::store::{Disk, FileName, InspectDepth, Opened, inspect, open};
 use dunlin_sim::SimDisk;
 use dunlin_sim::crash::model::{self, Model};

@@ -1,7 +1,7 @@
 //! Fuzz target for the context tokens that clients send.
 
 use super::Target;
-use super::messages::key;
+use crate::support::messages::key;
 use dunlin::base::Key;
 use dunlin::base::limits::MAX_SIBLINGS;
 use dunlin::causal::{Actor, Dot, DotSet, MAX_TOKEN_BYTES, Token, TokenSecret};
@@ -49,7 +49,7 @@ fn refused(secrets: &[TokenSecret], key: &Key, text: &str) {
 
 fn seeds() -> Vec<(String, Vec<u8>)> {
     let token = Token {
-        context: [(1, 1), (1, 2), (2, 7)].map(|(a, c)| super::messages::dot(a, c)).into_iter().collect(),
+        context: [(1, 1), (1, 2), (2, 7)].map(|(a, c)| crate::support::messages::dot(a, c)).into_iter().collect(),
         live_hash: 5,
     };
     let signed = |byte| token.sign(&TokenSecret::new([byte; 32]), &key("k"), &DotSet::EMPTY).into_bytes();

@@ -1,6 +1,6 @@
 //! Runs raw client bytes through the HTTP server, without sockets or a cluster.
 
-#[path = "../../../integration/support/fake_core.rs"]
+#[path = "../../../../integration/support/fake_core.rs"]
 mod fake_core;
 
 use dunlin::base::{Key, WallTime};

@@ -1,0 +1,6 @@
+//! Fixtures and helpers shared by the fuzz targets.
+
+pub(crate) mod conversation;
+pub(crate) mod memory;
+pub(crate) mod messages;
+pub(crate) mod pieces;
