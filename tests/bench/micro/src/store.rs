@@ -140,7 +140,7 @@ fn next_record(key: &Key, counter: u64) -> Record {
 }
 
 fn set_dot(record: &mut Record, counter: u64) {
-    let Body::Object { object, dots, allocated: allocated, .. } = &mut record.body else { return };
+    let Body::Object { object, dots, allocated, .. } = &mut record.body else { return };
     let dot = Dot { actor: actor(0), counter };
     object.versions.iter_mut().for_each(|version| version.dot = dot);
     (*dots, *allocated) = (DotSet::from(dot), Some(counter));
