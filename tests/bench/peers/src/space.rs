@@ -11,7 +11,7 @@ use crate::measure::disk_bytes;
 use crate::plan::Bench;
 use dunlin::runtime::storage::disk::RealDisk;
 use dunlin::store::{
-    Compaction, CompactionOptions, DEFAULT_LIVE_SHARE, DEFAULT_SEGMENT_BYTES, Holder, Progress, Question,
+    Compaction, CompactionOptions, DEFAULT_LIVE_SHARE, DEFAULT_SEGMENT_BYTES, RecordOwner, Progress, RecordRef,
 };
 use std::path::Path;
 
@@ -28,7 +28,7 @@ const BATCH: u64 = 64;
 const STEP_BYTES: usize = 1 << 20;
 
 /// Bytes written between two samples of the disk usage. Each sample also tries to start a compaction.
-const LOOK_BYTES: u64 = DEFAULT_SEGMENT_BYTES as u64;
+const SAMPLE_BYTES: u64 = DEFAULT_SEGMENT_BYTES as u64;
 
 /// A store and its running compaction.
 struct Load {
@@ -76,12 +76,12 @@ impl Load {
     /// Overwrites Zipfian keys and returns the sampled disk usage.
     fn overwrite(&mut self, directory: &Path, keys: u64) -> Vec<u64> {
         let (mut zipf, mut sizes) = (Zipf::new(keys, 11), Vec::new());
-        let (mut put, mut stepped, mut looked) = (0, 0, 0);
+        let (mut put, mut stepped, mut sampled) = (0, 0, 0);
         for _ in 0..keys * TIMES / BATCH {
             self.put((0..BATCH).map(|_| zipf.next()).collect());
             put += BATCH * VALUE_BYTES as u64;
-            if put - looked >= LOOK_BYTES {
-                looked = put;
+            if put - sampled >= SAMPLE_BYTES {
+                sampled = put;
                 sizes.push(disk_bytes(directory));
                 self.begin();
             }
@@ -104,8 +104,8 @@ impl Load {
     fn step(&mut self) -> Option<Progress> {
         let mut compaction = self.compaction.take()?;
         let engine = &self.engine;
-        let mut ask = |questions: &[Question]| questions.iter().map(|question| is_current(engine, question)).collect();
-        let progress = compaction.step(STEP_BYTES, &mut ask).expect("the compaction step failed");
+        let mut check_liveness = |records: &[RecordRef]| records.iter().map(|record| is_current(engine, record)).collect();
+        let progress = compaction.step(STEP_BYTES, &mut check_liveness).expect("the compaction step failed");
         match progress {
             // Steps that only check liveness are cheap, so run them all at once.
             Progress::More if !compaction.is_copying() => {
@@ -126,7 +126,7 @@ impl Load {
         self.committer.log().install(&compaction).expect("cannot install the compaction output");
         while let Some(moved) = compaction.relocations().expect("cannot read the key files") {
             for moved in moved {
-                if let Holder::Key(key) = &moved.holder {
+                if let RecordOwner::Key(key) = &moved.owner {
                     self.engine.relocate(moved.partition, key, moved.from, moved.to);
                 }
             }
@@ -147,9 +147,9 @@ impl Load {
     }
 }
 
-fn is_current(engine: &Dunlin, question: &Question) -> bool {
-    match &question.holder {
-        Holder::Key(key) => engine.is_current(question.partition, key, question.place),
-        Holder::Hint(_) => false,
+fn is_current(engine: &Dunlin, record: &RecordRef) -> bool {
+    match &record.owner {
+        RecordOwner::Key(key) => engine.is_current(record.partition, key, record.location),
+        RecordOwner::Hint(_) => false,
     }
 }

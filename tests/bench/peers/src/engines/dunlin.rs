@@ -8,7 +8,7 @@ use dunlin::ring::{PartitionId, Partitioning};
 use dunlin::runtime::storage::disk::RealDisk;
 use dunlin::runtime::storage::log_jobs::LogJobs;
 use dunlin::store::{
-    Birth, Body, CodecOptions, DEFAULT_SEGMENT_BYTES, Durability, Log, OpenOptions, PartitionTable, Place, Published,
+    InitialState, Body, CodecOptions, DEFAULT_SEGMENT_BYTES, Durability, Log, OpenOptions, PartitionTable, RecordLocation, PreviousEntry,
     Reader, Record, Sequence, open,
 };
 use std::collections::{BTreeMap, HashMap, VecDeque};
@@ -26,46 +26,46 @@ pub struct Dunlin {
     /// Appends in flight, oldest first.
     appends: VecDeque<Record>,
     /// For each key with appends in flight: its current index entry, its newest dot and the number of appends.
-    pending: HashMap<Key, (Published, Dot, usize)>,
+    pending: HashMap<Key, (PreviousEntry, Dot, usize)>,
 }
 
 impl Dunlin {
     /// Looks up the current record of a key through the index, as a shard does.
-    fn find(&self, key: &Key) -> Option<(Place, Record)> {
+    fn find(&self, key: &Key) -> Option<(RecordLocation, Record)> {
         let table = self.tables.get(&self.partitioning.of(key))?;
-        for place in table.index.candidates(key.hash64()) {
-            let cached = self.reader.read_cached(place).expect("cannot read the record");
-            let record = cached.unwrap_or_else(|| self.reader.read(place).expect("cannot read the record"));
+        for location in table.index.candidates(key.hash64()) {
+            let cached = self.reader.read_cached(location).expect("cannot read the record");
+            let record = cached.unwrap_or_else(|| self.reader.read(location).expect("cannot read the record"));
             if record.body.slot_key() == Some(key) {
-                return Some((place, record));
+                return Some((location, record));
             }
         }
         None
     }
 
     /// Returns the current index entry of a key.
-    fn slot_of(&self, key: &Key) -> Published {
+    fn entry_of(&self, key: &Key) -> PreviousEntry {
         match self.find(key) {
-            Some((place, Record { body: Body::Object { object, .. }, .. })) => {
-                Published { place: Some(place), entry_hash: entry_hash(key, &object.versions) }
+            Some((location, Record { body: Body::Object { object, .. }, .. })) => {
+                PreviousEntry { location: Some(location), entry_hash: entry_hash(key, &object.versions) }
             }
-            _ => Published::default(),
+            _ => PreviousEntry::default(),
         }
     }
 
     /// Returns whether the index entry of `key` points to the given location.
-    pub fn is_current(&self, partition: PartitionId, key: &Key, place: Place) -> bool {
-        self.tables.get(&partition).is_some_and(|table| table.index.holds(key.hash64(), place))
+    pub fn is_current(&self, partition: PartitionId, key: &Key, location: RecordLocation) -> bool {
+        self.tables.get(&partition).is_some_and(|table| table.index.holds(key.hash64(), location))
     }
 
     /// Updates the index after compaction has moved a record.
-    pub fn relocate(&mut self, partition: PartitionId, key: &Key, from: Place, to: Place) {
+    pub fn relocate(&mut self, partition: PartitionId, key: &Key, from: RecordLocation, to: RecordLocation) {
         if let Some(table) = self.tables.get_mut(&partition) {
             table.relocate(key, from, to);
         }
-        let place = self.pending.get_mut(key).and_then(|(slot, ..)| slot.place.as_mut());
-        if let Some(place) = place.filter(|place| place.is(&from)) {
-            *place = to;
+        let location = self.pending.get_mut(key).and_then(|(slot, ..)| slot.location.as_mut());
+        if let Some(location) = location.filter(|location| location.is_same_record(&from)) {
+            *location = to;
         }
     }
 }
@@ -77,7 +77,7 @@ pub fn options(durable: Durable) -> OpenOptions {
         segment_bytes: DEFAULT_SEGMENT_BYTES,
         durability: if durable == Durable::EachCommit { Durability::Fsync } else { Durability::Os },
         boot: 1,
-        birth: Birth::Complete,
+        initial_state: InitialState::Complete,
         codec: CodecOptions::default(),
     }
 }
@@ -111,7 +111,7 @@ impl Engine for Dunlin {
         match self.pending.get_mut(&key) {
             Some((_, newest, appended)) => (*newest, *appended) = (dot, *appended + 1),
             None => {
-                let slot = self.slot_of(&key);
+                let slot = self.entry_of(&key);
                 self.pending.insert(key.clone(), (slot, dot, 1));
             }
         }
@@ -122,18 +122,18 @@ impl Engine for Dunlin {
             written_at: HybridTime(number << 16),
             expires_at: None,
         };
-        let object = Object { versions: [Version { dot, content: content.into() }].into(), leftover: DotSet::EMPTY };
+        let object = Object { versions: [Version { dot, content: content.into() }].into(), residual: DotSet::EMPTY };
         let body = Body::Object { key, object, dots: DotSet::from(dot), allocated: Some(dot.counter) };
         let record = Record { partition, body };
         self.appends.push_back(record.clone());
         record
     }
 
-    fn publish(&mut self, (place, _): (Place, Sequence)) {
+    fn publish(&mut self, (location, _): (RecordLocation, Sequence)) {
         let record = self.appends.pop_front().expect("commits complete in append order");
         let key = record.body.slot_key().expect("every appended record has a key");
         let before = self.pending.get(key).map(|(slot, ..)| slot.clone()).unwrap_or_default();
-        let now = self.tables.entry(record.partition).or_default().publish(&record, place, &before);
+        let now = self.tables.entry(record.partition).or_default().apply(&record, location, &before);
         let pending = self.pending.get_mut(key).expect("a key stays pending until its last append completes");
         (pending.0, pending.2) = (now, pending.2 - 1);
         if pending.2 == 0 {
@@ -174,16 +174,16 @@ impl LogCommitter {
 
 impl Committer for LogCommitter {
     type Put = Record;
-    type Done = (Place, Sequence);
+    type Done = (RecordLocation, Sequence);
 
-    fn commit(&mut self, batch: Vec<Record>) -> Vec<(Place, Sequence)> {
+    fn commit(&mut self, batch: Vec<Record>) -> Vec<(RecordLocation, Sequence)> {
         while self.jobs.is_running() && self.log.is_behind() {
             self.jobs.wait(&mut self.log).expect("cannot seal a segment");
             self.jobs.poll(&mut self.log).expect("cannot seal a segment");
         }
-        let places = self.log.append(&batch).expect("cannot append to the log");
+        let locations = self.log.append(&batch).expect("cannot append to the log");
         self.jobs.poll(&mut self.log).expect("cannot create or seal a segment");
-        places
+        locations
     }
 
     fn close(mut self) {
