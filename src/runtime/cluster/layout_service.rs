@@ -359,7 +359,8 @@ fn unassigned_member(members: &ClusterSnapshot, layout: &Layout, name: &str) -> 
     let found = outside.iter().chain(&all).copied().find(|identity| fits(identity));
     let identity = found.ok_or_else(|| {
         let known: Vec<&str> = outside.iter().map(|identity| identity.name.as_str()).collect();
-        let known = if known.is_empty() { "none outside the layout".into() } else { known.join(", ") };
+        let known =
+            if known.is_empty() { "none (every known node is already in the layout)".into() } else { known.join(", ") };
         LayoutServiceError::Unknown { name: name.into(), known }
     })?;
     Ok(LayoutNode {
@@ -380,7 +381,7 @@ mod tests {
 
     #[tokio::test]
     async fn request_fails_instead_of_waiting_on_a_full_disk() {
-        let state = serde_json::from_str(include_str!("../../../tests/golden/layouts-2.json")).unwrap();
+        let state = serde_json::from_str(include_str!("../../../tests/golden/layouts-1.json")).unwrap();
         let replicator = LayoutReplicator::new(NodeId(1), LayoutTimings::default(), state, Random::from_seed(1));
         let (sender, members) =
             watch::channel(Arc::new(ClusterSnapshot::initial(Arc::new(View::initial(NodeId(1), &replicator)))));

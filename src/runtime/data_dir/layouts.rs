@@ -14,9 +14,9 @@ use tokio::sync::watch;
 /// Created at the first layout change. From then on it takes precedence over `layout.json`.
 pub(crate) const LAYOUTS_FILE: &str = "layouts.json";
 
-/// The file's format version. Newer formats are rejected, because they may hold Paxos promises that this version would
+/// The file's format version. Other formats are rejected, because they may hold Paxos promises that this version would
 /// ignore.
-const FORMAT: u32 = 2;
+const FORMAT: u32 = 1;
 
 /// Interval between attempts to save while the disk is full.
 const PAUSE_WHILE_FULL: Duration = Duration::from_secs(1);
@@ -119,7 +119,10 @@ fn parse(text: &str) -> Result<LayoutState, String> {
     let not_layouts = |error| format!("invalid layouts file: {error}");
     let FormatHeader { format } = serde_json::from_str(text).map_err(not_layouts)?;
     if format != FORMAT {
-        return Err(format!("unsupported format {format}; this version supports format {FORMAT}"));
+        return Err(format!(
+            "unsupported format {format}; this version reads format {FORMAT}. Export the data with the version of \
+             Dunlin that wrote this directory, and import it into a new cluster"
+        ));
     }
     serde_json::from_str(text).map_err(not_layouts)
 }
@@ -129,8 +132,8 @@ mod tests {
     use super::*;
     use crate::causal::Actor;
 
-    /// A file in the released format, which all later versions must be able to read.
-    const GOLDEN: &str = include_str!("../../../tests/golden/layouts-2.json");
+    /// A file in the current format, which later versions must be able to read.
+    const GOLDEN: &str = include_str!("../../../tests/golden/layouts-1.json");
 
     #[test]
     fn golden_file_round_trips() {
@@ -152,7 +155,7 @@ mod tests {
 
     #[test]
     fn newer_format_and_invalid_file_give_different_errors() {
-        let later = GOLDEN.replacen("\"format\":2", "\"format\":4", 1);
+        let later = GOLDEN.replacen("\"format\":1", "\"format\":4", 1);
         assert!(parse(&later).unwrap_err().contains("unsupported format 4"));
         assert!(parse("{}").unwrap_err().contains("invalid layouts file"));
     }

@@ -191,7 +191,7 @@ mod tests {
 
     #[test]
     fn transfer_stalled_for_a_minute_makes_the_node_not_ready() {
-        let state = serde_json::from_str(include_str!("../../../tests/golden/layouts-2.json")).unwrap();
+        let state = serde_json::from_str(include_str!("../../../tests/golden/layouts-1.json")).unwrap();
         let replicator = LayoutReplicator::new(NodeId(1), LayoutTimings::default(), state, Random::from_seed(1));
         let view = Arc::new(View::initial(NodeId(1), &replicator));
         let alarms = |seconds| {
