@@ -60,7 +60,7 @@ impl Setting for Size {
     fn allowed(bounds: Bounds) -> String {
         // Nothing is lost by rounding, because every size bound is a whole number of KiB, MiB, GiB or TiB.
         let [min, max] = [bounds.min, bounds.max].map(|bytes| format!("{:.0}", ByteSize(bytes)).replace(' ', ""));
-        format!("a size from {min} to {max} (such as 64MiB or 1GiB; a bare number is bytes)")
+        format!("a size from {min} to {max} (a bare number is bytes)")
     }
 }
 

@@ -203,7 +203,8 @@ impl Peer {
             // A reset comes from a running process, so redial immediately.
             self.wake.notify_one();
         }
-        tracing::info!(peer = %self.node, name = dialler.names.get(self.node), ?reason, "disconnected");
+        let reason = reason.map(tracing::field::display);
+        tracing::info!(peer = %self.node, name = dialler.names.get(self.node), reason, "disconnected");
         Close::Redialling.close(connection);
         self.links.send_modify(|links| {
             links.remove(&self.node);

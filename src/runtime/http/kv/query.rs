@@ -98,12 +98,9 @@ fn duration_ms(name: &str, value: &str, default_unit: &str, max_ms: u64) -> Resu
     let ms = duration.and_then(|duration| u64::try_from(duration.as_millis()).ok());
     ms.filter(|ms| (1..=max_ms).contains(ms)).ok_or_else(|| {
         let bare = format!("a bare number (unit: {default_unit})");
-        Problem::invalid_parameter(
-            name,
-            "is not a duration in the allowed range",
-            &["500ms", "2s", "10m", "1h", "7d", &bare],
-        )
-        .with(|details| details.limit = Some(Limit::Duration(format!("{max_ms}ms"))))
+        let reason = format!("is not a duration from 1ms to {max_ms}ms");
+        Problem::invalid_parameter(name, &reason, &["a whole number followed by ms, s, m, h or d", &bare])
+            .with(|details| details.limit = Some(Limit::Duration(format!("{max_ms}ms"))))
     })
 }
 
