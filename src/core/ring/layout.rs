@@ -34,6 +34,9 @@ pub struct Layout {
     /// Nodes of earlier versions that this version declares dead, sorted by id. The change does not wait for them, and
     /// their requests are rejected.
     pub dead: Vec<NodeId>,
+    /// The last [`MAX_NODES`] nodes that were removed from the layout, oldest first. A member in this list is added
+    /// again only if an operator names it.
+    pub departed: Vec<NodeId>,
     /// The epoch of actors created under this version. Each actor GC layout increases it by one.
     pub epoch: u64,
     /// In an actor GC layout, the actor that each of `nodes` had when it was proposed. Otherwise empty.
@@ -168,7 +171,10 @@ impl Layout {
         let version = self.version.checked_add(1).ok_or(LayoutError::Version(self.version))?;
         let before = self.placement.with_replacements(replacements);
         let next = Self::planned(version, self.cluster, self.partitioning, replicas, nodes, Some(&before))?;
-        Ok(Self { epoch: self.epoch, ..next })
+        let earlier = self.departed.iter().copied().chain(self.nodes.iter().map(|node| node.id));
+        let mut departed: Vec<NodeId> = earlier.filter(|id| next.node(*id).is_none()).collect();
+        departed.drain(..departed.len().saturating_sub(MAX_NODES));
+        Ok(Self { epoch: self.epoch, departed, ..next })
     }
 
     /// Returns the next version for a round of actor GC, with the same placement and the next epoch. `actors` contains
@@ -204,8 +210,9 @@ impl Layout {
         nodes.sort_by_key(|node| node.id);
         check_nodes(&nodes, replicas)?;
         let placement = Placement::plan(partitioning, replicas, &nodes, before)?;
-        let (dead, actors) = (Vec::new(), Vec::new());
-        let layout = Self { version, cluster, partitioning, replicas, nodes, placement, dead, epoch: 0, actors };
+        let (dead, departed, actors) = (Vec::new(), Vec::new(), Vec::new());
+        let layout =
+            Self { version, cluster, partitioning, replicas, nodes, placement, dead, departed, epoch: 0, actors };
         layout.validate()?;
         Ok(layout)
     }
@@ -218,6 +225,9 @@ impl Layout {
         }
         check_nodes(&self.nodes, self.replicas)?;
         self.check_dead()?;
+        if self.departed.len() > MAX_NODES {
+            return Err(LayoutError::TooManyNodes(self.departed.len()));
+        }
         let (epoch, actors) = (self.epoch, self.actors.len());
         if epoch > MAX_EPOCH || (actors > 0 && (epoch == 0 || actors != self.nodes.len())) {
             return Err(LayoutError::ActorGc { epoch, actors });
@@ -269,7 +279,7 @@ impl Layout {
             hash.update(&(row.len() as u64).to_le_bytes());
             row.iter().for_each(|id| hash.update(&id.0.to_le_bytes()));
         }
-        self.dead.iter().for_each(|id| hash.update(&id.0.to_le_bytes()));
+        self.dead.iter().chain(&self.departed).for_each(|id| hash.update(&id.0.to_le_bytes()));
         if self.epoch > 0 {
             [self.epoch].iter().chain(&self.actors).for_each(|number| hash.update(&number.to_le_bytes()));
         }
@@ -476,6 +486,16 @@ mod tests {
         assert_eq!(declared(&[there.0]), Err(LayoutError::Dead(there)));
         let bytes = rmp_serde::to_vec(&declared(&[9]).unwrap()).unwrap();
         assert_eq!(rmp_serde::from_slice::<Layout>(&bytes).unwrap().dead, [NodeId(9)]);
+    }
+
+    #[test]
+    fn removed_node_is_recorded_until_it_is_added_again() {
+        let all = nodes(3);
+        let smaller = layout(8, 2, all.clone()).change(all[1..].to_vec(), 2).unwrap();
+        let later = smaller.change(all[1..].to_vec(), 1).unwrap();
+        assert_eq!(later.departed, [all[0].id]);
+        assert_eq!(rmp_serde::from_slice::<Layout>(&rmp_serde::to_vec(&later).unwrap()).unwrap(), later);
+        assert!(later.change(all, 2).unwrap().departed.is_empty());
     }
 
     #[test]

@@ -17,9 +17,11 @@ pub(super) struct LayoutRecord {
     /// Omitted if empty, unless `actor_gc` follows in a positional encoding.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     dead: Option<Vec<NodeId>>,
-    /// The epoch and the actors. Omitted in epoch 0.
+    /// The epoch and the actors. Omitted in epoch 0, unless `departed` follows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     actor_gc: Option<(u64, Vec<u64>)>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    departed: Vec<NodeId>,
 }
 
 impl From<Layout> for LayoutRecord {
@@ -27,7 +29,7 @@ impl From<Layout> for LayoutRecord {
         let index = |id| layout.index_of(id).and_then(|index| u16::try_from(index).ok());
         // An unknown node gets an index that decoding rejects.
         let rows = layout.placement.rows().map(|row| row.iter().map(|&id| index(id).unwrap_or(u16::MAX)).collect());
-        let actor_gc = (layout.epoch > 0).then(|| (layout.epoch, layout.actors.clone()));
+        let actor_gc = (layout.epoch > 0 || !layout.departed.is_empty()).then(|| (layout.epoch, layout.actors.clone()));
         Self {
             rows: rows.collect(),
             version: layout.version,
@@ -37,6 +39,7 @@ impl From<Layout> for LayoutRecord {
             nodes: layout.nodes,
             dead: Some(layout.dead).filter(|dead| !dead.is_empty() || actor_gc.is_some()),
             actor_gc,
+            departed: layout.departed,
         }
     }
 }
@@ -44,10 +47,20 @@ impl From<Layout> for LayoutRecord {
 impl TryFrom<LayoutRecord> for Layout {
     type Error = LayoutError;
     fn try_from(record: LayoutRecord) -> Result<Self, LayoutError> {
-        let LayoutRecord { version, cluster, partitions: partitioning, replicas, nodes, rows, dead, actor_gc } = record;
+        let LayoutRecord {
+            version,
+            cluster,
+            partitions: partitioning,
+            replicas,
+            nodes,
+            rows,
+            dead,
+            actor_gc,
+            departed,
+        } = record;
         let (dead, (epoch, actors)) = (dead.unwrap_or_default(), actor_gc.unwrap_or_default());
         let placement = Placement::from_rows(replicas.min(nodes.len()), &nodes, &rows)?;
-        let layout = Self { version, cluster, partitioning, replicas, nodes, placement, dead, epoch, actors };
+        let layout = Self { version, cluster, partitioning, replicas, nodes, placement, dead, departed, epoch, actors };
         layout.validate()?;
         Ok(layout)
     }
