@@ -32,8 +32,8 @@ use std::process::ExitCode;
 const DATA_COMMANDS: &[&str] = &["put", "get", "delete", "list", "export", "import"];
 
 /// Shown at the end of `dunlin --help`.
-const FIRST_STEPS: &str = "Quick start: run `dunlin dev`, then in another terminal `dunlin put greeting hello` and `dunlin get \
-     greeting`.";
+const FIRST_STEPS: &str = "Quick start: run `dunlin serve` for one durable node or `dunlin dev` for three temporary ones. Then, \
+     in another terminal, run `dunlin put greeting hello` and `dunlin get greeting`.";
 
 /// A leaderless, Dynamo-style key-value store with an HTTP API
 #[derive(Parser)]

@@ -1,6 +1,8 @@
 //! Starts all components of a node, runs them, and shuts them down in order.
 
-use super::auth::{Authenticator, NamespaceCompression, create_authenticator, write_admin_token};
+use super::auth::{
+    ADMIN_TOKEN_FILE, Authenticator, Grant, NamespaceCompression, Role, create_authenticator, write_admin_token,
+};
 use super::cluster::control_handle::control_channel;
 use super::cluster::layout_service::LayoutService;
 use super::cluster::snapshot::{ClusterSnapshot, Lifecycle};
@@ -15,14 +17,14 @@ use super::process::SHUTDOWN_TIMEOUT;
 pub use super::process::error::ServeError;
 use super::process::open_files::OpenFiles;
 use super::process::wall_clock::WallClock;
-use super::service::{AccessAdmin, CoreHandle, KeyValueService, ServiceConfig, TokenSecrets};
+use super::service::{AccessAdmin, CoreHandle, KeyValueService, ServiceConfig, TokenRequest, TokenSecrets};
 use super::settings::Settings;
 use super::shard::builder::{DriverParts, Drivers};
 use super::shard::driver::DriverExit;
 use super::shard::threads::{ShardThreads, ShardWork, Started};
 use super::storage::backend::{open_disk, open_store};
 use super::telemetry::metrics::Metrics;
-use super::tls::certificates::TlsFiles;
+use super::tls::certificates::{Authority, TlsFiles};
 use super::tls::watcher::CertificateWatcher;
 use super::transport::detector::DetectorCertificates;
 use super::transport::limits::max_frame_bytes;
@@ -32,6 +34,7 @@ use crate::causal::{Actor, TokenSecret};
 use crate::control::{LayoutReplicator, LayoutTimings, View};
 use crate::membership::Identity;
 use crate::node::Sharding;
+use crate::policy::KeyPrefix;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -45,7 +48,7 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: impl Future<Out
     OpenFiles::raise().report(settings.limits.max_connections as usize);
     let identity = NodeIdentity::load(&settings, clock())?;
     let epoch: u64 = rand::random();
-    let certificates = CertificateWatcher::new([&settings.tls.ca, &settings.tls.certificate, &settings.tls.key]);
+    let certificates = CertificateWatcher::new(&settings.tls);
     let tls = load_tls(&settings, identity.node, identity.layout.cluster)?;
     let disk = open_disk(&settings)?;
     unknown_files::report(&disk);
@@ -80,9 +83,7 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: impl Future<Out
         authenticator: Arc::clone(&authenticator),
         metrics: Arc::clone(&metrics),
     };
-    if let Some(server) = JoinServer::open(&settings, (identity.node, identity.layout.cluster), cluster.clone())? {
-        transport.set_join_handler(server.handler());
-    }
+    let issuer = start_issuer(&settings, &identity, &cluster, &transport)?;
     let (thread, detector) = ControlThread::start(&settings, &identity, me, &tls, layouts, sharding.shards(), context)?;
     let endpoints = (Arc::clone(&transport), detector);
     tokio::spawn(renew_certificates(certificates, settings.clone(), tls, endpoints, Arc::clone(&metrics)));
@@ -103,12 +104,69 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: impl Future<Out
         metrics: Arc::clone(&metrics),
     })?;
     let mut state = http_state(&settings, clock, drivers.core.clone(), metrics, Arc::clone(&authenticator))?;
-    state.access = Some(AccessAdmin::new(control.clone(), authenticator));
+    let access = AccessAdmin::new(control.clone(), Arc::clone(&authenticator));
+    secure_remote_access(&settings, &identity, &authenticator, &access, clock).await?;
+    (state.access, state.issuer) = (Some(access), issuer);
     state.layouts = Some(LayoutService::new(control, cluster, drivers.status.clone(), &settings));
     state.tls = http_tls;
     let state = Arc::new(state);
     tracing::info!(node = %identity.node, name = settings.node.name, http = %http_address, "serving");
     serve_until(shutdown, drivers, http, state, lifecycle, thread).await
+}
+
+/// Starts accepting join requests if this node has the CA key.
+fn start_issuer(
+    settings: &Settings,
+    identity: &NodeIdentity,
+    cluster: &watch::Receiver<Arc<ClusterSnapshot>>,
+    transport: &Transport,
+) -> Result<Option<Arc<JoinServer>>, ServeError> {
+    let issuer = JoinServer::open(settings, (identity.node, identity.layout.cluster), cluster.clone())?;
+    if let Some(issuer) = &issuer {
+        transport.set_join_handler(Arc::clone(issuer).handler());
+    }
+    Ok(issuer)
+}
+
+/// Gives the operator a way to authenticate to a node that other machines can reach. A single node without users or
+/// tokens creates an admin token and prints it. A node with peers does not, because the first token would lock out
+/// their anonymous clients.
+async fn secure_remote_access(
+    settings: &Settings,
+    identity: &NodeIdentity,
+    authenticator: &Authenticator,
+    access: &AccessAdmin,
+    clock: WallClock,
+) -> Result<(), ServeError> {
+    if settings.node.http_address.ip().is_loopback() || settings.tls.allow_insecure_http {
+        return Ok(());
+    }
+    if settings.tls.http_certificate.is_none() {
+        tracing::warn!("HTTP on this non-loopback address is not encrypted; set tls.http_certificate to use HTTPS");
+    }
+    if authenticator.rules().requires_authentication {
+        return Ok(());
+    }
+    if identity.layout.nodes.iter().any(|node| node.id != identity.node) {
+        let file = settings.node.data_dir.join(ADMIN_TOKEN_FILE);
+        tracing::warn!(
+            "clients of this node must authenticate, but it knows no user or token; to create one, run `dunlin token \
+             create --role admin` with the token in {}",
+            file.display()
+        );
+        return Ok(());
+    }
+    let grants = vec![Grant { role: Role::Admin, prefix: KeyPrefix::default() }];
+    let request = TokenRequest { grants, ttl_ms: None, note: "generated at startup".into() };
+    let created = access.create_token(request, clock()).await;
+    let token = created.map_err(|error| ServeError::Failed(format!("cannot create an admin token: {error}")))?.token;
+    // Not a log event, so that the log level cannot suppress it.
+    eprintln!(
+        "\nOther machines can reach this node, so clients must authenticate. This admin token is shown only once:\n\n  \
+         export DUNLIN_TOKEN={token}\n\nThe dunlin command reads that variable. With curl, add -H \"Authorization: Bearer \
+         $DUNLIN_TOKEN\".\n"
+    );
+    Ok(())
 }
 
 /// Serves clients until `shutdown`, then stops in this order: client connections, membership, the other shards, and
@@ -185,8 +243,11 @@ enum Requested {
 
 fn load_tls(settings: &Settings, node: NodeId, expected: ClusterId) -> Result<TlsFiles, ServeError> {
     let (tls, name) = (&settings.tls, &settings.node.name);
-    let files = TlsFiles::load(&tls.ca, &tls.certificate, &tls.key)
-        .map_err(|error| ServeError::Refused(format!("[tls]: {error}")))?;
+    let files = match tls.authority_key.as_ref().filter(|_| tls.self_issued) {
+        Some(key) => Authority::load(expected, &tls.ca, key).and_then(|ca| TlsFiles::self_issued(&ca, node)),
+        None => TlsFiles::load(&tls.ca, &tls.certificate, &tls.key),
+    };
+    let files = files.map_err(|error| ServeError::Refused(format!("[tls]: {error}")))?;
     let refused = |why: String| Err(ServeError::Refused(format!("tls.certificate: {why}")));
     let (named, cluster) = match (files.node(), files.cluster()) {
         (Ok(named), Ok(cluster)) => (named, cluster),

@@ -1,4 +1,4 @@
-//! The `dunlin cluster` subcommands that stage, apply and monitor layout changes.
+//! The `dunlin cluster` subcommands that stage and monitor layout changes.
 
 use super::show_plan::{plan_table, staged_table};
 use crate::cli::process::exit::Failure;
@@ -89,13 +89,6 @@ pub(crate) struct ShowPlan {
     admin: AdminArgs,
 }
 
-/// Apply the staged changes
-#[derive(clap::Args)]
-pub(crate) struct Apply {
-    #[command(flatten)]
-    admin: AdminArgs,
-}
-
 /// Discard the staged changes
 #[derive(clap::Args)]
 pub(crate) struct Abort {
@@ -170,15 +163,6 @@ impl ShowPlan {
     }
 }
 
-impl Apply {
-    pub(super) fn run(self) -> Result<(), Failure> {
-        let response: Value = self.admin.request(Method::POST, "/admin/layout/apply", Some(String::new()))?;
-        let version = response.get("layout_version").map(Value::to_string).unwrap_or_default();
-        let text = format!("applied layout {version}; follow its progress with `dunlin cluster layout`\n");
-        self.admin.show(&response, &text)
-    }
-}
-
 impl Abort {
     pub(super) fn run(self) -> Result<(), Failure> {
         let response: Value = self.admin.request(Method::DELETE, "/admin/layout/changes", None)?;
@@ -248,13 +232,14 @@ fn layout_table(report: &LayoutReport) -> String {
     let rows: Vec<Vec<String>> = std::iter::once(header).chain(progress).collect();
     let staged = report.staged.as_ref().map(|staged| staged_table(staged, &report.layout));
     format!(
-        "layout {}; writes use layout {}, reads use layout {}{}\n\n{}\n{}{}",
+        "layout {}; writes use layout {}, reads use layout {}{}\n\n{}\n{}{}{}",
         report.layout.version,
         live.join(" and "),
         report.reading,
         if report.transfers == TransferMode::Paused { "; transfers paused" } else { "" },
         columns(&rows),
         blocking_nodes(report),
+        report.waiting.iter().map(|name| format!("{name} is waiting for `dunlin cluster apply`\n")).collect::<String>(),
         staged.unwrap_or_else(|| "no changes are staged on this node\n".into()),
     )
 }

@@ -3,6 +3,7 @@
 use super::plan::{Plan, PlannedNode};
 use crate::runtime::settings::file_with;
 use crate::runtime::tls::certificates::Authority;
+use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
@@ -70,6 +71,32 @@ pub(crate) fn create(plan: &Plan, directory: &Path) -> Result<(), String> {
         sync_directory(&home.join(DATA_DIRECTORY))?;
         sync_directory(&home)?;
     }
+    write_cluster_files(plan, &layout, &authority, directory)
+}
+
+/// Writes one set of files that all nodes of the planned cluster use into `directory`, which must be empty or absent.
+pub(super) fn create_shared(plan: &Plan, directory: &Path) -> Result<(), String> {
+    let layout = plan.layout().map_err(|error| error.to_string())?;
+    let layout = serde_json::to_string(&layout).map_err(|error| format!("cannot serialize the layout: {error}"))?;
+    let authority = Authority::generate(plan.cluster).map_err(|error| error.to_string())?;
+    let heading = format!(
+        "Shared by all nodes of cluster {}. Set node.name, node.advertise_address and node.data_dir for each node.",
+        plan.cluster
+    );
+    empty_directory(directory)?;
+    write(&directory.join(NODE_FILE), WORLD_READABLE, file_with(&heading, &plan.shared_settings()).as_bytes())?;
+    write(&directory.join(SECRET_FILE), OWNER_ONLY, &rand::random::<[u8; 32]>())?;
+    let names: BTreeSet<String> = plan.nodes.iter().flat_map(|node| node.https_names.clone()).collect();
+    if !names.is_empty() {
+        let issued = authority.issue_http(&Vec::from_iter(names)).map_err(|error| error.to_string())?;
+        write(&directory.join(HTTP_CERTIFICATE_FILE), WORLD_READABLE, issued.certificate_pem.as_bytes())?;
+        write(&directory.join(HTTP_KEY_FILE), OWNER_ONLY, issued.key_pem.as_bytes())?;
+    }
+    write_cluster_files(plan, &layout, &authority, directory)
+}
+
+/// Writes the files at the top of the cluster directory, which completes it.
+fn write_cluster_files(plan: &Plan, layout: &str, authority: &Authority, directory: &Path) -> Result<(), String> {
     if let Some(issuer) = &plan.issuer {
         write(&directory.join(ISSUER_FILE), WORLD_READABLE, format!("{issuer}\n").as_bytes())?;
     }
@@ -103,10 +130,13 @@ fn node_file(node: &PlannedNode, plan: &Plan) -> String {
 
 fn empty_directory(path: &Path) -> Result<(), String> {
     match fs::read_dir(path) {
-        Ok(mut entries) => match entries.next() {
-            None => Ok(()),
-            Some(_) => Err(format!("{} is not empty; refusing to overwrite it", path.display())),
-        },
+        // The root of a mounted volume may have this entry.
+        Ok(mut entries) => {
+            match entries.find(|entry| !entry.as_ref().is_ok_and(|entry| entry.file_name() == "lost+found")) {
+                None => Ok(()),
+                Some(_) => Err(format!("{} is not empty; refusing to overwrite it", path.display())),
+            }
+        }
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             DirBuilder::new().recursive(true).mode(OWNER_ONLY_DIRECTORY).create(path).map_err(path_error(path))
         }

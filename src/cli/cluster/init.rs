@@ -1,6 +1,6 @@
 //! `dunlin cluster init`: creates the identity, certificates, settings and initial layout of a new cluster.
 
-use super::files::create;
+use super::files::{AUTHORITY_FILE, create, create_shared};
 use super::plan::{Plan, PlannedNode};
 use crate::base::NodeId;
 use crate::cli::process::exit::Failure;
@@ -43,6 +43,13 @@ pub(crate) struct Init {
     /// Do not copy the CA key to any node; join tickets then require setting tls.authority_key on a node
     #[arg(long)]
     keyless: bool,
+    /// Write one set of files for all nodes, for Docker Compose or Kubernetes. It includes the CA key, with which each
+    /// node issues its own certificate. Further nodes need only a new name, and no ticket
+    #[arg(long, conflicts_with_all = ["keyless", "http_port_base"])]
+    shared: bool,
+    /// Succeed without changes if DIR already contains a cluster
+    #[arg(long)]
+    if_absent: bool,
     /// Output directory, which must be empty or absent
     #[arg(long, value_name = "DIR")]
     dir: PathBuf,
@@ -53,8 +60,15 @@ pub(crate) struct Init {
 impl Init {
     pub(super) fn run(self) -> Result<(), Failure> {
         let plan = self.plan().map_err(Failure::usage)?;
-        create(&plan, &self.dir).map_err(Failure::new)?;
         let directory = self.dir.display();
+        if self.if_absent && self.dir.join(AUTHORITY_FILE).exists() {
+            eprintln!("{directory} already contains a cluster");
+            return Ok(());
+        }
+        if self.shared {
+            return self.run_shared(&plan);
+        }
+        create(&plan, &self.dir).map_err(Failure::new)?;
         eprintln!(
             "Created cluster {} with {} nodes in {directory}. To start the nodes:\n",
             plan.cluster,
@@ -74,6 +88,21 @@ impl Init {
             );
         }
         self.format.print(&self.as_json(&plan), &format!("{}\n", plan.cluster))
+    }
+
+    fn run_shared(&self, plan: &Plan) -> Result<(), Failure> {
+        // A node with an empty directory needs a peer to confirm that the cluster has no data yet.
+        if plan.nodes.len() < 2 {
+            return Err(Failure::usage("--shared needs at least two nodes; for a single node, run `dunlin serve`"));
+        }
+        create_shared(plan, &self.dir).map_err(Failure::new)?;
+        let directory = self.dir.display();
+        eprintln!(
+            "Created cluster {} in {directory}. Keep the directory private. Start each node with:\n\n  dunlin serve \
+             --config {directory}/node.toml --node-name NAME --node-advertise-address HOST:PORT --node-data-dir DIR\n",
+            plan.cluster
+        );
+        self.format.print(&json!({"cluster": plan.cluster.to_string()}), &format!("{}\n", plan.cluster))
     }
 
     fn as_json(&self, plan: &Plan) -> Value {

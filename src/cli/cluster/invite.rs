@@ -1,53 +1,49 @@
-//! `dunlin cluster invite`: creates a single-use join ticket.
+//! `dunlin cluster invite`: creates a join ticket.
 
 use super::files::{AUTHORITY_FILE, AUTHORITY_KEY_FILE, ISSUER_FILE, LAYOUT_FILE};
 use crate::base::NodeId;
 use crate::cli::process::block_on::{block_on, cannot_start};
 use crate::cli::process::exit::Failure;
 use crate::cli::process::stdout::OutputFormat;
+use crate::cli::remote::admin::AdminArgs;
 use crate::cli::remote::login::LoginArgs;
 use crate::client::{Method, Request, StatusCode};
-use crate::membership::MAX_ZONE_BYTES;
 use crate::ring::Layout;
-use crate::runtime::join::{Invitation, Ticket};
-use crate::runtime::settings::{NAME_RULE, duration_text, is_name, parse_duration};
+use crate::runtime::join::{NewTicket, TicketIssuer, TicketRequest};
+use crate::runtime::process::wall_clock::system_wall_clock;
+use crate::runtime::settings::{HostPort, duration_text, parse_duration};
 use crate::runtime::tls::certificates::Authority;
 use serde_json::{Value, json};
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
-/// Maximum number of seed addresses in a ticket. The limit keeps tickets short.
-const MAX_SEEDS: usize = 4;
-
-/// Maximum lifetime of a ticket, which is a credential for the cluster.
-const MAX_VALIDITY: Duration = Duration::from_secs(30 * 24 * 3600);
-
-/// Create a single-use ticket for adding a node
+/// Create a ticket with which new nodes can join
 ///
-/// On the new machine, run `dunlin serve --join TICKET --node-data-dir DIR --node-peer-address HOST:PORT`.
+/// Start each new node with `dunlin serve --join TICKET`, then run `dunlin cluster apply --wait`.
 ///
-/// Treat the ticket like a password: until it is used or expires, anyone who has it can add a node.
+/// Treat the ticket like a password: until it expires, anyone who has it can add nodes.
 #[derive(clap::Args)]
 pub(crate) struct Invite {
-    /// Cluster directory, containing ca.pem, ca-key.pem and layout.json
-    #[arg(long, value_name = "DIR")]
-    dir: PathBuf,
-    /// Name of the new node [default: its node.name setting, or a name derived from its id]
-    #[arg(long, value_parser = name)]
+    /// Limit the ticket to one node with this name [default: any number of nodes]
+    #[arg(long)]
     name: Option<String>,
-    /// Failure domain of the new node, such as a rack or region
-    #[arg(long, default_value = "", value_parser = zone)]
+    /// Failure domain of the new nodes, such as a rack or region
+    #[arg(long, default_value = "")]
     zone: String,
     /// Lifetime of the ticket, at most 30 days
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = validity)]
     expires: Duration,
-    /// Node that accepts the ticket; it must have tls.authority_key set [default: chosen by `cluster init`]
-    #[arg(long, value_name = "NAME")]
-    issuer: Option<String>,
-    /// Fetch the current node addresses from this running node instead of DIR/layout.json
-    #[arg(long, value_name = "URL")]
+    /// URL of the node that creates and accepts the ticket [default: http://127.0.0.1:8101]. With --dir, a node that
+    /// supplies the current addresses
+    #[arg(long, env = "DUNLIN_URL", value_name = "URL")]
     url: Option<String>,
+    /// Create the ticket without a running node, from a directory that contains ca.pem, ca-key.pem and layout.json
+    #[arg(long, value_name = "DIR")]
+    dir: Option<PathBuf>,
+    /// With --dir, the node that accepts the ticket; it must have tls.authority_key set [default: the first node]
+    #[arg(long, value_name = "NAME", requires = "dir")]
+    issuer: Option<String>,
     #[command(flatten)]
     login: LoginArgs,
     #[command(flatten)]
@@ -64,69 +60,71 @@ struct Member {
 
 impl Invite {
     pub(super) fn run(self) -> Result<(), Failure> {
-        let layout = self.layout().map_err(Failure::new)?;
-        let (certificate, key) = self.authority().map_err(Failure::new)?;
-        let authority = Authority::from_pem(layout.cluster, &certificate, &key)
-            .map_err(|error| Failure::new(format!("{}: {error}", self.dir.display())))?;
+        let valid_seconds = Some(self.expires.as_secs());
+        let request = TicketRequest { name: self.name.clone(), zone: self.zone.clone(), valid_seconds };
+        let created = match &self.dir {
+            Some(directory) => self.issue_offline(directory, &request)?,
+            None => {
+                let admin = AdminArgs::new(self.url.clone(), self.login.clone(), self.format);
+                admin.request(Method::POST, "/admin/tickets", Some(json!(request).to_string()))?
+            }
+        };
+        let NewTicket { ticket, issuer, issuer_address, .. } = &created;
+        let admits = self.name.as_ref().map_or("any number of nodes".into(), |name| format!("one node named {name}"));
+        eprintln!(
+            "This ticket admits {admits} through {issuer} ({issuer_address}) and expires in {}. Start each new node \
+             with `dunlin serve --join TICKET`, then run `dunlin cluster apply --wait`.",
+            duration_text(self.expires),
+        );
+        if let Some(address) = issuer_address.parse().ok().filter(HostPort::is_loopback) {
+            eprintln!(
+                "{issuer} has a loopback address, so the ticket works only on its machine. To add other machines, \
+                 restart it with --node-peer-address IP:{}, using its IP address, and create a new ticket.",
+                address.port()
+            );
+        }
+        self.format.print(&created, &format!("{ticket}\n"))
+    }
+
+    fn issue_offline(&self, directory: &Path, request: &TicketRequest) -> Result<NewTicket, Failure> {
+        let layout = layout(directory).map_err(Failure::new)?;
+        let authority =
+            Authority::load(layout.cluster, &directory.join(AUTHORITY_FILE), &directory.join(AUTHORITY_KEY_FILE));
+        let authority = authority.map_err(|error| Failure::new(format!("{}: {error}", directory.display())))?;
         let known = match &self.url {
             Some(url) => members(url, &self.login)?,
             None => nodes(&layout),
         };
-        let issuer = self.issuer(&known).map_err(Failure::new)?;
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let invitation = Invitation {
-            number: rand::random(),
-            cluster: layout.cluster,
-            issuer: issuer.id,
-            name: self.name.clone().unwrap_or_default(),
-            zone: self.zone.clone(),
-            expires: (now + self.expires).as_secs(),
-        };
-        let seeds = known.iter().map(|node| node.membership_address.clone()).take(MAX_SEEDS).collect();
-        let ticket = Ticket::new(&authority, invitation, issuer.address.clone(), seeds);
-        let ticket = ticket.map_err(|error| Failure::new(error.to_string()))?;
-        eprintln!(
-            "This ticket admits one node and expires in {}. The issuer is {} ({}). On the new machine, run this \
-             with an empty DIR:\n\n  dunlin serve --join TICKET --node-data-dir DIR --node-peer-address \
-             HOST:PORT\n",
-            duration_text(self.expires),
-            issuer.name,
-            issuer.address
-        );
-        let result = json!({
-            "ticket": ticket.to_string(),
-            "issuer": issuer.name,
-            "issuer_address": issuer.address,
-            "valid_seconds": self.expires.as_secs(),
-        });
-        self.format.print(&result, &format!("{ticket}\n"))
-    }
-
-    fn layout(&self) -> Result<Layout, String> {
-        let path = self.dir.join(LAYOUT_FILE);
-        let text = read(&path)
-            .map_err(|error| format!("{error}; copy layout.json from a node's directory if it is missing"))?;
-        serde_json::from_str(&text).map_err(|error| format!("{}: invalid layout: {error}", path.display()))
-    }
-
-    fn authority(&self) -> Result<(String, String), String> {
-        Ok((read(&self.dir.join(AUTHORITY_FILE))?, read(&self.dir.join(AUTHORITY_KEY_FILE))?))
-    }
-
-    fn issuer<'a>(&self, known: &'a [Member]) -> Result<&'a Member, String> {
-        let name = match &self.issuer {
-            Some(name) => name.clone(),
-            None => read(&self.dir.join(ISSUER_FILE)).map(|name| name.trim().to_owned()).map_err(|_| {
-                "this cluster has no issuer node: set tls.authority_key on a node, restart it, and pass its \
-                 name to --issuer"
-                    .to_owned()
-            })?,
-        };
-        known.iter().find(|node| node.name == name).ok_or_else(|| {
+        let name = self.issuer_name(directory, &layout).map_err(Failure::new)?;
+        let issuer = known.iter().find(|node| node.name == name).ok_or_else(|| {
             let names: Vec<&str> = known.iter().map(|node| node.name.as_str()).collect();
-            format!("--issuer: unknown node {name:?}; the known nodes are {}", names.join(", "))
-        })
+            Failure::new(format!("--issuer: unknown node {name:?}; the known nodes are {}", names.join(", ")))
+        })?;
+        let issuer = TicketIssuer { id: issuer.id, name, address: issuer.address.clone() };
+        let seeds = known.into_iter().map(|node| node.membership_address).collect();
+        request
+            .issue(&authority, layout.cluster, &issuer, seeds, system_wall_clock())
+            .map_err(|error| Failure::usage(error.to_string()))
     }
+
+    fn issuer_name(&self, directory: &Path, layout: &Layout) -> Result<String, String> {
+        match (&self.issuer, read(&directory.join(ISSUER_FILE)), layout.nodes.as_slice()) {
+            (Some(name), ..) => Ok(name.clone()),
+            (None, Ok(name), _) => Ok(name.trim().into()),
+            // The data directory of a node that created its cluster has no issuer file.
+            (None, Err(_), [only]) => Ok(only.name.clone()),
+            (None, Err(_), _) => Err("this cluster has no issuer node: set tls.authority_key on a node, restart it, \
+                 and pass its name to --issuer"
+                .into()),
+        }
+    }
+}
+
+fn layout(directory: &Path) -> Result<Layout, String> {
+    let path = directory.join(LAYOUT_FILE);
+    let text =
+        read(&path).map_err(|error| format!("{error}; copy layout.json from a node's directory if it is missing"))?;
+    serde_json::from_str(&text).map_err(|error| format!("{}: invalid layout: {error}", path.display()))
 }
 
 fn nodes(layout: &Layout) -> Vec<Member> {
@@ -173,19 +171,6 @@ fn read(path: &Path) -> Result<String, String> {
     fs::read_to_string(path).map_err(|error| format!("cannot read {}: {error}", path.display()))
 }
 
-fn name(text: &str) -> Result<String, String> {
-    if is_name(text) { Ok(text.into()) } else { Err(format!("invalid node name: {NAME_RULE} are allowed")) }
-}
-
-fn zone(text: &str) -> Result<String, String> {
-    if text.len() <= MAX_ZONE_BYTES {
-        Ok(text.into())
-    } else {
-        Err(format!("a zone name may have at most {MAX_ZONE_BYTES} bytes"))
-    }
-}
-
 fn validity(text: &str) -> Result<Duration, String> {
-    let fits = |duration: &Duration| (Duration::from_secs(1)..=MAX_VALIDITY).contains(duration);
-    parse_duration(text).filter(fits).ok_or_else(|| "expected a duration from 1s to 30d, such as 10m or 1h".into())
+    parse_duration(text).ok_or_else(|| "expected a duration from 1s to 30d, such as 10m or 1h".into())
 }

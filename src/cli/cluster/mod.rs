@@ -1,10 +1,12 @@
 //! `dunlin cluster`: commands that create a cluster, show its state and change its layout.
 
+mod apply;
 mod change;
 mod files;
 mod init;
 mod invite;
 mod plan;
+mod progress;
 mod show;
 mod show_plan;
 
@@ -20,7 +22,9 @@ pub(super) use plan::{Plan, PlannedNode};
 
 /// Create, inspect and resize a cluster
 ///
-/// A layout change has three steps: stage changes (join, leave, replace, weight, zone, replicas), preview them with
+/// To add nodes, run `invite`, start each node with `dunlin serve --join TICKET`, and run `apply --wait`.
+///
+/// Other layout changes have three steps: stage changes (join, leave, replace, weight, zone, replicas), preview them with
 /// `plan`, then run `apply`. Staged changes are local to one node, so use the same --url for all steps.
 #[derive(Subcommand)]
 pub(super) enum ClusterCommand {
@@ -35,7 +39,7 @@ pub(super) enum ClusterCommand {
     Zone(change::Zone),
     Replicas(change::Replicas),
     Plan(change::ShowPlan),
-    Apply(change::Apply),
+    Apply(apply::Apply),
     Abort(change::Abort),
     Pause(change::Pause),
     Resume(change::Resume),

@@ -45,6 +45,24 @@ impl Plan {
         Self { cluster: ClusterId(rand::random()), replicas, partitioning, nodes: Vec::new(), issuer: None }
     }
 
+    /// Returns the (setting, value) pairs for a configuration file that all nodes share.
+    pub(super) fn shared_settings(&self) -> Vec<(&'static str, String)> {
+        let mut settings = vec![
+            ("cluster.id", self.cluster.to_string()),
+            ("cluster.partitions", self.partitioning.count().to_string()),
+            ("cluster.replicas", self.replicas.to_string()),
+            ("tls.authority_key", AUTHORITY_KEY_FILE.into()),
+            ("tls.self_issued", "true".into()),
+        ];
+        let first = self.nodes.first();
+        settings.extend(first.map(|node| ("node.peer_address", format!("0.0.0.0:{}", node.address.port()))));
+        if first.is_some_and(|node| !node.https_names.is_empty()) {
+            settings.push(("tls.http_certificate", HTTP_CERTIFICATE_FILE.into()));
+            settings.push(("tls.http_key", HTTP_KEY_FILE.into()));
+        }
+        settings
+    }
+
     /// Computes the initial layout.
     pub(crate) fn layout(&self) -> Result<Layout, LayoutError> {
         let node = |node: &PlannedNode| LayoutNode {

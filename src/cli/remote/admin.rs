@@ -5,10 +5,17 @@ use super::login::LoginArgs;
 use crate::cli::process::block_on::{block_on, cannot_start};
 use crate::cli::process::exit::Failure;
 use crate::cli::process::stdout::OutputFormat;
-use crate::client::{Method, Request, StatusCode};
+use crate::client::{Method, Request, Response, StatusCode};
+use futures_util::future::join_all;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// Timeout for a request to a member other than the one at `--url`.
+const MEMBER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Connection and output options of the administrative commands.
 #[derive(clap::Args)]
@@ -23,6 +30,11 @@ pub(crate) struct AdminArgs {
 }
 
 impl AdminArgs {
+    /// Creates the options for a command that defines its own `--url`.
+    pub(crate) fn new(url: Option<String>, login: LoginArgs, format: OutputFormat) -> Self {
+        Self { url: url.unwrap_or_else(|| DEFAULT_URL.into()), login, format }
+    }
+
     /// Fetches `path` and prints the response, formatted by `table` unless `--json` was given.
     pub(crate) fn print(&self, path: &str, table: fn(&Value) -> String) -> Result<(), Failure> {
         let response: Value = self.request(Method::GET, path, None)?;
@@ -41,6 +53,11 @@ impl AdminArgs {
         path: &str,
         body: Option<String>,
     ) -> Result<T, Failure> {
+        self.parse(path, &self.send(method, path, body)?)
+    }
+
+    /// Sends a request and returns the response, whatever its status.
+    pub(crate) fn send(&self, method: Method, path: &str, body: Option<String>) -> Result<Response, Failure> {
         let failed = |error: String| Failure::new(format!("{}{path}: {error}", self.url));
         let request = Request::raw(method, path);
         let request = match body {
@@ -49,7 +66,31 @@ impl AdminArgs {
         };
         let client = self.login.client([self.url.as_str()]).map_err(|error| failed(error.to_string()))?;
         let response = block_on(client.send(request)).map_err(|error| cannot_start(&error))?;
-        let response = response.map_err(|error| failed(error.to_string()))?;
+        response.map_err(|error| failed(error.to_string()))
+    }
+
+    /// Returns the `/cluster` response of each named member that responds within a second. The others are omitted,
+    /// because a member's HTTP address need not be reachable from here.
+    pub(crate) fn status_of_members(&self, names: &[&str]) -> BTreeMap<String, Value> {
+        let Ok(status) = self.request::<Value>(Method::GET, "/cluster", None) else { return BTreeMap::new() };
+        let scheme = self.url.split_once("://").map_or("http", |(scheme, _)| scheme);
+        let members = status.get("members").and_then(Value::as_array).into_iter().flatten();
+        let fetch = async |member: &Value| -> Option<(String, Value)> {
+            let name = member.get("name")?.as_str().filter(|name| names.contains(name))?;
+            let url = format!("{scheme}://{}", member.pointer("/addresses/http")?.as_str()?);
+            let client = self.login.client([url]).ok()?;
+            let response = timeout(MEMBER_TIMEOUT, client.send(Request::raw(Method::GET, "/cluster"))).await;
+            let own = response.ok()?.ok()?.json()?;
+            // A loopback address may lead to another node.
+            (own.pointer("/node/id") == member.get("id")).then(|| (name.to_owned(), own))
+        };
+        let fetched = block_on(async { join_all(members.map(&fetch)).await });
+        fetched.unwrap_or_default().into_iter().flatten().collect()
+    }
+
+    /// Parses the JSON response to a request for `path`, treating 204 as `null`. Any status but 2xx is an error.
+    pub(crate) fn parse<T: DeserializeOwned>(&self, path: &str, response: &Response) -> Result<T, Failure> {
+        let failed = |error: String| Failure::new(format!("{}{path}: {error}", self.url));
         if !response.status.is_success() {
             let body = response.json().and_then(|problem| problem.get("detail").or(problem.get("reasons")).map(text));
             let body = body.unwrap_or_else(|| String::from_utf8_lossy(&response.body).into_owned());

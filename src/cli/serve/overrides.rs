@@ -3,6 +3,9 @@
 use crate::runtime::settings::{SETTING_SPECS, SettingSpec, Shape};
 use clap::{Arg, ArgMatches, Args, Command, Error, FromArgMatches};
 
+/// The settings that `-h` lists. `--help` lists all.
+const COMMON_SETTINGS: [&str; 4] = ["node.name", "node.data_dir", "node.http_address", "node.peer_address"];
+
 /// The setting flags that were given, as (flag, value) pairs in the order of the settings table.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Overrides(pub(super) Vec<(String, String)>);
@@ -34,7 +37,8 @@ impl FromArgMatches for Overrides {
 fn argument(knob: &SettingSpec) -> Arg {
     let help = format!("{} [default: {}]", knob.doc.trim(), knob.default_literal());
     let argument = Arg::new(knob.flag()).long(knob.flag()).value_name("VALUE").help(help);
-    let argument = argument.help_heading(format!("[{}]", knob.section)).hide_short_help(true);
+    let argument = argument.help_heading(format!("[{}]", knob.section));
+    let argument = argument.hide_short_help(!COMMON_SETTINGS.contains(&knob.name().as_str()));
     match knob.shape {
         // A boolean flag without a value means `true`.
         Shape::Plain if knob.allowed() == "true or false" => {

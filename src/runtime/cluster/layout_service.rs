@@ -106,6 +106,8 @@ pub struct LayoutReport {
     pub transfers: TransferMode,
     /// The progress of each node.
     pub nodes: Vec<NodeProgress>,
+    /// The names of the new members that the next change adds, unless a staged change adds or removes a node.
+    pub waiting: Vec<String>,
     /// The changes staged at this node.
     #[schema(required, value_type = Option<Object>)]
     pub staged: Option<StagedChanges>,
@@ -192,6 +194,7 @@ impl LayoutService {
             settled: layouts.settled,
             transfers: layouts.transfers,
             nodes: members.trackers.iter().map(|(node, tracker)| progress(&members, *node, tracker)).collect(),
+            waiting: waiting_nodes(&members).into_iter().map(|node| node.name).collect(),
             staged: self.staged().clone(),
         }
     }
@@ -199,7 +202,7 @@ impl LayoutService {
     /// Stages a change in addition to those already staged.
     pub fn stage(&self, request: &ChangeRequest) -> Result<(), LayoutServiceError> {
         let members = self.members();
-        let layout = members.view.layouts.newest();
+        let layout = &with_current_addresses(&members);
         let change = change_of(&members, layout, request)?;
         if let Change::Leave { node, declared: Departure::Dead }
         | Change::Replace { old: node, declared: Departure::Dead, .. } = &change
@@ -254,9 +257,19 @@ impl LayoutService {
         unless_disk_full(self.members.clone(), self.control.set_transfers(transfers)).await
     }
 
-    fn planned(&self) -> Result<(Arc<Layout>, Layout), LayoutServiceError> {
-        let layout = Arc::clone(self.members().view.layouts.newest());
-        let staged = self.staged().clone().ok_or(ChangeError::NothingStaged)?;
+    /// Returns the newest layout and its successor, which has the staged changes and the waiting nodes.
+    fn planned(&self) -> Result<(Layout, Layout), LayoutServiceError> {
+        let members = self.members();
+        let layout = with_current_addresses(&members);
+        let mut staged = self.staged().clone().unwrap_or_else(|| StagedChanges::on(&layout));
+        // An operator who names the nodes to add or remove gets exactly those.
+        let names_nodes =
+            |change: &Change| matches!(change, Change::Join { .. } | Change::Leave { .. } | Change::Replace { .. });
+        if !staged.changes.iter().any(names_nodes) {
+            for node in waiting_nodes(&members) {
+                staged.stage(&layout, Change::Join { node })?;
+            }
+        }
         let next = staged.plan(&layout)?;
         Ok((layout, next))
     }
@@ -349,10 +362,35 @@ fn owner(layout: &Layout, name: &str) -> Result<NodeId, LayoutServiceError> {
     })
 }
 
-/// Finds a member by name or id, preferring members outside the layout, and returns its advertised identity.
+/// Returns the newest layout with the addresses that its nodes advertise now, so that a new node can take an address
+/// that another node has left.
+fn with_current_addresses(members: &ClusterSnapshot) -> Layout {
+    let mut layout = Layout::clone(members.view.layouts.newest());
+    for node in &mut layout.nodes {
+        if let Some(member) = members.members.get(&node.id) {
+            node.address.clone_from(&member.identity.peer_address);
+            node.membership_address.clone_from(&member.identity.membership_address);
+        }
+    }
+    layout
+}
+
+/// Returns the reachable members that have never been in the layout and are not gateways, sorted by name.
+fn waiting_nodes(members: &ClusterSnapshot) -> Vec<LayoutNode> {
+    let layout = members.view.layouts.newest();
+    let reachable = members.members.values().filter(|member| member.state.is_reachable());
+    let mut nodes: Vec<LayoutNode> = reachable.map(|member| layout_node(&member.identity)).collect();
+    nodes.retain(|node| node.capacity > 0 && layout.node(node.id).is_none() && !layout.departed.contains(&node.id));
+    nodes.sort_by(|one, other| one.name.cmp(&other.name));
+    nodes
+}
+
+/// Finds a member by name or id, preferring reachable members outside the layout, and returns its advertised identity.
 fn unassigned_member(members: &ClusterSnapshot, layout: &Layout, name: &str) -> Result<LayoutNode, LayoutServiceError> {
     let id = name.parse::<NodeId>().ok();
-    let all: Vec<&Identity> = members.members.values().map(|member| &*member.identity).collect();
+    let mut all: Vec<_> = members.members.values().collect();
+    all.sort_by_key(|member| !member.state.is_reachable());
+    let all: Vec<&Identity> = all.into_iter().map(|member| &*member.identity).collect();
     let fits = |identity: &Identity| identity.name == name || Some(identity.node) == id;
     let outside: Vec<&Identity> = all.iter().copied().filter(|identity| layout.node(identity.node).is_none()).collect();
     // A node that is already in the layout is accepted here, so that staging can report a specific error.
@@ -363,14 +401,18 @@ fn unassigned_member(members: &ClusterSnapshot, layout: &Layout, name: &str) -> 
             if known.is_empty() { "none (every known node is already in the layout)".into() } else { known.join(", ") };
         LayoutServiceError::Unknown { name: name.into(), known }
     })?;
-    Ok(LayoutNode {
+    Ok(layout_node(identity))
+}
+
+fn layout_node(identity: &Identity) -> LayoutNode {
+    LayoutNode {
         id: identity.node,
         name: identity.name.clone(),
         zone: identity.zone.clone(),
         capacity: identity.capacity,
         address: identity.peer_address.clone(),
         membership_address: identity.membership_address.clone(),
-    })
+    }
 }
 
 #[cfg(test)]

@@ -139,6 +139,20 @@ pub(crate) fn save_identity(
     write_durably(directory, NODE_FILE, format!("{node} {cluster}\n").as_bytes())
 }
 
+/// Marks the directory as that of a new cluster's only node, which has no data to copy.
+pub(crate) fn mark_as_new_cluster(directory: &Path, cluster: ClusterId) -> Result<(), ServeError> {
+    write_durably(directory, GENESIS_FILE, format!("{cluster}\n").as_bytes())
+}
+
+/// Returns whether the directory's node was in the layout from its first start, and therefore did not join.
+pub(crate) fn is_founder(directory: &Path) -> Result<bool, ServeError> {
+    let path = directory.join(LAYOUT_FILE);
+    let text = fs::read_to_string(&path).map_err(|error| ServeError::from_io(&path, &error))?;
+    let layout: Layout = serde_json::from_str(&text)
+        .map_err(|error| ServeError::Refused(format!("{}: invalid layout: {error}", path.display())))?;
+    Ok(load_node_id(directory)?.is_some_and(|(node, _)| layout.node(node).is_some()))
+}
+
 /// Creates the data directory if it does not exist.
 pub(crate) fn create_data_dir(directory: &Path) -> Result<(), ServeError> {
     fs::create_dir_all(directory).map_err(|error| match error.kind() {
@@ -166,7 +180,7 @@ fn layout(settings: &Settings, directory: &Path) -> Result<(Layout, Option<Strin
     Ok((layout, first.then_some(text)))
 }
 
-/// Explains a missing initial layout. A node never creates a single-node cluster implicitly.
+/// Explains a missing initial layout. A node that is configured for a cluster never creates another one.
 fn no_first_layout(directory: &Path, path: &Path, error: &std::io::Error) -> ServeError {
     if error.kind() != ErrorKind::NotFound {
         return ServeError::from_io(path, error);
@@ -248,6 +262,7 @@ fn node_of(settings: &Settings, layout: &Layout, directory: &Path) -> Result<Nod
                 directory.display()
             )));
         }
+        (None, None) if settings.tls.self_issued => id_from_name(layout.cluster, name),
         (None, None) => {
             let names: Vec<&str> = layout.nodes.iter().map(|node| node.name.as_str()).collect();
             return Err(ServeError::Refused(format!(
@@ -264,6 +279,11 @@ fn node_of(settings: &Settings, layout: &Layout, directory: &Path) -> Result<Nod
         )));
     }
     Ok(node)
+}
+
+/// Derives a node's id from its name, so that the node has the same id after it loses its data directory.
+fn id_from_name(cluster: ClusterId, name: &str) -> NodeId {
+    NodeId(xxhash_rust::xxh3::xxh3_64(format!("{cluster} {name}").as_bytes()))
 }
 
 fn endpoint_secret(directory: &Path) -> Result<([u8; 64], u64), ServeError> {

@@ -1,6 +1,5 @@
-//! The files that joining a cluster creates in the data directory.
+//! The files that creating or joining a cluster with `dunlin serve` puts in the data directory.
 
-use crate::store::FileName;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,6 +8,12 @@ use std::path::{Path, PathBuf};
 pub(crate) const SETTINGS_FILE: &str = "joined.toml";
 /// Holds the node's id while a join is in progress.
 pub(crate) const JOINING_FILE: &str = "joining";
+/// Exists while the node is creating a new cluster.
+pub(crate) const FOUNDING_FILE: &str = "founding";
+/// Locked by the process that uses the directory, from before it creates or joins a cluster.
+pub(crate) const PROCESS_LOCK_FILE: &str = "process-lock";
+/// The CA's private key, if the node can admit other nodes.
+pub(crate) const AUTHORITY_KEY_FILE: &str = "ca-key.pem";
 /// The cluster's CA certificates.
 pub(crate) const AUTHORITY_FILE: &str = "ca.pem";
 /// The node's certificate.
@@ -17,17 +22,25 @@ pub(crate) const CERTIFICATE_FILE: &str = "certificate.pem";
 pub(crate) const KEY_FILE: &str = "key.pem";
 /// The secrets that sign context tokens: the current one, and the previous one during a rotation.
 pub(crate) const SECRET_FILES: [&str; 2] = ["secret", "secret-previous"];
-/// The issuer's list of used tickets.
+/// The issuer's list of the nodes that it has admitted.
 pub(crate) const USED_TICKETS_FILE: &str = "invitations";
 
 /// The files that a backup includes. Without them a restored node would have no name or certificate, and an issuer
 /// would accept used tickets again.
-pub(crate) const JOINED_FILES: [&str; 7] =
-    [SETTINGS_FILE, AUTHORITY_FILE, CERTIFICATE_FILE, KEY_FILE, SECRET_FILES[0], SECRET_FILES[1], USED_TICKETS_FILE];
+pub(crate) const JOINED_FILES: [&str; 8] = [
+    SETTINGS_FILE,
+    AUTHORITY_FILE,
+    AUTHORITY_KEY_FILE,
+    CERTIFICATE_FILE,
+    KEY_FILE,
+    SECRET_FILES[0],
+    SECRET_FILES[1],
+    USED_TICKETS_FILE,
+];
 
 /// Returns whether joining creates a file with this name.
 pub(crate) fn is_join_file(name: &str) -> bool {
-    name == JOINING_FILE || JOINED_FILES.contains(&name)
+    [JOINING_FILE, FOUNDING_FILE, PROCESS_LOCK_FILE].contains(&name) || JOINED_FILES.contains(&name)
 }
 
 /// Returns the path and text of the settings that the node joined with, or `None` if it has not joined. The
@@ -41,7 +54,13 @@ pub fn load_joined_settings(data_directory: &Path) -> io::Result<Option<(PathBuf
     }
 }
 
-/// Returns whether this file may exist in a directory that is otherwise required to be empty.
-pub(crate) fn is_ignorable(name: &FileName) -> bool {
-    name.0 == "lost+found" || is_join_file(name.0.strip_suffix(".new").unwrap_or(&name.0))
+/// Returns the names in the directory, except hidden files and those that say nothing about its state.
+pub(crate) fn significant_files(directory: &Path) -> io::Result<Vec<String>> {
+    let entries = fs::read_dir(directory)?.collect::<io::Result<Vec<_>>>()?;
+    let names = entries.iter().map(|entry| entry.file_name().to_string_lossy().into_owned());
+    let is_ignorable = |name: &str| {
+        let is_temporary = name.strip_suffix(".new").is_some_and(is_join_file);
+        name.starts_with('.') || is_temporary || ["lost+found", PROCESS_LOCK_FILE].contains(&name)
+    };
+    Ok(names.filter(|name| !is_ignorable(name)).collect())
 }

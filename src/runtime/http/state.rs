@@ -7,6 +7,7 @@ use super::protocol::body_budget::BodyBudget;
 use super::protocol::problem::Problem;
 use super::tls::HttpTls;
 use crate::runtime::cluster::layout_service::LayoutService;
+use crate::runtime::join::JoinServer;
 use crate::runtime::service::{AccessAdmin, KeyValueService};
 use hyper::HeaderMap;
 use hyper::body::Incoming;
@@ -28,6 +29,8 @@ pub struct HttpState {
     pub layouts: Option<LayoutService>,
     /// Changes users, tokens and namespaces. Without it, those requests get a 503.
     pub access: Option<AccessAdmin>,
+    /// Creates join tickets, if this node has the CA key.
+    pub(crate) issuer: Option<Arc<JoinServer>>,
     /// The server certificate, or `None` for plain HTTP.
     pub tls: Option<Arc<HttpTls>>,
     pub(super) audit: AuditLog,
@@ -45,6 +48,7 @@ impl HttpState {
             bodies: BodyBudget::new(body_bytes),
             layouts: None,
             access: None,
+            issuer: None,
             tls: None,
             audit: AuditLog::default(),
             draining: AtomicBool::new(false),

@@ -2,32 +2,34 @@
 
 use super::client::{JoinClient, JoinClientError};
 use super::message::{Admission, JoinRequest, JoinResponse};
+use super::saved_settings::UnsavedSettings;
 use super::ticket::Ticket;
 use crate::base::NodeId;
-use crate::control::ActorGcMode;
 use crate::ring::Layout;
 use crate::runtime::data_dir::identity::{self, write_durably};
 use crate::runtime::data_dir::join_files::{
-    AUTHORITY_FILE, CERTIFICATE_FILE, JOINING_FILE, KEY_FILE, SECRET_FILES, SETTINGS_FILE, is_ignorable,
-    load_joined_settings,
+    AUTHORITY_FILE, AUTHORITY_KEY_FILE, CERTIFICATE_FILE, JOINING_FILE, KEY_FILE, SECRET_FILES, SETTINGS_FILE,
+    is_join_file, load_joined_settings, significant_files,
 };
 use crate::runtime::data_dir::policies::save_policies;
 use crate::runtime::process::error::ServeError;
 use crate::runtime::settings::{HostPort, Settings, file_with};
 use crate::runtime::tls::certificates::TlsFiles;
-use crate::store::FileName;
 use rcgen::{CertificateParams, KeyPair};
 use serde_bytes::ByteBuf;
 use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Delay before the first retry.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(500);
 
 /// Maximum delay between retries.
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
+
+/// How long the issuer may be unreachable before the join fails.
+const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Maximum number of seeds saved in the joined settings.
 const MAX_SEEDS: usize = 16;
@@ -51,11 +53,14 @@ pub struct Candidate {
 
 /// Inspects the data directory, and generates a node id and key if it is empty.
 ///
-/// Fails if the directory holds other files or belongs to another cluster, or if the ticket has expired.
-pub fn prepare(directory: &Path, ticket: &Ticket) -> Result<Prepared, ServeError> {
+/// Fails if the directory holds other files or belongs to another cluster, or if the ticket is malformed. An empty
+/// directory is marked even then, so that a later start without a ticket does not create a cluster in it. Expiry is
+/// left to the issuer, because this machine's clock may be wrong.
+pub fn prepare(directory: &Path, ticket: &str) -> Result<Prepared, ServeError> {
     identity::create_data_dir(directory)?;
-    let cluster = ticket.invitation.cluster;
+    let ticket = Ticket::parse(ticket).map_err(|error| ServeError::Refused(format!("--join: {error}")));
     if load_joined_settings(directory).map_err(|error| ServeError::from_io(directory, &error))?.is_some() {
+        let cluster = ticket?.invitation.cluster;
         return match identity::load_node_id(directory)? {
             Some((_, joined)) if joined != cluster => Err(ServeError::Refused(format!(
                 "{}: this node has joined cluster {joined}, but the ticket is for cluster {cluster}; joining \
@@ -73,26 +78,22 @@ pub fn prepare(directory: &Path, ticket: &Ticket) -> Result<Prepared, ServeError
         Err(error) if error.kind() == ErrorKind::NotFound => None,
         Err(error) => return Err(ServeError::from_io(&marker, &error)),
     };
-    if node.is_none() {
-        must_be_empty(directory)?;
-    }
-    ticket.check_expiry().map_err(|error| ServeError::Refused(error.to_string()))?;
-    let key = key(directory)?;
     let node = match node {
         Some(node) => node,
         None => {
+            must_be_empty(directory)?;
             let node = NodeId(rand::random());
             write_durably(directory, JOINING_FILE, format!("{node}\n").as_bytes())?;
             node
         }
     };
-    Ok(Prepared::Candidate(Box::new(Candidate { directory: directory.into(), ticket: ticket.clone(), node, key })))
+    let (ticket, key) = (ticket?, key(directory)?);
+    Ok(Prepared::Candidate(Box::new(Candidate { directory: directory.into(), ticket, node, key })))
 }
 
 fn must_be_empty(directory: &Path) -> Result<(), ServeError> {
-    let entries = fs::read_dir(directory).map_err(|error| ServeError::from_io(directory, &error))?;
-    let mut names = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
-    match names.find(|name| !is_ignorable(&FileName(name.clone()))) {
+    let names = significant_files(directory).map_err(|error| ServeError::from_io(directory, &error))?;
+    match names.iter().find(|name| !is_join_file(name)) {
         Some(name) => Err(ServeError::Refused(format!(
             "{}: not empty (found {name}); joining requires an empty data directory. If this node is already a \
              member, start it without --join",
@@ -124,30 +125,43 @@ impl Candidate {
     /// issuer is contacted.
     pub fn settings(&self) -> (PathBuf, String) {
         let invitation = &self.ticket.invitation;
-        let name = if invitation.name.is_empty() { self.default_name() } else { invitation.name.clone() };
+        let name = if invitation.name.is_empty() { self.placeholder_name() } else { invitation.name.clone() };
         let given = [
             ("node.name", name),
             ("node.zone", invitation.zone.clone()),
             ("cluster.id", invitation.cluster.to_string()),
+            ("tls.require_https", "false".into()),
         ];
         (self.directory.join(SETTINGS_FILE), file_with("", &given))
     }
 
-    /// Returns the name to use if neither the ticket nor the settings give one.
-    fn default_name(&self) -> String {
-        format!("node-{}", self.node.to_string().chars().take(8).collect::<String>())
+    /// Returns the issuer's peer address, as `host:port`.
+    pub fn issuer_address(&self) -> &str {
+        &self.ticket.issuer_address
     }
 
-    /// Requests admission, retrying until the ticket expires, and saves the response. Cancel-safe.
-    pub async fn join(&self, settings: &Settings) -> Result<(), ServeError> {
+    /// Returns the provisional name of a node that lets the issuer choose its name.
+    fn placeholder_name(&self) -> String {
+        self.node.to_string()
+    }
+
+    /// Requests admission and saves the credentials in the response. Retries until the ticket expires, or the issuer
+    /// has been unreachable for 30 seconds. Cancel-safe.
+    ///
+    /// Returns the settings that complete the join once they are saved, and the addresses that other nodes use.
+    pub(crate) async fn join(&self, settings: &Settings) -> Result<(UnsavedSettings, Vec<String>), ServeError> {
         self.check(settings)?;
         let failed = |error: JoinClientError| ServeError::Failed(error.to_string());
         let client = JoinClient::new(&self.ticket, settings.node.peer_address.ip()).map_err(failed)?;
         let request = self.request(settings)?;
         let address = &self.ticket.issuer_address;
-        let mut back_off = INITIAL_BACKOFF;
+        let (mut back_off, mut last_contact) = (INITIAL_BACKOFF, Instant::now());
         let admission = loop {
-            let reason = match client.send(&request).await {
+            let response = client.send(&request).await;
+            if !matches!(response, Err(JoinClientError::Dial(_))) {
+                last_contact = Instant::now();
+            }
+            let reason = match response {
                 Ok(JoinResponse::Admitted(admission)) => break admission,
                 Ok(JoinResponse::Refused(message)) => {
                     return Err(ServeError::Refused(format!(
@@ -159,17 +173,31 @@ impl Candidate {
                 Err(error @ (JoinClientError::WrongCluster | JoinClientError::NotAnIssuer)) => {
                     return Err(self.wrong_issuer(&error));
                 }
+                Err(error @ JoinClientError::Dial(_)) => format!("{error}; {}", self.unreachable_advice()),
                 Err(error) => error.to_string(),
             };
+            if last_contact.elapsed() >= UNREACHABLE_TIMEOUT {
+                return Err(ServeError::Failed(format!("cannot join through {address}: {reason}")));
+            }
             self.ticket.check_expiry().map_err(|error| ServeError::Refused(error.to_string()))?;
             tracing::warn!(address, reason, "join request failed; retrying in {back_off:?}");
             tokio::time::sleep(back_off).await;
             back_off = (back_off * 2).min(MAX_BACKOFF);
         };
         client.close().await;
-        self.persist(&admission, settings)?;
-        tracing::info!(node = %self.node, name = settings.node.name, cluster = %self.ticket.invitation.cluster, "joined");
-        Ok(())
+        let layout = self.persist(&admission)?;
+        let used = layout.nodes.iter().map(|node| &node.address).chain(&admission.seeds).cloned().collect();
+        Ok((self.unsaved_settings(&admission, &layout), used))
+    }
+
+    fn unreachable_advice(&self) -> &'static str {
+        if self.ticket.issuer_address.parse::<HostPort>().is_ok_and(|address| address.is_loopback()) {
+            "that is a loopback address, so the ticket works only on the machine of the node that issued it. Start \
+             that node or, to join from another machine, restart it with --node-peer-address IP:7400, using its IP address, and create \
+             a new ticket"
+        } else {
+            "check that the node that issued the ticket is running, and that no firewall blocks its UDP port"
+        }
     }
 
     fn check(&self, settings: &Settings) -> Result<(), ServeError> {
@@ -197,7 +225,7 @@ impl Candidate {
             invitation: self.ticket.invitation.clone(),
             secret: self.ticket.secret(),
             node: self.node,
-            name: settings.node.name.clone(),
+            name: Some(settings.node.name.clone()).filter(|name| *name != self.placeholder_name()).unwrap_or_default(),
             signing_request: ByteBuf::from(signing.der().to_vec()),
         })
     }
@@ -217,8 +245,8 @@ impl Candidate {
         ServeError::Refused(format!("cannot join cluster {cluster} through {address}: {error}; {advice}"))
     }
 
-    /// Validates the admission and saves its files. The settings file is written last and marks the join as complete.
-    fn persist(&self, admission: &Admission, settings: &Settings) -> Result<(), ServeError> {
+    /// Validates the admission, saves its files and returns its layout.
+    fn persist(&self, admission: &Admission) -> Result<Layout, ServeError> {
         let invalid = |what: String| ServeError::Failed(format!("invalid join response: {what}"));
         let cluster = self.ticket.invitation.cluster;
         let layout: Layout = serde_json::from_str(&admission.layout).map_err(|error| invalid(error.to_string()))?;
@@ -246,14 +274,13 @@ impl Candidate {
         for (name, secret) in SECRET_FILES.iter().zip(token_secrets) {
             write_durably(directory, name, secret)?;
         }
-        write_durably(directory, SETTINGS_FILE, self.joined_settings(admission, &layout, settings).as_bytes())?;
-        // A failure is harmless, because the settings file takes precedence.
-        let _ = fs::remove_file(directory.join(JOINING_FILE));
-        Ok(())
+        if let Some(key) = &admission.authority_key {
+            write_durably(directory, AUTHORITY_KEY_FILE, key.as_bytes())?;
+        }
+        Ok(layout)
     }
 
-    /// Returns the text of `joined.toml`: the node's identity and the addresses it was configured with when it joined.
-    fn joined_settings(&self, admission: &Admission, layout: &Layout, settings: &Settings) -> String {
+    fn unsaved_settings(&self, admission: &Admission, layout: &Layout) -> UnsavedSettings {
         let mut seeds: Vec<&str> = Vec::new();
         for seed in admission.seeds.iter().chain(&self.ticket.seeds).filter(|seed| seed.parse::<HostPort>().is_ok()) {
             if seeds.len() < MAX_SEEDS && !seeds.contains(&seed.as_str()) {
@@ -261,31 +288,10 @@ impl Candidate {
             }
         }
         let secrets = SECRET_FILES.iter().take(admission.token_secrets.len()).copied().collect::<Vec<_>>();
-        let mut given = vec![
-            ("node.name", settings.node.name.clone()),
-            ("node.zone", settings.node.zone.clone()),
-            ("node.seeds", seeds.join(",")),
-            ("node.http_address", settings.node.http_address.to_string()),
-            ("node.peer_address", settings.node.peer_address.to_string()),
-            ("cluster.id", layout.cluster.to_string()),
-            ("cluster.partitions", layout.partitioning.count().to_string()),
-            ("cluster.replicas", layout.replicas.to_string()),
-            ("cluster.secret_file", secrets.join(",")),
-            ("tls.ca", AUTHORITY_FILE.into()),
-            ("tls.certificate", CERTIFICATE_FILE.into()),
-            ("tls.key", KEY_FILE.into()),
-            ("tls.allow_insecure_http", settings.tls.allow_insecure_http.to_string()),
-        ];
-        given.extend(settings.node.advertise_address.iter().map(|at| ("node.advertise_address", at.to_string())));
-        given.extend(settings.membership.address.iter().map(|at| ("membership.address", at.to_string())));
-        let gc_enabled = settings.cluster.actor_gc == ActorGcMode::Automatic;
-        given.extend(gc_enabled.then(|| ("cluster.actor_gc", "automatic".into())));
-        let heading = format!(
-            "Settings with which node {} ({}) joined cluster {}. The configuration file, environment and flags \
-             override them.",
-            settings.node.name, self.node, layout.cluster
-        );
-        file_with(&heading, &given)
+        let unsaved = UnsavedSettings::new(&self.directory, &admission.name, layout)
+            .with("node.seeds", seeds.join(","))
+            .with("cluster.secret_file", secrets.join(","));
+        if admission.authority_key.is_some() { unsaved.with_authority_key() } else { unsaved }
     }
 }
 
@@ -294,11 +300,12 @@ mod tests {
     use super::*;
     use crate::runtime::join::ticket::Invitation;
     use crate::runtime::join::ticket::tests::{CLUSTER, invitation};
+    use crate::runtime::settings::Sources;
     use crate::runtime::tls::certificates::Authority;
 
-    fn ticket(invitation: Invitation) -> Ticket {
+    fn ticket(invitation: Invitation) -> String {
         let authority = Authority::generate(CLUSTER).unwrap();
-        Ticket::new(&authority, invitation, "127.0.0.1:1".into(), Vec::new()).unwrap()
+        Ticket::new(&authority, invitation, "127.0.0.1:1".into(), Vec::new()).unwrap().to_string()
     }
 
     fn candidate(directory: &Path) -> Box<Candidate> {
@@ -327,20 +334,19 @@ mod tests {
     }
 
     #[test]
-    fn expired_ticket_creates_no_files() {
+    fn malformed_ticket_leaves_only_the_marker() {
         let directory = tempfile::tempdir().unwrap();
-        let late = ticket(Invitation { expires: 1, ..invitation(1) });
-        let message = prepare(directory.path(), &late).err().unwrap().to_string();
-        assert!(message.contains("expired") && message.contains("dunlin cluster invite"), "{message}");
-        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0);
+        let message = prepare(directory.path(), "").err().unwrap().to_string();
+        assert!(message.contains("not a ticket") && message.contains("dunlin cluster invite"), "{message}");
+        assert_eq!(significant_files(directory.path()).unwrap(), [JOINING_FILE]);
     }
 
     #[test]
-    fn ticket_without_a_name_uses_a_default_name() {
+    fn ticket_without_a_name_lets_the_issuer_choose_one() {
         let directory = tempfile::tempdir().unwrap();
         let ticket = ticket(Invitation { name: String::new(), ..invitation(1) });
         let Prepared::Candidate(candidate) = prepare(directory.path(), &ticket).unwrap() else { panic!() };
-        let (_, text) = candidate.settings();
-        assert!(text.contains("name = \"node-") && text.contains("zone = \"east\""), "{text}");
+        let settings = Sources { fallback_file: Some(candidate.settings()), ..Sources::default() }.load().unwrap();
+        assert_eq!((candidate.request(&settings).unwrap().name.as_str(), settings.node.zone.as_str()), ("", "east"));
     }
 }

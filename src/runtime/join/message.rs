@@ -33,7 +33,7 @@ pub(super) struct JoinRequest {
     pub(super) secret: [u8; 32],
     /// The random id that the joining node has generated.
     pub(super) node: NodeId,
-    /// The joining node's name.
+    /// The joining node's name, or empty to let the issuer choose one.
     pub(super) name: String,
     /// A PKCS #10 request in DER, which proves that the node has the private key.
     pub(super) signing_request: ByteBuf,
@@ -56,6 +56,10 @@ pub(super) enum JoinResponse {
 /// The credentials and cluster state that a new node starts with.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Admission {
+    /// The node's name.
+    pub(super) name: String,
+    /// The CA's private key (PEM), if the issuer shares it.
+    pub(super) authority_key: Option<String>,
     /// The node's certificate (PEM).
     pub(super) certificate: String,
     /// The CA certificates (PEM). There are two during a CA rotation.

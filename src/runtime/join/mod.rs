@@ -1,4 +1,4 @@
-//! The join protocol, which turns a node with an empty data directory into a cluster member.
+//! Turns a node with an empty data directory into the founder of a new cluster, or into a member of an existing one.
 //!
 //! ```text
 //!   dunlin cluster invite --ticket--> dunlin serve --join TICKET
@@ -6,14 +6,18 @@
 //!                                                 <--certificate, secrets, layout, policies---
 //! ```
 //!
-//! A ticket admits one node, once, before it expires. The joining node authenticates the issuer by the CA fingerprint
+//! A ticket admits nodes until it expires. The joining node authenticates the issuer by the CA fingerprint
 //! in the ticket, and the issuer authenticates the node by the ticket's secret. A joined node owns no partitions until
 //! a layout change assigns it some. See docs/internals/wire-protocol.md for the message formats.
 
 mod candidate;
 mod client;
+mod data_directory;
+mod founder;
+mod invite;
 mod message;
 mod pinned_verifier;
+mod saved_settings;
 mod server;
 mod ticket;
 mod used_tickets;
@@ -22,4 +26,8 @@ pub use crate::runtime::data_dir::join_files::load_joined_settings;
 pub use candidate::{Candidate, Prepared, prepare};
 pub use ticket::{Invitation, Ticket, TicketError};
 
+pub(crate) use data_directory::{DEFAULT_DIRECTORY, DirectoryLock};
+pub(crate) use founder::Founder;
+pub(crate) use invite::{InviteError, NewTicket, TicketIssuer, TicketRequest};
+pub(crate) use saved_settings::{UnsavedSettings, save_peer_address};
 pub(super) use server::JoinServer;

@@ -1,21 +1,22 @@
 //! The issuer's side of the join protocol. An issuer is a node that has the CA key and admits nodes with a valid
 //! ticket.
 
+use super::invite::{InviteError, NewTicket, TicketIssuer, TicketRequest};
 use super::message::{Admission, JOIN_TIMEOUT, JoinRequest, JoinResponse, MAX_REQUEST_BYTES, decode, encode};
 use super::ticket::unix_seconds;
 use super::used_tickets::{RedeemError, UsedTickets};
-use crate::base::{ClusterId, NodeId};
+use crate::base::{ClusterId, NodeId, WallTime};
 use crate::ring::Layout;
 use crate::runtime::cluster::snapshot::ClusterSnapshot;
 use crate::runtime::process::error::ServeError;
 use crate::runtime::settings::{Settings, is_name};
-use crate::runtime::tls::certificates::Authority;
+use crate::runtime::tls::certificates::{Authority, CertificateError};
 use crate::runtime::transport::{Close, JoinHandler};
 use quinn::{Connection, VarInt};
 use serde_bytes::ByteBuf;
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::{fmt, fs};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 
@@ -28,10 +29,11 @@ const MAX_SEEDS: usize = 16;
 
 /// Serves join requests on a node that has the CA key.
 pub(crate) struct JoinServer {
-    node: NodeId,
+    me: TicketIssuer,
     cluster: ClusterId,
-    authority: Authority,
-    authorities: String,
+    /// The files of the CA's certificate and key. They are read for each request, because they may be replaced.
+    authority_files: (PathBuf, PathBuf),
+    shares_authority_key: bool,
     token_secrets: Vec<PathBuf>,
     banned: Vec<NodeId>,
     members: watch::Receiver<Arc<ClusterSnapshot>>,
@@ -48,9 +50,15 @@ enum Denial {
 impl From<RedeemError> for Denial {
     fn from(error: RedeemError) -> Denial {
         match error {
-            RedeemError::Used { .. } => Denial::Refused(error.to_string()),
+            RedeemError::Used { .. } | RedeemError::OtherKey(_) => Denial::Refused(error.to_string()),
             RedeemError::Full | RedeemError::Persist(_) => Denial::Later(error.to_string()),
         }
+    }
+}
+
+impl fmt::Debug for JoinServer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("JoinServer").field("me", &self.me).finish_non_exhaustive()
     }
 }
 
@@ -62,24 +70,33 @@ impl JoinServer {
         members: watch::Receiver<Arc<ClusterSnapshot>>,
     ) -> Result<Option<Arc<JoinServer>>, ServeError> {
         let Some(key_file) = &settings.tls.authority_key else { return Ok(None) };
-        let (authorities, key) = (read(&settings.tls.ca)?, read(key_file)?);
-        let authority = Authority::from_pem(cluster, &authorities, &key).map_err(|error| {
+        Authority::load(cluster, &settings.tls.ca, key_file).map_err(|error| {
             let (key, ca) = (key_file.display(), settings.tls.ca.display());
             ServeError::Refused(format!(
-                "tls.authority_key {key} does not match the first certificate in {ca}: {error}"
+                "tls.authority_key {key} must be the key of the first certificate in {ca}: {error}"
             ))
         })?;
         Ok(Some(Arc::new(JoinServer {
-            node,
+            me: TicketIssuer { id: node, name: settings.node.name.clone(), address: settings.advertised_address() },
             cluster,
-            authority,
-            authorities,
+            authority_files: (settings.tls.ca.clone(), key_file.clone()),
+            shares_authority_key: settings.tls.share_authority_key,
             token_secrets: settings.cluster.secret_file.clone(),
             banned: settings.cluster.banned.clone(),
             members,
             used_tickets: Mutex::new(UsedTickets::open(&settings.node.data_dir)?),
             permits: Semaphore::new(MAX_CONCURRENT_JOINS),
         })))
+    }
+
+    /// Creates a ticket that this node accepts. Its lifetime starts at `now`.
+    pub(crate) fn invite(&self, request: &TicketRequest, now: WallTime) -> Result<NewTicket, InviteError> {
+        let seeds = seeds(&self.members.borrow());
+        request.issue(&self.authority()?, self.cluster, &self.me, seeds, now)
+    }
+
+    fn authority(&self) -> Result<Authority, CertificateError> {
+        Authority::load(self.cluster, &self.authority_files.0, &self.authority_files.1)
     }
 
     /// Returns the handler that the transport calls for each join connection.
@@ -124,7 +141,7 @@ impl JoinServer {
         let JoinRequest { node, name, invitation, .. } = request;
         match self.admit(request, unix_seconds()) {
             Ok(admission) => {
-                tracing::info!(%node, name = JoinResponse::sanitize(name), from, "admitted a node with a ticket");
+                tracing::info!(%node, name = admission.name, from, "admitted a node with a ticket");
                 JoinResponse::Admitted(Box::new(admission))
             }
             Err(Denial::Refused(reason)) => {
@@ -139,26 +156,36 @@ impl JoinServer {
     }
 
     fn admit(&self, request: &JoinRequest, now: u64) -> Result<Admission, Denial> {
-        self.check_ticket(request, now)?;
+        let authority =
+            self.authority().map_err(|error| Denial::Later(format!("the issuer cannot load its CA: {error}")))?;
+        self.check_ticket(request, &authority, now)?;
         let unsigned = |error| Denial::Refused(format!("invalid certificate signing request: {error}"));
-        let signed = self.authority.sign(request.node, &request.signing_request).map_err(unsigned)?;
+        let signed = authority.sign(request.node, &request.signing_request).map_err(unsigned)?;
         let mut tickets = self.used_tickets.lock().unwrap_or_else(PoisonError::into_inner);
-        tickets.check(&request.invitation, request.node, signed.key_hash)?;
+        let earlier_name = tickets.check(&request.invitation, request.node, signed.key_hash)?;
         let members = self.members.borrow().clone();
-        self.check_name(request, &members)?;
+        let name = match (request.name.as_str(), earlier_name) {
+            ("", None) => unused_name(&members, &tickets),
+            ("", Some(name)) | (name, _) => name.to_owned(),
+        };
+        check_name(&name, request, &members, tickets.starting_node(&name, now))?;
         self.check_id(request, &members)?;
+        if earlier_name.is_none() && members.members.get(&request.node).is_some() {
+            return Err(RedeemError::OtherKey(request.node).into());
+        }
         let token_secrets = self.token_secrets.iter().map(|path| fs::read(path).map(ByteBuf::from));
         let token_secrets = token_secrets
             .collect::<Result<Vec<_>, _>>()
             .map_err(|error| Denial::Later(format!("the issuer cannot read its token secret: {error}")))?;
         let layout = serde_json::to_string(&**members.view.layout())
             .map_err(|error| Denial::Later(format!("the issuer cannot serialize its layout: {error}")))?;
-        tickets.redeem(&request.invitation, request.node, &request.name, signed.key_hash, now)?;
+        tickets.redeem(&request.invitation, request.node, &name, signed.key_hash, now)?;
         drop(tickets);
-        let authorities = self.authorities.clone();
         Ok(Admission {
+            name,
+            authority_key: self.shares_authority_key.then(|| authority.key_pem()),
             certificate: signed.certificate_pem,
-            authorities,
+            authorities: authority.certificate_pem().into(),
             token_secrets,
             layout,
             seeds: seeds(&members),
@@ -166,7 +193,7 @@ impl JoinServer {
         })
     }
 
-    fn check_ticket(&self, request: &JoinRequest, now: u64) -> Result<(), Denial> {
+    fn check_ticket(&self, request: &JoinRequest, authority: &Authority, now: u64) -> Result<(), Denial> {
         let invitation = &request.invitation;
         if invitation.cluster != self.cluster {
             let (theirs, ours) = (invitation.cluster, self.cluster);
@@ -174,12 +201,12 @@ impl JoinServer {
                 "this ticket is for cluster {theirs}, but the contacted node belongs to cluster {ours}"
             ));
         }
-        if invitation.issuer != self.node {
-            let (issuer, me) = (invitation.issuer, self.node);
+        if invitation.issuer != self.me.id {
+            let (issuer, me) = (invitation.issuer, self.me.id);
             return refused(format!("this ticket must be redeemed at node {issuer}, but the contacted node is {me}"));
         }
         // `blake3::Hash` compares in constant time.
-        if blake3::Hash::from(invitation.secret(&self.authority)) != request.secret {
+        if blake3::Hash::from(invitation.secret(authority)) != request.secret {
             return refused(
                 "this ticket was not issued with this cluster's authority key; get one with `dunlin cluster \
                  invite`"
@@ -193,37 +220,6 @@ impl JoinServer {
         Ok(())
     }
 
-    /// Checks that the name is valid and unused. A wiped node that rejoined under its old name would appear to still
-    /// have its data.
-    fn check_name(&self, request: &JoinRequest, members: &ClusterSnapshot) -> Result<(), Denial> {
-        let JoinRequest { name, node, invitation, .. } = request;
-        if !is_name(name) {
-            return refused(format!("{:?} is not a valid node name", JoinResponse::sanitize(name)));
-        }
-        if !invitation.name.is_empty() && invitation.name != *name {
-            let expected = &invitation.name;
-            return refused(format!("this ticket is for a node named {expected:?}, but node.name is {name:?}"));
-        }
-        let mut owners = layouts(members).into_iter().filter_map(|layout| layout.node_named(name));
-        if let Some(owner) = owners.find(|owner| owner.id != *node) {
-            let id = owner.id;
-            return refused(format!(
-                "{name:?} is already node {id} in the layout. If that node is permanently lost, join under a \
-                 new name and run `dunlin cluster replace`. If only its data is lost, restore its node.toml, \
-                 certificate.pem and key.pem and start it without a ticket"
-            ));
-        }
-        let others = members.members.values().filter(|member| member.identity.node != *node);
-        let mut alive = others.filter(|member| member.state.is_reachable());
-        match alive.find(|member| member.identity.name == *name) {
-            Some(member) => {
-                let (id, address) = (member.identity.node, &member.identity.peer_address);
-                refused(format!("{name:?} is node {id}, which is alive at {address}; choose another name"))
-            }
-            None => Ok(()),
-        }
-    }
-
     /// Checks that the id is new. Ids are random, so a known id means that the directory was copied or reused.
     fn check_id(&self, request: &JoinRequest, members: &ClusterSnapshot) -> Result<(), Denial> {
         let node = request.node;
@@ -231,11 +227,60 @@ impl JoinServer {
         if self.banned.contains(&node) {
             return refused(format!("node {node} is banned (cluster.banned); {advice}"));
         }
-        if node == self.node || layouts(members).iter().any(|layout| layout.node(node).is_some()) {
+        if node == self.me.id || layouts(members).iter().any(|layout| layout.node(node).is_some()) {
             return refused(format!("node {node} is already in the layout; {advice}"));
         }
         Ok(())
     }
+}
+
+/// Checks that the name is valid and unused. A wiped node that rejoined under its old name would appear to still
+/// have its data. `starting` is a node that was just admitted under this name.
+fn check_name(
+    name: &str,
+    request: &JoinRequest,
+    members: &ClusterSnapshot,
+    starting: Option<NodeId>,
+) -> Result<(), Denial> {
+    let JoinRequest { node, invitation, .. } = request;
+    if !is_name(name) {
+        return refused(format!("{:?} is not a valid node name", JoinResponse::sanitize(name)));
+    }
+    if !invitation.name.is_empty() && invitation.name != name {
+        let expected = &invitation.name;
+        return refused(format!("this ticket is for a node named {expected:?}, but node.name is {name:?}"));
+    }
+    let mut owners = layouts(members).into_iter().filter_map(|layout| layout.node_named(name));
+    if let Some(owner) = owners.find(|owner| owner.id != *node) {
+        let id = owner.id;
+        return refused(format!(
+            "{name:?} is already node {id} in the layout; choose another name. If that node is permanently lost, join under a \
+             new name and run `dunlin cluster replace`. If only its data is lost, restore its node.toml, \
+             certificate.pem and key.pem and start it without a ticket"
+        ));
+    }
+    if let Some(id) = starting.filter(|id| id != node && members.members.get(id).is_none()) {
+        return refused(format!("{name:?} is node {id}, which has just joined; choose another name"));
+    }
+    let others = members.members.values().filter(|member| member.identity.node != *node);
+    let mut alive = others.filter(|member| member.state.is_reachable());
+    match alive.find(|member| member.identity.name == name) {
+        Some(member) => {
+            let (id, address) = (member.identity.node, &member.identity.peer_address);
+            refused(format!("{name:?} is node {id}, which is alive at {address}; choose another name"))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Returns the first of `node1`, `node2` and so on that no known node has.
+fn unused_name(members: &ClusterSnapshot, tickets: &UsedTickets) -> String {
+    let is_used = |name: &str| {
+        tickets.has_name(name)
+            || layouts(members).iter().any(|layout| layout.node_named(name).is_some())
+            || members.members.values().any(|member| member.identity.name == name)
+    };
+    (1..u32::MAX).map(|number| format!("node{number}")).find(|name| !is_used(name)).unwrap_or_default()
 }
 
 fn refused(reason: String) -> Result<(), Denial> {
@@ -252,20 +297,16 @@ fn seeds(members: &ClusterSnapshot) -> Vec<String> {
     up.map(|member| member.identity.membership_address.clone()).take(MAX_SEEDS).collect()
 }
 
-fn read(path: &Path) -> Result<String, ServeError> {
-    fs::read_to_string(path).map_err(|error| ServeError::from_io(path, &error))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::WallTime;
     use crate::control::{Confirmation, LiveLayouts, View};
     use crate::policy::Policies;
     use crate::ring::{LayoutNode, Partitioning};
     use crate::runtime::join::ticket::Invitation;
     use crate::runtime::join::ticket::tests::{CLUSTER, invitation};
     use rcgen::{CertificateParams, KeyPair};
+    use std::path::Path;
 
     const ISSUER: NodeId = NodeId(7);
 
@@ -293,11 +334,14 @@ mod tests {
         let secret = directory.join("secret");
         fs::write(&secret, [5; 32]).unwrap();
         let authority = Authority::generate(CLUSTER).unwrap();
+        let authority_files = (directory.join("ca.pem"), directory.join("ca-key.pem"));
+        fs::write(&authority_files.0, authority.certificate_pem()).unwrap();
+        fs::write(&authority_files.1, authority.key_pem()).unwrap();
         JoinServer {
-            node: ISSUER,
+            me: TicketIssuer { id: ISSUER, name: "a".into(), address: "h:1".into() },
             cluster: CLUSTER,
-            authorities: authority.certificate_pem().into(),
-            authority,
+            authority_files,
+            shares_authority_key: false,
             token_secrets: vec![secret],
             banned: vec![NodeId(13)],
             members: watch::channel(Arc::new(ClusterSnapshot::initial(view))).1,
@@ -309,7 +353,7 @@ mod tests {
     fn request(server: &JoinServer, invitation: Invitation, key: &KeyPair) -> JoinRequest {
         let signing_request = CertificateParams::default().serialize_request(key).unwrap();
         JoinRequest {
-            secret: invitation.secret(&server.authority),
+            secret: invitation.secret(&server.authority().unwrap()),
             node: NodeId(9),
             name: invitation.name.clone(),
             signing_request: ByteBuf::from(signing_request.der().to_vec()),
@@ -393,6 +437,21 @@ mod tests {
             assert!(outcome(&server, &good(), now).starts_with("admitted"));
         }
         let other = request(&server, invitation(1), &KeyPair::generate().unwrap());
-        assert!(outcome(&server, &other, now).contains("already used"));
+        assert!(outcome(&server, &other, now).contains("already joined with another key"));
+        assert!(outcome(&server, &JoinRequest { node: NodeId(10), ..other }, now).contains("already used"));
+    }
+
+    #[test]
+    fn ticket_without_a_name_admits_several_nodes_under_distinct_names() {
+        let directory = tempfile::tempdir().unwrap();
+        let (server, key, now) = (server(directory.path()), KeyPair::generate().unwrap(), unix_seconds());
+        let unnamed = request(&server, Invitation { name: String::new(), ..invitation(1) }, &key);
+        let from = |node| JoinRequest { node: NodeId(node), ..unnamed.clone() };
+        let admit = |node| server.admit(&from(node), now).ok().unwrap();
+        assert_eq!([20, 21, 20].map(|node| admit(node).name), ["node1", "node2", "node1"]);
+        assert_eq!(admit(20).authority_key, None);
+        let duplicate = JoinRequest { name: "node2".into(), ..from(22) };
+        assert!(outcome(&server, &duplicate, now).contains("has just joined"));
+        assert!(outcome(&server, &duplicate, now + 61).starts_with("admitted"), "the first node never started");
     }
 }

@@ -20,16 +20,16 @@ const MAX_TICKET_CHARACTERS: usize = 4096;
 /// Key derivation context for ticket secrets.
 const SECRET_CONTEXT: &str = "dunlin 1 secret of an authority's invitations";
 
-/// Permission for one node to join a cluster, once, before an expiry time.
+/// Permission to join a cluster before an expiry time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Invitation {
     /// A random id for this invitation.
     pub number: u64,
     /// The cluster to join.
     pub cluster: ClusterId,
-    /// The only node that can redeem the invitation. This enforces single use without consensus.
+    /// The only node that can redeem the invitation. This keeps the names that it admits unique without consensus.
     pub issuer: NodeId,
-    /// The name that the joining node must have, or empty to allow any name.
+    /// The name of the one node that may join, or empty to admit any number of nodes.
     pub name: String,
     /// The joining node's zone, unless its settings specify one.
     pub zone: String,

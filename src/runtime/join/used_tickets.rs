@@ -1,4 +1,4 @@
-//! The issuer's persistent record of used tickets.
+//! The issuer's persistent record of the nodes that it has admitted with tickets.
 
 use super::ticket::Invitation;
 use crate::base::NodeId;
@@ -6,7 +6,6 @@ use crate::runtime::data_dir::identity::write_durably;
 use crate::runtime::data_dir::join_files::USED_TICKETS_FILE;
 use crate::runtime::process::error::ServeError;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -18,14 +17,20 @@ const MAX_ENTRIES: usize = 4096;
 /// How long an entry is kept after its ticket expires, in case the clock is set back.
 const RETENTION_SECONDS: u64 = 7 * 24 * 3600;
 
-/// The used tickets, saved in the issuer's data directory so that a restart does not make them valid again.
+/// How long a name stays reserved for a node that was admitted but has not appeared as a member.
+const RESERVATION_SECONDS: u64 = 60;
+
+/// The uses of tickets, saved in the issuer's data directory so that a restart does not make a single-use ticket valid
+/// again.
 pub(super) struct UsedTickets {
     directory: PathBuf,
-    entries: BTreeMap<u64, Entry>,
+    entries: Vec<Entry>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Entry {
+    invitation: u64,
+    admitted_at: u64,
     node: NodeId,
     name: String,
     /// Hash of the joining node's public key.
@@ -36,9 +41,9 @@ struct Entry {
 /// The reason that a ticket cannot be redeemed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum RedeemError {
-    /// The ticket was used by another node or with another key.
+    /// The single-use ticket was used by another node.
     #[error(
-        "this ticket was already used by node {name:?} ({node}), and each ticket admits one node. Get a new one \
+        "this ticket was already used by node {name:?} ({node}), and a ticket with a name admits one node. Get a new one \
          with `dunlin cluster invite`. If you do not recognize that node, add it to cluster.banned"
     )]
     Used {
@@ -47,8 +52,11 @@ pub(super) enum RedeemError {
         /// That node's name.
         name: String,
     },
+    /// The node's id was admitted with another key.
+    #[error("node {0} has already joined with another key; empty the data directory and join again")]
+    OtherKey(NodeId),
     /// The list of used tickets is full.
-    #[error("{MAX_ENTRIES} tickets were used recently, which is the limit; try again later")]
+    #[error("{MAX_ENTRIES} nodes have joined recently, which is the limit; try again later")]
     Full,
     /// The list of used tickets cannot be saved.
     #[error("the issuer cannot record the ticket as used: {0}")]
@@ -67,23 +75,41 @@ impl UsedTickets {
                      have expired"
                 ))
             })?,
-            Err(error) if error.kind() == ErrorKind::NotFound => BTreeMap::new(),
+            Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
             Err(error) => return Err(ServeError::from_io(&path, &error)),
         };
         Ok(UsedTickets { directory: directory.into(), entries })
     }
 
-    /// Succeeds if the invitation is unused, or was used by this node with this key.
-    pub(super) fn check(&self, invitation: &Invitation, node: NodeId, key_hash: [u8; 32]) -> Result<(), RedeemError> {
-        match self.entries.get(&invitation.number) {
-            Some(entry) if (entry.node, entry.key_hash) != (node, key_hash) => {
-                Err(RedeemError::Used { node: entry.node, name: entry.name.clone() })
-            }
-            _ => Ok(()),
+    /// Checks that the node may use the invitation. Returns its name if it was admitted before.
+    pub(super) fn check(
+        &self,
+        invitation: &Invitation,
+        node: NodeId,
+        key_hash: [u8; 32],
+    ) -> Result<Option<&str>, RedeemError> {
+        let other = self.entries.iter().find(|entry| entry.invitation == invitation.number && entry.node != node);
+        if let Some(entry) = other.filter(|_| !invitation.name.is_empty()) {
+            return Err(RedeemError::Used { node: entry.node, name: entry.name.clone() });
+        }
+        match self.entries.iter().rfind(|entry| entry.node == node) {
+            Some(entry) if entry.key_hash != key_hash => Err(RedeemError::OtherKey(node)),
+            entry => Ok(entry.map(|entry| entry.name.as_str())),
         }
     }
 
-    /// Durably marks an invitation as used. The same node and key may redeem it again, because the response may have
+    /// Returns whether any recorded node has this name.
+    pub(super) fn has_name(&self, name: &str) -> bool {
+        self.entries.iter().any(|entry| entry.name == name)
+    }
+
+    /// Returns the node that was admitted under `name` moments ago, and that may still be starting.
+    pub(super) fn starting_node(&self, name: &str, now: u64) -> Option<NodeId> {
+        let is_recent = |entry: &Entry| now.abs_diff(entry.admitted_at) <= RESERVATION_SECONDS;
+        self.entries.iter().rfind(|entry| entry.name == name && is_recent(entry)).map(|entry| entry.node)
+    }
+
+    /// Durably records the use of an invitation. The same node and key may redeem it again, because the response may have
     /// been lost.
     pub(super) fn redeem(
         &mut self,
@@ -94,16 +120,14 @@ impl UsedTickets {
         now: u64,
     ) -> Result<(), RedeemError> {
         self.check(invitation, node, key_hash)?;
-        if self.entries.contains_key(&invitation.number) {
-            return Ok(());
-        }
         let mut entries = self.entries.clone();
-        entries.retain(|_, entry| entry.expires.saturating_add(RETENTION_SECONDS) > now);
+        entries.retain(|entry| (entry.invitation, entry.node) != (invitation.number, node));
+        entries.retain(|entry| entry.expires.saturating_add(RETENTION_SECONDS) > now);
         if entries.len() >= MAX_ENTRIES {
             return Err(RedeemError::Full);
         }
-        let entry = Entry { node, name: name.into(), key_hash, expires: invitation.expires };
-        entries.insert(invitation.number, entry);
+        let (invitation, expires) = (invitation.number, invitation.expires);
+        entries.push(Entry { invitation, admitted_at: now, node, name: name.into(), key_hash, expires });
         let bytes = serde_json::to_vec(&entries).expect("entries serialize to JSON");
         write_durably(&self.directory, USED_TICKETS_FILE, &bytes)?;
         self.entries = entries;
@@ -118,17 +142,17 @@ mod tests {
     use crate::runtime::join::ticket::unix_seconds;
 
     #[test]
-    fn invitation_is_bound_to_its_first_node_and_key_across_restarts() {
+    fn named_invitation_is_bound_to_its_first_node_and_key_across_restarts() {
         let directory = tempfile::tempdir().unwrap();
         let now = unix_seconds();
         let mut tickets = UsedTickets::open(directory.path()).unwrap();
         tickets.redeem(&invitation(1), NodeId(9), "d", [1; 32], now).unwrap();
         let mut tickets = UsedTickets::open(directory.path()).unwrap();
         tickets.redeem(&invitation(1), NodeId(9), "d", [1; 32], now).unwrap();
-        for (node, key) in [(NodeId(9), [2; 32]), (NodeId(8), [1; 32])] {
-            let message = tickets.redeem(&invitation(1), node, "e", key, now).unwrap_err().to_string();
-            assert!(message.contains("already used by node \"d\" (0000000000000009)"), "{message}");
-        }
+        let other_key = tickets.redeem(&invitation(1), NodeId(9), "d", [2; 32], now);
+        assert!(matches!(other_key, Err(RedeemError::OtherKey(NodeId(9)))));
+        let message = tickets.redeem(&invitation(1), NodeId(8), "e", [1; 32], now).unwrap_err().to_string();
+        assert!(message.contains("already used by node \"d\" (0000000000000009)"), "{message}");
         tickets.redeem(&invitation(2), NodeId(8), "e", [2; 32], now).unwrap();
     }
 
@@ -137,8 +161,9 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let now = unix_seconds();
         let mut tickets = UsedTickets::open(directory.path()).unwrap();
-        let entry = |expires| Entry { node: NodeId(1), name: "x".into(), key_hash: [0; 32], expires };
-        tickets.entries = (0..MAX_ENTRIES as u64).map(|number| (number, entry(now))).collect();
+        let (node, key_hash) = (NodeId(1), [0; 32]);
+        let entry = |invitation| Entry { invitation, admitted_at: now, node, name: "x".into(), key_hash, expires: now };
+        tickets.entries = (0..MAX_ENTRIES as u64).map(entry).collect();
         let refused = tickets.redeem(&invitation(u64::MAX), NodeId(9), "d", [1; 32], now);
         assert!(matches!(refused, Err(RedeemError::Full)));
         let later = now + RETENTION_SECONDS + 1;

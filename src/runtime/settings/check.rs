@@ -45,6 +45,9 @@ fn identity(settings: &Settings) -> Vec<Finding> {
          run `dunlin serve --join TICKET` with a ticket from `dunlin cluster invite`";
         found.push(("cluster.id", why.into()));
     }
+    if settings.tls.self_issued && settings.tls.authority_key.is_none() {
+        found.push(("tls.self_issued", "requires tls.authority_key".into()));
+    }
     found
 }
 
@@ -52,9 +55,10 @@ fn addresses(settings: &Settings) -> Vec<Finding> {
     let mut found = Vec::new();
     let http = settings.node.http_address;
     let tls = &settings.tls;
-    if !http.ip().is_loopback() && tls.http_certificate.is_none() && !tls.allow_insecure_http {
+    if !http.ip().is_loopback() && tls.http_certificate.is_none() && tls.require_https && !tls.allow_insecure_http {
         let why = "is not a loopback address, and without TLS passwords and tokens would be sent in clear text. Set \
-         tls.http_certificate and tls.http_key, use 127.0.0.1 or [::1], or set tls.allow_insecure_http = true";
+         tls.http_certificate and tls.http_key, use 127.0.0.1 or [::1], or set tls.require_https = false (or \
+         tls.allow_insecure_http = true, which also admits anonymous clients)";
         found.push(("node.http_address", format!("{http} {why}")));
     }
     if tls.http_certificate.is_some() != tls.http_key.is_some() {

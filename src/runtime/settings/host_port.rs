@@ -36,6 +36,11 @@ impl HostPort {
         self.host.parse().ok()
     }
 
+    /// Returns whether the host is `localhost` or a loopback IP address.
+    pub fn is_loopback(&self) -> bool {
+        self.host == "localhost" || self.ip().is_some_and(|ip| ip.is_loopback())
+    }
+
     /// Returns the same host with the next port, or `None` if the port is 65535.
     pub fn next_port(&self) -> Option<Self> {
         Some(Self { host: self.host.clone(), port: self.port.checked_add(1)? })

@@ -30,6 +30,8 @@ pub struct Sources {
     pub variables: Vec<(String, String)>,
     /// Flags as (name without leading dashes, value).
     pub flags: Vec<(String, String)>,
+    /// Defaults that were computed for this start, as (`section.key`, value). They replace the built-in defaults.
+    pub defaults: Vec<(&'static str, String)>,
 }
 
 impl Sources {
@@ -71,6 +73,11 @@ impl Sources {
         into_result(settings, values.problems)
     }
 
+    /// Returns whether the setting `section.key` has a value from any source other than the built-in defaults.
+    pub fn is_set(&self, name: &str) -> bool {
+        self.values().contains(name)
+    }
+
     /// Returns the variables that look like settings but match none. They only deserve a warning, because other
     /// software can set such variables, as Kubernetes does for each service.
     pub fn unknown_variables(&self) -> Vec<&str> {
@@ -88,6 +95,11 @@ impl Sources {
     fn values(&self) -> Values {
         let base = self.file.parent().unwrap_or(Path::new(""));
         let mut values = Values::with_base(base);
+        for (name, value) in &self.defaults {
+            if let Some(spec) = SETTING_SPECS.iter().find(|spec| spec.name() == *name) {
+                values.set(spec, Raw::Bare(value.clone()), Origin::Default, Path::new(""));
+            }
+        }
         if let Some((file, text)) = &self.fallback_file {
             file::read(file, text, file.parent().unwrap_or(Path::new("")), &mut values);
         }

@@ -74,6 +74,11 @@ impl Values {
         self.given.insert(spec.name(), Given { raw, origin, base: base.into() });
     }
 
+    /// Returns whether the setting `name` has been set.
+    pub(super) fn contains(&self, name: &str) -> bool {
+        self.given.contains_key(name)
+    }
+
     /// Returns the source of the setting `name`.
     pub(super) fn origin(&self, name: &str) -> Origin {
         self.given.get(name).map_or(Origin::Default, |given| given.origin.clone())

@@ -64,7 +64,7 @@ impl StatusBuilder {
             layout_version: view.layout().version,
             live_layouts: view.layouts.versions.len(),
             partitions: view.layout().partitioning.count(),
-            replicas: view.layout().replicas,
+            replicas: view.layout().copies(),
             hints: node
                 .hints
                 .iter()

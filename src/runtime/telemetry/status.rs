@@ -21,7 +21,7 @@ pub struct ClusterStatus {
     pub live_layouts: usize,
     /// The number of partitions.
     pub partitions: u32,
-    /// The replication factor N.
+    /// The number of replicas of each key (N): the replication factor, or the number of nodes if that is smaller.
     pub replicas: usize,
     /// The hints stored on this node, per target node.
     pub hints: Vec<HintStatus>,

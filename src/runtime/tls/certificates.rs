@@ -137,6 +137,11 @@ impl Authority {
         Ok(Self { cluster, certificate_pem: certificate_pem.into(), issuer })
     }
 
+    /// Like [`Self::from_pem`], but from files. The key must belong to the first certificate in `ca`.
+    pub(crate) fn load(cluster: ClusterId, ca: &Path, key: &Path) -> Result<Self, CertificateError> {
+        Self::from_pem(cluster, &read(ca)?, &read(key)?)
+    }
+
     /// Issues a key and certificate for `node`, valid for both server and client authentication.
     pub fn issue(&self, node: NodeId) -> Result<IssuedCertificate, CertificateError> {
         let key = KeyPair::generate()?;
@@ -212,15 +217,21 @@ impl Authority {
     }
 }
 
+fn read(path: &Path) -> Result<String, CertificateError> {
+    std::fs::read_to_string(path).map_err(|error| CertificateError::File { path: path.display().to_string(), error })
+}
+
 impl TlsFiles {
     /// Loads the trusted CAs, the node's certificate and its key from PEM files. `ca` holds two certificates during a
     /// CA rotation.
     pub fn load(ca: &Path, certificate: &Path, key: &Path) -> Result<Self, CertificateError> {
-        let read = |path: &Path| {
-            std::fs::read_to_string(path)
-                .map_err(|error| CertificateError::File { path: path.display().to_string(), error })
-        };
         Self::from_pem(&read(ca)?, &read(certificate)?, &read(key)?)
+    }
+
+    /// Issues a certificate for `node` in memory, and trusts the CAs of `authority`.
+    pub(crate) fn self_issued(authority: &Authority, node: NodeId) -> Result<Self, CertificateError> {
+        let issued = authority.issue(node)?;
+        Self::from_pem(authority.certificate_pem(), &issued.certificate_pem, &issued.key_pem)
     }
 
     /// Like [`Self::load`], but from PEM text. Fails if the key does not match the certificate, so that the error

@@ -2,6 +2,7 @@
 
 use crate::runtime::process::aligned_timer::next_tick;
 use crate::runtime::process::error::ServeError;
+use crate::runtime::settings::Tls;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -10,16 +11,19 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Watches a node's PEM files for changes.
 pub(crate) struct CertificateWatcher {
-    /// The CA, certificate and key files.
-    files: [PathBuf; 3],
+    /// The files that the node's certificates are loaded or issued from.
+    files: Vec<PathBuf>,
     /// Digest of the files at the last successful load.
     loaded_digest: blake3::Hash,
 }
 
 impl CertificateWatcher {
     /// Creates a watcher. Call this before the files are first loaded, so that no change is missed.
-    pub(crate) fn new(files: [&PathBuf; 3]) -> Self {
-        let files = files.map(Clone::clone);
+    pub(crate) fn new(tls: &Tls) -> Self {
+        let files = match tls.authority_key.clone().filter(|_| tls.self_issued) {
+            Some(authority_key) => vec![tls.ca.clone(), authority_key],
+            None => vec![tls.ca.clone(), tls.certificate.clone(), tls.key.clone()],
+        };
         let known = digest(&files);
         Self { files, loaded_digest: known }
     }

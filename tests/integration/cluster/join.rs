@@ -146,8 +146,8 @@ fn invalid_ticket_is_rejected_with_a_reason() {
     );
     let short = cluster.invite(&["--expires", "1s"]);
     let expired = wait_for("the ticket to expire", || {
-        // The wrong cluster id keeps the node from joining while the ticket is still valid.
-        let refused = cluster.serve_until_exit("late", &["--join", &short, "--cluster-id", &"7".repeat(32)]);
+        // The duplicate name keeps the node from joining while the ticket is still valid.
+        let refused = cluster.serve_until_exit("late", &["--join", &short, "--node-name", "a"]);
         refused.1.contains("expired").then_some(refused)
     });
     assert_refused(expired, &["get a new one with `dunlin cluster invite`"]);
@@ -171,10 +171,12 @@ fn invalid_ticket_is_rejected_with_a_reason() {
 }
 
 #[test]
-fn unconfigured_node_does_not_create_a_cluster() {
+fn node_that_was_meant_to_join_does_not_create_a_cluster() {
     let cluster = Cluster::init(&[("a", free_port_pair())]);
-    let parts = ["cluster.id", "dunlin cluster init", "--join TICKET"];
-    assert_refused(cluster.serve_until_exit("empty", &[]), &parts);
+    assert_refused(cluster.serve_until_exit("seeds", &["--node-seeds", "db1:7401"]), &["node.seeds", "--join TICKET"]);
+    assert_refused(cluster.serve_until_exit("failed", &["--join", ""]), &["not a ticket"]);
+    assert_refused(cluster.serve_until_exit("failed", &[]), &["tried to join", "--join TICKET"]);
+    assert_refused(cluster.serve_until_exit("cluster/a/data", &[]), &["not empty", "--config"]);
     let names = ["--node-name", "x", "--cluster-id", &"7".repeat(32)];
     assert_refused(cluster.serve_until_exit("named", &names), &["there is no initial layout", "dunlin cluster invite"]);
     // A founding node that has lost its data and its layout, but not its settings.

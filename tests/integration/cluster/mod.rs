@@ -6,6 +6,7 @@ mod backup;
 mod bench;
 mod certificates;
 mod client;
+mod growth;
 mod join;
 mod layout_change;
 mod limits;

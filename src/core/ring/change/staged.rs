@@ -84,7 +84,7 @@ pub enum ChangeError {
         current: u64,
     },
     /// There are no changes to plan.
-    #[error("nothing is staged; stage a change first")]
+    #[error("nothing is staged, and no new node is waiting to be added")]
     NothingStaged,
     /// The limit of [`MAX_STAGED`] changes has been reached.
     #[error("at most {MAX_STAGED} changes can be staged; apply or abort them first")]

@@ -1,4 +1,4 @@
-//! `/admin/layout`: staging, planning and applying layout changes.
+//! `/admin/tickets` and `/admin/layout`: inviting nodes, and staging, planning and applying layout changes.
 
 use crate::control::{ApplyError, TransferMode};
 use crate::ring::ChangeError;
@@ -8,10 +8,30 @@ use crate::runtime::http::json::admin::{Applied, Plan, Staged, Transfers};
 use crate::runtime::http::protocol::problem::{Code, Problem};
 use crate::runtime::http::protocol::response::{self, Response};
 use crate::runtime::http::routing::ApiRequest;
+use crate::runtime::join::{InviteError, NewTicket, TicketRequest};
 use hyper::StatusCode;
+use hyper::header::CACHE_CONTROL;
 use serde_json::json;
 
 const MAX_BODY_BYTES: usize = 64 << 10;
+
+/// Create a ticket with which new nodes can join
+///
+/// The node must have the key of the cluster's certificate authority, and must be running when the ticket is used.
+#[utoipa::path(
+    post, path = "/admin/tickets", tag = "layout",
+    request_body(content = TicketRequest, example = json!({"valid_seconds": 600})),
+    responses((status = 201, description = "The ticket, for `dunlin serve --join`", body = NewTicket)),
+)]
+pub(super) async fn create_ticket(request: ApiRequest) -> Result<Response, Problem> {
+    let wanted: TicketRequest = serde_json::from_slice(&request.read_body(MAX_BODY_BYTES).await?.value)
+        .map_err(|error| Problem::new(Code::RequestMalformed, format!("invalid ticket request: {error}")))?;
+    let ticket =
+        request.state.issuer.as_ref().ok_or(InviteError::NotAnIssuer)?.invite(&wanted, request.state.service.now())?;
+    let mut response = response::json(StatusCode::CREATED, &ticket);
+    response::set(&mut response, CACHE_CONTROL, "no-store");
+    Ok(with_change(response, json!({"invited": wanted})))
+}
 
 /// Get the layout and the progress of a change
 #[utoipa::path(get, path = "/admin/layout", tag = "layout", responses(
@@ -56,6 +76,8 @@ pub(super) async fn get_plan(request: ApiRequest) -> Result<Response, Problem> {
 }
 
 /// Apply the staged changes
+///
+/// The waiting nodes are added too, unless a staged change adds or removes a node.
 #[utoipa::path(post, path = "/admin/layout/apply", tag = "layout", responses(
     (status = 200, description = "The new layout is committed. Data is transferred in the background.", body = Applied),
 ))]
@@ -92,6 +114,16 @@ fn layouts(request: &ApiRequest) -> Result<&LayoutService, Problem> {
         .layouts
         .as_ref()
         .ok_or_else(|| Problem::transient(Code::NotReady, "this server is not part of a cluster"))
+}
+
+impl From<InviteError> for Problem {
+    fn from(error: InviteError) -> Problem {
+        let code = match error {
+            InviteError::Name | InviteError::Zone | InviteError::Validity => Code::ParameterInvalid,
+            InviteError::NotAnIssuer | InviteError::Authority(_) => Code::PreconditionFailed,
+        };
+        Problem::new(code, error.to_string())
+    }
 }
 
 impl From<LayoutServiceError> for Problem {

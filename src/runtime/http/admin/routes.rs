@@ -28,6 +28,7 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::new(Endpoint { parameters: &[KEY], ..CLUSTER }, routes!(status::get_key_placement))
             .errors(&[KEY_ERRORS]),
         Route::new(CLUSTER, routes!(status::get_partitions)),
+        Route::new(ADMIN, routes!(layout::create_ticket)).errors(&[BODY_ERRORS, LAYOUT_ERRORS]),
         Route::new(ADMIN, routes!(layout::get_layout)),
         Route::new(ADMIN, routes!(layout::stage_change)).errors(&[BODY_ERRORS, LAYOUT_ERRORS]),
         Route::new(ADMIN, routes!(layout::discard_changes)),

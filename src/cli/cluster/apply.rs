@@ -1,0 +1,217 @@
+//! `dunlin cluster apply`: commits a layout change and optionally waits for it.
+
+use super::progress::Progress;
+use crate::cli::process::exit::Failure;
+use crate::cli::remote::admin::AdminArgs;
+use crate::client::{Method, StatusCode};
+use crate::ring::Change;
+use crate::runtime::cluster::layout_service::{ChangeRequest, LayoutReport};
+use crate::runtime::settings::{duration_text, parse_duration};
+use serde_json::{Value, json};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// How long `--wait` waits for a new node to appear if there is nothing else to apply. A node that was started a moment
+/// ago is still joining, and a node that has just restarted is still learning the members.
+const NEW_NODE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long the set of new nodes must stay the same before `--wait` adds them. Adding them together moves less data.
+const SETTLE_TIME: Duration = Duration::from_secs(1);
+
+/// How long `--wait` retries a node that is unreachable or not ready.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Add the new nodes and apply the staged changes
+///
+/// All nodes that have joined and are running receive data, unless the change names nodes to add or remove. Gateways
+/// (node.capacity = 0) and nodes that were removed earlier are added only by name.
+///
+/// A cluster with fewer nodes than its replication factor, which is 3 by default, gains a replica with each new node.
+#[derive(clap::Args)]
+pub(crate) struct Apply {
+    /// Show the progress until all data has moved. Interrupting the command does not stop the change; run it again to
+    /// continue waiting
+    #[arg(long)]
+    wait: bool,
+    /// Add exactly these nodes. With --wait, first wait for them to start
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
+    add: Vec<String>,
+    /// Remove these nodes. Keep them running until the change has finished
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
+    remove: Vec<String>,
+    /// Stop waiting after this time, with exit status 1
+    #[arg(long, value_name = "DURATION", requires = "wait", value_parser = duration)]
+    timeout: Option<Duration>,
+    #[command(flatten)]
+    admin: AdminArgs,
+}
+
+impl Apply {
+    pub(super) fn run(self) -> Result<(), Failure> {
+        if self.wait {
+            return self.apply_and_wait();
+        }
+        self.stage_named(&self.admin.request(Method::GET, "/admin/layout", None)?)?;
+        let response: Value = self.admin.request(Method::POST, "/admin/layout/apply", Some(String::new()))?;
+        let version = response.get("layout_version").map(Value::to_string).unwrap_or_default();
+        let text = format!("applied layout {version}; follow its progress with `dunlin cluster apply --wait`\n");
+        self.admin.show(&response, &text)
+    }
+
+    fn apply_and_wait(&self) -> Result<(), Failure> {
+        let started = Instant::now();
+        let mut report = self.wait_for_new_nodes(started)?;
+        self.stage_named(&report)?;
+        report = self.report()?;
+        let adds_all = self.add.is_empty() && self.remove.is_empty() && !has_staged(&report);
+        let mut has_changed = report.live.len() > 1;
+        let mut has_work = has_staged(&report) || (adds_all && !report.waiting.is_empty());
+        loop {
+            let version = if has_work { self.commit(started)? } else { report.layout.version };
+            report = self.wait_for_version(version, started)?;
+            has_changed |= has_work;
+            // Nodes that were started together may have appeared only after the commit.
+            has_work = adds_all && !report.waiting.is_empty();
+            if !has_work {
+                break;
+            }
+        }
+        let (version, replicas) = (report.layout.version, report.layout.copies());
+        let mut nodes: Vec<&str> = report.layout.nodes.iter().map(|node| node.name.as_str()).collect();
+        nodes.sort_unstable();
+        let prefix = if has_changed { "" } else { "nothing to apply; " };
+        let text = format!("{prefix}layout {version} is complete; nodes: {}; replicas: {replicas}\n", nodes.join(", "));
+        self.admin.show(&json!({"layout_version": version, "nodes": nodes, "replicas": replicas}), &text)
+    }
+
+    /// Waits until the nodes of `--add` are running, or briefly for any new node if there is nothing else to do.
+    fn wait_for_new_nodes(&self, started: Instant) -> Result<LayoutReport, Failure> {
+        // The first request is not retried, so that a wrong URL or token is reported at once.
+        let mut report: LayoutReport = self.admin.request(Method::GET, "/admin/layout", None)?;
+        let is_idle =
+            |report: &LayoutReport| report.live.len() == 1 && !has_staged(report) && report.waiting.is_empty();
+        while self.add.is_empty() && self.remove.is_empty() && is_idle(&report) && started.elapsed() < NEW_NODE_TIMEOUT
+        {
+            sleep(POLL_INTERVAL);
+            report = self.report()?;
+        }
+        let mut earlier = Vec::new();
+        while self.add.is_empty() && report.waiting != earlier && started.elapsed() < NEW_NODE_TIMEOUT {
+            sleep(SETTLE_TIME);
+            earlier = std::mem::replace(&mut report, self.report()?).waiting;
+        }
+        for name in &self.add {
+            let mut is_announced = false;
+            while !self.is_alive(name)? {
+                if !std::mem::replace(&mut is_announced, true) {
+                    eprintln!("waiting for {name} to start");
+                }
+                self.pause(started)?;
+            }
+        }
+        Ok(report)
+    }
+
+    fn is_alive(&self, name: &str) -> Result<bool, Failure> {
+        let status: Value = self.admin.request(Method::GET, "/cluster", None)?;
+        let mut members = status.get("members").and_then(Value::as_array).into_iter().flatten();
+        let has = |member: &Value, field: &str, value: &str| member.get(field).is_some_and(|found| found == value);
+        Ok(members.any(|member| has(member, "name", name) && has(member, "state", "alive")))
+    }
+
+    /// Stages `--add` and `--remove`. Changes that are already staged or applied are skipped, so that the command can
+    /// be repeated.
+    fn stage_named(&self, report: &LayoutReport) -> Result<(), Failure> {
+        let staged = || report.staged.iter().flat_map(|staged| &staged.changes);
+        let mut changes = Vec::new();
+        for name in &self.add {
+            let is_staged = staged().any(|change| matches!(change, Change::Join { node } if node.name == *name));
+            if !is_staged && report.layout.node_named(name).is_none() {
+                changes.push(ChangeRequest::Join { node: name.clone(), zone: None, capacity: None });
+            }
+        }
+        for name in &self.remove {
+            let id = report.layout.node_named(name).map(|node| node.id);
+            let is_staged = staged().any(|change| matches!(change, Change::Leave { node, .. } if Some(*node) == id));
+            // An unknown name is sent on, so that the node reports it.
+            let has_left = id.is_none() && self.is_alive(name)?;
+            if !is_staged && !has_left {
+                changes.push(ChangeRequest::Leave { node: name.clone(), dead: false });
+            }
+        }
+        for change in changes {
+            let body = json!(change).to_string();
+            let _: Value = self.admin.request(Method::POST, "/admin/layout/changes", Some(body))?;
+        }
+        Ok(())
+    }
+
+    /// Applies the change, after any earlier change that prevents it has finished. Returns the new layout version.
+    fn commit(&self, started: Instant) -> Result<u64, Failure> {
+        let path = "/admin/layout/apply";
+        let mut first_attempt = Instant::now();
+        loop {
+            let response = self.admin.send(Method::POST, path, Some(String::new()))?;
+            if response.status != StatusCode::SERVICE_UNAVAILABLE || first_attempt.elapsed() > RETRY_TIMEOUT {
+                let applied: Value = self.admin.parse(path, &response)?;
+                let version = applied.get("layout_version").and_then(Value::as_u64);
+                return version.ok_or_else(|| Failure::new(format!("{path}: the response has no layout version")));
+            }
+            let report = self.report()?;
+            if report.live.len() > 1 {
+                self.wait_for_version(report.layout.version, started)?;
+                first_attempt = Instant::now();
+            }
+            self.pause(started)?;
+        }
+    }
+
+    /// Shows the progress until no layout before `version` is live.
+    fn wait_for_version(&self, version: u64, started: Instant) -> Result<LayoutReport, Failure> {
+        let mut progress = None;
+        loop {
+            let report = self.report()?;
+            if report.live.iter().all(|live| *live >= version) {
+                progress.into_iter().for_each(Progress::finish);
+                return Ok(report);
+            }
+            progress.get_or_insert_with(|| Progress::new(version)).update(&report, &self.admin);
+            self.pause(started)?;
+        }
+    }
+
+    /// Fetches the layout report, retrying while the node restarts.
+    fn report(&self) -> Result<LayoutReport, Failure> {
+        let (path, first_attempt) = ("/admin/layout", Instant::now());
+        loop {
+            let response = self.admin.send(Method::GET, path, None);
+            let is_final = response.as_ref().is_ok_and(|response| response.status != StatusCode::SERVICE_UNAVAILABLE);
+            if is_final || first_attempt.elapsed() > RETRY_TIMEOUT {
+                return self.admin.parse(path, &response?);
+            }
+            sleep(POLL_INTERVAL);
+        }
+    }
+
+    /// Sleeps until the next poll, or fails if `--timeout` has passed.
+    fn pause(&self, started: Instant) -> Result<(), Failure> {
+        if let Some(timeout) = self.timeout.filter(|timeout| started.elapsed() > *timeout) {
+            return Err(Failure::new(format!(
+                "not finished after {}; a change that was applied continues, see `dunlin cluster layout`",
+                duration_text(timeout)
+            )));
+        }
+        sleep(POLL_INTERVAL);
+        Ok(())
+    }
+}
+
+fn has_staged(report: &LayoutReport) -> bool {
+    report.staged.as_ref().is_some_and(|staged| !staged.changes.is_empty())
+}
+
+fn duration(text: &str) -> Result<Duration, String> {
+    parse_duration(text).ok_or_else(|| "expected a duration such as 30s or 10m".into())
+}

@@ -1,0 +1,163 @@
+//! Decides whether a starting node creates a cluster, joins one, or is already a member, and completes its settings.
+
+use super::addresses::{PortClaim, detect_advertised, listener_for, local_ip_toward};
+use crate::cli::process::exit::Failure;
+use crate::runtime::http::listen;
+use crate::runtime::join::{
+    Candidate, DEFAULT_DIRECTORY, DirectoryLock, Founder, Prepared, UnsavedSettings, load_joined_settings, prepare,
+    save_peer_address,
+};
+use crate::runtime::settings::{Settings, SettingsError, Sources};
+use std::net::UdpSocket;
+use std::path::{Path, PathBuf};
+
+/// A node before it serves. Keep the value while the node runs, because it reserves the data directory and the ports.
+pub(super) struct Setup {
+    sources: Sources,
+    step: Step,
+    _lock: Option<DirectoryLock>,
+    _ports: Option<PortClaim>,
+}
+
+/// The work that remains before the node can serve.
+enum Step {
+    /// The configuration names the cluster, as that of `dunlin cluster init` does.
+    Configured,
+    /// The node has created or joined its cluster in an earlier run.
+    Restart,
+    Create(Founder),
+    Join(Box<Candidate>),
+}
+
+impl Setup {
+    /// Chooses, locks and inspects the data directory.
+    pub(super) fn new(mut sources: Sources, ticket: Option<&str>) -> Result<Setup, Failure> {
+        let has_directory = sources.is_set("node.data_dir") || !sources.file.as_os_str().is_empty();
+        sources.defaults.extend((!has_directory).then(|| ("node.data_dir", DEFAULT_DIRECTORY.into())));
+        let given = read(&sources)?;
+        if ticket.is_none() && sources.is_set("cluster.id") && saved_settings(&given.node.data_dir)?.is_none() {
+            return Ok(Setup { sources, step: Step::Configured, _lock: None, _ports: None });
+        }
+        let lock = match (has_directory, ticket) {
+            (true, _) => DirectoryLock::acquire(&given.node.data_dir)?,
+            (false, None) => DirectoryLock::default_without_ticket()?,
+            (false, Some(_)) => DirectoryLock::default_with_ticket(&given)?,
+        };
+        let directory = lock.directory();
+        sources.defaults.extend((!has_directory).then(|| ("node.data_dir", directory.display().to_string())));
+        if let Some(advertised) = &given.node.advertise_address {
+            sources.defaults.push(("node.peer_address", listener_for(advertised).to_string()));
+        }
+        let saved = saved_settings(directory)?;
+        let step = match ticket.map(|ticket| prepare(directory, ticket)).transpose()? {
+            Some(Prepared::Candidate(candidate)) => Step::Join(candidate),
+            None if saved.is_none() => Step::Create(Founder::prepare(&read(&sources)?)?),
+            Some(Prepared::Member) | None => Step::Restart,
+        };
+        sources.fallback_file = match &step {
+            Step::Create(founder) => Some(founder.settings()),
+            Step::Join(candidate) => Some(candidate.settings()),
+            Step::Configured | Step::Restart => saved,
+        };
+        Ok(Setup { sources, step, _lock: Some(lock), _ports: None })
+    }
+
+    /// Returns the validated settings. They are provisional until [`Self::finish`] has returned.
+    pub(super) fn settings(&self) -> Result<Settings, Failure> {
+        let mut sources = self.sources.clone();
+        let given = read(&sources)?;
+        // Detected at each start and never saved, because the address of a container changes.
+        if sources.fallback_file.is_some() && given.node.peer_address.ip().is_unspecified() {
+            sources.defaults.push(("node.advertise_address", detect_advertised(&given).to_string()));
+        }
+        sources.load().map_err(|error| invalid_settings(&error))
+    }
+
+    /// Creates or joins the cluster if necessary, and returns the final settings. Cancel-safe.
+    pub(super) async fn finish(&mut self) -> Result<Settings, Failure> {
+        match std::mem::replace(&mut self.step, Step::Configured) {
+            Step::Configured => {}
+            Step::Restart => {
+                let given = read(&self.sources)?;
+                // An address that does not work is not saved. The server reports the error.
+                if UdpSocket::bind(given.node.peer_address).is_ok() {
+                    save_peer_address(&given)?;
+                }
+            }
+            Step::Create(founder) => self.create(&founder)?,
+            Step::Join(candidate) => self.join(&candidate).await?,
+        }
+        self.settings()
+    }
+
+    fn create(&mut self, founder: &Founder) -> Result<(), Failure> {
+        let node = read(&self.sources)?.node;
+        // Clients connect to the default port, so another port would send them to whatever uses that one.
+        listen(node.http_address).map_err(|error| {
+            Failure::usage(format!(
+                "http_address {}: cannot listen there: {error}. Pass another --node-http-address, or --join TICKET to \
+                 add this node to a running cluster",
+                node.http_address
+            ))
+        })?;
+        self.sources.defaults.push(("node.http_address", node.http_address.to_string()));
+        self._ports = PortClaim::choose(&mut self.sources, &node.name, node.peer_address.ip(), &[])?;
+        let settings = self.settings()?;
+        self.save(founder.create_cluster(&settings)?)?;
+        tracing::warn!(
+            cluster = %settings.cluster.id,
+            "{} was empty, so this node has created a new cluster; to join an existing cluster instead, delete the \
+             directory and pass --join TICKET",
+            node.data_dir.display()
+        );
+        Ok(())
+    }
+
+    async fn join(&mut self, candidate: &Candidate) -> Result<(), Failure> {
+        let (mut settings, issuer) = (self.settings()?, candidate.issuer_address());
+        if !self.sources.is_set("node.peer_address") {
+            let ip = local_ip_toward(issuer).map_err(|error| {
+                Failure::new(format!("cannot join through {issuer}: the node cannot be reached from here: {error}"))
+            })?;
+            settings.node.peer_address.set_ip(ip);
+        } else if settings.node.peer_address.ip().is_loopback()
+            && let Some(ip) = local_ip_toward(issuer).ok().filter(|ip| !ip.is_loopback())
+        {
+            return Err(Failure::usage(format!(
+                "node.peer_address {} is a loopback address, but the cluster is at {issuer}; omit the setting or use \
+                 {ip}",
+                settings.node.peer_address
+            )));
+        }
+        let (unsaved, used) = candidate.join(&settings).await?;
+        let name = unsaved.node_name().to_owned();
+        self._ports = PortClaim::choose(&mut self.sources, &name, settings.node.peer_address.ip(), &used)?;
+        self.save(unsaved)?;
+        tracing::info!(
+            name,
+            cluster = %settings.cluster.id,
+            directory = %settings.node.data_dir.display(),
+            "joined; once all new nodes are running, give them data with `dunlin cluster apply --wait`"
+        );
+        Ok(())
+    }
+
+    fn save(&mut self, unsaved: UnsavedSettings) -> Result<(), Failure> {
+        let given = read(&self.sources)?;
+        unsaved.save(&given)?;
+        self.sources.fallback_file = saved_settings(&given.node.data_dir)?;
+        Ok(())
+    }
+}
+
+fn read(sources: &Sources) -> Result<Settings, Failure> {
+    sources.read().map_err(|error| invalid_settings(&error))
+}
+
+fn saved_settings(directory: &Path) -> Result<Option<(PathBuf, String)>, Failure> {
+    load_joined_settings(directory).map_err(|error| Failure::new(error.to_string()))
+}
+
+fn invalid_settings(error: &SettingsError) -> Failure {
+    Failure::usage(format!("invalid settings:\n{error}"))
+}
