@@ -84,6 +84,10 @@ instructions *args:
 walkthrough:
     cargo build && PATH="$PWD/target/debug:$PATH" tests/walkthrough.sh
 
+# Build the container image, and test it alone, with Compose and with the Kubernetes settings (needs Docker or Podman)
+containers:
+    tests/containers.sh
+
 # Fuzz one target of tests/fuzz/hostile (needs nightly Rust and cargo-fuzz)
 fuzz target seconds="600":
     mkdir -p target/corpus/{{target}} && cargo +nightly fuzz run --fuzz-dir tests/fuzz/libfuzzer --target-dir target/fuzz --sanitizer none {{target}} target/corpus/{{target}} tests/fuzz/hostile/seeds/{{target}} -- -max_total_time={{seconds}}

@@ -1,20 +1,16 @@
-# A three-node cluster as a StatefulSet. Generate the keys, certificates and initial layout on your workstation:
+# A cluster of three or more nodes. Push the image to a registry, set `image` below, and run:
 #
-#   dunlin cluster init --keyless --dir cluster \
+#   dunlin cluster init --shared --dir cluster \
 #     --nodes dunlin-0=dunlin-0.dunlin:7400,dunlin-1=dunlin-1.dunlin:7400,dunlin-2=dunlin-2.dunlin:7400
-#
-#   kubectl create secret generic dunlin \
-#     --from-file=cluster/ca.pem --from-file=cluster/dunlin-0/layout.json --from-file=cluster/dunlin-0/secret \
-#     $(for n in dunlin-0 dunlin-1 dunlin-2; do for f in node.toml certificate.pem key.pem; do
-#         echo --from-file=$n-$f=cluster/$n/$f; done; done)
-#   kubectl create secret generic dunlin-genesis --from-file=cluster/dunlin-0/data/genesis
-#
+#   kubectl create secret generic dunlin --from-file=cluster
 #   kubectl apply -f configs/kubernetes.yaml
-#   kubectl rollout status statefulset/dunlin
-#   kubectl delete secret dunlin-genesis
 #
-# Do not skip the last command. The `genesis` marker makes an empty node count as up to date, which is correct only
-# in a new cluster. Without the marker, a node that loses its volume bootstraps from the other replicas.
+# To add nodes:
+#
+#   kubectl scale statefulset dunlin --replicas 5
+#   kubectl exec dunlin-0 -- dunlin cluster apply --wait --add dunlin-3,dunlin-4
+#
+# See docs/guide/containers.md for removing nodes, HTTPS and certificate rotation.
 
 apiVersion: v1
 kind: Service
@@ -78,6 +74,7 @@ metadata:
   name: dunlin
 spec:
   serviceName: dunlin
+  # Applying this file again resets the number, so update it after `kubectl scale`.
   replicas: 3
   # Start all pods together, because a node is ready only once it reaches its peers. Updates are still rolling.
   podManagementPolicy: Parallel
@@ -90,6 +87,9 @@ spec:
         prometheus.io/scrape: "true"
         prometheus.io/port: "8101"
     spec:
+      automountServiceAccountToken: false
+      # The variables for a service named dunlin-* would look like settings.
+      enableServiceLinks: false
       # Allows time to finish requests in flight and close the log.
       terminationGracePeriodSeconds: 90
       securityContext:
@@ -106,34 +106,16 @@ spec:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
                 matchLabels: {app: dunlin}
-      initContainers:
-        - name: genesis
-          image: busybox:1
-          command:
-            - sh
-            - -c
-            - if [ -e /genesis/genesis ] && [ ! -e /data/node ]; then mkdir /data/node && cp /genesis/genesis /data/node/; fi
-          securityContext: &confined
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
-          resources:
-            requests: {cpu: 10m, memory: 16Mi}
-            limits: {memory: 16Mi}
-          volumeMounts:
-            - {name: data, mountPath: /data}
-            - {name: genesis, mountPath: /genesis}
       containers:
         - name: dunlin
           image: dunlin
-          args: [serve, --config, /srv/dunlin/node.toml]
+          args: [serve, --config, /etc/dunlin/node.toml]
           env:
-            - name: POD_NAME
+            - name: DUNLIN_NODE_NAME
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
+            - {name: DUNLIN_NODE_ADVERTISE_ADDRESS, value: "$(DUNLIN_NODE_NAME).dunlin:7400"}
             - {name: DUNLIN_NODE_DATA_DIR, value: /data/node}
-            - {name: DUNLIN_NODE_PID_FILE, value: ""}
-            - {name: DUNLIN_NODE_HTTP_ADDRESS, value: "0.0.0.0:8101"}
             - {name: DUNLIN_TLS_ALLOW_INSECURE_HTTP, value: "true"}
             - {name: DUNLIN_LOG_FORMAT, value: json}
           ports:
@@ -153,24 +135,20 @@ spec:
           readinessProbe:
             httpGet: {path: /readyz, port: http}
             periodSeconds: 2
-          securityContext: *confined
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
           resources:
             requests: {cpu: "1", memory: 1Gi}
             limits: {memory: 2Gi}
           volumeMounts:
             - {name: data, mountPath: /data}
-            # Mount only this pod's private key.
-            - {name: cluster, mountPath: /srv/dunlin/node.toml, subPathExpr: $(POD_NAME)-node.toml}
-            - {name: cluster, mountPath: /srv/dunlin/certificate.pem, subPathExpr: $(POD_NAME)-certificate.pem}
-            - {name: cluster, mountPath: /srv/dunlin/key.pem, subPathExpr: $(POD_NAME)-key.pem}
-            - {name: cluster, mountPath: /srv/dunlin/ca.pem, subPath: ca.pem}
-            - {name: cluster, mountPath: /srv/dunlin/secret, subPath: secret}
-            - {name: cluster, mountPath: /srv/dunlin/layout.json, subPath: layout.json}
+            # No subPath, because Kubernetes does not update files that are mounted with one.
+            - {name: cluster, mountPath: /etc/dunlin, readOnly: true}
       volumes:
         - name: cluster
-          secret: {secretName: dunlin, defaultMode: 0440}
-        - name: genesis
-          secret: {secretName: dunlin-genesis, optional: true}
+          secret: {secretName: dunlin, defaultMode: 288}  # Octal 0440
   volumeClaimTemplates:
     - metadata:
         name: data

@@ -108,9 +108,11 @@ fn dashboard_alerts_and_guide_use_only_existing_metrics() {
 fn container_environment_variables_are_settings() {
     let settings: BTreeSet<String> =
         SETTING_SPECS.iter().map(|spec| format!("DUNLIN_{}_{}", spec.section, spec.key).to_uppercase()).collect();
-    for path in ["configs/compose.yaml", "configs/kubernetes.yaml"] {
+    for path in ["Dockerfile", "compose.yaml", "configs/kubernetes.yaml"] {
         let text = read(path);
-        let set = words(&text, "DUNLIN_");
+        let mut set = words(&text, "DUNLIN_");
+        // Compose reads this variable itself.
+        set.remove("DUNLIN_IMAGE");
         assert!(set.len() > 1, "{path} sets {set:?}");
         assert!(
             set.iter().all(|name| settings.contains(*name)),
