@@ -56,6 +56,10 @@ live scenario duration="60s" seed="1":
 bench *args:
     cargo run --profile dist -- bench --local --knee --json target/bench.json --html target/bench.html {{args}}
 
+# Measure the speed of bootstrap, hinted handoff and anti-entropy, and their effect on clients (needs Python)
+recovery *args:
+    cargo build --release && tests/bench/recovery.py target/release/dunlin {{args}}
+
 # Build target/pgo/dunlin with profile-guided optimization (needs `rustup component add llvm-tools`)
 pgo:
     tests/bench/micro/pgo.sh
